@@ -176,7 +176,7 @@ import Testing
       do {
         try await cluster.put([1], [2])
         return true
-      } catch let error as ClientError where error.code == .diskFull {
+      } catch let error as ClientError where error.code == .storageFull {
         return false
       }
     }

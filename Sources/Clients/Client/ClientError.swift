@@ -102,8 +102,10 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// The cluster is overloaded, or a quota or rate limit was exceeded.
     case overloaded
-    /// The cluster is out of disk space.
-    case diskFull
+    /// The cluster has reached a storage quota, or is out of disk space or memory.
+    ///
+    /// Deleting keys frees space.
+    case storageFull
     /// A membership or user change is invalid or can't be applied right now.
     case membershipRefused
   }
@@ -115,7 +117,7 @@ extension ClientError {
   /// Retry a write only if it is idempotent or ``mayHaveHappened`` is `false`.
   public var isTransient: Bool {
     switch code {
-    case .unreachable, .noQuorum, .timedOut, .sessionEnded, .overloaded, .diskFull: true
+    case .unreachable, .noQuorum, .timedOut, .sessionEnded, .overloaded, .storageFull: true
     default: false
     }
   }
@@ -228,7 +230,7 @@ extension ClientError {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
-      .tooManySessions, .limitReached, .overloaded:
+      .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
     case .compacted: description += "; the oldest available revision is \(failure.detail)"
     default: break
@@ -262,7 +264,7 @@ extension ClientError.Code {
     case .lockAlreadyHeld: self = .lockAlreadyHeld
     case .lockModeMismatch: self = .lockModeMismatch
     case .lockRevoked: self = .lockRevoked
-    case .diskFull: self = .diskFull
+    case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale: self = .noQuorum
     case .timedOut, .oneShotExpired, .oneShotTooFarAhead: self = .timedOut

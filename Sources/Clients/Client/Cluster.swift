@@ -232,7 +232,7 @@ extension Command {
     case .grantLease, .grantNamedLease, .renewLeases, .revokeLease: "lease"
     case .acquire, .cancelAcquire: "acquire"
     case .release: "release"
-    case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce:
+    case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce, .configure:
       "admin"
     case .machine: "apply"
     case .user: "update_users"

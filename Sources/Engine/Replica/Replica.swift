@@ -69,6 +69,8 @@ package struct Replica: Sendable {
   /// The time of the last turn that advanced the watches.
   var watchesAdvancedAt = Instant(nanoseconds: 0)
   package var admission = AdmissionControl()
+  /// The largest quotas that this node can support, from which the leader derives the defaults.
+  package var capacity = MemberCapacity()
   /// The queries waiting for evicted values to be read from disk.
   var coldQueries = ColdQueries()
   var leaderTracker: LeaderTracker

@@ -116,6 +116,7 @@ extension ReplicatedState {
     case .compact(let revision): try compact(to: revision, into: &output)
     case .machine(let command): try applyToMachine(command, into: &output)
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
+    case .configure: throw Failure(.unsupported)
     case .user(let change): try self.applyUserChange(change, by: caller, into: &output)
     }
   }

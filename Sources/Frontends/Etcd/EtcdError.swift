@@ -87,7 +87,8 @@ package struct EtcdError: Error, Hashable, Sendable {
       case .tooLarge, .replyTooLarge: .tooLarge
       case .overloaded, .limitReached, .busy, .tooManySessions, .storedReplyLimit, .windowExceeded:
         .tooManyRequests
-      case .diskFull: .etcd(.resourceExhausted, "mvcc: database space exceeded")
+      case .diskFull, .storageQuotaExceeded, .outOfMemory:
+        .etcd(.resourceExhausted, "mvcc: database space exceeded")
       case .notLeader, .noQuorum, .notMember, .diverged: .noLeader
       case .shuttingDown: .etcd(.unavailable, "server stopped")
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:

@@ -87,7 +87,11 @@ struct RedisError: Error, Hashable, Sendable {
       case .shuttingDown: RedisError("CLUSTERDOWN node is shutting down: connect to another node")
       case .tooLarge, .replyTooLarge: .tooLarge
       case .tooManyOperations: .tooManyKeys
-      case .diskFull: RedisError("OOM cluster is out of disk space: only reads are available")
+      case .diskFull, .storageQuotaExceeded, .outOfMemory:
+        RedisError(
+          "OOM \(failure.code.message)"
+            + (failure.bytes.isEmpty ? "" : " (\(String(decoding: failure.bytes, as: UTF8.self)))")
+        )
       case .notAuthenticated:
         RedisError(
           failure.bytes.isEmpty

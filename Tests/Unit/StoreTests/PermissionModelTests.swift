@@ -126,7 +126,7 @@ private struct PermissionModel {
     case .closeSession: return keyRanges(of: session).allSatisfy { canWrite(name, $0) }
     case .acquire(let acquire): return acquire.targets.allSatisfy { canLock(name, $0.name) }
     case .compact, .compactOnce: return canWrite(name, .all)
-    case .forceRelease, .bindPrefix, .unbindPrefix, .user: return isAdmin(name)
+    case .forceRelease, .bindPrefix, .unbindPrefix, .user, .configure: return isAdmin(name)
     case .openSession, .keepAlive, .grantLease, .grantNamedLease, .release, .cancelAcquire:
       return true
     case .machine: return canWrite(name, .all)

@@ -43,6 +43,7 @@ extension ErrorCode: CustomStringConvertible {
     case .notAuthenticated: "notAuthenticated"
     case .invalidAuthConfiguration: "invalidAuthConfiguration"
     case .quotaExceeded: "quotaExceeded"
+    case .storageQuotaExceeded: "storageQuotaExceeded"
     case .notLeader: "notLeader"
     case .noQuorum: "noQuorum"
     case .timedOut: "timedOut"
@@ -63,6 +64,7 @@ extension ErrorCode: CustomStringConvertible {
     case .noTransferTarget: "noTransferTarget"
     case .memberUpgradeRequired: "memberUpgradeRequired"
     case .rateLimited: "rateLimited"
+    case .outOfMemory: "outOfMemory"
     }
   }
 

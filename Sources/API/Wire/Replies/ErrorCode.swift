@@ -45,6 +45,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case notAuthenticated = 37
   case invalidAuthConfiguration = 38
   case quotaExceeded = 39
+  case storageQuotaExceeded = 40
 
   case notLeader = 100
   case noQuorum = 101
@@ -66,6 +67,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case noTransferTarget = 117
   case memberUpgradeRequired = 118
   case rateLimited = 119
+  case outOfMemory = 120
 }
 
 extension ErrorCode {
@@ -130,13 +132,14 @@ extension ErrorCode {
     case .notAuthenticated: "authentication required; provide a valid token or client certificate"
     case .invalidAuthConfiguration: "invalid auth configuration"
     case .quotaExceeded: "user quota exceeded"
+    case .storageQuotaExceeded: "storage quota exceeded; delete keys or raise the quota"
     case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
     case .noQuorum: "no quorum: cannot reach a majority of the cluster"
     case .timedOut: "timed out; the request may still take effect"
     case .shuttingDown: "node is shutting down; retry on another node"
     case .leadershipLost: "the leader changed; the request may still take effect"
-    case .diskFull: "disk full; the cluster is read-only until space is freed"
+    case .diskFull: "disk full; delete keys or free disk space"
     case .replicaTooStale: "replica is too stale for this read; retry on another node"
     case .diverged: "node state has diverged from the cluster; retry on another node"
     case .wrongCluster: "node belongs to a different cluster"
@@ -153,6 +156,7 @@ extension ErrorCode {
     case .memberUpgradeRequired:
       "a member's version is too old for this request; upgrade that member first"
     case .rateLimited: "rate limit exceeded; retry later"
+    case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
     }
   }
 }

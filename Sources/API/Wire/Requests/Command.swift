@@ -54,6 +54,10 @@ package enum Command: Hashable, Sendable {
   /// This is for etcd clients, which manage compaction themselves. Automatic compaction by the
   /// store doesn't affect the result.
   case compactOnce(Revision)
+  /// Changes a cluster setting (kind 66).
+  ///
+  /// The body is the 1-byte setting and its 8-byte value.
+  case configure(ClusterSetting, UInt64)
   /// Changes users, tokens, or authentication settings (kinds 97 to 101).
   case user(UserChange)
 }

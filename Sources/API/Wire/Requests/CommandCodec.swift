@@ -26,6 +26,10 @@ extension Command: WireCodable {
     case .unbindPrefix: self = .unbindPrefix(try input.readKey())
     case .compact: self = .compact(try Revision(decoding: &input))
     case .compactOnce: self = .compactOnce(try Revision(decoding: &input))
+    case .configure:
+      let (setting, value) = (try ClusterSetting(decoding: &input), try input.read(UInt64.self))
+      guard value <= setting.maxValue else { throw .invalid("value of \(setting.name)") }
+      self = .configure(setting, value)
     case .machine: self = .machine(try MachineCommand(decoding: &input))
     case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled:
       self = .user(try UserChange(kind: kind, decoding: &input))
@@ -63,6 +67,9 @@ extension Command: WireCodable {
     case .forceRelease(let bytes), .unbindPrefix(let bytes): output.append(short: bytes)
     case .bindPrefix(let command): command.encode(into: &output)
     case .compact(let revision), .compactOnce(let revision): revision.encode(into: &output)
+    case .configure(let setting, let value):
+      setting.encode(into: &output)
+      output.append(littleEndian: value)
     case .machine(let command): command.encode(into: &output)
     case .user(let change): change.encode(into: &output)
     }
@@ -87,6 +94,7 @@ extension Command: WireCodable {
     case .unbindPrefix: .unbindPrefix
     case .compact: .compact
     case .compactOnce: .compactOnce
+    case .configure: .configure
     case .machine: .machine
     case .user(let change): change.kind
     }

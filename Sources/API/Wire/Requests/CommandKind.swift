@@ -27,6 +27,7 @@ package enum CommandKind: UInt8, Sendable {
 
   case compact = 64
   case compactOnce = 65
+  case configure = 66
 
   case machine = 80
 

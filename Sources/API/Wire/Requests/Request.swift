@@ -194,6 +194,27 @@ extension Request {
     }
   }
 
+  /// Returns whether an encoded request may add data that outlives its session.
+  ///
+  /// A leader that is short of memory or disk space rejects these requests before proposing them.
+  /// Clients need the others to free space and to keep their locks and leases.
+  package static func mayGrowStore(_ request: borrowing Span<UInt8>) -> Bool {
+    guard let offset = commandOffset(in: request) else { return false }
+    switch CommandKind(rawValue: request[offset]) {
+    case .put, .update, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
+    case .transaction:
+      guard
+        case .operation(let operation)? = try? Command(
+          decodingAll: request.extracting(droppingFirst: offset)
+        )
+      else { return true }
+      return operation.contains {
+        $0 == CommandKind.put.rawValue || $0 == CommandKind.update.rawValue
+      }
+    default: return false
+    }
+  }
+
   /// Returns the offset of the command in an encoded request, or `nil` if the request is truncated.
   ///
   /// The command follows the request ID and the optional credential.

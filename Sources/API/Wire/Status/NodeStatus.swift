@@ -93,6 +93,23 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   /// Values evicted to disk are counted in `evictedValueBytes` instead.
   case stateMemoryBytes = 69
   case evictedValueBytes = 70
+  /// The effective memory quota, or 0 if there is none yet.
+  case memoryQuotaBytes = 71
+  /// The data that counts toward the memory quota.
+  case memoryQuotaUsedBytes = 72
+  /// The effective disk quota, or 0 if there is none yet.
+  case diskQuotaBytes = 73
+  /// The data that counts toward the disk quota.
+  case diskQuotaUsedBytes = 74
+  case historyBytes = 75
+  /// The size that the history may currently reach.
+  case historyLimitBytes = 76
+  /// The time for which history is retained, as long as it fits in its size limit.
+  case historyRetentionMilliseconds = 77
+  /// The time for which all history is available.
+  case historyWindowMilliseconds = 78
+  /// One bit per ``ClusterSetting`` raw value, set if an operator has overridden the default.
+  case configuredSettings = 79
 
   /// The free space on the file system that contains the log.
   case diskFreeBytes = 80
@@ -108,6 +125,14 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case certificateFault = 86
   /// 1 if auth is enabled, but the node accepts members that don't use TLS.
   case acceptsPlaintextPeers = 87
+  /// The number of bytes that the scrubber has verified since startup.
+  case scrubbedBytes = 88
+  /// The number of files that are known to be corrupt or missing and haven't been repaired yet.
+  case corruptFiles = 89
+  /// The number of corrupt or missing files that have been repaired since startup.
+  case repairedFiles = 90
+  /// The number of evicted values that are corrupt and waiting for a copy from a peer.
+  case corruptValues = 91
 
   /// The CPU time consumed by the process.
   case cpuNanoseconds = 96
@@ -116,6 +141,12 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case openFileLimit = 99
   /// The process start time in seconds since the Unix epoch.
   case startTime = 100
+  /// The memory that the process may use, or 0 if it is unknown.
+  case memoryLimitBytes = 101
+  /// 1 if the process is so close to its memory limit that writes are rejected.
+  case isOutOfMemory = 102
+  /// The disk quota that this node's own disk can support, or 0 if it is unknown.
+  case supportedDiskQuotaBytes = 103
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace,

@@ -221,13 +221,15 @@ extension AppendAck: WireCodable {
 ///     1     flags             bit 0: disk full
 ///                             bit 1: state has diverged from the majority
 ///                             bit 2: apply backlog is full, so replication should pause
-///                             bits 3-4: 1 snapshot due, 2 snapshot in progress
+///                             bits 3-4: 1 snapshot due, 2 snapshot in progress;
+///                             bit 5: has a capacity; bit 6: out of memory
 ///     2     feature level     highest supported feature level
 ///     8     min repair index  lowest snapshot index that repairs the state; only if bit 1 is set
+///     16    capacity          memory and disk quotas in bytes; only if bit 5 is set
 extension PeerReport: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 32, let snapshot = Snapshot(rawValue: flags >> 3) else {
+    guard flags < 128, let snapshot = Snapshot(rawValue: flags >> 3 & 3) else {
       throw .invalid("member report")
     }
     self.snapshot = snapshot
@@ -235,14 +237,27 @@ extension PeerReport: WireCodable {
     isBacklogged = flags & 4 != 0
     featureLevel = try input.read()
     if flags & 2 != 0 { minRepairIndex = try LogIndex(validating: &input) }
+    isOutOfMemory = flags & 64 != 0
+    guard flags & 32 != 0 else { return }
+    capacity.memoryByteCount = try input.read()
+    capacity.diskByteCount = try input.read()
+    guard capacity != MemberCapacity() else { throw .invalid("member capacity") }
   }
 
   package func encode(into output: inout [UInt8]) {
-    let flags =
-      (hasDiskSpace ? 0 : 1) | (minRepairIndex == nil ? 0 : 2) | (isBacklogged ? 4 : 0) as UInt8
-    output.append(flags | snapshot.rawValue << 3)
+    let hasCapacity = capacity != MemberCapacity()
+    var flags = snapshot.rawValue << 3
+    if !hasDiskSpace { flags |= 1 }
+    if minRepairIndex != nil { flags |= 2 }
+    if isBacklogged { flags |= 4 }
+    if hasCapacity { flags |= 32 }
+    if isOutOfMemory { flags |= 64 }
+    output.append(flags)
     output.append(littleEndian: featureLevel)
     minRepairIndex?.encode(into: &output)
+    guard hasCapacity else { return }
+    output.append(littleEndian: capacity.memoryByteCount)
+    output.append(littleEndian: capacity.diskByteCount)
   }
 }
 

@@ -160,6 +160,10 @@ package struct PeerReport: Hashable, Sendable {
   package var snapshot = Snapshot.notDue
   /// The highest feature level that the member supports, or 0 if it hasn't reported one.
   package var featureLevel: UInt16 = 0
+  /// Whether the member's process is close to its memory limit.
+  package var isOutOfMemory = false
+  /// The largest quotas that the member can support.
+  package var capacity = MemberCapacity()
 
   package init(
     hasDiskSpace: Bool = true,
@@ -174,6 +178,16 @@ package struct PeerReport: Hashable, Sendable {
     self.snapshot = snapshot
     self.featureLevel = featureLevel
   }
+}
+
+/// The amount of data that a member has room for, which Raft carries without interpreting.
+package struct MemberCapacity: Hashable, Sendable {
+  /// The largest memory quota that the member can support, or 0 if it is unknown.
+  package var memoryByteCount: UInt64 = 0
+  /// The largest disk quota that the member can support, or 0 if it is unknown.
+  package var diskByteCount: UInt64 = 0
+
+  package init() {}
 }
 
 /// A message used to compare the members' state hashes at a log index.

@@ -55,7 +55,7 @@ package struct NodeMetrics: Sendable {
     case .noQuorum, .notLeader: failures[.failedNoQuorum, default: 0] += 1
     case .leadershipLost, .timedOut: failures[.failedLeadershipLost, default: 0] += 1
     case .busy, .overloaded, .shuttingDown: failures[.failedBusy, default: 0] += 1
-    case .diskFull: failures[.failedNoSpace, default: 0] += 1
+    case .diskFull, .storageQuotaExceeded, .outOfMemory: failures[.failedNoSpace, default: 0] += 1
     default: break
     }
   }

@@ -93,7 +93,7 @@ extension Access {
     case .machine(let command):
       body(.machine)
       forEach(in: command.fence, body)
-    case .user: body(.administer)
+    case .user, .configure: body(.administer)
     }
   }
 

@@ -126,7 +126,7 @@ extension ErrorCode {
       .numberOverflow:
       .conflict
     case .timedOut, .leadershipLost, .alreadyAcknowledged, .oneShotExpired: .timedOut
-    case .diskFull: .insufficientStorage
+    case .diskFull, .storageQuotaExceeded, .outOfMemory: .insufficientStorage
     case .tooManySessions, .overloaded, .limitReached, .storedReplyLimit, .windowExceeded,
       .notLeader, .noQuorum, .shuttingDown, .replicaTooStale, .diverged, .busy, .notMember,
       .wrongCluster,
