@@ -79,14 +79,12 @@ import Testing
       ("Leases", formatCount(limits.leases)),
       ("Lock holders and waiters", formatCount(limits.lockRequests)),
       ("Prefixes bound to a lock", formatCount(limits.bindings)),
+      ("Stored data", "the memory and disk quotas; see `kvctl settings`"),
       (
-        "Key history retention",
+        "Key history retention (default)",
         "\(formatCount(limits.historyRevisions)) revisions or \(age), whichever is longer"
       ),
-      (
-        "Key history size",
-        "\(formatBytes(limits.historyBytes)) or 10% of live data, whichever is larger"
-      ),
+      ("Key history size (default)", "a quarter of the smaller quota"),
       ("Stored replies per session", formatBytes(limits.storedReplyBytes)),
       ("Stored replies across all sessions", formatBytes(limits.totalStoredReplyBytes)),
       (

@@ -34,6 +34,7 @@ package struct ClusterReport {
       ("sessions", responder.map { .number($0[.sessions]) }),
       ("locksHeld", responder.map { .number($0[.heldLocks]) }),
       ("locksAwaited", responder.map { .number($0[.waitingAcquires]) }),
+      ("settings", cluster.newestNode.map { .array(JSONReport.settings(of: $0)) }),
       ("pace", rates.map(Self.json)),
       ("nodes", .array(nodes)),
       ("checks", .array(checks.map(\.json))),
@@ -144,6 +145,9 @@ package struct ClusterReport {
 
   private var checks: [Check] {
     var checks = [quorumCheck, diskCheck, consistencyCheck]
+    checks += cluster.storageWarnings.map {
+      Check(name: "Storage", finding: $0.finding, level: .attention)
+    }
     for node in cluster.nodes {
       guard let expiry = node.fields[StatusField.certificateExpiry.rawValue], expiry > 0,
         let now = wallClock(of: node)

@@ -63,6 +63,10 @@ package struct ClusterVerdict: Equatable, Sendable {
       )
       return
     }
+    if let warning = cluster.storageWarnings.first {
+      self.init(.attention, warning.finding, warning.outlook)
+      return
+    }
     self = Self.healthy(voters.count, spare: spareVoters)
   }
 

@@ -30,6 +30,31 @@ package enum JSONReport {
     )
   }
 
+  /// Returns one object per configurable setting, with sizes in bytes and times in seconds.
+  package static func settings(of node: NodeStatus) -> [JSON] {
+    ClusterSetting.configurable.map { setting in
+      func amount(_ field: StatusField) -> JSON {
+        setting == .historyRetention ? .seconds(node[field] &* 1_000_000) : .number(node[field])
+      }
+      return .members(
+        ("name", .string(setting.name)),
+        ("value", amount(setting.statusField)),
+        ("used", amount(usageField(of: setting))),
+        ("configured", .bool(node.isConfigured(setting)))
+      )
+    }
+  }
+
+  /// Returns the status field that reports how much of a setting's limit is in use.
+  package static func usageField(of setting: ClusterSetting) -> StatusField {
+    switch setting {
+    case .memoryQuota, .defaultMemoryQuota: .memoryQuotaUsedBytes
+    case .diskQuota, .defaultDiskQuota: .diskQuotaUsedBytes
+    case .historyRetention: .historyWindowMilliseconds
+    case .historySize: .historyBytes
+    }
+  }
+
   package static func describe(_ session: SessionInfo) -> JSON {
     .members(
       ("session", .string("\(session.id)")),

@@ -41,11 +41,6 @@ package struct Replica: Sendable {
   /// Delivering an event to a connection costs about five steps, no matter how many identical
   /// watches the connection has. One turn can therefore notify about 1,000 connections.
   static let watchDeliverySteps = 5000
-  /// The backlog of committed but unapplied bytes at which replication to this node pauses.
-  ///
-  /// A backlog can build up while a snapshot loads, for example. Replication resumes at half this
-  /// size.
-  static let unappliedByteLimit = 256 << 20
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
@@ -71,6 +66,9 @@ package struct Replica: Sendable {
   package var admission = AdmissionControl()
   /// The largest quotas that this node can support, from which the leader derives the defaults.
   package var capacity = MemberCapacity()
+  /// The driver's latest measurement of the process's memory.
+  package var memoryPressure = MemoryPressure.normal
+  var quotaReview = QuotaReview()
   /// The queries waiting for evicted values to be read from disk.
   var coldQueries = ColdQueries()
   var leaderTracker: LeaderTracker
@@ -180,13 +178,15 @@ package struct Replica: Sendable {
     )
     consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
     discardUnapplied(keeping: retainedBytes * 8, now: now)
-    let report = PeerReport(
+    var report = PeerReport(
       hasDiskSpace: admitsRequests,
       minRepairIndex: divergenceDetector.minRepairIndex,
       isBacklogged: isBacklogged || isWaitingForMemory,
       snapshot: snapshotProgress,
       featureLevel: features.level.rawValue
     )
+    report.capacity = capacity
+    report.isOutOfMemory = memoryPressure == .exhausted
     consensus.updateReport(report, into: &raftEffects)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     expireForwards(now: now, into: &effects)
@@ -194,6 +194,7 @@ package struct Replica: Sendable {
     compareStates(now: now)
     coordinateSnapshots(now: now)
     updateFeatureLevel(now: now, into: &effects)
+    reviewQuotas(now: now, into: &effects)
     effects.warnings += divergenceDetector.warnings
     divergenceDetector.warnings = []
     proposeTimeAdvance(now: now)
@@ -232,7 +233,7 @@ package struct Replica: Sendable {
   /// This is never true on a diverged node, which discards entries instead of applying them.
   private var isBacklogged: Bool {
     guard !isDiverged, committed > applied else { return false }
-    let limit = Self.unappliedByteLimit / (consensus.report.isBacklogged ? 2 : 1)
+    let limit = memory.maxUnappliedByteCount / (consensus.report.isBacklogged ? 2 : 1)
     return consensus.committedByteCount(after: applied) > limit
   }
 
@@ -270,7 +271,8 @@ package struct Replica: Sendable {
     }
     guard hasSpaceToCommit else { return failBatch(Failure(.diskFull), into: &effects) }
     guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    guard throttle.admit(now: now), proposals.hasProposableRequests,
+    proposals.isThrottled = !throttle.admit(now: now)
+    guard proposals.hasProposableRequests,
       proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
     else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
@@ -285,12 +287,10 @@ package struct Replica: Sendable {
       }
     }
     if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
-    throttle.didPropose(
-      byteCount: byteCount,
-      memoryUsed: state.memoryByteCount,
-      limits: memory,
-      now: now
-    )
+    if !proposals.isThrottled {
+      throttle.didPropose(byteCount: byteCount, memoryUsed: memoryLoad, limits: memory, now: now)
+      proposals.isThrottled = throttle.pausedUntil != nil
+    }
     // All chunks share one log write.
     guard !raftEffects.write.isEmpty else { return }
     proposals.didStartWrite(
@@ -569,6 +569,9 @@ package struct Replica: Sendable {
     status[.stateBytes] = sizes.keyBytes
     status[.stateMemoryBytes] = UInt64(state.memoryByteCount)
     status[.evictedValueBytes] = state.evictedByteCount
+    status[.isOutOfMemory] = memoryPressure == .exhausted ? 1 : 0
+    status[.supportedDiskQuotaBytes] = capacity.diskByteCount
+    state.describeStorage(in: &status)
     status[.sessions] = sizes.sessions
     let acquires = state.lockRequestCounts
     status[.heldLocks] = UInt64(acquires.holding)

@@ -51,7 +51,11 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) {
-    guard CommandKind(of: bytes)?.isRenewal == true else { return output.fail(.malformed) }
+    // The leader doesn't retry its changes to the default quotas.
+    let isLeaderChange = CommandKind(of: bytes) == .configure && caller.credential == .owner
+    guard CommandKind(of: bytes)?.isRenewal == true || isLeaderChange else {
+      return output.fail(.malformed)
+    }
     execute(bytes, by: caller, into: &output)
   }
 
@@ -64,9 +68,9 @@ extension ReplicatedState {
     by principal: Principal,
     into output: inout [UInt8]
   ) throws(WireError) -> Bool {
-    guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0 else {
-      return false
-    }
+    guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0,
+      !isStorageFull
+    else { return false }
     let keyLength = Int(input[2]) | Int(input[3]) << 8
     guard (1...CommandLimits.keyByteCount).contains(keyLength), input.count >= keyLength + 8 else {
       return false
@@ -111,12 +115,15 @@ extension ReplicatedState {
     case .cancelAcquire(let sequence):
       try cancelAcquire(sequence, by: caller, into: &output)
     case .forceRelease(let name): try forceRelease(name, into: &output)
-    case .bindPrefix(let bind): try self.bind(bind, into: &output)
+    case .bindPrefix(let bind):
+      try requireStorageSpace()
+      try self.bind(bind, into: &output)
     case .unbindPrefix(let prefix): unbind(prefix, into: &output)
     case .compact(let revision): try compact(to: revision, into: &output)
     case .machine(let command): try applyToMachine(command, into: &output)
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
-    case .configure: throw Failure(.unsupported)
+    case .configure(let setting, let value):
+      try configure(setting, to: value, by: caller, into: &output)
     case .user(let change): try self.applyUserChange(change, by: caller, into: &output)
     }
   }

@@ -43,6 +43,7 @@ package struct ReplicatedState: Sendable {
   /// The users and their permissions.
   var users = UserTable()
   var quotas = QuotaLedger()
+  var settings = ClusterSettings()
   /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
   /// A running hash of all replies, events, and user changes.
@@ -85,6 +86,7 @@ package struct ReplicatedState: Sendable {
       hash = StateHash.mix(hash ^ field)
     }
     if keyspace.compactedRevision > 0 { hash = StateHash.mix(hash ^ keyspace.compactedRevision) }
+    if settings.hash != 0 { hash = StateHash.mix(hash ^ settings.hash) }
     guard level != .first || isLevelHeld else { return hash }
     return StateHash.mix(hash ^ UInt64(level.rawValue) << 1 ^ (isLevelHeld ? 1 : 0))
   }
@@ -100,6 +102,7 @@ package struct ReplicatedState: Sendable {
   package var nextDeadline: ClusterTime? {
     var earliest = timers.first?.time
     if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
+    if let deadline = historyDeadline { earliest = min(earliest ?? deadline, deadline) }
     if isHistoryOverLimit { earliest = min(earliest ?? .max, time.rawValue) }
     return earliest.map { ClusterTime($0) }
   }
@@ -165,28 +168,19 @@ package struct ReplicatedState: Sendable {
   /// received them yet.
   mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
+    let (byteLimit, retention) = (historyByteLimit, historyRetention)
     for _ in 0..<steps {
       guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
-      let (revision, time) = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
-      guard isCompactable(revision: revision, at: time) else { return }
+      if keyspace.historyBytes <= byteLimit {
+        let change = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
+        let isExpired =
+          keyspace.revision - change.revision >= retention.revisions
+          && time.rawValue - min(time.rawValue, change.time) > retention.age
+        guard isExpired || change.revision <= keyspace.oldestRevision else { return }
+      }
       bytesLeft -= keyspace.discardOldestChange()
     }
   }
-
-  private func isCompactable(revision: UInt64, at changeTime: UInt64) -> Bool {
-    guard revision > keyspace.oldestRevision, keyspace.historyBytes <= historyByteLimit else {
-      return true
-    }
-    guard keyspace.revision - revision >= limits.historyRevisions else { return false }
-    return time.rawValue - min(time.rawValue, changeTime) > limits.historyAge
-  }
-
-  /// The maximum size of the history, which keeps overwrites of large values from exhausting
-  /// memory.
-  private var historyByteLimit: UInt64 { max(limits.historyBytes, keyspace.liveBytes / 10) }
-
-  /// Whether the history exceeds its size limit, in which case every entry compacts part of it.
-  package var isHistoryOverLimit: Bool { keyspace.historyBytes > historyByteLimit }
 }
 
 extension AppliedOutput {

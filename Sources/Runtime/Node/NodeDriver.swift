@@ -91,6 +91,7 @@ final class NodeDriver {
   private(set) var failure: NodeError?
   /// The time of the next resource usage sample.
   private var nextMeasurement: UInt64 = 0
+  private var memoryMonitor: MemoryMonitor
   /// The fault injector, or `nil` if no fault file is configured.
   private var faults: NodeFaultInjector?
   private var buffer = [UInt8](repeating: 0, count: Server.maxReadSize)
@@ -106,6 +107,7 @@ final class NodeDriver {
     self.configuration = configuration
     self.loop = loop
     resolver = DNSResolver(loop)
+    memoryMonitor = MemoryMonitor(configuration.limits)
     self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
@@ -195,6 +197,9 @@ final class NodeDriver {
     let start = SystemClock.monotonicNanoseconds()
     if start >= nextMeasurement { sampleResourceUsage(now: start) }
     server.beginTurn(now: Instant(nanoseconds: start))
+    if let byteCount = memoryMonitor.measure(now: start) {
+      server.didMeasureMemory(byteCount, of: memoryMonitor.budget)
+    }
     let (seconds, milliseconds) = SystemClock.wallClock()
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
     // Without a leader, this node's cluster time is only as recent as its last log entry.

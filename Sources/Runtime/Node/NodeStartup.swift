@@ -15,12 +15,15 @@ enum NodeStartup {
     _ configuration: NodeConfiguration,
     _ validated: ValidatedConfiguration
   ) throws(NodeError) -> (Server, Storage, FileDisk, AuditLog) {
-    let raftConfiguration = try consensusSettings(for: configuration.timing)
+    let budget = configuration.limits.memoryBudget
+    var raftConfiguration = try consensusSettings(for: configuration.timing)
+    raftConfiguration.uncommittedByteLimit = min(
+      raftConfiguration.uncommittedByteLimit,
+      budget.bufferByteCount
+    )
     let disk = try openDisk(configuration)
     let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
-    var memory = MemoryLimits()
-    memory.byteCount = configuration.limits.maxMemoryBytes ?? Self.defaultMemoryBudget
-    let loader = StateLoader(machine: configuration.machine, memoryLimits: memory)
+    let loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
@@ -44,7 +47,7 @@ enum NodeStartup {
     if let reason = replica.setSupportedFeatures(configuration.features) {
       throw .configuration(reason)
     }
-    replica.memory = memory
+    replica.adopt(budget)
     replica.admission.limits.maxWatches = configuration.limits.maxWatches
     replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
     let addresses = replica.consensus.membership.members.map {
@@ -86,15 +89,6 @@ enum NodeStartup {
     } catch {
       throw .system("\(error)")
     }
-  }
-
-  /// The default memory budget in bytes.
-  ///
-  /// The budget is half of the process's memory limit, less 64 MiB for overhead. It is never below
-  /// a quarter of the limit.
-  private static var defaultMemoryBudget: Int {
-    let limit = Int(clamping: ResourceUsage.memoryByteLimit)
-    return max(limit / 4, limit / 2 - 64 << 20)
   }
 
   /// Opens the journal and loads its snapshot.
@@ -241,9 +235,9 @@ enum NodeStartup {
     settings.frameTimeout = limits.frameTimeout
     settings.progressInterval = limits.progressInterval
     settings.outboxByteLimit = limits.maxSendBufferBytes
-    settings.maxClientBufferBytes = max(
-      settings.maxClientBufferBytes,
-      16 * limits.maxSendBufferBytes
+    settings.maxClientBufferBytes = min(
+      max(settings.maxClientBufferBytes, 16 * limits.maxSendBufferBytes),
+      max(limits.memoryBudget.bufferByteCount, 4 * limits.maxSendBufferBytes)
     )
     settings.connectionLimit = connectionLimit(of: configuration)
     return settings

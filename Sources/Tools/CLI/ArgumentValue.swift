@@ -58,7 +58,7 @@ package struct ArgumentValue {
     throw invalid(expected: "a duration \(bounds) with a unit (ms, s, m, h, d)")
   }
 
-  func size(in range: ClosedRange<Int>, defaultUnit: String?) throws(UsageError) -> Int {
+  package func size(in range: ClosedRange<Int>, defaultUnit: String?) throws(UsageError) -> Int {
     let (low, high) = (Int128(range.lowerBound), Int128(range.upperBound))
     // A bare number may have thousands separators.
     let plain = (try? number()).map { "\($0)" } ?? text

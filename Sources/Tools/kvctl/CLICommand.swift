@@ -52,8 +52,8 @@ struct CLICommand: Sendable {
       [
         StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
         MembersCommand.command, MemberCommand.command, ClustersCommand.command,
-        ClusterCommand.command, BackupCommand.command, UpgradeCommand.command,
-        JournalCommand.command,
+        ClusterCommand.command, SettingsCommand.command, BackupCommand.command,
+        UpgradeCommand.command, JournalCommand.command,
       ]
     ),
     (

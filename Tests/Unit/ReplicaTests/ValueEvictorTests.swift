@@ -28,8 +28,9 @@ import Testing
     if evicts { evictor.evict(to: LogIndex(9)) } else { evictor.relocate(to: LogIndex(9)) }
     let scan = evictor.nextEvictionScan()
     evictor.didScan(nil, for: try #require(scan), in: &state)
-    let didDefragment = evictor.defragment(&state)
-    #expect(didDefragment == evicts)
+    // The first step covers the history, and the second covers the live keys.
+    let steps = [evictor.defragment(&state), evictor.defragment(&state)]
+    #expect(steps == [false, evicts])
     #expect(!evictor.isMovingValues && !evictor.isDefragmenting)
   }
 

@@ -40,6 +40,28 @@ import Testing
     EncodingChecks.expectRoundTrip(Self.cluster([1, 3]))
   }
 
+  @Test(arguments: [
+    (799, "ok: All three nodes agree. The cluster can lose one of them."),
+    (
+      800,
+      """
+      attention: The store uses 80% of its 1000 B memory quota. Writes that add data are rejected \
+      at 100%.
+      """
+    ),
+    (
+      1000,
+      "attention: The store uses 100% of its 1000 B memory quota. Writes that add data are rejected."
+    ),
+  ])
+  func verdictWarnsAboutQuota(used: UInt64, expected: String) {
+    var nodes = Self.cluster([1, 2, 3]).nodes
+    nodes[1][.memoryQuotaBytes] = 1000
+    nodes[1][.memoryQuotaUsedBytes] = used
+    let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
+    #expect("\(verdict.level.rawValue): \(verdict.finding) \(verdict.outlook)" == expected)
+  }
+
   @Test func verdictReportsHealthAndFaultTolerance() {
     func verdict(_ cluster: ClusterStatus) -> String {
       let verdict = ClusterVerdict(cluster)

@@ -78,6 +78,7 @@ enum CommandExamples {
     ("compact", .compact(Revision(1000))),
     ("machine", .machine(MachineCommand(version: 2, fence: fence, bytes("deposit")))),
     ("compact once", .compactOnce(Revision(1000))),
+    ("configure", .configure(.memoryQuota, 1 << 30)),
     (
       "set user",
       .user(.set(bytes("billing"), [.write(bytes("orders/")), .limit(.requests, 500)]))

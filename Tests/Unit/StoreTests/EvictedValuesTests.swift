@@ -124,6 +124,8 @@ import Testing
         try files.evict(&evicting.state, to: index, chunkSize: chunkSize, all: evictsAll)
         var position: UInt64 = 0
         while !evicting.state.defragmentHistory(from: &position, steps: 7) {}
+        var nextKey: [UInt8]? = []
+        while let key = nextKey { nextKey = evicting.state.defragmentKeys(from: key, steps: 7) }
         if workload.random.chance(1, in: 4) {
           let minSize = workload.random.chance(1, in: 3) ? nil : 3
           evicting.state = try files.load(index, minEvictedSize: minSize)

@@ -150,37 +150,6 @@ import Testing
     #expect((270...285).contains(oldest), "unexpected oldest revision: \(oldest)")
   }
 
-  // Invariants: S5.
-  @Test func historyLimitScalesWithLiveDataSize() throws {
-    var limits = StateLimits()
-    limits.historyBytes = 10_000
-    var driver = Driver(limits: limits)
-    let session = try driver.openSession()
-    let value = [UInt8](repeating: 1, count: 10_000)
-    var sequence: UInt64 = 0
-    func run(_ operation: Operation) throws {
-      sequence += 1
-      _ = try driver.apply(requestID(session, sequence, acked: sequence), .operation(operation))
-    }
-    for _ in 0..<2 {
-      for key in UInt8(0)..<200 { try run(.put(Put(key: [key], value: value))) }
-    }
-    #expect((180_000...201_000).contains(driver.state.keyspace.historyBytes))
-    // Deleting most of the live data lowers the history limit. The excess history is then discarded
-    // incrementally, without further requests.
-    try run(.deleteRange(DeleteRange(KeyRange(from: [1], to: nil))))
-    #expect(driver.state.keyspace.historyBytes > 1_000_000)
-    var entryCount = 0
-    while let deadline = driver.state.nextDeadline, deadline.rawValue <= driver.time {
-      let previousBytes = driver.state.keyspace.historyBytes
-      _ = try driver.apply([UInt8]())
-      #expect(previousBytes - driver.state.keyspace.historyBytes <= 1 << 21)
-      entryCount += 1
-      guard entryCount < 50 else { return #expect(Bool(false), "history compaction stalled") }
-    }
-    #expect(driver.state.keyspace.historyBytes <= 10_000)
-  }
-
   // Invariants: S6.
   @Test func compactionDiscardsLargeValuesIncrementally() throws {
     var driver = Driver()

@@ -146,6 +146,8 @@ import Testing
       .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
       // `PermissionModelTests` and `UserTests` cover the auth errors.
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
+      // `StorageQuotaTests` covers this one.
+      .storageQuotaExceeded,
     ]
     #expect(missed.allSatisfy { coveredElsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")

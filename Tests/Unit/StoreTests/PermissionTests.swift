@@ -88,6 +88,7 @@ extension Reply {
     "unbind prefix": ["admin"],
     "compact": ["write"],
     "compact once": ["write"],
+    "configure": ["admin"],
     "machine": ["write", "lock deploy"],
     "set user": ["admin"],
     "remove user": ["admin"],

@@ -29,6 +29,11 @@ extension Cluster {
     return inspection
   }
 
+  /// Changes a cluster setting, or resets it to its default if `value` is 0.
+  package func configure(_ setting: ClusterSetting, to value: UInt64) async throws {
+    _ = try await run(.configure(setting, value))
+  }
+
   /// Queries every endpoint for its node and cluster status, and merges the responses.
   ///
   /// The client may be able to reach a node that its peers can't. A node's own report takes

@@ -12,7 +12,21 @@ extension Replica {
   /// Whether this node must stop accepting entries until eviction frees memory.
   var isWaitingForMemory: Bool {
     (snapshotScheduler.isSaving || evictor.isMovingValues)
-      && throttle.isOverHardLimit(memoryUsed: state.memoryByteCount, limits: memory)
+      && throttle.isOverHardLimit(memoryUsed: memoryLoad, limits: memory)
+  }
+
+  /// The memory use that drives eviction and throttling.
+  ///
+  /// This is the size of the state or, if the whole process is short of memory, more than any limit.
+  var memoryLoad: Int { memoryPressure == .normal ? state.memoryByteCount : .max / 2 }
+
+  /// Whether values must be evicted right away, because writes are being throttled.
+  var isEvictionUrgent: Bool { throttle.isThrottling(memoryUsed: memoryLoad, limits: memory) }
+
+  /// Adopts the limits and the capacity that follow from the process's memory limit.
+  package mutating func adopt(_ budget: MemoryBudget) {
+    memory = budget.limits
+    capacity.memoryByteCount = budget.quota
   }
 
   /// Runs one step of defragmentation, eviction, and reloading.
@@ -24,7 +38,7 @@ extension Replica {
     if let scan = evictor.nextEvictionScan() { effects.enqueue(.findValues(scan)) }
     // Finish replaying the log before reloading values into memory. Replay is more urgent, because
     // clients can't be served until an entry from the current term is applied.
-    guard evictor.isReadyToReload,
+    guard evictor.isReadyToReload, memoryPressure == .normal,
       consensus.snapshotMetadata(at: applied)?.position.term == consensus.term
     else { return }
     let total = state.memoryByteCount + Int(clamping: state.evictedByteCount)

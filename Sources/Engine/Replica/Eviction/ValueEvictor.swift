@@ -21,7 +21,7 @@ struct ValueEvictor: Sendable {
     case relocating(to: LogIndex)
   }
 
-  /// The number of history entries to defragment per turn, which takes well under a millisecond.
+  /// The number of changes or keys to defragment per turn, which takes well under a millisecond.
   private static let defragmentationSteps = 500
 
   var limits = MemoryLimits()
@@ -33,6 +33,8 @@ struct ValueEvictor: Sendable {
   ///
   /// Defragmentation can overlap the next eviction.
   private var defragmentationCursor: UInt64?
+  /// The next live key to defragment, once the history is done.
+  private var nextKeyToDefragment: [UInt8]?
 
   /// Creates an evictor that reloads values from the given snapshots.
   ///
@@ -44,7 +46,7 @@ struct ValueEvictor: Sendable {
   /// No snapshot may start while values are moving, because saving a snapshot could delete the file
   /// being scanned.
   var isMovingValues: Bool { destination != nil }
-  var isDefragmenting: Bool { defragmentationCursor != nil }
+  var isDefragmenting: Bool { defragmentationCursor != nil || nextKeyToDefragment != nil }
   var isReadyToReload: Bool { !snapshotsToReload.isEmpty && !isScanInFlight }
 
   private var destination: LogIndex? {
@@ -108,15 +110,20 @@ struct ValueEvictor: Sendable {
     if isEvicting { defragmentationCursor = 0 }
   }
 
-  /// Runs one step of defragmentation, which moves history entries out of memory that eviction has
-  /// left mostly empty.
+  /// Runs one step of defragmentation, which moves records out of memory that eviction has left
+  /// mostly empty.
   ///
   /// - Returns: Whether this call finished the defragmentation.
   mutating func defragment(_ state: inout ReplicatedState) -> Bool {
+    if let key = nextKeyToDefragment {
+      nextKeyToDefragment = state.defragmentKeys(from: key, steps: Self.defragmentationSteps)
+      return nextKeyToDefragment == nil
+    }
     guard var cursor = defragmentationCursor else { return false }
     let isDone = state.defragmentHistory(from: &cursor, steps: Self.defragmentationSteps)
     defragmentationCursor = isDone ? nil : cursor
-    return isDone
+    if isDone { nextKeyToDefragment = [] }
+    return false
   }
 
   /// Cancels all jobs because the state was replaced.
@@ -126,6 +133,7 @@ struct ValueEvictor: Sendable {
     phase = .idle
     snapshotsToReload = []
     defragmentationCursor = nil
+    nextKeyToDefragment = nil
   }
 
   private static func oldestFirst(_ snapshots: Set<UInt64>) -> [LogIndex] {

@@ -41,7 +41,13 @@ struct ProposalPipeline: Sendable {
   var hasBatch: Bool { !batch.isEmpty }
   /// Whether the batch has requests that don't have to wait for earlier entries to be applied.
   var hasProposableRequests: Bool {
-    batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
+    batch.hasRenewals || hasBatch && !isThrottled && (batch.nextChunkWork == 0 || availableWork > 0)
+  }
+
+  /// Whether writes are paused, in which case only renewals are proposed.
+  var isThrottled: Bool {
+    get { batch.isThrottled }
+    set { batch.isThrottled = newValue }
   }
   private var availableWork: Int {
     proposedBatches.reduce(Self.unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
@@ -89,6 +95,7 @@ struct ProposalPipeline: Sendable {
   /// Removes all batched requests and returns their waiters.
   mutating func abandonBatch() -> [Waiter] {
     var waiters: [Waiter] = []
+    isThrottled = false
     while hasBatch { waiters += batch.take(maxWork: .max).flatMap(\.waiters) }
     return waiters
   }
@@ -221,6 +228,8 @@ struct OpenBatch: Sendable {
   ///
   /// This flag is set only if the node runs an application-defined state machine.
   var hasAuthChange = false
+  /// Whether all requests except renewals have to wait.
+  var isThrottled = false
 
   var isEmpty: Bool { byteCount == 0 }
   var hasRenewals: Bool { !renewals.waiters.isEmpty }
@@ -233,7 +242,8 @@ struct OpenBatch: Sendable {
   }
 
   private func isUrgent(_ request: borrowing Span<UInt8>) -> Bool {
-    (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
+    (isThrottled || byteCount > LogEntry.payloadLimit
+      || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
       && renewals.bytes.count < LogEntry.payloadLimit / 4
       && Request.isRenewal(request)
   }
@@ -272,7 +282,7 @@ struct OpenBatch: Sendable {
     var takenByteCount = renewals.bytes.count
     renewals = Chunk()
     var (chunkCount, work) = (0, 0)
-    for chunk in chunks {
+    for chunk in chunks where !isThrottled {
       guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit,
         chunk.worstCaseWork == 0 || work < maxWork
       else { break }

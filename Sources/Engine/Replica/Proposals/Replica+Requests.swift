@@ -180,7 +180,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    if let failure = featureLevelError(for: bytes) {
+    if let failure = featureLevelError(for: bytes) ?? memoryError(for: bytes) {
       return respond(waiter, failure, into: &effects)
     }
     guard proposals.hasCapacity(for: bytes) else {

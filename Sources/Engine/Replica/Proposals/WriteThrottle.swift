@@ -29,6 +29,11 @@ struct WriteThrottle: Sendable {
     memoryUsed > throttledRange(limits).upperBound
   }
 
+  /// Returns whether memory use is high enough to slow down writes.
+  func isThrottling(memoryUsed: Int, limits: MemoryLimits) -> Bool {
+    memoryUsed > throttledRange(limits).lowerBound
+  }
+
   /// Pauses after a proposal if memory is full.
   ///
   /// The pause grows as the headroom shrinks.
@@ -48,7 +53,7 @@ struct WriteThrottle: Sendable {
 
   /// Returns the range of memory use from the start of throttling to the hard limit.
   private func throttledRange(_ limits: MemoryLimits) -> Range<Int> {
-    let headroom = max(limits.byteCount / 2, limits.minHeadroom)
+    let headroom = limits.headroom
     let (start, overflow) = max(limits.byteCount, baseline).addingReportingOverflow(headroom)
     return overflow ? Int.max..<Int.max : start..<start + min(headroom, Int.max - start)
   }

@@ -54,21 +54,22 @@ extension Replica {
   }
 
   /// Whether the state exceeds its memory limit.
-  private var isMemoryFull: Bool { state.memoryByteCount > memory.byteCount }
+  private var isMemoryFull: Bool { memoryLoad > memory.byteCount }
 
   private var isSnapshotDue: Bool {
-    snapshotScheduler.isDue(memoryUsed: state.memoryByteCount, limit: memory.byteCount)
+    snapshotScheduler.isDue(memoryUsed: memoryLoad, limit: memory.byteCount)
+      || isEvictionUrgent && snapshotScheduler.hasApplied(byteCount: memory.headroom / 2)
   }
 
   /// Whether the leader has allowed this node to save a snapshot, or the node can't wait any
   /// longer.
   ///
   /// Permission may never arrive if the leader fails or another member's disk stalls. The node
-  /// proceeds anyway once the log reaches three times the snapshot interval or memory exceeds 150%
-  /// of the limit.
+  /// proceeds anyway once the log reaches three times the snapshot interval or memory exceeds the
+  /// limit by its headroom.
   private var canSaveSnapshot: Bool {
     consensus.membership.members.count == 1 || consensus.snapshotWriter == id
-      || state.memoryByteCount - memory.byteCount / 2 > memory.byteCount
+      || memoryLoad - min(memory.byteCount / 2, memory.headroom) > memory.byteCount
       || snapshotScheduler.isOverdue
   }
 

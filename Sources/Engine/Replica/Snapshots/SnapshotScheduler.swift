@@ -51,6 +51,9 @@ struct SnapshotScheduler: Sendable {
     return appliedByteCount >= max(requiredBytes, retryByteCount)
   }
 
+  /// Returns whether at least `byteCount` log bytes have been applied since the last save began.
+  func hasApplied(byteCount: Int) -> Bool { appliedByteCount >= max(byteCount, retryByteCount) }
+
   /// Returns whether a follower's request should start a save now.
   func isRequestDue(now: Instant) -> Bool { isRequested && now >= retryTime }
 

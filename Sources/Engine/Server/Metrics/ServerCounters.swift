@@ -1,7 +1,7 @@
 package import RoostBase
 import RoostCodec
 import RoostRaft
-import RoostReplica
+package import RoostReplica
 package import RoostWire
 
 /// Cumulative connection and traffic counters since startup.
@@ -54,6 +54,18 @@ extension Server {
   /// Records a gauge value measured by the driver.
   package mutating func didMeasure(_ field: StatusField, _ value: UInt64) {
     metrics.setGauge(field, to: value)
+  }
+
+  /// Adopts the process's current memory limit and the pressure that its size implies.
+  package mutating func didMeasureMemory(_ byteCount: Int, of budget: MemoryBudget) {
+    let previous = replica.memoryPressure
+    replica.adopt(budget)
+    replica.memoryPressure = budget.pressure(at: byteCount, after: previous)
+    didMeasure(.memoryLimitBytes, UInt64(budget.processByteCount))
+    guard (previous == .exhausted) != (replica.memoryPressure == .exhausted) else { return }
+    let usage = "the process uses \(byteCount >> 20) of \(budget.processByteCount >> 20) MiB"
+    let action = previous == .exhausted ? "resuming writes" : "rejecting writes that add data"
+    log(.warning, "\(usage) of memory; \(action)")
   }
 
   /// Records the turn's duration and returns the next deadline, or `nil` if the server has stopped.

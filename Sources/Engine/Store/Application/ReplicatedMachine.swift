@@ -83,6 +83,7 @@ extension ReplicatedState {
       throw Failure(.fenced, bytes: fence.lock)
     }
     guard !command.isRejected else { return output.reply(.machine(.decodingFailed)) }
+    try requireStorageSpace()
     let context = MachineContext(index: appliedIndex, time: time, version: level.machine)
     guard let reply = machine?.apply(command.bytes, at: context) else { return }
     output.reply(.machine(reply.sizeChecked))

@@ -99,6 +99,9 @@ extension ReplicatedState {
       record.subjects = acquire.targets.map { Array($0.name.prefix(Self.maxAuditedNameLength)) }
     case .forceRelease(let name), .unbindPrefix(let name): record.subjects = [name]
     case .bindPrefix(let bind): record.subjects = [bind.prefix, bind.lock]
+    case .configure(let setting, let value):
+      guard ClusterSetting.configurable.contains(setting) else { return false }
+      record.subjects = [Array(setting.name.utf8), Array("\(value)".utf8)]
     case .user(.set(let name, let rules)):
       record.subjects = [name] + rules.map { Array("\($0)".utf8) }
     case .user(.remove(let name)): record.subjects = [name]
@@ -115,7 +118,7 @@ extension ReplicatedState {
 extension CommandKind {
   /// Whether the command is audited even when writes aren't.
   var isAdministrative: Bool {
-    self == .forceRelease || self == .bindPrefix || self == .unbindPrefix
+    self == .forceRelease || self == .bindPrefix || self == .unbindPrefix || self == .configure
       || UserChange.kinds.contains(rawValue)
   }
 

@@ -42,6 +42,9 @@ import RoostBase
     headerByteCount + keyByteCount + valueByteCount
   }
 
+  /// Creates a reference to the record that is stored at `start`.
+  init(start: UnsafeRawPointer) { unsafe self.start = start }
+
   /// Writes a record to `slot`, which must be 8-byte aligned and large enough to hold it.
   init(
     at slot: UnsafeMutableRawPointer,

@@ -278,6 +278,14 @@ import Synchronization
     return unsafe segment.pointee.id < firstActiveID && segment.pointee.slotCount > 1
   }
 
+  /// Returns whether the record is in a retired segment that is at least a quarter empty.
+  func isInSparseRetiredSegment(_ record: KeyRecord) -> Bool {
+    // SAFETY: A segment outlives its records.
+    let segment = unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start))
+    return unsafe isInRetiredSegment(record)
+      && 4 * segment.pointee.usedCount <= 3 * segment.pointee.slotCount
+  }
+
   /// Prefetches the next `count` free slots of the most recently used size class.
   func prefetch(_ count: Int) {
     var remaining = count
@@ -327,7 +335,7 @@ import Synchronization
     return unsafe UnsafeMutableRawPointer(segment) + offset
   }
 
-  private func allocateSlot(_ byteCount: Int) -> UnsafeMutableRawPointer {
+  func allocateSlot(_ byteCount: Int) -> UnsafeMutableRawPointer {
     if !reclaimable.isEmpty { reclaimDeferred() }
     guard byteCount <= Self.maxSlotByteCount else {
       let segment = unsafe addSegment(slotByteCount: byteCount, slotCount: 1)

@@ -8,7 +8,7 @@ package struct MemoryLimits: Equatable, Sendable {
   /// The minimum size in bytes of a value that can be evicted.
   ///
   /// Evicting a smaller value would save too little memory.
-  package var minValueSize = 128
+  package var minValueSize = Footprint.minEvictableSize
   /// The space amplification at which the next snapshot is written in full instead of
   /// incrementally.
   ///
@@ -19,6 +19,16 @@ package struct MemoryLimits: Equatable, Sendable {
   ///
   /// Headroom is how much memory usage may grow during an eviction before writes are throttled.
   package var minHeadroom = 16 << 20
+  /// The most headroom that the process has memory for, in bytes.
+  package var maxHeadroom = Int.max
+  /// The backlog of committed but unapplied bytes at which replication to this node pauses.
+  ///
+  /// A backlog can build up while a snapshot loads, for example. Replication resumes at half this
+  /// size.
+  package var maxUnappliedByteCount = 256 << 20
+
+  /// The headroom in bytes.
+  package var headroom: Int { max(min(byteCount / 2, maxHeadroom), minHeadroom) }
 
   package init() {}
 }
@@ -379,9 +389,7 @@ extension MVCCStore {
       guard let old = changes[position].previous, !old.isEvicted else { continue }
       let allocator = tree.uniqueAllocator()
       guard allocator.isInRetiredSegment(old) else { continue }
-      let new = old.withKey { key in
-        old.withValue { value in allocator.make(key, value, old.metadata) }
-      }
+      let new = allocator.make(copyOf: old)
       changes.replacePrevious(at: position, with: new)
       allocator.deallocate(old)
     }
@@ -427,7 +435,6 @@ extension ReplicatedState {
   /// complete.
   package mutating func defragmentHistory(from position: inout UInt64, steps: Int) -> Bool {
     guard let next = keyspace.defragmentHistory(from: position, steps: steps) else {
-      keyspace.tree.uniqueAllocator().releaseIdleSegments()
       return true
     }
     position = next

@@ -23,6 +23,8 @@ struct MVCCStore: Sendable {
   private(set) var hash: UInt64 = 0
   /// The total size of the live keys and values.
   private(set) var liveBytes: UInt64 = 0
+  /// The space that the live keys take up.
+  private(set) var footprint = Footprint()
   /// The approximate overhead of a change, excluding the key and value that it retains.
   static let changeByteCount: UInt64 = 128
   /// The size of the history: a fixed overhead per change, plus the superseded keys and values.
@@ -230,18 +232,22 @@ struct MVCCStore: Sendable {
   ) {
     var hashDelta: UInt64 = 0
     var liveDelta: UInt64 = 0
+    var footprintDelta = Footprint()
     var historyDelta = Self.changeByteCount
     if !record.isTombstone {
       hashDelta &+= record.hash
       liveDelta &+= UInt64(record.byteCount)
+      footprintDelta.add(Footprint(of: record))
     }
     if let previous, !previous.isTombstone {
       hashDelta &-= previous.hash
       liveDelta &-= UInt64(previous.byteCount)
+      footprintDelta.subtract(Footprint(of: previous))
       historyDelta &+= UInt64(previous.byteCount)
     }
     self.hash = isAdded ? self.hash &+ hashDelta : self.hash &- hashDelta
     liveBytes = isAdded ? liveBytes &+ liveDelta : liveBytes &- liveDelta
+    if isAdded { footprint.add(footprintDelta) } else { footprint.subtract(footprintDelta) }
     historyBytes = isAdded ? historyBytes &+ historyDelta : historyBytes &- historyDelta
   }
 
@@ -343,6 +349,7 @@ extension MVCCStore {
     if !record.isTombstone {
       hash &+= record.hash
       liveBytes &+= UInt64(record.byteCount)
+      footprint.add(Footprint(of: record))
     }
     if record.lease != 0 { reattach(from: nil, to: record) }
   }

@@ -46,8 +46,10 @@ extension ReplicatedState {
       commandWork.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
     }
     let start = output.count
+    let (footprint, usage) = (keyspace.footprint, storageUsage)
     do throws(Failure) {
       try run(operation, &context, into: &output)
+      try requireNoGrowth(since: footprint, usage: usage)
       guard output.count - start <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }

@@ -66,6 +66,7 @@ extension ReplicatedState {
     }
     let lifetime = try TimeToLive(milliseconds: ttl)
     let user = try requireCapacity(of: .leases, for: caller)
+    try requireStorageSpace()
     let id = try makeLease(
       ttl: lifetime,
       customID: customID,

@@ -16,7 +16,7 @@ extension ReplicatedState {
     user: UInt64,
     overdraft: Int = 0
   ) -> Failure? {
-    let capacity = resource.capacity(in: limits)
+    let capacity = capacity(of: resource)
     let isFull = quotas.total[resource] - overdraft >= capacity
     guard users.isAuthEnabled else {
       return isFull ? resource.failure(.table, limit: capacity) : nil

@@ -32,7 +32,7 @@ extension ReplicatedState {
     let principal = caller.principal
     if let failure = shortage(of: .oneShots, for: principal, user: user) {
       // A session's window bounds its essential replies, but one-shots need a limit of their own.
-      let overdraft = StateLimits.adminReserve(of: limits.oneShots)
+      let overdraft = StateLimits.adminReserve(of: capacity(of: .oneShots))
       var result = ReplyShortage(failure)
       result.allowsEssentialCommand =
         kind?.isEssential == true
@@ -90,7 +90,9 @@ extension CommandKind {
   /// Whether clients need the command to free resources or to recover from a full reply cache.
   var isEssential: Bool {
     switch self {
-    case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease: true
+    case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease,
+      .configure:
+      true
     default: UserChange.kinds.contains(rawValue)
     }
   }

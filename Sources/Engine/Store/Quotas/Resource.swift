@@ -36,6 +36,20 @@ enum Resource: Int, CaseIterable, Sendable {
     }
   }
 
+  /// The bytes of default memory quota that allow one unit, or `nil` if the quota counts the table.
+  ///
+  /// Each table gets a sixteenth or an eighth of the quota, given the typical size of its elements.
+  var quotaPerUnit: Int? {
+    switch self {
+    case .sessions: 16 * 256
+    case .leases: nil
+    case .locks: 8 * 384
+    case .oneShots: 8 * 128
+    case .oneShotBytes: 16
+    case .storedReplyBytes: 8
+    }
+  }
+
   /// Returns the error for a request that would exceed a limit.
   ///
   /// A full reply cache is always reported as `overloaded`. That code tells clients that the error

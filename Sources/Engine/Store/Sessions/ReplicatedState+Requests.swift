@@ -78,7 +78,7 @@ extension ReplicatedState {
     switch admission {
     case .execute:
       // No quota can be exhausted while all users together are below the default quota.
-      let quota = StateLimits.defaultQuota(of: limits.totalStoredReplyBytes)
+      let quota = StateLimits.defaultQuota(of: capacity(of: .storedReplyBytes))
       if storedReplyBytes >= quota { shortage = replyShortage(for: caller, in: slot) }
     case .rejected(.storedReplyLimit): shortage = ReplyShortage(Failure(.storedReplyLimit))
     case .duplicate: return replayReply(to: caller, into: &output)

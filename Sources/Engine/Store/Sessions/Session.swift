@@ -114,11 +114,11 @@ package struct StateLimits: Hashable, Sendable {
   package var operations = 512
   /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
-  /// The number of revisions to retain regardless of age, subject to ``historyBytes``.
+  /// The number of revisions to retain regardless of age, unless a retention time is configured.
   package var historyRevisions: UInt64 = 10_000
-  /// The minimum time to retain revisions, in nanoseconds, subject to ``historyBytes``.
+  /// The default time to retain revisions, in nanoseconds.
   package var historyAge: UInt64 = 300_000_000_000
-  /// The maximum size of the history in bytes, raised to 10% of the live data if that is larger.
+  /// The maximum size of the history in bytes, until the cluster has a storage quota.
   package var historyBytes: UInt64 = 64 << 20
   /// The default and maximum number of keys per page.
   package var pageKeys = 512

@@ -51,6 +51,7 @@ extension ReplicatedState {
       guard let lock = locks.locks[slot] else { continue }
       restored.restoreLockDelay(lock, for: delay(of: lock))
     }
+    restored.settings = settings
     restored.users = users
     restored.users.shiftExpirations(by: Self.timeJump)
     restored.rebuildQuotas()

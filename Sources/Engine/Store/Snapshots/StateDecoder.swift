@@ -239,6 +239,7 @@ extension ReplicatedState {
     outputHash = header.transcript
     locks.lastToken = header.lastToken
     applyLevelChange(header.level)
+    settings = header.settings
     keyspace = MVCCStore(
       revision: header.revision,
       oldestRevision: header.oldestRevision,

@@ -346,6 +346,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 ///     ...   ``StateLimits`` (8 bytes per limit)
 ///     3     feature level, as a `LevelChange`; defaults to 1 and not held if omitted
 ///     8     compacted revision; defaults to 0 if omitted
+///     ...   ``ClusterSettings``; none are set if omitted
 struct SnapshotHeader {
   var epoch: UInt64
   var time: UInt64
@@ -358,6 +359,7 @@ struct SnapshotHeader {
   var limits: StateLimits
   var level: LevelChange
   var compactedRevision: UInt64
+  var settings: ClusterSettings
 
   init(of state: ReplicatedState) {
     epoch = state.epoch
@@ -371,6 +373,7 @@ struct SnapshotHeader {
     limits = state.limits
     level = LevelChange(state.level, isHeld: state.isLevelHeld)
     compactedRevision = state.keyspace.compactedRevision
+    settings = state.settings
   }
 }
 
@@ -387,6 +390,7 @@ extension SnapshotHeader: WireCodable {
     limits = try StateLimits(decoding: &input)
     level = input.isEmpty ? LevelChange(.first) : try LevelChange(decoding: &input)
     compactedRevision = input.isEmpty ? 0 : try input.read()
+    settings = input.isEmpty ? ClusterSettings() : try ClusterSettings(decoding: &input)
   }
 
   func encode(into output: inout [UInt8]) {
@@ -396,8 +400,10 @@ extension SnapshotHeader: WireCodable {
       output.append(littleEndian: field)
     }
     limits.encode(into: &output)
-    if level != LevelChange(.first) || compactedRevision > 0 { level.encode(into: &output) }
-    if compactedRevision > 0 { output.append(littleEndian: compactedRevision) }
+    let needsRevision = compactedRevision > 0 || settings.hash != 0
+    if level != LevelChange(.first) || needsRevision { level.encode(into: &output) }
+    if needsRevision { output.append(littleEndian: compactedRevision) }
+    if settings.hash != 0 { settings.encode(into: &output) }
   }
 }
 

@@ -15,6 +15,7 @@ struct MetricsPage {
     appendMemberMetrics()
     appendRequestMetrics()
     appendStoreMetrics()
+    appendQuotaMetrics()
     appendClientMetrics()
     appendDiskMetrics()
     appendProcessMetrics()
@@ -239,6 +240,45 @@ struct MetricsPage {
       "state",
       ["held": .heldLocks, "waiting": .waitingAcquires]
     )
+  }
+
+  private mutating func appendQuotaMetrics() {
+    appendLabeledMetric(
+      "roost_quota_bytes",
+      .gauge,
+      "Storage quota in bytes, or 0 if there is none yet.",
+      "resource",
+      ["memory": .memoryQuotaBytes, "disk": .diskQuotaBytes]
+    )
+    appendLabeledMetric(
+      "roost_quota_used_bytes",
+      .gauge,
+      "Data that counts toward the storage quota in bytes.",
+      "resource",
+      ["memory": .memoryQuotaUsedBytes, "disk": .diskQuotaUsedBytes]
+    )
+    appendMetric(
+      "roost_memory_limit_bytes",
+      .gauge,
+      "Memory available to the process.",
+      .memoryLimitBytes
+    )
+    appendMetric(
+      "roost_out_of_memory",
+      .gauge,
+      "1 if the process is so close to its memory limit that writes are rejected, otherwise 0.",
+      .isOutOfMemory
+    )
+    appendMetric("roost_history_bytes", .gauge, "Size of the key history in bytes.", .historyBytes)
+    appendMetric(
+      "roost_history_limit_bytes",
+      .gauge,
+      "Current limit on the size of the key history in bytes.",
+      .historyLimitBytes
+    )
+    guard let window = status.fields[StatusField.historyWindowMilliseconds.rawValue] else { return }
+    appendFamily("roost_history_window_seconds", .gauge, "Age of the oldest retained change.")
+    appendSample("roost_history_window_seconds", Decimal.seconds(window &* 1_000_000))
   }
 
   private mutating func appendClientMetrics() {

@@ -11,7 +11,14 @@ package enum ResourceUsage {
   }
 
   /// The resident set size in bytes, or `nil` if it's unavailable.
-  package static var residentByteCount: UInt64? {
+  package static var residentByteCount: UInt64? { residentMemory?.total }
+
+  /// The resident memory that isn't backed by a file, or `nil` if it's unavailable.
+  ///
+  /// The kernel can't reclaim this memory without swapping.
+  package static var anonymousByteCount: UInt64? { residentMemory.map { $0.total - $0.fileBacked } }
+
+  private static var residentMemory: (total: UInt64, fileBacked: UInt64)? {
     let file = unsafe open("/proc/self/statm", O_RDONLY | O_CLOEXEC)
     guard file >= 0 else { return nil }
     defer { close(file) }
@@ -19,10 +26,13 @@ package enum ResourceUsage {
     // SAFETY: `read` is bounded by the size of the buffer.
     let count = unsafe bytes.withUnsafeMutableBytes { unsafe read(file, $0.baseAddress, $0.count) }
     guard count > 0 else { return nil }
-    // The second field is the number of resident pages.
+    // The second and third fields are the numbers of resident and file-backed pages.
     let fields = String(decoding: bytes[..<count], as: UTF8.self).split(separator: " ")
-    guard fields.count > 1, let pages = UInt64(fields[1]) else { return nil }
-    return pages * UInt64(sysconf(Int32(_SC_PAGESIZE)))
+    guard fields.count > 2, let pages = UInt64(fields[1]), let filePages = UInt64(fields[2]) else {
+      return nil
+    }
+    let pageSize = UInt64(sysconf(Int32(_SC_PAGESIZE)))
+    return (pages * pageSize, min(filePages, pages) * pageSize)
   }
 
   /// The size of physical memory or the cgroup memory limit, whichever is smaller.

@@ -112,6 +112,8 @@ private struct HealthChecks {
       if let finding = fault(of: member) { record(finding) }
     }
     record(divergence)
+    for warning in status.storageWarnings { record(storage(warning)) }
+    for node in status.nodes { if let finding = smallDisk(of: node) { record(finding) } }
     record(frequentElections)
     record(evenVoterCount)
     record(missingEndpoint)
@@ -132,7 +134,9 @@ private struct HealthChecks {
 
   private func availability(_ failures: [ClientError.EndpointFailure]) -> Finding? {
     let verdict = ClusterVerdict(status)
-    guard verdict.level != .healthy, status.divergentNodes.isEmpty else { return nil }
+    guard verdict.level != .healthy, status.divergentNodes.isEmpty,
+      verdict.finding != status.storageWarnings.first?.finding
+    else { return nil }
     let unresponsive = status.unresponsiveMembers.first
     let reason = failures.first { $0.address == unresponsive?.address }?.failure
     return Finding(
@@ -176,6 +180,33 @@ private struct HealthChecks {
       title: "Nodes \(names) have diverged: their states differ at the same applied index.",
       detail: "Preserve their data directories, and replace the diverged node with a new one.",
       hint: target.hint("member replace ID ADDRESS")
+    )
+  }
+
+  private func storage(_ warning: StorageWarning) -> Finding {
+    Finding(
+      title: "\(warning.finding) \(warning.outlook)",
+      detail: warning.setting == .diskQuota
+        ? "Delete keys, or enlarge the disks. The default quota grows with them."
+        : "Delete keys, or give every node more memory. The default quota grows with it.",
+      hint: target.hint("settings")
+    )
+  }
+
+  /// Reports a node that will run out of disk space before the rest of the cluster does.
+  private func smallDisk(of node: NodeStatus) -> Finding? {
+    let (supported, used) = (node[.supportedDiskQuotaBytes], node[.diskQuotaUsedBytes])
+    guard supported > 0, supported < node[.diskQuotaBytes] / 16 * 15,
+      used / StorageWarning.percentage >= supported / 100
+    else { return nil }
+    return Finding(
+      title: """
+        Node \(node.node)'s disk has room for about \(HumanFormat.bytes(supported)) of data, and \
+        the store has \(HumanFormat.bytes(used)).
+        """,
+      detail:
+        "Enlarge its disk or lower the disk quota. It stops replicating if its disk fills up.",
+      hint: target.hint("settings")
     )
   }
 

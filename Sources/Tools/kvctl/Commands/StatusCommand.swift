@@ -130,6 +130,12 @@ enum StatusCommand {
 
   private static func printTotals(_ status: ClusterStatus) {
     guard let node = status.leader ?? status.nodes.first else { return }
+    defer {
+      let headline = ClusterVerdict(status).finding
+      for warning in status.storageWarnings where warning.finding != headline {
+        Output.line("\(warning.finding) \(warning.outlook)")
+      }
+    }
     let heldCount = node[.heldLocks]
     let locks = "\(HumanFormat.count(heldCount)) \(heldCount == 1 ? "lock" : "locks") held"
     Output.line(

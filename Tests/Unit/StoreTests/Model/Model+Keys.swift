@@ -450,10 +450,7 @@ extension Model {
     }
   }
 
-  var isHistoryOverLimit: Bool {
-    let liveBytes = keys(in: .all).reduce(0) { $0 + $1.key.count + $1.value.count }
-    return historyBytes > max(limits.historyBytes, UInt64(liveBytes / 10))
-  }
+  var isHistoryOverLimit: Bool { historyBytes > limits.historyBytes }
 
   private var historyBytes: UInt64 {
     log[discardedCount...].reduce(0) { sum, change in

@@ -1,0 +1,96 @@
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostReports
+import RoostWire
+
+/// Implements `kvctl settings`.
+enum SettingsCommand {
+  static let command = CLICommand(
+    name: "settings",
+    aliases: ["quota"],
+    summary: "Show or change the storage quotas and history retention",
+    argumentKinds: [.oneOf(["set", "reset"]), .oneOf(names), .other],
+    help: """
+      usage: kvctl settings                  Show each setting and how much is in use
+             kvctl settings set NAME VALUE   Change a setting for the whole cluster
+             kvctl settings reset NAME       Return a setting to its default
+
+      memory-quota       Keys and small values, which can't be evicted from memory
+                         (default: derived from the smallest voter's memory)
+      disk-quota         All keys and values (default: derived from the disk sizes)
+      history-retention  Time to keep old revisions (default: 5m)
+      history-size       Size of old revisions (default: 1/4 of the smaller quota)
+
+      At a quota, writes that add data fail until keys are deleted. For
+      history-retention, USED is the time for which history is currently available.
+      Changing a setting requires the admin permission.
+      """,
+    run: run
+  )
+
+  private static let names = ClusterSetting.configurable.map(\.name)
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let target = try Target(&arguments)
+    let change = arguments.hasPositional ? try parseChange(&arguments) : nil
+    try arguments.finish()
+    return await target.run { (cluster) async throws in
+      if let change { try await cluster.configure(change.setting, to: change.value) }
+      // A read reports missing permissions or a missing quorum with the usual errors.
+      _ = try await cluster.inspect(.locks(from: [], limit: 1))
+      let response = await cluster.status()
+      guard let status = response.status, let node = status.newestNode else {
+        return target.report(.unreachable(response.failures))
+      }
+      printSettings(of: node, target.format)
+      if let change, change.value > 0 { warnIfUnsupported(change.setting, change.value, status) }
+      return ExitCode.success
+    }
+  }
+
+  private static func parseChange(
+    _ arguments: inout Arguments
+  ) throws(UsageError) -> (setting: ClusterSetting, value: UInt64) {
+    let action = try arguments.nextValue("the subcommand").choice(of: ["set", "reset"])
+    let name = try arguments.nextValue("NAME").choice(of: names)
+    let setting = ClusterSetting.configurable[names.firstIndex(of: name) ?? 0]
+    guard action == "set" else { return (setting, 0) }
+    let value = try arguments.nextValue(name)
+    guard setting == .historyRetention else {
+      return (setting, UInt64(try value.size(in: 64 << 10...1 << 50, defaultUnit: nil)))
+    }
+    let range = Duration.seconds(1)...Duration.milliseconds(setting.maxValue)
+    return (setting, try value.duration(in: range, defaultUnit: nil).wholeNanoseconds / 1_000_000)
+  }
+
+  private static func printSettings(of node: NodeStatus, _ format: Format) {
+    var rows = Rows(["SETTING", "VALUE", "USED", "SOURCE"], format)
+    for (setting, json) in zip(ClusterSetting.configurable, JSONReport.settings(of: node)) {
+      let (value, used) = (node[setting.statusField], node[JSONReport.usageField(of: setting)])
+      let isTime = setting == .historyRetention
+      let amounts: [Field] = [value, used].map { isTime ? .time($0 &* 1_000_000) : .size($0) }
+      let source = node.isConfigured(setting) ? "configured" : "default"
+      rows.add([.text(setting.name)] + amounts + [.text(source)], json)
+    }
+    rows.finish("settings")
+  }
+
+  private static func warnIfUnsupported(
+    _ setting: ClusterSetting,
+    _ value: UInt64,
+    _ status: ClusterStatus
+  ) {
+    for node in status.nodes {
+      let supported =
+        switch setting {
+        case .memoryQuota: node[.memoryLimitBytes] / 2
+        case .diskQuota: node[.supportedDiskQuotaBytes]
+        default: UInt64.max
+        }
+      guard supported > 0, value > supported else { continue }
+      let resource = setting == .memoryQuota ? "memory" : "disk space"
+      Diagnostic.note("node \(node.node) may run out of \(resource) before this quota is reached")
+    }
+  }
+}
