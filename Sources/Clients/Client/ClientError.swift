@@ -78,6 +78,10 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     case futureRevision
     /// The lease has expired or doesn't exist.
     case leaseNotFound
+    /// A stored value is corrupt, and no reachable member has an intact copy.
+    ///
+    /// The key can still be overwritten or deleted.
+    case valueCorrupt
 
     // Lock errors.
 
@@ -264,6 +268,7 @@ extension ClientError.Code {
     case .lockAlreadyHeld: self = .lockAlreadyHeld
     case .lockModeMismatch: self = .lockModeMismatch
     case .lockRevoked: self = .lockRevoked
+    case .valueCorrupt: self = .valueCorrupt
     case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale: self = .noQuorum

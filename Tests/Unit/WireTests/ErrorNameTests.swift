@@ -17,6 +17,7 @@ import Testing
     108=wrongCluster 109=versionMismatch 110=busy 111=notMember 112=membershipChangeInProgress
     113=membershipVersionMismatch 114=wouldLoseQuorum 115=memberInUse 116=invalidMembership
     117=noTransferTarget 118=memberUpgradeRequired 119=rateLimited 120=outOfMemory
+    121=valueCorrupt
     """
 
   @Test func namesAndNumbersAreStable() {

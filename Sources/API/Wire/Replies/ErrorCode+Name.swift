@@ -65,6 +65,7 @@ extension ErrorCode: CustomStringConvertible {
     case .memberUpgradeRequired: "memberUpgradeRequired"
     case .rateLimited: "rateLimited"
     case .outOfMemory: "outOfMemory"
+    case .valueCorrupt: "valueCorrupt"
     }
   }
 

@@ -68,6 +68,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case memberUpgradeRequired = 118
   case rateLimited = 119
   case outOfMemory = 120
+  case valueCorrupt = 121
 }
 
 extension ErrorCode {
@@ -157,6 +158,7 @@ extension ErrorCode {
       "a member's version is too old for this request; upgrade that member first"
     case .rateLimited: "rate limit exceeded; retry later"
     case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
+    case .valueCorrupt: "a stored value is corrupt and hasn't been repaired; see the node's log"
     }
   }
 }

@@ -158,7 +158,7 @@ extension ErrorCode {
     switch self {
     case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
       .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead, .sessionExpired, .notAuthenticated,
-      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory:
+      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .valueCorrupt:
       true
     default: false
     }

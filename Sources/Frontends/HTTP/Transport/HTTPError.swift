@@ -130,7 +130,7 @@ extension ErrorCode {
     case .tooManySessions, .overloaded, .limitReached, .storedReplyLimit, .windowExceeded,
       .notLeader, .noQuorum, .shuttingDown, .replicaTooStale, .diverged, .busy, .notMember,
       .wrongCluster,
-      .versionMismatch, .oneShotTooFarAhead:
+      .versionMismatch, .oneShotTooFarAhead, .valueCorrupt:
       .unavailable
     case .malformed, .unsupported, .sessionRequired, .invalidTTL, .tooManyOperations,
       .nestedTooDeep, .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum,
