@@ -117,6 +117,8 @@ package enum RecoveryFinding: Equatable, Sendable {
   case missingTail(Corruption)
   /// A snapshot is corrupt, so the node falls back to an older one or needs one from the leader.
   case corruptSnapshot(Corruption)
+  /// A file that holds only values is damaged, so those values must be fetched from a peer.
+  case corruptValues(Corruption)
   /// Redundant or unused data is corrupt.
   case harmlessCorruption(Corruption)
 }
@@ -146,6 +148,12 @@ extension RecoveryFinding: CustomStringConvertible {
       """
     case .corruptSnapshot(let corruption):
       "ignoring corrupt snapshot: \(corruption)"
+    case .corruptValues(let corruption):
+      """
+      \(corruption). All keys are intact, and damaged values will be fetched from the other \
+      members. Without an intact copy, reading them fails. If the file is missing, put it back and \
+      restart; nothing has been deleted
+      """
     case .harmlessCorruption(let corruption):
       "harmless corruption: \(corruption)"
     }

@@ -25,8 +25,9 @@ package struct JournalSettings: Equatable, Sendable {
   package var snapshotChunkByteCount = 262_144
   /// The minimum state size, in bytes, at which a snapshot also gets a key index.
   ///
-  /// The index is discarded if it exceeds `maxKeyIndexPercentage` of the snapshot's size.
-  package var keyIndexThreshold = 64 << 20
+  /// The index speeds up startup and lets a node start when values in the snapshot are corrupt.
+  /// It is discarded if it exceeds `maxKeyIndexPercentage` of the snapshot's size.
+  package var keyIndexThreshold = 1 << 20
   package var maxKeyIndexPercentage = 50
   /// Whether obsolete segments and snapshots are moved to the ``Archive`` instead of deleted.
   package var archivesLog = false

@@ -230,7 +230,7 @@ extension Consensus {
       handleSnapshotChunk(chunk, from: sender, now: now, into: &effects)
     case .snapshotReceived(let receipt):
       handleSnapshotReceipt(receipt, from: sender, now: now, into: &effects)
-    case .newerTerm, .stateCheck:
+    case .newerTerm, .stateCheck, .valueRepair:
       break
     }
   }
@@ -330,6 +330,12 @@ extension Consensus {
     send(.stateCheck(check), to: recipient, into: &effects)
   }
 
+  /// Sends a value repair message, which is valid in any term and between any two members.
+  package func sendValueRepair(_ bytes: [UInt8], to recipient: NodeID, into effects: inout Effects)
+  {
+    send(.valueRepair(bytes), to: recipient, into: &effects)
+  }
+
   /// Returns whether `message` has the current term and comes from an expected sender.
   ///
   /// The leader expects messages from any member. Other nodes expect them only from the leader.
@@ -352,7 +358,7 @@ extension Message {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
     case .stateCheck(let check): check.step == .response
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
-      .readRequest, .readReply, .readRejected:
+      .readRequest, .readReply, .readRejected, .valueRepair:
       false
     }
   }

@@ -21,6 +21,8 @@ struct EntryApplier: Sendable {
   var isAwaitingSnapshot: Bool { pendingSnapshot != nil }
   /// The entry that has been started but not finished, if any.
   var currentEntry: LogEntry? { partialEntry?.entry }
+  /// The corrupt values that stopped the last step, of which the entry certainly needs the first.
+  var corruptValues: [ValueID] { partialEntry?.progress.corruptValues ?? [] }
   /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
   var hashBeforeCurrentEntry: UInt64? { partialEntry?.previousHash }
 

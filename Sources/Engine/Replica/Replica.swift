@@ -71,6 +71,7 @@ package struct Replica: Sendable {
   var quotaReview = QuotaReview()
   /// The queries waiting for evicted values to be read from disk.
   var coldQueries = ColdQueries()
+  var valueRepair = ValueRepair()
   var leaderTracker: LeaderTracker
   #if INJECTED_BUGS
   var injectedBug: ReplicaBug?
@@ -132,10 +133,9 @@ package struct Replica: Sendable {
   /// The latest time at which to call ``tick(now:)`` and ``finishTurn(now:into:)``.
   package var nextDeadline: Instant {
     // Unapplied entries and undelivered watch events can be processed immediately.
-    let canApply = applier.canApply && !coldQueries.isEntryBlocked
-    let hasWork = canApply || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
+    let hasWork = canApplyEntries || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
-    let next = min(consensus.nextDeadline, forwards.nextExpiry)
+    let next = min(consensus.nextDeadline, forwards.nextExpiry, valueRepair.nextDeadline)
     guard proposals.hasBatch, consensus.isLeader else { return next }
     if let resumeTime = throttle.pausedUntil { return min(next, resumeTime) }
     // If Raft rejected the previous batch, no write completion will start the next turn.
@@ -150,6 +150,10 @@ package struct Replica: Sendable {
 
   /// Handles a Raft message from a member.
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
+    if case .valueRepair(let bytes) = message.body {
+      guard consensus.membership.contains(member, message.incarnation) else { return }
+      return handleValueRepair(bytes, from: member)
+    }
     // Dropping the chunk during backoff is safe because the leader will resend the snapshot.
     if case .snapshotChunk = message.body, now < snapshotBackoff.retryAt { return }
     if case .append(let request) = message.body, proposesUnsupportedLevel(request) { return }
@@ -171,6 +175,7 @@ package struct Replica: Sendable {
   /// ``applyCommitted(now:budget:into:)``, so that I/O overlaps with applying entries.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     applyInjectedBug()
+    advanceRepair(now: now, into: &effects)
     let retainedBytes = min(
       snapshotScheduler.threshold,
       Self.retainedByteCount,
@@ -320,7 +325,8 @@ package struct Replica: Sendable {
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
-    guard isDue || consensus.needsEntryForSnapshot else { return }
+    guard isDue || consensus.needsEntryForSnapshot || valueRepair.needsEntry else { return }
+    valueRepair.needsEntry = false
     guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
     proposals.didPropose(OpenBatch.Chunk(), at: position)
   }
@@ -340,9 +346,14 @@ package struct Replica: Sendable {
 
   // MARK: Applying
 
+  /// Whether a committed entry is ready and isn't waiting for an evicted value.
+  private var canApplyEntries: Bool {
+    applier.canApply && !coldQueries.isEntryBlocked && valueRepair.queue.blockingValue == nil
+  }
+
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
     defer { recordPendingStateHash() }
-    while applier.canApply, !coldQueries.isEntryBlocked, !budget.isExhausted {
+    while canApplyEntries, !budget.isExhausted {
       recordPendingStateHash()
       let resumedEntry = applier.currentEntry
       guard let entry = resumedEntry ?? prepareNextEntry(into: &effects) else { return }
@@ -357,7 +368,11 @@ package struct Replica: Sendable {
       routeReplies(to: entry, isFinished: isFinished, into: &effects)
       if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
       emitAuditRecords(of: entry, isFinished: isFinished, into: &effects)
-      guard isFinished else { return }
+      guard isFinished else {
+        awaitRepair(of: applier.corruptValues)
+        if let value = applier.corruptValues.first { valueRepair.queue.blockEntry(on: value) }
+        return
+      }
       snapshotScheduler.didApply(byteCount: entry.byteCount)
       // Snapshots and backups need a turn that ends between two entries.
       if resumedEntry != nil { budget.spent = max(budget.spent, budget.limit) }
@@ -572,6 +587,7 @@ package struct Replica: Sendable {
     status[.isOutOfMemory] = memoryPressure == .exhausted ? 1 : 0
     status[.supportedDiskQuotaBytes] = capacity.diskByteCount
     state.describeStorage(in: &status)
+    status[.corruptValues] = UInt64(corruptValueCount)
     status[.sessions] = sizes.sessions
     let acquires = state.lockRequestCounts
     status[.heldLocks] = UInt64(acquires.holding)

@@ -81,9 +81,16 @@ extension Replica {
       consensus.didPersist(through: ticket, now: now, into: &raftEffects)
     case .saved(let snapshot, let isSelfContained):
       didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
-    case .saveFailed: snapshotScheduler.didFailToSave()
+    case .saveFailed:
+      snapshotScheduler.didFailToSave()
+      scheduleRepair(of: valueRepair.foundBySave?.values ?? [])
     case .foundValues(let result, let request): evictor.didScan(result, for: request, in: &state)
-    case .readValues(let read): coldQueries.didRead(read.query)
+    case .readValues(let read):
+      if let member = read.member {
+        valueRepair.didRead(for: member)
+      } else {
+        coldQueries.didRead(read.query)
+      }
     case .readEntries(let read, let entries):
       consensus.didReadEntries(read, result: entries, now: now, into: &raftEffects)
     case .read(let read, let bytes):

@@ -21,6 +21,8 @@ struct Backups: Sendable {
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: SnapshotStream
+    /// The corrupt values that made the stream fail.
+    let corruptValues: CorruptValueSet
     /// The most recent chunk, cached in case the client retries.
     var lastChunk: [UInt8] = []
     var lastOffset: UInt64 = 0
@@ -31,8 +33,20 @@ struct Backups: Sendable {
 
   var hasCapacity: Bool { activeBackups.count < Self.maxConcurrentBackups }
 
-  mutating func begin(_ id: UInt64, _ stream: SnapshotStream, now: Instant) {
-    activeBackups.append(ActiveBackup(id: id, stream: stream, lastUsedAt: now))
+  mutating func begin(
+    _ id: UInt64,
+    _ stream: SnapshotStream,
+    corruptValues: CorruptValueSet,
+    now: Instant
+  ) {
+    activeBackups.append(
+      ActiveBackup(id: id, stream: stream, corruptValues: corruptValues, lastUsedAt: now)
+    )
+  }
+
+  /// Returns the set to which a backup adds the corrupt values that it finds.
+  func corruptValues(of id: UInt64) -> CorruptValueSet? {
+    activeBackups.first { $0.id == id }?.corruptValues
   }
 
   /// Returns the chunk at `offset`, or `nil` if the backup is unknown or the offset is unexpected.
@@ -44,8 +58,8 @@ struct Backups: Sendable {
       activeBackups[index].lastOffset = offset
       activeBackups[index].lastChunk = activeBackups[index].stream.next()
       if activeBackups[index].stream.failure != nil {
-        activeBackups.remove(at: index)
-        return .failure(Failure(.unsupported))
+        let hasCorruptValues = !activeBackups.remove(at: index).corruptValues.isEmpty
+        return .failure(Failure(hasCorruptValues ? .valueCorrupt : .unsupported))
       }
     }
     return .part(
@@ -74,8 +88,10 @@ extension Server {
       guard backups.hasCapacity else { return effects.reply(Failure(.busy), to: client) }
       replica.requestCopy(for: client, into: &effects)
     case .part(let id, let offset):
+      let corruptValues = backups.corruptValues(of: id)
       // The backup may have expired or been lost in a restart.
       let reply = backups.part(of: id, from: offset, now: now)
+      replica.scheduleRepair(of: corruptValues?.values ?? [])
       sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
     case .end(let id):
       backups.end(id)
@@ -95,9 +111,9 @@ extension Server {
       let stream = SnapshotStream(
         SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
         of: settings.cluster,
-        from: StateSource(encoder: StateEncoder(of: copy.state))
+        from: StateSource(encoder: StateEncoder(of: copy.state, reportingTo: copy.corruptValues))
       )
-      backups.begin(id, stream, now: now)
+      backups.begin(id, stream, corruptValues: copy.corruptValues, now: now)
       let start = BackupStart(
         id: id,
         revision: copy.state.revision,

@@ -173,7 +173,9 @@ package struct SurvivingMember: Sendable {
       if let reason = state.incompatibility(with: payload, at: entry.index) {
         throw .unusableState(reason)
       }
-      state.replay(payload, at: entry.index, time: entry.time)
+      guard state.replay(payload, at: entry.index, time: entry.time) else {
+        throw .unusableState("entry \(entry.index) needs a value that is corrupt or unreadable")
+      }
       last = entry.position
     }
     identity = inspection.identity
@@ -184,7 +186,7 @@ package struct SurvivingMember: Sendable {
     let isCorrupt = recovered.findings.contains { finding in
       switch finding {
       case .corruptLog, .incompleteLog, .missingTail: true
-      case .tornTail, .corruptSnapshot, .harmlessCorruption: false
+      case .tornTail, .corruptSnapshot, .corruptValues, .harmlessCorruption: false
       }
     }
     isTruncated = isCorrupt && !reachedEndTime

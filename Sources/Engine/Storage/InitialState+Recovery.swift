@@ -38,5 +38,6 @@ extension Replica {
       isSelfContained: snapshot.isSelfContained,
       appliedByteCount: recovered.appliedLog?.byteCount ?? 0
     )
+    for case .corruptValues in recovered.findings { checkEvictedValues() }
   }
 }

@@ -20,6 +20,8 @@ package final class Storage {
   private var valueReads: [UInt64: ValueRead] = [:]
   /// The index of a snapshot whose file was rewritten, which changed the offsets of its values.
   private var rewrittenSnapshot: LogIndex?
+  /// The value to which `rewrittenSnapshot` reverts if the current save is aborted.
+  private var rewrittenBeforeSave: LogIndex?
   private var results: [StorageCompletion] = []
   private var hadDiskSpace = true
   /// In-flight snapshot reads for other members, keyed by tag.
@@ -37,11 +39,6 @@ package final class Storage {
 
   /// Whether there are no outstanding log writes or undelivered results.
   package var isIdle: Bool { journal.isIdle && results.isEmpty }
-
-  /// A description of any corrupt evicted value read since startup.
-  ///
-  /// If this is set, the node exits the next time it polls storage, before it sends any output.
-  package var corruption: String? { loader.fault.reason }
 
   /// Starts a request, whose result is returned by a later call to ``takeResults()``.
   package func perform(_ request: StorageRequest) {
@@ -89,17 +86,12 @@ package final class Storage {
 
   /// Removes and returns the completions since the last call.
   ///
-  /// Throws after a failed write, fsync, or load, or if a value is corrupt. The process must then
-  /// exit and recover from disk.
+  /// Throws after a failed write, fsync, or load. The process must then exit and recover from disk.
   package func takeResults() throws(StorageFailure) -> [StorageCompletion] {
     while let state = statesToFree.popLast() { journal.free(state) }
     let report = journal.poll()
     if let failure = report.failure {
       throw StorageFailure(description: "cannot write the log: \(failure)")
-    }
-    if let reason = corruption {
-      journal.invalidateKeyIndex()
-      throw StorageFailure(description: "\(reason); restart the node to verify all files")
     }
     if let failure = report.loadFailure {
       throw StorageFailure(description: "cannot load the state: \(failure)")
@@ -121,7 +113,10 @@ package final class Storage {
     }
     for (tag, work) in report.finishedJobs { didFinish(work, tag) }
     if let failure = report.snapshotFailure { results.append(.saveFailed(reason: "\(failure)")) }
-    if let failure = report.snapshotAbortReason { results.append(.saveFailed(reason: failure)) }
+    if let failure = report.snapshotAbortReason {
+      rewrittenSnapshot = rewrittenBeforeSave
+      results.append(.saveFailed(reason: failure))
+    }
     if let snapshot = report.receivedSnapshot { results.append(.received(snapshot.descriptor)) }
     if let descriptor = report.rejectedSnapshot {
       let reason = report.rejectionReason.map { "\($0)" } ?? "the received data is corrupt"
@@ -150,8 +145,6 @@ package struct StateLoader: Sendable {
   private let machine: any ReplicatedMachine
   /// The limits that determine when values are evicted to snapshot files.
   fileprivate let memoryLimits: MemoryLimits
-  /// The shared record of errors from reading evicted values.
-  fileprivate let fault = ValueFault()
 
   /// The changes to report while replaying the log at startup, and the first entry to report.
   package var audit = (level: AuditLevel.off, firstIndex: LogIndex.zero)
@@ -190,15 +183,18 @@ package struct StateLoader: Sendable {
       wasMoved: wasMoved,
       load: { reader throws(JournalError) in state = try load(&reader) },
       apply: { entry in
-        // Leave the remaining entries to the running node, which can check feature levels and evict
-        // values to free memory.
+        // Leave the remaining entries to the running node, which can check feature levels, evict
+        // values to free memory, and repair corrupt values.
         guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memoryLimits.byteCount,
-          state?.incompatibility(with: entry.requests, at: entry.index) == nil
+          state?.incompatibility(with: entry.requests, at: entry.index) == nil,
+          state?.prepareToReplay(entry.requests) == true
         else {
           return false
         }
         let level = entry.index >= audit.firstIndex ? audit.level : .off
-        state?.replay(entry.requests, at: entry.index, time: entry.time, auditing: level, record)
+        let (batch, time) = (entry.requests, entry.time)
+        let isApplied = state?.replay(batch, at: entry.index, time: time, auditing: level, record)
+        precondition(isApplied == true, "entry needs a value that wasn't verified first")
         if level != .off, let change = entry.auditRecord { record(change) }
         return true
       }
@@ -235,7 +231,7 @@ package struct StateLoader: Sendable {
   }
 
   fileprivate func makeSink() -> StateSink {
-    StateSink(machine: machine, fault: fault, memoryLimits: memoryLimits)
+    StateSink(machine: machine, memoryLimits: memoryLimits)
   }
 }
 
@@ -246,6 +242,7 @@ extension Storage {
   /// Unless the snapshot must be self-contained, it refers to evicted values in earlier snapshots
   /// instead of copying them.
   private func save(_ snapshot: SnapshotToSave) {
+    rewrittenBeforeSave = rewrittenSnapshot
     if journal.newestSnapshot?.header.index == snapshot.mark.index {
       rewrittenSnapshot = snapshot.mark.index
     }
@@ -260,7 +257,11 @@ extension Storage {
     )
     let byteCount = snapshot.state.memoryByteCount + Int(snapshot.state.evictedByteCount)
     var source = StateSource(
-      encoder: StateEncoder(of: snapshot.state, basedOn: Set(baseSnapshots.map(\.index)))
+      encoder: StateEncoder(
+        of: snapshot.state,
+        basedOn: Set(baseSnapshots.map(\.index)),
+        reportingTo: snapshot.corruptValues
+      )
     )
     if byteCount >= journal.settings.keyIndexThreshold {
       source.keyIndex = KeyIndexEncoder(
@@ -292,7 +293,7 @@ extension Storage {
     if let values = job.takeValues(), let payload = job.payload {
       result = ValueScanResult(
         values: values,
-        file: Self.valueFile(payload, loader.fault),
+        file: Self.valueFile(payload),
         isLast: job.isFinished
       )
     }
@@ -300,11 +301,8 @@ extension Storage {
     valueScan = job.isFinished ? nil : job
   }
 
-  fileprivate static func valueFile(
-    _ payload: SnapshotFilePayload,
-    _ fault: ValueFault
-  ) -> ValueFile {
-    ValueFile(byteCount: payload.byteCount, fault: fault) { offset, byteCount, blocking in
+  fileprivate static func valueFile(_ payload: SnapshotFilePayload) -> ValueFile {
+    ValueFile(byteCount: payload.byteCount) { offset, byteCount, blocking in
       payload.read(at: offset, byteCount: byteCount, blocking: blocking)
     }
   }
@@ -322,19 +320,12 @@ private struct FetchValuesJob: DiskWork {
 
 /// A sink that decodes snapshot chunks into a replicated state.
 struct StateSink: SnapshotSink {
-  private let fault: ValueFault
   private let memoryLimits: MemoryLimits
   private var decoder: RoostStore.StateDecoder
   /// The decoded state, or `nil` until `finish()` succeeds.
   private(set) var state: ReplicatedState?
 
-  /// Creates a sink whose state reports corrupt evicted values to `fault`.
-  init(
-    machine: any ReplicatedMachine,
-    fault: ValueFault = ValueFault(),
-    memoryLimits: MemoryLimits = MemoryLimits()
-  ) {
-    self.fault = fault
+  init(machine: any ReplicatedMachine, memoryLimits: MemoryLimits = MemoryLimits()) {
     self.memoryLimits = memoryLimits
     decoder = RoostStore.StateDecoder(machine: machine)
   }
@@ -345,11 +336,13 @@ struct StateSink: SnapshotSink {
     let byteCount = fileSet.files.values.reduce(0) { $0 + $1.byteCount }
     let keepsValuesOnDisk = fileSet.primaryIndex == nil || byteCount > memoryLimits.byteCount
     let minEvictedSize = keepsValuesOnDisk ? memoryLimits.minValueSize : nil
-    guard fileSet.files.count > 1 || minEvictedSize != nil else { return }
+    guard fileSet.files.count > 1 || minEvictedSize != nil || fileSet.toleratesCorruptValues
+    else { return }
     decoder.values = SnapshotValues(
       of: fileSet.primaryIndex,
-      in: fileSet.files.mapValues { Storage.valueFile($0, fault) },
-      minEvictedSize: minEvictedSize
+      in: fileSet.files.mapValues { Storage.valueFile($0) },
+      minEvictedSize: minEvictedSize,
+      toleratesCorruption: fileSet.toleratesCorruptValues
     )
   }
 

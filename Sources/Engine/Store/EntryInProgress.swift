@@ -14,6 +14,10 @@ package struct EntryInProgress: Sendable {
   let initialWrittenBytes: UInt64
   /// The number of keys removed by incremental range deletions.
   var deletedCount = 0
+  /// The values that stopped the last step with ``ApplyProgress/blocked``.
+  ///
+  /// The request certainly needs the first one.
+  package fileprivate(set) var corruptValues: [ValueID] = []
 
   /// Adds the output that was appended after `start` to the checksums.
   fileprivate mutating func addToChecksums(_ output: AppliedOutput, from start: AppliedOutput.Mark)
@@ -36,6 +40,10 @@ package enum ApplyProgress: Sendable {
   ///
   /// Until the next step, which starts to remove keys, reads may use a copy of the state.
   case deleting
+  /// The entry paused before a request that needs a corrupt evicted value.
+  ///
+  /// Reads may use the state. The entry can resume once the value is repaired.
+  case blocked
 }
 
 /// An incremental deletion of every key in a range, which costs one step per key.
@@ -111,6 +119,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) -> ApplyProgress {
     let start = output.mark
+    entry.corruptValues = []
     let progress = applyRequests(of: &entry, budget: &budget, into: &output)
     entry.addToChecksums(output, from: start)
     if progress == .finished { finish(entry, budget: &budget) }
@@ -129,6 +138,7 @@ extension ReplicatedState {
       if entry.offset >= entry.nextPrefetchOffset {
         entry.nextPrefetchOffset = prefetch(in: entry.payload, from: entry.offset)
       }
+      let requestOffset = entry.offset
       guard let request = Self.nextRequest(in: entry.payload, at: &entry.offset) else {
         output.fail(.malformed)
         output.endReply()
@@ -136,12 +146,38 @@ extension ReplicatedState {
       }
       let replyStart = output.replyBytes.count
       commandWork = .unlimited
-      apply(entry.payload, request, into: &output)
+      if keyspace.evictedValues.isEmpty {
+        apply(entry.payload, request, into: &output)
+      } else if !applyIfValuesAreIntact(request, of: &entry, into: &output) {
+        entry.offset = requestOffset
+        return .blocked
+      }
       budget.charge(requests: 1)
       budget.charge(bytes: request.count + output.replyBytes.count - replyStart + commandWork.spent)
     }
     applyInjectedBugAfterEntry(into: &output)
     return .finished
+  }
+
+  /// Applies a request, or changes nothing and returns `false` if it needs a corrupt value.
+  private mutating func applyIfValuesAreIntact(
+    _ request: Range<Int>,
+    of entry: inout EntryInProgress,
+    into output: inout AppliedOutput
+  ) -> Bool {
+    let entryCache = keyspace.evictedValues.cache
+    defer { keyspace.evictedValues.cache = entryCache }
+    let corruptValues = cacheValues(readBy: entry.payload.span.extracting(request))
+    guard corruptValues.isEmpty else {
+      entry.corruptValues = corruptValues
+      return false
+    }
+    apply(entry.payload, request, into: &output)
+    precondition(
+      keyspace.evictedValues.cache == nil || keyspace.evictedValues.corruptValues.isEmpty,
+      "request read an evicted value that wasn't verified first"
+    )
+    return true
   }
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {

@@ -110,7 +110,7 @@ package struct ReplicatedState: Sendable {
   /// Applies a committed entry, which contains a timestamp and zero or more requests.
   ///
   /// Every request gets exactly one reply, in order. A malformed request gets the same error on
-  /// every replica.
+  /// every replica. The entry must not need a corrupt evicted value.
   ///
   /// - Parameters:
   ///   - payload: Length-prefixed requests, as encoded by `RequestBatch`.
@@ -125,17 +125,23 @@ package struct ReplicatedState: Sendable {
   ) {
     var entry = begin(payload, at: index, time: timestamp, into: &output)
     var budget = WorkBudget.unlimited
-    while resume(with: &entry, budget: &budget, into: &output) != .finished {}
+    while resume(with: &entry, budget: &budget, into: &output) != .finished {
+      precondition(entry.corruptValues.isEmpty, "entry needs a corrupt evicted value")
+    }
   }
 
   /// Applies a committed entry in bounded memory, discarding its replies and events.
+  ///
+  /// - Returns: `false` if the entry needs a corrupt evicted value. The state is then partially
+  ///   updated and must be discarded. ``prepareToReplay(_:)`` rules this out in advance.
   package mutating func replay(
     _ payload: [UInt8],
     at index: LogIndex,
     time timestamp: ClusterTime,
     auditing auditLevel: AuditLevel = .off,
     _ record: (AuditRecord) -> Void = { _ in }
-  ) {
+  ) -> Bool {
+    defer { keyspace.evictedValues.cache = nil }
     var output = AppliedOutput()
     output.auditLevel = auditLevel
     var entry = begin(payload, at: index, time: timestamp, into: &output)
@@ -143,7 +149,7 @@ package struct ReplicatedState: Sendable {
       var budget = WorkBudget(limit: 1 << 20)
       let progress = resume(with: &entry, budget: &budget, into: &output)
       for change in output.auditRecords { record(change) }
-      if progress == .finished { return }
+      if progress == .finished || progress == .blocked { return progress == .finished }
       output.removeAll()
     }
   }

@@ -116,7 +116,7 @@ import Testing
   }
 
   // Invariants: D9.
-  @Test func ignoresSnapshotWithMissingOrCorruptBase() throws {
+  @Test func loadsSnapshotWithMissingOrCorruptBase() throws {
     for isMissing in [false, true] {
       let harness = try Self.makeHarness()
       let name = FileName.snapshot(LogIndex(2))
@@ -125,14 +125,17 @@ import Testing
       } else {
         try harness.disk.flipBit(9000, of: name)
       }
-      let (_, recovered) = try Journal.open(
-        on: harness.disk.copy(),
-        as: JournalHarness.identity,
-        settings: .tiny
-      )
-      #expect(recovered.snapshot == nil)
+      try harness.reopen()
+      let recovered = harness.recovered
+      #expect(recovered.snapshot?.header.index == LogIndex(4))
+      #expect(recovered.lastPositionBeforeCorruption == nil)
       let isReported = recovered.findings.contains { "\($0)".contains("base file of snapshot") }
       #expect(isReported, "\(recovered.findings)")
+      // Later snapshots still refer to the base, so putting it back recovers its values.
+      let header = Self.makeHeader(6, on: harness.journal.availableBaseSnapshots)
+      harness.journal.saveSnapshot(header, from: ChunkSource([[1]]))
+      harness.runUntilIdle()
+      #expect(harness.journal.availableBaseSnapshots.map(\.index.rawValue) == [2, 4, 6])
     }
   }
 

@@ -73,32 +73,29 @@ import Testing
     #expect(try Self.keyIndexFiles(of: harness.disk).isEmpty, "corrupt key index should be removed")
   }
 
-  /// A corrupt value is detected only when it's read, so the next startup must verify the full
-  /// file.
-  // Invariants: D6.
-  @Test func verifiesFullSnapshotAfterKeyIndexIsInvalidated() throws {
+  @Test(arguments: [true, false])
+  func usesKeyIndexWhenSnapshotIsTruncatedOrHasCorruptHeader(isTruncated: Bool) throws {
     let harness = try Self.makeHarness()
-    try harness.disk.flipBit(8 * 10_000, of: FileName.snapshot(LogIndex(2)))
-    let (journal, content, _) = try Self.recover(harness.disk)
+    let name = FileName.snapshot(LogIndex(2))
+    if isTruncated {
+      let bytes = try harness.disk.read(name, at: 0, byteCount: 10)
+      try harness.disk.tamper(.remove(name))
+      try harness.disk.tamper(.write(name, offset: 0, bytes: bytes))
+    } else {
+      try harness.disk.flipBit(8 * 30, of: name)
+    }
+    let (_, content, recovered) = try Self.recover(harness.disk)
     #expect(content == Self.keys)
-    journal.invalidateKeyIndex()
-    harness.disk.crash { false }
-    let (_, _, recovered) = try Self.recover(harness.disk)
-    #expect(recovered.snapshot == nil)
-    #expect("\(recovered.findings)".contains("ignoring corrupt snapshot"), "\(recovered.findings)")
+    #expect("\(recovered.findings)".contains("All keys are intact"), "\(recovered.findings)")
   }
 
-  @Test func ignoresKeyIndexWhenSnapshotIsMissingOrTruncated() throws {
-    for isMissing in [true, false] {
-      let harness = try Self.makeHarness()
-      let name = FileName.snapshot(LogIndex(2))
-      let bytes = try harness.disk.read(name, at: 0, byteCount: 1 << 20)
-      try harness.disk.tamper(.remove(name))
-      if !isMissing { try harness.disk.tamper(.write(name, offset: 0, bytes: bytes.dropLast())) }
-      let (_, content, recovered) = try Self.recover(harness.disk)
-      #expect(recovered.snapshot == nil)
-      #expect(content != Self.keys)
-    }
+  /// A crash can leave an index without its snapshot while the previous snapshot is still complete.
+  @Test func ignoresKeyIndexWhenSnapshotIsMissing() throws {
+    let harness = try Self.makeHarness()
+    try harness.disk.tamper(.remove(FileName.snapshot(LogIndex(2))))
+    let (_, content, recovered) = try Self.recover(harness.disk)
+    #expect(recovered.snapshot == nil)
+    #expect(content != Self.keys)
   }
 
   @Test func deletesKeyIndexWithItsSnapshot() throws {

@@ -58,6 +58,7 @@ import Testing
       .snapshotChunk(SnapshotChunk(snapshot: snapshot, offset: 10, bytes: [4, 5, 6])),
       .snapshotReceived(SnapshotReceipt(index: LogIndex(8), checksum: 77, byteCount: 10)),
       .stateCheck(StateCheck(.verdict, at: LogIndex(8), hash: 77)),
+      .valueRepair([1, 2, 3]),
       .accepted(
         AppendAck(
           match: LogIndex(7),

@@ -113,6 +113,7 @@ enum TraceFormatter {
     case .snapshotReceived(let receipt):
       return "\(term) received \(receipt.byteCount) bytes of snapshot \(receipt.index)"
     case .stateCheck(let check): return "\(term) state check \(check.step) at \(check.index)"
+    case .valueRepair(let bytes): return "\(term) value repair of \(bytes.count) bytes"
     }
   }
 }

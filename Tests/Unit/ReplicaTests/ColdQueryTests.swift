@@ -25,7 +25,7 @@ import Testing
     var encoder = StateEncoder(of: state)
     var content: [UInt8] = []
     while let chunk = encoder.nextChunk() { content += chunk }
-    let file = ValueFile(byteCount: content.count, fault: ValueFault()) {
+    let file = ValueFile(byteCount: content.count) {
       [content] offset, byteCount, mayBlock in
       mayBlock ? Array(content[Int(offset)..<Int(offset) + byteCount]) : nil
     }

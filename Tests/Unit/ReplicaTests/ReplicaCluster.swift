@@ -11,6 +11,7 @@ struct ReplicaCluster {
   var effects: [ReplicaEffects]
   var now = Instant(nanoseconds: 1_000_000_000)
   var replies: [ClientTicket: Reply] = [:]
+  var watchEvents: [WatchEvent] = []
   /// Members whose inbound and outbound messages are dropped.
   var isolated: Set<Int> = []
   /// Whether replies to forwarded requests are dropped.
@@ -108,6 +109,10 @@ struct ReplicaCluster {
       if let result = complete(request, at: index) { replicas[index].handle(result, now: now) }
     }
     warnings[index] += pending.warnings
+    for event in pending.events.watches.events {
+      let bytes = [UInt8](pending.events.watches.bytes[event.bytes])
+      if case .watch(let event)? = try? Event(decodingAll: bytes) { watchEvents.append(event) }
+    }
     exitReasons[index] = pending.outdatedReason ?? exitReasons[index]
     let sender = replicas[index].id
     for envelope in pending.messages {
@@ -144,6 +149,14 @@ struct ReplicaCluster {
   private mutating func complete(_ request: StorageRequest, at index: Int) -> StorageCompletion? {
     switch request {
     case .save(let snapshot) where savesSnapshots:
+      if snapshot.isSelfContained, snapshot.state.evictedByteCount > 0 {
+        var encoder = StateEncoder(of: snapshot.state, reportingTo: snapshot.corruptValues)
+        while encoder.nextChunk() != nil {}
+        if let failure = encoder.failure {
+          failedSnapshots[index] += 1
+          return .saveFailed(reason: failure)
+        }
+      }
       let checksum = snapshot.state.stateHash
       let descriptor = SnapshotDescriptor(
         metadata: snapshot.mark,
@@ -155,6 +168,7 @@ struct ReplicaCluster {
     case .save:
       failedSnapshots[index] += 1
       return .saveFailed(reason: "disk full")
+    case .readValues(let read): return .readValues(read)
     // The test disks don't store log entries.
     case .readEntries(let read): return .readEntries(read, found: nil)
     case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))

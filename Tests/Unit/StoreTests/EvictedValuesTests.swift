@@ -14,7 +14,6 @@ import Testing
     var keyIndex: [UInt8] = []
     /// The latest snapshot and its base snapshots.
     var retainedSnapshots: Set<LogIndex> = []
-    let fault = ValueFault()
     /// A simulated page cache, in which an offset can be read without blocking after its first
     /// read.
     let pageCache = FakePageCache()
@@ -23,7 +22,7 @@ import Testing
 
     func file(_ index: LogIndex) -> ValueFile {
       let content = contents[index] ?? []
-      return ValueFile(byteCount: content.count, fault: fault) {
+      return ValueFile(byteCount: content.count) {
         [pageCache] offset, byteCount, isBlocking in
         let isCached = pageCache.offsets.withLock { offsets in
           if isBlocking { offsets.insert(offset) }
@@ -155,7 +154,8 @@ import Testing
     #expect(evicting.state.snapshotChunks() == original.state.snapshotChunks())
     #expect(maxEvictedBytes > 0, "no values were evicted")
     #expect(reloadedBytes > 0, "no values were reloaded")
-    #expect(files.fault.reason == nil)
+    let corruptValues = evicting.state.takeCorruptValues()
+    #expect(corruptValues.isEmpty)
   }
 
   /// Returns a state with a single key whose value is evicted.
@@ -195,17 +195,19 @@ import Testing
     var state = try stateWithOneValue(&files)
     files.contents = files.contents.mapValues { content in content.map { $0 == 7 ? 8 : $0 } }
     try files.reload(&state, chunkSize: 100)
-    #expect(files.fault.reason?.contains("corrupt or unreadable") == true)
+    let corruptValues = state.takeCorruptValues()
+    #expect(corruptValues.map(\.key) == [[1]])
     #expect(state.evictedByteCount == 300, "the corrupt value must stay evicted")
   }
 
   @Test func readDetectsCorruptValue() throws {
     var files = FakeSnapshotFiles()
-    let state = try stateWithOneValue(&files)
+    var state = try stateWithOneValue(&files)
     var response: [UInt8] = []
     let query = Query.get(Get(key: [1])).encoded()
     state.read(query.span, into: &response)
-    #expect(files.fault.reason == nil)
+    var corruptValues = state.takeCorruptValues()
+    #expect(corruptValues.isEmpty)
     var corruptFiles = FakeSnapshotFiles()
     corruptFiles.contents = files.contents.mapValues { content in content.map { $0 == 7 ? 8 : $0 } }
     corruptFiles.retainedSnapshots = files.retainedSnapshots
@@ -216,6 +218,7 @@ import Testing
     let scannedValues = try scanner.add(try #require(files.contents[index]))
     restored.evict(scannedValues, to: corruptFiles.file(index), of: index, all: true)
     restored.read(query.span, into: &response)
-    #expect(corruptFiles.fault.reason?.contains("corrupt or unreadable") == true)
+    corruptValues = restored.takeCorruptValues()
+    #expect(corruptValues.map(\.key) == [[1]])
   }
 }

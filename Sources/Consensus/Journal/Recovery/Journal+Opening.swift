@@ -44,6 +44,7 @@ extension Journal {
     var recovery = Recovery(disk: disk, identityFile: identityFile, settings: settings)
     recovery.readSnapshot = load
     recovery.usesKeyIndex = true
+    recovery.toleratesCorruptValues = true
     let initialRecovery = recovery
     recovery.applyEntry = apply
     try recovery.run()

@@ -62,7 +62,8 @@ package struct JournalInspection {
     for finding in recovered.findings {
       switch finding {
       case .tornTail: if verdict == .intact { verdict = .tornTail }
-      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot, .harmlessCorruption:
+      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot, .corruptValues,
+        .harmlessCorruption:
         verdict = .corrupt
       }
     }

@@ -47,6 +47,8 @@ struct Recovery {
 
   /// Whether to load a snapshot from its key index, verifying each value only when it is read.
   var usesKeyIndex = false
+  /// Whether to use a snapshot whose keys are intact even if files with its values are damaged.
+  var toleratesCorruptValues = false
   /// The name of the key index that the snapshot was loaded from, if any.
   private(set) var keyIndexName: String?
 
@@ -247,14 +249,18 @@ struct Recovery {
       guard snapshot == nil else { continue }
       snapshot = try loadKeyIndex(of: index, among: names)
       guard snapshot == nil else { continue }
-      var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
+      var reader = makeReader(name)
       do throws(JournalError) {
-        try verifyBaseSnapshots(of: try reader.readHeader())
+        let damage = try verifyBaseSnapshots(of: try reader.readHeader())
+        if let first = damage.first, !toleratesCorruptValues { throw .corruptSnapshot(first) }
         snapshot = try reader.verify(readSnapshot)
+        findings += damage.map(RecoveryFinding.corruptValues)
       } catch .corruptSnapshot(let corruption) {
         findings.append(.corruptSnapshot(corruption))
       }
     }
+    // Later snapshots keep referring to a missing base, so that it can still be put back.
+    snapshotFiles.formUnion(snapshot?.header.baseSnapshots.map(\.index) ?? [])
     for name in names.reversed() where partialSnapshot == nil {
       guard let (index, _, _) = FileName.parsePartial(name), index > snapshotPosition.index else {
         continue
@@ -271,16 +277,13 @@ struct Recovery {
     guard usesKeyIndex else { return nil }
     for name in names {
       guard let reference = FileName.parseKeyIndex(name), reference.index == index else { continue }
-      var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
+      var reader = makeReader(name)
       do throws(JournalError) {
         let header = try reader.readHeader()
         // The indexed snapshot may have been replaced by another snapshot of the same state.
-        guard SnapshotFileHeader(in: FileName.snapshot(index), on: disk) == header,
-          (header.baseSnapshots + [reference]).allSatisfy({
-            (try? disk.byteCount(of: FileName.snapshot($0.index))) == $0.byteCount
-          })
-        else { continue }
+        guard let damage = checkFiles(of: header, indexing: reference) else { continue }
         _ = try reader.verify(readSnapshot)
+        findings += damage.map(RecoveryFinding.corruptValues)
         keyIndexName = name
         return StoredSnapshot(
           header: header,
@@ -292,37 +295,6 @@ struct Recovery {
       }
     }
     return nil
-  }
-
-  /// Verifies the checksum of every base snapshot that an incremental snapshot depends on.
-  private func verifyBaseSnapshots(of header: SnapshotFileHeader) throws(JournalError) {
-    for reference in header.baseSnapshots {
-      let name = FileName.snapshot(reference.index)
-      guard try checksum(of: name, byteCount: reference.byteCount) != reference.checksum else {
-        continue
-      }
-      let reason = "base file of snapshot \(header.index) is missing or corrupt"
-      throw .corruptSnapshot(Corruption(file: name, offset: 0, reason: reason))
-    }
-  }
-
-  /// Returns the checksum of a file's first `byteCount` bytes, or `nil` if it is missing or
-  /// shorter.
-  private func checksum(of name: String, byteCount: Int) throws(JournalError) -> UInt32? {
-    var checksum = CRC32C()
-    var offset = 0
-    do throws(DiskError) {
-      while offset < byteCount {
-        let chunk = try disk.read(name, at: offset, byteCount: min(1 << 20, byteCount - offset))
-        if chunk.isEmpty { return nil }
-        checksum.update(with: chunk.span)
-        offset += chunk.count
-      }
-      return checksum.value
-    } catch {
-      guard error.reason == .notFound else { throw .disk(error) }
-      return nil
-    }
   }
 
   /// Handles a gap between the snapshot and the first usable segment.

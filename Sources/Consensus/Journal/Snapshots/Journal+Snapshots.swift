@@ -158,13 +158,6 @@ extension Journal {
     removeFiles(files)
   }
 
-  /// Deletes the key index after a corrupt value is found, so the next start verifies the snapshot.
-  package func invalidateKeyIndex() {
-    guard let keyIndexName = snapshots.keyIndexName.take() else { return }
-    // If the removal fails, the next run will hit the same corrupt value.
-    try? disk.perform([.remove(keyIndexName), .syncDirectory])
-  }
-
   /// Removes a file in the background.
   func discard(_ file: String) { removeFiles([file]) }
 

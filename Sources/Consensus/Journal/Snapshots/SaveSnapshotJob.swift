@@ -58,6 +58,8 @@ struct SaveSnapshotJob: DiskWork {
       source = nil
       return failure == nil ? finish() : ()
     }
+    // A source that has failed returns empty chunks while it looks for more corruption.
+    guard source?.failure == nil else { return operations.append(.pause) }
     file.add(chunk, &operations)
     if keyIndex != nil, let indexChunk = source?.keyIndexData(for: chunk) {
       keyIndex?.add(indexChunk, &operations)

@@ -69,6 +69,8 @@ package struct SnapshotFileSet: Sendable {
   /// The index of the snapshot file being read, or `nil` if its key index is being read instead.
   package let primaryIndex: LogIndex?
   package let files: [LogIndex: SnapshotFilePayload]
+  /// Whether corrupt values can be repaired later, in which case ``files`` may be incomplete.
+  package let toleratesCorruptValues: Bool
 }
 
 /// An iterator over a snapshot's chunks that also keeps the file open for random access.

@@ -13,6 +13,12 @@ package struct SnapshotFileReader {
     file = SnapshotFile(name, of: cluster)
   }
 
+  /// Whether reading continues without the value files that are missing or have no valid layout.
+  var toleratesCorruptValues: Bool {
+    get { file.toleratesCorruptValues }
+    set { file.toleratesCorruptValues = newValue }
+  }
+
   /// The cluster that wrote the snapshot, available after the first read.
   package var owner: ClusterID? { file.owner }
   /// The number of bytes read so far.
@@ -76,6 +82,7 @@ struct SnapshotFile: Sendable {
   private var chunks: ArraySlice<[UInt8]> = []
   /// Whether the `begin` callback has been called.
   private var hasBegun = false
+  var toleratesCorruptValues = false
 
   init(_ name: String, of cluster: ClusterID?) {
     self.name = name
@@ -140,11 +147,17 @@ struct SnapshotFile: Sendable {
     guard let header else { preconditionFailure("snapshot header has not been read") }
     var payloads: [LogIndex: SnapshotFilePayload] = [:]
     for index in [header.index] + header.baseSnapshots.map(\.index) {
-      payloads[index] = try SnapshotFilePayload(FileName.snapshot(index), on: files)
+      do throws(JournalError) {
+        payloads[index] = try SnapshotFilePayload(FileName.snapshot(index), on: files)
+      } catch {
+        if case .disk(let cause) = error, cause.reason != .notFound { throw error }
+        guard toleratesCorruptValues, FileName.snapshot(index) != name else { throw error }
+      }
     }
     return SnapshotFileSet(
       primaryIndex: indexedSnapshotName == nil ? header.index : nil,
-      files: payloads
+      files: payloads,
+      toleratesCorruptValues: toleratesCorruptValues
     )
   }
 

@@ -31,7 +31,7 @@ package struct SnapshotStream: Sendable {
       hasStarted = true
       return encoder.start(header, of: cluster)
     }
-    while let chunk = source.nextChunk() {
+    while source.failure == nil, let chunk = source.nextChunk() {
       let bytes = encoder.add(chunk)
       if !bytes.isEmpty { return bytes }
     }

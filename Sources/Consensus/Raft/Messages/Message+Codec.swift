@@ -21,6 +21,7 @@ extension Message {
     case snapshotChunk = 14
     case snapshotReceived = 15
     case stateCheck = 16
+    case valueRepair = 17
   }
 }
 
@@ -56,6 +57,8 @@ extension Message: WireCodable {
     case .snapshotChunk: .snapshotChunk(try SnapshotChunk(decoding: &input))
     case .snapshotReceived: .snapshotReceived(try SnapshotReceipt(decoding: &input))
     case .stateCheck: .stateCheck(try StateCheck(decoding: &input))
+    case .valueRepair:
+      .valueRepair(try input.readPrefixedBytes("value repair", limit: SnapshotChunk.byteLimit))
     }
   }
 
@@ -81,6 +84,7 @@ extension Message: WireCodable {
     case .snapshotChunk(let chunk): chunk.encode(into: &output)
     case .snapshotReceived(let receipt): receipt.encode(into: &output)
     case .stateCheck(let check): check.encode(into: &output)
+    case .valueRepair(let bytes): output.append(prefixed: bytes)
     case .newerTerm, .timeoutNow: break
     }
   }
@@ -103,6 +107,7 @@ extension Message: WireCodable {
     case .snapshotChunk: .snapshotChunk
     case .snapshotReceived: .snapshotReceived
     case .stateCheck: .stateCheck
+    case .valueRepair: .valueRepair
     }
   }
 }

@@ -46,6 +46,8 @@ package struct Message: Hashable, Sendable {
     case snapshotReceived(SnapshotReceipt)
     /// A divergence detection message, which Raft carries without interpreting.
     case stateCheck(StateCheck)
+    /// A request for copies of corrupt values or its reply, which Raft carries without decoding.
+    case valueRepair([UInt8])
   }
 
   /// The leader's commit index, or `nil` if this message doesn't carry one.

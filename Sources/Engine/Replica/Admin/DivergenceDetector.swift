@@ -111,17 +111,18 @@ extension Replica {
     }
   }
 
-  /// Steps down and stops serving clients until a snapshot from the leader replaces the state.
   private mutating func markDiverged(now: Instant) {
+    let index = divergenceDetector.recordedCheck?.index ?? applied
+    markDiverged("state diverged from the majority at index \(index)", now: now)
+  }
+
+  /// Steps down and stops serving clients until a snapshot from the leader replaces the state.
+  mutating func markDiverged(_ cause: String, now: Instant) {
     guard !isDiverged else { return }
     divergenceDetector.minRepairIndex = LogIndex(applied.rawValue + 1)
     divergenceDetector.comparison = nil
     divergenceDetector.warnings.append(
-      """
-      state diverged from the majority at index \
-      \(divergenceDetector.recordedCheck?.index ?? applied); rejecting requests until it is \
-      repaired by a snapshot from the leader
-      """
+      "\(cause); rejecting requests until it is repaired by a snapshot from the leader"
     )
     consensus.stepDown(now: now, into: &raftEffects)
   }

@@ -26,6 +26,8 @@ package struct ValueScanResult: Sendable {
 package struct ValueRead: Sendable {
   /// The ID of the waiting query, or 0 if the next log entry is waiting.
   let query: UInt64
+  /// The member that asked for the values, or `nil` if a local query or entry is waiting.
+  var member: NodeID?
   package let values: MissingValues
 }
 

@@ -187,6 +187,9 @@ extension Replica {
       // The batch is full and waiting for the disk, so apply backpressure.
       return respond(waiter, Failure(.busy), into: &effects)
     }
+    if let code = corruptionError(for: bytes, of: credential, now: now) {
+      return respond(waiter, Failure(code), into: &effects)
+    }
     if features.level.machine > 0 {
       validateAndAdd(bytes, of: credential, from: waiter, into: &effects)
     } else {

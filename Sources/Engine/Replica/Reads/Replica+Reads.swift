@@ -258,6 +258,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
+    valueRepair.queue.now = now
     var input = bytes.extracting(droppingFirst: 1)
     guard bytes[0] == ReadLevel.bounded.rawValue else {
       return serveQuery(client, attempts: attempts, { bytes.copied() }, into: &effects) {
@@ -322,6 +323,7 @@ extension Replica {
       }
       effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: clients))
     }
+    if let code = blockedLogError { fail(reads.takeAll(), code, into: &effects) }
     guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }
     reads.pendingCopies = []
@@ -335,7 +337,7 @@ extension Replica {
     for query in queries { respond(.client(query.client), Failure(code), into: &effects) }
   }
 
-  /// Serves a query, or defers it if it needs evicted values from disk.
+  /// Serves a query, or defers it if it needs evicted values from disk or from a peer.
   ///
   /// A deferred query doesn't block other queries.
   private mutating func serveQuery(
@@ -348,13 +350,23 @@ extension Replica {
     let start = effects.replyBytes.count
     if attempts < Self.maxColdReadAttempts { state.beginNonblockingReads() }
     let keyCount = read(state, &effects.replyBytes)
-    if let missing = state.endNonblockingReads() {
-      effects.replyBytes.removeSubrange(start...)
-      var query = DeferredQuery(copyQuery(), from: client)
+    let (missing, corruptValues) = (state.endNonblockingReads(), state.takeCorruptValues())
+    guard missing != nil || !corruptValues.isEmpty else {
+      effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))
+      return keyCount
+    }
+    effects.replyBytes.removeSubrange(start...)
+    awaitRepair(of: corruptValues)
+    var query = DeferredQuery(copyQuery(), from: client)
+    if let value = corruptValues.first {
+      if let code = valueRepair.queue.error(for: value) {
+        effects.reply(Failure(code), to: client)
+      } else {
+        valueRepair.blockedQueries.append((coldQueries.add(query), value))
+      }
+    } else if let missing {
       query.attempts = attempts + 1
       effects.enqueue(.readValues(ValueRead(query: coldQueries.add(query), values: missing)))
-    } else {
-      effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))
     }
     return keyCount
   }

@@ -120,6 +120,7 @@ extension Replica {
       syncedSteps: isFirstCallInTurn ? Self.watchDeliverySteps : 0,
       into: &effects.events.watches
     )
+    awaitRepair(of: watches.takeCorruptValues())
   }
 
   /// Adds the lock events of the last applied entry to `effects`.

@@ -12,6 +12,8 @@ package struct SnapshotToSave: Sendable {
   /// A snapshot must be self-contained to be sent to a follower. A self-contained snapshot is also
   /// saved when the base snapshots hold mostly obsolete data.
   package var isSelfContained = true
+  /// The set to which the encoder adds the corrupt evicted values that it finds.
+  package let corruptValues = CorruptValueSet()
 }
 
 /// Exponential backoff for incoming snapshots after one is rejected, for example on a full disk.
@@ -39,18 +41,24 @@ extension Replica {
   /// may be unable to commit any until that follower has caught up.
   mutating func saveSnapshotIfNeeded(now: Instant, into effects: inout ReplicaEffects) {
     snapshotScheduler.tick(now: now)
+    // A self-contained snapshot would fail until the corrupt values are repaired.
+    let canReadAllValues = valueRepair.queue.isEmpty
+    let isRequestDue = canReadAllValues && snapshotScheduler.isRequestDue(now: now)
     guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
       !applier.isAwaitingSnapshot,
-      !isDiverged, isSnapshotDue && canSaveSnapshot || snapshotScheduler.isRequestDue(now: now),
+      canReadAllValues || !snapshotScheduler.hasSnapshot(at: applied),
+      !isDiverged, isSnapshotDue && canSaveSnapshot || isRequestDue,
       let mark = consensus.snapshotMetadata(at: applied)
     else { return }
     let isSelfContained =
-      snapshotScheduler.isRequested || state.spaceAmplification >= memory.spaceAmplification
+      canReadAllValues
+      && (snapshotScheduler.isRequested || state.spaceAmplification >= memory.spaceAmplification)
     if isMemoryFull { state.prepareForEviction() }
     snapshotScheduler.beginSave()
-    effects.enqueue(
-      .save(SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained))
-    )
+    let snapshot = SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained)
+    valueRepair.foundBySave = snapshot.corruptValues
+    valueRepair.unsavedByteCount = 0
+    effects.enqueue(.save(snapshot))
   }
 
   /// Whether the state exceeds its memory limit.
@@ -144,6 +152,7 @@ extension Replica {
     self.state.features = oldState.features
     snapshotScheduler.didLoad(snapshot, isSelfContained: true)
     evictor.cancel()
+    valueRepair.cancel()
     throttle.resetBaseline(to: state.memoryByteCount)
     didRepairState()
     return oldState

@@ -121,7 +121,7 @@ import Synchronization
   private var lastSizeClass = 0
 
   /// Creates an empty allocator, claiming the free slots of `parent` unless another child has them.
-  init(inheriting parent: RecordAllocator? = nil) {
+  init(inheriting parent: RecordAllocator? = nil, claimsFreeSlots: Bool = true) {
     generation = parent.map { $0.generation + 1 } ?? 0
     firstOwnedGeneration = generation
     nextSegmentID = parent?.nextSegmentID ?? 0
@@ -131,7 +131,8 @@ import Synchronization
     unsafe openSegments.initialize(repeating: SegmentList(), count: Self.sizeClassCount)
     unsafe freeLists = .allocate(capacity: Self.sizeClassCount)
     unsafe freeLists.initialize(repeating: FreeList(), count: Self.sizeClassCount)
-    guard let parent, !parent.isClaimed.exchange(true, ordering: .acquiring) else { return }
+    guard claimsFreeSlots, let parent, !parent.isClaimed.exchange(true, ordering: .acquiring)
+    else { return }
     holdsParentClaim = true
     for sizeClass in 0..<Self.sizeClassCount {
       // SAFETY: Both allocators have `sizeClassCount` lists.

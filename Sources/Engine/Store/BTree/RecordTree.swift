@@ -25,6 +25,13 @@ struct RecordTree: Sendable {
     return allocator
   }
 
+  /// Prepares a copy that will be mutated and then discarded.
+  ///
+  /// Otherwise, the copy would allocate from the original's free slots and leak them.
+  mutating func makeDisposable() {
+    allocator = RecordAllocator(inheriting: allocator, claimsFreeSlots: false)
+  }
+
   /// Allocates a record from ``uniqueAllocator()``.
   ///
   /// Avoids retaining the allocator, because the atomic operation would stall until pending stores

@@ -33,26 +33,6 @@ package struct MemoryLimits: Equatable, Sendable {
   package init() {}
 }
 
-/// A thread-safe flag that is set when an evicted value is corrupt or unreadable.
-///
-/// Once it's set, results computed from the state may be wrong, so the node must stop sending
-/// messages and shut down.
-package final class ValueFault: Sendable {
-  /// The index of the corrupt snapshot, or 0 if no fault has occurred.
-  private let snapshot = Atomic<UInt64>(0)
-
-  package init() {}
-
-  func report(_ snapshot: UInt64) { self.snapshot.store(snapshot, ordering: .releasing) }
-
-  /// A description of the fault, or `nil` if none has occurred.
-  package var reason: String? {
-    let snapshot = snapshot.load(ordering: .acquiring)
-    guard snapshot > 0 else { return nil }
-    return "an evicted value in the snapshot at index \(snapshot) is corrupt or unreadable"
-  }
-}
-
 /// A handle for reading values from a snapshot file by their offsets in the snapshot stream.
 ///
 /// The file remains readable for the lifetime of the handle, even after it's unlinked.
@@ -65,11 +45,9 @@ package struct ValueFile: Sendable {
   /// The size of the file.
   let byteCount: Int
   let read: Read
-  let fault: ValueFault
 
-  package init(byteCount: Int, fault: ValueFault, read: @escaping Read) {
+  package init(byteCount: Int, read: @escaping Read) {
     self.byteCount = byteCount
-    self.fault = fault
     self.read = read
   }
 }
@@ -133,6 +111,12 @@ struct EvictedValues: Sendable {
   /// Whether reads may block on disk I/O.
   private var isBlocking = true
   private var missingValues = MissingValues()
+  /// The values that failed verification or couldn't be read.
+  var corruptValues = CorruptValueSet()
+  /// The verified values by change position, or `nil` if reads aren't cached.
+  ///
+  /// A cached value can be read again without any risk of failure.
+  var cache: InsertOnlyMap<[UInt8]>?
 
   var isEmpty: Bool { count == 0 }
 
@@ -141,9 +125,6 @@ struct EvictedValues: Sendable {
 
   /// The total size of the referenced snapshot files.
   var fileByteCount: Int { files.reduce(0) { $0 + $1.file.byteCount } }
-
-  /// A description of the read fault, or `nil` if none has occurred.
-  var fault: String? { files.first?.file.fault.reason }
 
   /// Registers a record whose value is evicted to `file`.
   mutating func add(_ record: KeyRecord, in file: ValueFile) {
@@ -188,24 +169,35 @@ struct EvictedValues: Sendable {
 
   /// Reads an evicted value, returning zeros if the read fails.
   ///
-  /// Corruption is reported through ``ValueFault``. Reads that would have blocked are reported by
-  /// ``endNonblockingReads()``.
+  /// The caller must discard anything computed from the zeros. Corruption is reported by
+  /// ``takeCorruptValues()``, and reads that would have blocked by ``endNonblockingReads()``.
   func read(_ record: KeyRecord) -> [UInt8] {
+    verifiedValue(of: record) ?? [UInt8](repeating: 0, count: record.valueByteCount)
+  }
+
+  /// Reads an evicted value, or reports the failure and returns `nil`.
+  func verifiedValue(of record: KeyRecord) -> [UInt8]? {
+    if let value = cache?[record.position] { return value }
     let (location, byteCount) = (record.valueLocation, record.valueByteCount)
     let file = file(of: location.snapshot)
     let value = file.read(location.offset, byteCount, isBlocking)
-    if let value, record.matchesValue(value) { return value }
+    if let value, record.matchesValue(value) {
+      cache?.insert(value, for: record.position)
+      return value
+    }
     if value == nil, !isBlocking {
       missingValues.add(file, location.offset, byteCount)
     } else {
-      file.fault.report(location.snapshot)
+      corruptValues.insert(record)
     }
-    return [UInt8](repeating: 0, count: byteCount)
+    return nil
   }
 
-  /// Reports that the record's evicted value is corrupt.
-  func reportFault(of record: KeyRecord) {
-    file(of: record.valueLocation.snapshot).fault.report(record.valueLocation.snapshot)
+  /// Removes and returns the corrupt values found since the last call, starting with the earliest.
+  mutating func takeCorruptValues() -> [ValueID] {
+    guard !corruptValues.isEmpty else { return [] }
+    defer { corruptValues = CorruptValueSet() }
+    return corruptValues.values
   }
 
   /// Makes reads nonblocking until ``endNonblockingReads()`` is called.
@@ -368,7 +360,7 @@ extension MVCCStore {
     let allocator = tree.uniqueAllocator()
     let new = allocator.make(key, batch.values.span.extracting(location.value), old.metadata)
     guard new.checksum == old.checksum else {
-      evictedValues.reportFault(of: old)
+      evictedValues.corruptValues.insert(old)
       return allocator.deallocate(new)
     }
     // SAFETY: The tree hasn't been modified since it returned the pointer.

@@ -1,8 +1,11 @@
 import RoostBase
-import RoostWire
+package import RoostWire
 
-/// Preloading of the evicted values that commands will read.
+/// Preloading and verification of the evicted values that commands will read.
 extension ReplicatedState {
+  /// The number of bytes to preload by key before a trial run determines what is really needed.
+  private static let preloadByteLimit = 4 << 20
+
   /// Returns the evicted values that the entry is expected to need and that can't be read without
   /// blocking, or `nil` if there are none.
   ///
@@ -13,24 +16,107 @@ extension ReplicatedState {
     keyspace.evictedValues.beginNonblockingReads()
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
-      for key in Self.keysRead(in: payload.span.extracting(request)) {
+      for key in Self.operation(in: payload.span.extracting(request))?.keysRead ?? [] {
         if let record = keyspace.find(key.span), record.isEvicted {
-          _ = keyspace.evictedValues.read(record)
+          _ = keyspace.evictedValues.verifiedValue(of: record)
         }
       }
     }
+    // Applying the entry reports the corrupt values that it actually needs.
+    _ = takeCorruptValues()
     return keyspace.evictedValues.endNonblockingReads()
   }
 
-  private static func keysRead(in request: borrowing Span<UInt8>) -> [[UInt8]] {
+  /// Returns the corrupt values that a request might read if it were proposed now.
+  ///
+  /// The result covers the keys in both branches of a transaction, because pending entries can
+  /// change which branch runs. This method may block on disk I/O.
+  package mutating func corruptValues(
+    readBy request: borrowing Span<UInt8>,
+    of credential: Credential
+  ) -> [ValueID] {
+    guard let operation = Self.operation(in: request) else { return [] }
+    let caller = caller(with: Request.credential(in: request) ?? credential)
+    guard isAuthorized(operation, caller) else { return [] }
+    if !preload(operation.keysRead) || operation.readsUnnamedValues { rehearse(operation, caller) }
+    return takeCorruptValues()
+  }
+
+  /// Verifies and caches the evicted values that a request will read, and returns the corrupt ones.
+  ///
+  /// If the result is empty, no read can fail until the caller clears the cache.
+  mutating func cacheValues(readBy request: borrowing Span<UInt8>) -> [ValueID] {
+    guard let operation = Self.operation(in: request) else { return [] }
+    if keyspace.evictedValues.cache == nil { keyspace.evictedValues.cache = InsertOnlyMap() }
+    let isPreloaded = preload(operation.keysRead)
+    _ = takeCorruptValues()
+    guard !isPreloaded || operation.readsUnnamedValues else { return [] }
+    let caller = caller(with: Request.credential(in: request) ?? .none)
+    if isAuthorized(operation, caller) { rehearse(operation, caller) }
+    return takeCorruptValues()
+  }
+
+  /// Caches the evicted values that an entry needs, and returns whether replaying it can't fail.
+  ///
+  /// The result is also `false` if the entry reads ranges, or too many values to cache.
+  package mutating func prepareToReplay(_ payload: [UInt8]) -> Bool {
+    guard !keyspace.evictedValues.isEmpty else { return true }
+    var keys: [[UInt8]] = []
+    var offset = 0
+    while let request = Self.nextRequest(in: payload, at: &offset) {
+      guard let operation = Self.operation(in: payload.span.extracting(request)) else { continue }
+      guard !operation.readsUnnamedValues else { return false }
+      keys += operation.keysRead
+    }
+    guard !keys.isEmpty else { return true }
+    keyspace.evictedValues.cache = InsertOnlyMap()
+    guard !preload(keys) else { return true }
+    keyspace.evictedValues.cache = nil
+    return false
+  }
+
+  /// Reads the evicted values of the given keys.
+  ///
+  /// - Returns: `false` if a value is corrupt or the values exceed ``preloadByteLimit``.
+  private func preload(_ keys: [[UInt8]]) -> Bool {
+    var byteCount = 0
+    for key in keys {
+      guard let record = keyspace.find(key.span), record.isEvicted else { continue }
+      byteCount += record.valueByteCount
+      guard byteCount <= Self.preloadByteLimit,
+        keyspace.evictedValues.verifiedValue(of: record) != nil
+      else { return false }
+    }
+    return true
+  }
+
+  /// Runs an operation on a copy of the state, which shares the cache and the corrupt value set.
+  private func rehearse(_ operation: Operation, _ caller: Caller) {
+    var copy = self
+    copy.keyspace.makeDisposable()
+    var reply: [UInt8] = []
+    // Only the reads matter, and a failing operation makes the same reads when it is applied.
+    try? copy.execute(operation, by: caller, into: &reply)
+  }
+
+  private func caller(with credential: Credential) -> Caller {
+    Caller(credential: credential, principal: users.principal(with: credential, at: time.rawValue))
+  }
+
+  private func isAuthorized(_ operation: Operation, _ caller: Caller) -> Bool {
+    (try? authorize(Command.operation(operation), for: caller.principal)) != nil
+  }
+
+  /// Decodes a request's operation, or returns `nil` for a plain put or any other kind of command.
+  private static func operation(in request: borrowing Span<UInt8>) -> Operation? {
     guard let offset = Request.commandOffset(in: request), request.count > offset + 1,
       // Most commands are plain puts, which don't read the old value, so skip decoding them.
       request[offset] != 1 || request[offset + 1] != 0,
       case .operation(let operation)? = try? Command(
         decodingAll: request.extracting(droppingFirst: offset)
       )
-    else { return [] }
-    return operation.keysRead
+    else { return nil }
+    return operation
   }
 }
 
@@ -47,6 +133,20 @@ extension Operation {
       transaction.compares.compactMap { compare in
         if case .value(let key, _) = compare.subject { key } else { nil }
       } + (transaction.then + transaction.otherwise).flatMap(\.keysRead)
+    }
+  }
+
+  /// Whether the operation may read values other than the newest ones of ``keysRead``.
+  fileprivate var readsUnnamedValues: Bool {
+    switch self {
+    case .put, .delete, .update: false
+    case .get(let get): get.revision > .zero
+    case .deleteRange(let delete): delete.wantsPrevious
+    case .range(let range): !range.keysOnly && !range.countOnly
+    case .transaction(let transaction):
+      transaction.compares.contains { compare in
+        if case .allKeys(_, .value) = compare.subject { true } else { false }
+      } || (transaction.then + transaction.otherwise).contains(where: \.readsUnnamedValues)
     }
   }
 }

@@ -7,9 +7,16 @@ package struct SnapshotValues: Sendable {
   private let files: [UInt64: ValueFile]
   /// The minimum size of the values to leave on disk, or `nil` to load all values into memory.
   let minEvictedSize: Int?
+  /// Whether a corrupt value in a base snapshot stays evicted instead of failing the load.
+  let toleratesCorruption: Bool
 
-  package init(of sourceSnapshot: LogIndex?, in files: [LogIndex: ValueFile], minEvictedSize: Int?)
-  {
+  package init(
+    of sourceSnapshot: LogIndex?,
+    in files: [LogIndex: ValueFile],
+    minEvictedSize: Int?,
+    toleratesCorruption: Bool = false
+  ) {
+    self.toleratesCorruption = toleratesCorruption
     self.sourceSnapshot = sourceSnapshot?.rawValue
     self.files = Dictionary(
       uniqueKeysWithValues: files.map { ($0.key.rawValue, $0.value) }
@@ -18,8 +25,10 @@ package struct SnapshotValues: Sendable {
   }
 
   func file(of snapshot: UInt64) throws(WireError) -> ValueFile {
-    guard let file = files[snapshot] else { throw .invalid("base snapshot reference") }
-    return file
+    if let file = files[snapshot] { return file }
+    guard toleratesCorruption else { throw .invalid("base snapshot reference") }
+    // The file is missing, so every value in it is unreadable.
+    return ValueFile(byteCount: 0) { _, _, _ in nil }
   }
 }
 
@@ -47,10 +56,12 @@ extension MVCCStore {
       let file = try values.file(of: location.snapshot)
       let value = file.read(location.offset, image.valueByteCount, true) ?? []
       let record = allocator.make(key, value.span, image.metadata)
-      guard record.valueByteCount == image.valueByteCount, record.checksum == checksum else {
-        throw .checksum
+      if record.valueByteCount == image.valueByteCount, record.checksum == checksum {
+        return record
       }
-      return record
+      guard values.toleratesCorruption else { throw .checksum }
+      allocator.deallocate(record)
+      return try makeEvictedRecord(key, image, checksum, location, from: values, in: allocator)
     }
     let value = start.extracting(image.value)
     guard shouldEvict, let sourceSnapshot = values.sourceSnapshot else {

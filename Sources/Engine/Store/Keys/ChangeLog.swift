@@ -15,7 +15,7 @@ struct KeyChange: Sendable {
   /// Whether ``previous`` exists and isn't a tombstone.
   let replacesLiveRecord: Bool
   /// Whether the value of ``previous`` is evicted.
-  let replacesEvicted: Bool
+  fileprivate(set) var replacesEvicted: Bool
   /// Whether ``record`` is a tombstone.
   private(set) var isRemoval: Bool
   /// Whether the tree or a later change owns ``record``, tracked only while restoring a snapshot.
@@ -194,7 +194,9 @@ struct ChangeLog: Sendable {
   /// Updates the references to a change's previous record after that record is relocated.
   mutating func replacePrevious(at position: UInt64, with record: KeyRecord) {
     precondition(position >= firstPosition && position < nextPosition, "position out of range")
-    groups[group(of: position)][chunk(of: position)][offset(of: position)].previous = record
+    let (group, chunk, index) = (group(of: position), chunk(of: position), offset(of: position))
+    groups[group][chunk][index].previous = record
+    groups[group][chunk][index].replacesEvicted = record.isEvicted
     if record.position >= firstPosition { replaceRecord(at: record.position, with: record) }
   }
 
@@ -314,10 +316,23 @@ extension ChangeLog {
 
   /// Returns the key's version or tombstone at `revision`, and the number of changes visited.
   func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
+    let (record, _, steps) = locateVersion(of: newest, at: revision)
+    return (record, steps)
+  }
+
+  /// Returns the key's version at `revision` along with the position of the change that owns it.
+  ///
+  /// The position is `nil` if the version is the newest one, which the tree owns.
+  @inline(__always)
+  func locateVersion(
+    of newest: KeyRecord,
+    at revision: UInt64
+  ) -> (record: KeyRecord?, successor: UInt64?, steps: Int) {
     var record = newest
+    var successor: UInt64?
     var steps = 0
     while record.modified > revision {
-      guard record.position >= firstPosition else { return (nil, steps) }
+      guard record.position >= firstPosition else { return (nil, nil, steps) }
       steps += 1
       let change = self[record.position]
       if let destination = target(ofJump: change.jump, from: record.position),
@@ -326,9 +341,10 @@ extension ChangeLog {
         record = candidate
         continue
       }
-      guard let previous = change.previous else { return (nil, steps) }
+      guard let previous = change.previous else { return (nil, nil, steps) }
+      successor = record.position
       record = previous
     }
-    return (record, steps)
+    return (record, successor, steps)
   }
 }

@@ -47,6 +47,12 @@ struct MVCCStore: Sendable {
 
   init() {}
 
+  /// Prepares a copy that will be mutated and then discarded.
+  mutating func makeDisposable() {
+    tree.makeDisposable()
+    attachments.makeDisposable()
+  }
+
   /// Begins a transaction at the given cluster time.
   mutating func begin(at time: UInt64) {
     self.time = time

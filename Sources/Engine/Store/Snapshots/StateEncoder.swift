@@ -44,19 +44,34 @@ package struct StateEncoder: Sendable {
   private var machineParts: (any SnapshotPartIterator)?
   /// The unwritten bytes of the current state machine part.
   private var pendingPart: ArraySlice<UInt8> = []
-  /// The reason that encoding failed, or `nil` if it hasn't failed.
-  package private(set) var failure: String?
+  private var machineFailure: String?
+  private let corruptValues: CorruptValueSet
 
   /// Creates an encoder for a point-in-time copy of `state`.
   ///
   /// The files of `baseSnapshots` must be retained for as long as the new snapshot exists.
-  package init(of state: ReplicatedState, basedOn baseSnapshots: Set<LogIndex> = []) {
+  /// Evicted values that turn out to be corrupt are added to `corruptValues`.
+  package init(
+    of state: ReplicatedState,
+    basedOn baseSnapshots: Set<LogIndex> = [],
+    reportingTo corruptValues: CorruptValueSet = CorruptValueSet()
+  ) {
     self.state = state
+    self.state.keyspace.evictedValues.corruptValues = corruptValues
+    self.corruptValues = corruptValues
     self.baseSnapshots = Set(baseSnapshots.map(\.rawValue))
     records = self.state.keyspace.takeRecords()
   }
 
+  /// The reason that encoding failed, or `nil` if it hasn't failed.
+  package var failure: String? {
+    corruptValues.isEmpty ? machineFailure : "evicted values are corrupt or unreadable"
+  }
+
   /// Returns the next chunk, or `nil` at the end of the stream or after a ``failure``.
+  ///
+  /// After finding a corrupt value, the encoder returns empty chunks while it checks the remaining
+  /// values, so that all of them can be repaired before the next attempt.
   package mutating func nextChunk() -> [UInt8]? {
     guard section != nil else { return nil }
     var chunk: [UInt8] = []
@@ -80,7 +95,8 @@ package struct StateEncoder: Sendable {
         case .deferredCommands: writeDeferredCommands(into: &chunk)
         case .end: writeEnd(into: &chunk)
         }
-      guard failure == nil else {
+      let hasCheckedValues = section == .changes && isFinished || corruptValues.isFull
+      guard machineFailure == nil, corruptValues.isEmpty || !hasCheckedValues else {
         self.section = nil
         return nil
       }
@@ -90,7 +106,7 @@ package struct StateEncoder: Sendable {
       self.section = section.next
     }
     checksum.update(with: chunk.span)
-    return chunk
+    return corruptValues.isEmpty ? chunk : []
   }
 
   private static func appendItem(
@@ -195,8 +211,6 @@ package struct StateEncoder: Sendable {
     }
     guard index >= count else { return false }
     supersededFlags = []
-    // Fail the snapshot if an evicted value couldn't be read.
-    failure = state.keyspace.evictedValues.fault
     // Release the records so that the live state can free the ones it has since overwritten.
     records = RecordStream(nil, in: nil)
     state.keyspace.releaseRecords()
@@ -274,7 +288,7 @@ package struct StateEncoder: Sendable {
       }
       return false
     } catch {
-      failure = "failed to encode the application's state machine: \(error)"
+      machineFailure = "failed to encode the application's state machine: \(error)"
       return true
     }
   }

@@ -14,8 +14,11 @@ extension WatchTable {
       guard let slot = connections[connection]?.unsyncedSlots.popFirst() else { continue }
       // The slot may have been freed or reused since it was queued.
       if let watcher = watchers[slot], watcher.id.connection == connection, !watcher.isSynced {
+        let blockedCount = blockedWatchers.count
         replay(slot, watcher, state, &steps, into: &output)
-        if watchers[slot]?.isSynced == false { connections[connection]?.unsyncedSlots.append(slot) }
+        if watchers[slot]?.isSynced == false, blockedWatchers.count == blockedCount {
+          connections[connection]?.unsyncedSlots.append(slot)
+        }
       }
       scheduleReplay(connection)
     }
@@ -62,6 +65,9 @@ extension WatchTable {
       position += 1
     }
     steps -= byteCount / 512
+    guard let state = cacheValues(at: matchingPositions, for: watcher, in: slot, state) else {
+      return
+    }
     finishReplay(slot, watcher, matchingPositions, position, state, &output)
   }
 

@@ -182,8 +182,8 @@ extension WatchTable {
 
   private enum Outcome {
     case delivered
-    /// The event is too large or the client is reading too slowly, so history replay must deliver
-    /// it.
+    /// History replay must deliver the event, because it is too large, it has evicted values, or
+    /// the client is reading too slowly.
     case needsReplay
     case permissionDenied
   }
@@ -198,8 +198,15 @@ extension WatchTable {
     guard let first = batch.positions.first else { return .delivered }
     let changes = state.keyspace.changes
     var byteCount = 8 * group.members.count
+    let (wantsPrevious, hasEvictedValues) = (
+      group.request.wantsPrevious, !state.keyspace.evictedValues.isEmpty
+    )
     for position in batch.positions {
-      byteCount += changes[position].eventByteCount(withPrevious: group.request.wantsPrevious)
+      let change = changes[position]
+      byteCount += change.eventByteCount(withPrevious: wantsPrevious)
+      if hasEvictedValues, !change.evictedRecords(withPrevious: wantsPrevious).isEmpty {
+        return .needsReplay
+      }
     }
     guard byteCount <= fragmentByteCount, hasCapacity(group.connection, for: byteCount) else {
       return .needsReplay

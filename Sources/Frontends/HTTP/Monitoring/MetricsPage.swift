@@ -232,6 +232,12 @@ struct MetricsPage {
       "Total size of values evicted from memory to disk in bytes.",
       .evictedValueBytes
     )
+    appendMetric(
+      "roost_corrupt_values",
+      .gauge,
+      "Number of evicted values that are corrupt and waiting for a copy from a peer.",
+      .corruptValues
+    )
     appendMetric("roost_sessions", .gauge, "Number of open sessions.", .sessions)
     appendLabeledMetric(
       "roost_locks",

@@ -123,6 +123,7 @@ private struct HealthChecks {
       record(lowDiskSpace(of: node))
       record(openFiles(of: node))
       record(divergedState(of: node))
+      record(corruptValues(of: node))
       record(expiringCertificate(of: node))
     }
   }
@@ -300,6 +301,18 @@ private struct HealthChecks {
       level: .failed,
       title: "Node \(node.node) has diverged from the cluster and is not serving requests.",
       detail: "It recovers automatically from the leader's snapshot. Check its disk and memory."
+    )
+  }
+
+  private func corruptValues(of node: NodeStatus) -> Finding? {
+    let count = node[.corruptValues]
+    guard count > 0 else { return nil }
+    return Finding(
+      title: "Node \(node.node) has \(count) corrupt \(count == 1 ? "value" : "values") on disk.",
+      detail: """
+        It fetches intact copies from the other members. If the count doesn't drop to 0, start any \
+        stopped members and see the node's log for the affected keys. Check its disk.
+        """
     )
   }
 

@@ -37,6 +37,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case writeFailed = "log write failed"
   case concurrentWrites = "concurrent log writes"
   case allNodesDown = "all nodes down at once"
+  case valueRepairSent = "copy of corrupt value requested or sent"
   case corruptionRepaired = "corrupt log repaired from peers"
   case diskFull = "disk full"
   case snapshotSaved = "snapshot saved"

@@ -75,6 +75,7 @@ extension SimulatedCluster {
     case .readRequest: hit(.readIndexRequested)
     case .readRejected: hit(.readIndexRejected)
     case .snapshotChunk: hit(.snapshotSent)
+    case .valueRepair: hit(.valueRepairSent)
     case .timeoutNow: hit(.leadershipTransferred)
     default: break
     }

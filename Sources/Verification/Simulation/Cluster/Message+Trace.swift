@@ -34,6 +34,7 @@ extension Message {
       case .snapshotReceived(let receipt):
         "snapshot \(receipt.index): received \(receipt.byteCount) bytes"
       case .stateCheck(let check): "state check (\(check.step)) at index \(check.index)"
+      case .valueRepair(let bytes): "value repair (\(bytes.count) bytes)"
       }
     return "[term \(term)] \(summary)"
   }

@@ -105,6 +105,7 @@ extension SimulatedCluster {
     let (last, applied) = process.withReplica { ($0.consensus.lastPosition, $0.applied) }
     guard isMember || targetRoles[impairedNode] == nil,
       Int(applied.rawValue) >= checker.entries.count,
+      !isMember || process.withReplica({ $0.corruptValueCount == 0 }),
       (last.term, last.index) >= (
         process.lastPositionBeforeCorruption.term, process.lastPositionBeforeCorruption.index
       )

@@ -99,6 +99,7 @@ extension Message {
         format("snapshotReceived", ("index", "\(receipt.index)"), ("bytes", "\(receipt.byteCount)"))
       case .stateCheck(let check):
         format("stateCheck", ("step", "\"\(check.step)\""), ("index", "\(check.index)"))
+      case .valueRepair(let bytes): format("valueRepair", ("bytes", "\(bytes.count)"))
       }
     return "\"term\":\(term),\"incarnation\":\(incarnation),\(bodyFields)"
   }
