@@ -1,3 +1,4 @@
+import RoostJournal
 import RoostStore
 import RoostSimulation
 import TestSupport
@@ -71,6 +72,22 @@ import Testing
       if report.marks["corrupt log repaired from peers"] != nil { return }
     }
     Issue.record("no seed corrupted an acknowledged entry")
+  }
+
+  /// A corrupt value used to make a node's entire snapshot unusable.
+  @Test(arguments: UInt64(1)...scaled(2, full: 10))
+  func repairsCorruptValuesOnMajorityOfNodes(seed: UInt64) {
+    var plan = SimulationPlan(faultFreeSeed: seed, duration: 4 * Self.second)
+    plan.snapshotByteCount = 500
+    plan.memory.byteCount = 0
+    plan.memory.minValueSize = 1
+    plan.memory.spaceAmplification = 1000
+    plan.journal.keyIndexThreshold = 0
+    plan.journal.maxKeyIndexPercentage = 1000
+    plan.faults = [Fault(time: 2 * Self.second, action: .valueRot(seed: seed, downtime: 1_000_000))]
+    let report = Self.run(plan)
+    #expect(report.passed, "\(report)")
+    #expect(report.marks[CoverageMark.valueRepairSent.rawValue, default: 0] > 0, "\(report)")
   }
 
   /// A node that loses its disk restarts with a new incarnation and is added back to the cluster.

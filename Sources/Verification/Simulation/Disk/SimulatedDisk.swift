@@ -75,6 +75,8 @@ package final class SimulatedDisk: Disk {
   /// Each fault affects either one log read or one newly opened file. An affected read fails or
   /// returns corrupt data. An affected file returns corrupt data at some offsets.
   package var readFaultCount = 0
+  /// Whether a file affected by ``readFaultCount`` stays corrupt when a read is retried.
+  package var hasPermanentReadFaults = true
   private var isRunningJob = false
   /// The size of the largest direct I/O write so far, in bytes.
   ///
@@ -136,7 +138,7 @@ package final class SimulatedDisk: Disk {
     let content = try contents.file(name).current
     guard isRunningJob, readFaultCount > 0 else { return SimulatedOpenFile(content) }
     readFaultCount -= 1
-    return SimulatedOpenFile(content, isFailing: true)
+    return SimulatedOpenFile(content, isFailing: true, isPermanent: hasPermanentReadFaults)
   }
 
   /// Immediately completes all writes that killed processes left pending.
