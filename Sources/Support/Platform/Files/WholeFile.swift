@@ -34,7 +34,7 @@ package enum WholeFile {
     }
   }
 
-  /// Atomically creates or replaces a file, with mode 0600.
+  /// Atomically and durably creates or replaces a file, with mode 0600.
   package static func write(_ bytes: [UInt8], to path: String) throws(SystemError) {
     let temporaryPath = path + ".\(Process.id)"
     // SAFETY: none of these calls modify or retain their string arguments.
@@ -49,6 +49,12 @@ package enum WholeFile {
     } catch {
       _ = unsafe unlink(temporaryPath)
       throw error
+    }
+    do throws(SystemError) {
+      try Directory(at: Directory.split(path).directory).sync()
+    } catch  where error.isNotSupported || error.isPermissionDenied {
+      // The file is in place, but its directory is write-only or doesn't support fsync.
+      return
     }
   }
 
