@@ -135,8 +135,7 @@ import Testing
 
   /// Writes large values until a node reports a full disk.
   ///
-  /// A node must exhaust its preallocated segment first, which the regular workload does too
-  /// slowly.
+  /// A node measures its disk only periodically and when it starts a new segment.
   private static func writeUntilDiskIsFull(_ servers: Servers) async throws {
     // Use a short timeout, because leadership may change and calls may stall once a disk is full.
     let writer = try servers.client(timeout: .seconds(1))
@@ -161,7 +160,7 @@ import Testing
       try await Self.waitForProgress(of: clients)
       let leader = try await servers.leader()
       for node in [leader, leader % 3 + 1] { try servers.fillDisk(of: node) }
-      // With two of three disks full, no write can be committed or acknowledged.
+      // With two of three disks full, writes that add data are rejected.
       try await Self.writeUntilDiskIsFull(servers)
       for node in [leader, leader % 3 + 1] { try servers.freeDiskSpace(of: node) }
       try await eventually { servers.anyLog(contains: "disk space is available again") }

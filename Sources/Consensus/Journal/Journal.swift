@@ -16,8 +16,8 @@ package import RoostRaft
 /// reports the ticket once they are durable. Changes appended while the disk is busy are batched
 /// into the next write, which provides group commit without a timer.
 ///
-/// The log consists of fixed-size files called *segments*, in which no sector is written twice. A
-/// new segment is either zero-filled or recycled from an old segment, whose stale groups are
+/// The log consists of preallocated files called *segments*, in which no sector is written twice.
+/// A new segment is either zero-filled or recycled from an old segment, whose stale groups are
 /// distinguishable from new ones. Each write is one *group* of *records*. See ``SegmentHeader``,
 /// ``GroupHeader``, ``Sector``, and ``LogRecord`` for the format, and ``Recovery`` for how it is
 /// read. The next segment is prepared in the background, so writes never wait for it on a healthy
@@ -37,6 +37,7 @@ package final class Journal {
   var spare: Spare = .none
   /// Whether the next segment is unavailable because the disk ran out of space.
   var isDiskFull = false
+  var space = SpaceAccount()
   /// Whether the log is waiting for repair after losing entries to a missing or corrupt file.
   ///
   /// Until the replacement entries are durable, no segment or snapshot is deleted or recycled,
@@ -96,18 +97,33 @@ package final class Journal {
     let previousIndex: LogIndex
     /// The file's original segment number, or `nil` if the file must be zero-filled before reuse.
     let originalNumber: UInt64?
+    /// The size of the file, or 0 if it is unknown.
+    var byteCount = 0
 
     var withoutReuse: SegmentStart {
-      SegmentStart(number: number, previousIndex: previousIndex, originalNumber: nil)
+      SegmentStart(
+        number: number,
+        previousIndex: previousIndex,
+        originalNumber: nil,
+        byteCount: byteCount
+      )
     }
+  }
+
+  /// A preallocated segment that hasn't been written to.
+  struct SpareSegment: Equatable {
+    let number: UInt64
+    let byteCount: Int
+    /// The origin recorded in the file's placeholder header, or `nil` if it has none.
+    var reuse: SegmentHeader.ReuseInfo?
   }
 
   /// The state of the preallocated segment that follows the active one.
   enum Spare: Equatable {
     case none
     case preparing(UInt64)
-    case ready(UInt64, SegmentHeader.ReuseInfo?)
-    /// Preparation ran out of disk space, and the partial file has been removed.
+    case ready(SpareSegment)
+    /// There is no space for the segment, and any partial file has been removed.
     case outOfSpace
   }
 
@@ -166,14 +182,8 @@ package final class Journal {
   /// Whether no log writes are pending or in flight.
   package var isIdle: Bool { inFlight.isEmpty && pendingWrites.isEmpty }
 
-  /// Whether the node should accept more client writes.
-  ///
-  /// When the disk is full, the last quarter of the active segment is reserved for votes, term
-  /// changes, and leadership transfers. Writes are admitted again once ``retry()`` succeeds in
-  /// allocating the next segment.
-  package var admitsWrites: Bool {
-    failure == nil && (!isDiskFull || active.remainingCapacity > settings.segmentByteCount / 4)
-  }
+  /// Whether the journal is healthy and has space for its next segment.
+  package var admitsWrites: Bool { failure == nil && !isDiskFull }
 
   /// Starts persisting a turn's changes, applying them in parameter order.
   ///
@@ -196,6 +206,7 @@ package final class Journal {
     if let hardState { pendingWrites.add(hardState) }
     if let restartAfter { pendingWrites.add(.reset(after: restartAfter)) }
     if let truncateFrom { pendingWrites.add(.truncate(from: truncateFrom)) }
+    if !entries.isEmpty { space.refusedByteCount = nil }
     pendingWrites.add(entries)
     pendingWrites.add(ticket: ticket, committed: committed)
     startWrites()
@@ -212,6 +223,7 @@ package final class Journal {
         didCompleteJob(completion, into: &report)
       }
     }
+    if space.isStale { measureSpace() }
     if failure == nil { startWrites() }
     report.failure = failure
     return report
@@ -274,7 +286,8 @@ extension Journal {
     {
       return true
     }
-    guard case .ready(let number, let reuse) = spare else { return false }
+    guard case .ready(let next) = spare else { return false }
+    let (number, reuse) = (next.number, next.reuse)
     spare = .none
     if settings.isSparse(active.recordByteCount, in: active.byteCount) {
       repackQueue.append(RepackCandidate(number: active.number, lastGroup: nextGroup - 1))
@@ -283,12 +296,13 @@ extension Journal {
       SegmentStart(
         number: number,
         previousIndex: summary.last.index,
-        originalNumber: reuse?.originalNumber ?? number
+        originalNumber: reuse?.originalNumber ?? number,
+        byteCount: next.byteCount
       )
     )
     active = ActiveSegment(
       number: number,
-      byteCount: settings.segmentByteCount,
+      byteCount: next.byteCount,
       offset: SegmentHeader.areaByteCount,
       blockSize: settings.blockSize,
       needsHeader: true,

@@ -18,6 +18,7 @@ package struct JournalIdentity: Hashable, Sendable {
 /// The names of the files in a data directory.
 enum FileName {
   static let identity = "identity"
+  static let reserve = "reserve"
   private static let segmentSuffix = ".log"
   private static let snapshotSuffix = ".snapshot"
   private static let partialSuffix = ".partial"

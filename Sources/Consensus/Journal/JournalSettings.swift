@@ -6,8 +6,13 @@ package struct JournalSettings: Equatable, Sendable {
   static let maxSegmentByteCount = 4 << 30
   static let supportedBlockSizes = [512, 1024, 2048, 4096]
 
-  /// The size of new segments in bytes.
+  /// The maximum size of new segments in bytes.
   package var segmentByteCount: Int
+  /// The size of the first segment in bytes, which must fit the largest entry.
+  ///
+  /// Startup waits for this segment to be zero-filled. Each later segment is twice as large as the
+  /// one before it, up to `segmentByteCount`.
+  package var initialSegmentByteCount: Int
   /// The alignment of log writes, which should match the disk's block size.
   ///
   /// A smaller value saves space when small entries are written individually, but makes the disk
@@ -66,15 +71,17 @@ package struct JournalSettings: Equatable, Sendable {
       Self.supportedBlockSizes.contains(blockSize),
       "block size must be 512, 1024, 2048, or 4096"
     )
+    let requiredByteCount =
+      SegmentHeader.areaByteCount + blockSize
+      + GroupHeader.sectorCount(recordByteCount: payloadLimit + 64) * Sector.byteCount
     precondition(
       segmentByteCount % 4096 == 0 && segmentByteCount <= Self.maxSegmentByteCount
-        && segmentByteCount - SegmentHeader.areaByteCount
-          >= GroupHeader.sectorCount(recordByteCount: payloadLimit + 64) * Sector.byteCount
-          + blockSize,
+        && segmentByteCount >= requiredByteCount,
       "segment size must be a multiple of 4096, at most 4 GiB, and fit the largest entry"
     )
     precondition(inFlightLimit ?? 1 > 0 && groupByteLimit > 0, "write limits must be positive")
     self.segmentByteCount = segmentByteCount
+    initialSegmentByteCount = (requiredByteCount >> 20 + 1) << 20
     // A group occupies at least two sectors.
     reuseLimit = UInt64(min(1024, (1 << 28) * 2 * Sector.byteCount / segmentByteCount))
     self.blockSize = blockSize
@@ -82,6 +89,9 @@ package struct JournalSettings: Equatable, Sendable {
     self.groupByteLimit = groupByteLimit
     self.payloadLimit = payloadLimit
   }
+
+  /// The size of the first segment, and of every segment while disk space is short.
+  var minSegmentByteCount: Int { min(initialSegmentByteCount, segmentByteCount) }
 
   /// Returns whether a segment contains enough padding to be worth repacking.
   func isSparse(_ recordByteCount: Int, in byteCount: Int) -> Bool {

@@ -53,6 +53,10 @@ package struct Replica: Sendable {
   var forwards: ForwardTable
   var snapshotScheduler: SnapshotScheduler
   var snapshotCoordinator = SnapshotCoordinator()
+  var disk = DiskSpaceMonitor()
+  var clusterDisk = ClusterDiskSpace()
+  /// The value of the last ``StorageRequest/conserveSpace(_:)`` request.
+  var isConservingSpace = false
   var evictor: ValueEvictor
   var throttle: WriteThrottle
   var divergenceDetector = DivergenceDetector()
@@ -183,13 +187,15 @@ package struct Replica: Sendable {
     )
     consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
     discardUnapplied(keeping: retainedBytes * 8, now: now)
+    updateDiskSpace(now: now, into: &effects)
     var report = PeerReport(
-      hasDiskSpace: admitsRequests,
+      diskSpace: disk.level,
       minRepairIndex: divergenceDetector.minRepairIndex,
       isBacklogged: isBacklogged || isWaitingForMemory,
       snapshot: snapshotProgress,
       featureLevel: features.level.rawValue
     )
+    if !admitsRequests { report.freeByteCount = UInt64(disk.usage.availableByteCount) }
     report.capacity = capacity
     report.isOutOfMemory = memoryPressure == .exhausted
     consensus.updateReport(report, into: &raftEffects)
@@ -274,7 +280,7 @@ package struct Replica: Sendable {
     guard consensus.isLeader else {
       return failBatch(Failure(.notLeader, detail: leader.rawValue), into: &effects)
     }
-    guard hasSpaceToCommit else { return failBatch(Failure(.diskFull), into: &effects) }
+    guard hasSpaceToCommit else { return failBatch(noSpaceFailure, into: &effects) }
     guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
     proposals.isThrottled = !throttle.admit(now: now)
     guard proposals.hasProposableRequests,
@@ -325,7 +331,9 @@ package struct Replica: Sendable {
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
-    guard isDue || consensus.needsEntryForSnapshot || valueRepair.needsEntry else { return }
+    guard
+      isDue || consensus.needsEntryForSnapshot || needsEntryToFreeSpace || valueRepair.needsEntry
+    else { return }
     valueRepair.needsEntry = false
     guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
     proposals.didPropose(OpenBatch.Chunk(), at: position)
@@ -340,8 +348,8 @@ package struct Replica: Sendable {
   ///
   /// This is false while a request is pending, because applying any entry triggers that work.
   private var needsTimeAdvance: Bool {
-    guard canProposeTimeAdvance, let deadline = state.nextDeadline else { return false }
-    return deadline <= state.time
+    guard canProposeTimeAdvance else { return false }
+    return needsEntryToFreeSpace || state.nextDeadline.map { $0 <= state.time } ?? false
   }
 
   // MARK: Applying
@@ -374,6 +382,7 @@ package struct Replica: Sendable {
         return
       }
       snapshotScheduler.didApply(byteCount: entry.byteCount)
+      disk.didApply(byteCount: entry.byteCount)
       // Snapshots and backups need a turn that ends between two entries.
       if resumedEntry != nil { budget.spent = max(budget.spent, budget.limit) }
       if shouldYieldToWatches { return }
@@ -456,7 +465,7 @@ package struct Replica: Sendable {
 
   /// Starts a leadership transfer, returning `false` if this leader has no eligible target.
   ///
-  /// If the local disk is full, the target must have free space unless this node is shutting down.
+  /// If the local disk is full, the target must have more space unless this node is shutting down.
   package mutating func transferLeadership(now: Instant) -> Bool {
     if consensus.isLeader, !admitsRequests, !admission.isStopping,
       consensus.transferTargetWithDiskSpace(now) == nil
@@ -560,7 +569,7 @@ package struct Replica: Sendable {
       let progress = consensus.memberStatus.first(where: { $0.id == member })
     else { return .notReplicating }
     if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
-      if !report.hasDiskSpace { return .diskFull }
+      if report.diskSpace != .available { return .diskFull }
       if report.minRepairIndex != nil { return .diverged }
     }
     if progress.isReceivingSnapshot { return .lagging }
@@ -588,6 +597,8 @@ package struct Replica: Sendable {
     status[.supportedDiskQuotaBytes] = capacity.diskByteCount
     state.describeStorage(in: &status)
     status[.corruptValues] = UInt64(corruptValueCount)
+    status[.logBytes] = UInt64(disk.usage.logByteCount)
+    status[.snapshotFileBytes] = UInt64(disk.usage.snapshotByteCount)
     status[.sessions] = sizes.sessions
     let acquires = state.lockRequestCounts
     status[.heldLocks] = UInt64(acquires.holding)

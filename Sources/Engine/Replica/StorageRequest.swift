@@ -26,8 +26,10 @@ package enum StorageRequest: Sendable {
   indirect case readValues(ValueRead)
   /// Deallocate an obsolete state in the background.
   indirect case free(ReplicatedState)
-  /// Retry operations that failed because the disk was full.
+  /// Measure the disk, and retry operations that failed because it was full.
   case retry
+  /// Start or stop using small segments and removing all files that aren't essential.
+  case conserveSpace(Bool)
 
   /// The order in which a turn's requests start.
   ///
@@ -41,7 +43,7 @@ package enum StorageRequest: Sendable {
     case .receive: 4
     case .findValues: 5
     case .readValues: 6
-    case .load, .retainLog, .free, .retry: 7
+    case .load, .retainLog, .free, .retry, .conserveSpace: 7
     }
   }
 }
@@ -64,8 +66,8 @@ package enum StorageCompletion: Sendable {
   /// An incoming snapshot was invalid or couldn't be stored.
   case rejected(SnapshotDescriptor, reason: String)
   indirect case loaded(SnapshotDescriptor, ReplicatedState)
-  /// Whether the disk has space for client writes.
-  case diskSpace(Bool)
+  /// The disk's free space or the size of the journal's files has changed.
+  indirect case diskSpace(DiskUsage)
 }
 
 extension Replica {
@@ -84,6 +86,7 @@ extension Replica {
     case .saveFailed:
       snapshotScheduler.didFailToSave()
       scheduleRepair(of: valueRepair.foundBySave?.values ?? [])
+      disk.didFailToSave()
     case .foundValues(let result, let request): evictor.didScan(result, for: request, in: &state)
     case .readValues(let read):
       if let member = read.member {
@@ -104,9 +107,9 @@ extension Replica {
       consensus.didReceiveSnapshot(snapshot, isValid: false, now: now, into: &raftEffects)
       snapshotBackoff.didFail(now: now)
     case .loaded(let snapshot, let state): return .free(didLoadSnapshot(snapshot, state))
-    case .diskSpace(let hasSpace):
-      // Another member may still have disk space.
-      if admission.updateDisk(hasSpace: hasSpace), !hasSpace { _ = transferLeadership(now: now) }
+    case .diskSpace(let usage):
+      disk.usage = usage
+      capacity.diskByteCount = UInt64(usage.supportedQuota)
     }
     return nil
   }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostRaft
 package import RoostReplica
 import RoostWire
@@ -55,18 +56,16 @@ extension Server {
           + (isSelfContained ? "" : " (incremental)")
       )
       steps.append(.notify(.savedSnapshot(through: snapshot.metadata.index)))
+      didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))
       recordEvent(.snapshotWritten, number: UInt64(snapshot.byteCount))
     case .saveFailed(let reason): log(.warning, "failed to save snapshot: \(reason)")
     case .received(let snapshot):
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")
+      didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))
       recordEvent(.snapshotReceived, number: UInt64(snapshot.byteCount))
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
       // Scripts match "is not used" here and "received a snapshot" above.
       log(.warning, "the snapshot at index \(snapshot.metadata.index) is not used: \(reason)")
-    case .diskSpace(true) where !replica.admitsRequests:
-      log(.warning, "disk space is available again; resuming writes")
-    case .diskSpace(false) where replica.admitsRequests:
-      log(.error, "the disk is full; rejecting writes until space is freed (reads are unaffected)")
     case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded:
       break
     }

@@ -23,7 +23,8 @@ package final class Storage {
   /// The value to which `rewrittenSnapshot` reverts if the current save is aborted.
   private var rewrittenBeforeSave: LogIndex?
   private var results: [StorageCompletion] = []
-  private var hadDiskSpace = true
+  private var reportedUsage = DiskUsage()
+  private var reportedMeasurement = 0
   /// In-flight snapshot reads for other members, keyed by tag.
   private var snapshotReads: [UInt64: SnapshotRead] = [:]
   private var entryReads: [UInt64: EntryRead] = [:]
@@ -35,6 +36,7 @@ package final class Storage {
   package init(_ journal: Journal, _ loader: StateLoader) {
     self.journal = journal
     self.loader = loader
+    journal.retry()
   }
 
   /// Whether there are no outstanding log writes or undelivered results.
@@ -81,6 +83,7 @@ package final class Storage {
     case .load: journal.startLoading(into: loader.makeSink())
     case .free(let state): statesToFree.append(state)
     case .retry: journal.retry()
+    case .conserveSpace(let isConserving): journal.conserveSpace(isConserving)
     }
   }
 
@@ -96,15 +99,33 @@ package final class Storage {
     if let failure = report.loadFailure {
       throw StorageFailure(description: "cannot load the state: \(failure)")
     }
-    if journal.admitsWrites != hadDiskSpace {
-      hadDiskSpace = journal.admitsWrites
-      results.append(.diskSpace(hadDiskSpace))
-    }
+    reportDiskUsage()
     if let ticket = report.durableTicket { results.append(.persisted(WriteTicket(ticket))) }
     handleSnapshots(from: report)
     if results.isEmpty { return [] }
     defer { results = [] }
     return results
+  }
+
+  /// Adds a result if the disk usage has changed.
+  ///
+  /// The result precedes that of a saved snapshot, so that the replica doesn't save another one to
+  /// free the same space.
+  private func reportDiskUsage() {
+    var usage = DiskUsage(logSpace: journal.logSpace)
+    guard
+      journal.measurementCount != reportedMeasurement || usage.logSpace != reportedUsage.logSpace
+    else { return }
+    reportedMeasurement = journal.measurementCount
+    usage.totalByteCount = journal.diskByteCount
+    usage.availableByteCount = usage.totalByteCount == nil ? 0 : journal.availableByteCount
+    usage.reserveByteCount = journal.reserveByteCount
+    usage.logByteCount = journal.logByteCount
+    usage.compactableLogByteCount = journal.compactableLogByteCount
+    usage.snapshotByteCount = journal.snapshotByteCount
+    usage.isChanging = journal.isChangingFreeSpace
+    if usage != reportedUsage { results.append(.diskSpace(usage)) }
+    reportedUsage = usage
   }
 
   private func handleSnapshots(from report: JournalReport) {
@@ -263,13 +284,16 @@ extension Storage {
         reportingTo: snapshot.corruptValues
       )
     )
-    if byteCount >= journal.settings.keyIndexThreshold {
+    // With small values, the key index is as large as the snapshot. It only speeds up startup.
+    var estimate = snapshot.state.estimatedSnapshotByteCount
+    if byteCount >= journal.settings.keyIndexThreshold, journal.availableByteCount / 3 > estimate {
+      estimate *= 2
       source.keyIndex = KeyIndexEncoder(
         of: snapshot.mark.index,
         minValueSize: loader.memoryLimits.minValueSize
       )
     }
-    journal.saveSnapshot(header, from: source)
+    journal.saveSnapshot(header, from: source, estimatedByteCount: estimate + estimate / 8)
   }
 
   /// Starts or resumes a scan for the values in a snapshot.

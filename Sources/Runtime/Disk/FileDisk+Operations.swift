@@ -37,6 +37,10 @@ package final class DataFiles: ReadableFiles, Sendable {
 
   package var path: String { directory.path }
 
+  var space: DiskSpace? {
+    directory.space().map { DiskSpace(totalByteCount: $0.total, freeByteCount: $0.free) }
+  }
+
   package func list() throws(SystemError) -> [String] { try directory.names().sorted() }
 
   package func open(_ name: String, for access: File.Access) throws(SystemError) -> File {
@@ -105,6 +109,8 @@ package final class DataFiles: ReadableFiles, Sendable {
       case .fill(let name, let byteCount):
         let fill = try beginFilling(name, byteCount: byteCount)
         while try !fill.fillNextChunk() {}
+      case .allocate(let name, let byteCount):
+        try directory.open(name, for: .creating).reserve(byteCount: byteCount)
       case .write(let name, let offset, let bytes):
         try directory.open(name, for: .creating).write(bytes, at: offset)
       case .sync(let name): try directory.open(name, for: .writing).sync()
@@ -131,7 +137,8 @@ package final class DataFiles: ReadableFiles, Sendable {
       _ = try fill.fillNextChunk()
       return fill
     } catch  where error.isNotSupported {
-      return FillProgress(try directory.open(name, for: .writing), byteCount: byteCount)
+      let file = try directory.open(name, for: .writing)
+      return FillProgress(file, byteCount: byteCount, syncsChunks: true)
     }
   }
 
@@ -211,10 +218,14 @@ package final class DataFiles: ReadableFiles, Sendable {
 final class FillProgress: Sendable {
   private let file: File
   private let byteCount: Int
+  /// Whether each chunk needs an fsync, or else the last one would flush the whole file at once.
+  private let syncsChunks: Bool
   private let bytesWritten = Atomic(0)
+  private let chunkByteCount = Atomic(256 << 10)
 
-  fileprivate init(_ file: consuming File, byteCount: Int) {
+  fileprivate init(_ file: consuming File, byteCount: Int, syncsChunks: Bool = false) {
     self.file = file
+    self.syncsChunks = syncsChunks
     self.byteCount = byteCount
   }
 
@@ -223,12 +234,26 @@ final class FillProgress: Sendable {
     let start = bytesWritten.load(ordering: .relaxed)
     guard start < byteCount else { return true }
     // New buffers are zero-initialized.
-    let zeros = DiskBuffer(capacity: 1 << 20)
+    let zeros = DiskBuffer(capacity: chunkByteCount.load(ordering: .relaxed))
+    let startTime = SystemClock.monotonicNanoseconds()
     zeros.reset(byteCount: min(zeros.capacity, byteCount - start))
     // SAFETY: The buffer outlives the call.
     try unsafe file.write(zeros.unsafeBytes, at: start)
+    if syncsChunks { try file.sync() }
+    let elapsed = SystemClock.monotonicNanoseconds() - startTime
+    let next = Self.chunkByteCount(after: zeros.capacity, nanoseconds: elapsed)
+    chunkByteCount.store(next, ordering: .relaxed)
     bytesWritten.store(start + zeros.byteCount, ordering: .relaxed)
     return start + zeros.byteCount == byteCount
+  }
+
+  /// Returns the size of the next chunk, given how long the previous one took.
+  ///
+  /// A log write may have to wait for one chunk, so chunks should take about 16 ms.
+  static func chunkByteCount(after previous: Int, nanoseconds: UInt64) -> Int {
+    let unit = 64 << 10
+    let ideal = previous * 16_000_000 / max(Int(clamping: nanoseconds), 1)
+    return max(unit, min(ideal, 2 * previous, 1 << 20) / unit * unit)
   }
 }
 
@@ -265,6 +290,7 @@ extension DiskError {
   init(_ operation: DiskOperation, in path: String, _ error: SystemError) {
     switch operation {
     case .fill(let name, _): self.init("fill", name, error)
+    case .allocate(let name, _): self.init("allocate", name, error)
     case .write(let name, _, _): self.init("write", name, error)
     case .sync(let name): self.init("sync", name, error)
     case .rename(let name, _): self.init("rename", name, error)

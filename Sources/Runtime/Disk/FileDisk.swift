@@ -95,6 +95,13 @@ package final class FileDisk: Disk {
     try files.identity(of: name)
   }
 
+  package func space() -> DiskSpace? { files.space }
+
+  /// Returns a file's modification time in seconds since the Unix epoch, or `nil` if it's unknown.
+  package func modificationTime(of name: String) -> Int? {
+    try? files.open(name, for: .reading).modificationTime()
+  }
+
   package func waitForEarlierWrites(to names: [String]) throws(DiskError) {
     try files.waitForEarlierWrites(to: names)
   }

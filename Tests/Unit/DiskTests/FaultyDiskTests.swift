@@ -17,6 +17,8 @@ final class FaultyDisk: Disk {
 
   var maxConcurrentWrites: Int { files.maxConcurrentWrites }
 
+  func space() -> DiskSpace? { files.space() }
+
   func list() throws(DiskError) -> [String] { try files.list() }
 
   func byteCount(of name: String) throws(DiskError) -> Int { try files.byteCount(of: name) }

@@ -326,6 +326,8 @@ struct JournalWorkload {
       try harness.journal.receive(bytes, at: start, of: descriptor)
     } catch .staleSnapshot {
       self.peer = nil
+    } catch .noSpace where harness.disk.capacity != nil {
+      return
     } catch {
       violations.append("\(error)")
     }

@@ -64,7 +64,7 @@ import Testing
           match: LogIndex(7),
           received: LogIndex(8),
           round: 12,
-          report: PeerReport(hasDiskSpace: false, minRepairIndex: LogIndex(9))
+          report: PeerReport(diskSpace: .low, minRepairIndex: LogIndex(9))
         )
       ),
     ]
@@ -98,7 +98,7 @@ import Testing
           received: LogIndex(8),
           round: 12,
           report: PeerReport(
-            hasDiskSpace: false,
+            diskSpace: .critical,
             isBacklogged: true,
             snapshot: .inProgress,
             featureLevel: 3
@@ -109,6 +109,7 @@ import Testing
     let expected: [UInt8] =
       [4, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
       + [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0, 21, 3, 0]
+      + [1, 0, 0, 0, 0, 0, 0, 0, 0]
     #expect(message.encoded() == expected)
   }
 

@@ -12,7 +12,7 @@ import Testing
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()
     let followers = cluster.replicas.indices.filter { $0 != leader }
-    for follower in followers { cluster.replicas[follower].admission.updateDisk(hasSpace: false) }
+    for follower in followers { cluster.setDiskSpace(.exhausted, at: follower) }
     cluster.settle()
     for (requestID, member) in cluster.replicas.indices.enumerated() {
       let request = ReplicaCluster.put("k", "v", requestID: UInt64(requestID))
@@ -21,7 +21,7 @@ import Testing
       #expect(cluster.replies[ticket] == .failure(Failure(.diskFull)), "sent to member \(member)")
     }
     #expect(cluster.replicas[leader].consensus.isLeader, "leadership should not change")
-    cluster.replicas[followers[0]].admission.updateDisk(hasSpace: true)
+    cluster.setDiskSpace(.available, at: followers[0])
     cluster.settle()
     let ticket = cluster.request(ReplicaCluster.put("k", "v", requestID: 9), at: leader, 9)
     cluster.settle()
@@ -30,6 +30,45 @@ import Testing
         "expected a successful write, got \(String(describing: cluster.replies[ticket]))"
       )
       return
+    }
+  }
+
+  // Invariants: D14.
+  @Test(arguments: [DiskSpaceLevel.low, .critical])
+  func admitsOnlyRequestsThatFitDiskSpaceLevel(level: DiskSpaceLevel) throws {
+    var cluster = ReplicaCluster()
+    let follower = (try cluster.elect() + 1) % 3
+    for member in 0..<3 { cluster.setDiskSpace(level, at: member) }
+    cluster.settle()
+    let commands: [(Command, isAdmitted: Bool)] = [
+      (.operation(.put(Put(key: [1], value: [2]))), false),
+      (.operation(.delete(Delete(key: [1]))), true),
+      (.compact(.zero), true),
+      (.renewLeases([9]), level == .low),
+    ]
+    for (number, (command, isAdmitted)) in commands.enumerated() {
+      let id = OneShotID(high: 1, low: UInt64(number))
+      let request = Request(.oneShot(id, expiry: ClusterTime(30_000_000_000)), command)
+      let ticket = cluster.request(request.encoded(), at: follower, UInt64(number))
+      cluster.settle()
+      let reply = try #require(cluster.replies[ticket])
+      #expect((reply != .failure(Failure(.diskFull))) == isAdmitted, "\(command)")
+    }
+  }
+
+  // Invariants: D14.
+  @Test func fullFollowerStopsGrowthOnlyWhileQuorumNeedsIt() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    cluster.setDiskSpace(.low, at: (leader + 1) % 3)
+    for isOtherFollowerDown in [false, true] {
+      cluster.isolated = isOtherFollowerDown ? [(leader + 2) % 3] : []
+      cluster.run(for: .seconds(1))
+      let id: UInt64 = isOtherFollowerDown ? 2 : 1
+      let ticket = cluster.request(ReplicaCluster.put("k", "v", requestID: id), at: leader, id)
+      cluster.settle()
+      let reply = try #require(cluster.replies[ticket])
+      #expect((reply == .failure(Failure(.diskFull))) == isOtherFollowerDown)
     }
   }
 
@@ -44,11 +83,12 @@ import Testing
     let ticket = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 1)
     cluster.run(for: .seconds(5))
     #expect(cluster.replies[ticket] == nil, "a slow disk should not fail the write")
-    for follower in followers { cluster.replicas[follower].admission.updateDisk(hasSpace: false) }
+    for follower in followers { cluster.setDiskSpace(.exhausted, at: follower) }
     cluster.run(for: .seconds(4))
     #expect(cluster.replies[ticket] == .failure(Failure(.timedOut)))
     cluster.stalled = []
-    for follower in followers { cluster.replicas[follower].admission.updateDisk(hasSpace: true) }
+    for follower in followers { cluster.setDiskSpace(.available, at: follower) }
+    cluster.settle()
     let retry = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 2)
     cluster.run(for: .seconds(1))
     guard case .written(let result) = cluster.replies[retry] else {
@@ -64,8 +104,8 @@ import Testing
       var cluster = ReplicaCluster()
       let leader = try cluster.elect()
       let fullFollower = (leader + 3 - healthyOffset) % 3
-      cluster.replicas[fullFollower].admission.updateDisk(hasSpace: false)
-      cluster.replicas[leader].admission.updateDisk(hasSpace: false)
+      cluster.setDiskSpace(.exhausted, at: fullFollower)
+      cluster.setDiskSpace(.exhausted, at: leader)
       cluster.settle()
       _ = cluster.replicas[leader].transferLeadership(now: cluster.now)
       cluster.run(for: .milliseconds(100))

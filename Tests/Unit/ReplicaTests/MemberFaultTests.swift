@@ -1,4 +1,5 @@
 import RoostBase
+import RoostRaft
 import RoostReplica
 import RoostReports
 import RoostWire
@@ -26,7 +27,7 @@ import Testing
     for (requestID, isFaulty) in [false, true, false].enumerated() {
       cluster.isolated = isFaulty && fault == .notReplicating ? [follower] : []
       cluster.stalled = isFaulty && fault == .lagging ? [follower] : []
-      cluster.replicas[follower].admission.updateDisk(hasSpace: !(isFaulty && fault == .diskFull))
+      cluster.setDiskSpace(isFaulty && fault == .diskFull ? .exhausted : .available, at: follower)
       _ = cluster.request(
         ReplicaCluster.put("key", "value", requestID: UInt64(requestID)),
         at: leader,

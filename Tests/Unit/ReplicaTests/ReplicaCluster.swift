@@ -183,6 +183,10 @@ struct ReplicaCluster {
     }
   }
 
+  mutating func setDiskSpace(_ level: DiskSpaceLevel, at index: Int) {
+    replicas[index].handle(.diskSpace(DiskUsage(logSpace: level)), now: now)
+  }
+
   /// Restarts a member with an empty disk.
   mutating func wipeAndRestart(_ index: Int) {
     let ids = replicas.map(\.id)

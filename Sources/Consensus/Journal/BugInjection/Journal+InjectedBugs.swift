@@ -89,6 +89,8 @@ private final class BugInjectingDisk: Disk {
     try disk.perform(.write(name, offset: 0, bytes: header.areaBytes))
   }
 
+  func space() -> DiskSpace? { disk.space() }
+
   func submit(_ work: any DiskWork, id: UInt64) {
     if bug == .replaceSegmentBeforeSync, let repackJob = work as? RepackSegmentJob {
       return disk.submit(UnverifiedRepackJob(repackJob: repackJob), id: id)

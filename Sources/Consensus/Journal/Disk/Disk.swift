@@ -18,6 +18,11 @@ package protocol Disk: ReadableFiles, AnyObject {
   /// Returns the identity that distinguishes a file from its copies.
   func identity(of name: String) throws(DiskError) -> FileIdentity
 
+  /// Returns the size and free space of the file system, or `nil` if they are unknown.
+  ///
+  /// This is cheap enough to call after every background job.
+  func space() -> DiskSpace?
+
   /// The preferred maximum number of in-flight log writes.
   var maxConcurrentWrites: Int { get }
 
@@ -49,11 +54,24 @@ package protocol Disk: ReadableFiles, AnyObject {
 extension Disk {
   package var maxConcurrentWrites: Int { 2 }
 
+  package func space() -> DiskSpace? { nil }
+
   package func prefetch(_ name: String) {}
 
   /// Performs operations synchronously and in order.
   package func perform(_ operations: [DiskOperation]) throws(DiskError) {
     for operation in operations { try perform(operation) }
+  }
+}
+
+/// The size and free space of a file system.
+package struct DiskSpace: Equatable, Sendable {
+  package let totalByteCount: Int
+  package let freeByteCount: Int
+
+  package init(totalByteCount: Int, freeByteCount: Int) {
+    self.totalByteCount = totalByteCount
+    self.freeByteCount = freeByteCount
   }
 }
 
@@ -120,6 +138,8 @@ package struct OperationList: DiskWork {
 package enum DiskOperation: Equatable, Sendable {
   /// Creates or resizes the file and fills it with zeros, so later writes don't change metadata.
   case fill(String, byteCount: Int)
+  /// Creates or resizes the file and allocates its space without writing to it.
+  case allocate(String, byteCount: Int)
   /// Writes bytes, creating or extending the file if necessary.
   case write(String, offset: Int, bytes: [UInt8])
   /// Makes the file's contents and size durable.

@@ -6,9 +6,11 @@ struct BackgroundJobs {
   /// The kind of a background job, with the context needed to handle its completion.
   enum Purpose: Equatable {
     /// Preparing the given spare segment, optionally from a recycled file.
-    case spare(UInt64, SegmentHeader.ReuseInfo?)
+    case spare(Journal.SpareSegment)
     /// Removing a partial spare segment after the disk ran out of space.
     case spareCleanup
+    /// Allocating the reserve file.
+    case reserve
     /// Repacking the given segment.
     case repack(UInt64)
     /// Saving a local snapshot at the given index.
@@ -51,6 +53,9 @@ struct BackgroundJobs {
     }
   }
 
+  /// Whether files are being removed or the reserve is being allocated.
+  var isChangingFreeSpace: Bool { purposes.values.contains { $0 == .other || $0 == .reserve } }
+
   mutating func finish(_ id: UInt64) -> Purpose? { purposes.removeValue(forKey: id) }
 
   /// Returns the submission ID for a group.
@@ -68,31 +73,38 @@ extension Journal {
   /// Starts preparing the next segment unless it is ready, in progress, or waiting for disk space.
   func prepareSpare() {
     guard spare == .none else { return }
-    let number = active.number + 1
-    spare = .preparing(number)
-    var operations = Self.preallocationOperations(of: number, byteCount: settings.segmentByteCount)
-    var reuse: SegmentHeader.ReuseInfo?
-    if let segment = takeRecycled(for: number) {
-      let name = FileName.segment(number)
-      let temporaryName = FileName.temporary(name)
-      if let originalNumber = segment.originalNumber {
-        reuse = SegmentHeader.ReuseInfo(originalNumber: originalNumber, isUnused: true)
-        operations = [
-          .write(temporaryName, offset: 0, bytes: unusedHeader(number, reuse).areaBytes),
-          .sync(temporaryName),
-          .rename(temporaryName, to: name), .syncDirectory,
-        ]
-      }
-      operations =
-        [.rename(FileName.segment(segment.number), to: temporaryName), .syncDirectory] + operations
+    measureSpace()
+    guard let byteCount = nextSegmentByteCount else {
+      spare = .outOfSpace
+      return didRunOutOfSpace()
     }
-    disk.submit(OperationList(operations), id: backgroundJobs.start(.spare(number, reuse)))
+    var next = SpareSegment(number: active.number + 1, byteCount: byteCount)
+    spare = .preparing(next.number)
+    let name = FileName.segment(next.number)
+    let temporaryName = FileName.temporary(name)
+    let recycled = takeRecycled(for: next)
+    var operations: [DiskOperation] = []
+    if let recycled {
+      operations = [.rename(FileName.segment(recycled.number), to: temporaryName), .syncDirectory]
+    }
+    if recycled?.originalNumber == nil {
+      operations.append(.fill(temporaryName, byteCount: byteCount))
+    }
+    // Recovery expects a file without any header to have the same size as the previous segment.
+    if recycled?.originalNumber != nil || byteCount != active.byteCount {
+      let originalNumber = recycled?.originalNumber ?? next.number
+      next.reuse = SegmentHeader.ReuseInfo(originalNumber: originalNumber, isUnused: true)
+      operations.append(.write(temporaryName, offset: 0, bytes: unusedHeader(of: next).areaBytes))
+    }
+    operations += [.sync(temporaryName), .rename(temporaryName, to: name), .syncDirectory]
+    disk.submit(OperationList(operations), id: backgroundJobs.start(.spare(next)))
   }
 
   /// Removes and returns a recycled segment, preferring one that doesn't need zero-filling.
-  private func takeRecycled(for number: UInt64) -> SegmentStart? {
+  private func takeRecycled(for next: SpareSegment) -> SegmentStart? {
     let reusableIndex = recycledSegments.lastIndex { segment in
-      segment.originalNumber.map { number - $0 <= settings.reuseLimit } ?? false
+      segment.byteCount == next.byteCount
+        && segment.originalNumber.map { next.number - $0 <= settings.reuseLimit } ?? false
     }
     return reusableIndex.map { recycledSegments.remove(at: $0) }
       ?? recycledSegments.popLast()?.withoutReuse
@@ -102,15 +114,15 @@ extension Journal {
   ///
   /// No stale group in the file has a number above `durableThrough`, because only durable segments
   /// are recycled.
-  private func unusedHeader(_ number: UInt64, _ reuse: SegmentHeader.ReuseInfo?) -> SegmentHeader {
+  private func unusedHeader(of segment: SpareSegment) -> SegmentHeader {
     SegmentHeader(
       blockSize: settings.blockSize,
       identity: identity,
-      number: number,
-      segmentByteCount: settings.segmentByteCount,
+      number: segment.number,
+      segmentByteCount: segment.byteCount,
       firstGroup: durableThrough + 1,
       summary: DurableSummary(),
-      reuse: reuse
+      reuse: segment.reuse
     )
   }
 
@@ -126,9 +138,7 @@ extension Journal {
   }
 
   /// Retries preparing the spare segment after the disk ran out of space.
-  ///
-  /// Call this method about once per second.
-  package func retry() {
+  func retrySpare() {
     guard failure == nil, spare == .outOfSpace else { return }
     spare = .none
     prepareSpare()
@@ -145,25 +155,22 @@ extension Journal {
   }
 
   func didCompleteJob(_ completion: DiskCompletion, into report: inout JournalReport) {
-    switch backgroundJobs.finish(completion.id) {
-    case .spare(let number, let reuse):
+    let purpose = backgroundJobs.finish(completion.id)
+    switch purpose {
+    case .read, .readLog, .external: break
+    default: space.isStale = true
+    }
+    switch purpose {
+    case .spare(let segment):
       switch completion.error?.reason {
       case nil:
-        spare = .ready(number, reuse)
+        spare = .ready(segment)
         isDiskFull = false
       case .noSpace:
-        isDiskFull = true
-        // Release the files that were retained for repair, or there would be no room to receive the
-        // missing entries. This is safe because the log has advanced since startup, which means
-        // that a leader exists and has all committed entries.
-        if isRepairing, summary.last != lastPositionAtStart { finishRepair() }
-        // Stop retaining log for lagging members. They will receive a snapshot instead.
-        if let newest = snapshots.newest {
-          retireSegments(through: newest.header.metadata.position)
-        }
+        didRunOutOfSpace()
         // The partial file used up the remaining space. Remove it so that a snapshot can be saved,
         // which in turn frees log segments.
-        let temporaryName = FileName.temporary(FileName.segment(number))
+        let temporaryName = FileName.temporary(FileName.segment(segment.number))
         let removal = OperationList([.remove(temporaryName), .syncDirectory])
         disk.submit(removal, id: backgroundJobs.start(.spareCleanup))
       default: failure = failure ?? completion.error
@@ -171,6 +178,7 @@ extension Journal {
     case .spareCleanup:
       failure = failure ?? completion.error
       spare = .outOfSpace
+    case .reserve: didAllocateReserve(completion.error)
     case .repack(let number): didRepack(number, completion)
     case .save(let index):
       didSave(index, completion, into: &report)
@@ -193,6 +201,7 @@ extension Journal {
       failure = failure ?? completion.error
     case .other, nil:
       failure = failure ?? completion.error
+      retrySpare()
     }
   }
 }
@@ -214,6 +223,11 @@ extension Journal {
     while repackingSegment == nil, let candidate = repackQueue.first,
       durableThrough > candidate.lastGroup
     {
+      // Repacking frees most of a segment, so it may use the reserve for its output.
+      if space.freeByteCount < settings.minSegmentByteCount {
+        releaseReserve()
+        guard !backgroundJobs.isChangingFreeSpace else { return }
+      }
       repackQueue.removeFirst()
       guard segments.contains(where: { $0.number == candidate.number }) else { continue }
       repackingSegment = candidate.number
@@ -235,10 +249,11 @@ extension Journal {
     // The repacked file is shorter, so it must be zero-filled before reuse.
     if let index = segments.firstIndex(where: { $0.number == number }) {
       segments[index] = segments[index].withoutReuse
+      segments[index].byteCount = (try? disk.byteCount(of: FileName.segment(number))) ?? 0
     } else {
       recycleOrArchive([SegmentStart(number: number, previousIndex: .zero, originalNumber: nil)])
     }
-    guard let error = completion.error else { return }
+    guard let error = completion.error else { return retrySpare() }
     guard error.reason == .noSpace || error.reason == .checksumMismatch else {
       failure = failure ?? error
       return

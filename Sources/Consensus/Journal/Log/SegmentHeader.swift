@@ -25,7 +25,8 @@ import RoostBase
 /// The header is stored twice, at offsets 0 and 2048. It is written together with the first group,
 /// so an all-zero segment is preallocated but unused. A recycled file instead starts with a
 /// placeholder header that is marked as unused and holds a lower bound for the first group number.
-/// Sectors from earlier groups are treated as unwritten.
+/// Sectors from earlier groups are treated as unwritten. A new file whose size differs from the
+/// previous segment's also gets a placeholder, with its own number as the original.
 ///
 /// If the log has a torn or corrupt tail, recovery *cuts* it by recording the offset in the next
 /// segment's header. The data from that offset up to the new segment is *void*: it stays on disk
@@ -149,7 +150,7 @@ extension SegmentHeader {
       byteCount <= UInt64(JournalSettings.maxSegmentByteCount), voidSegment < number,
       voidOffset <= UInt64(JournalSettings.maxSegmentByteCount),
       !isPacked || lastGroup >= firstGroup,
-      unpackedSize <= UInt64(JournalSettings.maxSegmentByteCount), originalNumber < number,
+      unpackedSize <= UInt64(JournalSettings.maxSegmentByteCount), originalNumber <= number,
       unusedFlag < 2,
       firstRevokedSegment < number
     else { throw .invalid("segment header") }

@@ -93,13 +93,13 @@ extension Journal {
       blockSize: settings.blockSize,
       identity: identity,
       number: 1,
-      segmentByteCount: settings.segmentByteCount,
+      segmentByteCount: settings.minSegmentByteCount,
       firstGroup: 1,
       summary: DurableSummary()
     )
     let segment = FileName.segment(1)
     try mapDiskError { () throws(DiskError) in
-      try disk.perform(preallocationOperations(of: 1, byteCount: settings.segmentByteCount))
+      try disk.perform(preallocationOperations(of: 1, byteCount: settings.minSegmentByteCount))
       try disk.perform([
         .write(segment, offset: 0, bytes: header.areaBytes), .sync(segment),
       ])
@@ -191,12 +191,14 @@ extension Journal {
     if !isRepairing { try removeUnneededSegments(of: recovery) }
     let spareFile = try keepOneSpare(of: recovery)
     let number = spareFile?.number ?? recovery.lastUsedSegment + 1
-    let reuse = spareFile?.placeholderHeader?.reuse
     let isCut = recovery.cut != nil || recovery.revokesCutsFrom != nil
-    if isCut || active.byteCount != settings.segmentByteCount {
-      try startSegment(number, isPreallocated: spareFile != nil, reuse, after: recovery)
-    } else if spareFile != nil {
-      spare = .ready(number, reuse)
+    let spareSegment = spareFile.map {
+      SpareSegment(number: number, byteCount: $0.byteCount, reuse: $0.placeholderHeader?.reuse)
+    }
+    if isCut || active.byteCount == 0 {
+      try startSegment(number, in: spareSegment, after: recovery)
+    } else if let spareSegment {
+      spare = .ready(spareSegment)
     }
     try disk.perform(.syncDirectory)
     if let snapshot = recovery.snapshot, !recovery.continuesSnapshot, recovery.cut == nil {
@@ -232,8 +234,9 @@ extension Journal {
   private func keepOneSpare(of recovery: Recovery) throws(DiskError) -> SegmentFile? {
     let unused = recovery.unusedSegments.filter { $0.number > recovery.lastUsedSegment }
     let next = unused.first {
-      $0.number == recovery.lastUsedSegment + 1 && $0.byteCount == settings.segmentByteCount
-        && recovery.continuesGroupNumbers
+      $0.number == recovery.lastUsedSegment + 1 && recovery.continuesGroupNumbers
+        && $0.byteCount == $0.placeholderHeader?.segmentByteCount ?? active.byteCount
+        && $0.byteCount >= settings.minSegmentByteCount
     }
     for file in unused.reversed() where file.number != next?.number {
       try disk.perform([.remove(file.name), .syncDirectory])
@@ -246,28 +249,35 @@ extension Journal {
   /// A newly created file is renamed into place only after its header is durable.
   private func startSegment(
     _ number: UInt64,
-    isPreallocated: Bool,
-    _ reuse: SegmentHeader.ReuseInfo?,
+    in spareSegment: SpareSegment?,
     after recovery: Recovery
   ) throws(DiskError) {
+    let (isPreallocated, reuse) = (spareSegment != nil, spareSegment?.reuse)
+    let byteCount = if let spareSegment { spareSegment.byteCount } else { try makeRoomAtStartup() }
     // The data after the end of the recovered log is being discarded. Reads must skip it, and the
     // files that contain it must be zero-filled before reuse.
     segments = recovery.segmentStarts.filter { $0.number < number }.map { start in
       guard start.number >= recovery.end.segment else { return start }
       let previousIndex =
         start.number == recovery.end.segment ? start.previousIndex : LogIndex(.max)
-      return SegmentStart(number: start.number, previousIndex: previousIndex, originalNumber: nil)
+      return SegmentStart(
+        number: start.number,
+        previousIndex: previousIndex,
+        originalNumber: nil,
+        byteCount: start.byteCount
+      )
     }
     segments.append(
       SegmentStart(
         number: number,
         previousIndex: summary.last.index,
-        originalNumber: reuse?.originalNumber ?? number
+        originalNumber: reuse?.originalNumber ?? number,
+        byteCount: byteCount
       )
     )
     active = ActiveSegment(
       number: number,
-      byteCount: settings.segmentByteCount,
+      byteCount: byteCount,
       offset: SegmentHeader.areaByteCount,
       blockSize: settings.blockSize,
       needsHeader: false,
@@ -278,7 +288,7 @@ extension Journal {
     header.revokesCutsFrom = recovery.revokesCutsFrom
     let name = FileName.segment(number)
     let file = isPreallocated ? name : FileName.temporary(name)
-    if !isPreallocated { try disk.perform(.fill(file, byteCount: settings.segmentByteCount)) }
+    if !isPreallocated { try disk.perform(.fill(file, byteCount: byteCount)) }
     try disk.perform([.write(file, offset: 0, bytes: header.areaBytes), .sync(file)])
     if !isPreallocated { try disk.perform([.rename(file, to: name), .syncDirectory]) }
   }

@@ -122,7 +122,7 @@ extension Journal {
       blockSize: settings.blockSize,
       identity: seed.identity,
       number: 1,
-      segmentByteCount: settings.segmentByteCount,
+      segmentByteCount: settings.minSegmentByteCount,
       firstGroup: 1,
       summary: DurableSummary(
         hardState: HardState(term: position.term, vote: .zero),
@@ -132,7 +132,7 @@ extension Journal {
     )
     let name = FileName.restored(FileName.segment(1))
     try disk.perform([
-      .fill(name, byteCount: settings.segmentByteCount),
+      .fill(name, byteCount: settings.minSegmentByteCount),
       .write(name, offset: 0, bytes: header.areaBytes), .sync(name), .syncDirectory,
     ])
   }

@@ -210,12 +210,13 @@ struct Recovery {
       let previousIndex = isVoid ? nil : file.header?.summary.last.index
       // New groups may get the same numbers as discarded groups, so a file that contains discarded
       // groups must be zero-filled before reuse.
-      let isReusable = !isCut(file.number) && file.byteCount == settings.segmentByteCount
+      let isReusable = !isCut(file.number)
       let header = file.header.flatMap { isReusable && $0.packed == nil ? $0 : nil }
       return Journal.SegmentStart(
         number: file.number,
         previousIndex: previousIndex ?? LogIndex(.max),
-        originalNumber: header?.originalNumber
+        originalNumber: header?.originalNumber,
+        byteCount: file.byteCount
       )
     }
   }
@@ -563,13 +564,14 @@ extension Recovery {
   /// Records corruption if a segment has an unexpected size.
   ///
   /// Segments are preallocated before being renamed into place, so a crash can't leave one short. A
-  /// segment without a header must match the unpacked size of the previous segment.
+  /// segment without a header or placeholder must match the unpacked size of the previous segment.
   private func checkLength(
     of file: SegmentFile,
     _ image: SegmentImage,
     into evidence: inout Evidence
   ) {
-    let newest = segments.last { $0.number <= file.number && $0.header != nil }?.header
+    let newest = segments.filter { $0.number <= file.number }
+      .compactMap { $0.header ?? $0.placeholderHeader }.last
     guard let newest else { return }
     let expectedSize =
       newest.number == file.number ? newest.segmentByteCount : newest.unpackedByteCount

@@ -65,6 +65,8 @@ package enum SnapshotReceiveError: Error, Equatable, Sendable {
   case staleSnapshot
   /// The snapshot is malformed or belongs to a different cluster.
   case invalid(WireError)
+  /// The disk has less free space than the snapshot needs.
+  case noSpace(neededBytes: Int, availableBytes: Int)
 }
 
 // MARK: Saving
@@ -92,17 +94,24 @@ extension Journal {
   /// Only one save can be in progress. The snapshot must be newer than the current one, or be a
   /// self-contained replacement for an incremental snapshot at the same index. On completion,
   /// ``poll()`` reports the result and retires the segments that the snapshot covers.
-  package func saveSnapshot(_ header: SnapshotFileHeader, from source: any SnapshotSource) {
+  ///
+  /// If `estimatedByteCount` is close to the free space, the save first releases the reserve.
+  package func saveSnapshot(
+    _ header: SnapshotFileHeader,
+    from source: any SnapshotSource,
+    estimatedByteCount: Int = 0
+  ) {
     precondition(!snapshots.isSaving, "a snapshot save is already in progress")
     precondition(isNewer(header), "snapshot must be newer than the current one")
     guard failure == nil else { return }
     snapshots.isSaving = true
-    let work = SaveSnapshotJob(
+    var work = SaveSnapshotJob(
       header,
       of: identity.cluster,
       from: source,
       settings: settings
     )
+    work.prepend(makeRoom(for: estimatedByteCount))
     disk.submit(work, id: backgroundJobs.start(.save(header.index)))
   }
 
@@ -170,7 +179,7 @@ extension Journal {
     snapshots.newest = snapshot
     snapshots.files.insert(snapshot.header.index)
     retireSegments(through: snapshot.header.metadata.position)
-    if spare == .outOfSpace { retry() }
+    retrySpare()
     // Abandon an obsolete incoming snapshot, unless it is complete and about to be installed.
     if let transfer = snapshots.receiving,
       transfer.descriptor.metadata.index <= snapshot.header.index,
@@ -185,7 +194,7 @@ extension Journal {
 
   /// Shrinks the pool of recycled segments to its limit and returns the surplus files' names.
   func takeExcessRecycledSegments(keeping count: Int? = nil) -> [String] {
-    let surplus = recycledSegments.dropLast(count ?? settings.maxRecycledSegments)
+    let surplus = recycledSegments.dropLast(count ?? recycledSegmentLimit)
     recycledSegments.removeFirst(surplus.count)
     return surplus.map { FileName.segment($0.number) }
   }
@@ -249,14 +258,15 @@ extension Journal {
 
   /// Returns the index in `segments` of the first segment to retain for lagging members.
   ///
-  /// Returns `start` if no earlier segment is needed, the disk is full, or the limit would be
+  /// Returns `start` if no earlier segment is needed, disk space is short, or the limit would be
   /// exceeded.
   private func firstRetainedSegment(before start: Int) -> Int {
-    guard let firstNeededIndex, !isDiskFull,
+    guard let firstNeededIndex, !isDiskFull, !space.isConserving,
       let first = segments.lastIndex(where: { $0.previousIndex < firstNeededIndex }), first < start
     else { return start }
     let byteLimit = max(settings.maxRetainedLogBytes, 2 * (snapshots.newest?.byteCount ?? 0))
-    return (start - first) * settings.segmentByteCount <= byteLimit ? first : start
+    let byteCount = segments[first..<start].reduce(0) { $0 + $1.byteCount }
+    return byteCount <= min(byteLimit, space.totalByteCount / 8) ? first : start
   }
 }
 
@@ -296,6 +306,7 @@ extension Journal {
     }
     // Keep the decoder's buffer uniquely referenced to avoid a copy-on-write.
     snapshots.receiving = nil
+    if offset == 0 { try requireSpace(for: descriptor, replacing: transfer) }
     do throws(WireError) {
       guard UInt64(bytes.count) <= descriptor.byteCount - offset else {
         throw .trailing(byteCount: bytes.count)
@@ -305,7 +316,8 @@ extension Journal {
       discard(state.name)
       throw .invalid(error)
     }
-    var operations = [DiskOperation.write(state.name, offset: Int(offset), bytes: bytes)]
+    var operations = offset == 0 ? makeRoom(for: Int(clamping: descriptor.byteCount)) : []
+    operations += [.write(state.name, offset: Int(offset), bytes: bytes)]
     state.receivedByteCount += bytes.count
     state.bytesSinceSync += bytes.count
     if state.bytesSinceSync >= settings.snapshotSyncInterval {

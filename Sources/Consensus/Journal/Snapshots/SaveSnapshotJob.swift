@@ -34,6 +34,11 @@ struct SaveSnapshotJob: DiskWork {
 
   var isLongRunning: Bool { true }
 
+  /// Adds operations that run before the job writes anything.
+  mutating func prepend(_ first: [DiskOperation]) {
+    operations.insert(contentsOf: first, at: operations.startIndex)
+  }
+
   mutating func releaseResources() { source = nil }
 
   /// The resulting snapshot, which is valid once the job has finished.

@@ -50,31 +50,31 @@ extension Consensus {
     return membership.isVoter(transferee) && member.targetRole == .voter && isAlive(transferee, now)
   }
 
-  /// Returns the best eligible voter, ranked by whether it has disk space, then match index, then
+  /// Returns the best eligible voter, ranked by disk space, then match index, then
   /// priority.
   func bestTransferTarget(_ now: Instant) -> NodeID? {
     guard let leaderState else { return nil }
-    var best: (id: NodeID, hasSpace: UInt8, match: LogIndex, priority: UInt8)?
+    var best: (id: NodeID, space: DiskSpaceLevel, match: LogIndex, priority: UInt8)?
     for progress in leaderState.progress where canTransfer(to: progress.id, now) {
       let priority = membership[progress.id]?.priority ?? 0
-      let hasSpace: UInt8 = progress.report.hasDiskSpace ? 1 : 0
+      let space = progress.report.diskSpace
       if let best,
-        (best.hasSpace, best.match, best.priority) >= (hasSpace, progress.match, priority)
+        (best.space, best.match, best.priority) >= (space, progress.match, priority)
       {
         continue
       }
-      best = (progress.id, hasSpace, progress.match, priority)
+      best = (progress.id, space, progress.match, priority)
     }
     return best?.id
   }
 
-  /// Returns the best transfer target, or `nil` if no eligible voter has disk space.
+  /// Returns the best transfer target, or `nil` if none has more disk space than this node.
   package func transferTargetWithDiskSpace(_ now: Instant) -> NodeID? {
     guard let leaderState, let best = bestTransferTarget(now), let slot = leaderState.slot(of: best)
     else {
       return nil
     }
-    return leaderState.progress[slot].report.hasDiskSpace ? best : nil
+    return leaderState.progress[slot].report.diskSpace > report.diskSpace ? best : nil
   }
 
   /// Sends `timeoutNow` to the transfer target once it has caught up.
@@ -153,7 +153,8 @@ extension Consensus {
         continue
       }
       // Require a nearly up-to-date target, because writes are blocked while it catches up.
-      guard progress.mode == .replicate, progress.match >= commitIndex, progress.report.hasDiskSpace
+      guard progress.mode == .replicate, progress.match >= commitIndex,
+        progress.report.diskSpace == .available
       else { continue }
       best = (progress.id, priority)
     }

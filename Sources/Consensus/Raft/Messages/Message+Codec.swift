@@ -223,12 +223,13 @@ extension AppendAck: WireCodable {
 /// The wire format of a peer report.
 ///
 ///     size  field
-///     1     flags             bit 0: disk full
+///     1     flags             bit 0: short of disk space
 ///                             bit 1: state has diverged from the majority
 ///                             bit 2: apply backlog is full, so replication should pause
 ///                             bits 3-4: 1 snapshot due, 2 snapshot in progress;
 ///                             bit 5: has a capacity; bit 6: out of memory
 ///     2     feature level     highest supported feature level
+///     9     disk space        level (0 to 2) and free bytes; only if bit 0 is set
 ///     8     min repair index  lowest snapshot index that repairs the state; only if bit 1 is set
 ///     16    capacity          memory and disk quotas in bytes; only if bit 5 is set
 extension PeerReport: WireCodable {
@@ -238,9 +239,15 @@ extension PeerReport: WireCodable {
       throw .invalid("member report")
     }
     self.snapshot = snapshot
-    hasDiskSpace = flags & 1 == 0
     isBacklogged = flags & 4 != 0
     featureLevel = try input.read()
+    if flags & 1 != 0 {
+      guard let level = DiskSpaceLevel(rawValue: try input.read()), level != .available else {
+        throw .invalid("disk space level")
+      }
+      diskSpace = level
+      freeByteCount = try input.read()
+    }
     if flags & 2 != 0 { minRepairIndex = try LogIndex(validating: &input) }
     isOutOfMemory = flags & 64 != 0
     guard flags & 32 != 0 else { return }
@@ -252,13 +259,17 @@ extension PeerReport: WireCodable {
   package func encode(into output: inout [UInt8]) {
     let hasCapacity = capacity != MemberCapacity()
     var flags = snapshot.rawValue << 3
-    if !hasDiskSpace { flags |= 1 }
+    if diskSpace != .available { flags |= 1 }
     if minRepairIndex != nil { flags |= 2 }
     if isBacklogged { flags |= 4 }
     if hasCapacity { flags |= 32 }
     if isOutOfMemory { flags |= 64 }
     output.append(flags)
     output.append(littleEndian: featureLevel)
+    if diskSpace != .available {
+      output.append(diskSpace.rawValue)
+      output.append(littleEndian: freeByteCount)
+    }
     minRepairIndex?.encode(into: &output)
     guard hasCapacity else { return }
     output.append(littleEndian: capacity.memoryByteCount)

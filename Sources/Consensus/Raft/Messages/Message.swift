@@ -151,10 +151,9 @@ package struct PeerReport: Hashable, Sendable {
     case inProgress = 2
   }
 
-  /// Whether the member has disk space for entries.
-  ///
-  /// A member with a full disk persists only its term and vote.
-  package var hasDiskSpace = true
+  package var diskSpace = DiskSpaceLevel.available
+  /// The size of the largest snapshot that the member can store, or 0 unless it is short of space.
+  package var freeByteCount: UInt64 = 0
   /// The lowest snapshot index that can repair the member's state, or `nil` if it hasn't diverged.
   package var minRepairIndex: LogIndex?
   /// Whether the member has reached its limit of unapplied entries, so replication should pause.
@@ -168,18 +167,31 @@ package struct PeerReport: Hashable, Sendable {
   package var capacity = MemberCapacity()
 
   package init(
-    hasDiskSpace: Bool = true,
+    diskSpace: DiskSpaceLevel = .available,
     minRepairIndex: LogIndex? = nil,
     isBacklogged: Bool = false,
     snapshot: Snapshot = .notDue,
     featureLevel: UInt16 = 0
   ) {
-    self.hasDiskSpace = hasDiskSpace
+    self.diskSpace = diskSpace
     self.minRepairIndex = minRepairIndex
     self.isBacklogged = isBacklogged
     self.snapshot = snapshot
     self.featureLevel = featureLevel
   }
+}
+
+/// The kinds of entries that a member has disk space for, from none to all.
+package enum DiskSpaceLevel: UInt8, Comparable, Sendable {
+  /// The member can persist only its term and vote.
+  case exhausted = 0
+  /// The rest of the log is reserved for requests that free space.
+  case critical = 1
+  /// There is space for everything except writes that grow the store.
+  case low = 2
+  case available = 3
+
+  package static func < (lhs: Self, rhs: Self) -> Bool { lhs.rawValue < rhs.rawValue }
 }
 
 /// The amount of data that a member has room for, which Raft carries without interpreting.

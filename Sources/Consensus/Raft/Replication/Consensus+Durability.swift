@@ -45,7 +45,7 @@ extension Consensus {
   package mutating func updateReport(_ report: PeerReport, into effects: inout Effects) {
     guard report != self.report else { return }
     let isUrgent =
-      report.hasDiskSpace != self.report.hasDiskSpace
+      report.diskSpace != self.report.diskSpace
       || report.isBacklogged != self.report.isBacklogged
     self.report = report
     if isUrgent { sendAck(into: &effects) }

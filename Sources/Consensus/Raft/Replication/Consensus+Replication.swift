@@ -42,13 +42,6 @@ extension Consensus {
     return appendAsLeader(kind, payload, now: now, into: &effects)
   }
 
-  /// Whether a quorum reports having disk space for new entries, or `true` if this node isn't the
-  /// leader.
-  package var quorumHasDiskSpace: Bool {
-    guard let leaderState else { return true }
-    return leaderState.quorumValue { ($0.id == id ? report : $0.report).hasDiskSpace ? 1 : 0 } == 1
-  }
-
   /// Returns the cluster time at `now` on the leader, or the last known cluster time on other
   /// nodes.
   package mutating func clusterTime(now: Instant) -> ClusterTime {
@@ -173,7 +166,7 @@ extension Consensus {
     case .snapshot:
       // Entries after the snapshot may no longer be in memory, but can be read from disk.
       let snapshotIndex = progress.transfer?.snapshot.metadata.index ?? .zero
-      if next >= log.firstIndex || next > snapshotIndex {
+      if next >= log.firstIndex && !progress.isOutOfSpace || next > snapshotIndex {
         self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
       }
     }
@@ -252,7 +245,8 @@ extension Consensus {
   }
 
   private func hasWindowCapacity(_ progress: Progress) -> Bool {
-    !progress.report.isBacklogged && progress.inFlight.count < settings.inFlightMessageLimit
+    !progress.report.isBacklogged && !progress.isPausedForSpace
+      && progress.inFlight.count < settings.inFlightMessageLimit
       && progress.byteCountInFlight < settings.inFlightByteLimit
   }
 

@@ -108,7 +108,7 @@ extension Replica {
         pendingAdminRequests.append(PendingAdminRequest(waiter: waiter, operation: .leader(target)))
       case .holdLevel(let isHeld):
         guard state.isLevelHeld != isHeld else { return replySuccess(waiter, into: &effects) }
-        guard hasSpaceToCommit else { throw Failure(.diskFull) }
+        guard hasSpaceToCommit else { throw noSpaceFailure }
         guard holdLevel(isHeld, now: now) else { throw Failure(.busy) }
         pendingAdminRequests.append(
           PendingAdminRequest(waiter: waiter, operation: .holdLevel(isHeld))
@@ -132,7 +132,7 @@ extension Replica {
   ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
-    guard hasSpaceToCommit else { throw Failure(.diskFull) }
+    guard hasSpaceToCommit else { throw noSpaceFailure }
     var members = membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
     let version = change.version == 0 ? membership.version : change.version

@@ -7,8 +7,6 @@ package struct AdmissionControl: Sendable {
   package var limits = ReplicaLimits()
   /// Whether the cluster is still bootstrapping and can't serve requests yet.
   package var isBootstrapping = false
-  /// Whether this node's disk has space for entries, and not just for votes and terms.
-  package private(set) var hasDiskSpace = true
   private(set) var isStopping = false
   /// The time at which this leader found that too few members have disk space to form a quorum, or
   /// `nil` if enough members have space.
@@ -28,13 +26,6 @@ package struct AdmissionControl: Sendable {
   /// Returns whether another watch fits, given the current numbers of watches.
   func canAddWatch(total: Int, onConnection: Int) -> Bool {
     total < limits.maxWatches && onConnection < limits.maxWatchesPerConnection
-  }
-
-  /// Records whether this node has disk space, and returns whether that changed.
-  @discardableResult
-  package mutating func updateDisk(hasSpace: Bool) -> Bool {
-    defer { hasDiskSpace = hasSpace }
-    return hasSpace != hasDiskSpace
   }
 
   /// Records whether this leader can't commit because too many disks are full, and returns whether

@@ -52,6 +52,10 @@ struct ProposalPipeline: Sendable {
   private var availableWork: Int {
     proposedBatches.reduce(Self.unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
   }
+  /// The size of the requests that are batched, or proposed but not yet applied.
+  var pendingByteCount: Int {
+    batch.byteCount + proposedByteCount - (proposedBatches.first?.startOffset ?? proposedByteCount)
+  }
   var oldestUnsyncedWriteTime: Instant? { unsyncedWrites.first?.startedAt }
 
   // MARK: Batching
@@ -116,7 +120,8 @@ struct ProposalPipeline: Sendable {
       ProposedBatch(
         position: position,
         waiters: chunk.waiters[...],
-        worstCaseWork: chunk.worstCaseWork
+        worstCaseWork: chunk.worstCaseWork,
+        startOffset: proposedByteCount
       )
     )
     proposedByteCount += chunk.bytes.count
@@ -221,7 +226,7 @@ struct OpenBatch: Sendable {
   private var chunks: [Chunk] = []
   /// The renewals that arrived during a backlog, which are proposed ahead of it.
   private var renewals = Chunk()
-  private var byteCount = 0
+  private(set) var byteCount = 0
   /// The upper bound on the work to apply ``chunks``.
   private(set) var worstCaseWork = 0
   /// Whether a request changes users or permissions.
@@ -316,6 +321,8 @@ struct ProposedBatch: Sendable {
   var waiters: ArraySlice<Waiter>
   var worstCaseWork = 0
   var appliedWork = 0
+  /// The value of ``ProposalPipeline/proposedByteCount`` before this batch.
+  var startOffset = 0
 }
 
 /// A log write of this node's proposals that isn't durable yet.

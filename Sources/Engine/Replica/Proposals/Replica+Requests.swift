@@ -183,6 +183,7 @@ extension Replica {
     if let failure = featureLevelError(for: bytes) ?? memoryError(for: bytes) {
       return respond(waiter, failure, into: &effects)
     }
+    if let failure = diskSpaceError(for: bytes) { return respond(waiter, failure, into: &effects) }
     guard proposals.hasCapacity(for: bytes) else {
       // The batch is full and waiting for the disk, so apply backpressure.
       return respond(waiter, Failure(.busy), into: &effects)

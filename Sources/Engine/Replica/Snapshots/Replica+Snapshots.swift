@@ -42,17 +42,22 @@ extension Replica {
   mutating func saveSnapshotIfNeeded(now: Instant, into effects: inout ReplicaEffects) {
     snapshotScheduler.tick(now: now)
     // A self-contained snapshot would fail until the corrupt values are repaired.
-    let canReadAllValues = valueRepair.queue.isEmpty
-    let isRequestDue = canReadAllValues && snapshotScheduler.isRequestDue(now: now)
+    let canBeSelfContained =
+      valueRepair.queue.isEmpty && disk.hasRoomForSnapshot(isSelfContained: true)
     guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
       !applier.isAwaitingSnapshot,
-      canReadAllValues || !snapshotScheduler.hasSnapshot(at: applied),
-      !isDiverged, isSnapshotDue && canSaveSnapshot || isRequestDue,
+      !isDiverged,
+      isSnapshotDue && canSaveSnapshot
+        || canBeSelfContained && snapshotScheduler.isRequestDue(now: now),
       let mark = consensus.snapshotMetadata(at: applied)
     else { return }
     let isSelfContained =
-      canReadAllValues
-      && (snapshotScheduler.isRequested || state.spaceAmplification >= memory.spaceAmplification)
+      canBeSelfContained
+      && (snapshotScheduler.isRequested || disk.isSnapshotDue
+        || state.spaceAmplification >= memory.spaceAmplification)
+    // Only a self-contained snapshot may replace one at the same index.
+    guard isSelfContained || applied > snapshotScheduler.newestIndex else { return }
+    disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
     if isMemoryFull { state.prepareForEviction() }
     snapshotScheduler.beginSave()
     let snapshot = SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained)
@@ -65,7 +70,9 @@ extension Replica {
   private var isMemoryFull: Bool { memoryLoad > memory.byteCount }
 
   private var isSnapshotDue: Bool {
-    snapshotScheduler.isDue(memoryUsed: memoryLoad, limit: memory.byteCount)
+    if disk.isSnapshotDue { return true }
+    guard disk.hasRoomForSnapshot(isSelfContained: false) else { return false }
+    return snapshotScheduler.isDue(memoryUsed: memoryLoad, limit: memory.byteCount)
       || isEvictionUrgent && snapshotScheduler.hasApplied(byteCount: memory.headroom / 2)
   }
 
@@ -73,12 +80,12 @@ extension Replica {
   /// longer.
   ///
   /// Permission may never arrive if the leader fails or another member's disk stalls. The node
-  /// proceeds anyway once the log reaches three times the snapshot interval or memory exceeds the
-  /// limit by its headroom.
+  /// proceeds anyway once the log reaches three times the snapshot interval, memory exceeds the
+  /// limit by its headroom, or the disk is about to fill up.
   private var canSaveSnapshot: Bool {
     consensus.membership.members.count == 1 || consensus.snapshotWriter == id
       || memoryLoad - min(memory.byteCount / 2, memory.headroom) > memory.byteCount
-      || snapshotScheduler.isOverdue
+      || snapshotScheduler.isOverdue || disk.isSnapshotUrgent
   }
 
   /// The snapshot status to report to the leader.
@@ -109,6 +116,7 @@ extension Replica {
   /// Only self-contained snapshots can be sent to followers.
   mutating func didSaveSnapshot(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
     consensus.didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
+    disk.didSave(byteCount: Int(snapshot.byteCount), isSelfContained: isSelfContained)
     // If this replaced a snapshot at the same index, evicted values keep using the old file.
     guard snapshotScheduler.didSave(snapshot, isSelfContained: isSelfContained) else { return }
     if isMemoryFull {
@@ -126,6 +134,8 @@ extension Replica {
   ) {
     snapshotScheduler.didLoad(snapshot, isSelfContained: isSelfContained)
     snapshotScheduler.didApply(byteCount: appliedByteCount)
+    disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)
+    disk.didApply(byteCount: appliedByteCount)
   }
 
   /// Returns the first log index that must stay on disk for reachable followers, or `nil` if every
@@ -151,6 +161,7 @@ extension Replica {
     self.state = state
     self.state.features = oldState.features
     snapshotScheduler.didLoad(snapshot, isSelfContained: true)
+    disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)
     evictor.cancel()
     valueRepair.cancel()
     throttle.resetBaseline(to: state.memoryByteCount)

@@ -29,6 +29,7 @@ struct SnapshotScheduler: Sendable {
   init(threshold: Int) { self.threshold = threshold }
 
   var isSaving: Bool { phase == .saving }
+  var newestIndex: LogIndex { newest.index }
 
   /// Whether the log is so long that this node should stop waiting for the leader's permission.
   var isOverdue: Bool { appliedByteCount >= 3 * interval }

@@ -147,6 +147,24 @@ package struct Directory: ~Copyable, Sendable {
     }
   }
 
+  /// Returns the size of the file system and the space available to unprivileged users, in bytes.
+  ///
+  /// Returns `nil` if the file system doesn't report its size.
+  package func space() -> (total: Int, free: Int)? {
+    var status = statvfs()
+    // SAFETY: `fstatvfs` writes only to `status`.
+    guard unsafe fstatvfs(descriptor.rawValue, &status) == 0, status.f_blocks > 0 else {
+      return nil
+    }
+    // Some network file systems report a nominal size close to the largest integer.
+    let unit = max(Int(clamping: status.f_frsize), 1)
+    let limit = (1 << 56) / unit
+    return (
+      min(Int(clamping: status.f_blocks), limit) * unit,
+      min(Int(clamping: status.f_bavail), limit) * unit
+    )
+  }
+
   /// Fsyncs the directory so that file creations, renames, and deletions are durable.
   package func sync() throws(SystemError) {
     guard roost_sync(descriptor.rawValue) == 0 else { throw SystemError("sync \(path)") }

@@ -40,6 +40,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case valueRepairSent = "copy of corrupt value requested or sent"
   case corruptionRepaired = "corrupt log repaired from peers"
   case diskFull = "disk full"
+  case appliedOnFullDisk = "entry applied while the disk is full"
   case snapshotSaved = "snapshot saved"
   case incrementalSnapshot = "incremental snapshot saved"
   case valuesEvicted = "values evicted to a snapshot file"

@@ -22,6 +22,7 @@ extension SimulatedCluster {
       checkLeader(node, process, term)
     }
     guard process.checkedIndex < applied else { return }
+    if process.withReplica({ !$0.admitsRequests }) { hit(.appliedOnFullDisk) }
     while process.checkedIndex < applied {
       process.checkedIndex = process.checkedIndex.next
       let index = process.checkedIndex

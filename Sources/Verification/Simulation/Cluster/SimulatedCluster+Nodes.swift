@@ -27,6 +27,10 @@ extension SimulatedCluster {
       node.disk.nextOperationFailure = .failed
       node.disk.operationsBeforeFailure = powerLoss.operations
     }
+    // A disk needs a known size to have a reserve by the time another program fills it.
+    if node.disk.size == nil, plan.faults.contains(where: { $0.action.kind == "full disk" }) {
+      node.disk.size = node.disk.capacity ?? 1 << 30
+    }
     let loader = StateLoader(machine: plan.machine, memoryLimits: plan.memory)
     do throws(JournalError) {
       let (journal, recovery, state) = try loader.openJournal(

@@ -349,7 +349,7 @@ extension SimulatedCluster {
       ])
       process.checkedIndex = process.withReplica { $0.applied }
       return checkTurn(node, process)
-    case .diskSpace(let hasSpace): if !hasSpace { hit(.diskFull) }
+    case .diskSpace(let usage): if usage.logSpace != .available { hit(.diskFull) }
     case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
     case .foundValues(let values, let request):
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }

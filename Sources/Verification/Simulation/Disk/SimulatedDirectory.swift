@@ -53,7 +53,7 @@ struct SimulatedDirectory: Equatable {
 
   mutating func perform(_ operation: DiskOperation, capacity: Int?) throws(DiskError) {
     switch operation {
-    case .fill(let name, let byteCount):
+    case .fill(let name, let byteCount), .allocate(let name, let byteCount):
       do throws(DiskError) {
         try checkCapacity(byteCount, for: name, capacity: capacity)
       } catch {

@@ -62,6 +62,10 @@ package final class SimulatedDisk: Disk {
 
   /// The maximum total size of all files in bytes, or `nil` if unlimited.
   package var capacity: Int?
+  /// The size of the file system if other programs' files can take up part of it.
+  ///
+  /// Those files then account for the difference between this value and `capacity`.
+  package var size: Int?
   /// The error to inject into the next log write or sync.
   package var nextWriteFailure: DiskError.Reason?
   /// The error to inject into a background operation, after `operationsBeforeFailure` successes.
@@ -110,6 +114,11 @@ package final class SimulatedDisk: Disk {
 
   package func byteCount(of name: String) throws(DiskError) -> Int {
     try contents.file(name).current.count
+  }
+
+  package func space() -> DiskSpace? {
+    guard let limit = capacity ?? size else { return nil }
+    return DiskSpace(totalByteCount: size ?? limit, freeByteCount: max(0, limit - usedByteCount))
   }
 
   /// Returns a file's identity, using the same inode for every file to simulate inode reuse.

@@ -192,6 +192,7 @@ final class FaultInjector {
       nodes[node].disk.nextOperationFailure = .failed
       nodes[node].disk.operationsBeforeFailure = operationCount
     case .fullDisk(let node, let freeBytes, let duration):
+      nodes[node].disk.size = nodes[node].disk.size ?? nodes[node].disk.capacity ?? 1 << 30
       nodes[node].disk.capacity = nodes[node].disk.usedByteCount + freeBytes
       cluster.queue.add(.faultExpired(.restoreDiskSpace(node)), at: now + duration)
     case .droppedSync(let node): nodes[node].disk.syncsToDrop = 1

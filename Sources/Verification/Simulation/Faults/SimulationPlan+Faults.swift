@@ -93,8 +93,12 @@ extension SimulationPlan {
       }
     case .partition, .oneWayPartition, .partialPartition, .slowLink, .garbage:
       addLinkFault(kind, at: time, duration: duration, &random)
-    case .operationFailure, .fullDisk, .droppedSync, .bitRot, .diskLoss, .powerLossAtStart,
-      .staleBackup:
+    case .fullDisk:
+      // Writes are rejected and deletes use the reserve only if a majority is full.
+      for node in random.chance(1, in: 3) ? Array(0..<nodeCount) : [node] {
+        add(diskFault(kind, node, downtime, duration, &random))
+      }
+    case .operationFailure, .droppedSync, .bitRot, .diskLoss, .powerLossAtStart, .staleBackup:
       faults.append(Fault(time: time, action: diskFault(kind, node, downtime, duration, &random)))
     case .leadershipTransfer: add(.leadershipTransfer)
     case .badReads: add(.badReads(node: node, count: Int(random.draw(from: 1...6))))
