@@ -53,8 +53,23 @@ final class ArchiveManager {
     worker.queue.perform {
       do throws(SystemError) {
         let files = try ArchiveFiles(at: path)
-        try files.appendClockSample(wallTime, time)
+        // Prune first, because the sample can't be written to a full disk.
         try files.prune(before: wallTime / 1000 - retentionSeconds, leaving: Self.minFreeBytes, log)
+        try files.appendClockSample(wallTime, time)
+      } catch {
+        log?(.warning, "archive maintenance failed: \(error)")
+      }
+    }
+  }
+
+  /// Deletes the oldest files in the background until the disk has `byteCount` bytes free.
+  func free(_ byteCount: Int) {
+    let (path, log) = (path, log)
+    worker.queue.perform {
+      // If the directory can't be created, the disk is full and there is nothing to delete.
+      guard let files = try? ArchiveFiles(at: path) else { return }
+      do throws(SystemError) {
+        try files.prune(before: 0, leaving: UInt64(byteCount), log)
       } catch {
         log?(.warning, "archive maintenance failed: \(error)")
       }

@@ -11,6 +11,8 @@ final class AuditFile: Sendable {
     var byteCount = 0
     /// The reason why lines were lost since the last successful write, or `nil` if none were.
     var failure: String?
+    /// The number of bytes appended since the disk became almost full.
+    var bytesOnFullDisk = 0
   }
 
   static let newline = UInt8(ascii: "\n")
@@ -38,7 +40,13 @@ final class AuditFile: Sendable {
 
   /// Appends complete lines, preceded by a note if earlier lines were lost.
   func append(_ lines: [UInt8]) {
+    let isDiskFull = directory.space().map { $0.free < min($0.total / 8, 128 << 20) } ?? false
     state.withLock { state in
+      // The free space may be the journal's released reserve, so use only a small part of it.
+      state.bytesOnFullDisk = isDiskFull ? state.bytesOnFullDisk + lines.count : 0
+      guard state.bytesOnFullDisk <= byteLimit / 8 else {
+        return reportFailure(&state, reason: "records were dropped because the disk is almost full")
+      }
       do throws(SystemError) {
         // Reopen first, because `byteCount` may describe a file that has already been rotated.
         if state.file == nil { try open(&state) }

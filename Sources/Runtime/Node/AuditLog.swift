@@ -47,8 +47,11 @@ final class AuditLog {
     in dataDirectory: String,
     log: (@Sendable (LogLevel, String) -> Void)?
   ) throws(SystemError) {
+    // Scale the limits down on disks below 4 GiB, so that all files take at most 5% of the disk.
+    let diskMegabytes = min((try Directory(at: dataDirectory).space()?.total ?? .max) >> 20, 4096)
     func stream(_ name: String, byteLimit: Int) throws(SystemError) -> Stream {
-      Stream(file: AuditFile(name, byteLimit, in: try Directory(at: dataDirectory), log: log))
+      let limit = byteLimit / 4096 * diskMegabytes
+      return Stream(file: AuditFile(name, limit, in: try Directory(at: dataDirectory), log: log))
     }
     changes = try stream("audit", byteLimit: 64 << 20)
     access = try stream("audit-access", byteLimit: 16 << 20)

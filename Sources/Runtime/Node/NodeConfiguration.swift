@@ -177,8 +177,9 @@ public struct NodeLimits: Sendable, Equatable {
   /// The maximum number of watches on one connection.
   public var maxWatchesPerConnection = 10_000
 
-  /// The size of new log segments in bytes, which must be a multiple of 1 MiB from 16 MiB to 4 GiB.
+  /// The maximum size of log segments in bytes: a multiple of 1 MiB from 16 MiB to 4 GiB.
   ///
+  /// Segments start at 5 MiB and double up to this size, or to 1/32 of the disk if that is less.
   /// Existing segments keep their size.
   public var segmentBytes = 64 << 20
   /// The minimum number of log bytes applied between snapshots.

@@ -241,6 +241,7 @@ final class NodeDriver {
     nextMeasurement = now + 1_000_000_000
     server.didMeasure(.cpuNanoseconds, ResourceUsage.cpuNanoseconds)
     if certificates != nil { pollCertificates(now: now) }
+    if let archive, let byteCount = server.replica.wantedFreeDiskBytes { archive.free(byteCount) }
     let samples: [(StatusField, UInt64?)] = [
       (.residentBytes, ResourceUsage.residentByteCount),
       (.openFiles, ResourceUsage.openFileCount),

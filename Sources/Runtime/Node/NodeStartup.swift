@@ -7,6 +7,7 @@ import RoostReplica
 import RoostServer
 import RoostStorage
 import RoostStore
+import RoostWire
 
 /// The startup and recovery sequence of a node.
 enum NodeStartup {
@@ -21,6 +22,7 @@ enum NodeStartup {
       raftConfiguration.uncommittedByteLimit,
       budget.bufferByteCount
     )
+    configuration.log?(.info, "opening the data directory \(configuration.dataDirectory)")
     let disk = try openDisk(configuration)
     let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
     let loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
@@ -58,8 +60,11 @@ enum NodeStartup {
       settings.isAuthEnabledInLog = replica.isAuthEnabledAtEndOfLog()
     }
     let random = SplitMix64(seed: SystemRandom.next())
-    let server = Server(settings, replica: replica, random: random, now: now)
+    var server = Server(settings, replica: replica, random: random, now: now)
     if let reason = server.peerConfigurationError { throw .configuration(reason) }
+    if let time = journal.newestSnapshotName.flatMap(disk.modificationTime) {
+      server.didMeasure(.snapshotTime, UInt64(clamping: time))
+    }
     return (server, Storage(journal, loader), disk, audit)
   }
 
@@ -107,6 +112,7 @@ enum NodeStartup {
       let exists = try Journal.exists(on: disk)
       guard exists || canCreateJournal else { throw JournalError.identityMissing }
       if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "create log") }
+      configuration.log?(.info, exists ? "loading the snapshot and log" : "creating a new log")
       var loader = loader
       loader.audit.level = configuration.auditsWrites ? .writes : .admin
       loader.audit.firstIndex = LogIndex(audit.recoveredPosition.index)

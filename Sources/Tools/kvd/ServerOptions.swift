@@ -181,7 +181,7 @@ enum ServerOptions {
       .size((16 << 20)...(4096 << 20)),
       aliases: [.init("segment-mb", unit: "MiB")],
       default: format(bytes: limits.segmentBytes),
-      help: "Size of each log file, from 16MiB to 4GiB"
+      help: "Maximum log file size, from 16MiB to 4GiB"
     ),
     Option("no-io-uring", help: "Write the log on a thread instead of using io_uring"),
   ]

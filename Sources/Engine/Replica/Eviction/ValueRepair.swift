@@ -194,7 +194,7 @@ extension Replica {
     }
     guard now >= valueRepair.nextFetchAt else { return }
     let isPaused = isRepairWaitingForMemory
-    if isPaused, leader != .zero, snapshotScheduler.hasSnapshot(at: committed) {
+    if isPaused, leader != .zero, snapshotScheduler.newestIndex >= committed {
       send(.entryRequest, to: leader)
     }
     let batch = valueRepair.queue.nextBatch(awaitedOnly: isPaused)

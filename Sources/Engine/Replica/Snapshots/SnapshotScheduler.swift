@@ -69,9 +69,6 @@ struct SnapshotScheduler: Sendable {
       || isRequested && !newest.isSelfContained && index == newest.index && index > .zero
   }
 
-  /// Returns whether the newest snapshot covers `index`.
-  func hasSnapshot(at index: LogIndex) -> Bool { newest.index >= index }
-
   mutating func didApply(byteCount: Int) { appliedByteCount += byteCount }
 
   /// Records that a follower needs a new self-contained snapshot.

@@ -166,7 +166,9 @@ private struct HealthChecks {
     case .incompleteLog:
       finding.detail =
         "A leader repairs it. Without one, restore its missing files and restart it."
-    case .diskFull: finding.detail = "Free up disk space. Replication resumes automatically."
+    case .diskFull:
+      finding.detail =
+        "Delete keys, remove other files, or enlarge the disk. Recovery is automatic."
     case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
     }
     return finding
@@ -282,7 +284,10 @@ private struct HealthChecks {
     }
     return Finding(
       title: "Node \(node.node)'s disk has \(HumanFormat.bytes(free)) left.",
-      detail: "Free up disk space. The node stops accepting writes when its disk is full."
+      detail: """
+        Delete keys, remove other files, or enlarge the disk. Writes that add data are rejected \
+        once a majority has no room for its next snapshot.
+        """
     )
   }
 
