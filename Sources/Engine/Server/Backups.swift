@@ -57,9 +57,10 @@ struct Backups: Sendable {
       guard offset == UInt64(activeBackups[index].stream.byteCount) else { return nil }
       activeBackups[index].lastOffset = offset
       activeBackups[index].lastChunk = activeBackups[index].stream.next()
-      if activeBackups[index].stream.failure != nil {
+      if let reason = activeBackups[index].stream.failure {
         let hasCorruptValues = !activeBackups.remove(at: index).corruptValues.isEmpty
-        return .failure(Failure(hasCorruptValues ? .valueCorrupt : .unsupported))
+        let message = Array(reason.utf8.prefix(Failure.byteLimit))
+        return .failure(Failure(hasCorruptValues ? .valueCorrupt : .unsupported, bytes: message))
       }
     }
     return .part(
@@ -92,11 +93,23 @@ extension Server {
       // The backup may have expired or been lost in a restart.
       let reply = backups.part(of: id, from: offset, now: now)
       replica.scheduleRepair(of: corruptValues?.values ?? [])
+      if case .failure(let failure)? = reply {
+        let reason = String(decoding: failure.bytes, as: UTF8.self)
+        log(.error, "backup failed: \(reason)")
+        didFailToEncodeState(reason)
+      }
       sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
     case .end(let id):
       backups.end(id)
       sendReply(BackupReply.ended.encoded().span, to: client)
     }
+  }
+
+  /// Starts a repair if a snapshot or backup failed because the state in memory is corrupt.
+  mutating func didFailToEncodeState(_ reason: String) {
+    guard reason.hasPrefix(StateEncoder.memoryCorruption), !replica.repairCorruptState(now: now)
+    else { return }
+    log(.error, "\(reason); restart the node to reload its state from disk, and check its RAM")
   }
 
   /// Starts a backup for each state copy that the replica has produced.

@@ -109,6 +109,10 @@ extension Cluster {
         guard failure.code != .alreadyAcknowledged else {
           throw ClientError(.unreachable, "the backup expired on the node; start a new backup")
         }
+        guard failure.code != .unsupported || failure.bytes.isEmpty else {
+          let reason = String(decoding: failure.bytes, as: UTF8.self)
+          throw ClientError(.unreadable, "the node cannot create a backup: \(reason)")
+        }
         throw ClientError(failure)
       }
       return reply

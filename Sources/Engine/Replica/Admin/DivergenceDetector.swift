@@ -1,4 +1,4 @@
-import RoostBase
+package import RoostBase
 import RoostRaft
 import RoostStore
 
@@ -125,6 +125,16 @@ extension Replica {
       "\(cause); rejecting requests until it is repaired by a snapshot from the leader"
     )
     consensus.stepDown(now: now, into: &raftEffects)
+  }
+
+  /// Requests a snapshot to replace a corrupt state, or returns `false` if no other voter has one.
+  package mutating func repairCorruptState(now: Instant) -> Bool {
+    let membership = consensus.membership
+    guard membership.members.contains(where: { $0.id != id && membership.isVoter($0.id) }) else {
+      return false
+    }
+    markDiverged(now: now)
+    return true
   }
 
   /// Clears the diverged status after a snapshot replaces the state.

@@ -26,7 +26,12 @@ package struct StateEncoder: Sendable {
   /// The target chunk size, which the last item in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
 
+  /// The start of a ``failure`` that indicates that the state in memory is corrupt.
+  package static let memoryCorruption = "memory corruption detected"
+
   private var state: ReplicatedState
+  /// The sum of the hashes of the live records written so far.
+  private var recordHash: UInt64 = 0
   /// The earlier snapshots whose values this snapshot may reference.
   private let baseSnapshots: Set<UInt64>
   private var records: RecordStream
@@ -147,16 +152,35 @@ package struct StateEncoder: Sendable {
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
     let (values, baseSnapshots) = (state.keyspace.evictedValues, baseSnapshots)
     while chunk.count < Self.chunkByteCount {
+      var (hash, corruption): (UInt64, String?) = (0, nil)
       let hasRecord = records.next { record in
+        if !record.isTombstone { hash = record.hash }
+        corruption = Self.corruption(in: record)
         Self.appendItem(
           .records,
           { record.encodeForSnapshot(into: &$0, from: values, basedOn: baseSnapshots) },
           to: &chunk
         )
       }
-      guard hasRecord else { return true }
+      recordHash &+= hash
+      failure = corruption
+      if !hasRecord, recordHash != state.keyspace.hash {
+        failure = "\(Self.memoryCorruption): the keys do not match the state hash"
+      }
+      guard hasRecord, failure == nil else { return true }
     }
     return false
+  }
+
+  /// Returns the reason to fail if a record in memory doesn't match its checksum.
+  ///
+  /// The file's checksums would cover the wrong bytes, so it would look valid but fail to load.
+  private static func corruption(in record: KeyRecord) -> String? {
+    guard !record.isEvicted else { return nil }
+    var checksum = record.withKey { CRC32C(of: $0) }
+    record.withValue { checksum.update(with: $0) }
+    guard checksum.value != record.checksum else { return nil }
+    return "\(memoryCorruption): checksum mismatch in a record from revision \(record.modified)"
   }
 
   private func encode(_ record: KeyRecord, into body: inout [UInt8]) {
@@ -204,6 +228,9 @@ package struct StateEncoder: Sendable {
     let (first, count) = (state.keyspace.changes.firstPosition, state.keyspace.changes.count)
     while index < count, chunk.count < Self.chunkByteCount {
       let change = state.keyspace.changes[first + UInt64(index)]
+      // Every version that isn't the newest is the previous version in a later change.
+      failure = change.previous.flatMap(Self.corruption)
+      guard failure == nil else { return true }
       let isNewest = !supersededFlags[index]
       Self.appendItem(.changes, { encode(change, isNewest: isNewest, into: &$0) }, to: &chunk)
       index += 1
