@@ -43,6 +43,8 @@ struct OperatingPageTests {
   /// A shell session that emulates the hosts in the guide.
   private final class Terminal {
     let servers: Servers
+    /// The time that replaces the guide's `MOMENT` placeholder.
+    var moment = Date()
     private var exports: [String] = []
     private var processes: [Int: TestProcess] = [:]
 
@@ -61,7 +63,7 @@ struct OperatingPageTests {
       for node in 1...3 {
         line = line.replacing("10.0.4.1\(node):7401", with: servers.endpoint(node))
       }
-      line = line.replacing("MOMENT", with: ISO8601DateFormatter().string(from: Date()))
+      line = line.replacing("MOMENT", with: ISO8601DateFormatter().string(from: moment))
       return line.replacing("orders.roost", with: "\(servers.directory)/orders.roost")
     }
 
@@ -185,6 +187,8 @@ struct OperatingPageTests {
   // Invariants: K13.
   @Test(.timeLimit(.minutes(3))) func pointInTimeRecoveryMatchesGuide() async throws {
     try await Self.withCluster(["--log-retention", "7d"]) { servers, terminal in
+      try await Task.sleep(for: .seconds(1))
+      terminal.moment = Date()
       try await Task.sleep(for: .seconds(1))
       for node in 1...3 { servers.crash(node) }
       try await Self.run("Restore to a point in time", on: terminal)

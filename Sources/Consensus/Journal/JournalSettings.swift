@@ -36,6 +36,8 @@ package struct JournalSettings: Equatable, Sendable {
   package var maxKeyIndexPercentage = 50
   /// Whether obsolete segments and snapshots are moved to the ``Archive`` instead of deleted.
   package var archivesLog = false
+  /// The minimum number of bytes of applied entries that recovery keeps in memory.
+  package var minRetainedLogBytes = 16 << 20
   /// A full segment is repacked if its records occupy less than `1 / repackDivisor` of it.
   package var repackDivisor = 2
   /// The number of snapshot bytes written between fsyncs.

@@ -581,6 +581,12 @@ package struct Replica: Sendable {
     return state.estimatedTime.rawValue > deadline ? .lagging : nil
   }
 
+  /// Returns the applied index if it covered every committed entry within the last few heartbeats.
+  package func upToDateIndex(now: Instant) -> LogIndex? {
+    let limit = consensus.settings.heartbeatInterval * 3
+    return Duration.nanoseconds(leaderTracker.staleness(now: now)) <= limit ? applied : nil
+  }
+
   /// Returns the nanoseconds since this node last heard from a leader or was the leader itself.
   package func nanosecondsSinceLeaderContact(now: Instant) -> UInt64 {
     now.nanoseconds(since: leaderTracker.lastContact)

@@ -58,6 +58,8 @@ package enum StorageCompletion: Sendable {
   indirect case foundValues(ValueScanResult?, ValueScanRequest)
   indirect case readValues(ValueRead)
   case saveFailed(reason: String)
+  /// Obsolete files couldn't be moved to the archive and were deleted.
+  case archiveFailed(reason: String)
   indirect case readEntries(EntryRead, found: EntryReadResult?)
   case read(SnapshotRead, bytes: [UInt8]?)
   /// A chunk of an incoming snapshot was written.
@@ -87,6 +89,7 @@ extension Replica {
       snapshotScheduler.didFailToSave()
       scheduleRepair(of: valueRepair.foundBySave?.values ?? [])
       disk.didFailToSave()
+    case .archiveFailed: break
     case .foundValues(let result, let request): evictor.didScan(result, for: request, in: &state)
     case .readValues(let read):
       if let member = read.member {

@@ -58,7 +58,11 @@ extension Server {
       steps.append(.notify(.savedSnapshot(through: snapshot.metadata.index)))
       didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))
       recordEvent(.snapshotWritten, number: UInt64(snapshot.byteCount))
-    case .saveFailed(let reason): log(.warning, "failed to save snapshot: \(reason)")
+    case .saveFailed(let reason):
+      log(.warning, "failed to save snapshot: \(reason)")
+      didFailToEncodeState(reason)
+    case .archiveFailed(let reason):
+      log(.error, "archiving failed, so point-in-time restores will have a gap; \(reason)")
     case .received(let snapshot):
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")
       didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))

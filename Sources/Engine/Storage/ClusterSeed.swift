@@ -14,26 +14,37 @@ package struct ClusterSeed: Sendable {
     case restoreLimitReached
     /// The data requires a feature level that this binary doesn't support.
     case unsupportedFeatureLevel(FeatureLevel)
+    /// Data is corrupt or missing, and salvaging wasn't requested.
+    case damaged([RecoveryFinding])
     case journal(JournalError)
   }
 
   /// The restored state.
   ///
-  /// All sessions and leases have ended, and any ID issued from now on exceeds those of the old
-  /// cluster.
+  /// All sessions have ended, and any ID issued from now on exceeds those of the old cluster.
   package let state: ReplicatedState
   /// The last entry included in the state, after which the new log starts.
   package let position: LogPosition
+  /// The keys, leases, and locks that the restore affected.
+  package let summary: RestoreSummary
 
   /// Creates a seed from the state as of `position`.
   package init(_ oldState: ReplicatedState, at position: LogPosition) throws(SeedError) {
+    var state = oldState
+    try self.init(taking: &state, at: position)
+  }
+
+  /// Creates a seed by converting a state in place, which leaves `oldState` empty.
+  init(taking oldState: inout ReplicatedState, at position: LogPosition) throws(SeedError) {
     guard oldState.canBeRestored else { throw .restoreLimitReached }
     // An older version of the application's machine would drop the fields that it doesn't know.
     let supportedLevel = oldState.features.level.with(machine: oldState.machine?.version ?? 0)
     guard supportedLevel.covers(oldState.level) else {
       throw .unsupportedFeatureLevel(oldState.level)
     }
-    state = oldState.restoredInNewEpoch()
+    summary = oldState.beginNewEpoch()
+    state = oldState
+    oldState = ReplicatedState()
     self.position = position
   }
 
@@ -59,59 +70,55 @@ package struct ClusterSeed: Sendable {
     let source = StateSource(encoder: StateEncoder(of: state))
     return JournalSeed(of: identity, incarnation: incarnation, header, from: source)
   }
+
+  /// Returns the progress after `byteCount` bytes of the seed's snapshot have been written.
+  package func progress(afterWriting byteCount: Int) -> RestoreProgress {
+    // The number of bytes that a snapshot stores alongside each key and value.
+    let overhead: UInt64 = 51
+    let estimate = Int(clamping: state.status.keyBytes + overhead * state.status.keys)
+    return RestoreProgress("writing the new snapshot", byteCount, of: max(estimate, byteCount))
+  }
 }
 
 /// The decoded contents of a backup file.
+///
+/// The values stay in the file, which must not change while the state is in use.
 package struct BackupContent: Sendable {
   /// The cluster that was backed up.
   package let cluster: ClusterID
   package let header: SnapshotFileHeader
-  package let state: ReplicatedState
+  package private(set) var state: ReplicatedState
   package let byteCount: Int
+  /// Operator-facing descriptions of the damage and losses that a salvage found.
+  package let salvageReport: [String]
 
-  /// Reads and verifies a backup file, decoding its state as a restore would.
+  /// Reads and verifies a backup file with the loader that a node uses.
   ///
   /// - Parameters:
   ///   - name: The file name.
   ///   - files: The directory that contains the file.
   ///   - machine: The state machine that receives the application's data.
-  ///   - progress: Called periodically with the number of bytes read so far.
+  ///   - options: The progress handler, and whether to salvage a damaged file.
   /// - Throws: `JournalError` if the file is unreadable, corrupt, or incompatible.
   package init(
     of name: String,
     in files: any ReadableFiles,
     machine: any ReplicatedMachine = OpaqueMachine(),
-    progress: (Int) -> Void = { _ in }
+    options: RestoreOptions = RestoreOptions()
   ) throws(JournalError) {
-    var reader = RoostJournal.SnapshotFileReader(name, on: files, of: nil)
-    var sink = StateSink(machine: machine)
-    while let chunk = try reader.nextChunk({ sink.begin($0) }) {
-      try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.add(chunk) }
-      progress(reader.byteCount)
-    }
-    try Self.mapDecodingError(reader, name) { () throws(WireError) in try sink.finish() }
-    guard let cluster = reader.owner, let header = reader.header, let state = sink.state,
-      state.stateHash == header.stateHash, state.appliedIndex <= header.index
-    else {
-      let reason = "decoded state does not match the snapshot header"
-      throw .corruptSnapshot(Corruption(file: name, offset: 0, reason: reason))
-    }
-    self.cluster = cluster
-    self.header = header
-    self.state = state
-    byteCount = reader.byteCount
-  }
-
-  private static func mapDecodingError(
-    _ reader: RoostJournal.SnapshotFileReader,
-    _ name: String,
-    _ body: () throws(WireError) -> Void
-  ) throws(JournalError) {
-    do throws(WireError) {
-      try body()
-    } catch {
-      if case .incompatible(let reason) = error { throw .unusableState(reason) }
-      throw .corruptSnapshot(Corruption(file: name, offset: reader.byteCount, reason: "\(error)"))
+    let loader = StateLoader(restoring: machine)
+    do throws(DiskError) { byteCount = try files.open(name).byteCount } catch { throw .disk(error) }
+    if options.salvages {
+      let replayer = LogReplayer(loader, until: nil, options)
+      var salvage = Salvage(into: replayer)
+      (cluster, header) = try salvage.readBackup(name, in: files)
+      state = try replayer.takeState()
+      salvageReport = salvage.report
+      if salvage.isEpochUnknown { state.assumeHighestPossibleEpoch() }
+    } else {
+      var reader = RoostJournal.SnapshotFileReader(name, on: files, of: nil)
+      (state, cluster, header) = try loader.loadAndVerify(&reader, in: files, options)
+      salvageReport = []
     }
   }
 
@@ -119,22 +126,56 @@ package struct BackupContent: Sendable {
   package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     try ClusterSeed(state, at: header.metadata.position)
   }
+
+  /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
+  package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
+    try ClusterSeed(taking: &state, at: header.metadata.position)
+  }
+}
+
+extension StateLoader {
+  /// Loads a snapshot and checks that the state matches the file's header.
+  fileprivate func loadAndVerify(
+    _ reader: inout RoostJournal.SnapshotFileReader,
+    in files: any ReadableFiles,
+    _ options: RestoreOptions
+  ) throws(JournalError) -> (ReplicatedState, ClusterID, SnapshotFileHeader) {
+    let name = reader.name
+    let byteCount = (try? files.open(name))?.byteCount ?? 0
+    var reason = "decoded state does not match the snapshot header"
+    do throws(JournalError) {
+      let state = try load(&reader) {
+        options.progress(RestoreProgress("reading \(name)", $0, of: byteCount))
+      }
+      if let cluster = reader.owner, let header = reader.header,
+        state.stateHash == header.stateHash, state.appliedIndex <= header.index
+      {
+        return (state, cluster, header)
+      }
+    } catch .inconsistentData(let corruption) {
+      reason = corruption.reason
+    }
+    throw .corruptSnapshot(Corruption(file: name, offset: reader.byteCount, reason: reason))
+  }
 }
 
 /// The state of a surviving member, rebuilt for quorum recovery by applying its log, including any
 /// uncommitted entries.
+///
+/// The values stay in the member's files or in unlinked scratch files.
 package struct SurvivingMember: Sendable {
   package let identity: JournalIdentity
-  package let state: ReplicatedState
+  package private(set) var state: ReplicatedState
   /// The position of the last applied entry.
   package let last: LogPosition
   /// The membership as of ``last``.
   package let membership: Membership
-  /// The problems detected while reading the journal.
+  /// The problems detected while reading the journal, unless it was salvaged.
   package let findings: [RecoveryFinding]
-  /// Whether corruption stopped the replay at ``last``, before all of the requested entries were
-  /// applied.
-  package let isTruncated: Bool
+  /// Operator-facing descriptions of the damage and losses that a salvage found.
+  package let salvageReport: [String]
+  /// Whether the log continues past the requested end time.
+  package let hasReachedEndTime: Bool
 
   /// Reads a journal without modifying it and applies its log.
   ///
@@ -142,69 +183,64 @@ package struct SurvivingMember: Sendable {
   ///   - inspection: The journal to read.
   ///   - machine: The application's state machine, or `nil` to carry its data as opaque bytes.
   ///   - end: The time after which entries are ignored, or `nil` to apply all entries.
-  ///   - progress: Called with the name of each segment before it is read.
+  ///   - options: The memory limit and progress handler, and whether to salvage damaged files.
   /// - Throws: `JournalError` if the journal can't be read or applied.
   package init(
     reading inspection: JournalInspection,
     machine: (any ReplicatedMachine)? = nil,
     until end: ClusterTime? = nil,
-    progress: @escaping (String) -> Void = { _ in }
+    options: RestoreOptions = RestoreOptions()
   ) throws(JournalError) {
-    let (recovered, _) = try inspection.check(forQuorumRecovery: true, progress: progress)
-    var state = try Self.state(in: recovered, of: inspection, machine ?? OpaqueMachine())
-    var membership = recovered.snapshot?.header.metadata.membership ?? .none
-    var last = recovered.snapshot?.header.metadata.position ?? .start
-    var reachedEndTime = false
-    for entry in recovered.entries where entry.index > last.index {
-      if let end, entry.time > end {
-        reachedEndTime = true
-        break
-      }
-      switch entry.kind {
-      case .membership:
-        if let next = try? Membership(decodingAll: entry.payload) { membership = next }
-      case .level:
-        if let change = try? LevelChange(decodingAll: entry.payload) {
-          state.applyLevelChange(change)
-        }
-      case .opening, .requests: break
-      }
-      let payload = entry.requests
-      if let reason = state.incompatibility(with: payload, at: entry.index) {
-        throw .unusableState(reason)
-      }
-      guard state.replay(payload, at: entry.index, time: entry.time) else {
-        throw .unusableState("entry \(entry.index) needs a value that is corrupt or unreadable")
-      }
-      last = entry.position
+    let replayer = LogReplayer(StateLoader(restoring: machine), until: end, options)
+    var salvage = Salvage(into: replayer)
+    if options.salvages {
+      try salvage.readJournal(inspection)
+      findings = []
+    } else {
+      findings = try inspection.replay(
+        stopsAtNewerSnapshot: end != nil,
+        progress: { options.progress(RestoreProgress("reading \($0)")) },
+        load: { reader throws(JournalError) in
+          let loader = replayer.loader
+          let (state, _, header) = try loader.loadAndVerify(&reader, in: inspection.files, options)
+          replayer.start(from: state, at: header.metadata)
+        },
+        apply: { replayer.apply($0) }
+      )
     }
     identity = inspection.identity
-    self.state = state
-    self.membership = membership
-    self.last = last
-    findings = recovered.findings
-    let isCorrupt = recovered.findings.contains { finding in
-      switch finding {
-      case .corruptLog, .incompleteLog, .missingTail: true
-      case .tornTail, .corruptSnapshot, .corruptValues, .harmlessCorruption: false
-      }
-    }
-    isTruncated = isCorrupt && !reachedEndTime
+    state = try replayer.takeState()
+    last = replayer.last
+    membership = replayer.membership
+    salvageReport = salvage.report
+    hasReachedEndTime = replayer.hasReachedEndTime
+    if salvage.isEpochUnknown { state.assumeHighestPossibleEpoch() }
   }
 
-  private static func state(
-    in recovered: RecoveryResult,
-    of inspection: JournalInspection,
-    _ machine: any ReplicatedMachine
-  ) throws(JournalError) -> ReplicatedState {
-    guard let snapshot = recovered.snapshot else { return StateLoader(machine: machine).emptyState }
-    let name = inspection.fileName(of: snapshot)
-    return try BackupContent(of: name, in: inspection.files, machine: machine).state
+  /// The findings that affect the requested entries or the snapshot before them.
+  package var damage: [RecoveryFinding] {
+    findings.filter { finding in
+      switch finding {
+      case .corruptLog, .incompleteLog, .missingTail: !hasReachedEndTime
+      case .corruptSnapshot, .corruptValues: true
+      case .tornTail, .harmlessCorruption: false
+      }
+    }
   }
+
+  /// Whether there is any ``damage``, in which case no seed can be created.
+  package var isTruncated: Bool { !damage.isEmpty }
 
   /// Returns a seed for a new cluster with this member's data.
   package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    try ClusterSeed(state, at: last)
+    var copy = self
+    return try copy.takeSeed()
+  }
+
+  /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
+  package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
+    guard !isTruncated else { throw .damaged(damage) }
+    return try ClusterSeed(taking: &state, at: last)
   }
 }
 
@@ -216,7 +252,23 @@ extension ClusterSeed.SeedError: CustomStringConvertible {
       "the data has reached the limit of 255 restores; copy the keys into a new cluster instead"
     case .unsupportedFeatureLevel(let level):
       "the data requires feature level \(level); upgrade to a version that supports it"
+    case .damaged(let findings):
+      "the data is damaged or incomplete: " + findings.map(\.cause).joined(separator: "; ")
     case .journal(let error): "\(error)"
+    }
+  }
+}
+
+extension RecoveryFinding {
+  /// A description that omits the advice for a node that still has a leader.
+  fileprivate var cause: String {
+    switch self {
+    case .corruptLog(let corruption, let lastIndex, _):
+      "\(corruption), so the log ends at entry \(lastIndex)"
+    case .incompleteLog(let last, let previousEnd):
+      "the log ends at entry \(last) but once reached entry \(previousEnd.index)"
+    case .corruptSnapshot(let corruption): "corrupt snapshot \(corruption)"
+    case .missingTail, .tornTail, .harmlessCorruption: description
     }
   }
 }

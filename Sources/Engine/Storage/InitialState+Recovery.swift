@@ -32,10 +32,9 @@ extension InitialState {
 extension Replica {
   /// Records the snapshot found at startup and the number of log bytes applied after it.
   package mutating func didStart(from recovered: RecoveryResult) {
-    guard let snapshot = recovered.snapshot else { return }
     didStart(
-      from: snapshot.descriptor,
-      isSelfContained: snapshot.isSelfContained,
+      from: recovered.snapshot?.descriptor,
+      isSelfContained: recovered.snapshot?.isSelfContained ?? true,
       appliedByteCount: recovered.appliedLog?.byteCount ?? 0
     )
     for case .corruptValues in recovered.findings { checkEvictedValues() }

@@ -3,6 +3,7 @@ package import RoostJournal
 package import RoostRaft
 package import RoostReplica
 package import RoostStore
+import RoostWire
 
 /// A fatal error that leaves the node's on-disk state unknown or unreadable.
 package struct StorageFailure: Error, CustomStringConvertible {
@@ -101,6 +102,7 @@ package final class Storage {
     }
     reportDiskUsage()
     if let ticket = report.durableTicket { results.append(.persisted(WriteTicket(ticket))) }
+    if let reason = report.archiveFailure { results.append(.archiveFailed(reason: reason)) }
     handleSnapshots(from: report)
     if results.isEmpty { return [] }
     defer { results = [] }
@@ -160,15 +162,19 @@ package final class Storage {
   }
 }
 
-/// A loader that decodes state from snapshots, both at startup and when the leader sends one.
+/// A loader that decodes state from snapshots.
+///
+/// Startup, snapshot installation, restores, quorum recovery, and backup verification all use it.
 package struct StateLoader: Sendable {
   /// The application's state machine in its initial state.
-  private let machine: any ReplicatedMachine
+  let machine: any ReplicatedMachine
   /// The limits that determine when values are evicted to snapshot files.
-  fileprivate let memoryLimits: MemoryLimits
+  let memoryLimits: MemoryLimits
 
   /// The changes to report while replaying the log at startup, and the first entry to report.
   package var audit = (level: AuditLevel.off, firstIndex: LogIndex.zero)
+  /// The highest feature level to adopt while replaying the log at startup, or `nil` for none.
+  package var supportedLevel: FeatureLevel?
 
   package init(machine: (any ReplicatedMachine)? = nil, memoryLimits: MemoryLimits = MemoryLimits())
   {
@@ -185,8 +191,8 @@ package struct StateLoader: Sendable {
 
   /// Opens a journal and rebuilds the state from its newest snapshot and committed entries.
   ///
-  /// The returned state is `nil` if the journal has no snapshot. The audit records of the replayed
-  /// entries are passed to `record`.
+  /// The returned state is `nil` if no snapshot was loaded and no entry was applied. The audit
+  /// records of the replayed entries are passed to `record`.
   package func openJournal(
     on disk: any Disk,
     as identity: JournalIdentity,
@@ -196,40 +202,51 @@ package struct StateLoader: Sendable {
     record: @escaping (AuditRecord) -> Void = { _ in }
   ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState?) {
     var state: ReplicatedState?
+    let logByteCount = try Journal.logByteCount(on: disk)
     let (journal, recovered) = try Journal.open(
       on: disk,
       as: identity,
       incarnation: incarnation,
       settings: settings,
       wasMoved: wasMoved,
-      load: { reader throws(JournalError) in state = try load(&reader) },
+      load: { reader throws(JournalError) in state = try load(&reader, reserving: logByteCount) },
       apply: { entry in
-        // Leave the remaining entries to the running node, which can check feature levels, evict
-        // values to free memory, and repair corrupt values.
-        guard entry.kind != .level, (state?.memoryByteCount ?? .max) <= memoryLimits.byteCount,
-          state?.incompatibility(with: entry.requests, at: entry.index) == nil,
-          state?.prepareToReplay(entry.requests) == true
-        else {
-          return false
+        // A log without a snapshot starts with the initial membership, unless it predates the
+        // bootstrap handshake.
+        if entry.index == LogIndex(1), entry.kind == .membership { state = emptyState }
+        // The running node reports entries that this binary can't apply. Exceeding the memory limit
+        // is no reason to stop: the node held these values before, and the entries are no smaller.
+        guard state?.appliedIndex != nil,
+          state?.incompatibility(with: entry.requests, at: entry.index) == nil
+        else { return false }
+        if entry.kind == .level {
+          guard let change = entry.levelChange, supportedLevel?.covers(change.level) == true else {
+            return false
+          }
+          state?.applyLevelChange(change)
         }
         let level = entry.index >= audit.firstIndex ? audit.level : .off
-        let (batch, time) = (entry.requests, entry.time)
-        let isApplied = state?.replay(batch, at: entry.index, time: time, auditing: level, record)
-        precondition(isApplied == true, "entry needs a value that wasn't verified first")
+        guard state?.replayIfPossible(entry, auditing: level, record) == true else { return false }
         if level != .off, let change = entry.auditRecord { record(change) }
         return true
       }
     )
-    return (journal, recovered, state)
+    let hasState = recovered.snapshot != nil || recovered.appliedLog != nil
+    return (journal, recovered, hasState ? state : nil)
   }
 
-  /// Loads the state from a snapshot synchronously, for use during startup.
+  /// Loads the state from a snapshot synchronously, calling `progress` with the bytes read.
+  ///
+  /// Values stay in the file unless they fit in memory with `reservedByteCount` bytes to spare.
   package func load(
-    _ reader: inout RoostJournal.SnapshotFileReader
+    _ reader: inout RoostJournal.SnapshotFileReader,
+    reserving reservedByteCount: Int = 0,
+    progress: (Int) -> Void = { _ in }
   ) throws(JournalError) -> ReplicatedState {
-    var sink = makeSink()
+    var sink = makeSink(reserving: reservedByteCount)
     while let chunk = try reader.nextChunk({ sink.begin($0) }) {
       try mapDecodingError { () throws(WireError) in try sink.add(chunk) }
+      progress(reader.byteCount)
     }
     try mapDecodingError { () throws(WireError) in try sink.finish() }
     guard let state = sink.state else {
@@ -242,17 +259,44 @@ package struct StateLoader: Sendable {
   ///
   /// The checksums have already been verified, so an error indicates an incompatible binary or a
   /// bug.
-  private func mapDecodingError(_ body: () throws(WireError) -> Void) throws(JournalError) {
+  func mapDecodingError<Result>(
+    _ body: () throws(WireError) -> Result
+  ) throws(JournalError) -> Result {
     do throws(WireError) {
-      try body()
+      return try body()
     } catch {
       if case .incompatible(let reason) = error { throw .unusableState(reason) }
       throw .inconsistentData(Corruption(file: "snapshot", offset: 0, reason: "\(error)"))
     }
   }
 
-  fileprivate func makeSink() -> StateSink {
-    StateSink(machine: machine, memoryLimits: memoryLimits)
+  fileprivate func makeSink(reserving reservedByteCount: Int = 0) -> StateSink {
+    var limits = memoryLimits
+    limits.byteCount -= reservedByteCount
+    return StateSink(machine: machine, memoryLimits: limits)
+  }
+}
+
+extension ReplicatedState {
+  /// Replays an entry, or changes nothing and returns `false` if it needs a corrupt value.
+  fileprivate mutating func replayIfPossible(
+    _ entry: LogEntry,
+    auditing level: AuditLevel,
+    _ record: (AuditRecord) -> Void
+  ) -> Bool {
+    let (batch, index, time) = (entry.requests, entry.index, entry.time)
+    if prepareToReplay(batch) {
+      let isApplied = replay(batch, at: index, time: time, auditing: level, record)
+      precondition(isApplied, "entry needs a value that wasn't verified first")
+      return true
+    }
+    var (copy, records) = (self, [AuditRecord]())
+    guard copy.replay(batch, at: index, time: time, auditing: level, { records.append($0) }) else {
+      return false
+    }
+    self = copy
+    for change in records { record(change) }
+    return true
   }
 }
 
@@ -325,7 +369,7 @@ extension Storage {
     valueScan = job.isFinished ? nil : job
   }
 
-  fileprivate static func valueFile(_ payload: SnapshotFilePayload) -> ValueFile {
+  static func valueFile(_ payload: SnapshotFilePayload) -> ValueFile {
     ValueFile(byteCount: payload.byteCount) { offset, byteCount, blocking in
       payload.read(at: offset, byteCount: byteCount, blocking: blocking)
     }
@@ -349,7 +393,7 @@ struct StateSink: SnapshotSink {
   /// The decoded state, or `nil` until `finish()` succeeds.
   private(set) var state: ReplicatedState?
 
-  init(machine: any ReplicatedMachine, memoryLimits: MemoryLimits = MemoryLimits()) {
+  init(machine: any ReplicatedMachine, memoryLimits: MemoryLimits) {
     self.memoryLimits = memoryLimits
     decoder = RoostStore.StateDecoder(machine: machine)
   }

@@ -12,7 +12,7 @@ extension SlotElement {
 ///
 /// Removing an element increments its slot's generation, so stale IDs no longer resolve. A slot
 /// that runs out of generations is retired permanently. Restoring from a backup increments the
-/// epoch, which invalidates all earlier IDs. An ID has this layout:
+/// epoch, so that new IDs exceed all earlier ones. An ID has this layout:
 ///
 ///     bits    field
 ///     63..56  epoch
@@ -31,7 +31,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
   private static var generationLimit: UInt32 { 1 << 31 }
 
   private let kind: UInt64
-  private let epoch: UInt64
+  private var epoch: UInt64
   private var slots = ChunkedArray<Slot>()
   /// A bitmap of the occupied slots.
   private var usedBitmap = ChunkedArray<UInt64>()
@@ -91,6 +91,18 @@ struct SlotTable<Element: SlotElement>: Sendable {
     guard slot < slots.count, id == self.id(ofSlot: UInt32(slot)) else { return nil }
     return slots.withElement(Int(slot)) { $0.element != nil } ? UInt32(slot) : nil
   }
+
+  /// Returns the occupied slot that an ID from an earlier epoch points to, if any.
+  ///
+  /// The caller must check that the element still has that ID.
+  func slot(ofEarlierID id: UInt64) -> UInt32? {
+    let slot = Int(id >> 1 & 0xFF_FFFF)
+    guard id >> 56 < epoch, id & 1 == kind, slot < slots.count else { return nil }
+    return slots.withElement(slot) { $0.element != nil } ? UInt32(slot) : nil
+  }
+
+  /// Changes the epoch in every generated ID, leaving the elements in their slots.
+  mutating func advance(toEpoch epoch: UInt64) { self.epoch = epoch & 0xFF }
 
   /// Returns the ID of the element in `slot`, or the ID its next element will get if it is free.
   func id(ofSlot slot: UInt32) -> UInt64 {

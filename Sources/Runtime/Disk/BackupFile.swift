@@ -2,7 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostPlatform
 package import RoostStorage
-import RoostStore
+package import RoostStore
 import RoostWire
 
 /// A backup file that can be inspected or used to bootstrap a cluster.
@@ -41,7 +41,9 @@ public struct BackupFile: Sendable {
   /// Creates a handle to the backup at `path` without opening the file.
   public init(at path: String) { self.path = path }
 
-  /// Validates the backup by loading it into memory, as a restore would.
+  /// Validates the backup by loading it, as a restore would.
+  ///
+  /// Only the keys and the smallest values are held in memory.
   ///
   /// - Parameter progress: Called periodically with the number of bytes read and the file size.
   /// - Returns: A summary of the backup.
@@ -51,7 +53,12 @@ public struct BackupFile: Sendable {
   ) throws(ReadError)
     -> Content
   {
-    let content = try read(progress: progress)
+    let result = withoutActuallyEscaping(progress) { progress in
+      var options = RestoreOptions()
+      options.progress = { progress($0.completedBytes, $0.totalBytes) }
+      return Result { () throws(ReadError) in try read(options: options) }
+    }
+    let content = try result.get()
     let status = content.state.status
     return Content(
       cluster: content.cluster.rawValue,
@@ -61,33 +68,26 @@ public struct BackupFile: Sendable {
     )
   }
 
-  /// Verifies the backup's checksums by streaming it from disk, without loading its state.
-  ///
-  /// - Throws: ``ReadError`` if the file is corrupt or unreadable.
-  public func verify() throws(ReadError) {
-    let files = try open()
-    do throws(JournalError) {
-      var reader = RoostJournal.SnapshotFileReader(path, on: files, of: nil)
-      while try reader.nextChunk() != nil {}
-    } catch {
-      throw readError(for: error)
-    }
-  }
-
   /// Loads the backed-up state and its position in the source cluster's log.
   package func read(
-    progress: (_ bytesRead: Int, _ totalBytes: Int) -> Void = { _, _ in }
+    machine: (any ReplicatedMachine)? = nil,
+    options: RestoreOptions
   ) throws(ReadError) -> BackupContent {
-    let files = try open()
+    // A salvage may be able to correct the magic number.
+    let files = try open(checksMagic: !options.salvages)
     do throws(JournalError) {
-      let length = files.byteCount
-      return try BackupContent(of: path, in: files) { progress($0, length) }
+      return try BackupContent(
+        of: path,
+        in: files,
+        machine: machine ?? OpaqueMachine(),
+        options: options
+      )
     } catch {
       throw readError(for: error)
     }
   }
 
-  private func open() throws(ReadError) -> StandaloneFile {
+  private func open(checksMagic: Bool) throws(ReadError) -> StandaloneFile {
     let file: StandaloneFile
     do throws(SystemError) {
       file = try StandaloneFile(at: path)
@@ -96,7 +96,7 @@ public struct BackupFile: Sendable {
     }
     let magic = Array("ROOSTSNP".utf8)
     if let header = file.read(at: 0, byteCount: min(magic.count, file.byteCount), blocking: true),
-      header != magic
+      header != magic, checksMagic
     {
       throw .unreadable("\(path) is not a Roost backup: expected a file written by kvctl backup")
     }

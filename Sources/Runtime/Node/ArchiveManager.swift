@@ -9,6 +9,12 @@ final class ArchiveManager {
   /// The maximum interval between clock samples, in nanoseconds.
   static let interval: UInt64 = 60_000_000_000
   private static let minInterval: UInt64 = 1_000_000_000
+  /// The interval between updates of the latest sample, in nanoseconds.
+  ///
+  /// After a crash, a restore can reach this close to the time at which an idle member last ran.
+  private static let latestSampleInterval: UInt64 = 250_000_000
+  /// The time without updates of the latest sample that counts as an outage, in nanoseconds.
+  private static let minOutage: UInt64 = 5_000_000_000
   /// The drift between cluster time and wall-clock time that triggers an early sample, in
   /// nanoseconds.
   ///
@@ -24,6 +30,11 @@ final class ArchiveManager {
   private let log: (@Sendable (LogLevel, String) -> Void)?
   private var nextSampleAt: UInt64 = 0
   private var lastSample = (wallTime: 0, time: ClusterTime.zero)
+  /// The cluster time of the last call, or `nil` until the member has been up to date once.
+  private var lastSeenTime: ClusterTime?
+  /// The most recent sample with an applied index, which may not have been written yet.
+  private var latestSample: (wallTime: Int, time: ClusterTime, applied: LogIndex)?
+  private var latestSampleWrittenAt: UInt64 = 0
 
   init(
     in dataDirectory: String,
@@ -33,13 +44,44 @@ final class ArchiveManager {
     path = "\(dataDirectory)/\(Archive.directoryName)"
     retentionSeconds = Int(duration.components.seconds)
     self.log = log
-    worker = try Worker(named: "archive")
+    worker = try Worker(named: "archive", drainsOnShutdown: true)
   }
+
+  deinit { writeLatestSample() }
 
   /// Records a clock sample and prunes the archive in the background, unless no sample is due yet.
   ///
-  /// `wallTime` is in milliseconds since the Unix epoch.
-  func recordClockSample(_ time: ClusterTime, at wallTime: Int, now: UInt64) {
+  /// `wallTime` is in milliseconds since the Unix epoch. `applied` is the member's applied index,
+  /// or `nil` if it may lack committed entries.
+  func recordClockSample(_ time: ClusterTime, at wallTime: Int, applied: LogIndex?, now: UInt64) {
+    // A member that is catching up may not have learned the current cluster time yet.
+    guard applied != nil || time > lastSeenTime ?? time else { return }
+    lastSeenTime = time
+    let followsOutage = applied != nil && now > latestSampleWrittenAt + Self.minOutage
+    if followsOutage { nextSampleAt = 0 }
+    appendSampleIfDue(time, at: wallTime, applied: applied, now: now)
+    guard let applied else { return }
+    latestSample = (wallTime, time, applied)
+    guard now >= latestSampleWrittenAt + Self.latestSampleInterval else { return }
+    latestSampleWrittenAt = now
+    writeLatestSample()
+  }
+
+  private func writeLatestSample() {
+    guard let (wallTime, time, applied) = latestSample else { return }
+    let line = ClockSamples.line(timestamp: UInt64(max(0, wallTime)), time, applied: applied)
+    worker.queue.perform { [path] in
+      // The periodic sample goes to the same directory and reports any lasting failure.
+      try? ArchiveFiles(at: path).replaceLatestSample(line)
+    }
+  }
+
+  private func appendSampleIfDue(
+    _ time: ClusterTime,
+    at wallTime: Int,
+    applied: LogIndex?,
+    now: UInt64
+  ) {
     let elapsed = UInt64(max(0, wallTime - lastSample.wallTime)).multipliedReportingOverflow(
       by: 1_000_000
     )
@@ -55,7 +97,7 @@ final class ArchiveManager {
         let files = try ArchiveFiles(at: path)
         // Prune first, because the sample can't be written to a full disk.
         try files.prune(before: wallTime / 1000 - retentionSeconds, leaving: Self.minFreeBytes, log)
-        try files.appendClockSample(wallTime, time)
+        try files.appendClockSample(wallTime, time, applied: applied)
       } catch {
         log?(.warning, "archive maintenance failed: \(error)")
       }
@@ -78,6 +120,8 @@ final class ArchiveManager {
 }
 
 private final class ArchiveFiles: ReadableFiles {
+  private static let maxLineByteCount = 64
+
   private let directory: Directory
 
   init(at path: String) throws(SystemError) { directory = try Directory(at: path, creating: true) }
@@ -98,10 +142,28 @@ private final class ArchiveFiles: ReadableFiles {
     }
   }
 
-  func appendClockSample(_ wallTime: Int, _ time: ClusterTime) throws(SystemError) {
+  /// Appends a sample, preceded by the latest one, which may mark the start of an outage.
+  func appendClockSample(
+    _ wallTime: Int,
+    _ time: ClusterTime,
+    applied: LogIndex?
+  ) throws(SystemError) {
     let file = try directory.open(Archive.clockFileName, for: .creating)
-    let line = ClockSamples.line(timestamp: UInt64(max(0, wallTime)), time)
-    try file.write(line, at: try file.byteCount())
+    var lines = ClockSamples.line(timestamp: UInt64(max(0, wallTime)), time, applied: applied)
+    let latest = try? read(Archive.latestSampleFileName, at: 0, byteCount: Self.maxLineByteCount)
+    if let sample = ClockSamples(latest ?? []).samples.first {
+      lines =
+        ClockSamples.line(timestamp: sample.timestamp, sample.time, applied: sample.applied)
+        + lines
+      try directory.remove(Archive.latestSampleFileName)
+    }
+    try file.write(lines, at: try file.byteCount())
+  }
+
+  /// Overwrites the latest sample, padded with spaces so that nothing remains of a longer one.
+  func replaceLatestSample(_ line: [UInt8]) throws(SystemError) {
+    let padding = [UInt8](repeating: UInt8(ascii: " "), count: Self.maxLineByteCount - line.count)
+    try directory.open(Archive.latestSampleFileName, for: .creating).write(line + padding, at: 0)
   }
 
   /// Deletes the files that are only needed for restore points before `cutoff`.
@@ -112,7 +174,8 @@ private final class ArchiveFiles: ReadableFiles {
     leaving freeBytes: UInt64,
     _ log: (@Sendable (LogLevel, String) -> Void)?
   ) throws(SystemError) {
-    let names = try directory.names().filter { $0 != Archive.clockFileName }.sorted()
+    let clockFiles = [Archive.clockFileName, Archive.latestSampleFileName]
+    let names = try directory.names().filter { !clockFiles.contains($0) }.sorted()
     var modificationTimes: [String: Int] = [:]
     for name in names {
       modificationTimes[name] = try directory.open(name, for: .reading).modificationTime()
@@ -170,9 +233,14 @@ final class ArchiveDisk: Disk {
     throw DiskError(operation: "read", file: name, reason: .notFound, code: 0)
   }
 
-  /// Reads the samples that map wall-clock time to cluster time.
+  /// Reads the samples that map wall-clock time to cluster time, if there are any.
   func readClockSamples() throws(DiskError) -> ClockSamples {
-    ClockSamples(try read(Archive.clockFileName, at: 0, byteCount: 1 << 30))
+    var samples = ClockSamples()
+    let names = try list()
+    for name in [Archive.clockFileName, Archive.latestSampleFileName] where names.contains(name) {
+      samples.append(ClockSamples(try read(name, at: 0, byteCount: try byteCount(of: name))))
+    }
+    return samples
   }
 
   func list() throws(DiskError) -> [String] {

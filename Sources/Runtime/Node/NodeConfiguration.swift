@@ -39,6 +39,10 @@ public struct NodeConfiguration: Sendable {
   /// The target time for a point-in-time restore, such as `2026-12-17T13:59:00Z`, or `nil` to
   /// restore the entire archive.
   public var restoresUntil: String?
+  /// Whether to restore the readable parts of a damaged ``backup`` instead of refusing it.
+  ///
+  /// Everything that was lost is logged as a warning.
+  public var salvages = false
   /// Whether the node may join a running cluster if its data directory is empty.
   ///
   /// The node listens and waits until it is added as a member. ``peers`` may be empty, in which
@@ -252,6 +256,9 @@ extension NodeConfiguration {
       throw .configuration(
         "--restore creates a new cluster and requires --bootstrap on every initial member"
       )
+    }
+    guard !salvages || backup != nil else {
+      throw .configuration("--salvage requires --restore or --force-new-cluster")
     }
     guard restoresUntil == nil || backup != nil else {
       throw .configuration(

@@ -204,7 +204,9 @@ final class NodeDriver {
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
     // Without a leader, this node's cluster time is only as recent as its last log entry.
     if let archive, server.replica.leader != .zero {
-      archive.recordClockSample(server.clusterTime, at: seconds * 1000 + milliseconds, now: start)
+      let applied = server.replica.upToDateIndex(now: server.now)
+      let wallTime = seconds * 1000 + milliseconds
+      archive.recordClockSample(server.clusterTime, at: wallTime, applied: applied, now: start)
     }
     if faults != nil { applyFaults(now: start) }
     handshakeBudget = (Self.handshakeLimit, Self.handshakeLimit)

@@ -3,6 +3,7 @@ import RoostDisk
 import RoostJournal
 import RoostPlatform
 import RoostRaft
+import RoostReplica
 import RoostStorage
 import RoostStore
 import RoostWire
@@ -40,38 +41,51 @@ extension NodeStartup {
     } catch {
       throw .storage("\(directory): \(error)")
     }
-    let seed = try seed(from: path, configuration)
+    let reporter = RestoreReporter { configuration.log?(.info, $0) }
+    var options = RestoreOptions(scratch: disk, salvages: configuration.salvages)
+    options.memoryLimits = configuration.limits.memoryBudget.limits
+    options.progress = reporter.update
+    let seed = try seed(from: path, configuration, options)
+    log(seed, configuration)
     do throws(JournalError) {
       let journal = seed.journal(
         of: identity,
         incarnation: Incarnation(SystemRandom.next() | 1)
       )
-      try Journal.replace(on: disk, with: journal, settings: journalSettings(configuration))
+      try Journal.replace(on: disk, with: journal, settings: journalSettings(configuration)) {
+        reporter.update(seed.progress(afterWriting: $0))
+      }
     } catch {
-      throw .storage("failed to restore \(path) into \(directory): \(error)")
+      throw .storage("failed to restore \(path) into \(directory): \(error.restoreDescription)")
     }
     audit.restart(because: "restore")
   }
 
   private static func seed(
     from path: String,
-    _ configuration: NodeConfiguration
+    _ configuration: NodeConfiguration,
+    _ options: RestoreOptions
   ) throws(NodeError) -> ClusterSeed {
     configuration.log?(.info, "restoring from \(path)")
-    if (try? Directory(at: path)) != nil { return try seed(fromArchive: path, configuration) }
+    if (try? Directory(at: path)) != nil {
+      return try seed(fromArchive: path, configuration, options)
+    }
     guard configuration.restoresUntil == nil else {
       throw .configuration("--restore-until requires an archive, but \(path) is not a directory")
     }
-    var progress = ProgressLogger(of: "read from \(path)", to: configuration.log)
-    let content: BackupContent
+    var content: BackupContent
     do throws(BackupFile.ReadError) {
-      content = try BackupFile(at: path).read { progress.update($0, of: $1) }
+      content = try BackupFile(at: path).read(machine: configuration.machine, options: options)
     } catch {
-      throw .storage("\(error)")
+      guard case .damaged = error, !options.salvages else { throw .storage("\(error)") }
+      throw .storage("\(error). \(JournalError.salvageAdvice)")
     }
     try requireNewClusterID(of: content.cluster, path, configuration)
-    return try seed(from: path, configuration) { () throws(ClusterSeed.SeedError) in
-      try content.seed()
+    for line in content.salvageReport { configuration.log?(.warning, "salvage: \(line)") }
+    do throws(ClusterSeed.SeedError) {
+      return try content.takeSeed()
+    } catch {
+      throw .storage("\(path): \(error)")
     }
   }
 
@@ -93,24 +107,17 @@ extension NodeStartup {
     )
   }
 
-  private static func seed(
-    from path: String,
-    _ configuration: NodeConfiguration,
-    _ makeSeed: () throws(ClusterSeed.SeedError) -> ClusterSeed
-  ) throws(NodeError) -> ClusterSeed {
-    do throws(ClusterSeed.SeedError) {
-      let seed = try makeSeed()
-      configuration.log?(
-        .info,
-        """
-        loaded \(seed.state.status.keys) keys up to index \(seed.position.index); revisions \
-        resume at \(seed.state.revision), above any issued by the old cluster
-        """
-      )
-      return seed
-    } catch {
-      throw .storage("\(path): \(error)")
-    }
+  private static func log(_ seed: ClusterSeed, _ configuration: NodeConfiguration) {
+    for line in seed.summary.droppedKeys { configuration.log?(.warning, line) }
+    configuration.log?(
+      .info,
+      """
+      loaded \(seed.state.status.keys) keys up to index \(seed.position.index); revisions resume \
+      at \(seed.state.revision), above any issued by the old cluster. \(seed.summary.leaseCount) \
+      leases and TTLs restart in full, and \(seed.summary.delayedLockCount) locks stay unavailable \
+      until their holders' sessions would have expired
+      """
+    )
   }
 }
 
@@ -119,80 +126,127 @@ extension NodeStartup {
   /// Rebuilds the state from an archive as of the requested restore time.
   private static func seed(
     fromArchive path: String,
-    _ configuration: NodeConfiguration
+    _ configuration: NodeConfiguration,
+    _ options: RestoreOptions
   ) throws(NodeError) -> ClusterSeed {
     let disk: ArchiveDisk
-    let clock: ClockSamples
+    let timeline: ArchiveTimeline
     do throws(DiskError) {
       disk = try ArchiveDisk(at: path)
-      clock = try disk.readClockSamples()
+      timeline = ArchiveTimeline(
+        path: path,
+        clock: try disk.readClockSamples(),
+        startTimes: try Archive.startTimes(on: disk)
+      )
     } catch {
       throw .storage("\(path) is not a valid archive: \(error)")
     }
-    let endTime = try restoreTime(of: path, clock, configuration.restoresUntil)
-    let content: SurvivingMember
+    var endTime: ClusterTime?
+    if let text = configuration.restoresUntil { endTime = try timeline.clusterTime(at: text) }
+    var content: SurvivingMember
     do throws(JournalError) {
-      let inspection = try JournalInspection(ofArchive: disk, at: endTime)
+      let inspection = try JournalInspection(ofArchive: disk, at: endTime ?? ClusterTime(.max))
       content = try SurvivingMember(
         reading: inspection,
         machine: configuration.machine,
-        until: endTime
-      ) {
-        name in
-        configuration.log?(.info, "reading \(name)")
-      }
-    } catch {
-      throw .storage("\(path): \(error)")
-    }
-    guard !content.isTruncated, content.last.index > .zero else {
-      let reasons = content.findings.map { "\($0)" }.joined(separator: "; ")
-      throw .storage(
-        "cannot restore \(path): entries after index \(content.last.index) are missing. \(reasons)"
+        until: endTime,
+        options: options
       )
+    } catch .identityMissing {
+      throw .storage("\(path) is not a valid archive: it contains no log segments")
+    } catch {
+      throw .storage("\(path): \(error.restoreDescription)")
     }
     try requireNewClusterID(of: content.identity.cluster, path, configuration)
-    return try seed(from: path, configuration) { () throws(ClusterSeed.SeedError) in
-      try content.seed()
+    for line in content.salvageReport { configuration.log?(.warning, "salvage: \(line)") }
+    let lastEntryTime = content.state.time
+    let seed = try content.takeSeed(of: path)
+    guard !content.hasReachedEndTime else { return seed }
+    let reach = max(
+      lastEntryTime,
+      timeline.clock.latestTime(coveredBy: seed.position.index) ?? .zero
+    )
+    if let endTime, endTime > reach { throw timeline.error(for: endTime, reaching: reach) }
+    if endTime == nil, timeline.clock.samples.last?.applied ?? .zero > seed.position.index {
+      configuration.log?(
+        .warning,
+        "\(path) ends at \(timeline.text(reach)); later writes are not restored"
+      )
     }
+    return seed
   }
+}
 
-  /// Converts the `--restore-until` timestamp to cluster time, or returns the maximum time if
-  /// `text` is `nil`.
-  private static func restoreTime(
-    of path: String,
-    _ clock: ClockSamples,
-    _ text: String?
-  ) throws(NodeError) -> ClusterTime {
-    guard let text else { return ClusterTime(.max) }
+/// The times that an archive covers.
+private struct ArchiveTimeline {
+  let path: String
+  let clock: ClockSamples
+  /// The cluster times from which the log can be replayed, in ascending order.
+  let startTimes: [ClusterTime]
+
+  /// Converts the `--restore-until` timestamp to cluster time.
+  func clusterTime(at text: String) throws(NodeError) -> ClusterTime {
     guard let timestamp = CalendarTime(text) else {
       throw .usage("invalid --restore-until '\(text)': expected a time like 2026-12-17T13:59:00Z")
     }
-    guard let time = clock.time(at: timestamp.second * 1000) else {
-      let earliest =
-        clock.samples.first.map { "\(CalendarTime(second: $0.timestamp / 1000))" } ?? "none"
+    guard !clock.samples.isEmpty, let start = startTimes.first else {
+      throw .storage("\(path) has no archive; --restore-until requires --log-retention")
+    }
+    guard let time = clock.time(at: timestamp.second * 1000), time >= start else {
+      let earliest = self.text(start, roundingUp: true)
       throw .storage("archive \(path) begins after \(text) (earliest timestamp: \(earliest))")
     }
     return time
   }
-}
 
-/// Logs the progress of a long-running operation every few seconds.
-struct ProgressLogger {
-  private static let interval: UInt64 = 5_000_000_000
-
-  private let label: String
-  private let log: (@Sendable (LogLevel, String) -> Void)?
-  private var nextLogAt = SystemClock.monotonicNanoseconds() + ProgressLogger.interval
-
-  init(of label: String, to log: (@Sendable (LogLevel, String) -> Void)?) {
-    self.label = label
-    self.log = log
+  /// Returns the error for a requested time that is after `reach`, where the log ends.
+  func error(for time: ClusterTime, reaching reach: ClusterTime) -> NodeError {
+    let start = text(startTimes.first ?? .zero, roundingUp: true)
+    let advice =
+      startTimes.first { $0 > time }.map {
+        "It has a gap until \(text($0, roundingUp: true)); use another member's archive"
+      } ?? "For a later time, restore from the data directory of a member that ran until then"
+    return .storage(
+      "archive \(path) does not reach the requested time: it covers \(start) to \(text(reach)). "
+        + advice
+    )
   }
 
-  mutating func update(_ completedBytes: Int, of totalBytes: Int) {
-    let now = SystemClock.monotonicNanoseconds()
-    guard now >= nextLogAt else { return }
-    nextLogAt = now + Self.interval
-    log?(.info, "\(completedBytes >> 20) of \(totalBytes >> 20) MiB \(label)")
+  func text(_ time: ClusterTime, roundingUp: Bool = false) -> String {
+    let milliseconds = (clock.timestamp(at: time) ?? 0) + (roundingUp ? 999 : 0)
+    return "\(CalendarTime(second: milliseconds / 1000))"
+  }
+}
+
+extension SurvivingMember {
+  /// Moves the state into a seed, or throws if the data at `path` is damaged or empty.
+  mutating func takeSeed(of path: String) throws(NodeError) -> ClusterSeed {
+    guard last.index > .zero || isTruncated else {
+      let reasons = salvageReport.map { "; \($0)" }.joined()
+      throw .storage("\(path) contains no recoverable data\(reasons)")
+    }
+    do throws(ClusterSeed.SeedError) {
+      return try takeSeed()
+    } catch {
+      guard case .damaged = error else { throw .storage("\(path): \(error)") }
+      throw .storage("\(path): \(error). \(JournalError.salvageAdvice)")
+    }
+  }
+}
+
+extension JournalError {
+  static let salvageAdvice =
+    "Nothing was changed. Use an intact copy, or pass --salvage to keep what is readable"
+
+  /// A description that advises salvaging instead of replacing the node.
+  var restoreDescription: String {
+    switch self {
+    case .corruptSnapshot(let corruption), .inconsistentData(let corruption),
+      .unrecoverableCorruption(let corruption):
+      "\(corruption). \(Self.salvageAdvice)"
+    case .unusableState(let reason) where reason.hasSuffix("corrupt or unreadable"):
+      "\(reason). \(Self.salvageAdvice)"
+    default: description
+    }
   }
 }

@@ -107,13 +107,17 @@ enum NodeStartup {
   ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
     let canCreateJournal = configuration.allowsBootstrap || configuration.allowsJoin
-    if let backup = configuration.backup { try restore(backup, on: disk, configuration, audit) }
+    if let backup = configuration.backup {
+      try restore(backup, on: disk, configuration, audit)
+      Memory.releaseFreeMemory()
+    }
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
       guard exists || canCreateJournal else { throw JournalError.identityMissing }
       if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "create log") }
       configuration.log?(.info, exists ? "loading the snapshot and log" : "creating a new log")
       var loader = loader
+      loader.supportedLevel = configuration.features.level
       loader.audit.level = configuration.auditsWrites ? .writes : .admin
       loader.audit.firstIndex = LogIndex(audit.recoveredPosition.index)
       let (journal, recovered, state) = try loader.openJournal(

@@ -3,6 +3,7 @@ import RoostDisk
 import RoostJournal
 import RoostPlatform
 import RoostRaft
+import RoostReplica
 import RoostStorage
 import RoostStore
 public import RoostValues
@@ -28,15 +29,20 @@ public struct QuorumRecovery {
     public let otherMembers: [UInt64]
     /// The number of keys recovered.
     public let keyCount: Int
-    /// Human-readable descriptions of any corruption found.
+    /// Human-readable descriptions of any corruption found and, after a salvage, of what was lost.
     public let corruptions: [String]
+    /// Human-readable descriptions of the keys that end with their sessions or have expired.
+    public let droppedKeys: [String]
   }
 
   /// A summary of the data that would be recovered.
   public let finding: Finding
   private let path: String
   private let disk: FileDisk
-  private let survivor: SurvivingMember
+  private let identity: JournalIdentity
+  private let contact: [UInt8]
+  private let seed: ClusterSeed
+  private let reporter: RestoreReporter
 
   /// Reads a stopped member's data directory without modifying it.
   ///
@@ -44,40 +50,55 @@ public struct QuorumRecovery {
   ///   - path: The data directory.
   ///   - machine: The application's state machine. If `nil`, its data is preserved as opaque bytes,
   ///     and the application applies the remaining commands at its next start.
-  ///   - progress: Called with the name of each log file before it is read.
-  /// - Throws: ``NodeError`` if the directory can't be read or contains no recoverable data.
+  ///   - salvages: Whether to keep the readable parts of damaged files instead of throwing.
+  ///     ``Finding/corruptions`` then lists what was lost.
+  ///   - maxMemoryBytes: The memory that values may use before they are moved to temporary files in
+  ///     the data directory, or `nil` for the same default as a node.
+  ///   - progress: Called with a line of text at the start of each step, and every few seconds
+  ///     during long ones. It is also called by ``perform(as:)``.
+  /// - Throws: ``NodeError`` if the directory can't be read, is damaged, or contains no data.
   public init(
     of path: String,
     running machine: (any StateMachine.Type)? = nil,
+    salvages: Bool = false,
+    maxMemoryBytes: Int? = nil,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(NodeError) {
     self.path = path
     disk = try Self.open(path)
+    reporter = RestoreReporter(emit: progress)
+    var options = RestoreOptions(scratch: disk, salvages: salvages)
+    var limits = NodeLimits()
+    limits.maxMemoryBytes = maxMemoryBytes
+    options.memoryLimits = limits.memoryBudget.limits
+    options.progress = reporter.update
+    var survivor: SurvivingMember
     do throws(JournalError) {
       survivor = try SurvivingMember(
         reading: try JournalInspection(of: disk),
         machine: machine?.makeReplicated(),
-        progress: progress
+        options: options
       )
     } catch {
-      throw .storage("\(path): \(error)")
+      throw .storage("\(path): \(error.restoreDescription)")
     }
-    let nodeID = survivor.identity.node
-    guard survivor.last.index > .zero else {
-      let reasons = survivor.findings.map { "; \($0)" }.joined()
-      throw .storage("\(path) contains no recoverable data\(reasons)")
-    }
-    guard survivor.membership[nodeID] != nil else {
+    seed = try survivor.takeSeed(of: path)
+    identity = survivor.identity
+    let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
+    // A salvage may have lost the membership.
+    guard survivor.membership[nodeID] != nil || salvages else {
       throw .storage("\(path) does not belong to a cluster member; recover from another node")
     }
+    contact = survivor.membership[nodeID]?.contact ?? []
     finding = Finding(
       member: nodeID.rawValue,
       cluster: "\(survivor.identity.cluster)",
       lastIndex: survivor.last.index.rawValue,
       lastTerm: survivor.last.term.rawValue,
-      otherMembers: survivor.membership.members.map(\.id).filter { $0 != nodeID }.map(\.rawValue),
-      keyCount: Int(clamping: survivor.state.status.keys),
-      corruptions: survivor.findings.map { "\($0)" }
+      otherMembers: members.map(\.id).filter { $0 != nodeID }.map(\.rawValue),
+      keyCount: Int(clamping: seed.state.status.keys),
+      corruptions: survivor.findings.map { "\($0)" } + survivor.salvageReport,
+      droppedKeys: seed.summary.droppedKeys
     )
   }
 
@@ -89,25 +110,21 @@ public struct QuorumRecovery {
   ///   stay intact, and ``resume(at:as:)`` completes an interrupted recovery.
   public func perform(as cluster: UInt64) throws(NodeError) -> String {
     let newClusterID = ClusterID(cluster)
-    guard newClusterID != .zero, newClusterID != survivor.identity.cluster else {
+    guard newClusterID != .zero, newClusterID != identity.cluster else {
       throw .usage(
         "invalid cluster ID \(newClusterID): must be nonzero and differ from the old cluster ID"
       )
     }
-    let identity = JournalIdentity(cluster: newClusterID, node: survivor.identity.node)
+    let newIdentity = JournalIdentity(cluster: newClusterID, node: identity.node)
     let incarnation = Incarnation(SystemRandom.next() | 1)
-    let contact = survivor.membership[identity.node]?.contact ?? []
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
-    do throws(ClusterSeed.SeedError) {
-      let seed = try survivor.seed()
-      let journal = seed.journal(of: identity, incarnation: incarnation, members: [soleMember])
-      do throws(JournalError) {
-        try Journal.replace(on: disk, with: journal)
-      } catch {
-        throw ClusterSeed.SeedError.journal(error)
+    do throws(JournalError) {
+      let journal = seed.journal(of: newIdentity, incarnation: incarnation, members: [soleMember])
+      try Journal.replace(on: disk, with: journal) {
+        reporter.update(seed.progress(afterWriting: $0))
       }
     } catch {
-      throw .storage("\(path): \(error)")
+      throw .storage("\(path): \(error.restoreDescription)")
     }
     try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
     return "\(path)/\(Journal.backupDirectory(for: newClusterID))"

@@ -5,6 +5,14 @@ import RoostPlatform
 /// The `kvd --force-new-cluster` command, which turns a surviving member into a single-node cluster
 /// and exits.
 enum QuorumRecoveryCommand {
+  struct RecoveryArguments {
+    let path: String
+    let cluster: UInt64
+    let isConfirmed: Bool
+    let salvages: Bool
+    let maxMemoryBytes: Int?
+  }
+
   /// Runs the command and returns its exit code.
   static func run(_ arguments: Arguments) -> Int32 {
     do throws(NodeError) {
@@ -16,15 +24,21 @@ enum QuorumRecoveryCommand {
   }
 
   private static func recover(_ arguments: Arguments) throws(NodeError) -> Int32 {
-    let (path, cluster, isConfirmed) = try ServerArguments.parseRecovery(arguments)
+    let options = try ServerArguments.parseRecovery(arguments)
+    let (path, cluster) = (options.path, options.cluster)
     if try QuorumRecovery.resume(at: path, as: cluster) {
       printMessage("Completed the interrupted quorum recovery.")
       printNextSteps(path, cluster)
       return 0
     }
-    let recovery = try QuorumRecovery(of: path) { printMessage("reading \($0)") }
+    let recovery = try QuorumRecovery(
+      of: path,
+      salvages: options.salvages,
+      maxMemoryBytes: options.maxMemoryBytes,
+      progress: printMessage
+    )
     printSummary(recovery.finding)
-    if !isConfirmed, !confirm(cluster) {
+    if !options.isConfirmed, !confirm(cluster) {
       printMessage("Nothing was changed.")
       return NodeExitCode.usage
     }
@@ -40,13 +54,13 @@ enum QuorumRecoveryCommand {
   }
 
   private static func printSummary(_ finding: QuorumRecovery.Finding) {
-    for corruption in finding.corruptions { printMessage(corruption) }
     printMessage(
       """
       Member \(finding.member) of cluster \(finding.cluster) has \(finding.keyCount) keys. Its log \
       ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )
+    for line in finding.corruptions + finding.droppedKeys { printMessage("warning: \(line)") }
     guard !finding.otherMembers.isEmpty else { return }
     let others = finding.otherMembers.map { "\($0)" }.joined(separator: " and ")
     let isSingular = finding.otherMembers.count == 1

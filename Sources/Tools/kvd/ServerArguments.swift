@@ -33,7 +33,7 @@ enum ServerArguments {
   /// Reads the options of `--force-new-cluster`, ignoring those that configure a running node.
   static func parseRecovery(
     _ commandLine: Arguments
-  ) throws(NodeError) -> (path: String, cluster: UInt64, isConfirmed: Bool) {
+  ) throws(NodeError) -> QuorumRecoveryCommand.RecoveryArguments {
     var arguments = commandLine
     return try mapUsageError { () throws(UsageError) in
       try arguments.validate(allowingRepeats: false)
@@ -42,7 +42,13 @@ enum ServerArguments {
         throw UsageError("--force-new-cluster and --restore are mutually exclusive")
       }
       let cluster = try readClusterID(&arguments)
-      return (try arguments.string("data-dir"), cluster, arguments.flag("yes"))
+      return QuorumRecoveryCommand.RecoveryArguments(
+        path: try arguments.string("data-dir"),
+        cluster: cluster,
+        isConfirmed: arguments.flag("yes"),
+        salvages: arguments.flag("salvage"),
+        maxMemoryBytes: arguments.has("max-memory") ? try arguments.size("max-memory") : nil
+      )
     }
   }
 
@@ -86,6 +92,7 @@ enum ServerArguments {
     configuration.allowsMovedData = arguments.flag("allow-moved-data")
     configuration.backup = try arguments.value(of: "restore")
     configuration.restoresUntil = try arguments.value(of: "restore-until")
+    configuration.salvages = arguments.flag("salvage")
     configuration.logRetention = try arguments.time(of: "log-retention")
     configuration.limits = try readLimits(&arguments)
     configuration.auditsWrites = try arguments.value(of: "audit") != nil

@@ -14,7 +14,7 @@ enum ServerOptions {
     usage: kvd --id N --cluster-id HEX --data-dir DIR --peers LIST [OPTIONS]
            kvd --id N --cluster-id HEX --data-dir DIR --join --listen ADDRESS
            kvd --config FILE [OPTIONS]
-           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [--yes]
+           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [--salvage] [--yes]
 
     Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
     shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.
@@ -288,6 +288,13 @@ enum ServerOptions {
       help: """
         After permanent loss of quorum, turn this member into a single-node cluster with a new \
         cluster ID, and exit
+        """
+    ),
+    Option(
+      "salvage",
+      help: """
+        With --restore or --force-new-cluster, keep the readable parts of damaged data and report \
+        what was lost
         """
     ),
     Option("yes", help: "Don't ask for confirmation of --force-new-cluster"),

@@ -100,6 +100,18 @@ import Testing
     }
   }
 
+  @Test func clockSamplesExtendReachOnlyIfLogHasTheirEntries() {
+    var bytes = ClockSamples.line(timestamp: 1_000, ClusterTime(1_000_000), applied: LogIndex(5))
+    bytes += ClockSamples.line(timestamp: 1_005, ClusterTime(6_000_000))
+    var samples = ClockSamples(bytes)
+    let latest = ClockSamples.line(timestamp: 1_009, ClusterTime(10_000_000), applied: LogIndex(8))
+    samples.append(ClockSamples(latest))
+    #expect(samples.latestTime(coveredBy: LogIndex(4)) == nil)
+    #expect(samples.latestTime(coveredBy: LogIndex(7)) == ClusterTime(1_000_000))
+    #expect(samples.latestTime(coveredBy: LogIndex(8)) == ClusterTime(10_000_000))
+    #expect(samples.timestamp(at: ClusterTime(8_000_000)) == 1_007)
+  }
+
   @Test func mapsWallClockTimeToClusterTime() {
     var bytes = ClockSamples.line(timestamp: 1_000, ClusterTime(5_000_000_000))
     bytes += ClockSamples.line(timestamp: 61_000, ClusterTime(35_000_000_000))

@@ -122,6 +122,16 @@ import Testing
     try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
   }
 
+  @Test func pointInTimeRestoreFailsAfterEndOfArchiveAndCanBeRetried() async throws {
+    let contents = try await populate(withSnapshot: true)
+    var restored = configuration(directory: "restored", cluster: 2)
+    restored.backup = root + "/original"
+    restored.restoresUntil = ISO8601DateFormatter().string(from: Date() + 60)
+    #expect(await startupError(restored).contains("does not reach the requested time: it covers"))
+    restored.restoresUntil = nil
+    try await expectContents(contents, restored)
+  }
+
   @Test(arguments: [false, true])
   func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
     let contents = try await populate(withSnapshot: withSnapshot)
@@ -158,8 +168,10 @@ import Testing
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
     }
     await node.stop()
-    let recovery = try QuorumRecovery(of: root + "/original", running: Notes.self)
-    let error = #expect(throws: NodeError.self) { try recovery.perform(as: 2) }
+    let path = root + "/original"
+    let error = #expect(throws: NodeError.self) {
+      try QuorumRecovery(of: path, running: Notes.self)
+    }
     #expect(error?.description.contains("version 2") == true)
   }
 

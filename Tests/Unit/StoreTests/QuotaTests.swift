@@ -98,7 +98,10 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(try driver.exhaust(command, as: anna).count == 4)
 
     driver.state = driver.state.restoredInNewEpoch()
-    driver.time = driver.state.time.rawValue
+    #expect(driver.state.hasAccurateQuotas)
+    // Leases survive the restore and count against the quota until they expire.
+    driver.time = driver.state.time.rawValue + 10_000_000_000
+    _ = try driver.apply([UInt8]())
     #expect(try driver.exhaust(command, as: anna) == (4, ownLimit))
   }
 

@@ -188,7 +188,10 @@ extension Journal {
     case .install(let snapshot):
       didInstall(snapshot, completion.error, into: &report)
     // If archiving fails, delete the files as if archiving were disabled.
-    case .archiving(let names): if completion.error != nil { removeFiles(names) }
+    case .archiving(let names):
+      guard let error = completion.error else { return }
+      report.archiveFailure = "deleting \(names.joined(separator: ", ")) instead: \(error)"
+      removeFiles(names)
     case .marker(let previous):
       // If the disk is full, the next log write retries the marker.
       guard completion.error?.reason != .noSpace else { return markers = previous }

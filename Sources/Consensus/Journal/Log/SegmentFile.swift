@@ -98,6 +98,20 @@ struct SegmentFile {
   }
 }
 
+extension [SegmentFile] {
+  /// The segment headers that record a log truncation that hasn't since been undone.
+  var activeCutHeaders: [SegmentHeader] {
+    var active: [SegmentHeader] = []
+    var limit = UInt64.max
+    for header in compactMap(\.header).reversed()
+    where header.voidStart != nil && header.number < limit {
+      active.append(header)
+      limit = header.revokesCutsFrom ?? limit
+    }
+    return active.reversed()
+  }
+}
+
 extension SegmentFile {
   /// Reads the file into memory.
   func read(

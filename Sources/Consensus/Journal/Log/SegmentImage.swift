@@ -147,6 +147,24 @@ struct SegmentImage {
     return offsets
   }
 
+  /// Corrects each sector that has a single flipped bit, and returns how many there were.
+  mutating func correctFlippedBits() -> Int {
+    var count = 0
+    for offset in writtenSectors(from: SegmentHeader.areaByteCount)
+    where state(at: offset) == .corrupt {
+      let length = Sector.byteCount - 4
+      let actual = CRC32C(of: bytes.span.extracting(offset + 4..<offset + Sector.byteCount)).value
+      let stored = bytes.uint32(at: offset) ^ salt.mask(of: offset / Sector.byteCount)
+      guard let bit = CRC32C.flippedBit(causing: actual ^ stored, inByteCount: length) else {
+        continue
+      }
+      // The checksum precedes the content.
+      bytes.flipBit(8 * offset + (bit + 32) % (8 * Sector.byteCount))
+      count += 1
+    }
+    return count
+  }
+
   func corruption(_ offset: Int, _ reason: String) -> Corruption {
     Corruption(file: file, offset: offset, reason: reason)
   }

@@ -9,6 +9,19 @@ package enum Archive {
   package static let directoryName = "archive"
   /// The name of the file that stores ``ClockSamples``.
   package static let clockFileName = "clock"
+  /// The name of the file that holds only the most recent sample and is overwritten in place.
+  package static let latestSampleFileName = "clock-latest"
+
+  /// Returns the cluster times from which the log can be replayed, in ascending order.
+  package static func startTimes(on disk: any Disk) throws(DiskError) -> [ClusterTime] {
+    try disk.list().compactMap { name -> ClusterTime? in
+      if FileName.snapshotIndex(name) != nil {
+        return SnapshotFileHeader(in: name, on: disk)?.metadata.time
+      }
+      guard FileName.segmentNumber(name) != nil else { return nil }
+      return header(of: name, in: disk)?.summary.last.index == .zero ? ClusterTime.zero : nil
+    }.sorted()
+  }
 
   /// Returns the files that aren't needed to restore to any time in the retention period.
   ///
@@ -52,10 +65,11 @@ package enum Archive {
 
 /// A mapping from wall-clock time to cluster time, sampled about once per minute.
 ///
-/// Each line of the file contains two decimal numbers: Unix time in milliseconds and cluster time
-/// in nanoseconds. The last line may be truncated.
+/// Each line of the file contains decimal numbers: Unix time in milliseconds, cluster time in
+/// nanoseconds, and the member's applied index if it was up to date. The last line may be cut off.
 package struct ClockSamples: Equatable, Sendable {
-  package private(set) var samples: [(timestamp: UInt64, time: ClusterTime)] = []
+  package private(set) var samples: [(timestamp: UInt64, time: ClusterTime, applied: LogIndex?)] =
+    []
 
   package init() {}
 
@@ -65,14 +79,41 @@ package struct ClockSamples: Equatable, Sendable {
       let numbers = line.split(separator: UInt8(ascii: " ")).map { field in
         UInt64(String(decoding: field, as: UTF8.self))
       }
-      guard numbers.count == 2, let timestamp = numbers[0], let time = numbers[1] else { continue }
-      samples.append((timestamp, ClusterTime(time)))
+      guard (2...3).contains(numbers.count), let timestamp = numbers[0], let time = numbers[1]
+      else { continue }
+      let applied = numbers.count == 3 ? numbers[2].map { LogIndex($0) } : nil
+      samples.append((timestamp, ClusterTime(time), applied))
     }
   }
 
   /// Encodes one sample as a line.
-  package static func line(timestamp: UInt64, _ time: ClusterTime) -> [UInt8] {
-    Array("\(timestamp) \(time)\n".utf8)
+  package static func line(
+    timestamp: UInt64,
+    _ time: ClusterTime,
+    applied: LogIndex? = nil
+  ) -> [UInt8] {
+    Array("\(timestamp) \(time)\(applied.map { " \($0)" } ?? "")\n".utf8)
+  }
+
+  /// Appends the samples of `other` that are newer than all of these.
+  package mutating func append(_ other: ClockSamples) {
+    let newest = samples.last?.timestamp ?? 0
+    samples += other.samples.filter { $0.timestamp > newest }
+  }
+
+  /// Returns the latest cluster time at which no entry after `index` had been committed.
+  ///
+  /// An idle cluster writes no entries, so this can be much later than the time of that entry.
+  package func latestTime(coveredBy index: LogIndex) -> ClusterTime? {
+    samples.filter { $0.applied ?? LogIndex(.max) <= index }.map(\.time).max()
+  }
+
+  /// Returns the Unix time in milliseconds at a cluster time, or `nil` if there are no samples.
+  package func timestamp(at time: ClusterTime) -> UInt64? {
+    guard let sample = samples.last(where: { $0.time <= time }) else {
+      return samples.first?.timestamp
+    }
+    return sample.timestamp + (time.rawValue - sample.time.rawValue) / 1_000_000
   }
 
   /// Returns the cluster time at a Unix time in milliseconds, or `nil` if it precedes all samples.
@@ -95,8 +136,8 @@ package struct ClockSamples: Equatable, Sendable {
 extension JournalInspection {
   /// Creates a view of an archive as of a cluster time.
   ///
-  /// The view contains only the newest snapshot at or before that time and the segments that start
-  /// before the next snapshot.
+  /// The view contains only the snapshots at or before that time and the segments that start before
+  /// the next snapshot.
   ///
   /// - Parameters:
   ///   - disk: The archived files, optionally combined with the files of their journal.
@@ -114,20 +155,21 @@ extension JournalInspection {
     for name in names {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshots.append((index, name))
-      var reader = SnapshotFileReader(name, on: disk, of: owner.cluster)
-      guard (try? reader.nextChunk()) != nil, let header = reader.header else { continue }
+      guard let header = SnapshotFileHeader(in: name, on: disk) else { continue }
       if header.metadata.time <= time {
         baseIndex = max(baseIndex ?? index, index)
       } else {
         nextSnapshotIndex = min(nextSnapshotIndex, index)
       }
     }
+    // Without a time limit, a snapshot whose header is corrupt must be reported, not skipped.
+    if time == ClusterTime(.max) { baseIndex = LogIndex(.max) }
     let logStart = headers.map(\.1.summary.last.index).min() ?? .zero
     guard baseIndex != nil || logStart == .zero else { throw .timeBeforeArchiveStart }
     var hiddenFiles = headers.filter { $0.1.summary.last.index >= nextSnapshotIndex }.map(\.0)
     // Hide the marker files too, or recovery would report the hidden segments as missing.
     if !hiddenFiles.isEmpty { hiddenFiles += names.filter { FileName.markedSegment($0) != nil } }
-    hiddenFiles += snapshots.filter { $0.index != baseIndex }.map(\.name)
+    hiddenFiles += snapshots.filter { $0.index > baseIndex ?? .zero }.map(\.name)
     self.init(
       DiskView(of: disk, without: Set(hiddenFiles)),
       IdentityFile(owner: owner, incarnation: .zero)

@@ -39,15 +39,17 @@ extension Journal {
   /// Creates a journal from `seed`, replacing any existing journal in the directory.
   ///
   /// If this method throws, either the old journal is intact or a retry finishes the replacement.
+  /// `progress` is called with the number of snapshot bytes written.
   package static func replace(
     on disk: any Disk,
     with seed: JournalSeed,
-    settings: JournalSettings = JournalSettings()
+    settings: JournalSettings = JournalSettings(),
+    progress: (Int) -> Void = { _ in }
   ) throws(JournalError) {
     if try finishReplacement(on: disk, as: seed.identity) { return }
     do throws(JournalError) {
       try mapDiskError { () throws(DiskError) in try removeStagedFiles(on: disk) }
-      try writeSnapshot(of: seed, on: disk, settings)
+      try writeSnapshot(of: seed, on: disk, settings, progress)
       try mapDiskError { () throws(DiskError) in
         try writeFirstSegment(of: seed, on: disk, settings)
         let identityFile = IdentityFile(owner: seed.identity, incarnation: seed.incarnation)
@@ -96,7 +98,8 @@ extension Journal {
   private static func writeSnapshot(
     of seed: JournalSeed,
     on disk: any Disk,
-    _ settings: JournalSettings
+    _ settings: JournalSettings,
+    _ progress: (Int) -> Void
   ) throws(JournalError) {
     var job = SaveSnapshotJob(
       seed.header,
@@ -105,10 +108,7 @@ extension Journal {
       settings: settings,
       as: FileName.restored(FileName.snapshot(seed.header.index))
     )
-    while let operation = job.next(reading: disk) {
-      try mapDiskError { () throws(DiskError) in try disk.perform(operation) }
-    }
-    if let failure = job.failure { throw .unusableState(failure) }
+    try job.run(on: disk, progress: progress)
   }
 
   /// Writes an empty log that starts after the seed's snapshot.
@@ -145,7 +145,10 @@ extension Journal {
     try mapDiskError { () throws(DiskError) in
       let isReady = try disk.list().contains(FileName.restored(readyMarker))
       if !isReady {
-        var oldFiles = try disk.list().filter(FileName.isJournalFile)
+        // The new cluster's archive would overwrite the old one's files, which have the same names.
+        var oldFiles = try disk.list().filter {
+          FileName.isJournalFile($0) || $0 == Archive.directoryName
+        }
         if let index = oldFiles.firstIndex(of: FileName.identity) { oldFiles.swapAt(0, index) }
         for name in oldFiles {
           try disk.perform([.rename(name, to: "\(directory)/\(name)"), .syncDirectory])

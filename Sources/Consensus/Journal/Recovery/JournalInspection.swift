@@ -1,4 +1,4 @@
-import RoostBase
+package import RoostBase
 package import RoostRaft
 
 /// A read-only view of a data directory for offline checks and dumps.
@@ -12,7 +12,7 @@ package struct JournalInspection {
     case corrupt
   }
 
-  private let disk: any Disk
+  let disk: any Disk
   private let identityFile: IdentityFile
   /// Whether the directory is a copy, which a node refuses to open by default.
   package let isCopy: Bool
@@ -33,9 +33,12 @@ package struct JournalInspection {
   }
 
   package var files: any ReadableFiles { disk }
-  /// Returns the name of the snapshot's file.
-  package func fileName(of snapshot: StoredSnapshot) -> String {
-    FileName.snapshot(snapshot.header.index)
+
+  /// Returns the name of each snapshot file, keyed by its last index.
+  package func snapshotFileNames() throws(JournalError) -> [LogIndex: String] {
+    let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
+    let pairs = names.compactMap { name in FileName.snapshotIndex(name).map { ($0, name) } }
+    return Dictionary(uniqueKeysWithValues: pairs)
   }
 
   package var identity: JournalIdentity { identityFile.owner }
@@ -68,6 +71,37 @@ package struct JournalInspection {
       }
     }
     return (recovered, verdict)
+  }
+
+  /// Reads the snapshot and log in bounded memory to seed a new cluster.
+  ///
+  /// - Parameters:
+  ///   - stopsAtNewerSnapshot: Whether a newer snapshot may interrupt the log, as it can in
+  ///     a point-in-time view of an archive.
+  ///   - progress: Called with the name of each segment before it is read.
+  ///   - load: Reads the newest snapshot, and then older ones for as long as they are corrupt.
+  ///   - apply: Called with the entries in order, including uncommitted ones. It must ignore those
+  ///     that it has already seen.
+  /// - Returns: The problems that were detected.
+  /// - Throws: Any error that quorum recovery doesn't tolerate.
+  package func replay(
+    stopsAtNewerSnapshot: Bool,
+    progress: @escaping (String) -> Void,
+    load: @escaping (inout SnapshotFileReader) throws(JournalError) -> Void,
+    apply: @escaping (LogEntry) -> Void
+  ) throws(JournalError) -> [RecoveryFinding] {
+    var recovery = Recovery(disk: disk, identityFile: identityFile)
+    recovery.toleratesLostVote = true
+    recovery.stopsAtNewerSnapshot = stopsAtNewerSnapshot
+    recovery.progress = progress
+    recovery.readSnapshot = load
+    recovery.applyEntry = { entry in
+      apply(entry)
+      return true
+    }
+    try recovery.run()
+    for entry in recovery.replay.entries { apply(entry) }
+    return recovery.findings
   }
 
   /// Produces a human-readable dump of the snapshots and segments, including void records.

@@ -45,6 +45,10 @@ struct Recovery {
   /// This is safe only if the recovered vote won't be used.
   var toleratesLostVote = false
 
+  /// Whether the log ends where a newer snapshot from the leader replaced it.
+  var stopsAtNewerSnapshot = false
+  private var hasStoppedEarly = false
+
   /// Whether to load a snapshot from its key index, verifying each value only when it is read.
   var usesKeyIndex = false
   /// Whether to use a snapshot whose keys are intact even if files with its values are damaged.
@@ -173,20 +177,8 @@ struct Recovery {
     self = candidate
   }
 
-  /// Returns the segment headers that record a log truncation that hasn't since been undone.
-  private func activeCutHeaders() -> [SegmentHeader] {
-    var active: [SegmentHeader] = []
-    var limit = UInt64.max
-    for header in segments.compactMap(\.header).reversed()
-    where header.voidStart != nil && header.number < limit {
-      active.append(header)
-      limit = header.revokesCutsFrom ?? limit
-    }
-    return active.reversed()
-  }
-
   private mutating func readLog() throws(JournalError) {
-    cutHeaders = activeCutHeaders()
+    cutHeaders = segments.activeCutHeaders
     let startIndex = segmentStarts.lastIndex { $0.previousIndex <= snapshotPosition.index }
     guard let first = startIndex, let header = segments[first].header else {
       return try handleMissingLogStart()
@@ -197,7 +189,7 @@ struct Recovery {
     expectedGroup = header.firstGroup
     end = LogOffset(segment: header.number, offset: SegmentHeader.areaByteCount)
     let replayError = try replayGroups()
-    try classifyTail(replayError)
+    if !hasStoppedEarly { try classifyTail(replayError) }
     finish()
   }
 
@@ -390,6 +382,7 @@ extension Recovery {
       switch image?.group(expectedGroup, at: end.offset) {
       case .complete(let header, let records, let groupEnd)?:
         try apply(records, of: header)
+        if hasStoppedEarly { return nil }
         applyCommitted()
         recordByteCounts[end.segment, default: 0] += header.recordByteCount
         end = LogOffset(segment: end.segment, offset: aligned(groupEnd))
@@ -404,7 +397,11 @@ extension Recovery {
 
   private mutating func apply(_ records: [UInt8], of header: GroupHeader) throws(JournalError) {
     do throws(WireError) {
-      try replay.apply(try header.decode(records), of: header)
+      let records = try header.decode(records)
+      for case .reset(let position) in records where position.index > snapshotPosition.index {
+        hasStoppedEarly = stopsAtNewerSnapshot
+      }
+      if !hasStoppedEarly { try replay.apply(records, of: header) }
     } catch {
       throw .inconsistentData(
         Corruption(
@@ -418,8 +415,12 @@ extension Recovery {
 
   /// Applies entries up to the commit hint of the last replayed group.
   private mutating func applyCommitted() {
-    guard let applyEntry, let snapshot else { return }
-    var appliedLog = appliedLog ?? AppliedLog(after: snapshot.header.metadata)
+    // Without a snapshot, a short log is left to the running node.
+    guard let applyEntry,
+      snapshot != nil || recordByteCounts.values.reduce(0, +) > settings.minRetainedLogBytes
+    else { return }
+    let base = snapshot?.header.metadata ?? SnapshotMetadata(bootstrap: .none)
+    var appliedLog = appliedLog ?? AppliedLog(after: base)
     guard appliedLog.metadata.index < replay.summary.commitHint,
       replay.term(at: appliedLog.metadata.index) == appliedLog.metadata.term
     else { return }
@@ -436,26 +437,21 @@ extension Recovery {
     self.appliedLog = appliedLog
     replay.appliedIndex = appliedLog.metadata.index
     // Keep the most recent entries in memory for members that are slightly behind.
-    guard appliedLog.byteCount - discardCheckpoint.byteCount > Self.minRetainedBytes else { return }
+    guard appliedLog.byteCount - discardCheckpoint.byteCount > settings.minRetainedLogBytes else {
+      return
+    }
     replay.discardEntries(through: discardCheckpoint.index)
     discardCheckpoint = (appliedLog.metadata.index, appliedLog.byteCount)
   }
 
-  /// The minimum number of bytes of applied entries to keep in memory.
-  private static let minRetainedBytes = 16 << 20
-
   /// Advances to the next segment if it starts with the expected group, and returns whether it did.
   private mutating func advanceToNextSegment() throws(JournalError) -> Bool {
     guard let next = segments.first(where: { $0.number > end.segment }), let header = next.header,
-      next.number == end.segment + 1, header.firstGroup == expectedGroup, header.voidStart == nil,
-      let previousImage = image
+      next.number == end.segment + 1, header.firstGroup == expectedGroup, header.voidStart == nil
     else { return false }
     guard try load(next.number),
       case .complete? = image?.group(expectedGroup, at: SegmentHeader.areaByteCount)
-    else {
-      image = previousImage
-      return false
-    }
+    else { return false }
     end = LogOffset(segment: next.number, offset: SegmentHeader.areaByteCount)
     return true
   }

@@ -102,6 +102,8 @@ package struct JournalReport: Sendable {
   package var snapshotAbortReason: String?
   /// The results of ``Journal/startReading(_:at:byteCount:tag:)``, with `nil` for failed reads.
   package var snapshotReads: [(tag: UInt64, bytes: [UInt8]?)] = []
+  /// The files that were deleted because they couldn't be archived, and the error.
+  package var archiveFailure: String?
   /// The error from reading an existing snapshot file.
   package var readFailure: DiskError?
   /// The snapshot that ``Journal/startLoading(into:)`` loaded, and the finished sink.

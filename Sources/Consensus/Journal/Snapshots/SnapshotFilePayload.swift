@@ -26,6 +26,13 @@ package final class SnapshotFilePayload: Sendable {
     self.file = file
   }
 
+  /// Creates a payload whose layout is already known.
+  init(_ file: any OpenFile, start: Int, chunkByteCount: Int) {
+    self.file = file
+    self.start = start
+    self.chunkByteCount = chunkByteCount
+  }
+
   private static func readLength(at offset: Int, of file: any OpenFile) -> Int? {
     guard let bytes = file.read(at: offset, byteCount: 4, blocking: true), bytes.count == 4 else {
       return nil

@@ -21,6 +21,8 @@ package struct SnapshotFileReader {
 
   /// The cluster that wrote the snapshot, available after the first read.
   package var owner: ClusterID? { file.owner }
+  /// The name of the file.
+  package var name: String { file.name }
   /// The number of bytes read so far.
   package var byteCount: Int { file.offset }
 

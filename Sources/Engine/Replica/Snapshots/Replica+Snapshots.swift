@@ -128,11 +128,11 @@ extension Replica {
 
   /// Records the snapshot loaded at startup and the number of log bytes replayed after it.
   package mutating func didStart(
-    from snapshot: SnapshotDescriptor,
+    from snapshot: SnapshotDescriptor?,
     isSelfContained: Bool,
     appliedByteCount: Int
   ) {
-    snapshotScheduler.didLoad(snapshot, isSelfContained: isSelfContained)
+    if let snapshot { snapshotScheduler.didLoad(snapshot, isSelfContained: isSelfContained) }
     snapshotScheduler.didApply(byteCount: appliedByteCount)
     disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)
     disk.didApply(byteCount: appliedByteCount)

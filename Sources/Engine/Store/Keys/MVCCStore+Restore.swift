@@ -31,16 +31,6 @@ extension MVCCStore {
     return offset
   }
 
-  /// Inserts a copy of a record from another store.
-  mutating func restore(copyOf record: KeyRecord, from values: EvictedValues) {
-    let allocator = tree.uniqueAllocator()
-    let copy = record.withKey { key in
-      record.withValue(from: values) { value in allocator.make(key, value, record.metadata) }
-    }
-    updateTotals(forRestored: copy)
-    tree.append([copy])
-  }
-
   /// Decodes a change from a snapshot and appends it to the change log.
   ///
   /// `end` is the offset in the snapshot stream at which `input` ends.

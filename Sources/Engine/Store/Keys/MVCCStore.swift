@@ -349,6 +349,18 @@ extension MVCCStore {
     transactionStart = firstChange
   }
 
+  /// Discards all history and continues at `revision`, leaving the live records in place.
+  ///
+  /// The next change gets at least `position`, which must exceed the position of every record.
+  mutating func restartHistory(at revision: UInt64, position: UInt64 = 0) {
+    while changes.count > 0 { _ = discardOldestChange() }
+    self.revision = revision
+    oldestRevision = revision
+    compactedRevision = 0
+    changes = ChangeLog(startingAt: max(position, changes.nextPosition))
+    transactionStart = changes.nextPosition
+  }
+
   /// Adds a restored record to the hash, the live byte total, and the lease index.
   @inline(__always)
   mutating func updateTotals(forRestored record: KeyRecord) {

@@ -24,11 +24,17 @@ struct LeaseTable: Sendable {
   }
 
   /// Returns the slot for `id`, or `nil` if the lease doesn't exist.
-  func slot(of id: UInt64) -> UInt32? {
+  func slot(of id: UInt64) -> UInt32? { slot(ofGeneratedID: id) ?? slot(ofCustomID: id) }
+
+  /// Returns the slot of a lease whose ID was generated in this epoch or before a restore.
+  private func slot(ofGeneratedID id: UInt64) -> UInt32? {
+    guard let slot = slots.slot(of: id) ?? slots.slot(ofEarlierID: id) else { return nil }
     // A lease with a client-assigned ID must not be reachable through its slot's generated ID.
-    if let slot = slots.slot(of: id), slots.withElement(slot, { $0.id == id }) { return slot }
-    return slot(ofCustomID: id)
+    return slots.withElement(slot) { $0.id == id } ? slot : nil
   }
+
+  /// Starts generating IDs in a new epoch, while existing leases keep theirs.
+  mutating func advance(toEpoch epoch: UInt64) { slots.advance(toEpoch: epoch) }
 
   /// Returns the first occupied slot after the lease `id`, starting from the beginning if `id`
   /// is 0.
@@ -85,7 +91,8 @@ struct LeaseTable: Sendable {
     var next = 0
     while let slot = slots.firstUsed(from: next) {
       next = slot + 1
-      guard let lease = slots[UInt32(slot)], lease.id != slots.id(ofSlot: UInt32(slot)) else {
+      guard let lease = slots[UInt32(slot)], self.slot(ofGeneratedID: lease.id) != UInt32(slot)
+      else {
         continue
       }
       guard self.slot(of: lease.id) == nil else { throw .invalid("lease id") }

@@ -1,6 +1,18 @@
 import RoostBase
 import RoostWire
 
+/// The keys and locks that a restore doesn't carry over unchanged.
+package struct RestoreSummary: Equatable, Sendable {
+  /// The number of keys that were dropped because they were attached to a session.
+  package internal(set) var sessionKeyCount = 0
+  /// The number of keys that were dropped because their lease had already expired or been revoked.
+  package internal(set) var expiredKeyCount = 0
+  /// The number of leases, including those of keys with a TTL, that restart with their full TTL.
+  package internal(set) var leaseCount = 0
+  /// The number of locks that can't be granted until their holders' sessions would have expired.
+  package internal(set) var delayedLockCount = 0
+}
+
 /// Seeding a new cluster from a backup or from a surviving member of an old cluster.
 extension ReplicatedState {
   /// The number of nanoseconds that a restore adds to cluster time.
@@ -17,73 +29,128 @@ extension ReplicatedState {
   /// Whether an unused epoch remains for another restore.
   package var canBeRestored: Bool { epoch < Self.maxEpoch }
 
-  /// Returns the initial state for a new cluster restored from this state.
-  ///
-  /// The new state invalidates everything that clients of the old cluster may still hold:
-  ///
-  /// - Sessions, locks, and leases are dropped, along with their attached keys.
-  /// - The epoch is incremented, so new IDs and fencing tokens differ from all old ones.
-  /// - Cluster time advances past every expiration that the old cluster could have granted.
-  /// - The revision jumps ahead and history is discarded, which forces old watches to restart.
-  ///
-  /// Locks that were held enter their lock delay, as if their holders' sessions had expired.
+  /// Returns a copy of the state after ``beginNewEpoch()``.
   package func restoredInNewEpoch() -> ReplicatedState {
-    precondition(canBeRestored, "cannot restore: maximum epoch reached")
-    var restored = ReplicatedState(limits: limits, epoch: epoch + 1)
-    restored.time = ClusterTime(time.rawValue.addingSaturating(Self.timeJump))
-    restored.appliedIndex = appliedIndex
-    restored.outputHash = StateHash.mix(outputHash)
-    let revision = keyspace.revision.addingSaturating(Self.revisionJump)
-    restored.keyspace = MVCCStore(
-      revision: revision,
-      oldestRevision: revision,
-      firstChange: keyspace.changes.nextPosition
-    )
-    let start: [UInt8] = []
-    keyspace.tree.visit(from: start.span, to: nil) { record in
-      if !record.isTombstone, record.lease == 0 {
-        restored.keyspace.restore(copyOf: record, from: keyspace.evictedValues)
-      }
-      return true
-    }
-    restored.locks.bindings = locks.bindings
-    for slot in 0..<UInt32(locks.locks.slotCount) {
-      guard let lock = locks.locks[slot] else { continue }
-      restored.restoreLockDelay(lock, for: delay(of: lock))
-    }
-    restored.settings = settings
-    restored.users = users
-    restored.users.shiftExpirations(by: Self.timeJump)
-    restored.rebuildQuotas()
-    restored.applyLevelChange(LevelChange(level, isHeld: isLevelHeld))
-    restored.features = features
-    restored.machine = machine
+    var restored = self
+    restored.beginNewEpoch()
     return restored
   }
 
-  /// Returns the lock delay, in nanoseconds, that would apply if all of the lock's holders expired
-  /// now.
+  /// Converts the state into the initial state of a new cluster, without reading any values.
+  ///
+  /// - Sessions end, and their attached keys are dropped.
+  /// - Leases keep their IDs and restart with their full TTL, because they may have been renewed.
+  /// - Held locks become available after their holders' session TTL plus lock delay.
+  /// - The epoch is incremented, so new IDs and fencing tokens exceed all old ones.
+  /// - Cluster time advances past every expiration that the old cluster could have granted.
+  /// - The revision jumps ahead and history is discarded, which forces old watches to restart.
+  @discardableResult
+  package mutating func beginNewEpoch() -> RestoreSummary {
+    precondition(canBeRestored, "cannot restore: maximum epoch reached")
+    var summary = RestoreSummary()
+    let revision = keyspace.revision.addingSaturating(Self.revisionJump)
+    removeOrphanedKeys(&summary)
+    keyspace.restartHistory(at: revision)
+    let now = time.rawValue.addingSaturating(Self.timeJump)
+    epoch += 1
+    timers = TimerHeap()
+    restartLeases(at: now)
+    restartLocks(at: now)
+    sessions = SlotTable(kind: 0, epoch: epoch)
+    replyCache = ReplyCache()
+    storedReplyBytes = 0
+    time = ClusterTime(now)
+    outputHash = StateHash.mix(outputHash)
+    users.shiftExpirations(by: Self.timeJump)
+    rebuildQuotas()
+    summary.leaseCount = leases.count
+    summary.delayedLockCount = locks.locks.count
+    return summary
+  }
+
+  /// Raises the epoch and revision to upper bounds, for a state whose real values were lost.
+  ///
+  /// Every restore advances cluster time and the revision, so both limit the number of restores.
+  package mutating func assumeHighestPossibleEpoch() {
+    let restoreCount = max(time.rawValue / Self.timeJump, keyspace.revision / Self.revisionJump)
+    epoch = min(max(epoch, restoreCount), Self.maxEpoch)
+    keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.revisionJump))
+  }
+
+  /// Returns the IDs that have keys attached to them but don't belong to a live lease.
+  func ownersWithoutLiveLease() -> [UInt64] {
+    var owners: [UInt64] = []
+    let start: [UInt8] = []
+    keyspace.attachments.visit(from: start.span, to: nil) { record in
+      let owner = record.withKey { $0.load(at: 0, as: UInt64.self) }.byteSwapped
+      if owner != owners.last, liveLease(owner) == nil { owners.append(owner) }
+      return true
+    }
+    return owners
+  }
+
+  private mutating func removeOrphanedKeys(_ summary: inout RestoreSummary) {
+    for owner in ownersWithoutLiveLease() {
+      let (keyCount, isLease) = (keyspace.tree.liveCount, leases.slot(of: owner) != nil)
+      var isFinished = false
+      while !isFinished {
+        // Discarding the history between batches bounds the memory that the deletions use.
+        keyspace.restartHistory(at: keyspace.revision)
+        stepsLeft = 1024
+        isFinished = removeKeys(of: owner)
+      }
+      let removedCount = keyCount - keyspace.tree.liveCount
+      if isLease {
+        summary.expiredKeyCount += removedCount
+      } else {
+        summary.sessionKeyCount += removedCount
+      }
+    }
+  }
+
+  private mutating func restartLeases(at now: UInt64) {
+    leases.advance(toEpoch: epoch)
+    for slot in 0..<UInt32(leases.slots.slotCount) {
+      guard let lease = leases[slot] else { continue }
+      guard liveLease(lease.id) != nil else {
+        _ = leases.remove(slot)
+        continue
+      }
+      let deadline = now.addingSaturating(lease.ttl)
+      leases.update(slot) { $0.deadline = deadline }
+      timers.insert(Timer(time: deadline, kind: .leaseExpiry, id: leases.slots.id(ofSlot: slot)))
+    }
+  }
+
+  private mutating func restartLocks(at now: UInt64) {
+    var table = LockTable(epoch: epoch)
+    table.bindings = locks.bindings
+    for oldSlot in 0..<UInt32(locks.locks.slotCount) {
+      guard let lock = locks.locks[oldSlot], case let delay = delay(of: lock), delay > 0 else {
+        continue
+      }
+      var delayedLock = LockRecord(name: lock.name, totalPermits: lock.totalPermits)
+      delayedLock.lockDelayDeadline = now.addingSaturating(delay)
+      let slot = table.locks.insert { _ in delayedLock }
+      table.names.setSlot(slot, forKey: lock.name)
+      let id = table.locks.id(ofSlot: slot)
+      timers.insert(Timer(time: delayedLock.lockDelayDeadline, kind: .lockDelay, id: id))
+    }
+    locks = table
+  }
+
+  /// Returns the nanoseconds until the lock would be available if its holders had just renewed
+  /// their sessions for the last time.
   private func delay(of lock: LockRecord) -> UInt64 {
     var maxDelay = lock.lockDelayDeadline - min(lock.lockDelayDeadline, time.rawValue)
     var entrySlot = lock.holders.first
     while let holder = locks.entries[entrySlot, orNone: LockTable.none] {
       if let request = locks.lockRequests[holder.requestSlot], request.token > lock.revokedThrough {
-        maxDelay = max(maxDelay, request.lockDelay)
+        let ttl = sessions.withElement(request.sessionSlot) { $0.isTerminating ? 0 : $0.ttl }
+        maxDelay = max(maxDelay, ttl.addingSaturating(request.lockDelay))
       }
       entrySlot = holder.next
     }
     return maxDelay
-  }
-
-  private mutating func restoreLockDelay(_ lock: LockRecord, for delay: UInt64) {
-    guard delay > 0 else { return }
-    let deadline = time.rawValue.addingSaturating(delay)
-    let slot = locks.locks.insert { _ in
-      var delayedLock = LockRecord(name: lock.name, totalPermits: lock.totalPermits)
-      delayedLock.lockDelayDeadline = deadline
-      return delayedLock
-    }
-    locks.names.setSlot(slot, forKey: lock.name)
-    timers.insert(Timer(time: deadline, kind: .lockDelay, id: locks.locks.id(ofSlot: slot)))
   }
 }

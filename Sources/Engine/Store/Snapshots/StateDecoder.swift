@@ -4,8 +4,8 @@ package import RoostBase
 ///
 /// Malformed input throws an error and never traps.
 package struct StateDecoder: Sendable {
-  private var state: ReplicatedState?
-  private var header: SnapshotHeader?
+  var state: ReplicatedState?
+  var header: SnapshotHeader?
   private var section = SnapshotSection.header
   private var expectedHash: UInt64?
   private var recordIndex = RestoredRecordIndex(from: 0)
@@ -15,7 +15,7 @@ package struct StateDecoder: Sendable {
   /// The application's state machine in its initial state.
   private let machine: (any ReplicatedMachine)?
   /// The buffered bytes of a state machine part that spans items.
-  private var machineBuffer: [UInt8] = []
+  var machineBuffer: [UInt8] = []
   /// The files that hold the values, required to decode an incremental snapshot or keep values on
   /// disk.
   package var values: SnapshotValues?
@@ -139,7 +139,7 @@ package struct StateDecoder: Sendable {
     return state
   }
 
-  private mutating func decodeItem(
+  mutating func decodeItem(
     _ item: inout Span<UInt8>,
     of section: SnapshotSection
   ) throws(WireError) {

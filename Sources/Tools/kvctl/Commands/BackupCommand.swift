@@ -17,7 +17,9 @@ enum BackupCommand {
 
       Writes a consistent backup of a running cluster to FILE, or to standard output
       if FILE is -. It includes every write acknowledged before the command started.
-      An existing FILE is replaced only after the new backup has been verified.
+      An existing FILE is replaced only after the new backup has been verified by
+      loading it, as a restore would. Standard output is not verified; run 'check' on
+      the result.
 
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
       is corrupt. To restore a backup, use 'kvd --restore FILE'.
@@ -90,14 +92,17 @@ enum BackupCommand {
         let backup = try await copy(from: cluster, to: output, bytesPerSecond: bytesPerSecond)
         if let output {
           try output.sync()
-          try BackupFile(at: output.temporaryPath).verify()
+          _ = try verify(output.temporaryPath)
           try output.commit()
         }
         let (size, time) = (
           HumanFormat.bytes(UInt64(backup.byteCount)),
           HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)
         )
-        let outcome = output == nil ? "Transfer complete." : "Backup verified."
+        let outcome =
+          output == nil
+          ? "Transfer complete. Not verified; run 'kvctl backup check' on the file."
+          : "Backup verified."
         let text =
           "\(size) in \(time), with all writes acknowledged before \(startTimeText). \(outcome)"
         if output == nil { Process.printError(text) } else { Output.line(text) }
@@ -121,7 +126,7 @@ enum BackupCommand {
     bytesPerSecond: Int
   ) async throws -> BackupStream {
     var backup = try await cluster.admin.beginBackup()
-    var progress = ByteProgress()
+    var progress = ByteProgress("copying")
     let start = ContinuousClock.now
     while let bytes = try await backup.next() {
       if let output { try output.append(bytes) } else { try Process.write(bytes) }
@@ -134,11 +139,15 @@ enum BackupCommand {
     return backup
   }
 
+  private static func verify(_ path: String) throws(BackupFile.ReadError) -> BackupFile.Content {
+    var progress = ByteProgress("verifying")
+    defer { progress.clear() }
+    return try BackupFile(at: path).check { progress.show($0, of: $1) }
+  }
+
   private static func check(_ path: String) -> Int32 {
-    var progress = ByteProgress()
     do throws(BackupFile.ReadError) {
-      let content = try BackupFile(at: path).check { progress.show($0, of: $1) }
-      progress.clear()
+      let content = try verify(path)
       Output.line(
         """
         \(HumanFormat.bytes(UInt64(content.bytes))), valid: \
@@ -148,7 +157,6 @@ enum BackupCommand {
       )
       return ExitCode.success
     } catch {
-      progress.clear()
       Process.printError("error: \(error)")
       guard case .damaged = error else { return ExitCode.failed }
       return ExitCode.corrupted
@@ -156,22 +164,32 @@ enum BackupCommand {
   }
 }
 
-/// A progress bar for a byte count.
+/// A progress bar for a byte count, which prints a line every few seconds if there is no terminal.
 private struct ByteProgress {
+  private let activity: String
   private let line = ProgressLine()
   private let start = ContinuousClock.now
   private var nextUpdate = ContinuousClock.now + .milliseconds(500)
 
+  init(_ activity: String) {
+    self.activity = activity
+    if !line.isVisible { nextUpdate = start + .seconds(5) }
+  }
+
   mutating func show(_ completed: Int, of total: Int) {
     let now = ContinuousClock.now
     guard now >= nextUpdate, total > 0 else { return }
-    nextUpdate = now + .seconds(1)
+    nextUpdate = now + .seconds(line.isVisible ? 1 : 5)
     let fraction = Double(completed) / Double(total)
+    guard line.isVisible else {
+      let size = HumanFormat.bytes(UInt64(total))
+      return Process.printError("\(activity): \(Int(fraction * 100))% of \(size)")
+    }
     let rate = Double(completed) / max((now - start) / .seconds(1), 0.001)
     let remainingSeconds = rate > 0 ? Double(total - completed) / rate : 0
     line.show(
       """
-      \(ProgressMeter.bar(fraction, width: 20))  \(Int(fraction * 100)) %  \
+      \(activity) \(ProgressMeter.bar(fraction, width: 12))  \(Int(fraction * 100)) %  \
       \(HumanFormat.bytes(UInt64(completed))) of \(HumanFormat.bytes(UInt64(total)))  \
       \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(remainingSeconds * 1e9))) \
       left

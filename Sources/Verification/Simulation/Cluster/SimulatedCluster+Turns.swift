@@ -354,7 +354,7 @@ extension SimulatedCluster {
     case .foundValues(let values, let request):
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
     case .readValues: hit(.valuesReadFromFile)
-    case .read, .wrotePart: break
+    case .read, .wrotePart, .archiveFailed: break
     }
     process.server.handleStorageCompletions([result])
   }

@@ -1,0 +1,191 @@
+import RoostBase
+import RoostJournal
+import RoostRaft
+import RoostStore
+
+/// Rebuilds a state from damaged files and describes what was lost.
+struct Salvage {
+  /// Operator-facing descriptions of the damage and of everything that was lost.
+  private(set) var report: [String] = []
+  /// Whether the state's epoch was lost, so that it must be estimated after the replay.
+  private(set) var isEpochUnknown = false
+  private let replayer: LogReplayer
+  private var snapshots: [LogIndex: SnapshotSalvage] = [:]
+
+  init(into replayer: LogReplayer) { self.replayer = replayer }
+
+  /// Salvages a backup file and returns its cluster and header.
+  mutating func readBackup(
+    _ name: String,
+    in files: any ReadableFiles
+  ) throws(JournalError) -> (cluster: ClusterID, header: SnapshotFileHeader) {
+    let file = try check(name, in: files)
+    guard let header = file.header, let cluster = file.owner else {
+      let reason = "the file header is unreadable"
+      throw .corruptSnapshot(Corruption(file: name, offset: 0, reason: reason))
+    }
+    snapshots[header.index] = file
+    try load(header.index, from: name)
+    return (cluster, header)
+  }
+
+  /// Salvages the snapshots and the log in a data directory or archive.
+  mutating func readJournal(_ inspection: JournalInspection) throws(JournalError) {
+    let names = try inspection.snapshotFileNames()
+    if let index = try chooseSnapshot(among: names, in: inspection), let name = names[index] {
+      try load(index, from: name)
+    }
+    var log = LogSalvage(of: inspection, after: replayer.last.index)
+    let startsEmpty = replayer.last == .start
+    try log.run(progress: reportSegment) { [replayer] in replayer.apply($0) }
+    if log.correctedBitCount > 0 {
+      report.append("corrected \(log.correctedBitCount) flipped bits in the log")
+    }
+    report += log.lostRanges.map { "lost log entries \($0.lowerBound) through \($0.upperBound)" }
+    if log.isTailDamaged, !replayer.hasReachedEndTime {
+      report.append("the end of the log is damaged; lost any entries after \(log.lastIndex)")
+    }
+    if startsEmpty, log.lostRanges.first?.lowerBound == LogIndex(1) { isEpochUnknown = true }
+    if !log.lostRanges.isEmpty {
+      report.append(
+        """
+        changes to users, permissions, and the auth setting in lost entries are lost too; check \
+        whether authentication is enabled before allowing clients to connect
+        """
+      )
+    }
+    guard replayer.isIncomplete else { return }
+    report.append(
+      """
+      later log entries were applied without the lost data, so conditional writes and counters may \
+      have different results; \(replayer.failedRequestCount) of their requests were rejected
+      """
+    )
+  }
+
+  private func reportSegment(_ name: String) {
+    replayer.options.progress(RestoreProgress("reading \(name)"))
+  }
+
+  /// Returns the snapshot to start from, or `nil` to start from an empty state.
+  ///
+  /// If the newest snapshot is damaged, an older one is better only if the log bridges the two.
+  private mutating func chooseSnapshot(
+    among names: [LogIndex: String],
+    in inspection: JournalInspection
+  ) throws(JournalError) -> LogIndex? {
+    guard let newest = names.keys.max() else { return nil }
+    if try isIntact(newest, names, inspection) { return newest }
+    for index in names.keys.sorted(by: >).dropFirst() + [.zero] {
+      var log = LogSalvage(of: inspection, after: index)
+      try log.run(progress: reportSegment) { $0.index <= newest }
+      // The log can't bridge an even older snapshot either.
+      guard log.lastIndex >= newest, log.lostRanges.allSatisfy({ $0.lowerBound > newest }) else {
+        break
+      }
+      if index > .zero, try !isIntact(index, names, inspection) { continue }
+      report.append("snapshot \(newest) is damaged, but was rebuilt completely from the log")
+      return index == .zero ? nil : index
+    }
+    // Without its header, the snapshot could refer to any other file.
+    if snapshots[newest]?.header == nil {
+      for index in names.keys.sorted() { try open(index, names, inspection) }
+    }
+    return newest
+  }
+
+  /// Opens a snapshot and its base files and returns whether all of them are fully readable.
+  private mutating func isIntact(
+    _ index: LogIndex,
+    _ names: [LogIndex: String],
+    _ inspection: JournalInspection
+  ) throws(JournalError) -> Bool {
+    try open(index, names, inspection)
+    for base in snapshots[index]?.header?.baseSnapshots ?? [] {
+      try open(base.index, names, inspection)
+    }
+    return isIntact(index)
+  }
+
+  private func isIntact(_ index: LogIndex) -> Bool {
+    guard let file = snapshots[index], let header = file.header else { return false }
+    return file.isComplete
+      && header.baseSnapshots.allSatisfy { snapshots[$0.index]?.isComplete == true }
+  }
+
+  private mutating func open(
+    _ index: LogIndex,
+    _ names: [LogIndex: String],
+    _ inspection: JournalInspection
+  ) throws(JournalError) {
+    guard snapshots[index] == nil, let name = names[index] else { return }
+    snapshots[index] = try check(name, in: inspection.files)
+  }
+
+  private mutating func check(
+    _ name: String,
+    in files: any ReadableFiles
+  ) throws(JournalError) -> SnapshotSalvage {
+    let progress = replayer.options.progress
+    let file = try SnapshotSalvage(name, in: files) {
+      progress(RestoreProgress("checking \(name)", $0, of: $1))
+    }
+    if file.correctedBitCount > 0 {
+      report.append("corrected \(file.correctedBitCount) flipped bits in \(name)")
+    }
+    if !file.isComplete || file.header == nil { report.append("\(name) is corrupt") }
+    return file
+  }
+
+  /// Starts the replayer from an opened snapshot.
+  private mutating func load(_ index: LogIndex, from name: String) throws(JournalError) {
+    guard let file = snapshots[index] else { preconditionFailure("snapshot is not open") }
+    let loader = replayer.loader
+    let values = SnapshotValues(
+      of: index,
+      in: snapshots.mapValues { Storage.valueFile($0.payload) },
+      minEvictedSize: loader.memoryLimits.minValueSize
+    )
+    let metadata =
+      file.header?.metadata
+      ?? SnapshotMetadata(index: index, term: Term(1), time: .zero, membership: .none)
+    // An exact load keeps the history, on which the results of later entries can depend.
+    if isIntact(index) {
+      var decoder = StateDecoder(machine: loader.machine)
+      decoder.values = values
+      do throws(JournalError) {
+        try forEachChunk(of: file, name) { chunk, _ throws(WireError) in try decoder.add(chunk) }
+        let state = try loader.mapDecodingError { () throws(WireError) in try decoder.finish() }
+        return replayer.start(from: state, at: metadata)
+      } catch .inconsistentData(let corruption) {
+        report.append("\(name) is inconsistent: \(corruption.reason)")
+      }
+    }
+    var salvager = StateSalvager(machine: loader.machine, values: values)
+    try forEachChunk(of: file, name) { chunk, offset throws(WireError) in
+      try salvager.add(chunk, at: offset)
+    }
+    let (state, losses) = try loader.mapDecodingError { () throws(WireError) in
+      try salvager.finish(time: metadata.time)
+    }
+    report += losses.descriptions
+    isEpochUnknown = losses.isHeaderLost
+    replayer.start(from: state, at: metadata)
+    replayer.isIncomplete = true
+  }
+
+  private func forEachChunk(
+    of file: SnapshotSalvage,
+    _ name: String,
+    _ body: ([UInt8], _ offset: Int) throws(WireError) -> Void
+  ) throws(JournalError) {
+    for range in file.validChunks {
+      let offset = range.lowerBound
+      replayer.options.progress(
+        RestoreProgress("reading \(name)", offset, of: file.payload.byteCount)
+      )
+      guard let chunk = file.readChunk(range) else { continue }
+      try replayer.loader.mapDecodingError { () throws(WireError) in try body(chunk, offset) }
+    }
+  }
+}

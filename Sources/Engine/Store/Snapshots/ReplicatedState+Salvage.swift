@@ -1,0 +1,182 @@
+package import RoostBase
+import RoostWire
+
+/// The parts of a snapshot that ``StateSalvager`` couldn't read.
+package struct SalvageLosses {
+  /// The maximum number of runs of lost keys to name.
+  private static let maxKeyRuns = 1000
+
+  /// The sections that may be incomplete.
+  var sections: Set<SnapshotSection> = []
+  /// The surviving keys on either side of each gap, with `nil` for the ends of the keyspace.
+  var keyGaps: [(after: [UInt8]?, before: [UInt8]?)] = []
+  /// The number of leases that were recreated because only their keys survived.
+  var recreatedLeaseCount = 0
+  /// The runs of adjacent keys whose values were in a missing or corrupt base file.
+  private var keyRuns: [(first: [UInt8], last: [UInt8], count: Int)] = []
+  private var lostValueCount = 0
+
+  /// Whether the epoch and revision were lost.
+  package var isHeaderLost: Bool { sections.contains(.header) }
+
+  mutating func addKey(_ key: [UInt8], after previous: [UInt8]?) {
+    lostValueCount += 1
+    if let run = keyRuns.last, run.last == previous {
+      keyRuns[keyRuns.count - 1] = (run.first, key, run.count + 1)
+    } else if keyRuns.count < Self.maxKeyRuns {
+      keyRuns.append((key, key, 1))
+    }
+  }
+
+  /// An operator-facing description of each loss.
+  package var descriptions: [String] {
+    var lines = keyGaps.map { after, before in
+      let start = after.map { "after \(Self.quoted($0))" } ?? "from the first key"
+      let end = before.map { "before \(Self.quoted($0))" } ?? "up to the last key"
+      return "lost any keys in the snapshot \(start) and \(end)"
+    }
+    if lostValueCount > 0 {
+      lines.append("lost \(lostValueCount) keys whose values were in a missing or corrupt file")
+    }
+    lines += keyRuns.map { first, last, count in
+      count == 1
+        ? "lost key \(Self.quoted(first))"
+        : "lost \(count) keys from \(Self.quoted(first)) through \(Self.quoted(last))"
+    }
+    let unnamedCount = keyRuns.reduce(lostValueCount) { $0 - $1.count }
+    if unnamedCount > 0 { lines.append("lost \(unnamedCount) more keys after those") }
+    return lines + sections.sorted().compactMap(description)
+  }
+
+  private func description(of section: SnapshotSection) -> String? {
+    switch section {
+    case .header:
+      """
+      lost the cluster settings and feature level, which are reset to their defaults. The revision \
+      and fencing tokens resume from an estimate
+      """
+    case .leases:
+      """
+      lost part of the lease table; \(recreatedLeaseCount) leases or sessions that still had keys \
+      were recreated as leases with a TTL of \(StateLimits.maxTTL / 86_400_000) days
+      """
+    case .locks: "lost the lock table, so locks that were held can be granted immediately"
+    case .bindings: "may have lost prefix bindings, so their keys no longer require a fencing token"
+    case .users:
+      """
+      lost all users and the auth setting, if there were any. AUTHENTICATION IS OFF in the new \
+      cluster; recreate the users and enable it before allowing clients to connect
+      """
+    case .machine: "lost part of the application state machine's data, if there was any"
+    case .deferredCommands: "lost application commands from an earlier recovery, if there were any"
+    default: nil
+    }
+  }
+
+  private static func quoted(_ key: [UInt8]) -> String {
+    String(validating: key, as: UTF8.self)?.debugDescription
+      ?? "0x" + key.map { String(Int($0) + 256, radix: 16).dropFirst() }.joined()
+  }
+}
+
+/// Repairs of a state that was only partly readable.
+extension ReplicatedState {
+  /// Replaces a lost epoch with the one in the session IDs, or with an upper bound.
+  mutating func inferEpoch() {
+    let session = sessions.firstUsed(from: 0).flatMap { sessions[UInt32($0)] }
+    if let session { epoch = session.id >> 56 } else { assumeHighestPossibleEpoch() }
+    sessions.advance(toEpoch: epoch)
+    leases.advance(toEpoch: epoch)
+  }
+
+  /// Discards or rebuilds the tables that are incomplete, and then rebuilds the derived indexes.
+  mutating func rebuildTables(
+    adding strayLeases: [LeaseRecord],
+    _ losses: inout SalvageLosses
+  ) throws(WireError) {
+    if !losses.sections.isDisjoint(with: [.sessions, .locks, .lockRequests, .lockEntries]) {
+      losses.sections.insert(.locks)
+      var table = LockTable(epoch: epoch)
+      (table.bindings, table.lastToken) = (locks.bindings, locks.lastToken)
+      locks = table
+      sessions = SlotTable(kind: 0, epoch: epoch)
+    }
+    let oldLeases = leases
+    let areLeasesDamaged = losses.sections.contains(.leases)
+    if areLeasesDamaged { leases = LeaseTable(epoch: epoch) }
+    try rebuildIndexes()
+    if areLeasesDamaged {
+      let intactLeases = (0..<UInt32(oldLeases.slots.slotCount)).compactMap { oldLeases[$0] }
+      for lease in intactLeases + strayLeases { reinsert(lease) }
+      losses.recreatedLeaseCount = recreateLostLeases()
+      rebuildQuotas()
+    }
+  }
+
+  private mutating func reinsert(_ lease: LeaseRecord) {
+    let slot = leases.insert(customID: lease.id, seed: 0) { _ in lease }
+    let id = leases.slots.id(ofSlot: slot)
+    timers.insert(Timer(time: lease.deadline, kind: .leaseExpiry, id: id))
+  }
+
+  /// Creates a lease for each unknown ID that has keys attached, and returns how many it created.
+  private mutating func recreateLostLeases() -> Int {
+    let ids = ownersWithoutLiveLease().filter {
+      leases.slot(of: $0) == nil && sessions.slot(of: $0) == nil
+    }
+    let ttl = StateLimits.maxTTL * 1_000_000
+    for id in ids {
+      // The cluster time may be unknown too. The restore sets the real deadline.
+      reinsert(LeaseRecord(id: id, ttl: ttl, owner: 0, isImplicit: false, user: 0, deadline: .max))
+    }
+    return ids.count
+  }
+
+  /// Applies an entry to a state that lacks earlier data, and returns how many requests failed.
+  ///
+  /// A request's session may have been lost, which would reject all of that client's later writes.
+  /// Such a request is deduplicated as a one-shot request instead.
+  package mutating func replayAfterLoss(
+    _ payload: [UInt8],
+    at index: LogIndex,
+    time timestamp: ClusterTime
+  ) -> Int {
+    let now = max(time, timestamp).rawValue
+    var rewritten: [UInt8] = []
+    var offset = 0
+    while let range = Self.nextRequest(in: payload, at: &offset) {
+      var input = payload.span.extracting(range)
+      guard case .session(let session, let sequence, _)? = try? RequestIdentity(decoding: &input),
+        sequence > .zero, !isUsable(session, by: input, at: now)
+      else {
+        rewritten.append(prefixed: Array(payload[range]))
+        continue
+      }
+      let id = OneShotID(high: sequence.rawValue, low: session.rawValue).standalone
+      let expiry = ClusterTime(now.addingSaturating(limits.maxOneShotTTL))
+      let identity = RequestIdentity.oneShot(id, expiry: expiry)
+      rewritten.append(prefixed: identity.encoded() + input.copied())
+    }
+    var output = AppliedOutput()
+    apply(rewritten, at: index, time: timestamp, into: &output)
+    return (0..<output.replyCount).count { reply in
+      output.replyBytes.load(at: output.replyRange(reply).lowerBound, as: UInt16.self) != 0
+    }
+  }
+
+  /// Returns whether a session is live and belongs to the sender of `request`, which has no ID.
+  private func isUsable(
+    _ session: SessionID,
+    by request: borrowing Span<UInt8>,
+    at now: UInt64
+  ) -> Bool {
+    let id = session.rawValue & ~1
+    guard let slot = sessions.liveSlot(of: id, at: now, isNodeOwned: session.isNodeOwned) else {
+      return false
+    }
+    guard request.count > 0, request[0] == Request.credentialTag else { return true }
+    var input = request.extracting(droppingFirst: 1)
+    guard let credential = try? Credential(decoding: &input) else { return true }
+    return sessions.withElement(slot) { $0.user } == userID(of: credential)
+  }
+}

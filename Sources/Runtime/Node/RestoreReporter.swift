@@ -1,0 +1,37 @@
+import RoostPlatform
+import RoostStorage
+import RoostStore
+
+/// Formats the progress of a restore or quorum recovery as lines of text.
+///
+/// It reports the start of each step, and then its progress every few seconds.
+final class RestoreReporter {
+  private static let interval: UInt64 = 2_000_000_000
+
+  private let emit: (String) -> Void
+  private var activity = ""
+  private var nextReportAt: UInt64 = 0
+
+  init(emit: @escaping (String) -> Void) { self.emit = emit }
+
+  func update(_ progress: RestoreProgress) {
+    let now = SystemClock.monotonicNanoseconds()
+    let isNewStep = progress.activity != activity
+    guard isNewStep || now >= nextReportAt && progress.totalBytes > 0 else { return }
+    activity = progress.activity
+    nextReportAt = now + Self.interval
+    guard !isNewStep else { return emit(activity) }
+    let (completed, total) = (progress.completedBytes, progress.totalBytes)
+    emit("\(activity): \(completed >> 20) of \(total >> 20) MiB (\(100 * completed / total)%)")
+  }
+}
+
+extension RestoreSummary {
+  /// Operator-facing descriptions of the keys that were dropped.
+  var droppedKeys: [String] {
+    [
+      (sessionKeyCount, "belonged to sessions, which have ended"),
+      (expiredKeyCount, "had already expired"),
+    ].filter { $0.0 > 0 }.map { "dropping \($0.0) \($0.0 == 1 ? "key" : "keys") that \($0.1)" }
+  }
+}

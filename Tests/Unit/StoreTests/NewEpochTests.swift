@@ -1,0 +1,76 @@
+import RoostBase
+import RoostWire
+import Testing
+
+@testable import RoostStore
+
+/// Tests the leases, sessions, and locks of a state that seeds a new cluster.
+@Suite struct NewEpochTests {
+  private static let second: UInt64 = 1_000_000_000
+
+  private static func put(_ key: String, _ lifetime: KeyLifetime) -> Command {
+    let options = WriteOptions(lifetime: lifetime)
+    return .operation(.put(Put(key: Array(key.utf8), value: [1], options: options)))
+  }
+
+  private static func restore(_ driver: inout Driver) throws -> RestoreSummary {
+    let summary = driver.state.beginNewEpoch()
+    driver.time = driver.state.time.rawValue
+    try driver.reload()
+    return summary
+  }
+
+  private static func keyCount(of driver: inout Driver, after seconds: UInt64) throws -> UInt64 {
+    driver.time += seconds * second
+    _ = try driver.apply([UInt8]())
+    return driver.state.status.keys
+  }
+
+  private static func grant(in driver: inout Driver) throws -> UInt64 {
+    let reply = try driver.applyOneShot(.grantLease(ttl: 10_000), as: .none)
+    guard case .leaseGranted(let id, _) = reply else { throw Failure(.leaseNotFound) }
+    return id
+  }
+
+  // Invariants: K9.
+  @Test func restoreRestartsLeasesAndDropsSessionKeys() throws {
+    var driver = Driver()
+    let session = try driver.openSession(ttl: 60_000)
+    let lease = try Self.grant(in: &driver)
+    let commands: [Command] = [
+      .grantNamedLease(id: 42, ttl: 10_000), Self.put("generated", .lease(lease)),
+      Self.put("named", .lease(42)), Self.put("ttl", .milliseconds(10_000)),
+      Self.put("session", .lease(session.rawValue)),
+    ]
+    for (index, command) in commands.enumerated() {
+      #expect(try driver.apply(requestID(session, UInt64(index) + 1), command).code == nil)
+    }
+    #expect(try Self.keyCount(of: &driver, after: 9) == 4)
+    let summary = try Self.restore(&driver)
+    #expect(summary.sessionKeyCount == 1 && summary.leaseCount == 3)
+    #expect(try Self.restore(&driver).sessionKeyCount == 0)
+    #expect(try Self.keyCount(of: &driver, after: 9) == 3)
+    #expect(
+      try driver.applyOneShot(.renewLeases([lease, 42]), as: .none) == .renewed([true, true])
+    )
+    #expect(try Self.grant(in: &driver) >> 56 == 2)
+    #expect(try Self.keyCount(of: &driver, after: 1) == 2)
+    #expect(try Self.keyCount(of: &driver, after: 9) == 0)
+    #expect(try driver.applyOneShot(.renewLeases([lease]), as: .none) == .renewed([false]))
+    #expect(driver.state.hasAccurateQuotas)
+  }
+
+  @Test func snapshotFailsIfValueInMemoryIsCorrupt() throws {
+    var driver = Driver()
+    _ = try driver.applyOneShot(Self.put("k", .unbounded), as: .none)
+    let key = Array("k".utf8)
+    let found = driver.state.keyspace.find(key.span)
+    let record = try #require(found)
+    // SAFETY: The one-byte value follows the header and the key.
+    unsafe UnsafeMutableRawPointer(mutating: record.start)
+      .storeBytes(of: 0, toByteOffset: KeyRecord.byteCount(1, 0), as: UInt8.self)
+    var encoder = StateEncoder(of: driver.state)
+    while encoder.nextChunk() != nil {}
+    #expect(encoder.failure?.hasPrefix(StateEncoder.memoryCorruption) == true)
+  }
+}
