@@ -11,6 +11,8 @@ struct EntryApplier: Sendable {
   private var partialEntry: PartialEntry?
   /// The snapshot that must be loaded before any more entries are applied.
   private var pendingSnapshot: SnapshotDescriptor?
+  /// The commit index at the time when the last snapshot finished loading.
+  private var committedAtLoad = LogIndex.zero
 
   init(applied: LogIndex) {
     self.applied = applied
@@ -19,6 +21,8 @@ struct EntryApplier: Sendable {
 
   var canApply: Bool { applied < committed && !isAwaitingSnapshot }
   var isAwaitingSnapshot: Bool { pendingSnapshot != nil }
+  /// Whether a snapshot is loading, or entries that were committed during the load are unapplied.
+  var isRecoveringFromSnapshot: Bool { isAwaitingSnapshot || applied < committedAtLoad }
   /// The entry that has been started but not finished, if any.
   var currentEntry: LogEntry? { partialEntry?.entry }
   /// The corrupt values that stopped the last step, of which the entry certainly needs the first.
@@ -81,6 +85,7 @@ struct EntryApplier: Sendable {
     pendingSnapshot = nil
     partialEntry = nil
     applied = snapshot.metadata.index
+    committedAtLoad = committed
     return true
   }
 }

@@ -60,6 +60,8 @@ package struct Replica: Sendable {
   var evictor: ValueEvictor
   var throttle: WriteThrottle
   var divergenceDetector = DivergenceDetector()
+  /// The warnings to log at the end of the turn.
+  var pendingWarnings: [String] = []
   /// The backoff for incoming snapshots after one is rejected.
   var snapshotBackoff = SnapshotBackoff()
   var pendingAdminRequests: [PendingAdminRequest] = []
@@ -161,7 +163,7 @@ package struct Replica: Sendable {
     // Dropping the chunk during backoff is safe because the leader will resend the snapshot.
     if case .snapshotChunk = message.body, now < snapshotBackoff.retryAt { return }
     if case .append(let request) = message.body, proposesUnsupportedLevel(request) { return }
-    consensus.step(message, from: member, now: now, into: &raftEffects)
+    step(message, from: member, now: now)
     if case .stateCheck(let check) = message.body,
       consensus.isFromCurrentPeer(message, from: member)
     {
@@ -198,6 +200,7 @@ package struct Replica: Sendable {
     if !admitsRequests { report.freeByteCount = UInt64(disk.usage.availableByteCount) }
     report.capacity = capacity
     report.isOutOfMemory = memoryPressure == .exhausted
+    report.isLoadingSnapshot = applier.isRecoveringFromSnapshot || raftEffects.snapshotToLoad != nil
     consensus.updateReport(report, into: &raftEffects)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     expireForwards(now: now, into: &effects)
@@ -206,8 +209,9 @@ package struct Replica: Sendable {
     coordinateSnapshots(now: now)
     updateFeatureLevel(now: now, into: &effects)
     reviewQuotas(now: now, into: &effects)
-    effects.warnings += divergenceDetector.warnings
+    effects.warnings += divergenceDetector.warnings + pendingWarnings
     divergenceDetector.warnings = []
+    pendingWarnings = []
     proposeTimeAdvance(now: now)
     proposeBatch(now: now, into: &effects)
     requestReadIndex(now: now)
@@ -572,6 +576,7 @@ package struct Replica: Sendable {
       if report.diskSpace != .available { return .diskFull }
       if report.minRepairIndex != nil { return .diverged }
     }
+    if consensus.hasLostEntries(member) { return .incompleteLog }
     if progress.isReceivingSnapshot { return .lagging }
     guard progress.match < consensus.lastIndex else { return nil }
     guard let oldest = consensus.entry(at: LogIndex(progress.match.rawValue + 1)) else {

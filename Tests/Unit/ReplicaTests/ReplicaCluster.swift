@@ -24,6 +24,9 @@ struct ReplicaCluster {
   var savesSnapshots = false
   /// Members that reject the leader's snapshots with a disk-full error.
   var membersRejectingSnapshots: Set<Int> = []
+  /// Whether loaded snapshots are added to `delayedLoads` instead of being delivered.
+  var delaysLoads = false
+  var delayedLoads: [StorageCompletion] = []
   private var savedStates: [SnapshotDescriptor: ReplicatedState] = [:]
   /// The exit message of each member that stopped because it can't apply a log entry.
   var exitReasons: [Int: String] = [:]
@@ -178,6 +181,9 @@ struct ReplicaCluster {
       // Prevent an infinite loop if the leader resends without backing off.
       if rejectedChunks[index] > 1000 { isolated.insert(index) }
       return hasSpace ? .received(chunk.snapshot) : .rejected(chunk.snapshot, reason: "disk full")
+    case .load(let snapshot) where delaysLoads:
+      if let state = savedStates[snapshot] { delayedLoads.append(.loaded(snapshot, state)) }
+      return nil
     case .load(let snapshot): return savedStates[snapshot].map { .loaded(snapshot, $0) }
     default: return nil
     }

@@ -199,6 +199,10 @@ extension Consensus {
     // Don't promote a member that doesn't support the log's feature level.
     let level = FeatureLevel(rawValue: progress.report.featureLevel)
     guard level.covers(FeatureLevel(rawValue: minFeatureLevel)) else { return false }
+    // A member that has the log but can't load or apply it would weaken the quorum.
+    guard !progress.report.isLoadingSnapshot, progress.report.minRepairIndex == nil else {
+      return false
+    }
     return progress.catchUp?.isDone == true && isAlive(member, now)
   }
 

@@ -193,6 +193,7 @@ extension Heartbeat: WireCodable {
     round = try input.read()
     time = try ClusterTime(decoding: &input)
     snapshotWriter = try NodeID(decoding: &input)
+    lostThrough = input.isEmpty ? nil : try LogPosition(decoding: &input)
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -200,6 +201,7 @@ extension Heartbeat: WireCodable {
     output.append(littleEndian: round)
     time.encode(into: &output)
     snapshotWriter.encode(into: &output)
+    lostThrough?.encode(into: &output)
   }
 }
 
@@ -228,6 +230,7 @@ extension AppendAck: WireCodable {
 ///                             bit 2: apply backlog is full, so replication should pause
 ///                             bits 3-4: 1 snapshot due, 2 snapshot in progress;
 ///                             bit 5: has a capacity; bit 6: out of memory
+///                             bit 7: loading a snapshot
 ///     2     feature level     highest supported feature level
 ///     9     disk space        level (0 to 2) and free bytes; only if bit 0 is set
 ///     8     min repair index  lowest snapshot index that repairs the state; only if bit 1 is set
@@ -235,11 +238,12 @@ extension AppendAck: WireCodable {
 extension PeerReport: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 128, let snapshot = Snapshot(rawValue: flags >> 3 & 3) else {
+    guard let snapshot = Snapshot(rawValue: flags >> 3 & 3) else {
       throw .invalid("member report")
     }
     self.snapshot = snapshot
     isBacklogged = flags & 4 != 0
+    isLoadingSnapshot = flags & 128 != 0
     featureLevel = try input.read()
     if flags & 1 != 0 {
       guard let level = DiskSpaceLevel(rawValue: try input.read()), level != .available else {
@@ -262,6 +266,7 @@ extension PeerReport: WireCodable {
     if diskSpace != .available { flags |= 1 }
     if minRepairIndex != nil { flags |= 2 }
     if isBacklogged { flags |= 4 }
+    if isLoadingSnapshot { flags |= 128 }
     if hasCapacity { flags |= 32 }
     if isOutOfMemory { flags |= 64 }
     output.append(flags)

@@ -110,6 +110,9 @@ package struct Heartbeat: Hashable, Sendable {
   package let time: ClusterTime
   /// The member currently allowed to write a snapshot, or 0 if there is none.
   package let snapshotWriter: NodeID
+  /// The last entry that the recipient acknowledged before losing entries, or `nil` if the leader
+  /// knows of no loss.
+  package var lostThrough: LogPosition?
 
   package init(commit: LogIndex, round: UInt64, time: ClusterTime, snapshotWriter: NodeID = .zero) {
     self.commit = commit
@@ -159,6 +162,9 @@ package struct PeerReport: Hashable, Sendable {
   /// Whether the member has reached its limit of unapplied entries, so replication should pause.
   package var isBacklogged = false
   package var snapshot = Snapshot.notDue
+  /// Whether the member is still loading a received snapshot or applying the entries that were
+  /// committed during the load.
+  package var isLoadingSnapshot = false
   /// The highest feature level that the member supports, or 0 if it hasn't reported one.
   package var featureLevel: UInt16 = 0
   /// Whether the member's process is close to its memory limit.

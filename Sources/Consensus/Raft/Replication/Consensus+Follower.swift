@@ -91,6 +91,9 @@ extension Consensus {
     guard follow(sender, now: now, into: &effects), let followerState else { return }
     self.followerState?.round = max(followerState.round, heartbeat.round)
     self.followerState?.snapshotWriter = heartbeat.snapshotWriter
+    if let position = heartbeat.lostThrough {
+      handleLostEntries(through: position, from: sender, into: &effects)
+    }
     // Falling back to the log's time is safe, because it can only delay expirations.
     let time = heartbeat.time.rawValue <= MessageBounds.threshold ? heartbeat.time : log.lastTime
     lastLeaderTime = lastLeaderTimeTerm == term ? max(lastLeaderTime, time) : time

@@ -124,7 +124,7 @@ extension Consensus {
       return
     }
     leaderState?.progress[slot].lastContact = now
-    leaderState?.progress[slot].report = ack.report
+    leaderState?.progress[slot].updateReport(from: ack)
     confirm(ack.round, by: slot)
     let previousMatch = leaderState?.progress[slot].match ?? .zero
     leaderState?.progress[slot].didMatch(ack.match)
@@ -197,8 +197,9 @@ extension Consensus {
     // and restarted. Earlier commits remain safe, because the follower votes as if it still had
     // those entries until it catches up. If the rejection is merely stale, lowering the match index
     // costs one extra message.
-    leaderState?.progress[slot].didLoseEntries(after: probeIndex)
+    recordLostEntries(of: slot, after: probeIndex, now: now)
     leaderState?.progress[slot].becomeProbe(next: probeIndex.next)
+    if probeIndex < progress.match { sendHeartbeats(into: &effects) { $0.id == follower } }
     replicate(to: slot, now: now, into: &effects)
   }
 
@@ -388,7 +389,7 @@ extension Consensus {
     guard let round = leaderState?.round, let time = leaderState?.clock.time,
       let slots = leaderState?.progress.indices
     else { return }
-    let heartbeat = Heartbeat(
+    var heartbeat = Heartbeat(
       commit: commitIndex,
       round: round,
       time: time,
@@ -398,6 +399,7 @@ extension Consensus {
       guard let follower = leaderState?.progress[slot].id, follower != id,
         leaderState.map({ shouldSend($0.progress[slot]) }) == true
       else { continue }
+      heartbeat.lostThrough = leaderState?.progress[slot].lostThrough
       send(.heartbeat(heartbeat), to: follower, into: &effects)
       leaderState?.progress[slot].announcedCommit = commitIndex
     }

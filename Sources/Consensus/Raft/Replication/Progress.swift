@@ -12,6 +12,9 @@ struct Progress: Hashable, Sendable {
   ///
   /// If corruption destroys these entries, the member still votes as if it had them.
   var match: LogIndex = .zero
+  /// The position that the member had acknowledged before it lost entries, or `nil` if it has
+  /// acknowledged them again or lost none.
+  private(set) var lostThrough: LogPosition?
   /// The index of the next entry to send.
   var next: LogIndex
   var mode: Mode = .probe
@@ -97,6 +100,7 @@ struct Progress: Hashable, Sendable {
 
   mutating func didMatch(_ index: LogIndex) {
     match = max(match, index)
+    if let lostThrough, match >= lostThrough.index { self.lostThrough = nil }
     next = max(next, match.next)
     var acknowledgedCount = 0
     for append in inFlight {
@@ -108,7 +112,20 @@ struct Progress: Hashable, Sendable {
   }
 
   /// Lowers the match index after the member reports having no matching entries past `index`.
-  mutating func didLoseEntries(after index: LogIndex) { match = min(match, index) }
+  mutating func didLoseEntries(after index: LogIndex, through position: LogPosition) {
+    match = min(match, index)
+    if position.index > lostThrough?.index ?? .zero { lostThrough = position }
+  }
+
+  /// Records the report in an acknowledgment.
+  ///
+  /// An acknowledgment below the match index was delayed, or was sent after a restart that may have
+  /// discarded the snapshot. In neither case does it show that a load has succeeded.
+  mutating func updateReport(from ack: AppendAck) {
+    let isStillLoading = report.isLoadingSnapshot && ack.match < match
+    report = ack.report
+    if isStillLoading { report.isLoadingSnapshot = true }
+  }
 
   /// Returns whether the member lacks entries that were sent before the heartbeat `round` that it
   /// just acknowledged.

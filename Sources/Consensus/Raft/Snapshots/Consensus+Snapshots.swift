@@ -31,13 +31,14 @@ extension Consensus {
   /// Records that a snapshot of this node's state is durable.
   ///
   /// Only a self-contained snapshot can be sent to followers. An incremental snapshot still
-  /// supersedes the previous snapshot, so the node then has no snapshot to send.
+  /// supersedes the previous snapshot, so the node then has no snapshot to send. A snapshot at the
+  /// same index replaces a damaged file.
   package mutating func didSaveSnapshot(
     _ descriptor: SnapshotDescriptor,
     isSelfContained: Bool = true
   ) {
     precondition(descriptor.metadata.index <= commitIndex, "snapshot index exceeds commit index")
-    guard descriptor.metadata.index > snapshot?.metadata.index ?? .zero else { return }
+    guard descriptor.metadata.index >= snapshot?.metadata.index ?? .zero else { return }
     snapshot = isSelfContained ? descriptor : nil
   }
 
@@ -209,7 +210,7 @@ extension Consensus {
 
   /// Completes a read requested in ``Effects/snapshotReads``.
   ///
-  /// Pass `nil` as `bytes` if the file no longer exists.
+  /// Pass `nil` as `bytes` if the file no longer exists or is damaged.
   package mutating func didReadSnapshot(
     _ read: SnapshotRead,
     bytes: [UInt8]?,
