@@ -62,7 +62,7 @@ import Testing
       chunkSize: Int,
       all: Bool
     ) throws {
-      var scanner = ValueScanner(minSize: 1)
+      var scanner = ValueScanner(minSize: 1, includesHistory: chunkSize.isMultiple(of: 2))
       var remaining = try #require(contents[index])[...]
       while !remaining.isEmpty, !scanner.isFinished {
         let scannedValues = try scanner.add([UInt8](remaining.prefix(chunkSize)))

@@ -99,6 +99,8 @@ struct EvictedValues: Sendable {
     let file: ValueFile
     /// The number of records whose values are in the file.
     var count = 0
+    /// The total size of those values.
+    var byteCount: UInt64 = 0
   }
 
   /// The referenced files, oldest first.
@@ -123,6 +125,11 @@ struct EvictedValues: Sendable {
   /// The indices of the snapshots that hold evicted values.
   var snapshots: Set<UInt64> { Set(files.map(\.snapshot)) }
 
+  /// Returns the total size of the values that are evicted to a snapshot's file.
+  func byteCount(in snapshot: UInt64) -> UInt64 {
+    files.first { $0.snapshot == snapshot }?.byteCount ?? 0
+  }
+
   /// The total size of the referenced snapshot files.
   var fileByteCount: Int { files.reduce(0) { $0 + $1.file.byteCount } }
 
@@ -139,6 +146,7 @@ struct EvictedValues: Sendable {
     let index = fileIndex(of: record.valueLocation.snapshot)
     guard index >= 0 else { return false }
     files[index].count += 1
+    files[index].byteCount += UInt64(record.valueByteCount)
     count += 1
     byteCount += UInt64(record.valueByteCount)
     return true
@@ -150,6 +158,7 @@ struct EvictedValues: Sendable {
     byteCount -= UInt64(record.valueByteCount)
     let index = fileIndex(of: record.valueLocation.snapshot)
     files[index].count -= 1
+    files[index].byteCount -= UInt64(record.valueByteCount)
     if files[index].count == 0 { files.remove(at: index) }
   }
 
@@ -286,10 +295,10 @@ package struct ScannedValues: Sendable {
 }
 
 extension MVCCStore {
-  /// Evicts a batch of values to a snapshot file, skipping keys modified since the snapshot.
+  /// Evicts a batch of values to a snapshot file.
   ///
-  /// If `all` is `false`, resident values stay in memory, and only values that are already evicted
-  /// are redirected to the new file.
+  /// Values that are already evicted are redirected to the new file. Resident values stay in memory
+  /// if `all` is `false` or if they have been superseded.
   mutating func evict(
     _ batch: ScannedValues,
     to file: ValueFile,
@@ -331,8 +340,12 @@ extension MVCCStore {
   ) {
     let key = batch.keys.span.extracting(location.key)
     guard let slot = unsafe tree.pointerToLiveRecord(key), case let old = unsafe slot.pointee,
-      old.position == location.position, includesResident || old.isEvicted
-    else { return }
+      old.position == location.position
+    else {
+      let destination = ValueLocation(snapshot: snapshot, offset: location.offset)
+      return relocateSuperseded(key, at: location.position, to: destination, in: file)
+    }
+    guard includesResident || old.isEvicted else { return }
     let allocator = tree.uniqueAllocator()
     let new = allocator.make(
       evicting: old,
@@ -399,6 +412,11 @@ extension ReplicatedState {
 
   /// The indices of the snapshots that hold evicted values.
   package var snapshotsInUse: Set<UInt64> { keyspace.evictedValues.snapshots }
+
+  /// Returns the total size of the values that are evicted to a snapshot's file.
+  package func evictedByteCount(in snapshot: LogIndex) -> UInt64 {
+    keyspace.evictedValues.byteCount(in: snapshot.rawValue)
+  }
 
   /// The total size of the referenced snapshot files divided by the size of their still-used data.
   package var spaceAmplification: Int {

@@ -101,12 +101,15 @@ package struct ValueScanner: Sendable {
   private var decoder: StateDecoder
 
   /// Creates a scanner for values of at least `minSize` bytes, optionally copying their contents.
-  package init(minSize: Int, withValues: Bool = false) {
+  ///
+  /// If `includesHistory` is `true`, the scanner also finds the values of superseded versions.
+  package init(minSize: Int, withValues: Bool = false, includesHistory: Bool = false) {
     decoder = StateDecoder(minScannedValueSize: minSize, withValues: withValues)
+    if includesHistory { decoder.lastScannedSection = .changes }
   }
 
   /// Whether all records have been scanned.
-  package var isFinished: Bool { decoder.isPastRecords }
+  package var isFinished: Bool { decoder.isScanFinished }
 
   /// Scans the next chunk and returns the values that it contains.
   package mutating func add(_ chunk: [UInt8]) throws(WireError) -> ScannedValues {

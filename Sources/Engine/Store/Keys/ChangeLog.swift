@@ -314,6 +314,25 @@ extension ChangeLog {
     return term == 1
   }
 
+  /// Returns the position of the change that superseded a key's version at `position`.
+  ///
+  /// `newest` is the position of the key's newest version. Returns `nil` if no retained change
+  /// superseded that version.
+  func successor(of position: UInt64, newest: UInt64) -> UInt64? {
+    var current = newest
+    while current > position, current >= firstPosition {
+      let change = self[current]
+      if let destination = target(ofJump: change.jump, from: current), destination > position {
+        current = destination
+        continue
+      }
+      guard let previous = change.previous?.position else { return nil }
+      if previous == position { return current }
+      current = previous
+    }
+    return nil
+  }
+
   /// Returns the key's version or tombstone at `revision`, and the number of changes visited.
   func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
     let (record, _, steps) = locateVersion(of: newest, at: revision)

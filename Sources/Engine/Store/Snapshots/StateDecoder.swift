@@ -26,6 +26,8 @@ package struct StateDecoder: Sendable {
   /// state.
   private var minScannedValueSize: Int?
   private var scannedValues = ScannedValues()
+  /// The last section in which to scan for values.
+  var lastScannedSection = SnapshotSection.records
 
   /// Creates a decoder.
   ///
@@ -41,8 +43,8 @@ package struct StateDecoder: Sendable {
     scannedValues = ScannedValues(withValues: withValues)
   }
 
-  /// Whether the entire records section has been decoded.
-  var isPastRecords: Bool { section > .records }
+  /// Whether all sections in which to scan for values have been decoded.
+  var isScanFinished: Bool { section > lastScannedSection }
 
   mutating func takeScannedValues() -> ScannedValues {
     defer { scannedValues = ScannedValues(withValues: scannedValues.hasValues) }
@@ -149,6 +151,8 @@ package struct StateDecoder: Sendable {
     if let minScannedValueSize {
       if section == .records {
         try scannedValues.add(&item, endingAt: itemEnd, minSize: minScannedValueSize)
+      } else if section == .changes, lastScannedSection == .changes {
+        try scannedValues.add(change: &item, endingAt: itemEnd, minSize: minScannedValueSize)
       } else {
         item = item.extracting(droppingFirst: item.count)
       }
