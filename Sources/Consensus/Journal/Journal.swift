@@ -62,6 +62,7 @@ package final class Journal {
   var firstNeededIndex: LogIndex?
   var logCursors: [LogCursor] = []
   var snapshots = SnapshotInventory()
+  var scrubber = Scrubber()
   var pendingWrites = PendingWrites()
   private let inFlightLimit: Int
   private var inFlight: [Group] = []
@@ -224,7 +225,11 @@ package final class Journal {
       }
     }
     if space.isStale { measureSpace() }
-    if failure == nil { startWrites() }
+    if failure == nil {
+      advanceFileRepairs()
+      startWrites()
+    }
+    scrubber.drain(into: &report)
     report.failure = failure
     return report
   }
@@ -240,6 +245,7 @@ package final class Journal {
       freeBuffers.append(group.buffer)
       report.durableTicket = group.ticket ?? report.durableTicket
       durableSegment = group.segment
+      scrubber.lastGroups[group.segment] = group.number
       if group.segment > markers.last ?? 1 { markLastSegment(group.segment) }
       if isRepairing, group.isLogComplete { finishRepair() }
     }
@@ -281,12 +287,10 @@ extension Journal {
 
   /// Switches to the spare segment if needed, and returns whether the first pending record fits.
   private func ensureCapacity() -> Bool {
-    if pendingWrites.firstRecordByteCount
-      <= GroupHeader.recordCapacity(of: active.remainingCapacity)
-    {
-      return true
-    }
-    guard case .ready(let next) = spare else { return false }
+    let fits =
+      pendingWrites.firstRecordByteCount <= GroupHeader.recordCapacity(of: active.remainingCapacity)
+    if fits, scrubber.segmentToAbandon != active.number { return true }
+    guard case .ready(let next) = spare else { return fits }
     let (number, reuse) = (next.number, next.reuse)
     spare = .none
     if settings.isSparse(active.recordByteCount, in: active.byteCount) {

@@ -38,6 +38,10 @@ package struct JournalSettings: Equatable, Sendable {
   package var archivesLog = false
   /// The minimum number of bytes of applied entries that recovery keeps in memory.
   package var minRetainedLogBytes = 16 << 20
+  /// The maximum number of files that a snapshot consists of, counting itself and its bases.
+  package var maxSnapshotFiles = 16
+  /// The number of bytes per second that the scrubber reads, or 0 to check only that files exist.
+  package var scrubRate = 8 << 20
   /// A full segment is repacked if its records occupy less than `1 / repackDivisor` of it.
   package var repackDivisor = 2
   /// The number of snapshot bytes written between fsyncs.
@@ -117,6 +121,7 @@ package struct JournalSettings: Equatable, Sendable {
     settings.snapshotChunkByteCount = 20_000
     settings.maxRetainedLogBytes = 65536
     settings.reuseLimit = 6
+    settings.maxSnapshotFiles = 4
     settings.maxRecycledSegments = 1
     return settings
   }()

@@ -30,6 +30,8 @@ package enum StorageRequest: Sendable {
   case retry
   /// Start or stop using small segments and removing all files that aren't essential.
   case conserveSpace(Bool)
+  /// Start the background file checks that are due.
+  case scrub(now: Instant)
 
   /// The order in which a turn's requests start.
   ///
@@ -43,7 +45,7 @@ package enum StorageRequest: Sendable {
     case .receive: 4
     case .findValues: 5
     case .readValues: 6
-    case .load, .retainLog, .free, .retry, .conserveSpace: 7
+    case .load, .retainLog, .free, .retry, .conserveSpace, .scrub: 7
     }
   }
 }
@@ -70,6 +72,8 @@ package enum StorageCompletion: Sendable {
   indirect case loaded(SnapshotDescriptor, ReplicatedState)
   /// The disk's free space or the size of the journal's files has changed.
   indirect case diskSpace(DiskUsage)
+  /// The scrubber made progress, or a file was found damaged or was repaired.
+  indirect case scrubbed(ScrubStatus)
 }
 
 extension Replica {
@@ -113,6 +117,7 @@ extension Replica {
     case .diskSpace(let usage):
       disk.usage = usage
       capacity.diskByteCount = UInt64(usage.supportedQuota)
+    case .scrubbed(let status): snapshotScheduler.repairIndex = status.repairIndex
     }
     return nil
   }

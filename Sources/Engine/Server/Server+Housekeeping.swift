@@ -11,6 +11,7 @@ extension Server {
     maintainLinks()
     closeExpiredLinks()
     updateLogRetention()
+    steps.append(.store(.scrub(now: now)))
     if timers.fireTimeoutCheck(now: now) { checkTimeouts() }
     if timers.fireProgress(now: now) {
       replica.broadcastWatchProgress(into: &effects)

@@ -9,6 +9,8 @@ enum ShutdownPhase: Sendable {
   case draining(until: Instant)
   /// Waiting for another member to take over as leader.
   case transferringLeadership(until: Instant)
+  /// Waiting for damaged files to be repaired from memory, which is lost when the process exits.
+  case repairingFiles(since: Instant)
   /// Sending the remaining replies to clients.
   case flushing(until: Instant)
   case stopped
@@ -16,6 +18,13 @@ enum ShutdownPhase: Sendable {
 
 /// Graceful shutdown.
 extension Server {
+  /// The time for which a shutdown waits for a repair that isn't making progress.
+  private static let repairTimeout = Duration.seconds(5)
+  /// The time for which a shutdown waits for a repair while a snapshot is being saved.
+  ///
+  /// This leaves time to exit before a service manager's usual 30-second limit.
+  private static let repairSaveTimeout = Duration.seconds(25)
+
   package mutating func beginShutdown() {
     replica.admission.beginShutdown()
     shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
@@ -42,6 +51,14 @@ extension Server {
     }
     if case .transferringLeadership(let deadline) = shutdownPhase {
       guard !replica.consensus.isLeader || now >= deadline else { return }
+      shutdownPhase = .repairingFiles(since: now)
+    }
+    if case .repairingFiles(let start) = shutdownPhase {
+      if damagedFileCount > 0 {
+        let timeout = replica.isSavingSnapshot ? Self.repairSaveTimeout : Self.repairTimeout
+        guard now >= start.advanced(by: timeout) else { return }
+        log(.error, "stopping with damaged files; the next start may need a leader to repair them")
+      }
       shutdownPhase = .flushing(until: now.advanced(by: .seconds(1)))
     }
     guard case .flushing(let deadline) = shutdownPhase else { return }

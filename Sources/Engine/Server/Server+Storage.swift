@@ -63,6 +63,7 @@ extension Server {
       didFailToEncodeState(reason)
     case .archiveFailed(let reason):
       log(.error, "archiving failed, so point-in-time restores will have a gap; \(reason)")
+    case .scrubbed(let status): recordScrubStatus(status)
     case .received(let snapshot):
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")
       didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))

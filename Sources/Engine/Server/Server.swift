@@ -64,6 +64,9 @@ package struct Server: Sendable {
   /// The bootstrap state, or `nil` if the node isn't bootstrapping.
   var bootstrap: BootstrapState?
   var shutdownPhase: ShutdownPhase?
+  /// The number of corrupt or missing files that are waiting for repair.
+  var damagedFileCount = 0
+  var repairedFileCount = 0
   var timers: ServerTimers
   var membershipReporter: MembershipReporter
   var metrics: ServerMetrics

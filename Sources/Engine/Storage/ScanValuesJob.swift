@@ -9,10 +9,19 @@ struct ScanValuesJob: DiskWork {
   private var finder: ValueScanner
   private var scannedValues: ScannedValues?
 
-  init(for request: ValueScanRequest, _ iterator: SnapshotFileIterator, minValueSize: Int) {
+  init(
+    for request: ValueScanRequest,
+    _ iterator: SnapshotFileIterator,
+    minValueSize: Int,
+    includesHistory: Bool
+  ) {
     self.request = request
     self.iterator = iterator
-    finder = ValueScanner(minSize: minValueSize, withValues: request.isReload)
+    finder = ValueScanner(
+      minSize: minValueSize,
+      withValues: request.isReload,
+      includesHistory: includesHistory
+    )
   }
 
   var isLongRunning: Bool { true }

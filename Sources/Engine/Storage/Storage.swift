@@ -19,10 +19,13 @@ package final class Storage {
   /// The value scan that is suspended between chunks, if any.
   private var valueScan: ScanValuesJob?
   private var valueReads: [UInt64: ValueRead] = [:]
-  /// The index of a snapshot whose file was rewritten, which changed the offsets of its values.
-  private var rewrittenSnapshot: LogIndex?
-  /// The value to which `rewrittenSnapshot` reverts if the current save is aborted.
-  private var rewrittenBeforeSave: LogIndex?
+  /// The snapshots whose files were rewritten while evicted values still refer to the old files.
+  private var rewrittenSnapshots: Set<UInt64> = []
+  /// Whether the last save copied evicted values, whose references must move to the new file.
+  private var hasCopiedValues = false
+  private var scrubStatus: ScrubStatus?
+  /// The value to which `rewrittenSnapshots` reverts if the current save is aborted.
+  private var rewrittenBeforeSave: Set<UInt64> = []
   private var results: [StorageCompletion] = []
   private var reportedUsage = DiskUsage()
   private var reportedMeasurement = 0
@@ -85,8 +88,14 @@ package final class Storage {
     case .free(let state): statesToFree.append(state)
     case .retry: journal.retry()
     case .conserveSpace(let isConserving): journal.conserveSpace(isConserving)
+    case .scrub(let now): journal.scrub(now: now)
     }
   }
+
+  /// Checks for removed, truncated, and replaced files, so that a shutdown can repair them first.
+  ///
+  /// This method blocks, but doesn't read any file contents.
+  package func checkFiles() { journal.checkFiles() }
 
   /// Removes and returns the completions since the last call.
   ///
@@ -104,6 +113,7 @@ package final class Storage {
     if let ticket = report.durableTicket { results.append(.persisted(WriteTicket(ticket))) }
     if let reason = report.archiveFailure { results.append(.archiveFailed(reason: reason)) }
     handleSnapshots(from: report)
+    updateScrubStatus(from: report)
     if results.isEmpty { return [] }
     defer { results = [] }
     return results
@@ -130,6 +140,19 @@ package final class Storage {
     reportedUsage = usage
   }
 
+  private func updateScrubStatus(from report: JournalReport) {
+    var status = ScrubStatus()
+    status.scrubbedByteCount = journal.scrubbedByteCount
+    status.damagedFileCount = journal.damagedFileCount
+    status.repairIndex = journal.repairIndex
+    guard status != scrubStatus || !report.damagedFiles.isEmpty || !report.repairedFiles.isEmpty
+    else { return }
+    scrubStatus = status
+    status.newDamage = report.damagedFiles.map { "\($0)" }
+    status.newRepairs = report.repairedFiles
+    results.append(.scrubbed(status))
+  }
+
   private func handleSnapshots(from report: JournalReport) {
     if let snapshot = report.savedSnapshot {
       results.append(.saved(snapshot.descriptor, isSelfContained: snapshot.isSelfContained))
@@ -137,7 +160,7 @@ package final class Storage {
     for (tag, work) in report.finishedJobs { didFinish(work, tag) }
     if let failure = report.snapshotFailure { results.append(.saveFailed(reason: "\(failure)")) }
     if let failure = report.snapshotAbortReason {
-      rewrittenSnapshot = rewrittenBeforeSave
+      rewrittenSnapshots = rewrittenBeforeSave
       results.append(.saveFailed(reason: failure))
     }
     if let snapshot = report.receivedSnapshot { results.append(.received(snapshot.descriptor)) }
@@ -307,19 +330,22 @@ extension Storage {
   /// Unless the snapshot must be self-contained, it refers to evicted values in earlier snapshots
   /// instead of copying them.
   private func save(_ snapshot: SnapshotToSave) {
-    rewrittenBeforeSave = rewrittenSnapshot
+    rewrittenBeforeSave = rewrittenSnapshots
+    let usedSnapshots = snapshot.state.snapshotsInUse
     if journal.newestSnapshot?.header.index == snapshot.mark.index {
-      rewrittenSnapshot = snapshot.mark.index
+      rewrittenSnapshots.insert(snapshot.mark.index.rawValue)
     }
-    let usedSnapshots = snapshot.isSelfContained ? [] : snapshot.state.snapshotsInUse
-    let baseSnapshots = journal.availableBaseSnapshots.filter {
-      usedSnapshots.contains($0.index.rawValue) && $0.index != rewrittenSnapshot
-    }
+    rewrittenSnapshots.formIntersection(usedSnapshots)
+    let baseSnapshots = snapshot.isSelfContained ? [] : chooseBaseSnapshots(for: snapshot.state)
+    hasCopiedValues = baseSnapshots.count < usedSnapshots.count
     let header = SnapshotFileHeader(
       metadata: snapshot.mark,
       stateHash: snapshot.state.stateHash,
       baseSnapshots: baseSnapshots
     )
+    guard journal.isNewer(header) else {
+      return results.append(.saveFailed(reason: "superseded by a snapshot from the leader"))
+    }
     let byteCount = snapshot.state.memoryByteCount + Int(snapshot.state.evictedByteCount)
     var source = StateSource(
       encoder: StateEncoder(
@@ -340,11 +366,29 @@ extension Storage {
     journal.saveSnapshot(header, from: source, estimatedByteCount: estimate + estimate / 8)
   }
 
+  /// Returns the files whose values an incremental snapshot of `state` refers to.
+  private func chooseBaseSnapshots(for state: ReplicatedState) -> [SnapshotFileReference] {
+    let usableSnapshots = state.snapshotsInUse.subtracting(rewrittenSnapshots)
+    let candidates = journal.availableBaseSnapshots.filter {
+      usableSnapshots.contains($0.index.rawValue)
+    }
+    var byteCounts: [LogIndex: UInt64] = [:]
+    for base in candidates { byteCounts[base.index] = state.evictedByteCount(in: base.index) }
+    let limit = journal.settings.maxSnapshotFiles - 1
+    let retained = SnapshotMergePolicy.retainedBases(of: byteCounts, limit: limit)
+    return candidates.filter { retained.contains($0.index) }
+  }
+
   /// Starts or resumes a scan for the values in a snapshot.
   private func scanValues(_ scanRequest: ValueScanRequest) {
     if valueScan?.request != scanRequest {
       valueScan = journal.makeSnapshotIterator(at: scanRequest.snapshot).map {
-        ScanValuesJob(for: scanRequest, $0, minValueSize: loader.memoryLimits.minValueSize)
+        ScanValuesJob(
+          for: scanRequest,
+          $0,
+          minValueSize: loader.memoryLimits.minValueSize,
+          includesHistory: hasCopiedValues && !scanRequest.isReload
+        )
       }
     }
     guard let job = valueScan.take() else {

@@ -190,6 +190,10 @@ public struct NodeLimits: Sendable, Equatable {
   ///
   /// The effective threshold is higher when the state is large.
   public var snapshotBytes = 256 << 20
+  /// The rate at which the node reads its files in the background to find corruption.
+  ///
+  /// If this is 0, the node checks only that its files exist and have the right size.
+  public var scrubBytesPerSecond = 8 << 20
 
   /// The memory budget for keys, values, and history, in bytes.
   ///
@@ -276,6 +280,11 @@ extension NodeConfiguration {
         election timeout (\(timing.election)) must be at least three times the heartbeat \
         interval (\(timing.heartbeat)), and both must be positive
         """
+      )
+    }
+    guard (0...16 << 30).contains(limits.scrubBytesPerSecond) else {
+      throw .configuration(
+        "invalid scrub rate \(limits.scrubBytesPerSecond): expected 0 to 16GiB per second"
       )
     }
     guard limits.segmentBytes % (1 << 20) == 0, (16 << 20...4 << 30).contains(limits.segmentBytes)

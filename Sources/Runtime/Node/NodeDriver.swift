@@ -184,7 +184,10 @@ final class NodeDriver {
     server.didMeasure(.startTime, UInt64(SystemClock.wallClock().seconds))
   }
 
-  func beginShutdown() { server.beginShutdown() }
+  func beginShutdown() {
+    storage.checkFiles()
+    server.beginShutdown()
+  }
 
   /// Reloads the certificates immediately if their files have changed.
   func refreshCertificates() {

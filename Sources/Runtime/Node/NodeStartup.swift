@@ -211,6 +211,7 @@ enum NodeStartup {
 
   static func journalSettings(_ configuration: NodeConfiguration) -> JournalSettings {
     var settings = JournalSettings(segmentByteCount: configuration.limits.segmentBytes)
+    settings.scrubRate = configuration.limits.scrubBytesPerSecond
     settings.archivesLog = configuration.logRetention != nil
     settings.maxRecycledSegments =
       configuration.limits.snapshotBytes / configuration.limits.segmentBytes + 1
@@ -255,10 +256,12 @@ enum NodeStartup {
 
   /// Returns the connection limit, capped by the number of available file descriptors.
   ///
-  /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections.
+  /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections. A
+  /// backup or a state that is being replaced can hold a second set of snapshot files open.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
     let requested = configuration.limits.maxConnections
-    let available = max(16, Process.descriptorLimit - 64 - Server.rejectionHeadroom)
+    let reserved = 32 + 2 * JournalSettings().maxSnapshotFiles + Server.rejectionHeadroom
+    let available = max(16, Process.descriptorLimit - reserved)
     guard available < requested else { return requested }
     configuration.log?(
       .info,

@@ -183,6 +183,12 @@ enum ServerOptions {
       default: format(bytes: limits.segmentBytes),
       help: "Maximum log file size, from 16MiB to 4GiB"
     ),
+    Option(
+      "scrub-rate",
+      .size(0...(16 << 30)),
+      default: format(bytes: limits.scrubBytesPerSecond),
+      help: "Bytes per second to read in the background to find corruption"
+    ),
     Option("no-io-uring", help: "Write the log on a thread instead of using io_uring"),
   ]
 

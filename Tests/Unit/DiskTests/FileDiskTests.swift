@@ -48,6 +48,21 @@ final class ScratchDirectory {
     disk.clearNotification()
   }
 
+  @Test func uncachedReadsNeedNoAlignment() throws {
+    let scratch = try ScratchDirectory()
+    let bytes = (0..<10_000).map { UInt8($0 % 251) }
+    try Data(bytes).write(to: URL(fileURLWithPath: scratch.path + "/file"))
+    let files = try DataFiles(inspecting: scratch.path)
+    for (offset, count) in [
+      (0, 4096), (1, 4096), (4097, 10), (9000, 5000), (10_000, 1), (20_000, 1),
+    ] {
+      let expected = Array(bytes.dropFirst(offset).prefix(count))
+      #expect(try files.readUncached("file", at: offset, byteCount: count) == expected)
+    }
+    #expect(try files.status(of: "file").byteCount == bytes.count)
+    #expect(throws: DiskError.self) { try files.readUncached("missing", at: 0, byteCount: 1) }
+  }
+
   /// The io_uring backend requires direct I/O, which ramfs doesn't support.
   // Invariants: H8.
   @Test func fallsBackToThreadWithoutDirectIO() throws {

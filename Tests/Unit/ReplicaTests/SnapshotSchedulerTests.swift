@@ -31,6 +31,13 @@ import Testing
     #expect(scheduler.isDue(memoryUsed: 0, limit: 1000))
   }
 
+  @Test mutating func failedRepairDoesNotPostponeRegularSnapshot() {
+    scheduler.didApply(byteCount: 100)
+    scheduler.beginSave(isRepair: true)
+    scheduler.didFailToSave()
+    #expect(scheduler.isDue(memoryUsed: 0, limit: 1000))
+  }
+
   @Test mutating func replacesIncrementalSnapshotOnlyOnRequest() {
     scheduler.didLoad(.fixture(at: 5), isSelfContained: false)
     #expect(!scheduler.canSave(at: LogIndex(5)))

@@ -58,6 +58,10 @@ extension Disk {
 
   package func prefetch(_ name: String) {}
 
+  package func status(of name: String) throws(DiskError) -> FileStatus {
+    FileStatus(byteCount: try byteCount(of: name), identity: try identity(of: name))
+  }
+
   /// Performs operations synchronously and in order.
   package func perform(_ operations: [DiskOperation]) throws(DiskError) {
     for operation in operations { try perform(operation) }
@@ -82,6 +86,39 @@ package protocol ReadableFiles {
 
   /// Opens an immutable file for reading.
   func open(_ name: String) throws(DiskError) -> any OpenFile
+
+  /// Reads from the device, without using or filling the page cache.
+  func readUncached(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8]
+
+  /// Returns the size and identity of a file.
+  func status(of name: String) throws(DiskError) -> FileStatus
+}
+
+extension ReadableFiles {
+  /// Defaults to an ordinary read, for files that have no cache.
+  package func readUncached(
+    _ name: String,
+    at offset: Int,
+    byteCount: Int
+  ) throws(DiskError) -> [UInt8] {
+    try read(name, at: offset, byteCount: byteCount)
+  }
+
+  package func status(of name: String) throws(DiskError) -> FileStatus {
+    FileStatus(byteCount: try open(name).byteCount, identity: nil)
+  }
+}
+
+/// The size and identity of a file.
+package struct FileStatus: Sendable {
+  package let byteCount: Int
+  /// The file's identity, or `nil` if the file isn't in a data directory.
+  package let identity: FileIdentity?
+
+  package init(byteCount: Int, identity: FileIdentity?) {
+    self.byteCount = byteCount
+    self.identity = identity
+  }
 }
 
 /// A thread-safe file handle that remains readable after the file is unlinked.

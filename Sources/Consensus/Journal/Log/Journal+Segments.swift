@@ -31,6 +31,12 @@ struct BackgroundJobs {
     case archiving([String])
     /// Replacing the marker file that names the last segment.
     case marker(previous: [UInt64])
+    /// Checking that files exist and haven't been truncated or replaced.
+    case stat
+    /// Verifying the contents of a file.
+    case verify
+    /// Rewriting a damaged identity file.
+    case identity
     /// A job whose completion needs no handling unless it fails.
     case other
   }
@@ -155,9 +161,10 @@ extension Journal {
   }
 
   func didCompleteJob(_ completion: DiskCompletion, into report: inout JournalReport) {
+    didRewriteFiles(completion)
     let purpose = backgroundJobs.finish(completion.id)
     switch purpose {
-    case .read, .readLog, .external: break
+    case .read, .readLog, .external, .stat, .verify: break
     default: space.isStale = true
     }
     switch purpose {
@@ -197,6 +204,9 @@ extension Journal {
       guard completion.error?.reason != .noSpace else { return markers = previous }
       failure = failure ?? completion.error
     case .read: didRead(completion, into: &report)
+    case .stat: didStat(completion)
+    case .verify: didVerify(completion)
+    case .identity: didRewriteIdentity(completion)
     case .readLog: didReadLog(completion, into: &report)
     case .load(let snapshot): didLoad(snapshot, completion, into: &report)
     case .external(let tag):

@@ -170,6 +170,7 @@ extension Journal {
           from: nil
         )
       }
+      if job.previous != nil { verifySegment(containing: job.range.lowerBound) }
       return report.logReads.append((job.tag, nil))
     }
     report.logReads.append((job.tag, EntryReadResult(after: previous, job.entries)))

@@ -65,7 +65,8 @@ struct SegmentFile {
     }
   }
 
-  private static func state(
+  /// Decodes the header area, adding a finding if one of the two copies is corrupt.
+  static func state(
     of headerBytes: [UInt8],
     name: String,
     findings: inout [RecoveryFinding]

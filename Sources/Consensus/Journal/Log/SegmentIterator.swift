@@ -9,7 +9,8 @@ struct SegmentIterator: Sendable {
   private(set) var nextGroup: UInt64
   /// The buffered portion of the file.
   private var window: SegmentImage
-  private var offset = SegmentHeader.areaByteCount
+  /// The file offset at which the next group is expected, before alignment.
+  private(set) var offset = SegmentHeader.areaByteCount
 
   /// Creates an iterator at the first group, or returns `nil` if the header is invalid or belongs
   /// to a different segment.
@@ -20,14 +21,19 @@ struct SegmentIterator: Sendable {
       let header = try? SegmentHeader(decoding: bytes.span), header.number == number,
       header.identity == identity
     else { return nil }
-    self.number = number
+    self.init(header)
+  }
+
+  /// Creates an iterator at the first group of the segment with the given header.
+  init(_ header: SegmentHeader) {
+    number = header.number
     self.header = header
     nextGroup = header.firstGroup
     window = SegmentImage(
-      number: number,
-      file: name,
+      number: header.number,
+      file: FileName.segment(header.number),
       bytes: [],
-      identity: identity,
+      identity: header.identity,
       header: header
     )
   }

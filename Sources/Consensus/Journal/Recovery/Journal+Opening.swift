@@ -53,6 +53,8 @@ extension Journal {
       try recovery.run()
     }
     let journal = Journal(disk: disk, settings: settings, start: startupState(after: recovery))
+    journal.scrubber.incarnation = identityFile.incarnation
+    journal.scrubber.lastGroups = recovery.lastGroups
     try mapDiskError { () throws(DiskError) in
       try journal.finishRecovery(recovery, names: names)
       if isCopy || identityFile.fileIdentity == nil || identityFile.corruption != nil {

@@ -87,6 +87,8 @@ struct Recovery {
   private(set) var unusedSegments: [SegmentFile] = []
   /// The number of record bytes in each replayed segment.
   private(set) var recordByteCounts: [UInt64: Int] = [:]
+  /// The number of the last replayed group in each segment.
+  private(set) var lastGroups: [UInt64: UInt64] = [:]
   private var image: SegmentImage?
   /// The last index of the next batch of applied entries to discard from memory, and the total
   /// number of bytes applied through that index.
@@ -385,6 +387,7 @@ extension Recovery {
         if hasStoppedEarly { return nil }
         applyCommitted()
         recordByteCounts[end.segment, default: 0] += header.recordByteCount
+        lastGroups[end.segment] = header.number
         end = LogOffset(segment: end.segment, offset: aligned(groupEnd))
         expectedGroup = header.number + 1
       case .corrupt(let corruption)?:

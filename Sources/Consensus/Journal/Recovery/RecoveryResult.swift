@@ -104,8 +104,10 @@ package struct JournalReport: Sendable {
   package var snapshotReads: [(tag: UInt64, bytes: [UInt8]?)] = []
   /// The files that were deleted because they couldn't be archived, and the error.
   package var archiveFailure: String?
-  /// The error from reading an existing snapshot file.
-  package var readFailure: DiskError?
+  /// The files that were newly found to be corrupt or missing.
+  package var damagedFiles: [Corruption] = []
+  /// The names of the damaged files that have been rewritten or are no longer needed.
+  package var repairedFiles: [String] = []
   /// The snapshot that ``Journal/startLoading(into:)`` loaded, and the finished sink.
   package var loadResult: (snapshot: SnapshotDescriptor, sink: any SnapshotSink)?
   /// The completed jobs that were submitted with ``Journal/start(_:tag:)``.

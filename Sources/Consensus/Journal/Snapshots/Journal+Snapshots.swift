@@ -79,9 +79,11 @@ extension Journal {
   ///
   /// Base files are retained while the newest snapshot depends on them. The list is empty if
   /// archiving is enabled, because archived snapshots must be self-contained.
+  ///
+  /// Damaged files are included. If a corrupt value prevents their repair, incremental snapshots
+  /// still compact the log and free memory, and are no less recoverable than the current one.
   package var availableBaseSnapshots: [SnapshotFileReference] {
-    guard !settings.archivesLog, let newest = snapshots.newest else { return [] }
-    return newest.header.baseSnapshots + [newest.reference]
+    settings.archivesLog ? [] : snapshotReferences
   }
 
   /// Whether a local snapshot is being saved.
@@ -92,8 +94,8 @@ extension Journal {
   /// Starts saving a snapshot in the background.
   ///
   /// Only one save can be in progress. The snapshot must be newer than the current one, or be a
-  /// self-contained replacement for an incremental snapshot at the same index. On completion,
-  /// ``poll()`` reports the result and retires the segments that the snapshot covers.
+  /// self-contained replacement for an incremental or damaged snapshot at the same index. On
+  /// completion, ``poll()`` reports the result and retires the segments that the snapshot covers.
   ///
   /// If `estimatedByteCount` is close to the free space, the save first releases the reserve.
   package func saveSnapshot(
@@ -116,11 +118,12 @@ extension Journal {
   }
 
   /// Returns whether a snapshot would supersede the newest one.
-  private func isNewer(_ header: SnapshotFileHeader) -> Bool {
+  package func isNewer(_ header: SnapshotFileHeader) -> Bool {
     guard header.index == newestIndex, let newest = snapshots.newest else {
       return header.index > newestIndex
     }
-    return !newest.isSelfContained && header.baseSnapshots.isEmpty
+    return header.baseSnapshots.isEmpty
+      && (!newest.isSelfContained || scrubber.isDamaged(.snapshot(header.index)))
   }
 
   func didSave(
@@ -138,6 +141,7 @@ extension Journal {
     }
     guard let job = completion.work as? SaveSnapshotJob else { return }
     if let failure = job.failure {
+      for base in job.damagedBases { recordDamage(base.corruption, to: .snapshot(base.index)) }
       report.snapshotAbortReason = failure
       return removeFiles(files)
     }
@@ -172,7 +176,11 @@ extension Journal {
 
   /// Makes a snapshot the newest one and removes the files that it makes obsolete.
   private func supersede(with snapshot: StoredSnapshot, keyIndexName: String? = nil) {
-    if let oldKeyIndex = snapshots.keyIndexName { discard(oldKeyIndex) }
+    // An identical snapshot that replaces a damaged file has a key index with the same name.
+    if let oldKeyIndex = snapshots.keyIndexName, oldKeyIndex != keyIndexName {
+      discard(oldKeyIndex)
+    }
+    scrubber.markRepaired(.snapshot(snapshot.header.index))
     snapshots.keyIndexName = keyIndexName
     snapshots.previousLastSent = snapshots.lastSent
     snapshots.lastSent = nil
@@ -211,13 +219,26 @@ extension Journal {
       !neededIndexes.contains($0) && !baseIndexes.contains($0)
     }
     snapshots.files.subtract(obsoleteIndexes)
-    return obsoleteIndexes.sorted().map { FileName.snapshot($0) }
+    // Don't archive a damaged snapshot, because a restore would prefer it to an intact older one.
+    let damaged = obsoleteIndexes.filter { scrubber.isDamaged(.snapshot($0)) }
+    removeFiles(damaged.sorted().map { FileName.snapshot($0) })
+    return obsoleteIndexes.subtracting(damaged).sorted().map { FileName.snapshot($0) }
   }
 
   /// Archives the segments if archiving is enabled, or adds them to the pool for reuse.
   func recycleOrArchive(_ retiredSegments: [SegmentStart]) {
-    guard settings.archivesLog else { return recycledSegments += retiredSegments }
-    archiveOrDelete(retiredSegments.map { FileName.segment($0.number) })
+    // A damaged file is never reused. It gets its own job, so that a failure to archive it doesn't
+    // affect the other files.
+    for segment in retiredSegments where isDamaged(segment) {
+      archiveOrDelete([FileName.segment(segment.number)])
+    }
+    let intactSegments = retiredSegments.filter { !isDamaged($0) }
+    guard settings.archivesLog else { return recycledSegments += intactSegments }
+    archiveOrDelete(intactSegments.map { FileName.segment($0.number) })
+  }
+
+  private func isDamaged(_ segment: SegmentStart) -> Bool {
+    scrubber.isDamaged(.segment(segment.number))
   }
 
   /// Archives the files if archiving is enabled, or deletes them.
@@ -258,11 +279,12 @@ extension Journal {
 
   /// Returns the index in `segments` of the first segment to retain for lagging members.
   ///
-  /// Returns `start` if no earlier segment is needed, disk space is short, or the limit would be
-  /// exceeded.
+  /// Returns `start` if no earlier segment is needed, one of them is damaged, disk space is short,
+  /// or the limit would be exceeded.
   private func firstRetainedSegment(before start: Int) -> Int {
     guard let firstNeededIndex, !isDiskFull, !space.isConserving,
-      let first = segments.lastIndex(where: { $0.previousIndex < firstNeededIndex }), first < start
+      let first = segments.lastIndex(where: { $0.previousIndex < firstNeededIndex }), first < start,
+      !segments[first..<start].contains(where: isDamaged)
     else { return start }
     let byteLimit = max(settings.maxRetainedLogBytes, 2 * (snapshots.newest?.byteCount ?? 0))
     let byteCount = segments[first..<start].reduce(0) { $0 + $1.byteCount }

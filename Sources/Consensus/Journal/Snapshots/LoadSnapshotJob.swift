@@ -19,31 +19,6 @@ extension SnapshotSink {
   package mutating func begin(_ fileSet: SnapshotFileSet) {}
 }
 
-/// A job that reads a byte range from a snapshot file.
-struct ReadSnapshotChunkJob: DiskWork {
-  let tag: UInt64
-  let name: String
-  let offset: Int
-  let byteCount: Int
-  private(set) var result: Result<[UInt8], DiskError>?
-
-  init(tag: UInt64, of name: String, at offset: Int, byteCount: Int) {
-    self.tag = tag
-    self.name = name
-    self.offset = offset
-    self.byteCount = byteCount
-  }
-
-  mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    do throws(DiskError) {
-      result = .success(try files.read(name, at: offset, byteCount: byteCount))
-    } catch {
-      result = .failure(error)
-    }
-    return nil
-  }
-}
-
 /// A job that loads a snapshot into a sink, yielding to other jobs between chunks.
 struct LoadSnapshotJob: DiskWork {
   private var file: SnapshotFile
@@ -120,7 +95,7 @@ extension Journal {
     disk.submit(DeallocateJob(value), id: backgroundJobs.start(.other))
   }
 
-  /// Starts reading part of a snapshot file for another node.
+  /// Starts reading and verifying part of a snapshot file for another node.
   ///
   /// The result appears in ``JournalReport/snapshotReads`` with the given tag. The file is retained
   /// for one extra snapshot cycle so that a slow transfer can finish.
@@ -133,12 +108,7 @@ extension Journal {
     guard failure == nil else { return }
     let index = snapshot.metadata.index
     if snapshots.files.contains(index) { snapshots.lastSent = index }
-    let work = ReadSnapshotChunkJob(
-      tag: tag,
-      of: FileName.snapshot(index),
-      at: Int(clamping: offset),
-      byteCount: byteCount
-    )
+    let work = ReadSnapshotChunkJob(tag: tag, of: snapshot, at: offset, byteCount: byteCount)
     disk.submit(work, id: backgroundJobs.start(.read))
   }
 
@@ -164,11 +134,18 @@ extension Journal {
       failure = failure ?? completion.error
       return
     }
+    let index = job.snapshot.metadata.index
+    // A different snapshot at the same index may have replaced the requested one.
+    let newest = snapshots.newest?.descriptor
+    guard newest?.metadata.index != index || newest == job.snapshot else {
+      return report.snapshotReads.append((job.tag, nil))
+    }
     switch result {
     case .success(let bytes): report.snapshotReads.append((job.tag, bytes))
     case .failure(let error):
       report.snapshotReads.append((job.tag, nil))
-      if error.reason != .notFound { report.readFailure = error }
+      guard newest == job.snapshot else { return }
+      recordDamage(Corruption(verifying: job.name, error), to: .snapshot(index))
     }
   }
 

@@ -52,14 +52,20 @@ struct SaveSnapshotJob: DiskWork {
   /// The reason the state couldn't be encoded, in which case the partial file is unusable.
   private(set) var failure: String?
 
+  /// The base snapshots that turned out to be missing or truncated, which also fails the save.
+  private(set) var damagedBases: [(index: LogIndex, corruption: Corruption)] = []
+
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    while operations.isEmpty, source != nil { addNextChunk() }
+    while operations.isEmpty, source != nil { addNextChunk(reading: files) }
     return operations.popFirst()
   }
 
-  private mutating func addNextChunk() {
+  private mutating func addNextChunk(reading files: any ReadableFiles) {
     guard let chunk = source?.nextChunk() else {
-      failure = source?.failure
+      damagedBases = header.baseSnapshots.compactMap { base in
+        base.checkFile(in: files).map { (base.index, $0) }
+      }
+      failure = source?.failure ?? damagedBases.first.map { "damaged base file: \($0.corruption)" }
       source = nil
       return failure == nil ? finish() : ()
     }

@@ -16,8 +16,8 @@ struct ValueEvictor: Sendable {
     /// Values are moving from memory to this snapshot's file, which becomes pinned. An older file
     /// stays pinned if it holds values that the new file lacks.
     case evicting(to: LogIndex)
-    /// References to evicted values are being updated to point to this self-contained snapshot. The
-    /// new file is pinned, and each older file stays pinned until no value refers to it.
+    /// References to evicted values are being updated to point to their copies in this snapshot.
+    /// The new file is pinned, and each older file stays pinned until no value refers to it.
     case relocating(to: LogIndex)
   }
 
@@ -59,7 +59,7 @@ struct ValueEvictor: Sendable {
   /// Starts evicting values to a new snapshot's file.
   mutating func evict(to snapshot: LogIndex) { phase = .evicting(to: snapshot) }
 
-  /// Starts redirecting evicted values to a new self-contained snapshot, to free the older files.
+  /// Starts redirecting evicted values to their copies in a new snapshot, to free the older files.
   mutating func relocate(to snapshot: LogIndex) { phase = .relocating(to: snapshot) }
 
   /// Returns the next scan of an eviction or relocation, or `nil` if none can start.

@@ -35,7 +35,7 @@ struct SnapshotBackoff: Sendable {
 
 /// Snapshot saving and loading.
 extension Replica {
-  /// Starts saving a snapshot if one is due or a follower needs one.
+  /// Starts saving a snapshot if one is due, a follower needs one, or a file needs repair.
   ///
   /// If a follower needs a snapshot, the save starts without waiting for more entries. The cluster
   /// may be unable to commit any until that follower has caught up.
@@ -44,22 +44,23 @@ extension Replica {
     // A self-contained snapshot would fail until the corrupt values are repaired.
     let canBeSelfContained =
       valueRepair.queue.isEmpty && disk.hasRoomForSnapshot(isSelfContained: true)
+    let isRepair = canBeSelfContained && snapshotScheduler.isRepairDue(at: applied, now: now)
     guard snapshotScheduler.canSave(at: applied), !evictor.isMovingValues,
       !applier.isAwaitingSnapshot,
       !isDiverged,
-      isSnapshotDue && canSaveSnapshot
+      isSnapshotDue && canSaveSnapshot || isRepair
         || canBeSelfContained && snapshotScheduler.isRequestDue(now: now),
       let mark = consensus.snapshotMetadata(at: applied)
     else { return }
     let isSelfContained =
       canBeSelfContained
-      && (snapshotScheduler.isRequested || disk.isSnapshotDue
+      && (isRepair || snapshotScheduler.isRequested || disk.isSnapshotDue
         || state.spaceAmplification >= memory.spaceAmplification)
     // Only a self-contained snapshot may replace one at the same index.
     guard isSelfContained || applied > snapshotScheduler.newestIndex else { return }
     disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
     if isMemoryFull { state.prepareForEviction() }
-    snapshotScheduler.beginSave()
+    snapshotScheduler.beginSave(isRepair: isRepair)
     let snapshot = SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained)
     valueRepair.foundBySave = snapshot.corruptValues
     valueRepair.unsavedByteCount = 0
@@ -87,6 +88,9 @@ extension Replica {
       || memoryLoad - min(memory.byteCount / 2, memory.headroom) > memory.byteCount
       || snapshotScheduler.isOverdue || disk.isSnapshotUrgent
   }
+
+  /// Whether a local snapshot is being saved.
+  package var isSavingSnapshot: Bool { snapshotScheduler.isSaving }
 
   /// The snapshot status to report to the leader.
   var snapshotProgress: PeerReport.Snapshot {
@@ -117,11 +121,15 @@ extension Replica {
   mutating func didSaveSnapshot(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
     consensus.didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
     disk.didSave(byteCount: Int(snapshot.byteCount), isSelfContained: isSelfContained)
-    // If this replaced a snapshot at the same index, evicted values keep using the old file.
-    guard snapshotScheduler.didSave(snapshot, isSelfContained: isSelfContained) else { return }
+    // Files are identified by index. If this replaced a file that holds evicted values, all evicted
+    // values keep using their old files, which stay open, until the next snapshot.
+    let isNewer = snapshotScheduler.didSave(snapshot, isSelfContained: isSelfContained)
+    guard isNewer || !state.snapshotsInUse.contains(snapshot.metadata.index.rawValue) else {
+      return
+    }
     if isMemoryFull {
       evictor.evict(to: snapshot.metadata.index)
-    } else if isSelfContained, state.evictedByteCount > 0 {
+    } else if state.evictedByteCount > 0 {
       evictor.relocate(to: snapshot.metadata.index)
     }
   }

@@ -17,12 +17,18 @@ struct SnapshotScheduler: Sendable {
   let threshold: Int
   /// Whether a follower needs a new self-contained snapshot.
   private(set) var isRequested = false
+  /// The lowest index at which a self-contained snapshot would repair a damaged file, if any.
+  var repairIndex: LogIndex?
   private var phase = Phase.idle
+  /// The number of saves that have failed since the last successful one.
+  private var failureCount = 0
   /// The log bytes applied since the last save began.
   private var appliedByteCount = 0
+  /// The value that `appliedByteCount` had when the running save began, if that save is a repair.
+  private var byteCountBeforeRepair: Int?
   /// After a failure, the value that `appliedByteCount` must reach before a save is due again.
   private var retryByteCount = 0
-  /// After a failure, the earliest time to retry a save that a follower requested.
+  /// After a failure, the earliest time to retry a repair or a save that a follower requested.
   private var retryTime = Instant(nanoseconds: 0)
   private var newest = (index: LogIndex.zero, byteCount: 0, isSelfContained: true)
 
@@ -58,15 +64,21 @@ struct SnapshotScheduler: Sendable {
   /// Returns whether a follower's request should start a save now.
   func isRequestDue(now: Instant) -> Bool { isRequested && now >= retryTime }
 
+  /// Returns whether a save at `index` should start now to repair a damaged file.
+  func isRepairDue(at index: LogIndex, now: Instant) -> Bool {
+    repairIndex.map { $0 <= index && now >= retryTime } ?? false
+  }
+
   /// Returns whether no save is running and a snapshot at `index` would improve on the newest one.
   ///
   /// An incremental snapshot can't be sent to a follower. If a follower needs a snapshot, a
   /// self-contained one may therefore replace the incremental one at the same index. Waiting for a
-  /// new entry could deadlock, because committing that entry may require the same follower.
+  /// new entry could deadlock, because committing that entry may require the same follower. A
+  /// damaged snapshot is also replaced at the same index, because the cluster may be idle.
   func canSave(at index: LogIndex) -> Bool {
     guard !isSaving else { return false }
-    return index > newest.index
-      || isRequested && !newest.isSelfContained && index == newest.index && index > .zero
+    guard index == newest.index, index > .zero else { return index > newest.index }
+    return isRequested && !newest.isSelfContained || repairIndex == index
   }
 
   mutating func didApply(byteCount: Int) { appliedByteCount += byteCount }
@@ -74,7 +86,8 @@ struct SnapshotScheduler: Sendable {
   /// Records that a follower needs a new self-contained snapshot.
   mutating func request() { isRequested = true }
 
-  mutating func beginSave() {
+  mutating func beginSave(isRepair: Bool = false) {
+    byteCountBeforeRepair = isRepair ? appliedByteCount : nil
     phase = .saving
     isRequested = false
     appliedByteCount = 0
@@ -84,6 +97,7 @@ struct SnapshotScheduler: Sendable {
   /// Records a completed save and returns whether its index is higher than any before.
   mutating func didSave(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) -> Bool {
     if isSaving { phase = .idle }
+    failureCount = 0
     let (index, previous) = (snapshot.metadata.index, newest.index)
     if index >= previous { newest = (index, Int(snapshot.byteCount), isSelfContained) }
     return index > previous
@@ -92,14 +106,20 @@ struct SnapshotScheduler: Sendable {
   mutating func didFailToSave() {
     guard isSaving else { return }
     phase = .failed
+    failureCount += 1
+    // A repair that keeps failing must not postpone the regular snapshots.
+    if let byteCountBeforeRepair { return appliedByteCount += byteCountBeforeRepair }
     retryByteCount = appliedByteCount + threshold / 4
   }
 
   /// Starts the retry timer if a save has failed since the last call.
+  ///
+  /// The first retries are quick, because a save that failed on a corrupt value succeeds as soon as
+  /// a peer has supplied that value. Later ones back off, since each may write the entire state.
   mutating func tick(now: Instant) {
     guard phase == .failed else { return }
     phase = .idle
-    retryTime = now.advanced(by: .seconds(1))
+    retryTime = now.advanced(by: .seconds(failureCount <= 30 ? 1 : 8))
   }
 
   /// Records that the state was loaded from a snapshot, at startup or from the leader.

@@ -49,7 +49,7 @@ package struct StateEncoder: Sendable {
   private var machineParts: (any SnapshotPartIterator)?
   /// The unwritten bytes of the current state machine part.
   private var pendingPart: ArraySlice<UInt8> = []
-  private var machineFailure: String?
+  private var abortReason: String?
   private let corruptValues: CorruptValueSet
 
   /// Creates an encoder for a point-in-time copy of `state`.
@@ -70,7 +70,7 @@ package struct StateEncoder: Sendable {
 
   /// The reason that encoding failed, or `nil` if it hasn't failed.
   package var failure: String? {
-    corruptValues.isEmpty ? machineFailure : "evicted values are corrupt or unreadable"
+    abortReason ?? (corruptValues.isEmpty ? nil : "evicted values are corrupt or unreadable")
   }
 
   /// Returns the next chunk, or `nil` at the end of the stream or after a ``failure``.
@@ -101,7 +101,7 @@ package struct StateEncoder: Sendable {
         case .end: writeEnd(into: &chunk)
         }
       let hasCheckedValues = section == .changes && isFinished || corruptValues.isFull
-      guard machineFailure == nil, corruptValues.isEmpty || !hasCheckedValues else {
+      guard abortReason == nil, corruptValues.isEmpty || !hasCheckedValues else {
         self.section = nil
         return nil
       }
@@ -163,11 +163,11 @@ package struct StateEncoder: Sendable {
         )
       }
       recordHash &+= hash
-      failure = corruption
+      abortReason = corruption
       if !hasRecord, recordHash != state.keyspace.hash {
-        failure = "\(Self.memoryCorruption): the keys do not match the state hash"
+        abortReason = "\(Self.memoryCorruption): the keys do not match the state hash"
       }
-      guard hasRecord, failure == nil else { return true }
+      guard hasRecord, abortReason == nil else { return true }
     }
     return false
   }
@@ -229,8 +229,8 @@ package struct StateEncoder: Sendable {
     while index < count, chunk.count < Self.chunkByteCount {
       let change = state.keyspace.changes[first + UInt64(index)]
       // Every version that isn't the newest is the previous version in a later change.
-      failure = change.previous.flatMap(Self.corruption)
-      guard failure == nil else { return true }
+      abortReason = change.previous.flatMap(Self.corruption)
+      guard abortReason == nil else { return true }
       let isNewest = !supersededFlags[index]
       Self.appendItem(.changes, { encode(change, isNewest: isNewest, into: &$0) }, to: &chunk)
       index += 1
@@ -315,7 +315,7 @@ package struct StateEncoder: Sendable {
       }
       return false
     } catch {
-      machineFailure = "failed to encode the application's state machine: \(error)"
+      abortReason = "failed to encode the application's state machine: \(error)"
       return true
     }
   }

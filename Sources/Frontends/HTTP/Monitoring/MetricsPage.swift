@@ -320,6 +320,24 @@ struct MetricsPage {
       ["log": .logBytes, "snapshots": .snapshotFileBytes]
     )
     appendMetric(
+      "roost_scrubbed_bytes_total",
+      .counter,
+      "Number of bytes read in the background to find corruption.",
+      .scrubbedBytes
+    )
+    appendMetric(
+      "roost_corrupt_files",
+      .gauge,
+      "Number of corrupt or missing files that are waiting for repair.",
+      .corruptFiles
+    )
+    appendMetric(
+      "roost_repaired_files_total",
+      .counter,
+      "Number of corrupt or missing files that have been repaired.",
+      .repairedFiles
+    )
+    appendMetric(
       "roost_snapshot_time_seconds",
       .gauge,
       "Unix time of the latest snapshot.",

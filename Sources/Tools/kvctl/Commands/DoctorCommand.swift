@@ -121,6 +121,7 @@ private struct HealthChecks {
     for node in status.nodes {
       record(slowDisk(of: node))
       record(lowDiskSpace(of: node))
+      record(damagedFiles(of: node))
       record(openFiles(of: node))
       record(divergedState(of: node))
       record(corruptValues(of: node))
@@ -287,6 +288,18 @@ private struct HealthChecks {
       detail: """
         Delete keys, remove other files, or enlarge the disk. Writes that add data are rejected \
         once a majority has no room for its next snapshot.
+        """
+    )
+  }
+
+  private func damagedFiles(of node: NodeStatus) -> Finding? {
+    let count = node[.corruptFiles]
+    guard count > 0 else { return nil }
+    return Finding(
+      title: "Node \(node.node) has \(count) corrupt or missing \(count == 1 ? "file" : "files").",
+      detail: """
+        Keep it running: it repairs its files from memory and its peers. If this persists, check \
+        its log and its free disk space.
         """
     )
   }

@@ -353,6 +353,7 @@ extension SimulatedCluster {
     case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
     case .foundValues(let values, let request):
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
+    case .scrubbed: break
     case .readValues: hit(.valuesReadFromFile)
     case .read, .wrotePart, .archiveFailed: break
     }

@@ -1,0 +1,238 @@
+import RoostBase
+import RoostRaft
+
+extension Corruption {
+  /// Describes a failed read, or returns `nil` if the error doesn't indicate a damaged file.
+  init?(reading file: String, _ error: DiskError) {
+    // ENOMEM, ENFILE, and EMFILE have the same values on Linux and macOS.
+    guard ![12, 23, 24].contains(error.code) else { return nil }
+    let reason = error.reason == .notFound ? "the file is missing" : "\(error)"
+    self.init(file: file, offset: 0, reason: reason)
+  }
+
+  /// Describes an error from verifying a file, or returns `nil` if it doesn't indicate damage.
+  init?(verifying file: String, _ error: JournalError) {
+    switch error {
+    case .disk(let error): self.init(reading: file, error)
+    case .corruptSnapshot(let corruption): self = corruption
+    default: self.init(file: file, offset: 0, reason: "invalid contents")
+    }
+  }
+
+  /// Describes a file with the wrong size, or returns `nil` if the size is right.
+  init?(file: String, byteCount: Int, expected: Int) {
+    guard byteCount != expected else { return nil }
+    self.init(file: file, offset: byteCount, reason: "wrong file size, expected \(expected) bytes")
+  }
+}
+
+extension SnapshotFileReference {
+  /// Returns the damage if the file is missing or has the wrong size.
+  func checkFile(in files: any ReadableFiles) -> Corruption? {
+    let name = FileName.snapshot(index)
+    do throws(DiskError) {
+      let status = try files.status(of: name)
+      return Corruption(file: name, byteCount: status.byteCount, expected: byteCount)
+    } catch {
+      return Corruption(reading: name, error)
+    }
+  }
+}
+
+/// A job that looks up the size and identity of files without reading them.
+struct StatFilesJob: DiskWork {
+  let files: [JournalFile]
+  /// The result for each of `files`.
+  private(set) var results: [Result<FileStatus, DiskError>] = []
+
+  init(_ files: [JournalFile]) { self.files = files }
+
+  mutating func next(reading directory: any ReadableFiles) -> DiskOperation? {
+    results = files.map { file in
+      do throws(DiskError) {
+        return .success(try directory.status(of: file.name))
+      } catch {
+        return .failure(error)
+      }
+    }
+    return nil
+  }
+}
+
+/// A job that verifies a file's contents as stored on the device.
+///
+/// Each submission reads about `byteLimit` bytes. Submit the job again until it has finished.
+struct VerifyFileJob: DiskWork {
+  let file: JournalFile
+  /// Whether the job runs ahead of the regular pass because a read of the file has failed.
+  var isUrgent = false
+  var byteLimit = 0
+  /// The number of bytes read since the caller last reset this count.
+  var byteCount = 0
+  private(set) var isFinished = false
+  private(set) var corruption: Corruption?
+
+  private let owner: JournalIdentity
+  private let incarnation: Incarnation
+  private var snapshot: SnapshotFile
+  /// The size and checksum that the file must have, if it is a snapshot.
+  private let reference: SnapshotFileReference?
+  private var segment: SegmentIterator?
+  /// The last group that was durable in the segment when the job was created, or 0 if none was.
+  private var lastGroup: UInt64 = 0
+
+  /// Creates a job, or returns `nil` if the file has no contents to verify.
+  init?(_ file: JournalFile, of journal: Journal) {
+    self.file = file
+    owner = journal.identity
+    incarnation = journal.scrubber.incarnation
+    snapshot = SnapshotFile(file.name, of: journal.identity.cluster)
+    reference = journal.snapshotReferences.first { .snapshot($0.index) == file }
+    switch file {
+    case .marker, .spare: return nil
+    case .segment(let number): lastGroup = journal.scrubber.lastGroups[number] ?? 0
+    case .identity, .snapshot, .keyIndex: break
+    }
+  }
+
+  /// Whether the file is a snapshot or key index.
+  ///
+  /// A read of the active segment can hold a file lock that log writes need, so segments must not
+  /// be read on a thread that the scheduler may starve.
+  var isLongRunning: Bool {
+    switch file {
+    case .snapshot, .keyIndex: true
+    default: false
+    }
+  }
+
+  mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
+    let device = UncachedFiles(files)
+    do throws(JournalError) {
+      while !isFinished, device.byteCount == 0 {
+        switch file {
+        case .identity: try verifyIdentity(on: device)
+        case .segment(let number): try verifyGroup(of: number, on: device)
+        default: try verifyChunk(on: device)
+        }
+      }
+    } catch {
+      corruption = Corruption(verifying: file.name, error)
+      isFinished = true
+    }
+    byteCount += device.byteCount
+    return isFinished || byteCount >= byteLimit ? nil : .pause
+  }
+
+  private mutating func fail(at offset: Int = 0, _ reason: String) {
+    corruption = Corruption(file: file.name, offset: offset, reason: reason)
+    isFinished = true
+  }
+
+  private mutating func verifyIdentity(on device: UncachedFiles) throws(JournalError) {
+    let (bytes, status) = try Journal.mapDiskError { [name = file.name] () throws(DiskError) in
+      (try device.read(name, at: 0, byteCount: 4096), try device.status(of: name))
+    }
+    let stored = try IdentityFile(decoding: bytes)
+    isFinished = true
+    corruption = stored.corruption
+    if stored.owner != owner || stored.incarnation != incarnation {
+      fail("the file belongs to another member")
+    } else if let original = stored.fileIdentity,
+      status.identity?.isSameFile(as: original) == false
+    {
+      fail("the file was replaced")
+    }
+  }
+
+  private mutating func verifyChunk(on device: UncachedFiles) throws(JournalError) {
+    guard try snapshot.nextChunk(from: device) == nil else { return }
+    isFinished = true
+    if let reference, snapshot.storedSnapshot().reference != reference {
+      fail("the file was replaced")
+    }
+  }
+
+  private mutating func verifyGroup(
+    of number: UInt64,
+    on device: UncachedFiles
+  ) throws(JournalError) {
+    guard let nextGroup = segment?.nextGroup else {
+      return try verifyHeader(of: number, on: device)
+    }
+    guard nextGroup <= lastGroup else { return isFinished = true }
+    guard segment?.next(reading: device) == nil else { return }
+    if let error = device.error { throw .disk(error) }
+    fail(at: segment?.offset ?? 0, "group \(nextGroup) is missing or corrupt")
+  }
+
+  private mutating func verifyHeader(
+    of number: UInt64,
+    on device: UncachedFiles
+  ) throws(JournalError) {
+    let bytes = try Journal.mapDiskError { [name = file.name] () throws(DiskError) in
+      try device.read(name, at: 0, byteCount: SegmentHeader.areaByteCount)
+    }
+    var findings: [RecoveryFinding] = []
+    let (state, _) = try SegmentFile.state(of: bytes, name: file.name, findings: &findings)
+    guard findings.isEmpty, case .started(let header) = state, header.number == number,
+      header.identity == owner
+    else { return fail("the segment header is corrupt") }
+    segment = SegmentIterator(header)
+  }
+}
+
+/// A view of a directory that bypasses the page cache and records what was read.
+private final class UncachedFiles: ReadableFiles {
+  private let files: any ReadableFiles
+  private(set) var byteCount = 0
+  /// The error from the last failed read.
+  private(set) var error: DiskError?
+
+  init(_ files: any ReadableFiles) { self.files = files }
+
+  func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
+    do throws(DiskError) {
+      let bytes = try files.readUncached(name, at: offset, byteCount: byteCount)
+      self.byteCount += bytes.count
+      return bytes
+    } catch {
+      self.error = error
+      throw error
+    }
+  }
+
+  func open(_ name: String) throws(DiskError) -> any OpenFile { try files.open(name) }
+
+  func status(of name: String) throws(DiskError) -> FileStatus { try files.status(of: name) }
+}
+
+/// A job that atomically replaces the identity file, recording the new file's own identity.
+struct RewriteIdentityJob: DiskWork {
+  private static let temporaryName = FileName.temporary(FileName.identity)
+
+  private var contents: IdentityFile?
+  private var operations: ArraySlice<DiskOperation> = [
+    .remove(RewriteIdentityJob.temporaryName),
+    .write(RewriteIdentityJob.temporaryName, offset: 0, bytes: []),
+  ]
+  /// Whether the new file was written.
+  private(set) var didWrite = false
+
+  init(_ contents: IdentityFile) { self.contents = contents }
+
+  mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
+    let name = Self.temporaryName
+    if operations.isEmpty, var contents = self.contents.take(),
+      let status = try? files.status(of: name)
+    {
+      contents.fileIdentity = status.identity
+      operations = [
+        .write(name, offset: 0, bytes: contents.bytes), .sync(name),
+        .rename(name, to: FileName.identity), .syncDirectory,
+      ]
+      didWrite = true
+    }
+    return operations.popFirst()
+  }
+}

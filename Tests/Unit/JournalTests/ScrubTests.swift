@@ -1,0 +1,242 @@
+import RoostBase
+@testable import RoostJournal
+import RoostRaft
+import RoostSimulation
+import Testing
+
+/// Tests finding and repairing damaged files while the journal is running.
+@Suite struct ScrubTests {
+  enum Target: CaseIterable {
+    case identity, marker, oldSegment, activeSegment, baseSnapshot, newestSnapshot, keyIndex, spare
+  }
+
+  enum Damage: CaseIterable { case flippedBit, zeroedSector, removed, truncated, replaced }
+
+  private struct IndexedSource: SnapshotSource {
+    var chunks: ArraySlice<[UInt8]> = [[UInt8](repeating: 5, count: 50_000)]
+    var hasKeyIndex: Bool { true }
+
+    mutating func nextChunk() -> [UInt8]? { chunks.popFirst() }
+    func keyIndexData(for chunk: [UInt8]) -> [UInt8] { Array(chunk.prefix(2000)) }
+  }
+
+  /// A journal whose scrubber is driven by a virtual clock.
+  private final class Node {
+    let harness: JournalHarness
+    var now = Instant(nanoseconds: 0)
+    var damage: [Corruption] = []
+    var repairs: [String] = []
+    var journal: Journal { harness.journal }
+    var disk: SimulatedDisk { harness.disk }
+
+    /// Creates a journal with three segments and a snapshot at index 4 that has one base.
+    init(_ settings: JournalSettings = .tiny, isIncremental: Bool = true) throws {
+      harness = try JournalHarness(settings: settings)
+      for _ in 0..<14 {
+        harness.append([1400])
+        harness.runUntilIdle()
+      }
+      save(at: 2)
+      harness.runUntilIdle()
+      save(at: 4, isIncremental: isIncremental)
+      harness.runUntilIdle()
+    }
+
+    func save(at index: UInt64, isIncremental: Bool = false) {
+      let header = SnapshotFileHeader(
+        metadata: SnapshotTests.makeHeader(index).metadata,
+        stateHash: index,
+        baseSnapshots: isIncremental ? journal.availableBaseSnapshots : []
+      )
+      journal.saveSnapshot(header, from: IndexedSource())
+    }
+
+    @discardableResult func poll() -> JournalReport {
+      let report = journal.poll()
+      #expect(report.failure == nil)
+      damage += report.damagedFiles
+      repairs += report.repairedFiles
+      return report
+    }
+
+    func run(seconds: Int, savesSnapshots: Bool = true) {
+      for _ in 0..<seconds * 5 {
+        now = now.advanced(by: .milliseconds(200))
+        journal.scrub(now: now)
+        disk.finish()
+        poll()
+        if savesSnapshots, let index = journal.repairIndex { save(at: index.rawValue) }
+      }
+    }
+
+    func name(of target: Target) throws -> String {
+      switch target {
+      case .identity: FileName.identity
+      case .marker: FileName.marker(journal.active.number)
+      case .oldSegment: FileName.segment(2)
+      case .activeSegment: FileName.segment(journal.active.number)
+      case .baseSnapshot: FileName.snapshot(LogIndex(2))
+      case .newestSnapshot: FileName.snapshot(LogIndex(4))
+      case .keyIndex: try #require(journal.snapshots.keyIndexName)
+      case .spare: FileName.segment(journal.active.number + 1)
+      }
+    }
+
+    func inflict(_ damage: Damage, on name: String) throws {
+      let bytes = try disk.read(name, at: 0, byteCount: 1 << 20)
+      let offset = name.hasSuffix(".log") ? 4608 : 512
+      switch damage {
+      case .flippedBit: try disk.flipBit(8 * (offset + 20), of: name)
+      case .zeroedSector: try disk.corrupt(name, offset..<min(bytes.count, offset + 512)) { _ in 0 }
+      case .removed: try disk.tamper(.remove(name))
+      case .truncated: try disk.tamper(.fill(name, byteCount: bytes.count / 2))
+      case .replaced:
+        try disk.tamper(.remove(name))
+        try disk.tamper(.write(name, offset: 0, bytes: bytes))
+      }
+    }
+
+    /// Checks that a restart after a power failure finds the whole log and no damage.
+    func expectCleanRestart() throws {
+      harness.runUntilIdle()
+      disk.crash { false }
+      try harness.reopen()
+      #expect(harness.recovered.findings.isEmpty)
+      #expect(harness.recovered.base.index.rawValue + UInt64(harness.recovered.entries.count) == 14)
+    }
+  }
+
+  @Test(arguments: Target.allCases, Damage.allCases)
+  func repairsDamagedFile(target: Target, damage: Damage) throws {
+    let node = try Node()
+    node.run(seconds: 3)
+    let name = try node.name(of: target)
+    // Markers and spares have no contents that could be corrupt.
+    let isEmpty = target == .marker || target == .spare
+    try node.inflict(isEmpty && damage != .replaced ? .removed : damage, on: name)
+    let needsRead = !isEmpty && [.flippedBit, .zeroedSector].contains(damage)
+    node.run(seconds: needsRead ? 14 : 3)
+    #expect(node.damage.map(\.file) == [name])
+    #expect(node.repairs == [name])
+    #expect(node.journal.damagedFileCount == 0)
+    try node.expectCleanRestart()
+  }
+
+  @Test func replacesSelfContainedSnapshotAndKeepsItsKeyIndex() throws {
+    let node = try Node(isIncremental: false)
+    let (name, keyIndex) = (try node.name(of: .newestSnapshot), try node.name(of: .keyIndex))
+    try node.inflict(.flippedBit, on: name)
+    node.run(seconds: 14)
+    #expect(node.damage.map(\.file) == [name] && node.repairs == [name])
+    #expect(try node.disk.list().contains(keyIndex))
+  }
+
+  @Test(arguments: [Target.oldSegment, .baseSnapshot])
+  func keepsDamagedFileUntilReplacementIsDurable(target: Target) throws {
+    let node = try Node()
+    let name = try node.name(of: target)
+    try node.inflict(.flippedBit, on: name)
+    node.disk.capacity = node.disk.usedByteCount
+    node.run(seconds: 4)
+    #expect(node.journal.damagedFileCount == 1)
+    #expect(try node.disk.list().contains(name))
+    node.disk.capacity = nil
+    node.run(seconds: 2)
+    #expect(node.repairs == [name])
+    #expect(try !node.disk.list().contains(name))
+    try node.expectCleanRestart()
+  }
+
+  @Test func repairsSegmentThatLaggingMemberNeeds() throws {
+    let node = try Node()
+    node.journal.retainLog(from: LogIndex(5))
+    try node.inflict(.flippedBit, on: FileName.segment(2))
+    node.run(seconds: 3)
+    #expect(node.repairs == [FileName.segment(2)])
+  }
+
+  @Test func readErrorCountsAsDamageUnlessDescriptorsRanOut() {
+    func corruption(errno code: Int32) -> Corruption? {
+      Corruption(reading: "f", DiskError(operation: "read", file: "f", reason: .failed, code: code))
+    }
+    #expect(corruption(errno: 5)?.reason.contains("errno 5") == true)
+    #expect(corruption(errno: 24) == nil)
+  }
+
+  @Test func saveFailsIfBaseWasRemoved() throws {
+    let node = try Node()
+    node.save(at: 6, isIncremental: true)
+    try node.inflict(.removed, on: node.name(of: .baseSnapshot))
+    node.disk.finish()
+    #expect(node.poll().snapshotAbortReason?.contains("missing") == true)
+    #expect(node.journal.repairIndex == LogIndex(4))
+  }
+
+  /// The offsets are in the header, a chunk's length, its checksum, its content, and the footer.
+  @Test(arguments: [30, 0, 4, 20_100, -26, -10])
+  func doesNotSendCorruptSnapshotData(offset: Int) throws {
+    let node = try Node(isIncremental: false)
+    let snapshot = try #require(node.journal.newestSnapshot)
+    let start = SnapshotFormat.encodeHeader(snapshot.header, of: ClusterID(77)).count
+    let position = offset < 0 ? snapshot.byteCount + offset : offset == 30 ? 30 : start + offset
+    func read() throws -> [UInt8]? {
+      try node.harness.readChunk(of: snapshot.descriptor, at: UInt64(position), byteCount: 1)
+    }
+    let name = try node.name(of: .newestSnapshot)
+    #expect(try read() == node.disk.read(name, at: position, byteCount: 1))
+    try node.disk.flipBit(8 * position, of: name)
+    #expect(try read() == nil)
+    #expect(node.journal.repairIndex == LogIndex(4))
+  }
+
+  @Test func failedLogReadVerifiesSegmentBeforeNextPass() throws {
+    let node = try Node()
+    node.run(seconds: 3)
+    try node.inflict(.flippedBit, on: FileName.segment(2))
+    node.journal.startReadingLog(LogIndex(5)...LogIndex(7), byteLimit: 1000, tag: 1)
+    node.run(seconds: 1, savesSnapshots: false)
+    #expect(node.damage.map(\.file) == [FileName.segment(2)])
+  }
+
+  @Test(arguments: [0, 10_000]) func respectsRateLimit(rate: Int) throws {
+    var settings = JournalSettings.tiny
+    settings.scrubRate = rate
+    let node = try Node(settings)
+    node.run(seconds: 60)
+    // One read may exceed the limit by the size of a file.
+    #expect((rate * 50...rate * 66).contains(Int(node.journal.scrubbedByteCount)))
+  }
+
+  /// Interleaves the checks with recycling, repacking, archiving, rewriting, and power failures.
+  @Test(arguments: UInt64(1)...4) func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
+    var settings = JournalSettings.tiny
+    settings.archivesLog = seed == 4
+    let node = try Node(settings)
+    var random = SplitMix64(seed: seed)
+    var scrubbedByteCount: UInt64 = 0
+    for step in 1...2000 {
+      node.now = node.now.advanced(by: .seconds(2))
+      node.journal.scrub(now: node.now)
+      if node.journal.isIdle { node.harness.append([random.chance(1, in: 4) ? 700 : 10]) }
+      if random.chance(1, in: 30), !node.journal.isSavingSnapshot,
+        let newest = node.journal.newestSnapshot
+      {
+        let last = node.journal.summary.last.index.rawValue - 2
+        if !newest.isSelfContained {
+          node.save(at: newest.header.index.rawValue)
+        } else if last > newest.header.index.rawValue {
+          node.save(at: last, isIncremental: true)
+        }
+      }
+      for job in node.disk.pendingJobIDs where random.chance(1, in: 2) { node.disk.step(job) }
+      if random.chance(1, in: 2) { node.poll() }
+      guard step % 500 == 0 else { continue }
+      scrubbedByteCount += node.journal.scrubbedByteCount
+      node.disk.crash()
+      try node.harness.reopen()
+      node.harness.adoptRecoveredState()
+    }
+    #expect(node.damage == [])
+    #expect(scrubbedByteCount > 1_000_000)
+  }
+}
