@@ -207,6 +207,21 @@ import Testing
     #expect((rate * 50...rate * 66).contains(Int(node.journal.scrubbedByteCount)))
   }
 
+  @Test func reportsNoDamageIfSpareIsUsedRepackedAndRecycledBetweenChecks() throws {
+    let node = try Node()
+    node.run(seconds: 1)
+    let spare = node.journal.active.number + 1
+    while node.journal.active.number <= spare {
+      node.harness.append([10])
+      node.harness.runUntilIdle()
+    }
+    node.save(at: node.journal.summary.last.index.rawValue)
+    node.harness.runUntilIdle()
+    try #require(node.journal.recycledSegments.map(\.number) == [spare])
+    node.run(seconds: 2)
+    #expect(node.damage == [])
+  }
+
   /// Interleaves the checks with recycling, repacking, archiving, rewriting, and power failures.
   @Test(arguments: UInt64(1)...4) func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
     var settings = JournalSettings.tiny

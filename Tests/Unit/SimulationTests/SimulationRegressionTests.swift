@@ -136,7 +136,7 @@ import Testing
   /// busy disks.
   // Invariants: D28.
   @Test func membersStaggerSnapshots() {
-    var plan = SimulationPlan(faultFreeSeed: 5, duration: scaled(6, full: 12) * Self.second)
+    var plan = SimulationPlan(faultFreeSeed: 4, duration: scaled(6, full: 12) * Self.second)
     plan.snapshotByteCount = scaled(300, full: 12_000)
     if !isFullTestRun {
       // A small state makes snapshots frequent.

@@ -69,7 +69,8 @@ extension Journal {
     switch purpose {
     case .identity: return [.identity]
     case .marker: return markers.map { .marker($0) }
-    case .repack(let number): return [.segment(number)]
+    // The file was a spare before it became a segment, and may be one again once it is retired.
+    case .repack(let number): return [.segment(number), .spare(number)]
     case .install(let snapshot): return [.snapshot(snapshot.header.index)]
     case .save(let index):
       guard index == snapshots.newest?.header.index, let name = snapshots.keyIndexName else {

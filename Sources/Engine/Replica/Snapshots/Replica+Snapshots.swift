@@ -142,7 +142,8 @@ extension Replica {
   ) {
     if let snapshot { snapshotScheduler.didLoad(snapshot, isSelfContained: isSelfContained) }
     snapshotScheduler.didApply(byteCount: appliedByteCount)
-    disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)
+    let byteCount = Int(snapshot?.byteCount ?? 0)
+    disk.didLoad(byteCount: byteCount, estimate: state.estimatedSnapshotByteCount)
     disk.didApply(byteCount: appliedByteCount)
   }
 

@@ -353,7 +353,7 @@ extension SimulatedCluster {
     case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
     case .foundValues(let values, let request):
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
-    case .scrubbed: break
+    case .scrubbed(let status): if plan.bug == nil { check(status, of: node) }
     case .readValues: hit(.valuesReadFromFile)
     case .read, .wrotePart, .archiveFailed: break
     }
