@@ -117,7 +117,7 @@ let package = Package(
     library("Clients/Client", "ClientCore", "Values", "Platform"),
     library("Clients/Recipes", "Client"),
 
-    library("Verification/Simulation", "Server", "ClientCore"),
+    library("Verification/Simulation", "Server", "ClientCore", "Reports"),
     library("Verification/ModelChecker", "Raft"),
     library("Verification/Fuzzer", "Server"),
     library("Verification/Testing", "Simulation", "Client"),

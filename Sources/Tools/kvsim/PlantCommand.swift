@@ -13,7 +13,7 @@ enum PlantCommand: Subcommand {
     Option(
       "module",
       .text("NAME"),
-      help: "Test only the bugs in raft, replica, state, journal, driver, or client"
+      help: "Test only the bugs in raft, replica, state, journal, driver, client, or lifecycle"
     ),
     Option("list", help: "List the bugs and exit"),
   ]

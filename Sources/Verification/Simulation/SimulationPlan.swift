@@ -61,6 +61,7 @@ package struct SimulationPlan: Sendable {
   ///
   /// If this is `nil` and the workload makes application calls, the nodes run `TallyMachine`.
   package var application: (machine: any ReplicatedMachine, version: UInt8)?
+  package var lifecycle = LifecyclePlan()
   /// The bug to inject, if any.
   package var bug: InjectedBug?
   /// The faults to inject, sorted by time.
@@ -82,7 +83,10 @@ package struct SimulationPlan: Sendable {
   }
 
   /// Generates a random plan from `seed`.
-  package init(seed: UInt64, duration: UInt64 = 60 * second) {
+  ///
+  /// If `includesLifecycle` is `false`, the plan has no storage limits, threshold value sizes,
+  /// procedures, or restores. All other choices are the same.
+  package init(seed: UInt64, duration: UInt64 = 60 * second, includesLifecycle: Bool = true) {
     self.seed = seed
     self.duration = duration
     var random = SplitMix64(seed: seed)
@@ -96,27 +100,7 @@ package struct SimulationPlan: Sendable {
     randomizeNetwork(&networkRandom)
     if networkRandom.chance(1, in: 6) { generateIsolatedFaults(&networkRandom) }
     var diskRandom = random.split()
-    journal.maxRetainedLogBytes = Int(diskRandom.below(8)) * journal.segmentByteCount
-    if diskRandom.chance(1, in: 3) {
-      memory.byteCount =
-        diskRandom.chance(1, in: 2) ? 0 : Int(diskRandom.draw(from: 100_000...400_000))
-      memory.minValueSize = Int(diskRandom.draw(from: 1...24))
-      // Simulated values are short, so most of a file is overhead.
-      memory.spaceAmplification = Int(diskRandom.draw(from: 2...200))
-    }
-    journal.maxRecycledSegments = Int(diskRandom.below(6))
-    if diskRandom.chance(1, in: 3) { journal.reuseLimit = diskRandom.below(12) }
-    // Simulated requests are so small that by default every segment would be repacked and none
-    // recycled.
-    if diskRandom.chance(2, in: 3) { journal.repackDivisor = 1000 }
-    if diskRandom.chance(1, in: 2) {
-      memory.minHeadroom = Int(diskRandom.draw(from: 1000...100_000))
-    }
-    if diskRandom.chance(1, in: 2) {
-      journal.keyIndexThreshold = 0
-      journal.maxKeyIndexPercentage = 1000
-      if memory.byteCount == .max { memory.minValueSize = Int(diskRandom.draw(from: 1...24)) }
-    }
+    randomizeStorage(&diskRandom)
     var machineRandom = random.split()
     if machineRandom.chance(1, in: 3) {
       self.workload.applicationCalls = machineRandom.draw(from: 1...5)
@@ -137,9 +121,35 @@ package struct SimulationPlan: Sendable {
     if fileRandom.chance(1, in: 3) { replaceBitRotWithMissingFiles() }
     var budgetRandom = random.split()
     if budgetRandom.chance(1, in: 3) { turnBudget = Int(budgetRandom.draw(from: 2000...100_000)) }
+    var lifecycleRandom = random.split()
+    if includesLifecycle { randomizeLifecycle(&lifecycleRandom) }
     // Lease reads assume bounded clock drift.
     if self.faults.contains(where: { $0.action.kind == "clock jump" }) {
       settings.leaseReads = false
+    }
+  }
+
+  private mutating func randomizeStorage(_ random: inout SplitMix64) {
+    journal.maxRetainedLogBytes = Int(random.below(8)) * journal.segmentByteCount
+    if random.chance(1, in: 3) {
+      memory.byteCount =
+        random.chance(1, in: 2) ? 0 : Int(random.draw(from: 100_000...400_000))
+      memory.minValueSize = Int(random.draw(from: 1...24))
+      // Simulated values are short, so most of a file is overhead.
+      memory.spaceAmplification = Int(random.draw(from: 2...200))
+    }
+    journal.maxRecycledSegments = Int(random.below(6))
+    if random.chance(1, in: 3) { journal.reuseLimit = random.below(12) }
+    // Simulated requests are so small that by default every segment would be repacked and none
+    // recycled.
+    if random.chance(2, in: 3) { journal.repackDivisor = 1000 }
+    if random.chance(1, in: 2) {
+      memory.minHeadroom = Int(random.draw(from: 1000...100_000))
+    }
+    if random.chance(1, in: 2) {
+      journal.keyIndexThreshold = 0
+      journal.maxKeyIndexPercentage = 1000
+      if memory.byteCount == .max { memory.minValueSize = Int(random.draw(from: 1...24)) }
     }
   }
 

@@ -8,13 +8,13 @@ package import RoostCodec
 ///     seconds 60          # the duration of the generated plan
 ///     end 8500000000      # when faults stop, in nanoseconds (default: the full duration)
 ///     clients 2           # the number of clients to keep (default: all)
-///     without conditions  # settings to reset: conditions, clocks, limits, disks, or turns
+///     without conditions  # settings to reset: conditions, clocks, limits, disks, turns, lifecycle
 ///     faults 0 4 17       # the zero-based indexes of the faults to keep (default: all)
 ///     bug raft.voteTwice  # the bug to inject (default: none)
 package struct SimulationRecipe: Equatable, Sendable {
   /// A group of randomized settings that can be reset to their defaults.
   package enum SettingGroup: String, CaseIterable, Sendable {
-    case conditions, clocks, limits, disks, turns
+    case conditions, clocks, limits, disks, turns, lifecycle
   }
 
   package var seed: UInt64
@@ -75,7 +75,11 @@ package struct SimulationRecipe: Equatable, Sendable {
   private func spaceSeparated(_ tokens: [String]) -> String { tokens.joined(separator: " ") }
 
   package var plan: SimulationPlan {
-    var plan = SimulationPlan(seed: seed, duration: seconds * SimulationPlan.second)
+    var plan = SimulationPlan(
+      seed: seed,
+      duration: seconds * SimulationPlan.second,
+      includesLifecycle: !omittedSettings.contains(.lifecycle)
+    )
     if let faults {
       plan.faults = faults.filter { plan.faults.indices.contains($0) }.map { plan.faults[$0] }
     }
@@ -109,6 +113,7 @@ extension SimulationPlan {
       stateLimits = defaults.stateLimits
     case .disks: diskLatency = defaults.diskLatency
     case .turns: (turnDelay, turnBudget) = (defaults.turnDelay, nil)
+    case .lifecycle: lifecycle = defaults.lifecycle
     }
   }
 }

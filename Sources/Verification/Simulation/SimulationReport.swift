@@ -30,6 +30,25 @@ package struct SimulationReport: Equatable, Sendable {
   package init() {}
 
   package var passed: Bool { violations.isEmpty }
+
+  /// Adds the results of a restored cluster, whose run followed this one.
+  mutating func append(_ next: SimulationReport) {
+    violations += next.violations
+    fingerprint = fingerprint &* 31 &+ next.fingerprint
+    virtualTime = next.virtualTime
+    eventCount += next.eventCount
+    turnCount += next.turnCount
+    packetCount += next.packetCount
+    startCount += next.startCount
+    callCount += next.callCount
+    completedCount += next.completedCount
+    unknownOutcomeCount += next.unknownOutcomeCount
+    committedCount += next.committedCount
+    highestTerm = max(highestTerm, next.highestTerm)
+    undecidedKeys += next.undecidedKeys
+    faults.merge(next.faults, uniquingKeysWith: +)
+    marks.merge(next.marks, uniquingKeysWith: +)
+  }
 }
 
 extension SimulationReport: CustomStringConvertible {

@@ -9,6 +9,8 @@ import Testing
   private static let second: UInt64 = 1_000_000_000
 
   /// Runs the simulation for `seed` and expects no invariant violations.
+  ///
+  /// These seeds were found without the lifecycle scenarios, which would change their runs.
   @discardableResult
   private static func expectNoViolations(
     _ seed: UInt64,
@@ -16,7 +18,8 @@ import Testing
     at sourceLocation: SourceLocation = #_sourceLocation
   ) -> SimulationReport {
     let report = SimulatedCluster(
-      SimulationPlan(seed: seed, duration: seconds * second).shortened(settlingSeconds: 3),
+      SimulationPlan(seed: seed, duration: seconds * second, includesLifecycle: false)
+        .shortened(settlingSeconds: 3),
       frontends: allFrontends
     ).run()
     #expect(report.passed, "\(report)", sourceLocation: sourceLocation)

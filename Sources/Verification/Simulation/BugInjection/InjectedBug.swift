@@ -14,6 +14,7 @@ package enum InjectedBug: Equatable, Sendable {
   case journal(JournalBug)
   case driver(DriverBug)
   case client(ClientBug)
+  case lifecycle(LifecycleBug)
 
   /// All injectable bugs, each with a unique name.
   package static var catalog: [(name: String, bug: InjectedBug)] {
@@ -23,6 +24,7 @@ package enum InjectedBug: Equatable, Sendable {
       + JournalBug.allCases.map { ("journal." + $0.rawValue, .journal($0)) }
       + DriverBug.allCases.map { ("driver." + $0.rawValue, .driver($0)) }
       + ClientBug.allCases.map { ("client." + $0.rawValue, .client($0)) }
+      + LifecycleBug.allCases.map { ("lifecycle." + $0.rawValue, .lifecycle($0)) }
   }
 
   package init?(_ name: String) {

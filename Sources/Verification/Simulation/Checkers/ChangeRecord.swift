@@ -16,7 +16,12 @@ struct ChangeRecord {
   /// The indices into ``changes`` for each key.
   private var indicesByKey: [[UInt8]: [Int]] = [:]
 
-  init(observing state: ReplicatedState) {
+  /// Creates a record for a state that already contains `entries`.
+  init(observing state: ReplicatedState, containing entries: [KeyValue] = []) {
+    for entry in entries.sorted(by: { $0.modified < $1.modified }) {
+      indicesByKey[entry.key] = [changes.count]
+      changes.append(WatchEvent.Change(isRemoval: false, entry: entry))
+    }
     table = WatchTable(state: state)
     let request = WatchRequest(watch: 1, range: .all)
     _ = try? table.start(request, as: Self.id, by: .owner, on: state)

@@ -36,6 +36,12 @@ extension ClusterChecker {
       return Finding(kind: "acknowledged write lost", text: "\(call) is not in the log")
     }
     if execution.reply == bytes || isRejection && Self.isFailure(execution.reply) { return nil }
+    // An HTTP response doesn't include the details of a quota error.
+    if failure?.code == .storageQuotaExceeded,
+      (try? Failure(decodingAll: execution.reply))?.code == .storageQuotaExceeded
+    {
+      return nil
+    }
     // The acquire timed out in the queue, so it holds no lock.
     if failure?.code == .lockTimedOut, Self.isWaiting(execution.reply) { return nil }
     let committedReply = Self.describe(execution.reply)

@@ -49,13 +49,18 @@ struct ClusterChecker {
     let state: RegisterState
   }
 
-  /// The committed log, starting at index 1.
+  /// The index of the last entry in the state that the cluster was restored from, or 0.
+  private var baseIndex = LogIndex.zero
+  /// The keys and application counters that the cluster was restored with.
+  private(set) var initialRegisters: [[UInt8]: RegisterState] = [:]
+  /// The committed log, starting after `baseIndex`.
   private(set) var entries: [LogEntry] = []
   private(set) var executions: [RequestKey: Execution] = [:]
   private(set) var keys: [[UInt8]: [KeyVersion]] = [:]
   private(set) var oracle: ReplicatedState
   private(set) var locks = LockModel()
   private(set) var permissions = PermissionsModel()
+  private(set) var quotas = QuotaModel()
   /// The executions of lease renewals, which are idempotent and have no sequence numbers.
   private(set) var renewals: [Renewal: [Execution]] = [:]
   private var logChecker = LogChecker()
@@ -82,6 +87,18 @@ struct ClusterChecker {
     self.checksTime = checksTime
   }
 
+  /// The index of the last committed entry.
+  var commitIndex: LogIndex { LogIndex(baseIndex.rawValue + UInt64(entries.count)) }
+
+  /// The committed entry at `index`, or `nil` if this cluster hasn't committed one there.
+  subscript(index: LogIndex) -> LogEntry? {
+    index > baseIndex && index <= commitIndex ? entries[offset(of: index)] : nil
+  }
+
+  private func offset(of index: LogIndex) -> Int {
+    Int(index.rawValue) - Int(baseIndex.rawValue) - 1
+  }
+
   /// An invariant violation.
   struct Finding {
     let kind: String
@@ -95,7 +112,7 @@ struct ClusterChecker {
   /// `term` is the term of the entry that precedes them.
   mutating func willWrite(_ newEntries: [LogEntry], after term: Term?, at time: UInt64) -> String? {
     if checksTime {
-      for entry in newEntries where Int(entry.index.rawValue) > entries.count {
+      for entry in newEntries where entry.index > commitIndex {
         timeChecker.willWrite(entry.index, term: entry.term.rawValue, at: time)
       }
     }
@@ -104,7 +121,7 @@ struct ClusterChecker {
 
   /// Records that a node in `term` applied an entry, returning any violation.
   mutating func didApply(_ entry: LogEntry, in term: Term, at time: UInt64) -> Finding? {
-    let index = Int(entry.index.rawValue) - 1
+    let index = offset(of: entry.index)
     if index < entries.count {
       guard entries[index] != entry else { return nil }
       let text = """
@@ -114,7 +131,7 @@ struct ClusterChecker {
       return Finding(kind: "logs differ", text: text)
     }
     guard index == entries.count else {
-      return Finding(kind: "log gap", text: "entry \(entry.index) applied after \(entries.count)")
+      return Finding(kind: "log gap", text: "entry \(entry.index) applied after \(commitIndex)")
     }
     if let last = entries.last, entry.term < last.term || entry.time < last.time {
       let text = "entry \(entry.index) has a lower term or timestamp than the previous entry"
@@ -137,8 +154,8 @@ struct ClusterChecker {
 
   /// Returns a violation if a node's state hash at `index` differs from the oracle's.
   func checkStateHash(_ hash: UInt64, at index: LogIndex) -> String? {
-    guard index > .zero, hashes.count >= index.rawValue else { return nil }
-    let expected = hashes[Int(index.rawValue) - 1]
+    guard index > baseIndex, offset(of: index) < hashes.count else { return nil }
+    let expected = hashes[offset(of: index)]
     return hash == expected ? nil : "state hash at index \(index) is \(hash), expected \(expected)"
   }
 
@@ -168,7 +185,9 @@ struct ClusterChecker {
     if entry.kind == .level, let change = try? LevelChange(decodingAll: entry.payload) {
       oracle.applyLevelChange(change)
     }
+    let statusBefore = oracle.status
     oracle.apply(payload, at: entry.index, time: entry.time, into: &output)
+    quotas.beginEntry(byteCount: payload.count, before: statusBefore, after: oracle.status)
     hashes.append(oracle.stateHash)
     locks.beginEntry(grantingLater: waiterTokens)
     var offset = 0
@@ -251,13 +270,11 @@ struct ClusterChecker {
     else { return "failed to decode a request or its reply: \(bytes), \(reply)" }
     let requestKey = RequestKey(request.identity)
     if let problem = checkPermissions(request, decoded, of: credential, at: time) { return problem }
-    let problem = locks.observe(
-      request,
-      decoded,
-      at: entry.time,
-      isFirst: executions[requestKey] == nil
-    )
-    if let problem { return problem }
+    let isFirst = executions[requestKey] == nil
+    if let problem = locks.observe(request, decoded, at: entry.time, isFirst: isFirst) {
+      return problem
+    }
+    if isFirst, let problem = quotas.observe(request.command, decoded) { return problem }
     if let session = Self.idempotentSender(request.identity, of: request.command) {
       if case .renewLeases(let leases) = request.command {
         let renewal = Renewal(session: session, leases: leases)
@@ -433,5 +450,49 @@ struct ClusterChecker {
 
   func execution(of identity: RequestIdentity) -> Execution? {
     executions[RequestKey(identity)]
+  }
+}
+
+// MARK: Restores
+
+extension ClusterChecker {
+  /// Creates the checker for a cluster that was restored with the entries through `index`.
+  ///
+  /// `latest` is the old cluster's checker at the end of its run.
+  init(continuing restore: RestoreChecker, at index: LogIndex, after latest: ClusterChecker) {
+    self.init(restore.restored, checksTime: true)
+    let entries = restore.restoredEntries
+    baseIndex = index
+    logChecker = LogChecker(firstIndex: index.next)
+    record = ChangeRecord(observing: oracle, containing: entries)
+    locks = LockModel(restoring: restore, after: latest.locks)
+    permissions = restore.model.permissions
+    permissions.discardPastPeriods()
+    quotas = restore.model.quotas
+    for entry in entries { initialRegisters[entry.key] = Optional(entry).register }
+    for (counter, state) in oracle.counters.enumerated() {
+      initialRegisters[TallyMachine.key(in: Array("\(counter)".utf8))] = state
+    }
+  }
+
+  /// Returns an earlier copy of this checker after applying the log that ends at `position`.
+  ///
+  /// That log may end with entries that were never committed. The result is `nil` if no node wrote
+  /// such a log or if it violates an invariant.
+  func replay(from checkpoint: ClusterChecker, through position: LogPosition) -> ClusterChecker? {
+    var uncommitted: [LogEntry] = []
+    var last = position
+    while last.index > baseIndex, self[last.index]?.term != last.term {
+      guard let (entry, previous) = logChecker.entry(at: last), let previous else { return nil }
+      uncommitted.insert(entry, at: 0)
+      last = previous
+    }
+    guard last.index >= checkpoint.commitIndex else { return nil }
+    var model = checkpoint
+    for entry in entries[checkpoint.entries.count..<offset(of: last.index) + 1] + uncommitted {
+      model.entries.append(entry)
+      guard model.applyToOracle(entry, at: 0) == nil else { return nil }
+    }
+    return model
   }
 }

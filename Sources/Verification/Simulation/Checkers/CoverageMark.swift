@@ -103,6 +103,19 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case guestWatchRevoked = "watch canceled after its permission was revoked"
   case outcomeExecuted = "outcome: executed"
   case outcomeAborted = "outcome: aborted"
+  // Storage limits and operator procedures.
+  case quotaExceeded = "write rejected by a storage quota"
+  case featureLevelRaised = "feature level raised by a rolling upgrade"
+  case memberReplaced = "member replaced"
+  case backupInterrupted = "backup interrupted"
+  case backupRestored = "cluster restored from a backup"
+  case quorumRecovered = "cluster recovered from a survivor"
+  case uncommittedEntriesRecovered = "uncommitted entries recovered from a survivor"
+  case restoreInterrupted = "power lost during a restore"
+  case lockGrantedAfterRestore = "lock of the old cluster granted after a restore"
+  case healthReportVerified = "healthy cluster lost a voter as reported"
+  case degradedHealthReportVerified = "degraded cluster lost a voter as reported"
+  case healthReportDegraded = "cluster reported that it can't lose a voter"
 }
 
 /// The number of times each mark was hit.

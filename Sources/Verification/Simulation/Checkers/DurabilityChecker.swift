@@ -23,7 +23,7 @@ struct DurabilityChecker {
 
   /// The last durable hard state.
   private var hardState = HardState()
-  private var durableEnd = LogPosition.start
+  private(set) var durableEnd = LogPosition.start
   private var maxAckIndex = LogIndex.zero
   /// The most recently written hard state, which may not be durable yet.
   private var latestHardState = HardState()

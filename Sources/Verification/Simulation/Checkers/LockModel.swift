@@ -1,4 +1,5 @@
 import RoostBase
+import RoostStore
 import RoostWire
 
 /// A reference model of sessions, leases, locks, and fences that favors simplicity over speed.
@@ -68,6 +69,22 @@ struct LockModel {
   var coverage = CoverageCounts()
 
   init() {}
+
+  /// Creates the model of a restored cluster.
+  ///
+  /// `latest` is the old cluster's final model, which includes grants made after the backup.
+  init(restoring restore: RestoreChecker, after latest: LockModel) {
+    let old = restore.model.locks
+    let (oldTime, now) = (restore.model.oracle.time.rawValue, restore.restored.time.rawValue)
+    lastToken = max(old.lastToken, latest.lastToken)
+    sessions = old.sessions.mapValues { Expiry(ttl: $0.ttl, deadline: now) }
+    for (token, grant) in old.grants {
+      guard let session = old.sessions[grant.session] else { continue }
+      let remainingDelay = max(session.deadline + grant.lockDelay, oldTime) - oldTime
+      let delay = session.deadline > oldTime ? grant.lockDelay : remainingDelay
+      grants[token] = Grant(session: grant.session, targets: grant.targets, lockDelay: delay)
+    }
+  }
 
   /// Returns the session that holds `token`, or `nil` if its locks were released or revoked.
   func holder(of token: UInt64) -> UInt64? { grants[token]?.session }

@@ -38,6 +38,9 @@ struct PermissionsModel {
     setupCount < Self.setup.count ? .user(Self.setup[setupCount]) : nil
   }
 
+  /// Discards the rules that no longer apply, because a restored cluster never had them.
+  mutating func discardPastPeriods() { periods = Array(periods.suffix(1)) }
+
   /// Returns a command that gives the guest random rules, which may equal the current ones.
   static func randomRuleChange(_ random: inout SplitMix64) -> Command {
     let prefixes = ["", "k", "k1", "a", "e", "n0", "d"].map { Array($0.utf8) }
@@ -184,11 +187,14 @@ extension SimulatedCluster {
   /// Whether the workload can start because authentication is either set up or unused.
   var isAuthSetupComplete: Bool { !plan.hasUsers || checker.permissions.nextSetupStep == nil }
 
-  /// Returns the next user management call, or `nil` if none is due.
+  /// Returns the next call that manages users or settings, or `nil` if none is due.
   func operatorCall(_ client: SimulatedClient) -> CallKind? {
-    guard plan.hasUsers, client.index == 0 else { return nil }
-    if let command = checker.permissions.nextSetupStep { return .command(command) }
-    guard client.random.chance(1, in: 15) else { return nil }
+    guard client.index == 0 else { return nil }
+    if plan.hasUsers, let command = checker.permissions.nextSetupStep { return .command(command) }
+    if plan.lifecycle.changesSettings, !faults.isHealed, client.random.chance(1, in: 15) {
+      return .command(QuotaModel.randomSettingChange(&client.random))
+    }
+    guard plan.hasUsers, client.random.chance(1, in: 15) else { return nil }
     return .command(PermissionsModel.randomRuleChange(&client.random))
   }
 

@@ -33,7 +33,9 @@ extension SimulatedCluster {
     }
     report.committedCount = checker.entries.count
     let hash = process.withReplica { $0.appliedStateHash }
-    if let problem = checker.checkStateHash(hash, at: process.checkedIndex) {
+    if node.divergence == nil,
+      let problem = checker.checkStateHash(hash, at: process.checkedIndex)
+    {
       reportViolation("states differ", "node \(node.id): \(problem)")
     }
     checkClientAssumptions()
@@ -46,7 +48,7 @@ extension SimulatedCluster {
     guard clients.allSatisfy({ $0.calls.isEmpty }), !watches.contains(where: isLagging),
       textDrivers.allSatisfy({ !$0.isBusy })
     else { return false }
-    let committed = LogIndex(UInt64(checker.entries.count))
+    let committed = checker.commitIndex
     return nodes.allSatisfy { node in
       guard let process = node.process else { return false }
       return process.withReplica({ $0.applied == committed && $0.isDataPathIdle })
@@ -94,7 +96,7 @@ extension SimulatedCluster {
       return reportViolation(
         "not quiescent",
         "busy clients: \(busyClients); lagging watches: \(laggingWatches); "
-          + "applied entries: \(nodeProgress); commit index: \(checker.entries.count)"
+          + "applied entries: \(nodeProgress); commit index: \(checker.commitIndex)"
       )
     }
     for call in history[probes.lowerBound...] {
@@ -183,7 +185,7 @@ extension SimulatedCluster {
     }
     for key in calls.keys.sorted(by: { $0.lexicographicallyPrecedes($1) }) {
       guard let keyCalls = calls[key] else { continue }
-      switch RegisterChecker.check(keyCalls) {
+      switch RegisterChecker.check(keyCalls, from: checker.initialRegisters[key] ?? .absent) {
       case .linearizable: continue
       case .undecided: report.undecidedKeys += 1
       case .notLinearizable(let counterexample):

@@ -71,7 +71,9 @@ extension SimulatedCluster {
     case .append(let request) where request.entries.count >= 10: hit(.largeAppend)
     case .rejected(let rejection):
       hit(.appendRejected)
-      if rejection.hint.index.rawValue + 20 < checker.entries.count { hit(.laggingNodeCatchesUp) }
+      if rejection.hint.index.rawValue + 20 < checker.commitIndex.rawValue {
+        hit(.laggingNodeCatchesUp)
+      }
     case .readRequest: hit(.readIndexRequested)
     case .readRejected: hit(.readIndexRejected)
     case .snapshotChunk: hit(.snapshotSent)
@@ -88,6 +90,7 @@ extension SimulatedCluster {
       switch failure.code {
       case .conditionFailed: hit(.conditionFailed)
       case .sessionExpired: hit(.sessionExpired)
+      case .storageQuotaExceeded: hit(.quotaExceeded)
       case .fenced: hit(.staleTokenRejected)
       default: break
       }

@@ -24,7 +24,8 @@ extension SimulatedCluster {
 
   /// Starts connecting to the node with the given zero-based index.
   package func connect(_ client: any ExternalClient, to node: Int) -> ExternalConnection {
-    let end = SimulatedConnection.End(host: externalClientHost, generation: 0)
+    let generation = UInt64(clients.first?.generation ?? 0)
+    let end = SimulatedConnection.End(host: externalClientHost, generation: generation)
     let connection = open(from: end, to: node)
     connection.externalClient = client
     connection.upstream.isUnbounded = true

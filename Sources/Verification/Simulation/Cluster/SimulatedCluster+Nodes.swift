@@ -5,11 +5,10 @@ import RoostReplica
 import RoostServer
 import RoostStorage
 import RoostStore
+import RoostWire
 
 /// Node startup and termination.
 extension SimulatedCluster {
-  static let clusterID = ClusterID(77)
-
   /// Starts a node with its usual settings, unless it has restarted since `generation`.
   func start(_ node: SimulatedNode, after generation: UInt64) {
     guard node.process == nil, node.startCount == generation else { return }
@@ -31,11 +30,14 @@ extension SimulatedCluster {
     if node.disk.size == nil, plan.faults.contains(where: { $0.action.kind == "full disk" }) {
       node.disk.size = node.disk.capacity ?? 1 << 30
     }
-    let loader = StateLoader(machine: plan.machine, memoryLimits: plan.memory)
+    let loader = StateLoader(
+      machine: plan.machine(isUpgraded: node.isUpgraded),
+      memoryLimits: plan.memory
+    )
     do throws(JournalError) {
       let (journal, recovery, state) = try loader.openJournal(
         on: node.disk,
-        as: JournalIdentity(cluster: Self.clusterID, node: node.id),
+        as: JournalIdentity(cluster: clusterID, node: node.id),
         incarnation: incarnationForNewJournal(of: node),
         settings: InjectedBug.settings(plan.bug, plan.journal),
         wasMoved: plan.bug == .driver(.copyTreatedAsMove)
@@ -101,15 +103,18 @@ extension SimulatedCluster {
       id: node.id,
       settings: plan.settings,
       initialState: initialState,
-      state: state.map { InjectedBug.injected(plan.bug, in: $0) } ?? InjectedBug.initialState(plan),
+      state: startingState(of: node, loaded: state),
       random: node.random.split(),
       now: localTime,
       snapshotByteCount: plan.snapshotByteCount
     )
     replica.didStart(from: recovery)
     replica.memory = plan.memory
+    if !plan.lifecycle.memoryCapacities.isEmpty {
+      replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
+    }
     InjectedBug.inject(plan.bug, into: &replica)
-    if let reason = replica.setSupportedFeatures(plan.features) {
+    if let reason = replica.setSupportedFeatures(plan.features(isUpgraded: node.isUpgraded)) {
       reportViolation("outdated", "node \(node.id) can't start: \(reason)")
     }
     let process = NodeProcess(
@@ -143,6 +148,22 @@ extension SimulatedCluster {
     wake(node)
   }
 
+  /// Returns the loaded state, or an empty one, with any injected bug or divergence applied.
+  private func startingState(
+    of node: SimulatedNode,
+    loaded: consuming ReplicatedState?
+  ) -> ReplicatedState {
+    var emptyState = InjectedBug.initialState(plan)
+    emptyState.machine = plan.machine(isUpgraded: node.isUpgraded)
+    var state = loaded.map { InjectedBug.injected(plan.bug, in: $0) } ?? emptyState
+    if node.divergence == .pending {
+      // This changes the state hash without changing anything that the workload reads.
+      state.applyLevelChange(LevelChange(state.level, isHeld: true))
+      node.divergence = .injected
+    }
+    return state
+  }
+
   private func makeInitialState(from recovery: RecoveryResult) -> InitialState {
     var initialState = InitialState(recovery, bootstrapMembers: [])
     switch plan.bug {
@@ -164,7 +185,7 @@ extension SimulatedCluster {
   /// A node that bootstrapped alone has no peers to ask whether the cluster already exists. As the
   /// documentation requires, it doesn't bootstrap again after its disk is replaced.
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
-    var settings = ServerSettings(id: node.id, cluster: Self.clusterID) { text in
+    var settings = ServerSettings(id: node.id, cluster: clusterID) { text in
       UInt64(text).flatMap { $0 < 1000 ? text : nil }
     }
     settings.frontends = frontends

@@ -43,6 +43,7 @@ extension SimulatedCluster {
       .reconcileMembership,
       at: now + (plan.theme == .membership ? 60 : 500) * SimulationPlan.millisecond
     )
+    guard isReconcilingMembership else { return }
     for node in nodes {
       guard let process = node.process, now >= node.pausedUntil,
         process.withReplica({ $0.consensus.isLeader })
@@ -104,7 +105,7 @@ extension SimulatedCluster {
     let isMember = membership.contains(node.id, node.incarnation)
     let (last, applied) = process.withReplica { ($0.consensus.lastPosition, $0.applied) }
     guard isMember || targetRoles[impairedNode] == nil,
-      Int(applied.rawValue) >= checker.entries.count,
+      applied >= checker.commitIndex,
       !isMember || process.withReplica({ $0.corruptValueCount == 0 }),
       (last.term, last.index) >= (
         process.lastPositionBeforeCorruption.term, process.lastPositionBeforeCorruption.index

@@ -187,7 +187,7 @@ extension SimulatedCluster {
     case .request(let correlationID, let kind, let isConfirmed):
       if kind == .watch { connection.hasWatches = true }
       // A linearizable or lease read must reflect every entry that any node has applied so far.
-      let minIndex = isConfirmed ? LogIndex(UInt64(checker.entries.count)) : .zero
+      let minIndex = isConfirmed ? checker.commitIndex : .zero
       if kind != .status { connection.pendingResponses[correlationID] = minIndex }
     }
   }

@@ -10,7 +10,8 @@ import RoostRaft
 /// generator derived from the plan's seed, so the same plan always produces the same run.
 ///
 /// A run first executes the workload while injecting faults. It then heals all faults and checks
-/// that, within a time limit, all calls finish, all nodes converge, and new calls succeed.
+/// that, within a time limit, all calls finish, all nodes converge, and new calls succeed. In
+/// between, it performs the operator procedures of the plan's ``LifecyclePlan``.
 package final class SimulatedCluster {
   enum SimulationEvent {
     case turn(node: Int, generation: UInt64)
@@ -32,6 +33,9 @@ package final class SimulatedCluster {
 
   package let plan: SimulationPlan
   let frontends: [Frontend]
+  let clusterID: ClusterID
+  /// Whether the cluster was created from another cluster's data.
+  private let isRestored: Bool
   package private(set) var now: UInt64 = 0
   var queue = EventQueue<SimulationEvent>()
   var network: SimulatedNetwork
@@ -62,32 +66,54 @@ package final class SimulatedCluster {
   let protocolTraceHandler: ((String) -> Void)?
   /// The target role of each node, or `nil` if the node shouldn't be a member.
   var targetRoles: [TargetRole?] = []
+  /// Whether the operator moves the membership toward `targetRoles`.
+  var isReconcilingMembership = true
+  /// The random number generator for operator procedures.
+  var operatorRandom: SplitMix64
 
   /// The minimum duration of a turn in nanoseconds, which ensures that time advances.
   static let minTurnDuration: UInt64 = 2_000
 
-  package init(
+  package convenience init(
     _ plan: SimulationPlan,
     frontends: [Frontend],
     traceHandler: ((String) -> Void)? = nil,
     protocolTraceHandler: ((String) -> Void)? = nil
   ) {
+    self.init(plan, frontends: frontends, origin: nil, traceHandler, protocolTraceHandler)
+  }
+
+  /// Creates a cluster that starts from `origin`, or with empty disks if it is `nil`.
+  init(
+    _ plan: SimulationPlan,
+    frontends: [Frontend],
+    origin: ClusterOrigin?,
+    _ traceHandler: ((String) -> Void)?,
+    _ protocolTraceHandler: ((String) -> Void)? = nil
+  ) {
+    clusterID = origin?.id ?? ClusterID(77)
+    isRestored = origin != nil
+    let startTime = origin?.startTime ?? 0
+    now = startTime
+    operatorRandom = SplitMix64(seed: ~plan.seed ^ startTime)
     self.plan = plan
     self.frontends = frontends
     self.traceHandler = traceHandler
     self.protocolTraceHandler = protocolTraceHandler
-    var random = SplitMix64(seed: plan.seed ^ 0x5DEE_CE66_D1CE_4E5B)
+    var random = SplitMix64(seed: plan.seed ^ 0x5DEE_CE66_D1CE_4E5B ^ startTime)
     network = SimulatedNetwork(
       hostCount: plan.nodeCount + plan.clients.count + plan.httpClients.count,
       conditions: plan.conditions,
       random: random.split()
     )
     workloadSeed = random.split()
-    checker = ClusterChecker(
-      InjectedBug.initialState(plan),
-      checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
-    )
-    for index in 0..<plan.nodeCount { addNode(index, random.split()) }
+    checker =
+      origin?.checker
+      ?? ClusterChecker(
+        InjectedBug.initialState(plan),
+        checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
+      )
+    for index in 0..<plan.nodeCount { addNode(index, random.split(), origin) }
     for index in plan.clients.indices { nativeDriver.addClient(index, random.split()) }
     for client in plan.httpClients { addHTTPClient(client, random.split()) }
     for fault in plan.faults { queue.add(.fault(fault.action), at: fault.time) }
@@ -96,16 +122,18 @@ package final class SimulatedCluster {
     queue.add(.checkAvailability, at: SimulationPlan.second)
   }
 
-  private func addNode(_ index: Int, _ random: SplitMix64) {
+  private func addNode(_ index: Int, _ random: SplitMix64, _ origin: ClusterOrigin?) {
     var random = random
     let clock = VirtualClock(
       start: random.draw(from: 1_000_000_000...1_000_000_000_000),
       drift: plan.clockDrifts[index],
       globalTime: 0
     )
-    let disk = SimulatedDisk(random: random.split(), latency: plan.diskLatency)
+    let disk =
+      origin?.disks[index] ?? SimulatedDisk(random: random.split(), latency: plan.diskLatency)
     nodes.append(SimulatedNode(index: index, disk: disk, clock: clock, random: random))
-    queue.add(.start(node: index, generation: 0), at: random.below(200_000_000))
+    nodes[index].isUpgraded = origin?.isUpgraded ?? false
+    queue.add(.start(node: index, generation: 0), at: now + random.below(200_000_000))
   }
 
   private func addHTTPClient(_ plan: HTTPClientPlan, _ random: SplitMix64) {
@@ -129,20 +157,22 @@ package final class SimulatedCluster {
   package func run() -> SimulationReport {
     run(until: plan.duration)
     faults.heal()
-    let settlingDeadline = now + plan.settlingTime
-    run(until: settlingDeadline)
+    if !isRestored { run(for: plan.settlingTime) }
+    let restoreInput = performProcedures()
+    if isRestored || restoreInput != nil || !plan.lifecycle.procedures.isEmpty {
+      waitUntilStable()
+      run(for: min(plan.settlingTime, Self.reconnectTime))
+    }
     let probeStart = history.count
     hasSettled = true
-    run(until: settlingDeadline + plan.probeTime)
+    run(for: plan.probeTime)
     isWorkloadRunning = false
-    // With small message limits, a lagging node needs one message per entry to catch up.
-    let drainTimeout =
-      Self.drainTimeout + UInt64(checker.entries.count) * 10 * SimulationPlan.millisecond
-    let didDrain = run(until: now + drainTimeout) { self.isQuiescent }
+    let didDrain = run(until: now + catchUpTimeout) { self.isQuiescent }
     checkLiveness(isQuiescent: didDrain, probes: probeStart...)
     checkHistory()
     report.virtualTime = now
-    report.marks = allCoverage.countsByName
+    if let restoreInput, report.passed { restore(restoreInput) }
+    report.marks.merge(allCoverage.countsByName, uniquingKeysWith: +)
     return report
   }
 
@@ -155,6 +185,15 @@ package final class SimulatedCluster {
 
   /// The base timeout for calls and queues to drain at the end of a run, in nanoseconds.
   static let drainTimeout = 20 * SimulationPlan.second
+  /// The time that clients have to reconnect after the last procedure, in nanoseconds.
+  private static let reconnectTime = 2 * SimulationPlan.second
+
+  /// The timeout for all nodes to catch up, in nanoseconds.
+  ///
+  /// With small message limits, a lagging node needs one message per entry.
+  var catchUpTimeout: UInt64 {
+    Self.drainTimeout + UInt64(checker.entries.count) * 10 * SimulationPlan.millisecond
+  }
 
   /// Processes events until time `end`, until `isDone` returns `true`, or until a violation occurs.
   @discardableResult

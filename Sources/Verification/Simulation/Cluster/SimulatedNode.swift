@@ -8,6 +8,13 @@ import RoostStorage
 ///
 /// The host outlives the server processes that run on it.
 final class SimulatedNode {
+  /// The progress of a deliberate change to the node's state.
+  enum Divergence {
+    /// The state will be changed at the next start.
+    case pending
+    case injected
+  }
+
   let index: Int
   private(set) var disk: SimulatedDisk
   /// The incarnation of the node's current journal.
@@ -40,6 +47,10 @@ final class SimulatedNode {
   var backup: SimulatedDisk.Backup?
   /// The original data directory, set aside while a restored backup replaces it.
   var originalFiles: SimulatedDisk.MovedFiles?
+  /// Whether the node's next process runs the upgraded binary.
+  var isUpgraded = false
+  /// The deliberate divergence that hasn't been repaired yet, if any.
+  var divergence: Divergence?
 
   init(index: Int, disk: SimulatedDisk, clock: VirtualClock, random: SplitMix64) {
     self.index = index

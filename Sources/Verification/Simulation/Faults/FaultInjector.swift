@@ -31,7 +31,11 @@ final class FaultInjector {
   func impairedNodeDidRecover() { impairedNode = nil }
 
   func inject(_ action: FaultAction) {
-    guard !isHealed else { return }
+    if !isHealed { perform(action) }
+  }
+
+  /// Applies a fault even if the fault phase is over, in which case it never expires.
+  func perform(_ action: FaultAction) {
     cluster.report.faults[action.kind, default: 0] += 1
     cluster.trace("fault", "\(action)")
     switch action {

@@ -55,6 +55,8 @@ struct ParsedHTTPResponse {
     case (.command(.operation(.delete)), 200):
       return .deleted(DeleteReply(revision: revision, count: json["deleted"]?.unsigned ?? 0))
     case (.command, 412): return .failure(Failure(.conditionFailed, detail: revision.rawValue))
+    case (.command, _) where json["code"] == .string("\(ErrorCode.storageQuotaExceeded)"):
+      return .failure(Failure(.storageQuotaExceeded))
     default: return nil
     }
   }

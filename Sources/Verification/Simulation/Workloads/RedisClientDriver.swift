@@ -97,7 +97,11 @@ final class RedisClientDriver: TextClientDriver {
       // Errors are expected until the cluster has had time to recover from the faults, since it may
       // have no quorum. With small limits, the deduplication table can also fill up at any time.
       let isOverloaded = [ErrorCode.overloaded, .busy].contains { reply.hasSuffix($0.message) }
-      guard reply.hasPrefix("-"), !cluster.hasSettled || isOverloaded else {
+      // The quota model checks that such a rejection was justified.
+      let isOverQuota =
+        attempt.phase == .acquiring && reply.hasPrefix("-OOM")
+        && cluster.checker.quotas.rejectionCount > 0
+      guard reply.hasPrefix("-"), !cluster.hasSettled || isOverloaded || isOverQuota else {
         return cluster.reportViolation(
           "redis",
           "client \(client.index + 1) received unexpected reply \(reply)"

@@ -33,6 +33,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   var leaseReadPercentage: UInt64 = 25
   /// The maximum number of padding bytes in a value.
   package var maxPadding: UInt64 = 40
+  /// The internal thresholds, in bytes, that the sizes of some values are chosen around.
+  package var valueSizeThresholds: [Int] = []
 
   static let accountCount: UInt64 = 4
   static let lockCount: UInt64 = 2
@@ -79,7 +81,7 @@ package struct WorkloadPlan: Equatable, Sendable {
       remainingWeight -= weight
       return false
     }
-    let value = Self.value(uniqueID, padding: random.below(maxPadding + 1))
+    let value = randomValue(uniqueID, &random)
     switch kind {
     case 1: return .query(.serializable, .get(Get(key: key)))
     case 2: return .command(.operation(.put(Put(key: key, value: value))))
@@ -105,6 +107,18 @@ package struct WorkloadPlan: Equatable, Sendable {
         .get(Get(key: key))
       )
     }
+  }
+
+  private func randomValue(_ uniqueID: UInt64, _ random: inout SplitMix64) -> [UInt8] {
+    guard !valueSizeThresholds.isEmpty, random.chance(1, in: 6) else {
+      return Self.value(uniqueID, padding: random.below(maxPadding + 1))
+    }
+    let threshold = valueSizeThresholds[Int(random.below(UInt64(valueSizeThresholds.count)))]
+    // Some thresholds apply to the value itself, and others to the record or message around it.
+    let maxOverhead: UInt64 = random.chance(1, in: 2) ? 0 : 120
+    let size = threshold + 1 - Int(random.below(maxOverhead + 3))
+    let prefixLength = Self.value(uniqueID, padding: 0).count
+    return Self.value(uniqueID, padding: UInt64(max(0, size - prefixLength)))
   }
 
   private func conditionalPut(

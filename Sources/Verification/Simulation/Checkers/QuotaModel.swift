@@ -1,0 +1,90 @@
+import RoostBase
+import RoostWire
+
+/// A reference model of the storage quotas.
+///
+/// It doesn't repeat the store's accounting. Instead, it derives upper and lower bounds on usage
+/// from the number and size of the keys, and reports decisions that no usage in between justifies.
+struct QuotaModel {
+  /// The bounds on the bytes that the store may charge for a key or a lease, besides its content.
+  private static let overhead: ClosedRange<UInt64> = 16...256
+  /// The maximum number of keys and leases that one simulated command creates.
+  private static let maxItemsPerCommand: UInt64 = 3
+
+  private var settings: [ClusterSetting: UInt64] = [:]
+  private var upperBound: UInt64 = 0
+  /// The store's status after the current entry.
+  private var statusAfterEntry = StateStatus()
+  private var entryByteCount: UInt64 = 0
+  /// The number of commands that were rejected because of a quota.
+  private(set) var rejectionCount = 0
+
+  /// Starts an entry, given the store's status before and after it.
+  mutating func beginEntry(byteCount: Int, before: StateStatus, after: StateStatus) {
+    entryByteCount = UInt64(byteCount)
+    statusAfterEntry = after
+    // A key with a lease is stored twice, and allocations are rounded up.
+    let contentBytes = (before.keyBytes + entryByteCount) * 9 / 4
+    upperBound = contentBytes + (before.keys + before.leases) * Self.overhead.upperBound
+  }
+
+  /// Records the first execution of a command, returning any violation.
+  mutating func observe(_ command: Command, _ reply: Reply) -> String? {
+    upperBound += Self.maxItemsPerCommand * Self.overhead.upperBound
+    if case .configure(let setting, let value) = command, reply.code == nil {
+      settings[setting] = value
+    }
+    guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply) }
+    rejectionCount += 1
+    guard Self.mayGrowStore(command) else { return "\(command) was rejected because of a quota" }
+    guard upperBound < min(memoryQuota, diskQuota) else { return nil }
+    return """
+      a write was rejected with at most \(upperBound) bytes in use, but the quotas are \
+      \(memoryQuota) (memory) and \(diskQuota) (disk)
+      """
+  }
+
+  /// Returns a violation if a put created a key although usage had reached a quota.
+  private func checkAccepted(_ command: Command, _ reply: Reply) -> String? {
+    guard case .operation(.put) = command, case .written(let written) = reply, written.version == 1
+    else { return nil }
+    // Whatever the entry added is at most as large as the entry, whose requests take more bytes
+    // than the minimum overhead of the keys that they create.
+    let memoryUsage = statusAfterEntry.keys * Self.overhead.lowerBound
+    let diskUsage = statusAfterEntry.keyBytes
+    guard
+      memoryUsage - min(memoryUsage, entryByteCount) >= memoryQuota
+        || diskUsage - min(diskUsage, entryByteCount) >= diskQuota
+    else { return nil }
+    return """
+      a key was created with \(statusAfterEntry.keys) keys of \(statusAfterEntry.keyBytes) bytes \
+      stored, but the quotas are \(memoryQuota) (memory) and \(diskQuota) (disk)
+      """
+  }
+
+  private var memoryQuota: UInt64 { quota(.memoryQuota, or: .defaultMemoryQuota) }
+  private var diskQuota: UInt64 { quota(.diskQuota, or: .defaultDiskQuota) }
+
+  /// Returns the effective quota, or `UInt64.max` if there is none.
+  private func quota(_ setting: ClusterSetting, or fallback: ClusterSetting) -> UInt64 {
+    [setting, fallback].compactMap { settings[$0] }.first { $0 > 0 } ?? .max
+  }
+
+  private static func mayGrowStore(_ command: Command) -> Bool {
+    switch command {
+    case .operation(let operation):
+      operation.contains { $0 == CommandKind.put.rawValue || $0 == CommandKind.update.rawValue }
+    case .grantLease, .grantNamedLease, .bindPrefix, .machine: true
+    default: false
+    }
+  }
+
+  /// Returns a command that sets a random setting to a tight limit or resets it.
+  static func randomSettingChange(_ random: inout SplitMix64) -> Command {
+    let settings = ClusterSetting.configurable
+    let setting = settings[Int(random.below(UInt64(settings.count)))]
+    guard random.chance(2, in: 3) else { return .configure(setting, 0) }
+    let doublings = random.below(setting == .historyRetention ? 4 : 8)
+    return .configure(setting, random.draw(from: 500...1000) << doublings)
+  }
+}

@@ -1,0 +1,93 @@
+import RoostBase
+import RoostStore
+import RoostWire
+
+/// Compares a restored state with the model of the old cluster at the same log position.
+struct RestoreChecker {
+  let model: ClusterChecker
+  let restored: ReplicatedState
+
+  /// The restored keys, in key order.
+  var restoredEntries: [KeyValue] {
+    var entries: [KeyValue] = []
+    var start: [UInt8]? = []
+    while let key = start,
+      case .page(let page)? = restored.reply(to: .range(RangeQuery(KeyRange(from: key, to: nil))))
+    {
+      entries += page.entries
+      start = page.next
+    }
+    return entries
+  }
+
+  /// Returns the first difference from the model, or `nil` if there is none.
+  ///
+  /// `lastRevision` is the highest revision that the old cluster ever issued.
+  func check(lastRevision: Revision) -> String? {
+    guard restored.revision > lastRevision else {
+      return "revision \(restored.revision) is not above the old cluster's \(lastRevision)"
+    }
+    guard restored.status.sessions == 0 else {
+      return "\(restored.status.sessions) sessions survived the restore"
+    }
+    guard restored.level == model.oracle.level else {
+      return "feature level is \(restored.level), expected \(model.oracle.level)"
+    }
+    let users = Query.users(after: [], limit: .max)
+    guard restored.reply(to: users) == model.oracle.reply(to: users) else {
+      return "the users or the auth setting changed"
+    }
+    guard restored.counters == model.oracle.counters else {
+      return "application state is \(restored.counters), expected \(model.oracle.counters)"
+    }
+    return checkKeys()
+  }
+
+  private func checkKeys() -> String? {
+    var remaining = Dictionary(uniqueKeysWithValues: restoredEntries.map { ($0.key, $0) })
+    for expected in model.record.entries(in: .all, at: model.oracle.revision) {
+      guard let entry = remaining.removeValue(forKey: expected.key) else {
+        guard expected.lease == 0 else { continue }
+        return "key \(text(expected.key)) is missing"
+      }
+      guard entry == expected else {
+        return "key \(text(entry.key)) is \(entry), expected \(expected)"
+      }
+      guard model.locks.sessions[entry.lease] == nil else {
+        return "key \(text(entry.key)) outlived its session"
+      }
+    }
+    return remaining.keys.map(text).min().map { "key \($0) didn't exist in the old cluster" }
+  }
+}
+
+extension ReplicatedState {
+  /// Executes a query with full permissions.
+  func reply(to query: Query) -> Reply? {
+    let request = query.encoded()
+    var output: [UInt8] = []
+    read(request.span, by: .owner, into: &output)
+    return try? Reply(decodingAll: output)
+  }
+
+  /// The leases, including those of keys with a TTL.
+  var allLeases: [LeaseInfo] {
+    var leases: [LeaseInfo] = []
+    while case .inspection(.leases(let page))? = reply(
+      to: .leases(after: leases.last?.id ?? 0, limit: .max)
+    ), !page.isEmpty {
+      leases += page
+    }
+    return leases
+  }
+
+  /// The counters of ``TallyMachine``, which are all absent if the state has no machine.
+  var counters: [RegisterState] {
+    (0..<TallyMachine.counterCount).map { index in
+      guard
+        case .observed(let state)? = reply(to: .machine(Array("\(index)".utf8)))?.registerOutcome
+      else { return .absent }
+      return state
+    }
+  }
+}

@@ -1,0 +1,115 @@
+import RoostBase
+import RoostJournal
+import RoostRaft
+import RoostStore
+
+/// The storage limits of a run and the operator procedures that follow its fault phase.
+package struct LifecyclePlan: Equatable, Sendable {
+  /// A procedure that starts and ends with a stable cluster, while clients keep running.
+  package enum Procedure: Equatable, Sendable {
+    /// Restarts the nodes one at a time with a binary that supports a higher feature level.
+    case upgrade
+    /// Replaces a member's disk and adds the member back.
+    case replaceMember
+    /// Impairs a member, and kills each voter if the cluster reports that it can lose one.
+    case probeHealth(Impairment)
+  }
+
+  /// A condition that the health report must take into account.
+  package enum Impairment: CaseIterable, Sendable {
+    case healthy, fullDisk, stalledDisk, lostData, corruptLog, divergence, partition
+  }
+
+  /// The data from which a new cluster is created.
+  package enum RestoreSource: Sendable {
+    case backup, survivor
+  }
+
+  package var procedures: [Procedure] = []
+  /// The restores to perform, each from the cluster that the previous one created.
+  package var restores: [RestoreSource] = []
+  /// The largest memory quota that each node can support, or an empty array if it is unknown.
+  package var memoryCapacities: [UInt64] = []
+  /// Whether the first client changes the quotas and the history retention during the run.
+  package var changesSettings = false
+
+  package init() {}
+}
+
+extension SimulationPlan {
+  /// Chooses the value sizes, storage limits, procedures, and restores independently.
+  mutating func randomizeLifecycle(_ random: inout SplitMix64) {
+    var sizeRandom = random.split()
+    if sizeRandom.chance(1, in: 5) { useThresholdValueSizes() }
+    var limitRandom = random.split()
+    lifecycle.changesSettings = limitRandom.chance(1, in: 5)
+    if limitRandom.chance(1, in: 4) {
+      lifecycle.memoryCapacities = (0..<nodeCount).map { _ in
+        limitRandom.draw(from: 2000...4000) << limitRandom.below(10)
+      }
+    }
+    var restoreRandom = random.split()
+    for source in [LifecyclePlan.RestoreSource.backup, .survivor]
+    where restoreRandom.chance(1, in: 5) {
+      lifecycle.restores.append(source)
+    }
+    var procedureRandom = random.split()
+    let impairments = LifecyclePlan.Impairment.allCases
+    let candidates: [LifecyclePlan.Procedure] = [
+      .upgrade, .replaceMember,
+      .probeHealth(impairments[Int(procedureRandom.below(UInt64(impairments.count)))]),
+    ]
+    for procedure in candidates where procedureRandom.chance(1, in: 5) {
+      let position = procedureRandom.below(UInt64(lifecycle.procedures.count + 1))
+      lifecycle.procedures.insert(procedure, at: Int(position))
+    }
+  }
+
+  /// Makes clients write some values that are just below or just above an internal threshold.
+  private mutating func useThresholdValueSizes() {
+    // The allocator's size classes get coarser at 1 KiB, and records over 8 KiB get their own
+    // allocation.
+    let allocatorThresholds = [1024, 8192]
+    let thresholds =
+      allocatorThresholds + [
+        memory.minValueSize, MemoryLimits().minValueSize, StateLimits.smallReplyBytes,
+        journal.snapshotChunkByteCount, journal.groupByteLimit, settings.messageByteLimit,
+      ]
+    workload.valueSizeThresholds = thresholds.filter { $0 <= journal.payloadLimit / 20 + 8192 }
+    guard !hasLargeValues else { return }
+    // An entry must be large enough for all concurrent client requests.
+    journal.segmentByteCount = 131_072
+    journal.payloadLimit = 110_000
+    snapshotByteCount *= 4
+    stateLimits.historyRevisions = min(stateLimits.historyRevisions, 300)
+    stateLimits.historyAge = min(stateLimits.historyAge, 5 * Self.second)
+  }
+
+  /// Returns a short plan for a cluster that is restored from this one at time `start`.
+  ///
+  /// Nodes crash while the new cluster bootstraps.
+  func restored(
+    from source: LifecyclePlan.RestoreSource,
+    at start: UInt64,
+    _ random: inout SplitMix64
+  ) -> SimulationPlan {
+    var plan = self
+    plan.duration = start + 2 * Self.second
+    plan.probeTime = min(probeTime, Self.second)
+    plan.conditions = NetworkConditions()
+    plan.lifecycle.procedures = []
+    plan.lifecycle.restores.removeFirst()
+    // After a quorum recovery, the other nodes join with empty disks.
+    if source == .survivor { plan.bootstrapMemberCount = 0 }
+    plan.faults = (0..<random.below(4)).map { _ in
+      let node = Int(random.below(UInt64(nodeCount)))
+      let downtime = random.draw(from: 1...300) * Self.millisecond
+      let actions: [FaultAction] = [
+        .kill(node: node, downtime: downtime), .powerLoss(node: node, downtime: downtime),
+        .powerLossAtStart(node: node, operations: Int(random.below(12)), downtime: downtime),
+      ]
+      return Fault(time: start + random.below(Self.second), action: actions[Int(random.below(3))])
+    }.sorted { $0.time < $1.time }
+    return plan
+  }
+}

@@ -1,0 +1,93 @@
+import RoostSimulation
+import RoostStore
+import Testing
+
+/// Tests the simulated operator procedures and restores, and their checkers.
+@Suite struct LifecycleSimulationTests {
+  /// Returns a short plan without faults that has auth, eviction, and an application.
+  private static func makePlan(seed: UInt64 = 1, nodeCount: Int = 3) -> SimulationPlan {
+    var plan = SimulationPlan(faultFreeSeed: seed, nodeCount: nodeCount, duration: 1_500_000_000)
+    plan.settlingTime = 500_000_000
+    plan.probeTime = 500_000_000
+    for index in plan.clients.indices { plan.clients[index].thinkTime = 1_000_000...150_000_000 }
+    plan.hasUsers = true
+    plan.workload.applicationCalls = 12
+    plan.snapshotByteCount = 2000
+    plan.memory.byteCount = 0
+    plan.memory.minValueSize = 8
+    return plan
+  }
+
+  private static func expect(
+    _ mark: CoverageMark,
+    in plan: SimulationPlan,
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) {
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)", sourceLocation: sourceLocation)
+    #expect(report.marks[mark.rawValue] != nil, "\(mark)", sourceLocation: sourceLocation)
+  }
+
+  private static func violation(in plan: SimulationPlan, with bug: LifecycleBug) -> String? {
+    var plan = plan
+    plan.bug = .lifecycle(bug)
+    return SimulatedCluster(plan, frontends: allFrontends).run().violations.first?.kind
+  }
+
+  @Test func restoresBackupAfterUpgrade() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.upgrade]
+    plan.lifecycle.restores = [.backup]
+    Self.expect(.backupRestored, in: plan)
+  }
+
+  @Test func recoversQuorumAfterMemberReplacement() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.replaceMember]
+    plan.lifecycle.restores = [.survivor]
+    Self.expect(.quorumRecovered, in: plan)
+  }
+
+  @Test func healthyClusterSurvivesLossOfEachVoter() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.probeHealth(.healthy)]
+    Self.expect(.healthReportVerified, in: plan)
+  }
+
+  @Test(arguments: [LifecyclePlan.Impairment.lostData, .stalledDisk, .partition])
+  func impairedClusterReportsNoFaultTolerance(impairment: LifecyclePlan.Impairment) {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.probeHealth(impairment)]
+    Self.expect(.healthReportDegraded, in: plan)
+  }
+
+  @Test func detectsHealthReportThatIgnoresFaults() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.probeHealth(.stalledDisk)]
+    #expect(Self.violation(in: plan, with: .healthIgnoresFaults) == "health report")
+  }
+
+  @Test(arguments: [LifecyclePlan.RestoreSource.backup, .survivor])
+  func detectsRestoreThatDropsApplicationState(source: LifecyclePlan.RestoreSource) {
+    var plan = Self.makePlan()
+    plan.lifecycle.restores = [source]
+    #expect(Self.violation(in: plan, with: .restoreDropsMachine) == "restored state differs")
+  }
+
+  @Test func detectsRecoveryThatIgnoresLog() {
+    var plan = Self.makePlan()
+    plan.snapshotByteCount = 1 << 20
+    plan.lifecycle.restores = [.survivor]
+    #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
+  }
+
+  @Test func lifecycleChoicesLeaveOtherChoicesUnchanged() {
+    for seed in 1...40 as ClosedRange<UInt64> {
+      let plan = SimulationPlan(seed: seed)
+      let baseline = SimulationPlan(seed: seed, includesLifecycle: false)
+      #expect(plan.faults == baseline.faults)
+      #expect(plan.clients == baseline.clients)
+      #expect(baseline.lifecycle == LifecyclePlan())
+    }
+  }
+}
