@@ -1,0 +1,38 @@
+import RoostBase
+import RoostWire
+import Testing
+
+@testable import RoostSimulation
+
+/// Tests the quota model with decisions that it must accept and reject.
+@Suite struct QuotaModelTests {
+  private static let put = Command.operation(.put(Put(key: [1], value: [2])))
+  private static let rejection = Reply.failure(Failure(.storageQuotaExceeded))
+
+  /// Returns the violation for a reply in a store with 10,000 bytes of keys and values.
+  private static func violation(_ command: Command, _ reply: Reply, quota: UInt64) -> String? {
+    var status = StateStatus()
+    (status.keys, status.keyBytes) = (10, 10_000)
+    var model = QuotaModel()
+    _ = model.observe(.configure(.diskQuota, quota), .done)
+    model.beginEntry(byteCount: 50, before: status, after: status)
+    return model.observe(command, reply)
+  }
+
+  @Test func acceptsRejectionOnlyNearQuota() {
+    #expect(Self.violation(Self.put, Self.rejection, quota: 10_000) == nil)
+    #expect(Self.violation(Self.put, Self.rejection, quota: 100_000) != nil)
+    #expect(Self.violation(Self.put, Self.rejection, quota: 0) != nil)
+  }
+
+  @Test func detectsRejectedDelete() {
+    let delete = Command.operation(.delete(Delete(key: [1])))
+    #expect(Self.violation(delete, Self.rejection, quota: 1000) != nil)
+  }
+
+  @Test func detectsKeyCreatedOverQuota() {
+    let created = Reply.written(WriteReply(revision: Revision(9), version: 1))
+    #expect(Self.violation(Self.put, created, quota: 1000) != nil)
+    #expect(Self.violation(Self.put, created, quota: 10_000) == nil)
+  }
+}
