@@ -1,5 +1,6 @@
 import RoostSimulation
 import RoostStore
+import RoostWire
 import Testing
 
 /// Tests the simulated operator procedures and restores, and their checkers.
@@ -46,6 +47,19 @@ import Testing
     plan.lifecycle.procedures = [.replaceMember]
     plan.lifecycle.restores = [.survivor]
     Self.expect(.quorumRecovered, in: plan)
+  }
+
+  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
+  func writesResumeAfterDeletingFromFullStore(setting: ClusterSetting) {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.fillQuota(setting)]
+    Self.expect(.writesResumed, in: plan)
+  }
+
+  @Test func blackoutAfterFileDamageLosesNothing() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.damageFiles]
+    Self.expect(.fileRepaired, in: plan)
   }
 
   @Test func healthyClusterSurvivesLossOfEachVoter() {

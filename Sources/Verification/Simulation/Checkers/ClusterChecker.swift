@@ -461,7 +461,7 @@ extension ClusterChecker {
   /// `latest` is the old cluster's checker at the end of its run.
   init(continuing restore: RestoreChecker, at index: LogIndex, after latest: ClusterChecker) {
     self.init(restore.restored, checksTime: true)
-    let entries = restore.restoredEntries
+    let entries = oracle.allEntries
     baseIndex = index
     logChecker = LogChecker(firstIndex: index.next)
     record = ChangeRecord(observing: oracle, containing: entries)

@@ -105,6 +105,13 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case outcomeAborted = "outcome: aborted"
   // Storage limits and operator procedures.
   case quotaExceeded = "write rejected by a storage quota"
+  case quotaFilled = "store filled up to a quota"
+  case writesResumed = "writes resumed after deleting keys"
+  case fileRepaired = "damaged file repaired on a running node"
+  case blackoutAfterDamage = "all nodes restarted after file damage"
+  case snapshotFileLimitReached = "snapshot has the maximum number of files"
+  case promotedAfterSnapshot = "learner promoted after receiving a snapshot"
+  case leasesRestored = "leases restored"
   case featureLevelRaised = "feature level raised by a rolling upgrade"
   case memberReplaced = "member replaced"
   case backupInterrupted = "backup interrupted"

@@ -81,8 +81,17 @@ struct LockModel {
     for (token, grant) in old.grants {
       guard let session = old.sessions[grant.session] else { continue }
       let remainingDelay = max(session.deadline + grant.lockDelay, oldTime) - oldTime
-      let delay = session.deadline > oldTime ? grant.lockDelay : remainingDelay
+      // The holder may have renewed its session just before the old cluster stopped.
+      let delay = session.deadline > oldTime ? session.ttl + grant.lockDelay : remainingDelay
       grants[token] = Grant(session: grant.session, targets: grant.targets, lockDelay: delay)
+    }
+    for lease in restore.liveLeases {
+      let ttl = lease.ttl * 1_000_000
+      leases[lease.id] = Expiry(ttl: ttl, deadline: now + ttl)
+      coverage.hit(.leasesRestored)
+    }
+    for entry in restore.restored.allEntries where entry.lease != 0 {
+      leaseByKey[entry.key] = entry.lease
     }
   }
 

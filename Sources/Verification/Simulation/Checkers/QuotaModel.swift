@@ -31,8 +31,9 @@ struct QuotaModel {
   /// Records the first execution of a command, returning any violation.
   mutating func observe(_ command: Command, _ reply: Reply) -> String? {
     upperBound += Self.maxItemsPerCommand * Self.overhead.upperBound
-    if case .configure(let setting, let value) = command, reply.code == nil {
-      settings[setting] = value
+    if case .configure(let setting, let value) = command {
+      if reply.code == .unsupported { return "\(setting.name) can't be configured" }
+      if reply.code == nil { settings[setting] = value }
     }
     guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply) }
     rejectionCount += 1

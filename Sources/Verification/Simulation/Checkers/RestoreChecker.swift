@@ -7,19 +7,6 @@ struct RestoreChecker {
   let model: ClusterChecker
   let restored: ReplicatedState
 
-  /// The restored keys, in key order.
-  var restoredEntries: [KeyValue] {
-    var entries: [KeyValue] = []
-    var start: [UInt8]? = []
-    while let key = start,
-      case .page(let page)? = restored.reply(to: .range(RangeQuery(KeyRange(from: key, to: nil))))
-    {
-      entries += page.entries
-      start = page.next
-    }
-    return entries
-  }
-
   /// Returns the first difference from the model, or `nil` if there is none.
   ///
   /// `lastRevision` is the highest revision that the old cluster ever issued.
@@ -40,14 +27,31 @@ struct RestoreChecker {
     guard restored.counters == model.oracle.counters else {
       return "application state is \(restored.counters), expected \(model.oracle.counters)"
     }
-    return checkKeys()
+    return checkKeys() ?? checkLeases()
+  }
+
+  /// The old cluster's leases that hadn't expired or been revoked.
+  var liveLeases: [LeaseInfo] { model.oracle.allLeases.filter { $0.remaining > 0 } }
+
+  /// Returns a violation if a lease doesn't restart with its full TTL.
+  private func checkLeases() -> String? {
+    let restoredLeases = restored.allLeases
+    for expected in liveLeases {
+      guard let lease = restoredLeases.first(where: { $0.id == expected.id }) else {
+        return "lease \(expected.id) is missing"
+      }
+      guard lease.ttl != expected.ttl || lease.remaining != expected.ttl else { continue }
+      return "lease \(lease.id) has \(lease.remaining) ms left, expected \(expected.ttl) ms"
+    }
+    return nil
   }
 
   private func checkKeys() -> String? {
-    var remaining = Dictionary(uniqueKeysWithValues: restoredEntries.map { ($0.key, $0) })
+    let leases = Set(liveLeases.map(\.id))
+    var remaining = Dictionary(uniqueKeysWithValues: restored.allEntries.map { ($0.key, $0) })
     for expected in model.record.entries(in: .all, at: model.oracle.revision) {
       guard let entry = remaining.removeValue(forKey: expected.key) else {
-        guard expected.lease == 0 else { continue }
+        guard expected.lease == 0 || leases.contains(expected.lease) else { continue }
         return "key \(text(expected.key)) is missing"
       }
       guard entry == expected else {
@@ -68,6 +72,19 @@ extension ReplicatedState {
     var output: [UInt8] = []
     read(request.span, by: .owner, into: &output)
     return try? Reply(decodingAll: output)
+  }
+
+  /// The live keys, in key order.
+  var allEntries: [KeyValue] {
+    var entries: [KeyValue] = []
+    var start: [UInt8]? = []
+    while let key = start,
+      case .page(let page)? = reply(to: .range(RangeQuery(KeyRange(from: key, to: nil))))
+    {
+      entries += page.entries
+      start = page.next
+    }
+    return entries
   }
 
   /// The leases, including those of keys with a TTL.

@@ -292,6 +292,7 @@ extension SimulatedCluster {
       record("write", node, write.jsonFields)
       recordCoverage(write, of: node, process)
       check(write, of: node, process)
+      checkPromotions(in: write, of: process)
       if plan.bug == .driver(.reportBeforeSync) { didPersist(write.ticket, node, process) }
     case .save(let snapshot):
       trace("node \(node.id)", "saving snapshot at index \(snapshot.mark.index)")
@@ -299,6 +300,7 @@ extension SimulatedCluster {
         hit(.concurrentSnapshots)
       }
       process.isSavingSnapshot = true
+    case .load: process.hasRequestedLoad = true
     default: break
     }
     process.storage.perform(InjectedBug.apply(plan.bug, to: request))
@@ -334,6 +336,7 @@ extension SimulatedCluster {
     case .saved(_, let isSelfContained):
       process.isSavingSnapshot = false
       hit(isSelfContained ? .snapshotSaved : .incrementalSnapshot)
+      if !isSelfContained { checkSnapshotFileCount(of: node) }
     case .saveFailed:
       process.isSavingSnapshot = false
       hit(.snapshotFailed)

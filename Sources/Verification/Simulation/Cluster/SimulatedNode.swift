@@ -101,6 +101,8 @@ final class NodeProcess {
   var partialSnapshot: SnapshotDescriptor?
   /// Whether a snapshot is being saved.
   var isSavingSnapshot = false
+  /// Whether the process has started loading a snapshot that it received.
+  var hasRequestedLoad = false
   /// The state most recently written to the protocol trace.
   var lastTracedState = ""
   /// The highest applied index that the checker has verified.

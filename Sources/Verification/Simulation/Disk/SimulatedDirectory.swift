@@ -103,6 +103,12 @@ struct SimulatedDirectory: Equatable {
     files[try fileID(of: name)]?.corrupt(range, body)
   }
 
+  mutating func truncate(_ name: String, to byteCount: Int) throws(DiskError) {
+    let id = try fileID(of: name)
+    files[id]?.resize(to: byteCount)
+    files[id]?.sync()
+  }
+
   // MARK: Directory entries
 
   func fileID(of name: String) throws(DiskError) -> Int {

@@ -383,6 +383,11 @@ extension SimulatedDisk {
     try contents.corrupt(name, bit / 8..<bit / 8 + 1) { $0 ^ 1 << (bit % 8) }
   }
 
+  /// Discards the end of a file.
+  func truncate(_ name: String, to byteCount: Int) throws(DiskError) {
+    try contents.truncate(name, to: byteCount)
+  }
+
   /// Simulates media corruption by transforming each byte in `range`.
   package func corrupt(
     _ name: String,

@@ -2,6 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostStore
+package import RoostWire
 
 /// The storage limits of a run and the operator procedures that follow its fault phase.
 package struct LifecyclePlan: Equatable, Sendable {
@@ -13,6 +14,10 @@ package struct LifecyclePlan: Equatable, Sendable {
     case replaceMember
     /// Impairs a member, and kills each voter if the cluster reports that it can lose one.
     case probeHealth(Impairment)
+    /// Sets the memory or disk quota, fills the store, and deletes keys again.
+    case fillQuota(ClusterSetting)
+    /// Damages a file on every node, waits for the scrubber, and cuts power to all nodes.
+    case damageFiles
   }
 
   /// A condition that the health report must take into account.
@@ -58,8 +63,9 @@ extension SimulationPlan {
     let candidates: [LifecyclePlan.Procedure] = [
       .upgrade, .replaceMember,
       .probeHealth(impairments[Int(procedureRandom.below(UInt64(impairments.count)))]),
+      .fillQuota(procedureRandom.chance(1, in: 2) ? .memoryQuota : .diskQuota), .damageFiles,
     ]
-    for procedure in candidates where procedureRandom.chance(1, in: 5) {
+    for procedure in candidates where procedureRandom.chance(1, in: 6) {
       let position = procedureRandom.below(UInt64(lifecycle.procedures.count + 1))
       lifecycle.procedures.insert(procedure, at: Int(position))
     }

@@ -20,6 +20,8 @@ extension SimulatedCluster {
       case .upgrade: upgrade()
       case .replaceMember: replaceMember()
       case .probeHealth(let impairment): probeHealth(with: impairment)
+      case .fillQuota(let setting): fillQuota(setting)
+      case .damageFiles: damageFiles()
       }
     }
     guard let source = plan.lifecycle.restores.first, waitUntilStable() else { return nil }

@@ -223,7 +223,9 @@ extension SimulatedCluster {
     let incarnation = Incarnation(operatorRandom.next() | 1)
     let contact = Array(address(of: Int(identity.node.rawValue) - 1).utf8)
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
-    let journal = try loadSeed(from: input).journal(
+    let seed = try loadSeed(from: input)
+    checkMemory(of: seed)
+    let journal = seed.journal(
       of: identity,
       incarnation: incarnation,
       members: input.source == .survivor ? [soleMember] : []
@@ -243,6 +245,21 @@ extension SimulatedCluster {
       let inspection = try JournalInspection(of: input.disk)
       return try SurvivingMember(reading: inspection, machine: machine, until: end).seed()
     }
+  }
+
+  /// Checks that the loader kept no more evictable values in memory than the budget allows.
+  ///
+  /// `memoryByteCount` can't show this, because it grows in steps that exceed a simulated store.
+  private func checkMemory(of seed: ClusterSeed) {
+    guard plan.memory.byteCount < .max else { return }
+    let sizes = seed.state.allEntries.map(\.value.count)
+    let evictable = sizes.filter { $0 >= MemoryLimits().minValueSize }.reduce(0, +)
+    let resident = evictable - Int(seed.state.evictedByteCount)
+    guard resident > plan.memory.byteCount, report.passed else { return }
+    reportViolation(
+      "memory limit exceeded",
+      "a restore loaded \(resident) bytes of values with a budget of \(plan.memory.byteCount)"
+    )
   }
 
   /// Compares a restored data directory with the model, and returns the new cluster's checker.
