@@ -267,7 +267,8 @@ extension RecoveryFinding {
       "\(corruption), so the log ends at entry \(lastIndex)"
     case .incompleteLog(let last, let previousEnd):
       "the log ends at entry \(last) but once reached entry \(previousEnd.index)"
-    case .corruptSnapshot(let corruption): "corrupt snapshot \(corruption)"
+    case .corruptSnapshot(let corruption), .corruptValues(let corruption):
+      "corrupt snapshot \(corruption)"
     case .missingTail, .tornTail, .harmlessCorruption: description
     }
   }
