@@ -1,3 +1,4 @@
+import RoostJournal
 import RoostSimulation
 import RoostStore
 import RoostWire
@@ -93,6 +94,28 @@ import Testing
     plan.snapshotByteCount = 1 << 20
     plan.lifecycle.restores = [.survivor]
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
+  }
+
+  @Test func detectsMissingScrubber() {
+    // Try several seeds, because later snapshots often make the damaged files obsolete.
+    let isDetected = (2...9 as ClosedRange<UInt64>).contains { seed in
+      var plan = Self.makePlan(seed: seed)
+      plan.memory = MemoryLimits()
+      plan.snapshotByteCount = 1 << 20
+      plan.lifecycle.procedures = [.damageFiles]
+      return Self.violation(in: plan, with: .filesNotScrubbed) != nil
+    }
+    #expect(isDetected)
+  }
+
+  @Test func detectsUnboundedSnapshotFiles() {
+    var plan = Self.makePlan()
+    plan.duration *= 3
+    plan.snapshotByteCount = 500
+    plan.journal.maxSnapshotFiles = 2
+    plan.memory.spaceAmplification = 1000
+    Self.expect(.snapshotFileLimitReached, in: plan)
+    #expect(Self.violation(in: plan, with: .snapshotFilesUnbounded) == "too many files")
   }
 
   @Test func lifecycleChoicesLeaveOtherChoicesUnchanged() {

@@ -2,12 +2,16 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Bugs in restores and in the health report.
+/// Bugs in restores, file maintenance, and the health report.
 package enum LifecycleBug: String, CaseIterable, Sendable {
   /// Discards the application's state during a restore or a quorum recovery.
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
+  /// Never verifies files in the background.
+  case filesNotScrubbed
+  /// Lets a snapshot depend on any number of earlier snapshots.
+  case snapshotFilesUnbounded
   /// Counts every member that responds as healthy.
   case healthIgnoresFaults
 }

@@ -94,6 +94,7 @@ extension SimulatedCluster {
       run(for: 5 * maxElectionTimeout)
     case .lostData: faults.perform(.diskLoss(node: node.index, downtime: downtime))
     case .corruptLog:
+      node.wasDamagedByProcedure = true
       faults.perform(.bitRot(node: node.index, seed: operatorRandom.next(), downtime: downtime))
     case .partition: network.partition([node.index], from: Array(nodes.indices), by: 1)
     case .divergence:

@@ -12,7 +12,7 @@ extension SimulatedCluster {
       default: false
       }
     }
-    guard !mayBeDamaged else { return }
+    guard !mayBeDamaged, !node.wasDamagedByProcedure else { return }
     reportViolation("false damage report", "node \(node.id): \(damage)")
   }
 }

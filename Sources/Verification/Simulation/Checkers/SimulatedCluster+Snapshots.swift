@@ -5,8 +5,6 @@ import RoostReplica
 
 /// Checks of the files that a snapshot depends on and of promotions that depend on a snapshot.
 extension SimulatedCluster {
-  private static let maxSnapshotFiles = 16
-
   /// Checks the number of files in the node's newest snapshot.
   func checkSnapshotFileCount(of node: SimulatedNode) {
     let names = (try? node.disk.list()) ?? []
@@ -16,8 +14,8 @@ extension SimulatedCluster {
     var reader = SnapshotFileReader(name, on: node.disk, of: clusterID)
     _ = try? reader.nextChunk()
     let fileCount = 1 + (reader.header?.baseSnapshots.count ?? 0)
-    if fileCount == Self.maxSnapshotFiles { hit(.snapshotFileLimitReached) }
-    guard fileCount > Self.maxSnapshotFiles else { return }
+    if fileCount == plan.journal.maxSnapshotFiles { hit(.snapshotFileLimitReached) }
+    guard fileCount > plan.journal.maxSnapshotFiles else { return }
     reportViolation("too many files", "\(name) on node \(node.id) consists of \(fileCount) files")
   }
 

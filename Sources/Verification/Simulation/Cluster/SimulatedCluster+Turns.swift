@@ -300,6 +300,7 @@ extension SimulatedCluster {
         hit(.concurrentSnapshots)
       }
       process.isSavingSnapshot = true
+    case .scrub where plan.bug == .lifecycle(.filesNotScrubbed): return
     case .load: process.hasRequestedLoad = true
     default: break
     }

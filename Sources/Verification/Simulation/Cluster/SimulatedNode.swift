@@ -49,6 +49,8 @@ final class SimulatedNode {
   var originalFiles: SimulatedDisk.MovedFiles?
   /// Whether the node's next process runs the upgraded binary.
   var isUpgraded = false
+  /// Whether an operator procedure has damaged any of the node's files.
+  var wasDamagedByProcedure = false
   /// The deliberate divergence that hasn't been repaired yet, if any.
   var divergence: Divergence?
 

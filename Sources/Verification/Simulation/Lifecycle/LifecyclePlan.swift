@@ -53,6 +53,9 @@ extension SimulationPlan {
         limitRandom.draw(from: 2000...4000) << limitRandom.below(10)
       }
     }
+    if limitRandom.chance(1, in: 2) {
+      journal.maxSnapshotFiles = Int(limitRandom.draw(from: 2...4))
+    }
     var restoreRandom = random.split()
     for source in [LifecyclePlan.RestoreSource.backup, .survivor]
     where restoreRandom.chance(1, in: 5) {

@@ -67,6 +67,7 @@ extension SimulatedCluster {
     case .truncation: try? node.disk.truncate(name, to: offset)
     case .removal: try? node.disk.tamper(.remove(name))
     }
+    node.wasDamagedByProcedure = true
     report.faults["file damage", default: 0] += 1
     trace("node \(node.id)", "\(damage) of \(name) at offset \(offset)")
     return true

@@ -224,7 +224,7 @@ extension SimulatedCluster {
     let contact = Array(address(of: Int(identity.node.rawValue) - 1).utf8)
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
     let seed = try loadSeed(from: input)
-    checkMemory(of: seed)
+    checkMemory(of: seed, from: input.source)
     let journal = seed.journal(
       of: identity,
       incarnation: incarnation,
@@ -236,26 +236,38 @@ extension SimulatedCluster {
   private func loadSeed(from input: RestoreInput) throws -> ClusterSeed {
     var machine = plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
     if plan.bug == .lifecycle(.restoreDropsMachine) { machine = DiscardingMachine() }
+    var options = RestoreOptions(scratch: input.source == .survivor ? input.disk : nil)
+    options.memoryLimits = plan.memory
     switch input.source {
     case .backup:
       let file = SimulatedBackupFile(disk: input.disk)
-      return try BackupContent(of: SimulatedBackupFile.name, in: file, machine: machine).seed()
+      let name = SimulatedBackupFile.name
+      var content = try BackupContent(of: name, in: file, machine: machine, options: options)
+      return try content.takeSeed()
     case .survivor:
       let end = plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil
       let inspection = try JournalInspection(of: input.disk)
-      return try SurvivingMember(reading: inspection, machine: machine, until: end).seed()
+      var survivor = try SurvivingMember(
+        reading: inspection,
+        machine: machine,
+        until: end,
+        options: options
+      )
+      return try survivor.takeSeed()
     }
   }
 
   /// Checks that the loader kept no more evictable values in memory than the budget allows.
   ///
   /// `memoryByteCount` can't show this, because it grows in steps that exceed a simulated store.
-  private func checkMemory(of seed: ClusterSeed) {
+  private func checkMemory(of seed: ClusterSeed, from source: LifecyclePlan.RestoreSource) {
     guard plan.memory.byteCount < .max else { return }
     let sizes = seed.state.allEntries.map(\.value.count)
     let evictable = sizes.filter { $0 >= MemoryLimits().minValueSize }.reduce(0, +)
     let resident = evictable - Int(seed.state.evictedByteCount)
-    guard resident > plan.memory.byteCount, report.passed else { return }
+    // Values that are replayed from a log are evicted in batches.
+    let headroom = source == .survivor ? plan.memory.minHeadroom : 0
+    guard resident > plan.memory.byteCount + headroom, report.passed else { return }
     reportViolation(
       "memory limit exceeded",
       "a restore loaded \(resident) bytes of values with a budget of \(plan.memory.byteCount)"
