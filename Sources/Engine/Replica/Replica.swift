@@ -201,7 +201,7 @@ package struct Replica: Sendable {
     report.capacity = capacity
     report.isOutOfMemory = memoryPressure == .exhausted
     report.isLoadingSnapshot = applier.isRecoveringFromSnapshot || raftEffects.snapshotToLoad != nil
-    consensus.updateReport(report, into: &raftEffects)
+    consensus.updateReport(applyInjectedBug(to: report), into: &raftEffects)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     expireForwards(now: now, into: &effects)
     checkDiskSpace(now: now, into: &effects)

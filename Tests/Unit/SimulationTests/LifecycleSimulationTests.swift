@@ -1,4 +1,5 @@
 import RoostJournal
+import RoostReplica
 import RoostSimulation
 import RoostStore
 import RoostWire
@@ -31,8 +32,12 @@ import Testing
   }
 
   private static func violation(in plan: SimulationPlan, with bug: LifecycleBug) -> String? {
+    violation(in: plan, injecting: .lifecycle(bug))
+  }
+
+  private static func violation(in plan: SimulationPlan, injecting bug: InjectedBug) -> String? {
     var plan = plan
-    plan.bug = .lifecycle(bug)
+    plan.bug = bug
     return SimulatedCluster(plan, frontends: allFrontends).run().violations.first?.kind
   }
 
@@ -95,6 +100,41 @@ import Testing
     plan.lifecycle.restores = [.survivor]
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
   }
+
+  @Test func detectsRecoveryThatIgnoresMemoryLimit() {
+    var plan = Self.makePlan()
+    plan.snapshotByteCount = 1 << 20
+    plan.memory.minHeadroom = 100
+    plan.lifecycle.restores = [.survivor]
+    #expect(Self.violation(in: plan, with: .restoreIgnoresMemoryLimit) == "memory limit exceeded")
+  }
+
+  #if INJECTED_BUGS
+  @Test(arguments: [StateBug.restoreDropsLeases, .restoreFreesLocks])
+  func detectsRestoreThatEndsLeasesOrLocksEarly(bug: StateBug) {
+    var plan = Self.makePlan()
+    plan.lifecycle.restores = [.backup]
+    #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
+  }
+
+  @Test(arguments: [StateBug.quotaIgnored, .deleteRejectedAtQuota])
+  func detectsWrongQuotaDecision(bug: StateBug) {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.fillQuota(.memoryQuota)]
+    #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
+  }
+
+  @Test func detectsPromotionBeforeSnapshotIsLoaded() {
+    let isDetected = (1...4 as ClosedRange<UInt64>).contains { seed in
+      var plan = Self.makePlan(seed: seed)
+      plan.diskLatency.background = 20_000_000...60_000_000
+      plan.lifecycle.procedures = [.replaceMember]
+      return Self.violation(in: plan, injecting: .replica(.promotedBeforeLoading))
+        == "early promotion"
+    }
+    #expect(isDetected)
+  }
+  #endif
 
   @Test func detectsMissingScrubber() {
     // Try several seeds, because later snapshots often make the damaged files obsolete.

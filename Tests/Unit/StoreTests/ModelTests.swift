@@ -55,8 +55,14 @@ import Testing
 
   #if INJECTED_BUGS
   /// The model comparison must detect each injected bug within 20 seeds.
+  ///
+  /// The model has no quotas or restores, so `LifecycleSimulationTests` covers those bugs.
   // Invariants: S1.
-  @Test(arguments: StateBug.allCases)
+  @Test(
+    arguments: StateBug.allCases.filter {
+      ![.quotaIgnored, .deleteRejectedAtQuota, .restoreDropsLeases, .restoreFreesLocks].contains($0)
+    }
+  )
   func detectsInjectedBug(bug: StateBug) throws {
     let state = ReplicatedState(limits: Self.limits)
     let isDetected = try (UInt64(1)...20).contains { seed in

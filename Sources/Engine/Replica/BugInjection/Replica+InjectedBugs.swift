@@ -28,6 +28,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case readIndexReused
   /// Serves reads without checking permissions.
   case readPermissionsIgnored
+  /// Reports being ready for promotion while a snapshot is still loading.
+  case promotedBeforeLoading
 }
 
 #if INJECTED_BUGS
@@ -106,6 +108,12 @@ extension Replica {
   func applyInjectedBug(to bound: ReadBound) -> ReadBound {
     injectedBug == .minRevisionIgnored ? ReadBound(revision: .zero, age: bound.age) : bound
   }
+
+  func applyInjectedBug(to report: PeerReport) -> PeerReport {
+    var report = report
+    if injectedBug == .promotedBeforeLoading { report.isLoadingSnapshot = false }
+    return report
+  }
 }
 
 #else
@@ -119,6 +127,9 @@ extension Replica {
 
   @inline(__always)
   func applyInjectedBug(to bound: ReadBound) -> ReadBound { bound }
+
+  @inline(__always)
+  func applyInjectedBug(to report: PeerReport) -> PeerReport { report }
 }
 
 #endif

@@ -44,6 +44,14 @@ package enum StateBug: String, CaseIterable, Sendable {
   case tokenReused
   /// Cluster time runs fast, so sessions expire and lose their locks too early.
   case clusterClockFast
+  /// Writes succeed although the store is at its quota.
+  case quotaIgnored
+  /// Deletes are rejected while the store is at its quota.
+  case deleteRejectedAtQuota
+  /// A restore drops all leases and keys with a TTL.
+  case restoreDropsLeases
+  /// A restore makes held locks available without waiting for their holders' TTL.
+  case restoreFreesLocks
 }
 
 #if INJECTED_BUGS
@@ -88,6 +96,14 @@ extension ReplicatedState {
     }
   }
 
+  mutating func applyInjectedBugBeforeRestore() {
+    if injectedBug == .restoreFreesLocks { forEachSession { $0.isTerminating = true } }
+    guard injectedBug == .restoreDropsLeases else { return }
+    for slot in 0..<UInt32(leases.slots.slotCount) {
+      _ = leases.update(slot) { $0.isTerminating = true }
+    }
+  }
+
   private mutating func forEachSession(_ body: (inout Session) -> Void) {
     var next = sessions.firstUsed(from: 0)
     while let slot = next {
@@ -121,6 +137,14 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
+    var suspendedSettings: ClusterSettings?
+    defer { settings = suspendedSettings ?? settings }
+    if case .operation = command {
+      if injectedBug == .deleteRejectedAtQuota { try requireStorageSpace() }
+      if injectedBug == .quotaIgnored {
+        (suspendedSettings, settings) = (settings, ClusterSettings())
+      }
+    }
     do throws(Failure) {
       try execute(
         applyInjectedBug(to: command),
@@ -282,6 +306,9 @@ extension ReplicatedState {
 
   @inline(__always)
   func applyInjectedBugAfterEntry(into output: inout AppliedOutput) {}
+
+  @inline(__always)
+  func applyInjectedBugBeforeRestore() {}
 
   @inline(__always)
   mutating func executeWithBugInjection(

@@ -47,6 +47,7 @@ extension ReplicatedState {
   @discardableResult
   package mutating func beginNewEpoch() -> RestoreSummary {
     precondition(canBeRestored, "cannot restore: maximum epoch reached")
+    applyInjectedBugBeforeRestore()
     var summary = RestoreSummary()
     let revision = keyspace.revision.addingSaturating(Self.revisionJump)
     removeOrphanedKeys(&summary)

@@ -8,6 +8,8 @@ package enum LifecycleBug: String, CaseIterable, Sendable {
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
+  /// Keeps all values in memory while replaying a survivor's log.
+  case restoreIgnoresMemoryLimit
   /// Never verifies files in the background.
   case filesNotScrubbed
   /// Lets a snapshot depend on any number of earlier snapshots.

@@ -237,13 +237,15 @@ extension SimulatedCluster {
     var machine = plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
     if plan.bug == .lifecycle(.restoreDropsMachine) { machine = DiscardingMachine() }
     var options = RestoreOptions(scratch: input.source == .survivor ? input.disk : nil)
-    options.memoryLimits = plan.memory
+    if plan.bug != .lifecycle(.restoreIgnoresMemoryLimit) { options.memoryLimits = plan.memory }
     switch input.source {
     case .backup:
       let file = SimulatedBackupFile(disk: input.disk)
       let name = SimulatedBackupFile.name
       var content = try BackupContent(of: name, in: file, machine: machine, options: options)
-      return try content.takeSeed()
+      guard case .state? = plan.bug else { return try content.takeSeed() }
+      let state = InjectedBug.injected(plan.bug, in: content.state)
+      return try ClusterSeed(state, at: content.header.metadata.position)
     case .survivor:
       let end = plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil
       let inspection = try JournalInspection(of: input.disk)
