@@ -53,6 +53,7 @@ final class LogReplayer {
     if entry.index.rawValue > last.index.rawValue + 1 {
       guard options.salvages else { return false }
       isIncomplete = true
+      state.assumeRenewals(at: min(entry.time, endTime ?? entry.time))
     }
     hasReachedEndTime = entry.time > endTime ?? entry.time
     guard !hasReachedEndTime else { return false }

@@ -336,7 +336,7 @@ extension Storage {
       rewrittenSnapshots.insert(snapshot.mark.index.rawValue)
     }
     rewrittenSnapshots.formIntersection(usedSnapshots)
-    let baseSnapshots = snapshot.isSelfContained ? [] : chooseBaseSnapshots(for: snapshot.state)
+    let baseSnapshots = snapshot.isSelfContained ? [] : chooseBaseSnapshots(for: snapshot)
     hasCopiedValues = baseSnapshots.count < usedSnapshots.count
     let header = SnapshotFileHeader(
       metadata: snapshot.mark,
@@ -366,17 +366,27 @@ extension Storage {
     journal.saveSnapshot(header, from: source, estimatedByteCount: estimate + estimate / 8)
   }
 
-  /// Returns the files whose values an incremental snapshot of `state` refers to.
-  private func chooseBaseSnapshots(for state: ReplicatedState) -> [SnapshotFileReference] {
+  /// Returns the files whose values an incremental snapshot refers to.
+  private func chooseBaseSnapshots(for snapshot: SnapshotToSave) -> [SnapshotFileReference] {
+    let state = snapshot.state
     let usableSnapshots = state.snapshotsInUse.subtracting(rewrittenSnapshots)
     let candidates = journal.availableBaseSnapshots.filter {
       usableSnapshots.contains($0.index.rawValue)
     }
+    // Copying an unreadable value would fail the save.
+    let pinned = snapshot.hasUnreadableValues ? journal.damagedSnapshots : []
     var byteCounts: [LogIndex: UInt64] = [:]
-    for base in candidates { byteCounts[base.index] = state.evictedByteCount(in: base.index) }
-    let limit = journal.settings.maxSnapshotFiles - 1
-    let retained = SnapshotMergePolicy.retainedBases(of: byteCounts, limit: limit)
-    return candidates.filter { retained.contains($0.index) }
+    for base in candidates where !pinned.contains(base.index) {
+      byteCounts[base.index] = state.evictedByteCount(in: base.index)
+    }
+    let residentByteCount = state.estimatedSnapshotByteCount - Int(state.evictedByteCount)
+    let freeByteCount = journal.availableByteCount - max(residentByteCount, 0)
+    let retained = SnapshotMergePolicy.retainedBases(
+      of: byteCounts,
+      limit: journal.settings.maxSnapshotFiles - 1 - (candidates.count - byteCounts.count),
+      maxMergedByteCount: journal.diskByteCount == nil ? .max : UInt64(clamping: freeByteCount / 2)
+    )
+    return candidates.filter { retained.contains($0.index) || pinned.contains($0.index) }
   }
 
   /// Starts or resumes a scan for the values in a snapshot.

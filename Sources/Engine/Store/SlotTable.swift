@@ -78,11 +78,15 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Whether a batch of up to 64 elements can be inserted, with a margin for retired slots.
   var hasCapacityForBatch: Bool { count < Self.slotLimit - 65_536 }
 
-  /// Returns whether `id` is, was, or is about to be the ID of an element in this epoch.
+  /// Returns whether `id` is, was, or is about to be the ID of an element.
+  ///
+  /// A restored element keeps its ID, so this includes the IDs of earlier epochs.
   func hasGenerated(_ id: UInt64) -> Bool {
-    let slot = id >> 1 & 0xFF_FFFF
-    guard slot < slots.count, id & 1 == kind, id >= epoch << 56 | 1 << 25 else { return false }
-    return id <= self.id(ofSlot: UInt32(slot))
+    let (slot, idInEpoch) = (id >> 1 & 0xFF_FFFF, id & (1 << 56 - 1))
+    guard slot < slots.count, id & 1 == kind, id >> 56 <= epoch, idInEpoch >= 1 << 25 else {
+      return false
+    }
+    return idInEpoch <= self.id(ofSlot: UInt32(slot)) & (1 << 56 - 1)
   }
 
   /// Returns the slot for `id`, or `nil` if the element doesn't exist.

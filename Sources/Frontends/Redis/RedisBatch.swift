@@ -23,6 +23,7 @@ struct RedisBatch: Sendable {
     let operations: [Operation]
     /// The user whose scripts the commit deletes, if it is a SCRIPT FLUSH.
     let flushedUser: RedisUser?
+    let storesCursor: Bool
     let outcome: Outcome
   }
 
@@ -49,6 +50,7 @@ struct RedisBatch: Sendable {
   private var phase = Phase.ready
   private var queries: QueryScheduler
   private var canDefer = true
+  private var isStoreFull = false
   /// The error for commands that access the store in the next attempt.
   private var failure: RedisError?
   /// The number of commands that the last attempt ran.
@@ -119,6 +121,8 @@ struct RedisBatch: Sendable {
       node: context.node,
       wallTime: context.wallTime
     )
+    turn.keepsCursorsLocally = isStoreFull
+    turn.localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
     let replies = run(on: &turn)
     let transaction = turn.transaction
     context.budget.charge(bytes: transaction.meter.spent)
@@ -136,6 +140,10 @@ struct RedisBatch: Sendable {
     // Saving the cache any earlier would let the next attempt's first commands see scripts that its
     // later commands loaded.
     if turn.didCacheScript { context.shared[ScriptCache.self] = turn.scripts }
+    if isStoreFull {
+      turn.localCursors.insert(turn.newCursors)
+      context.shared[ScanCursorCache.self] = turn.localCursors
+    }
     if let error = transaction.commitError {
       splitOrFail(error)
     } else if let command = transaction.commitCommand {
@@ -261,6 +269,7 @@ struct RedisBatch: Sendable {
       correlationID: queries.allocateCorrelationID(),
       operations: turn.transaction.operations,
       flushedUser: turn.transaction.flushedUser,
+      storesCursor: !isStoreFull && !turn.newCursors.isEmpty,
       outcome: outcome
     )
     output.appendWrite(
@@ -306,6 +315,9 @@ struct RedisBatch: Sendable {
         // Retry, reading each counter before incrementing it, to find out which command failed.
         canDefer = false
         restart()
+      } else if commit.storesCursor, failure.code.isStorageError {
+        isStoreFull = true
+        restart()
       } else if failure.code.execution == .notExecuted, !failure.code.isClusterError {
         splitOrFail(RedisError(failure))
       } else {
@@ -341,10 +353,14 @@ struct RedisBatch: Sendable {
 }
 
 extension ErrorCode {
+  fileprivate var isStorageError: Bool {
+    self == .storageQuotaExceeded || self == .diskFull || self == .outOfMemory
+  }
+
   /// Whether the error is caused by the cluster's state rather than by a particular command.
   fileprivate var isClusterError: Bool {
     switch self {
-    case .notLeader, .noQuorum, .shuttingDown, .diskFull, .busy, .overloaded, .notMember,
+    case .notLeader, .noQuorum, .shuttingDown, .busy, .overloaded, .notMember,
       .diverged, .windowExceeded:
       true
     default: false

@@ -25,6 +25,11 @@ struct RedisTurn: Sendable {
   var isInScript = false
   var isInReadOnlyScript = false
   var didCacheScript = false
+  /// Whether new SCAN cursors stay on this node, because the store has no room for them.
+  var keepsCursorsLocally = false
+  var localCursors = ScanCursorCache()
+  /// The key and the value of each cursor that commands have created.
+  var newCursors: [(key: [UInt8], next: [UInt8])] = []
   /// The watch IDs of the subscriptions that commands have removed.
   var endedWatches: [UInt64] = []
 

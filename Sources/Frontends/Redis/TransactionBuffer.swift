@@ -228,8 +228,9 @@ struct TransactionBuffer: Sendable {
     of key: RedisKey,
     _ lifetime: RedisEntry.Lifetime
   ) throws(CommandInterruption) {
-    let options = WriteOptions(lifetime: KeyLifetime(lifetime))
-    // An empty append changes the lifetime without resending the value.
+    let options = WriteOptions(lifetime: KeyLifetime(lifetime), condition: .present)
+    // An empty append changes the lifetime without resending the value. The condition shows the
+    // leader that it can't create a key, so it is accepted even if memory or disk space is short.
     try add(
       .update(Update(key: key.bytes, .append([]), options: options)),
       byteCount: key.byteCount

@@ -170,6 +170,11 @@ import Testing
     node.disk.finish()
     #expect(node.poll().snapshotAbortReason?.contains("missing") == true)
     #expect(node.journal.repairIndex == LogIndex(4))
+    // Once the damage is known, saves succeed, so that memory is freed during a long repair.
+    node.save(at: 6, isIncremental: true)
+    node.disk.finish()
+    #expect(node.poll().savedSnapshot?.header.index == LogIndex(6))
+    #expect(node.journal.damagedFileCount == 1)
   }
 
   /// The offsets are in the header, a chunk's length, its checksum, its content, and the footer.

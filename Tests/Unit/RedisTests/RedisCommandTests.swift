@@ -247,6 +247,17 @@ import Testing
     )
   }
 
+  @Test mutating func scanRenewalAndDeleteWorkWhileStoreIsFull() {
+    for index in 0..<600 { _ = client.send("SET key:\(index) x EX 100") }
+    client.server.run(.configure(.memoryQuota, 1000))
+    #expect(client.send("SET new x").hasPrefix("-OOM storage quota exceeded"))
+    let first = client.send("SCAN 0").split(separator: " ")
+    let second = client.send("SCAN \(first[2])").split(separator: " ")
+    #expect(second[2] == "0" && (first + second).count { $0.hasPrefix("key:") } == 600)
+    client.expectTranscript("EXPIRE key:1 200 -> :1")
+    #expect(client.send("SET new x\nDEL key:2").hasSuffix(" :1"))
+  }
+
   @Test mutating func renamePreservesTTL() {
     client.expectTranscript(
       """

@@ -1,9 +1,10 @@
 import RoostBase
 import RoostRaft
-import RoostReplica
 import RoostStore
 import RoostWire
 import Testing
+
+@testable import RoostReplica
 
 /// Tests how the leader derives quotas from the members' limits and reacts to their memory use.
 @Suite struct DefaultQuotaTests {
@@ -79,6 +80,21 @@ import Testing
     _ = cluster.request(ReplicaCluster.put("a", "1", requestID: 3), at: other, 3)
     cluster.run(for: .milliseconds(200))
     #expect(cluster.replicas[other].state.revision == Revision(1))
+  }
+
+  /// Regression test: an idle node that ran out of memory never evicted, so writes never resumed.
+  @Test func risingMemoryPressureStartsOneSnapshotWithoutWrites() throws {
+    var cluster = ReplicaCluster()
+    cluster.savesSnapshots = true
+    let follower = (try cluster.elect() + 1) % 3
+    cluster.replicas[follower].memory.byteCount = 64 << 20
+    var indexes: [LogIndex] = []
+    for pressure in [MemoryPressure.normal, .high, .high, .exhausted] {
+      cluster.replicas[follower].memoryPressure = pressure
+      cluster.run(for: .seconds(2))
+      indexes.append(cluster.replicas[follower].snapshotScheduler.newestIndex)
+    }
+    #expect(indexes[0] < indexes[1] && indexes[1] == indexes[2] && indexes[2] < indexes[3])
   }
 
   @Test func proposesRenewalsWhileWritesAreThrottled() throws {

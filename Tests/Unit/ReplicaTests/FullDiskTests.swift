@@ -43,6 +43,12 @@ import Testing
     let commands: [(Command, isAdmitted: Bool)] = [
       (.operation(.put(Put(key: [1], value: [2]))), false),
       (.operation(.delete(Delete(key: [1]))), true),
+      (.operation(.update(Update(key: [1], .append([])))), false),
+      (
+        .operation(.update(Update(key: [1], .append([]), options: .init(condition: .present)))),
+        true
+      ),
+      (.openSession(OpenSession(ttl: 1000)), true),
       (.compact(.zero), true),
       (.renewLeases([9]), level == .low),
     ]

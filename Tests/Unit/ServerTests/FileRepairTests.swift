@@ -165,6 +165,17 @@ import Testing
     #expect(writtenByteCount < 6 * 2000 * 1000)
   }
 
+  @Test func mergesOnlyWhatLimitRequiresIfDiskSpaceIsShort() {
+    let byteCounts = Dictionary(uniqueKeysWithValues: (1...16).map { (LogIndex($0), UInt64(1000)) })
+    #expect(SnapshotMergePolicy.retainedBases(of: byteCounts, limit: 15).isEmpty)
+    let retained = SnapshotMergePolicy.retainedBases(
+      of: byteCounts,
+      limit: 15,
+      maxMergedByteCount: 0
+    )
+    #expect(retained.count == 15)
+  }
+
   @Test(arguments: [false, true]) func shutdownWaitsForRepair(isRepaired: Bool) {
     var driver = ServerDriver()
     var status = ScrubStatus()

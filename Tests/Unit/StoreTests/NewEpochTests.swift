@@ -32,6 +32,34 @@ import Testing
     return id
   }
 
+  @Test func userCannotTakeOverIDOfRestoredLease() throws {
+    var driver = try Driver.withAuthEnabled()
+    let (anna, bert) = (try driver.setUser("anna", []), try driver.setUser("bert", []))
+    let lease = try driver.grantLease(as: anna)
+    _ = try Self.restore(&driver)
+    _ = try Self.keyCount(of: &driver, after: 11)
+    let reply = try driver.applyOneShot(.grantNamedLease(id: lease, ttl: 1000), as: bert)
+    #expect(reply.code == .leaseExists && driver.state.leases.count == 0)
+  }
+
+  @Test func salvageKeepsLeasesWhoseRenewalsMayHaveBeenLost() throws {
+    var driver = Driver()
+    let lease = try Self.grant(in: &driver)
+    _ = try driver.applyOneShot(Self.put("leased", .lease(lease)), as: .none)
+    driver.state.assumeRenewals(at: ClusterTime(driver.time + 60 * Self.second))
+    #expect(try Self.keyCount(of: &driver, after: 65) == 1)
+    #expect(try Self.keyCount(of: &driver, after: 6) == 0)
+  }
+
+  @Test func restoreKeepsSettingsAndUsage() throws {
+    var driver = Driver()
+    _ = try driver.applyOneShot(Self.put("ttl", .milliseconds(10_000)), as: .none)
+    _ = try driver.applyOneShot(.configure(.memoryQuota, 100), as: .none)
+    let usage = driver.state.storageUsage
+    _ = try Self.restore(&driver)
+    #expect(driver.state.storageUsage == usage && driver.state.isStorageFull)
+  }
+
   // Invariants: K9.
   @Test func restoreRestartsLeasesAndDropsSessionKeys() throws {
     var driver = Driver()

@@ -201,16 +201,14 @@ extension Request {
   package static func mayGrowStore(_ request: borrowing Span<UInt8>) -> Bool {
     guard let offset = commandOffset(in: request) else { return false }
     switch CommandKind(rawValue: request[offset]) {
-    case .put, .update, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
-    case .transaction:
+    case .put, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
+    case .update, .transaction:
       guard
         case .operation(let operation)? = try? Command(
           decodingAll: request.extracting(droppingFirst: offset)
         )
       else { return true }
-      return operation.contains {
-        $0 == CommandKind.put.rawValue || $0 == CommandKind.update.rawValue
-      }
+      return operation.mayGrowStore
     default: return false
     }
   }
@@ -223,6 +221,20 @@ extension Request {
     guard let offset = identityByteCount(in: request) else { return nil }
     guard request[offset] == credentialTag else { return offset }
     return request.count > offset + credentialByteCount ? offset + credentialByteCount : nil
+  }
+}
+
+extension Operation {
+  fileprivate var mayGrowStore: Bool {
+    switch self {
+    case .put: true
+    // Appending nothing to an existing key renews its TTL.
+    case .update(let update): update.change != .append([]) || update.options.condition != .present
+    case .delete, .deleteRange, .get, .range: false
+    case .transaction(let transaction):
+      transaction.then.contains(where: \.mayGrowStore)
+        || transaction.otherwise.contains(where: \.mayGrowStore)
+    }
   }
 }
 

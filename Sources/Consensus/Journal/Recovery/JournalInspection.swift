@@ -100,7 +100,9 @@ package struct JournalInspection {
       return true
     }
     try recovery.run()
-    for entry in recovery.replay.entries { apply(entry) }
+    // The entries before a newer snapshot may have been replaced without ever committing.
+    let end = recovery.hasStoppedEarly ? recovery.replay.summary.commitHint : LogIndex(.max)
+    for entry in recovery.replay.entries where entry.index <= end { apply(entry) }
     return recovery.findings
   }
 

@@ -124,6 +124,10 @@ package struct LogSalvage {
         case .reset(let position): LogIndex(position.index.rawValue + 1)
         }
       while let last = uncommitted.last, last.index >= firstReplaced { uncommitted.removeLast() }
+      // A snapshot that doesn't continue the log replaces entries that may never have committed.
+      if case .reset(let position) = record, uncommitted.last?.position != position {
+        uncommitted = []
+      }
       if case .entry(let entry) = record, entry.index > lastIndex { uncommitted.append(entry) }
     }
     recordEnd(summary)

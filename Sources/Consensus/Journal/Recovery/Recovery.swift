@@ -47,7 +47,7 @@ struct Recovery {
 
   /// Whether the log ends where a newer snapshot from the leader replaced it.
   var stopsAtNewerSnapshot = false
-  private var hasStoppedEarly = false
+  private(set) var hasStoppedEarly = false
 
   /// Whether to load a snapshot from its key index, verifying each value only when it is read.
   var usesKeyIndex = false

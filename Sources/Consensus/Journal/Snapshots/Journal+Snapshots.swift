@@ -86,6 +86,11 @@ extension Journal {
     settings.archivesLog ? [] : snapshotReferences
   }
 
+  /// The indexes of the available base snapshots that are corrupt or missing.
+  package var damagedSnapshots: Set<LogIndex> {
+    Set(snapshotReferences.map(\.index).filter { scrubber.isDamaged(.snapshot($0)) })
+  }
+
   /// Whether a local snapshot is being saved.
   package var isSavingSnapshot: Bool { snapshots.isSaving }
 
@@ -113,6 +118,7 @@ extension Journal {
       from: source,
       settings: settings
     )
+    work.knownDamage = damagedSnapshots
     work.prepend(makeRoom(for: estimatedByteCount))
     disk.submit(work, id: backgroundJobs.start(.save(header.index)))
   }
@@ -182,7 +188,9 @@ extension Journal {
     }
     scrubber.markRepaired(.snapshot(snapshot.header.index))
     snapshots.keyIndexName = keyIndexName
-    snapshots.previousLastSent = snapshots.lastSent
+    snapshots.previousLastSent = snapshots.lastSent.flatMap {
+      scrubber.isDamaged(.snapshot($0)) ? nil : $0
+    }
     snapshots.lastSent = nil
     snapshots.newest = snapshot
     snapshots.files.insert(snapshot.header.index)

@@ -52,6 +52,10 @@ struct SaveSnapshotJob: DiskWork {
   /// The reason the state couldn't be encoded, in which case the partial file is unusable.
   private(set) var failure: String?
 
+  /// The base snapshots that were already known to be damaged when the save began.
+  ///
+  /// They don't fail the save, which must be able to free memory and log while they are repaired.
+  var knownDamage: Set<LogIndex> = []
   /// The base snapshots that turned out to be missing or truncated, which also fails the save.
   private(set) var damagedBases: [(index: LogIndex, corruption: Corruption)] = []
 
@@ -62,7 +66,8 @@ struct SaveSnapshotJob: DiskWork {
 
   private mutating func addNextChunk(reading files: any ReadableFiles) {
     guard let chunk = source?.nextChunk() else {
-      damagedBases = header.baseSnapshots.compactMap { base in
+      damagedBases = header.baseSnapshots.filter { !knownDamage.contains($0.index) }.compactMap {
+        base in
         base.checkFile(in: files).map { (base.index, $0) }
       }
       failure = source?.failure ?? damagedBases.first.map { "damaged base file: \($0.corruption)" }

@@ -12,13 +12,18 @@ extension Replica {
   /// Whether this node must stop accepting entries until eviction frees memory.
   var isWaitingForMemory: Bool {
     (snapshotScheduler.isSaving || evictor.isMovingValues)
-      && throttle.isOverHardLimit(memoryUsed: memoryLoad, limits: memory)
+      && throttle.isOverHardLimit(memoryUsed: criticalMemoryLoad, limits: memory)
   }
 
   /// The memory use that drives eviction and throttling.
   ///
   /// This is the size of the state or, if the whole process is short of memory, more than any limit.
   var memoryLoad: Int { memoryPressure == .normal ? state.memoryByteCount : .max / 2 }
+
+  /// The memory use that makes a node pause replication and save a snapshot out of turn.
+  ///
+  /// Identical nodes come under pressure together, so a milder pressure must not stall a majority.
+  var criticalMemoryLoad: Int { memoryPressure == .exhausted ? memoryLoad : state.memoryByteCount }
 
   /// Whether values must be evicted right away, because writes are being throttled.
   var isEvictionUrgent: Bool { throttle.isThrottling(memoryUsed: memoryLoad, limits: memory) }

@@ -60,8 +60,10 @@ struct ValueRepair: Sendable {
   var foundBySave: CorruptValueSet?
   /// Whether a self-contained snapshot must be saved once the queue is empty.
   var needsRewrite = false
-  /// The size of the values repaired since the last save began.
+  /// The size of the values repaired since the last successful save began.
   var unsavedByteCount = 0
+  /// The part of `unsavedByteCount` that the save in progress includes.
+  var savingByteCount = 0
   /// Whether a member has asked this leader for an empty entry.
   var needsEntry = false
 
@@ -184,6 +186,12 @@ extension Replica {
     consensus.sendValueRepair(message.encoded(), to: member, into: &raftEffects)
   }
 
+  /// Asks the leader for an empty entry if there is none that a new snapshot could end with.
+  mutating func requestEntryForSnapshot() {
+    guard leader != .zero, snapshotScheduler.newestIndex >= committed else { return }
+    send(.entryRequest, to: leader)
+  }
+
   private mutating func advanceFetch(now: Instant, into effects: inout ReplicaEffects) {
     if var fetch = valueRepair.fetch {
       guard now >= fetch.deadline else { return }
@@ -194,9 +202,7 @@ extension Replica {
     }
     guard now >= valueRepair.nextFetchAt else { return }
     let isPaused = isRepairWaitingForMemory
-    if isPaused, leader != .zero, snapshotScheduler.newestIndex >= committed {
-      send(.entryRequest, to: leader)
-    }
+    if isPaused { requestEntryForSnapshot() }
     let batch = valueRepair.queue.nextBatch(awaitedOnly: isPaused)
     if batch.isEmpty { valueRepair.nextFetchAt = now.advanced(by: ValueRepair.retryInterval) }
     let values = unresolvedValues(in: batch)

@@ -48,6 +48,8 @@ struct DiskSpaceMonitor: Sendable {
   var unappliedByteCount = 0
   /// Whether the state is still discarding compacted history.
   var isCompacting = false
+  /// Whether no values are waiting for repair, which a self-contained snapshot requires.
+  var canReadAllValues = true
   private(set) var level = DiskSpaceLevel.available
   /// The available space, not counting files that exist only while a snapshot is replaced.
   private var settledByteCount = 0
@@ -178,7 +180,7 @@ struct DiskSpaceMonitor: Sendable {
       }
     let byteCount = max(0, estimate + correction)
     let logByteCount = usage.compactableLogByteCount - unappliedByteCount
-    guard hasRoomForSnapshot(isSelfContained: true) else {
+    guard canReadAllValues, hasRoomForSnapshot(isSelfContained: true) else {
       return hasRoomForSnapshot(isSelfContained: false)
         && logByteCount - (byteCount - evictedByteCount) > minGain
     }

@@ -56,7 +56,7 @@ extension Replica {
     guard level < .low, let offset = Request.commandOffset(in: request) else { return nil }
     // Clients repeat these indefinitely, which would leave no space to delete keys.
     switch CommandKind(rawValue: request[offset]) {
-    case .keepAlive, .renewLeases, .acquire, .openSession: return Failure(.diskFull)
+    case .keepAlive, .renewLeases, .acquire: return Failure(.diskFull)
     default: return nil
     }
   }
@@ -66,6 +66,7 @@ extension Replica {
     let previous = disk.level
     let hasBacklog = !isDiverged && committed > applied
     disk.unappliedByteCount = hasBacklog ? consensus.committedByteCount(after: applied) : 0
+    disk.canReadAllValues = valueRepair.queue.isEmpty
     disk.isCompacting = state.hasCompactedChanges
     disk.update(
       estimate: state.estimatedSnapshotByteCount,

@@ -14,6 +14,10 @@ struct QuotaReview: Sendable {
   var lastProposal = LogPosition.start
   /// The reachable voter that is out of memory, as far as this leader knows.
   var exhaustedVoter: NodeID?
+  /// Whether a rise in memory pressure calls for an eviction, however little has been written.
+  var needsEviction = false
+  /// The highest pressure that has caused an eviction recently, and when that expires.
+  var relievedPressure = (level: MemoryPressure.normal, until: Instant(nanoseconds: 0))
   /// The level of usage that was last logged.
   var level = Level.normal
   var nextWarning = Instant(nanoseconds: 0)
@@ -26,6 +30,7 @@ extension Replica {
     guard now >= quotaReview.nextReview else { return }
     quotaReview.nextReview = now.advanced(by: QuotaReview.interval)
     logQuotaUsage(now: now, into: &effects)
+    reviewMemoryPressure(now: now)
     quotaReview.exhaustedVoter = nil
     guard consensus.isLeader else { return }
     let voters = consensus.reports.filter { consensus.membership.isVoter($0.member.id) }
@@ -34,6 +39,20 @@ extension Replica {
         report?.isOutOfMemory == true && (member.id == id || consensus.isAlive(member.id, now))
       }?.member.id
     proposeDefaultQuotas(for: voters.map { $0.report?.capacity ?? MemberCapacity() }, now: now)
+  }
+
+  /// Schedules one eviction for each rise in memory pressure.
+  ///
+  /// Evictions normally follow writes, but the leader may be rejecting those.
+  private mutating func reviewMemoryPressure(now: Instant) {
+    if memoryPressure > quotaReview.relievedPressure.level {
+      quotaReview.relievedPressure = (memoryPressure, now.advanced(by: .seconds(30)))
+      quotaReview.needsEviction = true
+    } else if memoryPressure == .normal {
+      quotaReview.needsEviction = false
+      if now >= quotaReview.relievedPressure.until { quotaReview.relievedPressure.level = .normal }
+    }
+    if quotaReview.needsEviction, !snapshotScheduler.isSaving { requestEntryForSnapshot() }
   }
 
   /// Returns the error for a request that must not be proposed because a voter is out of memory.

@@ -12,6 +12,8 @@ package struct SnapshotToSave: Sendable {
   /// A snapshot must be self-contained to be sent to a follower. A self-contained snapshot is also
   /// saved when the base snapshots hold mostly obsolete data.
   package var isSelfContained = true
+  /// Whether values are waiting for repair, so that damaged base snapshots can't be copied.
+  package var hasUnreadableValues = false
   /// The set to which the encoder adds the corrupt evicted values that it finds.
   package let corruptValues = CorruptValueSet()
 }
@@ -61,9 +63,11 @@ extension Replica {
     disk.didBeginSave(estimate: state.estimatedSnapshotByteCount)
     if isMemoryFull { state.prepareForEviction() }
     snapshotScheduler.beginSave(isRepair: isRepair)
-    let snapshot = SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained)
+    var snapshot = SnapshotToSave(mark: mark, state: state, isSelfContained: isSelfContained)
+    snapshot.hasUnreadableValues = !valueRepair.queue.isEmpty
     valueRepair.foundBySave = snapshot.corruptValues
-    valueRepair.unsavedByteCount = 0
+    valueRepair.savingByteCount = valueRepair.unsavedByteCount
+    quotaReview.needsEviction = false
     effects.enqueue(.save(snapshot))
   }
 
@@ -73,7 +77,8 @@ extension Replica {
   private var isSnapshotDue: Bool {
     if disk.isSnapshotDue { return true }
     guard disk.hasRoomForSnapshot(isSelfContained: false) else { return false }
-    return snapshotScheduler.isDue(memoryUsed: memoryLoad, limit: memory.byteCount)
+    return quotaReview.needsEviction
+      || snapshotScheduler.isDue(memoryUsed: memoryLoad, limit: memory.byteCount)
       || isEvictionUrgent && snapshotScheduler.hasApplied(byteCount: memory.headroom / 2)
   }
 
@@ -85,7 +90,7 @@ extension Replica {
   /// limit by its headroom, or the disk is about to fill up.
   private var canSaveSnapshot: Bool {
     consensus.membership.members.count == 1 || consensus.snapshotWriter == id
-      || memoryLoad - min(memory.byteCount / 2, memory.headroom) > memory.byteCount
+      || criticalMemoryLoad - min(memory.byteCount / 2, memory.headroom) > memory.byteCount
       || snapshotScheduler.isOverdue || disk.isSnapshotUrgent
   }
 
@@ -120,6 +125,8 @@ extension Replica {
   /// Only self-contained snapshots can be sent to followers.
   mutating func didSaveSnapshot(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
     consensus.didSaveSnapshot(snapshot, isSelfContained: isSelfContained)
+    valueRepair.unsavedByteCount -= valueRepair.savingByteCount
+    valueRepair.savingByteCount = 0
     disk.didSave(byteCount: Int(snapshot.byteCount), isSelfContained: isSelfContained)
     // Files are identified by index. If this replaced a file that holds evicted values, all evicted
     // values keep using their old files, which stay open, until the next snapshot.

@@ -132,6 +132,17 @@ extension ReplicatedState {
     return ids.count
   }
 
+  /// Renews every session and lease as of `time`, because lost entries may have renewed them.
+  package mutating func assumeRenewals(at time: ClusterTime) {
+    let now = time.rawValue
+    for slot in 0..<UInt32(sessions.slotCount) {
+      _ = sessions.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+    }
+    for slot in 0..<UInt32(leases.slots.slotCount) {
+      _ = leases.update(slot) { $0.deadline = max($0.deadline, now.addingSaturating($0.ttl)) }
+    }
+  }
+
   /// Applies an entry to a state that lacks earlier data, and returns how many requests failed.
   ///
   /// A request's session may have been lost, which would reject all of that client's later writes.

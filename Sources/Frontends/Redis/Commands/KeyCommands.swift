@@ -174,7 +174,10 @@ enum KeyCommands {
       // Limit cursors to 52 bits, because clients may parse them as signed integers or doubles.
       newCursor = max(try turn.nextRandomNumber() >> 12, 1)
       let key = try key(ofCursor: newCursor, &turn)
-      try turn.transaction.put(next, at: key, .expiring(scanCursorTTL))
+      turn.newCursors.append((key.bytes, next))
+      if !turn.keepsCursorsLocally {
+        try turn.transaction.put(next, at: key, .expiring(scanCursorTTL))
+      }
     }
     return .array([.text(String(newCursor)), names])
   }
@@ -189,23 +192,27 @@ enum KeyCommands {
 
   /// Returns the part of `range` that remains to be scanned.
   ///
-  /// Cursors are stored in the cluster, so a scan can continue on any node.
+  /// Cursors are stored in the cluster, so a scan can continue on any node, unless the store was
+  /// full.
   private static func remainingRange(
     of range: KeyRange,
     after cursor: UInt64,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> KeyRange {
     let key = try key(ofCursor: cursor, &turn)
-    guard case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) else {
+    try turn.meter.charge(steps: ScanCursorCache.maxCount / 16)
+    var position = turn.localCursors[key.bytes]
+    if position == nil, case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) {
+      position = entry.value
+    }
+    guard let position else {
       throw .failure("ERR cursor not found or expired after 10 minutes: restart at cursor 0")
     }
     // Validate the stored cursor, because clients of other protocols can overwrite it.
-    guard entry.value.count <= CommandLimits.keyByteCount else {
-      throw .failure("ERR invalid cursor")
-    }
-    try turn.meter.charge(bytes: 16 * entry.value.count)
-    let isInRange = entry.value >= range.start && range.end.map { entry.value < $0 } ?? true
-    return isInRange ? KeyRange(from: entry.value, to: range.end) : range
+    guard position.count <= CommandLimits.keyByteCount else { throw .failure("ERR invalid cursor") }
+    try turn.meter.charge(bytes: 16 * position.count)
+    let isInRange = position >= range.start && range.end.map { position < $0 } ?? true
+    return isInRange ? KeyRange(from: position, to: range.end) : range
   }
 }
 
