@@ -147,9 +147,8 @@ extension ClientMachine {
       endpoints[index].openedAt = now
       calls[id]?.identity = nil
       scheduleRetry(id, now: now)
-    case .oneShotTooFarAhead:
-      // Keep the request ID: an in-flight attempt could be accepted once cluster time catches up.
-      scheduleRetry(id, now: now)
+    // Keep the request ID: an in-flight attempt could be accepted once cluster time catches up.
+    case .oneShotTooFarAhead: scheduleRetry(id, now: now)
     case .oneShotExpired:
       // An earlier attempt may have been executed, but its deduplication record has expired.
       finish(id, .timedOut, now: now, into: &effects)

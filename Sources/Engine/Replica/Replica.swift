@@ -361,6 +361,7 @@ package struct Replica: Sendable {
   /// Whether a committed entry is ready and isn't waiting for an evicted value.
   private var canApplyEntries: Bool {
     applier.canApply && !coldQueries.isEntryBlocked && valueRepair.queue.blockingValue == nil
+      && !isApplyingPausedForMemory
   }
 
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
@@ -373,7 +374,14 @@ package struct Replica: Sendable {
       var stepBudget = WorkBudget(
         limit: budget.remaining + min(budget.limit, .max - budget.remaining)
       )
+      let writtenByteCount = state.writtenByteCount
       let isFinished = applier.step(entry, on: &state, budget: &stepBudget)
+      // An update copies its value, so an entry can take far more memory than log space.
+      let copiedByteCount =
+        Int(clamping: state.writtenByteCount &- writtenByteCount) - entry.byteCount
+      if copiedByteCount > 0, memoryLoad > memory.byteCount {
+        snapshotScheduler.didApply(byteCount: copiedByteCount)
+      }
       budget.charge(requests: 1)
       budget.spent += stepBudget.spent
       proposals.didApply(work: stepBudget.spent, at: entry.position, isFinished: isFinished)

@@ -198,7 +198,7 @@ package struct SurvivingMember: Sendable {
       findings = []
     } else {
       findings = try inspection.replay(
-        stopsAtNewerSnapshot: end != nil,
+        until: end,
         progress: { options.progress(RestoreProgress("reading \($0)")) },
         load: { reader throws(JournalError) in
           let loader = replayer.loader

@@ -237,9 +237,9 @@ package struct StateLoader: Sendable {
         // A log without a snapshot starts with the initial membership, unless it predates the
         // bootstrap handshake.
         if entry.index == LogIndex(1), entry.kind == .membership { state = emptyState }
-        // The running node reports entries that this binary can't apply. Exceeding the memory limit
-        // is no reason to stop: the node held these values before, and the entries are no smaller.
-        guard state?.appliedIndex != nil,
+        // The running node reports entries that this binary can't apply, and can evict values. Stop
+        // only at the hard limit, because the remaining entries have to stay in memory too.
+        guard state?.appliedIndex != nil, state?.memoryByteCount ?? 0 <= memoryLimits.maxByteCount,
           state?.incompatibility(with: entry.requests, at: entry.index) == nil
         else { return false }
         if entry.kind == .level {

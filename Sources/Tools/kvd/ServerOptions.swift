@@ -14,7 +14,7 @@ enum ServerOptions {
     usage: kvd --id N --cluster-id HEX --data-dir DIR --peers LIST [OPTIONS]
            kvd --id N --cluster-id HEX --data-dir DIR --join --listen ADDRESS
            kvd --config FILE [OPTIONS]
-           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [--salvage] [--yes]
+           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [OPTIONS]
 
     Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
     shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.

@@ -132,6 +132,7 @@ import Testing
       let isReported = recovered.findings.contains { "\($0)".contains("base file of snapshot") }
       #expect(isReported, "\(recovered.findings)")
       // Later snapshots still refer to the base, so putting it back recovers its values.
+      harness.journal.checkFiles()
       let header = Self.makeHeader(6, on: harness.journal.availableBaseSnapshots)
       harness.journal.saveSnapshot(header, from: ChunkSource([[1]]))
       harness.runUntilIdle()

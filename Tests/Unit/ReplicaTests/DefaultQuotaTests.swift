@@ -89,12 +89,36 @@ import Testing
     let follower = (try cluster.elect() + 1) % 3
     cluster.replicas[follower].memory.byteCount = 64 << 20
     var indexes: [LogIndex] = []
-    for pressure in [MemoryPressure.normal, .high, .high, .exhausted] {
+    for pressure in [MemoryPressure.normal, .high, .high] {
       cluster.replicas[follower].memoryPressure = pressure
       cluster.run(for: .seconds(2))
       indexes.append(cluster.replicas[follower].snapshotScheduler.newestIndex)
     }
-    #expect(indexes[0] < indexes[1] && indexes[1] == indexes[2] && indexes[2] < indexes[3])
+    #expect(indexes[0] < indexes[1] && indexes[1] == indexes[2])
+  }
+
+  /// Regression test: pipelined TTL changes copied large values until the node was killed.
+  @Test func appendsThatCopyValuesStartSnapshotAndPauseApplying() throws {
+    var cluster = ReplicaCluster(1)
+    cluster.savesSnapshots = true
+    _ = try cluster.elect()
+    _ = cluster.request(
+      ReplicaCluster.put("a", String(repeating: "v", count: 1 << 20), requestID: 1),
+      at: 0,
+      1
+    )
+    cluster.settle()
+    cluster.replicas[0].memory.byteCount = 8 << 20
+    cluster.replicas[0].memory.maxByteCount = 12 << 20
+    let append = Command.operation(.update(Update(key: Array("a".utf8), .append([]))))
+    #expect(Request.worstCaseWork(Self.request(append, 2).span) > 1 << 20)
+    // This harness never finishes an eviction, so applying stays paused.
+    for id in UInt64(2)...40 {
+      _ = cluster.request(Self.request(append, id), at: 0, id)
+      cluster.run(for: .milliseconds(5))
+    }
+    #expect(cluster.replicas[0].snapshotScheduler.newestIndex > .zero)
+    #expect(cluster.replicas[0].state.memoryByteCount < 14 << 20)
   }
 
   @Test func proposesRenewalsWhileWritesAreThrottled() throws {

@@ -105,6 +105,20 @@ import Testing
   }
 
   // Invariants: D14.
+  /// Regression test: a read on a member with a full disk waited for an entry that never came.
+  @Test func fullFollowerRejectsReadsThatItCannotServe() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let follower = (leader + 1) % 3
+    cluster.setDiskSpace(.exhausted, at: follower)
+    cluster.run(for: .milliseconds(200))
+    _ = cluster.request(ReplicaCluster.put("a", "1", requestID: 1), at: leader, 1)
+    cluster.run(for: .milliseconds(200))
+    let ticket = cluster.query("a", .linearizable, at: follower, 2)
+    cluster.run(for: .milliseconds(200))
+    #expect(cluster.replies[ticket] == .failure(Failure(.busy)))
+  }
+
   @Test func transfersLeadershipToMemberWithDiskSpace() throws {
     for healthyOffset in 1...2 {
       var cluster = ReplicaCluster()

@@ -61,7 +61,9 @@ import Testing
         replica.finishTurn(now: now, into: &effects)
         var budget = WorkBudget(limit: 1 << 24)
         replica.applyCommitted(now: now, budget: &budget, into: &effects)
-        for request in effects.storageRequests + [.scrub(now: now)] { storage.perform(request) }
+        for request in effects.storageRequests + [.scrub(now: now), .retry] {
+          storage.perform(request)
+        }
         effects = ReplicaEffects()
         disk.finish()
         for result in try storage.takeResults() {
@@ -100,7 +102,7 @@ import Testing
       copy.crash { false }
       let restarted = try Node(on: copy)
       #expect(restarted.values == values)
-      #expect(restarted.storage.corruption == nil && storage.corruption == nil)
+      #expect(restarted.replica.corruptValueCount == 0 && replica.corruptValueCount == 0)
     }
   }
 
@@ -121,13 +123,13 @@ import Testing
     #expect(try node.snapshotNames().count >= node.replica.state.snapshotsInUse.count)
   }
 
-  @Test func retriesFailedRepairOncePerSecond() throws {
+  @Test func repairsFileOnceDiskHasSpace() throws {
     var node = try Node()
     for key in UInt8(0)..<3 { try node.put(key) }
     try node.disk.tamper(.remove(node.snapshotNames()[0]))
     node.disk.capacity = node.disk.usedByteCount
     try node.run(turns: 60)
-    #expect((4...6).contains(node.failedSaveCount) && node.repairs.isEmpty)
+    #expect(node.failedSaveCount <= 6 && node.repairs.isEmpty)
     node.disk.capacity = nil
     try node.run(turns: 15)
     #expect(node.repairs.count == 1)

@@ -179,7 +179,8 @@ import Testing
     let fixture = try Fixture()
     try fixture.put(count: 5)
     fixture.restartLog(after: LogIndex(100))
-    for (time, keyCount) in [(6, 4), (50, 5)] as [(UInt64, UInt64)] {
+    // The last entry isn't known to have committed, so the snapshot may have replaced it.
+    for (time, keyCount) in [(6, 4), (50, 4)] as [(UInt64, UInt64)] {
       let inspection = try JournalInspection(ofArchive: fixture.disk, at: ClusterTime(time))
       let member = try SurvivingMember(reading: inspection, until: ClusterTime(time))
       #expect(try member.seed().state.status.keys == keyCount)

@@ -48,6 +48,12 @@ import Testing
     Self.expect(.backupRestored, in: plan)
   }
 
+  /// Regression test: a power failure while a failed restore removed its files left the staged
+  /// identity behind, so the next attempt installed a journal without a snapshot.
+  @Test func restoreSurvivesPowerFailureDuringCleanup() {
+    Self.expect(.restoreInterrupted, in: SimulationPlan(seed: 500_304, duration: 8_000_000_000))
+  }
+
   @Test func recoversQuorumAfterMemberReplacement() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.replaceMember]
@@ -101,11 +107,9 @@ import Testing
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
   }
 
-  @Test func detectsRecoveryThatIgnoresMemoryLimit() {
+  @Test func detectsRestoreThatIgnoresMemoryLimit() {
     var plan = Self.makePlan()
-    plan.snapshotByteCount = 1 << 20
-    plan.memory.minHeadroom = 100
-    plan.lifecycle.restores = [.survivor]
+    plan.lifecycle.restores = [.backup]
     #expect(Self.violation(in: plan, with: .restoreIgnoresMemoryLimit) == "memory limit exceeded")
   }
 

@@ -78,6 +78,8 @@ final class SmallDiskCluster {
       nodes.append(try Node(id, on: disk, of: diskKilobytes.count, memory, now: now))
     }
     try run(seconds: 2)
+    // The default quota would reject writes long before the disks fill up.
+    try #require(try send(.configure(.diskQuota, 1 << 40)) == nil)
   }
 
   func restart() throws {

@@ -177,6 +177,11 @@ extension Request {
     guard let offset = commandOffset(in: request) else { return 0 }
     switch CommandKind(rawValue: request[offset]) {
     case .acquire, .release, .cancelAcquire, .machine: return 1 << 17
+    case .update where request.count > offset + 4:
+      // An append (change 3) copies the whole value.
+      let change = offset + 4 + Int(request.load(at: offset + 2, as: UInt16.self))
+      let isAppend = change < request.count && request[change] == 3
+      return isAppend || mayBeExpensive(request) ? 1 << 21 : 0
     default: return mayBeExpensive(request) ? 1 << 21 : 0
     }
   }

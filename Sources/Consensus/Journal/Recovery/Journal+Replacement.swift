@@ -65,9 +65,11 @@ extension Journal {
 
   /// Removes the files of a replacement that has not touched the old journal yet.
   private static func removeStagedFiles(on disk: any Disk) throws(DiskError) {
-    for name in try disk.list() where name.contains(FileName.restored("")) {
-      try disk.perform(.remove(name))
-    }
+    let names = try disk.list().filter { $0.contains(FileName.restored("")) }
+    guard !names.isEmpty else { return }
+    // The staged identity marks the other files as complete, so it must not outlive any of them.
+    try disk.perform([.remove(FileName.restored(FileName.identity)), .syncDirectory])
+    try disk.perform(names.map { .remove($0) } + [.syncDirectory])
   }
 
   /// Returns the new identity if a replacement was interrupted after it began moving the old

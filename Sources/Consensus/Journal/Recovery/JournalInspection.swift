@@ -76,8 +76,8 @@ package struct JournalInspection {
   /// Reads the snapshot and log in bounded memory to seed a new cluster.
   ///
   /// - Parameters:
-  ///   - stopsAtNewerSnapshot: Whether a newer snapshot may interrupt the log, as it can in
-  ///     a point-in-time view of an archive.
+  ///   - endTime: The time of a point-in-time view of an archive, in which a newer snapshot may
+  ///     interrupt the log, or `nil` to read a whole journal.
   ///   - progress: Called with the name of each segment before it is read.
   ///   - load: Reads the newest snapshot, and then older ones for as long as they are corrupt.
   ///   - apply: Called with the entries in order, including uncommitted ones. It must ignore those
@@ -85,14 +85,14 @@ package struct JournalInspection {
   /// - Returns: The problems that were detected.
   /// - Throws: Any error that quorum recovery doesn't tolerate.
   package func replay(
-    stopsAtNewerSnapshot: Bool,
+    until endTime: ClusterTime?,
     progress: @escaping (String) -> Void,
     load: @escaping (inout SnapshotFileReader) throws(JournalError) -> Void,
     apply: @escaping (LogEntry) -> Void
   ) throws(JournalError) -> [RecoveryFinding] {
     var recovery = Recovery(disk: disk, identityFile: identityFile)
     recovery.toleratesLostVote = true
-    recovery.stopsAtNewerSnapshot = stopsAtNewerSnapshot
+    recovery.stopsAtNewerSnapshot = endTime != nil
     recovery.progress = progress
     recovery.readSnapshot = load
     recovery.applyEntry = { entry in
@@ -100,9 +100,13 @@ package struct JournalInspection {
       return true
     }
     try recovery.run()
-    // The entries before a newer snapshot may have been replaced without ever committing.
+    // The entries before a newer snapshot may have been replaced without ever committing. One that
+    // is past the end time only shows that the log reaches that time.
     let end = recovery.hasStoppedEarly ? recovery.replay.summary.commitHint : LogIndex(.max)
-    for entry in recovery.replay.entries where entry.index <= end { apply(entry) }
+    for entry in recovery.replay.entries {
+      guard entry.index <= end || entry.time > endTime ?? entry.time else { break }
+      apply(entry)
+    }
     return recovery.findings
   }
 

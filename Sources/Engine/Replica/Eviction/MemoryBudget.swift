@@ -23,6 +23,7 @@ package struct MemoryBudget: Equatable, Sendable {
     limits.byteCount = stateByteCount ?? defaultStateByteCount
     // Writes stop at two headrooms above the limit, which must leave memory for the buffers.
     limits.maxHeadroom = max(processByteCount / 5 * 3 - limits.byteCount, 0) / 2
+    limits.maxByteCount = max(processByteCount / 5 * 3, limits.byteCount) + limits.minHeadroom
     limits.maxUnappliedByteCount = min(limits.maxUnappliedByteCount, bufferByteCount)
     return limits
   }

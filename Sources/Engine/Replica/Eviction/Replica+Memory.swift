@@ -15,6 +15,12 @@ extension Replica {
       && throttle.isOverHardLimit(memoryUsed: criticalMemoryLoad, limits: memory)
   }
 
+  /// Whether the next entry must wait for the eviction in progress to free memory.
+  var isApplyingPausedForMemory: Bool {
+    (snapshotScheduler.isSaving || evictor.isMovingValues) && applier.currentEntry == nil
+      && state.memoryByteCount > memory.maxByteCount
+  }
+
   /// The memory use that drives eviction and throttling.
   ///
   /// This is the size of the state or, if the whole process is short of memory, more than any limit.
@@ -32,6 +38,7 @@ extension Replica {
   package mutating func adopt(_ budget: MemoryBudget) {
     memory = budget.limits
     capacity.memoryByteCount = budget.quota
+    proposals.limitEntryWork(to: max(memory.maxHeadroom, memory.minHeadroom) / 2)
   }
 
   /// Runs one step of defragmentation, eviction, and reloading.

@@ -20,11 +20,12 @@ struct ProposalPipeline: Sendable {
   /// The work that proposed entries may need in total, which bounds how long a renewal waits.
   private static let unappliedWorkTarget = 16 << 20
   /// The most by which worst-case estimates are discounted while requests turn out to be cheap.
-  private static let maxDiscount = 32
+  private static let defaultMaxDiscount = 32
 
   private var batch = OpenBatch()
   /// The ratio of worst-case to actual work in recently applied entries.
-  private var discount = Self.maxDiscount
+  private var discount = Self.defaultMaxDiscount
+  private var maxDiscount = Self.defaultMaxDiscount
   /// The proposed entries that haven't been applied, in log order.
   private var proposedBatches: [ProposedBatch] = []
   /// The log writes that aren't durable on this node yet, oldest first.
@@ -59,6 +60,12 @@ struct ProposalPipeline: Sendable {
   var oldestUnsyncedWriteTime: Instant? { unsyncedWrites.first?.startedAt }
 
   // MARK: Batching
+
+  /// Limits the worst-case work of an entry, and with it the memory that applying one can take.
+  mutating func limitEntryWork(to byteCount: Int) {
+    maxDiscount = max(min(byteCount / (Self.unappliedWorkTarget / 4), Self.defaultMaxDiscount), 1)
+    discount = min(discount, maxDiscount)
+  }
 
   func hasCapacity(for request: borrowing Span<UInt8>) -> Bool { batch.hasCapacity(for: request) }
 
@@ -110,7 +117,7 @@ struct ProposalPipeline: Sendable {
     else { return }
     proposedBatches[0].appliedWork += work
     let ratio = first.worstCaseWork / max(proposedBatches[0].appliedWork, 1)
-    discount = max(min(ratio, discount + (isFinished ? 1 : 0), Self.maxDiscount), 1)
+    discount = max(min(ratio, discount + (isFinished ? 1 : 0), maxDiscount), 1)
   }
 
   // MARK: Proposals in flight

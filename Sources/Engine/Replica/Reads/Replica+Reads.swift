@@ -155,6 +155,13 @@ struct ReadTable: Sendable {
   }
 
   /// Removes and returns the groups whose read index is at most `applied`.
+  /// Removes and returns the confirmed queries whose read index is after `index`.
+  mutating func take(after index: LogIndex) -> [PendingQuery] {
+    let queries = groups.filter { $0.index ?? .zero > index }.flatMap(\.pending.queries)
+    groups.removeAll { $0.index ?? .zero > index }
+    return queries.filter { claim($0) }
+  }
+
   mutating func takeReady(at applied: LogIndex) -> [PendingQueries] {
     guard groups.contains(where: { $0.index.map { $0 <= applied } ?? false }) else { return [] }
     var ready: [PendingQueries] = []
@@ -323,6 +330,8 @@ extension Replica {
       }
       effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: clients))
     }
+    // A member that is short of disk space may never get these entries, so send clients elsewhere.
+    if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
     if let code = blockedLogError { fail(reads.takeAll(), code, into: &effects) }
     guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }

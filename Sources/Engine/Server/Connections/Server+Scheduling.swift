@@ -213,7 +213,12 @@ extension Server {
   }
 
   func mayAllocate(_ id: ConnectionID) -> Bool {
-    hasUnrestrictedMemory(id) || connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
+    if hasUnrestrictedMemory(id) { return true }
+    // A frontend can turn a short request into a large write, so its allowance isn't a bound.
+    let isUnbounded =
+      memory.byteCount > 2 * memory.byteLimit && connections[id].codec.isTranslated
+      && connections[id].codec.hasPendingWork
+    return !isUnbounded && connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
   }
 
   func mayServeNextQuery(_ id: ConnectionID) -> Bool {

@@ -27,6 +27,11 @@ package struct MemoryLimits: Equatable, Sendable {
   /// size.
   package var maxUnappliedByteCount = 256 << 20
 
+  /// The size of the state above which no entries are applied until values have been evicted.
+  ///
+  /// Throttling alone isn't enough, because a short request can copy a large evicted value.
+  package var maxByteCount = Int.max
+
   /// The headroom in bytes.
   package var headroom: Int { max(min(byteCount / 2, maxHeadroom), minHeadroom) }
 
@@ -407,6 +412,8 @@ extension ReplicatedState {
   /// The memory used by keys, values, and their history.
   package var memoryByteCount: Int { keyspace.tree.allocator?.byteCount ?? 0 }
 
+  /// The total size of the keys and values written to this state, for measuring differences.
+  package var writtenByteCount: UInt64 { keyspace.totalWrittenBytes }
   /// The total size of the values that are stored only on disk.
   package var evictedByteCount: UInt64 { keyspace.evictedValues.byteCount }
 

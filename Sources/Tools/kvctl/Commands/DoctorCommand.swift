@@ -165,8 +165,10 @@ private struct HealthChecks {
         .map { target.hint($0) }.joined(separator: " && ")
     case .notReplicating: finding.detail = "Check its log and its connection to the leader."
     case .incompleteLog:
-      finding.detail =
-        "A leader repairs it. Without one, restore its missing files and restart it."
+      finding.detail = """
+        A leader repairs it. Without one, restore its missing files and restart it. If every log \
+        is damaged, run kvd --force-new-cluster --salvage on one node.
+        """
     case .diskFull:
       finding.detail =
         "Delete keys, remove other files, or enlarge the disk. Recovery is automatic."

@@ -8,7 +8,7 @@ package enum LifecycleBug: String, CaseIterable, Sendable {
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
-  /// Keeps all values in memory while replaying a survivor's log.
+  /// Loads all of a backup's values into memory.
   case restoreIgnoresMemoryLimit
   /// Never verifies files in the background.
   case filesNotScrubbed

@@ -237,12 +237,17 @@ extension SimulatedCluster {
     var machine = plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
     if plan.bug == .lifecycle(.restoreDropsMachine) { machine = DiscardingMachine() }
     var options = RestoreOptions(scratch: input.source == .survivor ? input.disk : nil)
-    if plan.bug != .lifecycle(.restoreIgnoresMemoryLimit) { options.memoryLimits = plan.memory }
+    options.memoryLimits = plan.memory
     switch input.source {
     case .backup:
       let file = SimulatedBackupFile(disk: input.disk)
       let name = SimulatedBackupFile.name
       var content = try BackupContent(of: name, in: file, machine: machine, options: options)
+      if plan.bug == .lifecycle(.restoreIgnoresMemoryLimit) {
+        var reader = SnapshotFileReader(name, on: file, of: nil)
+        let state = try StateLoader(machine: machine).load(&reader)
+        return try ClusterSeed(state, at: content.header.metadata.position)
+      }
       guard case .state? = plan.bug else { return try content.takeSeed() }
       let state = InjectedBug.injected(plan.bug, in: content.state)
       return try ClusterSeed(state, at: content.header.metadata.position)
