@@ -23,8 +23,11 @@ extension Server {
     guard !isUnchanged, session != .zero else { return }
     // A lagging replica may not know the session yet, so delivery checks the credential again.
     guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
-    let user = replica.state.owner(of: session) ?? replica.state.userID(of: credential)
+    let owner = replica.state.owner(of: session)
+    let user = owner ?? replica.state.userID(of: credential)
     connections.route(session, of: user, to: id, credential: credential)
+    // The replica may not know the user either, so route the next request again.
+    if owner == nil, !session.isNodeOwned { connections[id].lastSession = .zero }
   }
 
   /// Delivers lock events to the sessions connected to this node.

@@ -3,6 +3,7 @@ import RoostReplica
 import RoostSimulation
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the simulated operator procedures and restores, and their checkers.
@@ -52,6 +53,14 @@ import Testing
   /// identity behind, so the next attempt installed a journal without a snapshot.
   @Test func restoreSurvivesPowerFailureDuringCleanup() {
     Self.expect(.restoreInterrupted, in: SimulationPlan(seed: 500_304, duration: 8_000_000_000))
+  }
+
+  /// Regression test: a client that first reached a new member before it had loaded the users never
+  /// received lock events on that connection.
+  @Test(.enabled(if: isFullTestRun)) func clientOfNewMemberReceivesLockEvents() {
+    let plan = SimulationPlan(seed: 500_453, duration: 8_000_000_000)
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
   }
 
   @Test func recoversQuorumAfterMemberReplacement() {

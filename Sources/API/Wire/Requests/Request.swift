@@ -179,7 +179,7 @@ extension Request {
     case .acquire, .release, .cancelAcquire, .machine: return 1 << 17
     case .update where request.count > offset + 4:
       // An append (change 3) copies the whole value.
-      let change = offset + 4 + Int(request.load(at: offset + 2, as: UInt16.self))
+      let change = offset + 4 + (Int(request[offset + 2]) | Int(request[offset + 3]) << 8)
       let isAppend = change < request.count && request[change] == 3
       return isAppend || mayBeExpensive(request) ? 1 << 21 : 0
     default: return mayBeExpensive(request) ? 1 << 21 : 0
