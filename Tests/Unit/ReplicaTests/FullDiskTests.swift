@@ -104,7 +104,6 @@ import Testing
     #expect(result.revision == Revision(1), "the write must be applied exactly once")
   }
 
-  // Invariants: D14.
   /// Regression test: a read on a member with a full disk waited for an entry that never came.
   @Test func fullFollowerRejectsReadsThatItCannotServe() throws {
     var cluster = ReplicaCluster()
@@ -119,6 +118,7 @@ import Testing
     #expect(cluster.replies[ticket] == .failure(Failure(.busy)))
   }
 
+  // Invariants: D14.
   @Test func transfersLeadershipToMemberWithDiskSpace() throws {
     for healthyOffset in 1...2 {
       var cluster = ReplicaCluster()

@@ -154,7 +154,6 @@ struct ReadTable: Sendable {
     return (copies + groups.flatMap(\.pending.queries) + openGroup.queries).filter { claim($0) }
   }
 
-  /// Removes and returns the groups whose read index is at most `applied`.
   /// Removes and returns the confirmed queries whose read index is after `index`.
   mutating func take(after index: LogIndex) -> [PendingQuery] {
     let queries = groups.filter { $0.index ?? .zero > index }.flatMap(\.pending.queries)
@@ -162,6 +161,7 @@ struct ReadTable: Sendable {
     return queries.filter { claim($0) }
   }
 
+  /// Removes and returns the groups whose read index is at most `applied`.
   mutating func takeReady(at applied: LogIndex) -> [PendingQueries] {
     guard groups.contains(where: { $0.index.map { $0 <= applied } ?? false }) else { return [] }
     var ready: [PendingQueries] = []
