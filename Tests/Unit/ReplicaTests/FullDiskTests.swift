@@ -110,6 +110,7 @@ import Testing
     let leader = try cluster.elect()
     let follower = (leader + 1) % 3
     cluster.setDiskSpace(.exhausted, at: follower)
+    cluster.heartbeatOnlyMembers = [follower]
     cluster.run(for: .milliseconds(200))
     _ = cluster.request(ReplicaCluster.put("a", "1", requestID: 1), at: leader, 1)
     cluster.run(for: .milliseconds(200))
