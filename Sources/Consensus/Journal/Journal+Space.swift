@@ -231,7 +231,8 @@ extension Journal {
   }
 
   func didAllocateReserve(_ error: DiskError?) {
-    guard let error else { return }
+    // The log doesn't depend on the reserve, and `retry()` allocates it again.
+    guard let error, !error.isResourceShortage else { return }
     guard error.reason == .noSpace else { return failure = failure ?? error }
     discard(FileName.temporary(FileName.reserve))
   }

@@ -237,6 +237,12 @@ package struct DiskError: Error, Equatable, Sendable {
     self.reason = reason
     self.code = code
   }
+
+  /// Whether the process ran out of memory or file descriptors, so that a retry may succeed.
+  var isResourceShortage: Bool {
+    // ENOMEM, ENFILE, and EMFILE have the same values on Linux and macOS.
+    [12, 23, 24].contains(code)
+  }
 }
 
 extension DiskError: CustomStringConvertible {

@@ -4,8 +4,7 @@ import RoostRaft
 extension Corruption {
   /// Describes a failed read, or returns `nil` if the error doesn't indicate a damaged file.
   init?(reading file: String, _ error: DiskError) {
-    // ENOMEM, ENFILE, and EMFILE have the same values on Linux and macOS.
-    guard ![12, 23, 24].contains(error.code) else { return nil }
+    guard !error.isResourceShortage else { return nil }
     let reason = error.reason == .notFound ? "the file is missing" : "\(error)"
     self.init(file: file, offset: 0, reason: reason)
   }
