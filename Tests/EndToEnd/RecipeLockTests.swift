@@ -100,7 +100,7 @@ import Testing
                 }
               }
             }
-            try await Semaphore("s", permits: 5, in: client).withPermits { _ in
+            try await DistributedSemaphore("s", permits: 5, in: client).withPermits { _ in
               try await permits.track {
                 try await eventually { permits.peak > 1 }
                 try await Task.sleep(for: .milliseconds(30))
@@ -133,9 +133,10 @@ import Testing
       let load = try await mutex.load()
       #expect(load.isHeld)
     }
-    let semaphore = Semaphore("s", permits: 1, in: clients[0])
+    let semaphore = DistributedSemaphore("s", permits: 1, in: clients[0])
     let inner = try await semaphore.withPermits { _ in
-      try await Semaphore("s", permits: 1, in: clients[1]).withPermitsIfFree { _ in true }
+      try await DistributedSemaphore("s", permits: 1, in: clients[1]).withPermitsIfFree { _ in true
+      }
     }
     #expect(inner == nil)
   }
@@ -268,17 +269,17 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let clients = try servers.clients(3)
-    let members = try await Group<Int>("g", in: clients[2]).members()
+    let members = try await MembershipGroup<Int>("g", in: clients[2]).members()
     let tasks = (0..<2).map { index in
       Task {
-        try await Group<Int>("g", in: clients[index]).join("m\(index)", as: index) {
+        try await MembershipGroup<Int>("g", in: clients[index]).join("m\(index)", as: index) {
           try await Task.sleep(for: .seconds(60))
         }
       }
     }
     try await members.wait { $0.entries.map(\.value) == [0, 1] }
-    await #expect(throws: Group<Int>.NameInUse.self) {
-      try await Group<Int>("g", in: clients[2]).join("m0", as: 2) {}
+    await #expect(throws: MembershipGroup<Int>.NameInUse.self) {
+      try await MembershipGroup<Int>("g", in: clients[2]).join("m0", as: 2) {}
     }
     // Simulate session expiry by deleting the key. The member is still running, so it registers
     // again.

@@ -15,7 +15,7 @@ public struct CircuitBreaker: Sendable {
   public struct Open: Error, Hashable {}
 
   private let space: Namespace
-  private let state: Mirror<Int>
+  private let state: KeyMirror<Int>
   private let limit: Int
   private let window: Duration
   private let cooldown: Duration

@@ -109,5 +109,5 @@ public struct SharedMap<Value: Storable>: Sendable {
   public var entries: Entries<Value> { space.entries() }
 
   /// Returns a local copy of the map that is updated automatically.
-  public func mirror() async throws -> Mirror<Value> { try await space.mirror() }
+  public func mirror() async throws -> KeyMirror<Value> { try await space.mirror() }
 }

@@ -60,7 +60,7 @@ public struct ReadWriteLock: Sendable {
 ///
 /// **Guarantee:** The number of holders never exceeds the number of permits. A crashed client's
 /// permits are released when its session expires. Waiters are served in FIFO order.
-public struct Semaphore: Sendable {
+public struct DistributedSemaphore: Sendable {
   private let space: any Keyspace
   private let name: Key
   /// The total number of permits.

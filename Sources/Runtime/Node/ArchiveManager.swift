@@ -27,7 +27,7 @@ final class ArchiveManager {
   private let worker: Worker
   private let path: String
   private let retentionSeconds: Int
-  private let log: (@Sendable (LogLevel, String) -> Void)?
+  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
   private var nextSampleAt: UInt64 = 0
   private var lastSample = (wallTime: 0, time: ClusterTime.zero)
   /// The cluster time of the last call, or `nil` until the member has been up to date once.
@@ -39,7 +39,7 @@ final class ArchiveManager {
   init(
     in dataDirectory: String,
     keeping duration: Duration,
-    log: (@Sendable (LogLevel, String) -> Void)?
+    log: (@Sendable (NodeLogLevel, String) -> Void)?
   ) throws(SystemError) {
     path = "\(dataDirectory)/\(Archive.directoryName)"
     retentionSeconds = Int(duration.components.seconds)
@@ -172,7 +172,7 @@ private final class ArchiveFiles: ReadableFiles {
   func prune(
     before cutoff: Int,
     leaving freeBytes: UInt64,
-    _ log: (@Sendable (LogLevel, String) -> Void)?
+    _ log: (@Sendable (NodeLogLevel, String) -> Void)?
   ) throws(SystemError) {
     let clockFiles = [Archive.clockFileName, Archive.latestSampleFileName]
     let names = try directory.names().filter { !clockFiles.contains($0) }.sorted()

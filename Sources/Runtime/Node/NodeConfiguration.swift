@@ -88,7 +88,7 @@ public struct NodeConfiguration: Sendable {
   /// process's in-flight writes to finish.
   public var directoryLockTimeout: Duration = .seconds(60)
   /// The handler for log messages, or `nil` to discard them.
-  public var log: (@Sendable (LogLevel, String) -> Void)?
+  public var log: (@Sendable (NodeLogLevel, String) -> Void)?
   /// The application's state machine in its initial state.
   var machine: (any ReplicatedMachine)?
 
@@ -213,7 +213,7 @@ public struct NodeLimits: Sendable, Equatable {
 }
 
 /// The severity of a log message.
-public enum LogLevel: String, Sendable {
+public enum NodeLogLevel: String, Sendable {
   case info, warning, error
 }
 

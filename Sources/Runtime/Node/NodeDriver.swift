@@ -314,7 +314,7 @@ final class NodeDriver {
       let isDelayed = faults?.delayIfNeeded(work, now: SystemClock.monotonicNanoseconds()) ?? false
       if !isDelayed { storage.perform(work) }
     case .pollStorage: pollStorage()
-    case .log(let message): configuration.log?(LogLevel(message.severity), message.text)
+    case .log(let message): configuration.log?(NodeLogLevel(message.severity), message.text)
     case .audit(let line):
       let address = line.connection.flatMap { socketState($0)?.channel.peerHost }
       audit.add(line.record, isRejection: line.isRejection, from: address)
@@ -555,7 +555,7 @@ extension PeerCertificate {
   }
 }
 
-extension LogLevel {
+extension NodeLogLevel {
   init(_ severity: LogSeverity) {
     self =
       switch severity {

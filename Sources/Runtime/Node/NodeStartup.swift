@@ -87,7 +87,7 @@ enum NodeStartup {
   /// Opens the audit log of a data directory that the caller has locked.
   static func openAuditLog(
     in directory: String,
-    log: (@Sendable (LogLevel, String) -> Void)?
+    log: (@Sendable (NodeLogLevel, String) -> Void)?
   ) throws(NodeError) -> AuditLog {
     do throws(SystemError) {
       return try AuditLog(in: directory, log: log)

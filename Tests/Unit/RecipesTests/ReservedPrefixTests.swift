@@ -25,7 +25,7 @@ import Testing
     #expect(try await TokenBucket(name, capacity: 1, interval: .seconds(60), in: cluster).take())
     try await SharedMap<Int>(name, in: cluster).set("1", to: 1)
     try await Election<Int>(name, in: cluster).lead(as: 1) { _ in }
-    try await Group<Int>(name, in: cluster).join("1", as: 1) {}
+    try await MembershipGroup<Int>(name, in: cluster).join("1", as: 1) {}
     try await WaitGroup(name, in: cluster).run {}
     try await Barrier(name, in: cluster).close()
     try await CyclicBarrier(name, parties: 1, in: cluster).arrive()

@@ -73,7 +73,9 @@ actor LockChecks {
   func run() async throws {
     try await ReadWriteLock("rw", in: namespace).read { _ in self.runCount += 1 }
     try await ReadWriteLock("rw", in: namespace).write { _ in self.runCount += 1 }
-    try await Semaphore("s", permits: 3, in: namespace).withPermits(2) { _ in self.runCount += 1 }
+    try await DistributedSemaphore("s", permits: 3, in: namespace).withPermits(2) { _ in
+      self.runCount += 1
+    }
     try await FairMutex("m", in: namespace).withLock { _ in self.runCount += 1 }
     let load = try await FairMutex("m", in: namespace).load()
     Tour.check(load.waiters == 0, "mutex should have no waiters")
@@ -130,13 +132,13 @@ struct BarrierChecks {
   let namespace: Namespace
 
   func run() async throws {
-    let members = try await Group<Int>("group", in: namespace).members()
+    let members = try await MembershipGroup<Int>("group", in: namespace).members()
     let gate = Barrier("gate", in: namespace)
     try await gate.close(expiration: .client)
     try await withThrowingTaskGroup(of: Void.self) { group in
       for number in 0..<3 {
         group.addTask {
-          try await Group("group", in: namespace).join("m\(number)", as: number) {
+          try await MembershipGroup("group", in: namespace).join("m\(number)", as: number) {
             try await CyclicBarrier("cyclic", parties: 3, in: namespace).arrive()
             try await members.wait { $0.count == 3 }
             try await WaitGroup("all", in: namespace).run {

@@ -2,13 +2,13 @@ public import RoostClient
 
 /// A registry of live group members and their metadata.
 ///
-///     let workers = Group<String>("workers", in: cluster)
+///     let workers = MembershipGroup<String>("workers", in: cluster)
 ///     try await workers.join("worker-7", as: "10.0.0.7:80") { try await serve() }
 ///
 /// **Guarantee:** A member is listed while its closure runs. If a live member's session expires, it
 /// disappears briefly and then rejoins automatically. A crashed member is removed when its session
 /// expires.
-public struct Group<Member: Storable>: Sendable {
+public struct MembershipGroup<Member: Storable>: Sendable {
   private let space: Namespace
 
   /// Creates a handle to the named group.
@@ -21,7 +21,7 @@ public struct Group<Member: Storable>: Sendable {
   }
 
   /// Returns an automatically updated local copy of the members, keyed by name.
-  public func members() async throws -> Mirror<Member> { try await space.mirror() }
+  public func members() async throws -> KeyMirror<Member> { try await space.mirror() }
 
   /// Joins the group for the duration of `body`.
   ///

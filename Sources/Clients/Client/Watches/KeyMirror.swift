@@ -12,7 +12,7 @@ import Synchronization
 /// A mirror always reflects a single revision, which never decreases, and typically lags the
 /// cluster by the network latency. It keeps its contents while the cluster is unreachable. The
 /// watch is canceled when the mirror is deallocated.
-public final class Mirror<Value: Storable>: Sendable {
+public final class KeyMirror<Value: Storable>: Sendable {
   private let core: MirrorCore<Value>
   private let task: Task<Void, Never>
 
@@ -45,7 +45,7 @@ public final class Mirror<Value: Storable>: Sendable {
   /// - Parameter predicate: The condition, evaluated immediately and after each change.
   /// - Throws: `CancellationError` if the task is canceled, ``ClientError`` if the watch fails or
   ///   the client is closed, or any error thrown by `predicate`.
-  public func wait(until predicate: (Mirror<Value>) throws -> Bool) async throws {
+  public func wait(until predicate: (KeyMirror<Value>) throws -> Bool) async throws {
     while true {
       let version = core.state.withLock { $0.version }
       if try predicate(self) { return }
@@ -225,9 +225,9 @@ extension Keyspace {
   public func mirror<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self
-  ) async throws -> Mirror<Value> {
+  ) async throws -> KeyMirror<Value> {
     let core = MirrorCore<Value>(cluster, below: prefix, keys.within(prefix))
     try await core.load()
-    return Mirror(core)
+    return KeyMirror(core)
   }
 }
