@@ -120,7 +120,8 @@ let package = Package(
     library("Verification/Simulation", "Server", "ClientCore", "Reports"),
     library("Verification/ModelChecker", "Raft"),
     library("Verification/Fuzzer", "Server"),
-    library("Verification/Testing", "Simulation", "Client"),
+    cLibrary("Verification/CJobHook"),
+    library("Verification/Testing", "Simulation", "Client", "CJobHook"),
 
     library("Tools/CLI", "Base", "Platform"),
     program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),

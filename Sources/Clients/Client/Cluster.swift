@@ -121,8 +121,8 @@ public final class Cluster: Sendable {
     await engine.close()
   }
 
-  /// Immediately processes expired timers and pending in-process input.
-  package func catchUp() async { await engine.catchUp() }
+  /// Stops the client without closing its session, as if its process had crashed.
+  package func abort() async { await engine.abort() }
 
   // MARK: Calls
 

@@ -129,6 +129,11 @@ package struct ClientMachine: Sendable {
     }
   }
 
+  /// Reports the session and its locks as lost, without notifying the cluster.
+  package mutating func abandonSession(now: Instant, into effects: inout ClientEffects) {
+    endSession(now: now, into: &effects)
+  }
+
   /// The time by which the driver must call ``tick(now:into:)``.
   package var nextDeadline: Instant {
     var deadline = min(deadlines.first?.time ?? .distantFuture, sessionDeadline)

@@ -49,7 +49,7 @@ public struct Election<Candidate: Storable>: Sendable {
           do { return .success(try await work(grant)) } catch { return .failure(error) }
         }
       } catch let error as ClientError where error.code == .lockLost || error.isTransient {
-        try await Task.sleep(for: .milliseconds(100))
+        try await space.clock.sleep(for: .milliseconds(100))
         continue
       }
       return try result.get()

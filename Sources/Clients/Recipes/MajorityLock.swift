@@ -81,7 +81,8 @@ public struct MajorityLock: Sendable {
 /// Connects a ``QuorumLock`` state machine to real clusters and timers.
 private actor MajorityLockDriver {
   private let clusters: [Cluster]
-  private let startTime = ContinuousClock.now
+  private let clock: ClientClock
+  private let startTime: ClientClock.Instant
   /// The time between reporting the lock as lost and the end of its validity.
   private let lossMargin: Duration
   /// The time limit for retrying a release, after which the lock is left to expire.
@@ -96,6 +97,8 @@ private actor MajorityLockDriver {
 
   init(_ name: Key, _ clusters: [Cluster], _ ttl: Duration) {
     self.clusters = clusters
+    clock = clusters[0].clock
+    startTime = clusters[0].clock.now
     lossMargin = ttl / 10
     releaseTimeout = ttl
     lock = QuorumLock(
@@ -109,7 +112,7 @@ private actor MajorityLockDriver {
 
   /// The time since initialization, including any time the system was suspended.
   private var now: Instant {
-    Instant(nanoseconds: 0).advanced(by: ContinuousClock.now - startTime)
+    Instant(nanoseconds: 0).advanced(by: startTime.duration(to: clock.now))
   }
 
   func start() { tick() }
@@ -135,7 +138,7 @@ private actor MajorityLockDriver {
     perform(effects)
     resumeWaiters()
     Task {
-      try? await Task.sleep(for: releaseTimeout)
+      try? await clock.sleep(for: releaseTimeout)
       self.stop()
     }
   }
@@ -202,7 +205,7 @@ private actor MajorityLockDriver {
     var delay = lock.nextDeadline.nanoseconds(since: now)
     if token != nil, !isFinished { delay = min(delay, lossMargin.wholeNanoseconds / 2) }
     timer = Task {
-      guard (try? await Task.sleep(for: .nanoseconds(Int64(clamping: delay)))) != nil else {
+      guard (try? await clock.sleep(for: .nanoseconds(Int64(clamping: delay)))) != nil else {
         return
       }
       self.tick()

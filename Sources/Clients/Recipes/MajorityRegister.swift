@@ -106,7 +106,7 @@ struct Quorum: Sendable {
       )
     }
     var change = makeChange()
-    let deadline = ContinuousClock.now + timeout
+    let deadline = clusters[0].clock.now.advanced(by: timeout)
     var backoff = Duration.milliseconds(5)
     var hasProposed = false
     while true {
@@ -136,10 +136,10 @@ struct Quorum: Sendable {
         }
       }
       try Task.checkCancellation()
-      guard ContinuousClock.now < deadline else {
+      guard clusters[0].clock.now < deadline else {
         throw change.hasConflict ? ClientError.registerContention : .noMajority(of: clusters.count)
       }
-      try await Task.sleep(for: backoff * Double.random(in: 0.2...1))
+      try await clusters[0].clock.sleep(for: backoff * Double.random(in: 0.2...1))
       backoff = min(backoff * 2, .milliseconds(500))
     }
   }

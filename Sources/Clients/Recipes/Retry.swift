@@ -37,7 +37,7 @@ public struct RetryPolicy: Sendable {
     var backoff = initialBackoff
     for _ in 1..<max(attempts, 1) {
       do { return try await body() } catch  where shouldRetry(error) {
-        try await Task.sleep(for: backoff * Double.random(in: 0.5...1))
+        try await ClientClock.current.sleep(for: backoff * Double.random(in: 0.5...1))
         backoff = min(backoff * 2, maxBackoff)
       }
     }
@@ -68,7 +68,7 @@ extension Keyspace {
     let space = self
     let readTask = Task { try await space.get(key, as: type) }
     let timeoutTask = Task {
-      try await Task.sleep(for: timeout)
+      try await space.clock.sleep(for: timeout)
       readTask.cancel()
     }
     defer { timeoutTask.cancel() }

@@ -74,7 +74,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
               try Task.checkCancellation()
               // Failed jobs have their own backoff, so sleep only after a failed request.
               if error is ClientError {
-                try await Task.sleep(for: .milliseconds(100))
+                try await space.clock.sleep(for: .milliseconds(100))
               }
             }
           }

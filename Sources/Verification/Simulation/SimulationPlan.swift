@@ -55,6 +55,10 @@ package struct SimulationPlan: Sendable {
   package var clients: [ClientPlan] = []
   package var httpClients: [HTTPClientPlan] = []
   package var workload = WorkloadPlan()
+  /// Whether the clients run outside the simulation and may send any request.
+  ///
+  /// The checkers then can't rely on the habits of the simulator's own workload.
+  package private(set) var hasExternalClients = false
   /// Whether access control is enabled, with permissions that change during the run.
   package var hasUsers = false
   /// The application state machine and its version.
@@ -80,6 +84,17 @@ package struct SimulationPlan: Sendable {
     clockDrifts = [Int64](repeating: 0, count: nodeCount)
     clients = (0..<3).map { ClientPlan(hasSession: $0 % 2 == 1) }
     usesDatagrams = false
+  }
+
+  /// Creates an open-ended plan with no faults, for clients that run outside the simulation.
+  package init(forExternalClientsWithSeed seed: UInt64, nodeCount: Int) {
+    self.init(faultFreeSeed: seed, nodeCount: nodeCount, duration: .max / 4)
+    hasExternalClients = true
+    // This placeholder sends no requests. External clients use its position in the network.
+    clients = [ClientPlan(hasSession: false)]
+    clients[0].concurrency = 0
+    // Accept entries as large as a production node does.
+    journal = JournalSettings(segmentByteCount: 5 << 20)
   }
 
   /// Generates a random plan from `seed`.

@@ -1,8 +1,8 @@
 public import RoostClient
+import RoostPlatform
 import RoostSimulation
 import RoostStore
 public import RoostValues
-import Synchronization
 
 /// An in-memory cluster that runs the production server code with a simulated network, disks, and
 /// clock.
@@ -16,31 +16,11 @@ import Synchronization
 ///       }
 ///     }
 ///
-/// A test cluster uses no ports or files and starts in a few milliseconds. Its clock runs in real
-/// time, and you can skip ahead with ``advance(by:)``. Skipping ahead doesn't affect `Task.sleep`.
+/// A test cluster uses no ports or files. Its members, its clients, and the test's tasks share one
+/// thread and one virtual ``clock``, which stands still while any of them can run, so a slow
+/// machine doesn't cause timeouts. Otherwise, the clock follows real time, unless you skip ahead
+/// with ``advance(by:)`` or ``withFastForward(_:)``.
 public final class TestCluster: Sendable {
-  /// A failure that can be injected into a member.
-  public enum Fault: Sendable, Hashable, CaseIterable {
-    /// The process is killed and later restarted.
-    case crash
-    /// The machine loses power, along with any unsynced writes.
-    case powerLoss
-    /// The process is suspended and later resumed with its state intact.
-    case freeze
-    /// The member is partitioned from the other members but remains reachable by clients.
-    case isolation
-    /// The disk stops completing operations.
-    case diskStall
-  }
-
-  /// The target of an injected fault.
-  public enum Member: Sendable, Hashable {
-    /// The current leader.
-    case leader
-    /// The member with the given ID, starting at 1.
-    case number(Int)
-  }
-
   /// An error indicating that the cluster violated one of its own invariants.
   ///
   /// This is a bug in Roost. Please report it.
@@ -51,13 +31,12 @@ public final class TestCluster: Sendable {
 
   /// A client connected to the test cluster.
   public let cluster: Cluster
-  private let driver: TestClusterDriver
-  private let clients: Mutex<[Cluster]>
+  let driver: TestClusterDriver
 
   private init(_ driver: TestClusterDriver) throws {
     self.driver = driver
-    cluster = try driver.makeClient(ClientConfiguration())
-    clients = Mutex([cluster])
+    let host = TestClientHost(connectingTo: Array(0..<driver.memberCount), of: driver, token: [])
+    cluster = try driver.clients.add(ClientConfiguration(), on: host)
   }
 
   /// Starts a test cluster, waits for it to elect a leader, runs `body`, and shuts the cluster
@@ -75,10 +54,7 @@ public final class TestCluster: Sendable {
     seed: UInt64 = 1,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    try await with(
-      SimulationPlan(faultFreeSeed: seed, nodeCount: members, duration: .max / 4),
-      body
-    )
+    try await with(plan(members: members, seed: seed), isolation: #isolation, body)
   }
 
   /// Runs `body` with a test cluster whose members host an application-defined state machine.
@@ -97,30 +73,54 @@ public final class TestCluster: Sendable {
     seed: UInt64 = 1,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    var plan = SimulationPlan(faultFreeSeed: seed, nodeCount: members, duration: .max / 4)
+    var plan = try plan(members: members, seed: seed)
     plan.application = (TypedMachine<Machine>(), UInt8(Machine.version))
-    return try await with(plan, body)
+    return try await with(plan, isolation: #isolation, body)
+  }
+
+  private static func plan(members: Int, seed: UInt64) throws -> SimulationPlan {
+    guard (1...9).contains(members) else {
+      throw ClientError(.invalid, "expected 1 to 9 members, got \(members)")
+    }
+    return SimulationPlan(forExternalClientsWithSeed: seed, nodeCount: members)
   }
 
   private static func with<Result: Sendable>(
     _ plan: SimulationPlan,
+    isolation: isolated (any Actor)?,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    precondition((1...9).contains(plan.nodeCount), "expected 1 to 9 members, got \(plan.nodeCount)")
-    let test = try TestCluster(try await TestClusterDriver.start(plan))
-    do {
-      let result = try await body(test)
-      try await test.shutDown()
-      return result
-    } catch {
-      try await test.shutDown()
-      throw error
+    let scheduler: TestScheduler
+    do throws(SystemError) { scheduler = try TestScheduler.acquire() } catch {
+      throw ClientError(.system, "\(error)")
     }
-  }
-
-  private func shutDown() async throws {
-    for client in clients.withLock({ $0 }) { await client.close() }
-    if let violation = await driver.stop() { throw InvariantViolation(description: violation) }
+    let driver = TestClusterDriver(plan, on: scheduler)
+    let result: Swift.Result<Result, any Error> = await withTaskExecutorPreference(scheduler) {
+      // Capturing `isolation` keeps `body` on the caller's actor.
+      _ = isolation
+      await driver.start()
+      let result: Swift.Result<Result, any Error>
+      do {
+        let test = try TestCluster(driver)
+        result = .success(
+          try await ClientClock.$taskSource.withValue(scheduler) {
+            _ = isolation
+            return try await body(test)
+          }
+        )
+      } catch {
+        result = .failure(error)
+      }
+      await driver.clients.killAll()
+      await driver.stop()
+      driver.clients.removeAll()
+      return result
+    }
+    scheduler.release()
+    // Leave the scheduler's thread, so that it can exit.
+    await Task.yield()
+    if let failure = driver.clients.failure { throw failure }
+    return try result.get()
   }
 
   /// Creates an additional client with its own session.
@@ -130,36 +130,38 @@ public final class TestCluster: Sendable {
   /// - Throws: `ClientError` if the client can't be created.
   public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
   {
-    let client = try driver.makeClient(configuration)
-    clients.withLock { $0.append(client) }
-    return client
+    let host = TestClientHost(connectingTo: Array(0..<driver.memberCount), of: driver, token: [])
+    return try driver.clients.add(configuration, on: host)
   }
 
   /// Returns the leader's member ID, or `nil` if there is no leader.
   public func leader() async -> Int? { await driver.leader }
 
-  /// Injects a fault into a member.
+  /// The virtual clock of all members and clients, for your own code to sleep on.
   ///
-  /// - Parameters:
-  ///   - fault: The fault to inject.
-  ///   - member: The target. If this is `.leader` and there is no leader, the call has no effect.
-  ///   - duration: The duration of the fault.
-  public func inject(_ fault: Fault, into member: Member, for duration: Duration) async {
-    await driver.inject(fault, member, duration)
-  }
+  /// Nested test clusters share one clock.
+  public var clock: ClientClock { cluster.clock }
 
-  /// Advances the clock of all members and clients without waiting in real time.
+  /// Advances the clock without waiting in real time.
   ///
-  /// Timers fire and sessions are renewed as they would be if the time had really elapsed.
+  /// Timers fire in order, sessions are renewed, and tasks that sleep on ``clock`` run as they
+  /// would if the time had really elapsed. The call returns once everything that is due by then has
+  /// run, even if the task is canceled. A client that is still connected therefore keeps its
+  /// locks. To let them expire, inject a ``ClientFault``.
   ///
-  /// - Parameter duration: The amount of time to skip.
-  public func advance(by duration: Duration) async {
-    var remaining = duration
-    while remaining > .zero {
-      let step = min(remaining, .milliseconds(50))
-      await driver.advanceTime(step)
-      for client in clients.withLock({ $0 }) { await client.catchUp() }
-      remaining -= step
-    }
+  /// - Parameter duration: The amount of time to skip. Pass `.zero` to let runnable tasks run.
+  public func advance(by duration: Duration) async { await driver.scheduler.advance(by: duration) }
+
+  /// Runs a closure, skipping ahead to the next timer whenever all tasks are waiting.
+  ///
+  /// Sleeps on ``clock``, timeouts, and elections then take only as long as they take to simulate.
+  /// The clock also races ahead while a task waits for anything outside the test cluster, such as
+  /// `Task.sleep`, I/O, or the main actor.
+  ///
+  /// - Parameter body: The closure to run.
+  /// - Returns: The result of `body`.
+  /// - Throws: Any error thrown by `body`.
+  public func withFastForward<Result>(_ body: () async throws -> Result) async rethrows -> Result {
+    try await driver.scheduler.withFastForward(body)
   }
 }

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests the `TestCluster` API that applications use in their own tests.
-@Suite(.serialized, .realTime) struct TestClusterTests {
+@Suite(.serialized) struct TestClusterTests {
   struct Counts: StateMachine, Codable, Storable {
     var counts: [String: Int] = [:]
 
@@ -50,22 +50,19 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func advancesServerAndClientClocksTogether() async throws {
+  @Test func advancesServerAndClientClocksTogether() async throws {
     try await TestCluster.with(members: 1) { test in
-      try await test.cluster.put("short", 1, expiration: .time(.seconds(200)))
+      try await test.cluster.put("short", 1, expiration: .time(.seconds(30)))
       try await test.cluster.put("mine", 1, expiration: .client)
-      // Leave a wide margin, because real time also advances the cluster's clock.
-      await test.advance(by: .seconds(100))
+      await test.advance(by: .milliseconds(29_900))
       #expect(try await test.cluster.get("short", as: Int.self) != nil)
-      await test.advance(by: .seconds(101))
+      await test.advance(by: .milliseconds(200))
       #expect(try await test.cluster.get("short", as: Int.self) == nil)
       #expect(try await test.cluster.get("mine", as: Int.self) != nil, "the session is open")
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func reportsLockLossWhenRenewalFails() async throws {
+  @Test func reportsLockLossWhenRenewalFails() async throws {
     try await TestCluster.with { test in
       let (cluster, otherClient) = (test.cluster, try test.client())
       let heldGrant = Mutex<Grant?>(nil)

@@ -18,7 +18,11 @@ actor ClientEngine: LoopDriver {
     let sendCount: Int
   }
 
-  private nonisolated let loop: EventLoop
+  /// The client's own event loop, or `nil` if it runs on `host`.
+  private nonisolated let loop: EventLoop?
+  private nonisolated let host: (any ClientHost)?
+  private nonisolated let executor: any SerialExecutor
+  nonisolated let clock: ClientClock
   private var machine: ClientMachine
   private var links: [LinkID: Link] = [:]
   /// The nodes to reach through memory pipes, or `nil` to use sockets.
@@ -43,8 +47,8 @@ actor ClientEngine: LoopDriver {
   private var isClosed = false
 
   nonisolated var unownedExecutor: UnownedSerialExecutor {
-    // SAFETY: This actor retains the loop, so the executor stays valid for the actor's lifetime.
-    unsafe loop.asUnownedSerialExecutor()
+    // SAFETY: This actor retains the executor, so it stays valid for the actor's lifetime.
+    unsafe executor.asUnownedSerialExecutor()
   }
 
   init(
@@ -57,7 +61,12 @@ actor ClientEngine: LoopDriver {
     certificates: TLSCertificates? = nil,
     tokenFile: String? = nil
   ) throws(SystemError) {
-    loop = try EventLoop()
+    if let host = inProcessNodes as? any ClientHost {
+      (self.host, loop, executor, clock) = (host, nil, host.executor, host.clock)
+    } else {
+      let loop = try EventLoop()
+      (host, self.loop, executor, clock) = (nil, loop, loop, .system)
+    }
     self.certificates = certificates
     self.inProcessNodes = inProcessNodes
     self.names = names
@@ -65,19 +74,27 @@ actor ClientEngine: LoopDriver {
     self.lookUp = lookUp
     onEvent = event
     self.tokenFile = tokenFile.map { TokenFile($0) }
-    machine = ClientMachine(
+    var machine = ClientMachine(
       endpoints: names,
       settings: settings,
       random: SplitMix64(seed: SystemRandom.next())
     )
+    // No connection is open yet, so this has no effects.
+    var effects = ClientEffects()
+    machine.authenticate(host?.token ?? [], into: &effects)
+    self.machine = machine
   }
 
   nonisolated func start() throws(SystemError) {
-    try loop.start(named: "roost-client", driving: self)
+    host?.start(driving: self)
+    try loop?.start(named: "roost-client", driving: self)
   }
 
   /// Stops the event loop once no more calls can be made.
-  nonisolated func stop() { loop.stop() }
+  nonisolated func stop() {
+    host?.stop()
+    loop?.stop()
+  }
 
   /// Submits a call and waits until it completes, times out, or is canceled.
   func call(_ kind: CallKind, within timeout: Duration?) async -> CallCompletion {
@@ -107,7 +124,13 @@ actor ClientEngine: LoopDriver {
     machine.close(now: self.now, into: &effects)
     performEffects()
     dispatcher.finishAll()
-    loop.stop()
+    stop()
+  }
+
+  /// Reports the session and its locks as lost, and then closes the client.
+  func abort() {
+    machine.abandonSession(now: self.now, into: &effects)
+    close()
   }
 
   /// Waits until the client is closed or the task is canceled.
@@ -238,15 +261,8 @@ actor ClientEngine: LoopDriver {
     refreshToken(now: now)
     if now >= machine.nextDeadline { machine.tick(now: now, into: &effects) }
     performEffects()
-    guard inProcessNodes != nil, machine.nextDeadline != .distantFuture else {
-      return machine.nextDeadline.nanoseconds
-    }
-    // Convert the deadline from the nodes' clock to the system clock that the event loop uses.
-    return SystemClock.monotonicNanoseconds() + machine.nextDeadline.nanoseconds(since: self.now)
+    return machine.nextDeadline.nanoseconds
   }
-
-  /// Runs one turn immediately, for tests that advance the clock manually.
-  func catchUp() { _ = runTurn([]) }
 
   private func readPipes() {
     for id in pipes.keys.sorted(by: { $0.rawValue < $1.rawValue }) {
@@ -355,9 +371,9 @@ actor ClientEngine: LoopDriver {
 
   private func connect(_ id: LinkID, _ endpoint: Int) {
     if let inProcessNodes {
-      guard let pipe = inProcessNodes.open(endpoint, wakeClient: { [loop] in loop.wakeUp() })
+      guard let pipe = inProcessNodes.open(endpoint, wakeClient: { [loop] in loop?.wakeUp() })
       else {
-        return fail(id, endpoint, because: "node is not running")
+        return fail(id, endpoint, because: host == nil ? "node is not running" : "network is down")
       }
       pipes[id] = (pipe, endpoint)
       onEvent?(.connected(names[endpoint]))
@@ -371,6 +387,7 @@ actor ClientEngine: LoopDriver {
   }
 
   private func open(_ id: LinkID, _ endpoint: Int, _ address: SocketAddress) {
+    guard let loop else { preconditionFailure("a hosted client must not open sockets") }
     // Check the resolved address, because a host name can resolve to anything.
     guard tokenFile == nil || certificates != nil || address.isLoopback else {
       fail(id, endpoint, because: TokenFile.plaintextRefusal)
@@ -432,7 +449,7 @@ actor ClientEngine: LoopDriver {
   }
 
   private func flush(_ id: LinkID) {
-    guard let link = links[id], !link.isConnecting else { return }
+    guard let loop, let link = links[id], !link.isConnecting else { return }
     do throws(SystemError) {
       try link.stream.flush(on: loop, readingUpTo: .max)
     } catch {

@@ -244,7 +244,7 @@ extension Cluster {
   private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
     while await session() == grant.session {
       do { return try await remove(removal) } catch {
-        try? await Task.sleep(for: .milliseconds(200))
+        try? await clock.sleep(for: .milliseconds(200))
       }
     }
   }

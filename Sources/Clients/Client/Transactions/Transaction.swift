@@ -285,7 +285,7 @@ extension Keyspace {
       // Back off exponentially with jitter so that conflicting transactions don't retry in
       // lockstep.
       let backoffSlots = UInt64.random(in: 0...(1 << UInt64(min(attempt, 8))))
-      try await Task.sleep(for: .microseconds(Int64(backoffSlots) * 250))
+      try await clock.sleep(for: .microseconds(Int64(backoffSlots) * 250))
     }
   }
 

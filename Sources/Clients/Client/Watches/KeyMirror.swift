@@ -141,7 +141,7 @@ final class MirrorCore<Value: Storable>: Sendable {
     while true {
       do { return try await load() } catch let error as ClientError {
         guard error.isTransient else { throw error }
-        try await Task.sleep(for: .milliseconds(100))
+        try await cluster.clock.sleep(for: .milliseconds(100))
       }
     }
   }

@@ -32,20 +32,28 @@ struct ChangeRecord {
   /// Returns the index of the first new change, along with a description of the violation if one
   /// was found.
   mutating func recordChanges(_ state: ReplicatedState) -> (first: Int, problem: String?) {
-    output.removeAll()
-    table.advance(on: state, into: &output)
     let first = changes.count
+    // The table limits the bytes in flight, so a large entry takes several rounds.
+    repeat {
+      output.removeAll()
+      table.advance(on: state, steps: 1 << 30, syncedSteps: 1 << 30, into: &output)
+      if let problem = recordEvents() { return (first, problem) }
+    } while !output.events.isEmpty
+    return (first, nil)
+  }
+
+  private mutating func recordEvents() -> String? {
     for (_, _, range) in output.events {
       table.didSend(range.count, on: Self.id.connection)
       guard case .watch(let event)? = try? Event(decodingAll: [UInt8](output.bytes[range])) else {
-        return (first, "failed to decode a watch event")
+        return "failed to decode a watch event"
       }
-      if event.compactedBelow != nil { return (first, "compaction canceled an up-to-date watch") }
+      if event.compactedBelow != nil { return "compaction canceled an up-to-date watch" }
       for change in event.changes {
-        if let problem = add(change) { return (first, problem) }
+        if let problem = add(change) { return problem }
       }
     }
-    return (first, nil)
+    return nil
   }
 
   private mutating func add(_ change: WatchEvent.Change) -> String? {

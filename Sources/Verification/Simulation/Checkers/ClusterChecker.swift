@@ -87,6 +87,12 @@ struct ClusterChecker {
     self.checksTime = checksTime
   }
 
+  /// Drops the models' assumptions about which requests the simulator's own workload sends.
+  mutating func allowArbitraryRequests() {
+    locks.allowsArbitraryRequests = true
+    quotas.allowsArbitraryRequests = true
+  }
+
   /// The index of the last committed entry.
   var commitIndex: LogIndex { LogIndex(baseIndex.rawValue + UInt64(entries.count)) }
 

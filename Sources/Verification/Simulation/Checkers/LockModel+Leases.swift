@@ -31,12 +31,30 @@ extension LockModel {
   /// Records a request's TTLs and deletions for ``observe(_:previous:at:)``.
   mutating func observeLifetimes(_ command: Command, _ reply: Reply) {
     guard case .operation(let operation) = command else { return }
+    if allowsArbitraryRequests, reply.code == nil { observeArbitrary(operation, isNested: false) }
     switch (operation, reply) {
     case (.put(let put), .written):
       guard case .milliseconds(let ttl) = put.options.lifetime else { return }
       keyTTLs[put.key, default: []].append(ttl * 1_000_000)
     case (.delete, _), (.deleteRange, _), (.transaction, .transaction): removesKeys = true
     default: break
+    }
+  }
+
+  /// Records the keys that an operation may delete, in either branch of a transaction.
+  private mutating func observeArbitrary(_ operation: Operation, isNested: Bool) {
+    if case .transaction(let transaction) = operation {
+      for step in transaction.then + transaction.otherwise {
+        observeArbitrary(step, isNested: true)
+      }
+    } else if case .delete(let delete) = operation {
+      deletedKeys.insert(delete.key)
+    } else if case .deleteRange(let delete) = operation {
+      deletedRanges.append(delete.range)
+    } else if case .put(let put) = operation {
+      if isNested, case .milliseconds = put.options.lifetime { hasUnknownTTLs = true }
+    } else if case .update(let update) = operation {
+      if case .milliseconds = update.options.lifetime { hasUnknownTTLs = true }
     }
   }
 
@@ -53,7 +71,7 @@ extension LockModel {
       // ID. A lease that was revoked later in the same entry is also missing from `leases`, but it
       // appears in `explicitlyEnded`.
       if entry.lease != 0, leases[entry.lease] == nil, sessions[entry.lease] == nil,
-        explicitlyEnded[entry.lease] == nil, let ttl = keyTTLs[entry.key]?.first
+        explicitlyEnded[entry.lease] == nil, !hasUnknownTTLs, let ttl = keyTTLs[entry.key]?.first
       {
         keyTTLs[entry.key]?.removeFirst()
         leases[entry.lease] = Expiry(ttl: ttl, deadline: time.rawValue + ttl)
@@ -61,7 +79,9 @@ extension LockModel {
       return nil
     }
     leaseByKey[entry.key] = nil
-    guard let previousEntry else { return nil }
+    guard let previousEntry, !deletedKeys.contains(entry.key),
+      !deletedRanges.contains(where: { $0.contains(entry.key) })
+    else { return nil }
     guard previousEntry.lease != 0 else {
       return removesKeys
         ? nil : "\(change.traceDescription) was not caused by a request or a lease"

@@ -54,6 +54,16 @@ struct LockModel {
   var keyTTLs: [[UInt8]: [UInt64]] = [:]
   /// Whether a request in the current entry may delete keys.
   var removesKeys = false
+  /// Whether clients may delete leased keys, or set a TTL other than with a plain put.
+  ///
+  /// The simulator's own workload does neither, so there, only expiry may remove a leased key.
+  var allowsArbitraryRequests = false
+  /// The ranges that the current entry's requests may delete, if requests are arbitrary.
+  var deletedRanges: [KeyRange] = []
+  /// The individual keys that the current entry's requests may delete, if requests are arbitrary.
+  var deletedKeys: Set<[UInt8]> = []
+  /// Whether the current entry may set a TTL that `keyTTLs` doesn't list.
+  var hasUnknownTTLs = false
   /// The grants, keyed by fencing token.
   private var grants: [UInt64: Grant] = [:]
   private var waiters: [WaiterID: QueuedAcquire] = [:]
@@ -172,6 +182,9 @@ struct LockModel {
     bypasses = []
     keyTTLs = [:]
     removesKeys = false
+    deletedRanges = []
+    deletedKeys = []
+    hasUnknownTTLs = false
   }
 
   /// Returns a violation if the entry granted a lock out of FIFO order.

@@ -11,6 +11,8 @@ struct QuotaModel {
   /// The maximum number of keys and leases that one simulated command creates.
   private static let maxItemsPerCommand: UInt64 = 3
 
+  /// Whether a command may create any number of keys and leases.
+  var allowsArbitraryRequests = false
   private var settings: [ClusterSetting: UInt64] = [:]
   private var upperBound: UInt64 = 0
   /// The store's status after the current entry.
@@ -26,6 +28,8 @@ struct QuotaModel {
     // A key with a lease is stored twice, and allocations are rounded up.
     let contentBytes = (before.keyBytes + entryByteCount) * 9 / 4
     upperBound = contentBytes + (before.keys + before.leases) * Self.overhead.upperBound
+    // Each key or lease that an entry creates takes at least one of the entry's bytes.
+    if allowsArbitraryRequests { upperBound += entryByteCount * Self.overhead.upperBound }
   }
 
   /// Records the first execution of a command, returning any violation.

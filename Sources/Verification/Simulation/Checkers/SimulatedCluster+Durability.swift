@@ -61,7 +61,7 @@ extension SimulatedCluster {
     // A client that replaces a watch briefly has both the old and the new one.
     let bounds = MemoryChecker.Bounds(
       uncommittedBytes: plan.settings.uncommittedByteLimit + plan.journal.payloadLimit + 65_536,
-      watches: 2 * maxWatches
+      watches: 2 * maxWatches + externalWatchCount
     )
     if let problem = MemoryChecker.check(usage, bounds) {
       reportViolation("memory limit exceeded", "node \(node.id) \(problem)")

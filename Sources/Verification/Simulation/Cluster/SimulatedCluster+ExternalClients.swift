@@ -1,6 +1,7 @@
 import RoostBase
 import RoostRaft
 import RoostReplica
+import RoostStore
 import RoostWire
 
 /// A client that runs outside the simulation and connects to a simulated node.
@@ -35,6 +36,7 @@ extension SimulatedCluster {
   /// Sends `bytes`, which must consist of complete frames.
   package func send(_ bytes: [UInt8], on link: ExternalConnection) {
     _ = write(bytes, from: 0, on: link.connection, at: externalClientHost) { header, body in
+      if header.kind == .watch { externalWatchCount += 1 }
       var frame: [UInt8] = []
       frame.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }
       return [Flow.Chunk(bytes: frame)]
@@ -66,6 +68,11 @@ extension SimulatedCluster {
 
   /// Injects a fault immediately.
   package func injectNow(_ action: FaultAction) { faults.inject(action) }
+
+  /// Returns whether the committed log has yet to expire or close a session.
+  package func isOpen(session: UInt64) -> Bool {
+    checker.locks.isActive(session, at: checker.oracle.time)
+  }
 
   /// The index of the established leader, or `nil` if there is none or it is paused.
   package var leader: Int? {

@@ -60,6 +60,8 @@ package final class SimulatedCluster {
   /// Whether the recovery period has elapsed, after which calls must succeed.
   var hasSettled = false
   var connectionCount: UInt64 = 0
+  /// The number of watches that external clients have requested.
+  var externalWatchCount = 0
   /// Receives a human-readable line for each event, if tracing is enabled.
   let traceHandler: ((String) -> Void)?
   /// Receives a line of JSON for each protocol step, if protocol tracing is enabled.
@@ -113,6 +115,10 @@ package final class SimulatedCluster {
         InjectedBug.initialState(plan),
         checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
       )
+    if plan.hasExternalClients {
+      checker.allowArbitraryRequests()
+      isReconcilingMembership = false
+    }
     for index in 0..<plan.nodeCount { addNode(index, random.split(), origin) }
     for index in plan.clients.indices { nativeDriver.addClient(index, random.split()) }
     for client in plan.httpClients { addHTTPClient(client, random.split()) }

@@ -1,0 +1,86 @@
+import RoostTesting
+import Synchronization
+import Testing
+
+/// Tests the faults that a test cluster injects into clients.
+@Suite(.serialized) struct ClientFaultTests {
+  /// A client that holds the lock "a" and the key "mine" until its work is canceled.
+  private final class Holder: Sendable {
+    let client: Cluster
+    private let state = Mutex<(grant: Grant?, isCancelled: Bool)>((nil, false))
+
+    init(in test: TestCluster) throws {
+      var configuration = ClientConfiguration()
+      configuration.sessionLifetime = .seconds(2)
+      client = try test.client(configuration)
+    }
+
+    var grant: Grant? { state.withLock { $0.grant } }
+    var isCancelled: Bool { state.withLock { $0.isCancelled } }
+
+    func start(in test: TestCluster) async -> Task<Void, any Error> {
+      let task = Task {
+        try await client.put("mine", 1, expiration: .client)
+        try await client.withLock("a") { grant in
+          self.state.withLock { $0.grant = grant }
+          defer { self.state.withLock { $0.isCancelled = true } }
+          try await test.clock.sleep(for: .seconds(1000))
+        }
+      }
+      await test.advance(by: .milliseconds(100))
+      return task
+    }
+  }
+
+  private static func isLockFree(in test: TestCluster) async throws -> Bool {
+    try await test.cluster.withLockIfFree("a") { _ in true } ?? false
+  }
+
+  @Test(arguments: [TestCluster.ClientFault.disconnect, .freeze])
+  func briefFaultKeepsLock(fault: TestCluster.ClientFault) async throws {
+    try await TestCluster.with(members: 1) { test in
+      let holder = try Holder(in: test)
+      let task = await holder.start(in: test)
+      defer { task.cancel() }
+      let start = test.clock.now
+      await test.inject(fault, into: holder.client, for: .milliseconds(500))
+      try await test.withFastForward { _ = try await holder.client.put("b", 1) }
+      #expect(start.duration(to: test.clock.now) >= .milliseconds(500))
+      await test.advance(by: .seconds(5))
+      #expect(!holder.isCancelled)
+      #expect(try await !Self.isLockFree(in: test))
+    }
+  }
+
+  @Test(arguments: TestCluster.ClientFault.allCases)
+  func longFaultExpiresSession(fault: TestCluster.ClientFault) async throws {
+    try await TestCluster.with(members: 1) { test in
+      let holder = try Holder(in: test)
+      let task = await holder.start(in: test)
+      await test.inject(fault, into: holder.client, for: .seconds(4))
+      if fault != .sessionExpiry {
+        await test.advance(by: .seconds(1))
+        #expect(try await !Self.isLockFree(in: test), "the session hasn't expired yet")
+        await test.advance(by: .seconds(2))
+      }
+      #expect(try await Self.isLockFree(in: test))
+      #expect(try await test.cluster.get("mine", as: Int.self) == nil)
+      #expect(holder.isCancelled == (fault != .freeze), "only a frozen client notices nothing")
+      await test.advance(by: .seconds(5))
+      let loss = await #expect(throws: ClientError.self) { try await task.value }
+      #expect(loss?.code == .lockLost)
+      let error = await #expect(throws: ClientError.self) {
+        try await holder.client.put("late", 1, under: holder.grant)
+      }
+      #expect(error?.code == (fault == .kill ? .closed : .fenced))
+    }
+  }
+
+  @Test func shutsDownWithFrozenClient() async throws {
+    let call = try await TestCluster.with(members: 1) { test in
+      await test.inject(.freeze, into: test.cluster, for: .seconds(Int64.max))
+      return Task { try await test.cluster.put("a", 1) }
+    }
+    await #expect(throws: ClientError.self) { try await call.value }
+  }
+}

@@ -1,0 +1,65 @@
+import RoostRecipes
+import RoostTesting
+import Testing
+
+/// Runs every recipe under every disruption, both alone and inside an election.
+@Suite(.serialized) struct RecipeSuite {
+  @Test(arguments: RecipeCase.all, RecipeScenario.all)
+  func keepsGuaranteeAndLeavesNoKeys(recipe: RecipeCase, scenario: RecipeScenario) async throws {
+    try await RecipeRun.perform(recipe, in: scenario)
+  }
+}
+
+/// A check of one recipe's documented guarantee.
+struct RecipeCase: Sendable, CustomTestStringConvertible {
+  /// The cases of the suite.
+  static var all: [RecipeCase] {
+    var cases: [RecipeCase] = []
+    cases += [plainLock]
+    return cases
+  }
+
+  let testDescription: String
+  /// The number of independent clusters that the recipe needs.
+  let clusterCount: Int
+  /// Returns whether a key is documented to outlive the recipe's participants.
+  let retainsKey: @Sendable (String) -> Bool
+  /// Runs the recipe through ``RecipeRun/participants(_:restartingVictims:_:)`` and checks it.
+  let check: @Sendable (RecipeRun) async throws -> Void
+
+  init(
+    _ name: String,
+    clusterCount: Int = 1,
+    retainsKey: @escaping @Sendable (String) -> Bool = { _ in false },
+    check: @escaping @Sendable (RecipeRun) async throws -> Void
+  ) {
+    testDescription = name
+    self.clusterCount = clusterCount
+    self.retainsKey = retainsKey
+    self.check = check
+  }
+}
+
+/// The conditions under which a recipe runs.
+struct RecipeScenario: Sendable, CustomTestStringConvertible {
+  enum Disruption: CaseIterable {
+    /// The participants only compete with each other.
+    case contention
+    /// The victims' tasks are canceled.
+    case cancellation
+    /// The victims' clients are disconnected until their sessions have expired.
+    case sessionExpiry
+    /// The first cluster's leader crashes, which no participant may notice.
+    case leaderLoss
+  }
+
+  static let all = Disruption.allCases.flatMap { disruption in
+    [false, true].map { RecipeScenario(disruption: disruption, isInsideElection: $0) }
+  }
+
+  let disruption: Disruption
+  /// Whether participants are sibling tasks of an elected leader, instead of separate clients.
+  let isInsideElection: Bool
+
+  var testDescription: String { "\(disruption)\(isInsideElection ? " inside election" : "")" }
+}
