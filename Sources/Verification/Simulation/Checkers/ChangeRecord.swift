@@ -11,6 +11,8 @@ struct ChangeRecord {
   private var table: WatchTable
   private var output = WatchOutput()
   private static let id = WatcherID(connection: 1, watch: 1)
+  /// Whether a transaction may delete a key and create it again, which appears as a single change.
+  var allowsRecreation = false
   /// All changes in revision order.
   private(set) var changes: [WatchEvent.Change] = []
   /// The indices into ``changes`` for each key.
@@ -65,7 +67,7 @@ struct ChangeRecord {
     }
     if change.isRemoval {
       guard previous != nil else { return "\(change.traceDescription): key did not exist" }
-    } else {
+    } else if !allowsRecreation || entry.version != 1 || entry.created != entry.modified {
       let version = (previous?.version ?? 0) + 1
       guard entry.version == version else {
         return "\(change.traceDescription) has version \(entry.version), expected \(version)"

@@ -91,6 +91,7 @@ struct ClusterChecker {
   mutating func allowArbitraryRequests() {
     locks.allowsArbitraryRequests = true
     quotas.allowsArbitraryRequests = true
+    record.allowsRecreation = true
   }
 
   /// The index of the last committed entry.
