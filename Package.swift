@@ -68,6 +68,7 @@ let package = Package(
   products: [
     .library(name: "RoostNode", targets: ["RoostNode"]),
     .library(name: "RoostValues", targets: ["RoostValues"]),
+    .library(name: "RoostFoundation", targets: ["RoostFoundation"]),
     .library(name: "RoostClient", targets: ["RoostClient"]),
     .library(name: "RoostHTTP", targets: ["RoostHTTP"]),
     .library(name: "RoostEtcd", targets: ["RoostEtcd"]),
@@ -97,6 +98,7 @@ let package = Package(
 
     library("API/Wire", "Base"),
     library("API/Values", "Base"),
+    library("API/Foundation", "Values"),
     library("API/Reports", "Wire"),
 
     library("Engine/Store", "Wire", "Values"),
@@ -140,7 +142,7 @@ let package = Package(
     unitTests("Raft", exclude: ["Scenarios"]),
     unitTests("Journal", "Simulation", exclude: ["Fixtures"]),
     unitTests("Wire"),
-    unitTests("Values"),
+    unitTests("Values", "Foundation"),
     unitTests("Reports"),
     unitTests("Store", exclude: ["Scenarios"]),
     unitTests("Replica"),

@@ -23,7 +23,7 @@ import Testing
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let clusters = try (0..<4).map { _ in try servers.client() }
-    try await withThrowingTaskGroup(of: UInt64.self) { group in
+    try await withThrowingTaskGroup(of: FencingToken.self) { group in
       for cluster in clusters {
         for _ in 0..<5 {
           group.addTask {
@@ -36,7 +36,7 @@ import Testing
           }
         }
       }
-      var tokens: Set<UInt64> = []
+      var tokens: Set<FencingToken> = []
       for try await token in group { tokens.insert(token) }
       #expect(tokens.count == 20)
     }

@@ -48,12 +48,12 @@ import Testing
     for index in 0..<10 { try await cluster.put("k\(index)", largeValue) }
     let watch = try await cluster.watch(as: [UInt8].self, after: 0)
     for index in 10..<60 { try await cluster.put("k\(index)", largeValue) }
-    var revisions: [UInt64] = []
+    var revisions: [StoreRevision] = []
     for try await change in watch {
       revisions.append(change.revision)
       if revisions.count == 60 { break }
     }
-    #expect(revisions == Array(1...60))
+    #expect(revisions.map(\.rawValue) == Array(1...60))
   }
 
   // Invariants: L6.

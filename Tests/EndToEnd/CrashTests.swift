@@ -37,7 +37,7 @@ import Testing
       #expect(entry?.version == 1, "key \(index) was written more than once")
     }
     let revisions = await cluster.admin.status().compactMap(\.status?.revision)
-    #expect(revisions.max() == UInt64(count), "each put should be applied exactly once")
+    #expect(revisions.max()?.rawValue == UInt64(count), "each put should be applied exactly once")
   }
 
   // Invariants: A12.

@@ -165,7 +165,7 @@ import Testing
     servers.clusterID = "e2e2"
     let reports = try await servers.client(of: [oldMember, survivor]).admin.status()
     #expect(reports.first?.status?.role != .leader && reports.last?.status?.role == .leader)
-    #expect(reports.last?.status?.members.map(\.id) == [UInt64(survivor)])
+    #expect(reports.last?.status?.members.map(\.id.rawValue) == [UInt64(survivor)])
     servers.crash(oldMember)
   }
 

@@ -344,7 +344,7 @@ final class Servers {
       let leader = states.first(where: { $0.role == .leader }),
       states.allSatisfy({ $0.role == .outsider || $0.leader == leader.id && $0.applied > 0 })
     else { return nil }
-    return Int(leader.id)
+    return Int(leader.id.rawValue)
   }
 }
 

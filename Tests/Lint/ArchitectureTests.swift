@@ -41,7 +41,10 @@ private struct Module {
 /// Checks the sources against the manifest, because SwiftPM accepts undeclared imports.
 @Suite struct ArchitectureTests {
   @Test func importsMatchManifest() throws {
-    let systemModules = ["Libc": ["Darwin", "Glibc"], "kvbench": ["Glibc"]]
+    let systemModules = [
+      "Libc": ["Darwin", "Glibc"], "kvbench": ["Glibc"],
+      "Foundation": ["Foundation", "FoundationEssentials"],
+    ]
     for module in try Module.all {
       var allowed = try Module.transitiveDependencies(of: module.name).map { "Roost" + $0 }
       allowed += systemModules[module.name] ?? []

@@ -80,8 +80,9 @@ import Testing
     #expect(count > 30, "expected to find public type declarations")
   }
 
-  @Test func sourcesDoNotImportFoundation() throws {
-    for file in try SourceFile.all(in: "Sources") {
+  @Test func onlyFoundationModuleImportsFoundation() throws {
+    for file in try SourceFile.all(in: "Sources")
+    where !file.path.hasPrefix("Sources/API/Foundation/") {
       #expect(
         !file.imports.contains { $0.hasPrefix("Foundation") },
         "\(file.path) must not import Foundation"

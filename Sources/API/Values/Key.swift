@@ -101,6 +101,40 @@ extension Key {
   }
 }
 
+extension Key: Codable, Storable {
+  /// Decodes a key from a string, or from an object whose `base64` field holds the key's bytes.
+  public init(from decoder: any Decoder) throws {
+    let container = try decoder.singleValueContainer()
+    if let binary = try? container.decode([String: String].self) {
+      guard let bytes = binary["base64"].flatMap({ Base64.decode($0) }) else {
+        throw DecodingError.dataCorruptedError(
+          in: container,
+          debugDescription: "invalid Base64 key"
+        )
+      }
+      self.init(bytes: bytes)
+    } else {
+      self.init(try container.decode(String.self))
+    }
+  }
+
+  /// Encodes the key as a string if it is valid UTF-8, and otherwise as `{"base64":"..."}`.
+  public func encode(to encoder: any Encoder) throws {
+    var container = encoder.singleValueContainer()
+    if let text = String(validating: bytes, as: UTF8.self) {
+      try container.encode(text)
+    } else {
+      try container.encode(["base64": Base64.encode(bytes)])
+    }
+  }
+
+  /// Appends the key's raw bytes.
+  public func encode(into bytes: inout [UInt8]) { bytes += self.bytes }
+
+  /// Creates a key from its raw bytes.
+  public init(decoding bytes: [UInt8]) { self.init(bytes: bytes) }
+}
+
 extension Key: CustomStringConvertible {
   /// A textual representation of the key, with unprintable bytes escaped in the form `\x00`.
   public var description: String {

@@ -9,6 +9,7 @@ import RoostBase
 ///
 /// Strings are stored as raw UTF-8. Numbers are stored as decimal text so that the cluster can
 /// increment them. For a faster or more compact encoding, implement the requirements yourself.
+/// Import `RoostFoundation` to store a `Data`, `Date`, `Decimal`, `URL`, or `UUID` on its own.
 public protocol Storable: Sendable {
   /// Appends the encoded value to a buffer.
   ///
@@ -101,15 +102,51 @@ extension String: Storable {
 
 extension Bool: Storable {}
 extension Int: Storable {}
+extension Int8: Storable {}
+extension Int16: Storable {}
+extension Int32: Storable {}
 extension Int64: Storable {}
+extension Int128: Storable {}
+extension UInt: Storable {}
 extension UInt8: Storable {}
+extension UInt16: Storable {}
+extension UInt32: Storable {}
 extension UInt64: Storable {}
+extension UInt128: Storable {}
+extension Float: Storable {}
 extension Double: Storable {}
+
+extension Optional: Storable where Wrapped: Storable {
+  /// Appends `null` for `nil`, and otherwise the wrapped value's own encoding.
+  ///
+  /// If that encoding is `null` after any number of backslashes, one more backslash is prepended to
+  /// distinguish it from `nil`.
+  public func encode(into bytes: inout [UInt8]) throws {
+    guard case .some(let value) = self else { return bytes += "null".utf8 }
+    let wrapped = try value.encoded()
+    if Self.isEscapedNull(wrapped) { bytes.append(UInt8(ascii: "\\")) }
+    bytes += wrapped
+  }
+
+  /// Decodes `nil` from `null`, and otherwise the wrapped value.
+  public init(decoding bytes: [UInt8]) throws {
+    if bytes.elementsEqual("null".utf8) {
+      self = .none
+    } else {
+      self = .some(try Wrapped(decoding: Self.isEscapedNull(bytes) ? Array(bytes[1...]) : bytes))
+    }
+  }
+
+  private static func isEscapedNull(_ bytes: [UInt8]) -> Bool {
+    bytes.drop { $0 == UInt8(ascii: "\\") }.elementsEqual("null".utf8)
+  }
+}
 
 extension Array: Storable where Element: Codable & Storable {
   /// Appends the array as JSON, or as raw bytes if the element type is `UInt8`.
   public func encode(into bytes: inout [UInt8]) throws {
-    if let rawBytes = self as? [UInt8] {
+    // An empty array of any type can be cast to `[UInt8]`, so check the element type.
+    if Element.self == UInt8.self, let rawBytes = self as? [UInt8] {
       bytes += rawBytes
     } else {
       let slot = TreeSlot()
@@ -120,7 +157,8 @@ extension Array: Storable where Element: Codable & Storable {
 
   /// Decodes an array from JSON, or from raw bytes if the element type is `UInt8`.
   public init(decoding bytes: [UInt8]) throws {
-    if let rawBytes = bytes as? [Element] {
+    // An empty value is read as an empty array of any type.
+    if Element.self == UInt8.self || bytes.isEmpty, let rawBytes = bytes as? [Element] {
       self = rawBytes
     } else {
       self = try StoredList(decoding: bytes).elements

@@ -12,7 +12,10 @@ struct TreeDecoder: Decoder {
   }
 
   func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
-    guard let scalar = type as? any JSONScalar.Type else { return try Value(from: self) }
+    guard let scalar = type as? any JSONScalar.Type else {
+      guard let form = FoundationForm(of: type) else { return try Value(from: self) }
+      return try form.decode(type, from: self)
+    }
     guard let value = scalar.init(tree: tree) as? Value else {
       throw typeMismatchError(type, "\(type)")
     }
@@ -62,6 +65,8 @@ struct TreeDecoder: Decoder {
 
     func decodeNil() -> Bool { decoder.tree == .null }
     func decode<Value: Decodable>(_ type: Value.Type) throws -> Value { try decoder.decode(type) }
+    func decode(_ type: Int128.Type) throws -> Int128 { try decoder.decode(type) }
+    func decode(_ type: UInt128.Type) throws -> UInt128 { try decoder.decode(type) }
   }
 
   private struct UnkeyedContainer: UnkeyedDecodingContainer {
@@ -90,6 +95,9 @@ struct TreeDecoder: Decoder {
     mutating func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
       try next(type).decode(type)
     }
+
+    mutating func decode(_ type: Int128.Type) throws -> Int128 { try next(type).decode(type) }
+    mutating func decode(_ type: UInt128.Type) throws -> UInt128 { try next(type).decode(type) }
 
     mutating func nestedContainer<Name: CodingKey>(
       keyedBy type: Name.Type
@@ -122,6 +130,14 @@ struct TreeDecoder: Decoder {
     func decodeNil(forKey key: Key) throws -> Bool { try decoder(key).tree == .null }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
+      try decoder(key).decode(type)
+    }
+
+    func decode(_ type: Int128.Type, forKey key: Key) throws -> Int128 {
+      try decoder(key).decode(type)
+    }
+
+    func decode(_ type: UInt128.Type, forKey key: Key) throws -> UInt128 {
       try decoder(key).decode(type)
     }
 

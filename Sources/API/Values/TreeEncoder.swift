@@ -31,6 +31,8 @@ final class TreeSlot {
   func write<Value: Encodable>(_ value: Value, at path: [any CodingKey]) throws {
     if let scalar = value as? any JSONScalar {
       leaf = scalar.tree
+    } else if let form = FoundationForm(of: Value.self) {
+      leaf = try form.tree(of: value, at: path)
     } else {
       try value.encode(to: TreeEncoder(slot: self, codingPath: path))
     }
@@ -70,13 +72,16 @@ struct TreeEncoder: Encoder {
     SingleValueContainer(slot: slot, codingPath: codingPath)
   }
 
-  // Each container's generic `encode` method also satisfies the overloads for primitive types.
+  // Each container's generic `encode` method also satisfies the overloads for primitive types,
+  // except for 128-bit integers, whose default implementations throw.
 
   private struct SingleValueContainer: SingleValueEncodingContainer {
     let slot: TreeSlot
     let codingPath: [any CodingKey]
 
     mutating func encodeNil() { slot.write(.null) }
+    mutating func encode(_ value: Int128) { slot.write(value.tree) }
+    mutating func encode(_ value: UInt128) { slot.write(value.tree) }
     mutating func encode<Value: Encodable>(_ value: Value) throws {
       try slot.write(value, at: codingPath)
     }
@@ -88,6 +93,8 @@ struct TreeEncoder: Encoder {
     var count: Int { slot.count }
 
     mutating func encodeNil() { slot.append().write(.null) }
+    mutating func encode(_ value: Int128) { slot.append().write(value.tree) }
+    mutating func encode(_ value: UInt128) { slot.append().write(value.tree) }
 
     mutating func encode<Value: Encodable>(_ value: Value) throws {
       let path = codingPath + [AnyCodingKey(count)]
@@ -114,6 +121,8 @@ struct TreeEncoder: Encoder {
     let codingPath: [any CodingKey]
 
     mutating func encodeNil(forKey key: Key) { slot.addField(key.stringValue).write(.null) }
+    mutating func encode(_ value: Int128, forKey key: Key) { encoder(key).slot.write(value.tree) }
+    mutating func encode(_ value: UInt128, forKey key: Key) { encoder(key).slot.write(value.tree) }
 
     mutating func encode<Value: Encodable>(_ value: Value, forKey key: Key) throws {
       try slot.addField(key.stringValue).write(value, at: codingPath + [key])

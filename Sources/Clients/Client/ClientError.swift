@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+public import RoostValues
 import RoostWire
 
 /// An error that describes why a call failed and whether it may still have taken effect.
@@ -31,6 +32,16 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     public let address: String
     /// The most recent error message, or `nil` if the endpoint hasn't failed.
     public let failure: String?
+
+    /// Creates a record of an endpoint's last failure.
+    ///
+    /// - Parameters:
+    ///   - address: The endpoint's configured address.
+    ///   - failure: The most recent error message.
+    public init(address: String, failure: String?) {
+      self.address = address
+      self.failure = failure
+    }
   }
 
   /// The categories of client errors.
@@ -72,7 +83,7 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     case notANumber
     /// The result overflows a 64-bit integer.
     case numberOverflow
-    /// History before the revision in ``ClientError/detail`` has been compacted.
+    /// History before ``ClientError/oldestRevision`` has been compacted.
     case compacted
     /// The requested revision is newer than the store's current revision.
     case futureRevision
@@ -126,15 +137,26 @@ extension ClientError {
     }
   }
 
-  /// Creates an error for a call that is known to have had no effect.
-  package init(_ code: Code, _ description: String) {
-    self.init(code, description, mayHaveHappened: false)
-  }
+  /// The oldest revision that can still be read, or `nil` unless the code is `compacted`.
+  public var oldestRevision: StoreRevision? { code == .compacted ? StoreRevision(detail) : nil }
 
-  private init(
+  /// Creates an error, such as for a test double to throw.
+  ///
+  ///     throw ClientError(.timedOut, "request timed out", mayHaveHappened: true)
+  ///
+  /// - Parameters:
+  ///   - code: The category of the error.
+  ///   - description: A human-readable error message.
+  ///   - mayHaveHappened: Whether the requested change may have taken effect.
+  ///   - number: The server's numeric error code.
+  ///   - detail: A code-specific value.
+  ///   - request: The ID of the request that failed.
+  ///   - endpoints: The most recent failure of each endpoint.
+  ///   - loss: The reason the lock was lost.
+  public init(
     _ code: Code,
     _ description: String,
-    mayHaveHappened: Bool,
+    mayHaveHappened: Bool = false,
     number: UInt16? = nil,
     detail: UInt64 = 0,
     request: RequestID? = nil,

@@ -1,3 +1,5 @@
+public import RoostValues
+
 /// Callbacks for integrating a client with logging, metrics, and tracing.
 ///
 /// The client has no observability dependencies. Use these hooks to forward events to the libraries
@@ -24,7 +26,7 @@ public struct ClientHooks: Sendable {
     /// The session ended, releasing all of the client's locks.
     case sessionEnded(UInt64)
     /// A lock was lost or can no longer be assumed to be held.
-    case lockLost(token: UInt64, LockLoss)
+    case lockLost(token: FencingToken, LockLoss)
 
     /// A short description of the event, suitable for logging.
     public var description: String {

@@ -44,7 +44,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   /// - Throws: ``ClientError`` if the request fails.
   public func query(
     _ query: Machine.Query,
-    _ consistency: ReadConsistency = .linearizable
+    consistency: ReadConsistency = .linearizable
   ) async throws -> Machine.QueryResult {
     let request = Query.machine(try Self.encode(query))
     return try Self.value(from: try await cluster.send(consistency.call(request)))

@@ -94,7 +94,7 @@ private struct ExpiringPermits: Sendable {
     try await space.withLock("next") { _ in
       var options = WatchOptions()
       options.withoutPuts = true
-      let expirations = try await space.watch(.prefix("out/"), as: Bool.self, options)
+      let expirations = try await space.watch(.prefix("out/"), as: Bool.self, options: options)
       if try await take() { return }
       for try await _ in expirations {
         if try await take() { return }

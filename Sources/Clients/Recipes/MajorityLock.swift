@@ -49,7 +49,7 @@ public struct MajorityLock: Sendable {
   @discardableResult
   public func withLock<Result: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (_ token: UInt64) async throws -> Result
+    _ body: @escaping (_ token: FencingToken) async throws -> Result
   ) async throws -> Result {
     let driver = MajorityLockDriver(name, clusters, ttl)
     await driver.start()
@@ -62,7 +62,7 @@ public struct MajorityLock: Sendable {
     let work = Task {
       // Capture `isolation` so that the task runs on the caller's actor.
       _ = isolation
-      return try await body(token)
+      return try await body(FencingToken(token))
     }
     let watchdog = Task { if await driver.waitForLoss() { work.cancel() } }
     let result = await withTaskCancellationHandler {

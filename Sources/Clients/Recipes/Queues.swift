@@ -131,13 +131,13 @@ public struct DelayQueue<Element: Storable>: Sendable {
     let expirations = try await space.watch(
       .prefix("timers/"),
       as: Bool.self,
-      after: cursor,
-      options
+      after: StoreRevision(cursor),
+      options: options
     )
     for try await event in expirations {
       guard let id = event.key.number else { continue }
       // Keep the cursor before this revision, because other timers may have expired in it too.
-      if let element = try await dequeue(id, advancingCursorTo: event.revision - 1) {
+      if let element = try await dequeue(id, advancingCursorTo: event.revision.rawValue - 1) {
         return element
       }
     }
@@ -208,7 +208,7 @@ struct QueueStore<Element: Storable>: Sendable {
     return try await space.withLock("next") { _ in
       var options = WatchOptions()
       options.withoutRemovals = true
-      let additions = try await space.watch(.prefix("all/"), as: Element.self, options)
+      let additions = try await space.watch(.prefix("all/"), as: Element.self, options: options)
       if let element = try await nextIfAny() { return element }
       for try await _ in additions {
         if let element = try await nextIfAny() { return element }

@@ -11,21 +11,38 @@ public import RoostClient
 /// request is known to have had no effect. Any other error is rethrown immediately.
 public struct RetryPolicy: Sendable {
   /// The maximum number of attempts, including the first.
-  public var attempts = 5
+  public var attempts: Int
   /// The maximum delay before the first retry.
   ///
   /// The maximum doubles with each later retry.
-  public var initialBackoff = Duration.milliseconds(100)
+  public var initialBackoff: Duration
   /// The upper bound on the delay between attempts.
-  public var maxBackoff = Duration.seconds(10)
+  public var maxBackoff: Duration
   /// A predicate that returns whether to retry after the given error.
-  public var shouldRetry: @Sendable (any Error) -> Bool = { error in
-    guard let error = error as? ClientError else { return false }
-    return error.isTransient && !error.mayHaveHappened
-  }
+  public var shouldRetry: @Sendable (any Error) -> Bool
 
-  /// Creates the default policy, which makes up to five attempts.
-  public init() {}
+  /// Creates a policy.
+  ///
+  /// - Parameters:
+  ///   - attempts: The maximum number of attempts, including the first.
+  ///   - initialBackoff: The maximum delay before the first retry.
+  ///   - maxBackoff: The upper bound on the delay between attempts.
+  ///   - shouldRetry: A predicate that returns whether to retry after an error. The default accepts
+  ///     transient errors from requests that had no effect.
+  public init(
+    attempts: Int = 5,
+    initialBackoff: Duration = .milliseconds(100),
+    maxBackoff: Duration = .seconds(10),
+    shouldRetry: @escaping @Sendable (any Error) -> Bool = { error in
+      guard let error = error as? ClientError else { return false }
+      return error.isTransient && !error.mayHaveHappened
+    }
+  ) {
+    self.attempts = attempts
+    self.initialBackoff = initialBackoff
+    self.maxBackoff = maxBackoff
+    self.shouldRetry = shouldRetry
+  }
 
   /// Runs `body` until it succeeds, throws a non-retryable error, or runs out of attempts.
   ///

@@ -47,7 +47,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
   public func waitUntilEmpty() async throws {
     var options = WatchOptions()
     options.withoutPuts = true
-    let removals = try await space.watch(.prefix("jobs/"), as: Job.self, options)
+    let removals = try await space.watch(.prefix("jobs/"), as: Job.self, options: options)
       .makeAsyncIterator()
     var iterator = removals
     while try await count() > 0 { _ = try await iterator.next() }

@@ -7,13 +7,13 @@ package import RoostWire
 /// The configuration of a ``ClusterNode``.
 public struct NodeConfiguration: Sendable {
   /// This member's ID, which must be nonzero and unique within the cluster.
-  public var id: UInt64
+  public var id: MemberID
   /// The cluster's unique ID, which must be nonzero and the same on every member.
   public var cluster: UInt64
   /// The addresses of the initial members, including this one, keyed by member ID.
   ///
   /// This must be the same on every initial member.
-  public var peers: [UInt64: String]
+  public var peers: [MemberID: String]
   /// The address to listen on, or `nil` to use this member's address in ``peers``.
   public var listen: String?
   /// The directory that stores the node's log, snapshots, and votes.
@@ -118,7 +118,7 @@ public struct NodeConfiguration: Sendable {
   ///   - cluster: The cluster's ID.
   ///   - peers: The addresses of the initial members, keyed by member ID.
   ///   - dataDirectory: The directory in which the node stores its data.
-  public init(id: UInt64, cluster: UInt64, peers: [UInt64: String], dataDirectory: String) {
+  public init(id: MemberID, cluster: UInt64, peers: [MemberID: String], dataDirectory: String) {
     self.id = id
     self.cluster = cluster
     self.peers = peers
@@ -130,11 +130,11 @@ public struct NodeConfiguration: Sendable {
   /// - Parameter text: A comma-separated list such as `1=127.0.0.1:7401,2=127.0.0.1:7402`.
   /// - Returns: The addresses keyed by member ID, suitable for ``peers``.
   /// - Throws: ``NodeError`` if an entry is malformed or an ID appears twice.
-  public static func parsePeers(_ text: String) throws(NodeError) -> [UInt64: String] {
-    var peers: [UInt64: String] = [:]
+  public static func parsePeers(_ text: String) throws(NodeError) -> [MemberID: String] {
+    var peers: [MemberID: String] = [:]
     for entry in text.split(separator: ",") {
       let parts = entry.split(separator: "=", maxSplits: 1)
-      guard parts.count == 2, let id = UInt64(parts[0]), id > 0 else {
+      guard parts.count == 2, let id = MemberID(String(parts[0])), id > 0 else {
         throw .configuration("invalid peer '\(entry)': expected ID=HOST:PORT")
       }
       guard peers.updateValue(String(parts[1]), forKey: id) == nil else {
@@ -323,7 +323,7 @@ extension NodeConfiguration {
           "cannot use TLS with Unix socket address \(text); give each peer a network address"
         )
       }
-      members.append((id, address))
+      members.append((id.rawValue, address))
     }
     return members
   }

@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostServer
+public import RoostValues
 import Synchronization
 
 /// A change in a node's state that the embedding application can observe.
@@ -10,11 +11,11 @@ public enum NodeEvent: Sendable, Hashable {
   /// This node is the leader in the given term.
   case leads(term: UInt64)
   /// The member with the given ID is the leader in the given term.
-  case follows(UInt64, term: UInt64)
+  case follows(MemberID, term: UInt64)
   /// This node has no known leader in the given term.
   case hasNoLeader(term: UInt64)
   /// The cluster now consists of the members with the given IDs.
-  case members([UInt64])
+  case members([MemberID])
   /// The node saved a snapshot and no longer needs the log up to `index`.
   case savedSnapshot(index: UInt64)
 }
@@ -29,9 +30,9 @@ extension NodeEvent {
       } else if report.leader == .zero {
         self = .hasNoLeader(term: term)
       } else {
-        self = .follows(report.leader.rawValue, term: term)
+        self = .follows(MemberID(report.leader.rawValue), term: term)
       }
-    case .members(let members): self = .members(members.map(\.rawValue))
+    case .members(let members): self = .members(members.map { MemberID($0.rawValue) })
     case .savedSnapshot(let index): self = .savedSnapshot(index: index.rawValue)
     }
   }

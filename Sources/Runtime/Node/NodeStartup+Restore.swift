@@ -19,7 +19,7 @@ extension NodeStartup {
   ) throws(NodeError) {
     let identity = JournalIdentity(
       cluster: ClusterID(configuration.cluster),
-      node: NodeID(configuration.id)
+      node: NodeID(configuration.id.rawValue)
     )
     let directory = configuration.dataDirectory
     do throws(JournalError) {

@@ -124,7 +124,7 @@ enum NodeStartup {
         on: disk,
         as: JournalIdentity(
           cluster: ClusterID(configuration.cluster),
-          node: NodeID(configuration.id)
+          node: NodeID(configuration.id.rawValue)
         ),
         // Each journal gets a unique, nonzero incarnation. Zero identifies journals that predate
         // the bootstrap handshake.
@@ -223,7 +223,7 @@ enum NodeStartup {
     _ validated: ValidatedConfiguration
   ) -> ServerSettings {
     var settings = ServerSettings(
-      id: NodeID(configuration.id),
+      id: NodeID(configuration.id.rawValue),
       cluster: ClusterID(configuration.cluster),
       host: { NodeConfiguration.host(of: $0) }
     )

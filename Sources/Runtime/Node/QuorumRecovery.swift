@@ -18,7 +18,7 @@ public struct QuorumRecovery {
   /// A summary of the surviving member's data directory.
   public struct Finding: Sendable, Equatable {
     /// The member's ID, which stays the same in the new cluster.
-    public let member: UInt64
+    public let member: MemberID
     /// The ID of the old cluster, in hexadecimal.
     public let cluster: String
     /// The index of the last log entry.
@@ -26,7 +26,7 @@ public struct QuorumRecovery {
     /// The term of the last log entry.
     public let lastTerm: UInt64
     /// The IDs of the other members, which won't be part of the new cluster.
-    public let otherMembers: [UInt64]
+    public let otherMembers: [MemberID]
     /// The number of keys recovered.
     public let keyCount: Int
     /// Human-readable descriptions of any corruption found and, after a salvage, of what was lost.
@@ -91,11 +91,11 @@ public struct QuorumRecovery {
     }
     contact = survivor.membership[nodeID]?.contact ?? []
     finding = Finding(
-      member: nodeID.rawValue,
+      member: MemberID(nodeID.rawValue),
       cluster: "\(survivor.identity.cluster)",
       lastIndex: survivor.last.index.rawValue,
       lastTerm: survivor.last.term.rawValue,
-      otherMembers: members.map(\.id).filter { $0 != nodeID }.map(\.rawValue),
+      otherMembers: members.map(\.id).filter { $0 != nodeID }.map { MemberID($0.rawValue) },
       keyCount: Int(clamping: seed.state.status.keys),
       corruptions: survivor.findings.map { "\($0)" } + survivor.salvageReport,
       droppedKeys: seed.summary.droppedKeys

@@ -45,7 +45,7 @@ enum BenchMember {
     // Skip `validate()`, because the command line includes kvd options that this member ignores.
     var arguments = Arguments(commandLine, options: optionTable)
     var configuration = NodeConfiguration(
-      id: try arguments.unsigned("id"),
+      id: MemberID(try arguments.unsigned("id")),
       cluster: try arguments.parse("cluster-id", expected: "a hex ID") { UInt64($0, radix: 16) },
       peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
       dataDirectory: try arguments.string("data-dir")

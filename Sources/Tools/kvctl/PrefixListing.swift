@@ -39,14 +39,17 @@ struct PrefixListing {
     query.limit = Self.pageLimit
     while let from = start {
       let page = try await cluster.page(.range(from: Key(bytes: from), to: end), query)
-      revision = max(revision, page.revision)
+      revision = max(revision, page.revision.rawValue)
       start = page.next?.bytes
       for entry in page.values {
         guard let directory = Self.directory(of: entry.key.bytes, below: prefix.count) else {
           items.append(.key(entry))
           continue
         }
-        let count = try await cluster.count(.prefix(Key(bytes: directory)), consistency)
+        let count = try await cluster.count(
+          .prefix(Key(bytes: directory)),
+          consistency: consistency
+        )
         items.append(.directory(prefix: directory, count: count))
         start = KeyRange(prefix: directory).end
         break

@@ -75,7 +75,7 @@ enum ServerArguments {
   {
     ServerLog.isJSON.store(try arguments.string("log-format") == "json", ordering: .relaxed)
     var configuration = NodeConfiguration(
-      id: try arguments.unsigned("id"),
+      id: MemberID(try arguments.unsigned("id")),
       cluster: try readClusterID(&arguments),
       peers: [:],
       dataDirectory: try arguments.string("data-dir")

@@ -30,9 +30,9 @@ import Testing
 
     private func start(_ node: Int, features: Features) async throws {
       var configuration = NodeConfiguration(
-        id: UInt64(node),
+        id: MemberID(UInt64(node)),
         cluster: 0xC1,
-        peers: Dictionary(uniqueKeysWithValues: zip(1..., endpoints)),
+        peers: Dictionary(uniqueKeysWithValues: zip([1, 2, 3], endpoints)),
         dataDirectory: "\(directory)/d\(node)"
       )
       configuration.allowsBootstrap = true
@@ -50,7 +50,8 @@ import Testing
         try await RollingUpgradeTests.wait(cluster) { states in
           states.count == 3 && states.allSatisfy { $0.leader != nil }
             && states.contains {
-              $0.id == UInt64(node) && $0.supportedFeatureLevel == UInt64(features.level.rawValue)
+              $0.id.rawValue == UInt64(node)
+                && $0.supportedFeatureLevel == UInt64(features.level.rawValue)
             }
         }
       }
@@ -111,10 +112,12 @@ import Testing
     let counters = (1...scaled(2, full: 4)).map { index in
       Task { await Self.runCounter("counter \(index)", on: endpoints) }
     }
-    try await cluster.admin.holdLevel(true)
+    try await cluster.admin.setFeatureLevelPinned(true)
     try await members.rollingRestart(with: Self.newRelease, cluster)
     try await Self.wait(cluster) { states in
-      states.allSatisfy { $0.isLevelHeld && $0.logLevel == 1 && $0.supportedFeatureLevel == 2 }
+      states.allSatisfy {
+        $0.isFeatureLevelPinned && $0.featureLevel == 1 && $0.supportedFeatureLevel == 2
+      }
     }
     // The leader learns of the last upgrade only from that member's next heartbeat response.
     let levelHeldFailure = Failure(
@@ -129,8 +132,8 @@ import Testing
     // Rollback is still possible while the feature level is held.
     try await members.rollingRestart(with: Self.oldRelease, cluster)
     try await members.rollingRestart(with: Self.newRelease, cluster)
-    try await cluster.admin.holdLevel(false)
-    try await Self.wait(cluster) { $0.count == 3 && $0.allSatisfy { $0.logLevel == 2 } }
+    try await cluster.admin.setFeatureLevelPinned(false)
+    try await Self.wait(cluster) { $0.count == 3 && $0.allSatisfy { $0.featureLevel == 2 } }
     #expect(try Self.compact(at: endpoints[0]) == .done)
     for counter in counters {
       counter.cancel()

@@ -52,9 +52,9 @@ import Testing
   private actor CriticalSection {
     var holderCount = 0
     var maxHolderCount = 0
-    var tokens: [UInt64] = []
+    var tokens: [FencingToken] = []
 
-    func enter(_ token: UInt64) {
+    func enter(_ token: FencingToken) {
       holderCount += 1
       maxHolderCount = max(maxHolderCount, holderCount)
       tokens.append(token)

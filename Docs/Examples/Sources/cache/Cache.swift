@@ -5,7 +5,7 @@ import RoostRecipes
   static func main() async throws {
     try await Cluster.with(.fromEnvironment()) { cluster in
       let prices = try await cluster.namespace("prices").mirror(as: Int.self)
-      var lastRevision: UInt64 = 0
+      var lastRevision: StoreRevision = 0
       while true {
         // Mirror reads are local, so they are cheap enough to do on every request.
         let total = prices.entries.reduce(0) { $0 + $1.value }

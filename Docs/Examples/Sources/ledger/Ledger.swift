@@ -34,20 +34,20 @@ struct Ledger: StateMachine, Codable, Storable {
   /// The members' addresses, which are Unix sockets in the working directory.
   ///
   /// To run on separate machines, use TCP addresses such as `10.0.0.1:7401`.
-  static let members: [UInt64: String] = [
+  static let members: [MemberID: String] = [
     1: "unix:member1.sock", 2: "unix:member2.sock", 3: "unix:member3.sock",
   ]
 
   static func main() async throws {
     let arguments = Array(CommandLine.arguments.dropFirst())
     switch (arguments.first, arguments.last.flatMap { UInt64($0) }) {
-    case ("member", let id?): try await runMember(id)
+    case ("member", let id?): try await runMember(MemberID(id))
     case ("pay", let count?): try await pay(count)
     default: print("usage: ledger member 1|2|3, ledger pay COUNT")
     }
   }
 
-  static func runMember(_ id: UInt64) async throws {
+  static func runMember(_ id: MemberID) async throws {
     var configuration = NodeConfiguration(
       id: id,
       cluster: 0x1ED6E4,

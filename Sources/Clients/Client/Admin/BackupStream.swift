@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+public import RoostValues
 import RoostWire
 
 /// A backup file that is downloaded from a node in chunks.
@@ -13,7 +14,7 @@ public struct BackupStream: Sendable {
   /// The address of the node that serves the backup.
   public let address: String
   /// The store revision that the backup captures.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The total size of the keys and values in bytes, which is slightly less than the file size.
   public let contentBytes: Int
   /// The number of bytes received so far.
@@ -25,7 +26,7 @@ public struct BackupStream: Sendable {
 
   init(_ start: BackupStart, of cluster: Cluster, at endpoint: Int) {
     address = cluster.configuration.endpoints[endpoint]
-    revision = start.revision.rawValue
+    revision = StoreRevision(start.revision.rawValue)
     contentBytes = Int(clamping: start.contentByteCount)
     id = start.id
     self.cluster = cluster

@@ -128,7 +128,7 @@ extension Entry where Value == [UInt8] {
     KeyValue(
       key: path.bytes,
       value: value,
-      revisions: (Revision(created), Revision(modified)),
+      revisions: (Revision(created.rawValue), Revision(modified.rawValue)),
       version: version,
       lease: lease ?? 0
     )

@@ -20,7 +20,7 @@ public struct LockReport: Sendable, Equatable {
     /// The ID of the acquire request.
     public let request: RequestID
     /// The fencing token, or `nil` if the request is still waiting.
-    public let token: UInt64?
+    public let token: FencingToken?
     /// The time spent holding or waiting for the lock.
     public let age: Duration
     /// The lock mode: `exclusive`, `shared`, or `permits`.
@@ -120,7 +120,7 @@ extension LockReport {
 extension LockReport.Claim {
   init(_ claim: LockRequestInfo) {
     request = RequestID(session: claim.session.rawValue, sequence: claim.sequence.rawValue)
-    token = claim.token == 0 ? nil : claim.token
+    token = claim.token == 0 ? nil : FencingToken(claim.token)
     age = .milliseconds(Int64(clamping: claim.age))
     mode = ["exclusive", "shared", "permits"][min(Int(claim.mode), 2)]
     depth = Int(claim.depth)

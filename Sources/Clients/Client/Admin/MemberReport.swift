@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+public import RoostValues
 import RoostWire
 
 /// The result of querying one endpoint for its status.
@@ -30,7 +31,7 @@ extension Sequence<MemberState> {
   ///
   /// If the array isn't empty, at least one of these members is corrupt. Members with different
   /// applied indexes can't be compared, so check again when the write load is lower.
-  public var divergent: [UInt64] {
+  public var divergent: [MemberID] {
     for (_, group) in Dictionary(grouping: self, by: \.applied) {
       guard Set(group.map(\.stateHash)).count > 1 else { continue }
       return group.map(\.id).sorted()
@@ -47,13 +48,13 @@ public struct MemberState: Sendable, Equatable {
   }
 
   /// The member ID.
-  public let id: UInt64
+  public let id: MemberID
   /// The node's current role.
   public let role: Role
   /// The node's current Raft term.
   public let term: UInt64
   /// The ID of the current term's leader, or `nil` if it is unknown.
-  public let leader: UInt64?
+  public let leader: MemberID?
   /// The index of the last entry in the node's log.
   public let lastIndex: UInt64
   /// The node's commit index.
@@ -61,7 +62,7 @@ public struct MemberState: Sendable, Equatable {
   /// The index of the last entry applied to the store.
   public let applied: UInt64
   /// The current revision of the node's store.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// A hash of the store, which should match on all members with the same applied index.
   public let stateHash: UInt64
   /// Whether the node's store differs from the majority's.
@@ -71,9 +72,9 @@ public struct MemberState: Sendable, Equatable {
   /// The highest feature level that the node's binary supports.
   public let supportedFeatureLevel: UInt64
   /// The log's active feature level.
-  public let logLevel: UInt64
+  public let featureLevel: UInt64
   /// Whether the feature level is pinned so that members can be downgraded.
-  public let isLevelHeld: Bool
+  public let isFeatureLevelPinned: Bool
   /// The time since the node last heard from a leader or was the leader itself.
   ///
   /// A leader resets this value on every event loop iteration, even if it can't reach a quorum. An
@@ -97,7 +98,7 @@ public struct MemberState: Sendable, Equatable {
   /// A cluster member, as seen by the reporting node.
   public struct Member: Sendable, Equatable {
     /// The member ID.
-    public let id: UInt64
+    public let id: MemberID
     /// The member's advertised address.
     public let address: String
     /// Whether the member is a voter.
@@ -113,7 +114,7 @@ public struct MemberState: Sendable, Equatable {
   }
 
   init(_ status: NodeStatus) {
-    id = status.node.rawValue
+    id = MemberID(status.node.rawValue)
     role =
       switch status.role {
       case .follower: .follower
@@ -123,16 +124,16 @@ public struct MemberState: Sendable, Equatable {
       case .nonMember: .outsider
       }
     term = status.term.rawValue
-    leader = status.leader == .zero ? nil : status.leader.rawValue
+    leader = status.leader == .zero ? nil : MemberID(status.leader.rawValue)
     lastIndex = status.lastIndex.rawValue
     committed = status.committed.rawValue
     applied = status.applied.rawValue
-    revision = status.revision.rawValue
+    revision = StoreRevision(status.revision.rawValue)
     stateHash = status[.stateHash]
     hasDiverged = status[.hasDiverged] != 0
     supportedFeatureLevel = status[.supportedFeatureLevel]
-    logLevel = status[.featureLevel]
-    isLevelHeld = status[.isLevelHeld] != 0
+    featureLevel = status[.featureLevel]
+    isFeatureLevelPinned = status[.isLevelHeld] != 0
     timeSinceLeaderContact = .nanoseconds(Int64(clamping: status.nanosecondsSinceContact))
     uptime = .nanoseconds(Int64(clamping: status.uptimeNanoseconds))
     journal = status.journal
@@ -141,7 +142,7 @@ public struct MemberState: Sendable, Equatable {
     incarnation = status[.incarnation]
     members = status.members.map {
       Member(
-        id: $0.id.rawValue,
+        id: MemberID($0.id.rawValue),
         address: $0.address,
         isVoter: $0.isVoter,
         targetRole: ["learner", "voter", "removed"][Int($0.targetRole.rawValue)],

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostClientCore
+public import RoostValues
 import RoostWire
 
 /// The target role of a member in a membership change.
@@ -25,7 +26,7 @@ public struct MembershipUpdate: Sendable, Hashable {
   ///   - address: The member's address. Required for a new member.
   ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member.
   public init(
-    _ id: UInt64,
+    _ id: MemberID,
     _ targetRole: MembershipRole,
     priority: UInt8? = nil,
     address: String = "",
@@ -38,7 +39,7 @@ public struct MembershipUpdate: Sendable, Hashable {
       case .removed: .gone
       }
     update = MemberUpdate(
-      NodeID(max(id, 1)),
+      NodeID(max(id.rawValue, 1)),
       wireRole,
       priority: priority ?? MemberUpdate.unchangedPriority,
       incarnation: incarnation,
@@ -87,17 +88,17 @@ extension Admin {
   ///
   /// Pin the level before an upgrade to keep the option of downgrading.
   ///
-  /// - Parameter isHeld: `true` to pin the current level, or `false` to let it advance.
+  /// - Parameter isPinned: `true` to pin the current level, or `false` to let it advance.
   /// - Throws: ``ClientError`` if the request fails.
-  public func holdLevel(_ isHeld: Bool) async throws {
-    _ = try await cluster.send(.admin(.holdLevel(isHeld)))
+  public func setFeatureLevelPinned(_ isPinned: Bool) async throws {
+    _ = try await cluster.send(.admin(.holdLevel(isPinned)))
   }
 
   /// Transfers leadership to another member.
   ///
   /// - Parameter member: The ID of the new leader, or `nil` to choose the best candidate.
   /// - Throws: ``ClientError`` if the request fails.
-  public func transferLeadership(to member: UInt64? = nil) async throws {
-    _ = try await cluster.send(.admin(.transferLeadership(NodeID(member ?? 0))))
+  public func transferLeadership(to member: MemberID? = nil) async throws {
+    _ = try await cluster.send(.admin(.transferLeadership(NodeID(member?.rawValue ?? 0))))
   }
 }

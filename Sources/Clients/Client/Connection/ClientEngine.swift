@@ -1,6 +1,7 @@
 import RoostBase
 import RoostClientCore
 import RoostPlatform
+import RoostValues
 import RoostWire
 
 /// The event loop driver that performs I/O for a `ClientMachine` and resumes waiting callers.
@@ -363,7 +364,8 @@ actor ClientEngine: LoopDriver {
   private func handleNotice(_ notice: ClientNotice) {
     dispatcher.dispatch(notice)
     switch notice {
-    case .lockLost(let token, let loss): onEvent?(.lockLost(token: token, LockLoss(loss)))
+    case .lockLost(let token, let loss):
+      onEvent?(.lockLost(token: FencingToken(token), LockLoss(loss)))
     case .sessionEnded(let session): onEvent?(.sessionEnded(session.rawValue))
     case .leaseEnded, .watch: break
     }

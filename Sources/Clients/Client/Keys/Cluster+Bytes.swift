@@ -12,7 +12,7 @@ package enum WriteCondition: Sendable, Hashable {
   /// The key has the given version, which counts the writes since its creation.
   case version(UInt64)
   /// The key was last modified at the given revision.
-  case modified(UInt64)
+  case modified(StoreRevision)
   case value([UInt8])
 
   var condition: Condition {
@@ -20,7 +20,7 @@ package enum WriteCondition: Sendable, Hashable {
     case .absent: .absent
     case .present: .present
     case .version(let version): .version(version)
-    case .modified(let revision): .modified(Revision(revision))
+    case .modified(let revision): .modified(Revision(revision.rawValue))
     case .value(let value): .value(value)
     }
   }
@@ -52,7 +52,7 @@ package struct PutOptions: Sendable, Hashable {
 /// The result of a write.
 public struct WriteResult: Sendable, Equatable {
   /// The store revision that the write produced.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The number of times the key has been written since it was created.
   public let version: UInt64
   /// The new value after an add, min, or max operation, or the new length after an append.
@@ -61,7 +61,7 @@ public struct WriteResult: Sendable, Equatable {
   public let previous: Entry<[UInt8]>?
 
   init(_ written: WriteReply) {
-    revision = written.revision.rawValue
+    revision = StoreRevision(written.revision.rawValue)
     version = written.version
     number = written.number
     previous = written.previous.map { Entry($0) }
@@ -71,7 +71,7 @@ public struct WriteResult: Sendable, Equatable {
 /// The result of removing one or more keys.
 public struct RemovalResult: Sendable, Equatable {
   /// The store revision after the removal.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The number of keys removed.
   public let count: Int
   /// Whether keys remain in the range because the limit was reached.
@@ -80,7 +80,7 @@ public struct RemovalResult: Sendable, Equatable {
   public let previous: [Entry<[UInt8]>]
 
   init(_ deleted: DeleteReply) {
-    revision = deleted.revision.rawValue
+    revision = StoreRevision(deleted.revision.rawValue)
     count = Int(clamping: deleted.count)
     hasMore = deleted.hasMore
     previous = deleted.previous.map { Entry($0) }
@@ -90,7 +90,7 @@ public struct RemovalResult: Sendable, Equatable {
 /// One page of results from a range read.
 public struct KeyPage: Sendable, Equatable {
   /// The store revision at which the page was read.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The entries in the page.
   public let values: [Entry<[UInt8]>]
   /// The number of keys in the page, or in the entire range for a count-only query.
@@ -102,14 +102,14 @@ public struct KeyPage: Sendable, Equatable {
   public let next: Key?
 
   init(_ page: Page) {
-    revision = page.revision.rawValue
+    revision = StoreRevision(page.revision.rawValue)
     values = page.entries.map { Entry($0) }
     count = Int(clamping: page.count)
     next = page.next.map { Key(bytes: $0) }
   }
 
   init(revision: UInt64, values: [Entry<[UInt8]>], next: Key?) {
-    self.revision = revision
+    self.revision = StoreRevision(revision)
     self.values = values
     count = values.count
     self.next = next
@@ -146,7 +146,7 @@ extension ReadConsistency {
 extension Cluster {
   /// Sets the value of a key and returns the new store revision.
   @discardableResult
-  package func put(_ key: [UInt8], _ value: [UInt8]) async throws -> UInt64 {
+  package func put(_ key: [UInt8], _ value: [UInt8]) async throws -> StoreRevision {
     try await put(key, value, PutOptions()).revision
   }
 
@@ -323,7 +323,7 @@ extension Cluster {
     }
     return LocalRead(
       entry: keyValue.map { Entry($0) },
-      revision: revision.rawValue,
+      revision: StoreRevision(revision.rawValue),
       age: age == .max ? nil : .nanoseconds(Int64(clamping: age))
     )
   }
@@ -346,14 +346,6 @@ extension Cluster {
     var values: [Entry<[UInt8]>] = []
     while let page = try await pages.next() { values += page }
     return KeyPage(revision: pages.revision, values: values, next: pages.nextKey)
-  }
-
-  /// Returns the number of keys in a range.
-  package func count(
-    _ keys: Keys,
-    _ consistency: ReadConsistency = .linearizable
-  ) async throws -> Int {
-    try await count(keys, consistency, at: 0)
   }
 
   /// Counts the keys in a range at a revision, or at the latest revision if `revision` is 0.

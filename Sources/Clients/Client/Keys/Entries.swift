@@ -28,7 +28,7 @@ struct PageReader {
     guard !isAtEnd else { return nil }
     if limit > 0 { query.limit = limit - count }
     let page = try await cluster.page(keys, query)
-    query.revision = page.revision
+    query.revision = page.revision.rawValue
     count += page.values.count
     nextKey = page.next
     let range = keys.range

@@ -12,9 +12,9 @@ public struct Entry<Value: Storable>: Sendable {
   /// The value, which you can modify and write back with ``Keyspace/replace(_:under:)``.
   public var value: Value
   /// The revision at which the key was created.
-  public let created: UInt64
+  public let created: StoreRevision
   /// The revision at which the key was last modified.
-  public let modified: UInt64
+  public let modified: StoreRevision
   /// The number of times the key has been written, starting at 1 when it is created.
   public let version: UInt64
   /// The ID of the lease or session that the key is attached to, if any.
@@ -31,8 +31,8 @@ extension Entry<[UInt8]> {
     path = Key(bytes: entry.key)
     key = path
     value = entry.value
-    created = entry.created.rawValue
-    modified = entry.modified.rawValue
+    created = StoreRevision(entry.created.rawValue)
+    modified = StoreRevision(entry.modified.rawValue)
     version = entry.version
     lease = entry.lease == 0 ? nil : entry.lease
   }
@@ -74,7 +74,7 @@ public struct LocalRead<Value: Storable>: Sendable {
   /// The entry, or `nil` if the key doesn't exist.
   public let entry: Entry<Value>?
   /// The revision of the node's store.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The time since the node was last up to date, or `nil` if it hasn't caught up since starting.
   public let age: Duration?
 }

@@ -74,7 +74,7 @@ extension Keyspace {
     _ value: some Storable,
     expiration: Expiration = .unbounded,
     under grant: Grant? = nil
-  ) async throws -> UInt64 {
+  ) async throws -> StoreRevision {
     let options = PutOptions(expiration: expiration, guardedBy: grant)
     return try await cluster.put(path(key).bytes, encode(value), options).revision
   }
@@ -321,10 +321,10 @@ extension Keyspace {
   public func get<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self,
-    _ consistency: ReadConsistency = .linearizable,
-    at revision: UInt64? = nil
+    consistency: ReadConsistency = .linearizable,
+    at revision: StoreRevision? = nil
   ) async throws -> Entry<Value>? {
-    let entry = try await cluster.get(path(key).bytes, consistency, at: revision ?? 0)
+    let entry = try await cluster.get(path(key).bytes, consistency, at: revision?.rawValue ?? 0)
     return try entry?.decoded(as: type, below: prefix)
   }
 
@@ -366,12 +366,12 @@ extension Keyspace {
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
     reversed: Bool = false,
-    at revision: UInt64? = nil,
-    _ consistency: ReadConsistency = .linearizable
+    at revision: StoreRevision? = nil,
+    consistency: ReadConsistency = .linearizable
   ) -> Entries<Value> {
     var query = PageQuery()
     query.isReverse = reversed
-    query.revision = revision ?? 0
+    query.revision = revision?.rawValue ?? 0
     query.consistency = consistency
     return Entries(cluster, below: prefix, keys.within(prefix), query)
   }
@@ -385,8 +385,8 @@ extension Keyspace {
   /// - Throws: ``ClientError`` if the request fails.
   public func count(
     _ keys: Keys = .all,
-    _ consistency: ReadConsistency = .linearizable
+    consistency: ReadConsistency = .linearizable
   ) async throws -> Int {
-    try await cluster.count(keys.within(prefix), consistency)
+    try await cluster.count(keys.within(prefix), consistency, at: 0)
   }
 }

@@ -1,3 +1,4 @@
+import RoostValues
 import RoostWire
 import Synchronization
 
@@ -13,7 +14,7 @@ final class GrantKeys: Sendable {
     var pendingWrites: [[UInt8]: Int] = [:]
   }
 
-  private let grants = Mutex<[UInt64: TrackedKeys]>([:])
+  private let grants = Mutex<[FencingToken: TrackedKeys]>([:])
 
   /// Runs a write and tracks the key if it expires with a grant.
   func trackWrite(

@@ -80,7 +80,7 @@ public struct Grant: Sendable, Hashable {
   /// The full names of the locks, including any namespace prefix.
   public let locks: [Key]
   /// The fencing token, which increases with every grant across all locks.
-  public let token: UInt64
+  public let token: FencingToken
   /// The ID of the owning session, or `nil` if another client acquired the grant.
   let session: UInt64?
 
@@ -89,9 +89,11 @@ public struct Grant: Sendable, Hashable {
   /// - Parameters:
   ///   - lock: The full name of the lock.
   ///   - token: The holder's fencing token.
-  public init(lock: Key, token: UInt64) { self.init(locks: [lock], token: token, session: nil) }
+  public init(lock: Key, token: FencingToken) {
+    self.init(locks: [lock], token: token, session: nil)
+  }
 
-  init(locks: [Key], token: UInt64, session: UInt64?) {
+  init(locks: [Key], token: FencingToken, session: UInt64?) {
     self.locks = locks
     self.token = token
     self.session = session
@@ -100,7 +102,7 @@ public struct Grant: Sendable, Hashable {
   /// The fence to attach to writes made under this grant.
   ///
   /// Naming the first lock is enough, because all locks in a grant share one token.
-  var fence: Fence { Fence(lock: locks.first?.bytes ?? [], token: token) }
+  var fence: Fence { Fence(lock: locks.first?.bytes ?? [], token: token.rawValue) }
 }
 
 /// The reason a lock was lost or can no longer be assumed to be held.
@@ -178,7 +180,8 @@ extension Keyspace {
       // The session may have ended since the reply arrived. Recording the wrong session ID is
       // harmless in that case, because the grant is already invalid.
       let session = await cluster.session()
-      return Grant(locks: targets.map { Key(bytes: $0.name) }, token: token, session: session)
+      let names = targets.map { Key(bytes: $0.name) }
+      return Grant(locks: names, token: FencingToken(token), session: session)
     } catch let error as ClientError where error.code == .lockBusy {
       return nil
     }
@@ -196,7 +199,7 @@ extension Keyspace {
   public func release(_ grant: Grant) async throws -> Bool {
     let cluster = cluster
     let result = await Task { try await cluster.releaseGrant(grant) }.result
-    await cluster.engine.didRelease(grant.token)
+    await cluster.engine.didRelease(grant.token.rawValue)
     return try result.get()
   }
 
@@ -204,7 +207,7 @@ extension Keyspace {
   ///
   /// The time is in nanoseconds on the local monotonic clock and allows for 1% clock drift.
   package func validityDeadline(_ grant: Grant) async -> UInt64? {
-    await cluster.engine.validityDeadline(grant.token)
+    await cluster.engine.validityDeadline(grant.token.rawValue)
   }
 
   /// Waits until a grant is lost.
@@ -213,7 +216,7 @@ extension Keyspace {
   /// - Returns: The reason for the loss, or `nil` if the grant is released, the task is
   ///   canceled, or the client is closed.
   public func loss(of grant: Grant) async -> LockLoss? {
-    await cluster.engine.waitForLoss(of: grant.token).map { LockLoss($0) }
+    await cluster.engine.waitForLoss(of: grant.token.rawValue).map { LockLoss($0) }
   }
 }
 
@@ -227,7 +230,7 @@ extension Cluster {
       }
     }
     do {
-      _ = try await run(.release(Release(token: grant.token)))
+      _ = try await run(.release(Release(token: grant.token.rawValue)))
       return true
     } catch let error as ClientError where error.code == .lockNotHeld {
       return false

@@ -90,7 +90,7 @@ public struct Transaction: Sendable {
     query.limit = limit
     query.isReverse = reversed
     let page = try await cluster.page(keys, query)
-    revision = page.revision
+    revision = page.revision.rawValue
     return page
   }
 

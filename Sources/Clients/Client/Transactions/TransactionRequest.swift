@@ -72,8 +72,9 @@ public struct TransactionRequest: Sendable {
     ///   - relation: The comparison operator.
     ///   - revision: The revision to compare against.
     /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
-    public static func created(_ key: Key, _ relation: Relation, _ revision: UInt64) -> Check {
-      Check(key, relation) { .created(key: $0, revision) }
+    public static func created(_ key: Key, _ relation: Relation, _ revision: StoreRevision) -> Check
+    {
+      Check(key, relation) { .created(key: $0, revision.rawValue) }
     }
     /// Compares the revision at which a key was last modified, which is 0 for a missing key.
     ///
@@ -82,8 +83,12 @@ public struct TransactionRequest: Sendable {
     ///   - relation: The comparison operator.
     ///   - revision: The revision to compare against.
     /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
-    public static func modified(_ key: Key, _ relation: Relation, _ revision: UInt64) -> Check {
-      Check(key, relation) { .modified(key: $0, revision) }
+    public static func modified(
+      _ key: Key,
+      _ relation: Relation,
+      _ revision: StoreRevision
+    ) -> Check {
+      Check(key, relation) { .modified(key: $0, revision.rawValue) }
     }
     /// Compares the ID of the lease or session that a key is attached to.
     ///
@@ -338,13 +343,13 @@ public struct TransactionResult: Sendable, Equatable {
   /// Whether all checks passed.
   public let succeeded: Bool
   /// The store revision after the transaction.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The result of each operation in the branch that ran.
   public let steps: [Step]
 
   init(_ reply: TransactionReply) throws(ClientError) {
     succeeded = reply.succeeded
-    revision = reply.revision.rawValue
+    revision = StoreRevision(reply.revision.rawValue)
     var steps: [Step] = []
     for result in reply.results {
       switch result {

@@ -52,7 +52,12 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
       var options = WatchOptions()
       options.newestOnly = true
       let keys = Keys.key(sequence.key)
-      let watch = try await namespace.watch(keys, as: Value.self, after: page.revision, options)
+      let watch = try await namespace.watch(
+        keys,
+        as: Value.self,
+        after: page.revision,
+        options: options
+      )
       changes = watch.makeAsyncIterator()
       return .some(try page.values.first?.decoded(as: Value.self, below: sequence.prefix))
     }

@@ -35,7 +35,7 @@ public final class KeyMirror<Value: Storable>: Sendable {
   }
 
   /// The revision at which the mirror was last loaded or updated.
-  public var revision: UInt64 { core.state.withLock { $0.revision } }
+  public var revision: StoreRevision { StoreRevision(core.state.withLock { $0.revision }) }
 
   /// The keys omitted from ``entries`` because their values can't be decoded.
   public var unreadable: Set<Key> { core.state.withLock { $0.unreadable } }
@@ -58,7 +58,7 @@ public final class KeyMirror<Value: Storable>: Sendable {
   /// - Parameter revision: The revision returned by a write to the mirrored range.
   /// - Throws: `CancellationError` if the task is canceled, or ``ClientError`` if the watch fails
   ///   or the client is closed.
-  public func wait(for revision: UInt64) async throws {
+  public func wait(for revision: StoreRevision) async throws {
     try await wait { $0.revision >= revision }
   }
 }

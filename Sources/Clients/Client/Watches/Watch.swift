@@ -10,7 +10,7 @@ public struct Change<Value: Storable>: Sendable {
   /// The new entry, or `nil` if the key was removed.
   public let entry: Entry<Value>?
   /// The revision at which the change occurred.
-  public let revision: UInt64
+  public let revision: StoreRevision
   /// The previous entry, if it existed and ``WatchOptions/wantsPrevious`` is set.
   public let previous: Entry<Value>?
 
@@ -22,7 +22,7 @@ public struct Change<Value: Storable>: Sendable {
     key = path.dropping(prefix) ?? path
     let rawEntry = change.isRemoval ? nil : Entry(change.entry)
     entry = try rawEntry?.decoded(as: Value.self, below: prefix)
-    revision = change.entry.modified.rawValue
+    revision = StoreRevision(change.entry.modified.rawValue)
     previous = try change.previous.map { try Entry($0).decoded(as: Value.self, below: prefix) }
   }
 }
@@ -32,16 +32,32 @@ extension Change: Equatable where Value: Equatable {}
 /// Options that control which changes a watch reports and what they include.
 public struct WatchOptions: Sendable, Hashable {
   /// Whether to filter out puts.
-  public var withoutPuts = false
+  public var withoutPuts: Bool
   /// Whether to filter out removals.
-  public var withoutRemovals = false
+  public var withoutRemovals: Bool
   /// Whether each change includes the previous entry.
-  public var wantsPrevious = false
+  public var wantsPrevious: Bool
   /// Whether to coalesce undelivered changes to the same key into the latest one.
-  public var newestOnly = false
+  public var newestOnly: Bool
 
-  /// Creates options that report every change, without previous entries.
-  public init() {}
+  /// Creates options, which by default report every change without previous entries.
+  ///
+  /// - Parameters:
+  ///   - withoutPuts: Whether to filter out puts.
+  ///   - withoutRemovals: Whether to filter out removals.
+  ///   - wantsPrevious: Whether each change includes the previous entry.
+  ///   - newestOnly: Whether to coalesce undelivered changes to the same key.
+  public init(
+    withoutPuts: Bool = false,
+    withoutRemovals: Bool = false,
+    wantsPrevious: Bool = false,
+    newestOnly: Bool = false
+  ) {
+    self.withoutPuts = withoutPuts
+    self.withoutRemovals = withoutRemovals
+    self.wantsPrevious = wantsPrevious
+    self.newestOnly = newestOnly
+  }
 }
 
 /// An asynchronous sequence that delivers each change to a key range exactly once, in order.
@@ -156,14 +172,15 @@ extension Keyspace {
   public func watch<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
-    after revision: UInt64? = nil,
-    _ options: WatchOptions = WatchOptions()
+    after revision: StoreRevision? = nil,
+    options: WatchOptions = WatchOptions()
   ) async throws -> Watch<Value> {
-    let lastSeenRevision = if let revision { revision } else { try await cluster.revision() }
+    let lastSeenRevision =
+      if let revision { revision.rawValue } else { try await cluster.revision() }
     var request = WatchRequest(
       watch: 0,
       range: keys.within(prefix).range,
-      start: Revision(lastSeenRevision + 1)
+      start: Revision(min(lastSeenRevision, .max - 1) + 1)
     )
     request.excludesPuts = options.withoutPuts
     request.excludesDeletes = options.withoutRemovals

@@ -187,7 +187,7 @@ enum HistoryCommand {
         let operation = change.value == nil ? "rm" : "put"
         rows.add(
           [
-            .number(change.revision), .text(operation), size,
+            .number(change.revision.rawValue), .text(operation), size,
             change.value.map { .bytes($0) } ?? .none,
           ],
           change.json
@@ -206,7 +206,7 @@ extension Change<[UInt8]> {
       ("change", .string(value == nil ? "delete" : "put")),
       ("key", JSON(bytes: key.bytes)),
       ("value", value.map { JSON(bytes: $0) }),
-      ("revision", .number(revision)),
+      ("revision", .number(revision.rawValue)),
       ("version", entry.map { .number($0.version) }),
       ("previous", previous.map(\.wire.json))
     )

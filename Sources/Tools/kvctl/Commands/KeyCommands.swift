@@ -50,7 +50,7 @@ enum PutCommand {
     case .json, .jsonl:
       Output.line(
         JSON.members(
-          ("revision", .number(result.revision)),
+          ("revision", .number(result.revision.rawValue)),
           ("version", .number(result.version)),
           ("number", result.number.map { .number($0) }),
           ("previous", result.previous.map(\.wire.json))
@@ -58,7 +58,7 @@ enum PutCommand {
       )
     case .name: Output.line(result.revision)
     case .table, .tsv:
-      let revision = Field.number(result.revision)
+      let revision = Field.number(result.revision.rawValue)
       Output.line("revision \(format == .table ? revision.displayText : revision.rawText)")
       if let previous = result.previous {
         Output.line("previous \(Escaping.field(previous.value))")
@@ -265,14 +265,14 @@ enum RemoveCommand {
     case .json, .jsonl:
       Output.line(
         JSON.members(
-          ("revision", .number(result.revision)),
+          ("revision", .number(result.revision.rawValue)),
           ("deleted", .number(result.count)),
           ("previous", result.previous.first.map(\.wire.json))
         )
       )
     case .name: Output.line(result.revision)
     case .table, .tsv:
-      let revision = Field.number(result.revision)
+      let revision = Field.number(result.revision.rawValue)
       Output.line("revision \(format == .table ? revision.displayText : revision.rawText)")
       for value in result.previous { Output.line("previous \(Escaping.field(value.value))") }
     }
@@ -300,12 +300,15 @@ enum RemoveCommand {
       let deletedCount = UInt64(progress.count)
       guard !target.format.isJSON else {
         Output.line(
-          JSON.members(("revision", .number(batch.revision)), ("deleted", .number(deletedCount)))
+          JSON.members(
+            ("revision", .number(batch.revision.rawValue)),
+            ("deleted", .number(deletedCount))
+          )
         )
         return ExitCode.success
       }
       let keys = deletedCount == 1 ? "1 key" : "\(HumanFormat.count(deletedCount)) keys"
-      Process.printError("\(keys) deleted, revision \(HumanFormat.count(batch.revision))")
+      Process.printError("\(keys) deleted, revision \(HumanFormat.count(batch.revision.rawValue))")
       return ExitCode.success
     }
   }

@@ -40,7 +40,7 @@ enum ListCommand {
         case .key(let entry):
           let size = Field.size(UInt64(entry.value.count))
           rows.add(
-            [.bytes(entry.key.bytes), .number(1), size, .number(entry.modified)],
+            [.bytes(entry.key.bytes), .number(1), size, .number(entry.modified.rawValue)],
             describe(item)
           )
         }

@@ -93,7 +93,7 @@ enum MemberCommand {
       throw UsageError("unknown subcommand 'member \(action)'", hint: "kvctl help member")
     }
     if action == "lead" { return try await transferLeadership(&arguments, target) }
-    let id = action == "add" ? nil : try arguments.nextNumber("ID")
+    let id = action == "add" ? nil : MemberID(try arguments.nextNumber("ID"))
     let address =
       ["add", "replace", "move"].contains(action)
       ? try arguments.next("ADDRESS") : nil
@@ -127,7 +127,7 @@ enum MemberCommand {
     _ arguments: inout Arguments,
     _ target: Target
   ) async throws(UsageError) -> Int32 {
-    let id = arguments.hasPositional ? try arguments.nextNumber("ID") : nil
+    let id = arguments.hasPositional ? MemberID(try arguments.nextNumber("ID")) : nil
     try arguments.finish()
     return await target.run { (cluster) async throws in
       try await cluster.admin.transferLeadership(to: id)
@@ -154,7 +154,7 @@ private struct MemberChange {
 
   func perform(
     _ action: String,
-    id: UInt64?,
+    id: MemberID?,
     address: String?,
     priority: UInt8?,
     role: MembershipRole
@@ -163,7 +163,7 @@ private struct MemberChange {
     if let id {
       let response = await cluster.status()
       guard let status = response.status else { throw ClientError.unreachable(response.failures) }
-      existing = status.members.first { $0.id.rawValue == id }
+      existing = status.members.first { $0.id.rawValue == id.rawValue }
       // When a replacement is retried, the old member may already have been removed.
       guard existing != nil || action == "replace" else {
         Diagnostic.note("member \(id) not found")
@@ -200,17 +200,18 @@ private struct MemberChange {
     return ExitCode.success
   }
 
-  private func printResult(_ id: UInt64, _ text: String) {
+  private func printResult(_ id: MemberID, _ text: String) {
     switch format {
     case .table: Output.line(text)
     case .tsv, .name: Output.line(id)
-    case .json, .jsonl: Output.line(JSON.members(("id", .number(id))))
+    case .json, .jsonl: Output.line(JSON.members(("id", .number(id.rawValue))))
     }
   }
 
   /// Applies the updates, showing the node's catch-up progress if standard error is a terminal.
-  private func apply(_ updates: [MembershipUpdate], _ id: UInt64) async throws {
-    let progressTask = Process.errorIsTerminal ? Task { await reportProgress(of: NodeID(id)) } : nil
+  private func apply(_ updates: [MembershipUpdate], _ id: MemberID) async throws {
+    let progressTask =
+      Process.errorIsTerminal ? Task { await reportProgress(of: NodeID(id.rawValue)) } : nil
     defer { progressTask?.cancel() }
     try await cluster.admin.change(updates, within: timeout)
   }
@@ -236,7 +237,7 @@ private struct MemberChange {
   private func resolveMember(
     at address: String,
     _ role: MembershipRole
-  ) async throws -> (id: UInt64, update: MembershipUpdate) {
+  ) async throws -> (id: MemberID, update: MembershipUpdate) {
     var configuration = configuration
     configuration.endpoints = [address]
     configuration.failsFast = true

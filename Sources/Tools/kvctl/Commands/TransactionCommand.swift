@@ -129,7 +129,7 @@ enum TransactionCommand {
     case "exists": check = .exists(key)
     case "absent": check = .absent(key)
     case "held":
-      check = .held(Grant(lock: key, token: try tokens.number("fencing token")))
+      check = .held(Grant(lock: key, token: FencingToken(try tokens.number("fencing token"))))
     case "value":
       check = .value(key, try tokens.relation(), try tokens.nextBytes("value"))
     case "count":
@@ -139,8 +139,10 @@ enum TransactionCommand {
         Int(clamping: try tokens.number("number"))
       )
     case "version": check = .version(key, try tokens.relation(), try tokens.number("number"))
-    case "created": check = .created(key, try tokens.relation(), try tokens.number("number"))
-    case "modified": check = .modified(key, try tokens.relation(), try tokens.number("number"))
+    case "created":
+      check = .created(key, try tokens.relation(), StoreRevision(try tokens.number("number")))
+    case "modified":
+      check = .modified(key, try tokens.relation(), StoreRevision(try tokens.number("number")))
     case "lease": check = .lease(key, try tokens.relation(), try tokens.number("number"))
     default: throw UsageError("unknown condition '\(subject)'", hint: "kvctl help txn")
     }
@@ -259,7 +261,7 @@ extension TransactionResult {
   var json: JSON {
     .members(
       ("succeeded", .bool(succeeded)),
-      ("revision", .number(revision)),
+      ("revision", .number(revision.rawValue)),
       ("results", .array(steps.map(\.json)))
     )
   }

@@ -30,7 +30,7 @@ enum UpgradeCommand {
       )
     }
     return await target.run { (cluster) async throws in
-      if action != "status" { try await cluster.admin.holdLevel(action == "hold") }
+      if action != "status" { try await cluster.admin.setFeatureLevelPinned(action == "hold") }
       let reports = await cluster.admin.status()
       guard let lines = summaryLines(about: reports) else {
         // Send a regular request so that its error explains why the cluster is unreachable.
@@ -61,14 +61,14 @@ enum UpgradeCommand {
     for report in reports where report.status == nil {
       lines.append("\(report.address) is unreachable: \(report.failure ?? "no response")")
     }
-    if latestState.isLevelHeld {
+    if latestState.isFeatureLevelPinned {
       lines.append(
-        "The cluster is held at level \(latestState.logLevel), so nodes can still be rolled back."
+        "The cluster is held at level \(latestState.featureLevel), so nodes can still be rolled back."
       )
       if outdatedNodes.isEmpty { lines.append("hint: kvctl upgrade finish") }
     } else {
-      lines.append("The cluster uses level \(latestState.logLevel).")
-      if !outdatedNodes.isEmpty, latestState.logLevel < highestLevel {
+      lines.append("The cluster uses level \(latestState.featureLevel).")
+      if !outdatedNodes.isEmpty, latestState.featureLevel < highestLevel {
         lines.append(
           """
           Without a hold, upgrading the last node enables level \(highestLevel) and prevents \

@@ -42,14 +42,19 @@ enum WatchCommand {
         if let startRevision { startRevision - min(startRevision, 1) } else {
           try await cluster.revision()
         }
-      let watch = try await cluster.watch(keys, as: [UInt8].self, after: baseRevision, options)
+      let watch = try await cluster.watch(
+        keys,
+        as: [UInt8].self,
+        after: StoreRevision(baseRevision),
+        options: options
+      )
       let tracker = RevisionTracker(baseRevision)
       let printTask = Task {
         var count: UInt64 = 0
         var changes = watch.makeAsyncIterator()
         while count < limit, let change = try await changes.next() {
           printChange(change, target.format)
-          await tracker.advance(to: change.revision)
+          await tracker.advance(to: change.revision.rawValue)
           count += 1
         }
       }

@@ -260,7 +260,12 @@ struct TransferWorker: Sendable {
     do {
       let result = try await cluster.perform(request)
       let latency = ContinuousClock.now - start
-      await tracker.didTransfer(by: worker, [from, to], revision: result.revision, in: latency)
+      await tracker.didTransfer(
+        by: worker,
+        [from, to],
+        revision: result.revision.rawValue,
+        in: latency
+      )
     } catch let error as ClientError where error.isTransient {
       if error.mayHaveHappened { try await resolveOutcome(error, [from, to], since: start) }
     }
@@ -295,7 +300,7 @@ struct TransferWorker: Sendable {
     let minimumRevision = await tracker.minimumRevision(of: account)
     do {
       guard let entry = try await cluster.get(Self.key(of: account), as: Int.self) else { return }
-      await tracker.didRead(account, revision: entry.modified, atLeast: minimumRevision)
+      await tracker.didRead(account, revision: entry.modified.rawValue, atLeast: minimumRevision)
     } catch let error as ClientError where error.isTransient {}
   }
 
@@ -303,9 +308,9 @@ struct TransferWorker: Sendable {
     let tracker = tracker
     do {
       try await cluster.withLock("demo/lock", timeout: .seconds(2)) { grant in
-        await tracker.didEnter(grant.token)
+        await tracker.didEnter(grant.token.rawValue)
         try? await Task.sleep(for: .milliseconds(20))
-        await tracker.didLeave(grant.token)
+        await tracker.didLeave(grant.token.rawValue)
       }
     } catch let error as ClientError
       where error.isTransient || [.lockBusy, .lockLost].contains(error.code)

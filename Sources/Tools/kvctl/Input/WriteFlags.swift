@@ -29,7 +29,7 @@ struct WriteFlags {
     if arguments.flag("if-present") { conditions.append(.present) }
     if let version = try arguments.number(of: "if-version") { conditions.append(.version(version)) }
     if let revision = try arguments.number(of: "if-revision") {
-      conditions.append(.modified(revision))
+      conditions.append(.modified(StoreRevision(revision)))
     }
     if let value = arguments.bytes(of: "if-value") { conditions.append(.value(value)) }
     guard conditions.count < 2 else {
@@ -42,7 +42,9 @@ struct WriteFlags {
     guard (lock == nil) == (token == nil) else {
       throw UsageError("--lock and --token must be used together")
     }
-    if let lock, let token { options.guardedBy = Grant(lock: Key(bytes: lock), token: token) }
+    if let lock, let token {
+      options.guardedBy = Grant(lock: Key(bytes: lock), token: FencingToken(token))
+    }
     guard !isRemoval else { return }
     var expirations: [Expiration] = []
     if let ttl = try arguments.time(of: "ttl") { expirations.append(.time(ttl)) }

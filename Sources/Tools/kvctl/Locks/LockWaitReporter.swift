@@ -41,7 +41,7 @@ struct LockWaitReporter {
         if let grant, elapsed > Self.noticeDelay {
           progressTask?.cancel()
           Diagnostic.note(
-            "locked after \(elapsed.displayText), token \(HumanFormat.count(grant.token))"
+            "locked after \(elapsed.displayText), token \(HumanFormat.count(grant.token.rawValue))"
           )
         }
         return grant
