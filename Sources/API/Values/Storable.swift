@@ -13,8 +13,8 @@ import RoostBase
 public protocol Storable: Sendable {
   /// Appends the encoded value to a buffer.
   ///
-  /// Equal values should produce identical bytes. Take care with `Set`, whose iteration order
-  /// varies between processes.
+  /// Equal values must produce identical bytes. The default implementation sorts sets and
+  /// dictionaries. A custom one must do so too, because their order varies between processes.
   ///
   /// - Parameter bytes: The buffer to append to.
   /// - Throws: An error if the value can't be encoded.

@@ -35,6 +35,9 @@ final class TreeSlot {
       leaf = try form.tree(of: value, at: path)
     } else {
       try value.encode(to: TreeEncoder(slot: self, codingPath: path))
+      if let elements, let collection = type(of: value) as? any UnorderedCollection.Type {
+        leaf = .array(collection.sorted(elements.map(\.tree)))
+      }
     }
   }
 
