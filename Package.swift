@@ -74,7 +74,6 @@ let package = Package(
     .library(name: "RoostEtcd", targets: ["RoostEtcd"]),
     .library(name: "RoostRedis", targets: ["RoostRedis"]),
     .library(name: "RoostRecipes", targets: ["RoostRecipes"]),
-    .library(name: "RoostSimulation", targets: ["RoostSimulation"]),
     .library(name: "RoostTesting", targets: ["RoostTesting"]),
     .executable(name: "kvd", targets: ["kvd"]),
     .executable(name: "kvctl", targets: ["kvctl"]),
@@ -137,6 +136,12 @@ let package = Package(
       path: "Tests/Support",
       swiftSettings: strict
     ),
+    .executableTarget(
+      name: "trapnode",
+      dependencies: dependencies(["Node"]),
+      path: "Tests/TrapNode",
+      swiftSettings: strict
+    ),
     unitTests("Base"),
     unitTests("Platform", "CLI"),
     unitTests("Raft", exclude: ["Scenarios"]),
@@ -152,7 +157,7 @@ let package = Package(
     unitTests("Etcd"),
     unitTests("Redis"),
     unitTests("Disk"),
-    unitTests("Node", "Etcd", "Redis"),
+    unitTests("Node", "Etcd", "Redis", "trapnode"),
     unitTests("ClientCore"),
     unitTests("Recipes", "Node"),
     unitTests("Simulation", "Etcd", "Redis"),

@@ -17,8 +17,8 @@ import Testing
       dataDirectory: directory
     )
     // Create the log when the cluster first starts. Later starts reuse the existing log.
-    configuration.allowsBootstrap = true
-    configuration.run(Accounts.self)
+    configuration.startMode = .bootstrap
+    configuration.stateMachine = Accounts.self
     // Serves /metrics and health checks on the same port. Requires `import RoostHTTP`.
     configuration.frontends = [.http()]
     return try await ClusterNode(configuration)
@@ -118,13 +118,18 @@ import Testing
       case withdraw(Int, from: String)
     }
 
+    static let name = "accounts"
     var balances: [String: Int] = [:]
 
     mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
       switch command {
-      case .deposit(let amount, let name): balances[name, default: 0] += amount
+      case .deposit(let amount, let name):
+        // `+=` would trap on overflow and crash every member.
+        let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
+        guard amount > 0, !overflow else { return false }
+        balances[name] = sum
       case .withdraw(let amount, let name):
-        guard balances[name, default: 0] >= amount else { return false }
+        guard amount > 0, balances[name, default: 0] >= amount else { return false }
         balances[name, default: 0] -= amount
       }
       return true

@@ -2,23 +2,21 @@
 /// member of a cluster.
 ///
 ///     struct Accounts: StateMachine, Codable, Storable {
-///       enum Command: Codable, Storable {
-///         case deposit(Int, to: String), withdraw(Int, from: String)
-///       }
+///       enum Command: Codable, Storable { case deposit(Int, to: String) }
 ///       var balances: [String: Int] = [:]
 ///
 ///       mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
 ///         switch command {
-///         case .deposit(let amount, let name): balances[name, default: 0] += amount
-///         case .withdraw(let amount, let name):
-///           guard balances[name, default: 0] >= amount else { return false }
-///           balances[name, default: 0] -= amount
+///         case .deposit(let amount, let name):
+///           let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
+///           guard amount > 0, !overflow else { return false }
+///           balances[name] = sum
+///           return true
 ///         }
-///         return true
 ///       }
 ///     }
 ///
-/// Register the state machine on each member with `configuration.run(Accounts.self)`, and access it
+/// Set `configuration.stateMachine = Accounts.self` on each member, and access the state machine
 /// from clients through `Replicated<Accounts>(on: cluster)`.
 ///
 /// **Guarantee:** An acknowledged command is applied exactly once on every member and survives the
@@ -28,12 +26,20 @@
 /// ``apply(_:at:)`` must be deterministic: it may depend only on the current state, the command,
 /// and the context. Don't use clocks, random numbers, files, or the iteration order of a
 /// `Dictionary` or `Set`, which varies between processes. Members periodically compare their
-/// responses, and the state of a member that has diverged is replaced.
+/// responses and their ``parts``, and the state of a member that has diverged is replaced.
+///
+/// ``apply(_:at:)`` must not trap, because it would crash every member's process. It runs on the
+/// node's Raft thread, so it must also return within a few milliseconds.
 public protocol StateMachine: Sendable {
   /// The type of the commands that mutate the state.
   associatedtype Command: Storable
-  /// The type of a command's result, including application-level failures.
-  associatedtype Response: Storable
+  /// The type of a command's result, which is either `Void` or ``Storable``.
+  associatedtype Response: Sendable
+  /// The type of the errors that ``apply(_:at:)`` throws.
+  ///
+  /// If the type is ``Storable``, the client rethrows the same error. Otherwise, it throws a
+  /// `ClientError` with the code `commandFailed`.
+  associatedtype CommandError: Error = Never
   /// The type of the read-only queries that the state machine supports.
   associatedtype Query: Storable = Never
   /// The type of a query's result.
@@ -49,7 +55,8 @@ public protocol StateMachine: Sendable {
   ///   - context: The log index, cluster time, and active version, which are the same on all
   ///     members.
   /// - Returns: The response to send to the client.
-  mutating func apply(_ command: Command, at context: ApplyContext) -> Response
+  /// - Throws: An error to send to the client. Earlier changes to the state aren't rolled back.
+  mutating func apply(_ command: Command, at context: ApplyContext) throws(CommandError) -> Response
 
   /// Evaluates a read-only query against the current state.
   ///
@@ -73,11 +80,20 @@ public protocol StateMachine: Sendable {
   /// - Parameter part: A value that was produced by `parts`.
   mutating func restore(_ part: Parts.Element)
 
-  /// The version of the state machine's logic.
+  /// A name of up to 64 bytes that is stored with the commands and snapshots.
   ///
-  /// Increment it by one whenever you add commands or change the behavior of existing ones. Members
-  /// run different versions during a rolling upgrade, so check ``ApplyContext/version`` before
-  /// using new behavior.
+  /// A node refuses to load the data of a state machine with another name, and the cluster rejects
+  /// commands that are meant for one. The default is an empty name, which matches any other.
+  static var name: String { get }
+
+  /// The encoding of responses, which is provided for `Void` and ``Storable`` types.
+  static var responseCoding: ResponseCoding<Self> { get }
+
+  /// The version of the state machine's logic and stored format, from 1 to 255.
+  ///
+  /// Increment it by one whenever you add commands, change the behavior of existing ones, or change
+  /// how ``parts`` are encoded. Members run different versions during a rolling upgrade, so check
+  /// ``ApplyContext/version`` before using new behavior.
   static var version: Int { get }
 
   /// Returns the version that introduced a command.
@@ -90,11 +106,37 @@ public protocol StateMachine: Sendable {
 }
 
 extension StateMachine {
+  /// The default name, which is empty.
+  public static var name: String { "" }
+
   /// The default version, which is 1.
   public static var version: Int { 1 }
 
   /// Returns 1, treating every command as part of the first version.
   public static func version(of command: Command) -> Int { 1 }
+}
+
+/// The conversion between a state machine's responses and bytes.
+///
+/// You don't create values of this type. It lets ``StateMachine/Response`` be `Void`, which can't
+/// conform to ``Storable``.
+public struct ResponseCoding<Machine: StateMachine>: Sendable {
+  package let encode: @Sendable (Machine.Response) throws -> [UInt8]
+  package let decode: @Sendable ([UInt8]) throws -> Machine.Response
+}
+
+extension StateMachine where Response: Storable {
+  /// Encodes responses with their ``Storable`` conformance.
+  public static var responseCoding: ResponseCoding<Self> {
+    ResponseCoding(encode: { try $0.encoded() }, decode: { try Response(decoding: $0) })
+  }
+}
+
+extension StateMachine where Response == Void {
+  /// Encodes each response as zero bytes.
+  public static var responseCoding: ResponseCoding<Self> {
+    ResponseCoding(encode: { _ in [] }, decode: { _ in })
+  }
 }
 
 extension StateMachine where Query == Never, QueryResult == Never {

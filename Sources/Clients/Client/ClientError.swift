@@ -113,6 +113,15 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     /// An operator force-released the lock while the caller was waiting for it.
     case lockRevoked
 
+    // State machine errors.
+
+    /// The state machine's `apply` method ran and threw an error.
+    case commandFailed
+    /// An operator skipped the command, so no member applied it.
+    case commandSkipped
+    /// The command can't be skipped, for example because a member has applied it.
+    case skipRefused
+
     // Cluster errors.
 
     /// The cluster is overloaded, or a quota or rate limit was exceeded.
@@ -195,6 +204,12 @@ extension ClientError {
     return ClientError(.unreadable, description, mayHaveHappened: true)
   }
 
+  /// Returns an error indicating that a command threw the error described by `text`.
+  static func commandFailed(_ text: [UInt8]) -> ClientError {
+    let description = "the command failed: \(String(decoding: text, as: UTF8.self))"
+    return ClientError(.commandFailed, description, mayHaveHappened: true)
+  }
+
   /// Returns an error indicating that fewer than a majority of `count` clusters responded.
   package static func noMajority(of count: Int) -> ClientError {
     let description = "fewer than \(count / 2 + 1) of \(count) clusters responded"
@@ -231,7 +246,9 @@ extension ClientError {
     case .noQuorum:
       let message = "no leader: the responding servers can't reach a majority of the cluster"
       (code, description) = (.noQuorum, message)
-    case .timedOut: (code, description) = (.timedOut, "request timed out")
+    case .timedOut:
+      let halt = failure.endpoints.compactMap(\.failure).first { $0 == ErrorCode.halted.message }
+      (code, description) = (.timedOut, "request timed out" + (halt.map { "; \($0)" } ?? ""))
     case .sessionEnded:
       (code, description) = (.sessionEnded, "the client's session expired")
     case .closed: (code, description) = (.closed, Self.closed.description)
@@ -256,7 +273,8 @@ extension ClientError {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
-      .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory:
+      .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory,
+      .skipRefused:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
     case .compacted: description += "; the oldest available revision is \(failure.detail)"
     default: break
@@ -291,9 +309,11 @@ extension ClientError.Code {
     case .lockModeMismatch: self = .lockModeMismatch
     case .lockRevoked: self = .lockRevoked
     case .valueCorrupt: self = .valueCorrupt
+    case .commandSkipped: self = .commandSkipped
+    case .skipRefused: self = .skipRefused
     case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
-    case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale: self = .noQuorum
+    case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale, .halted: self = .noQuorum
     case .timedOut, .oneShotExpired, .oneShotTooFarAhead: self = .timedOut
     case .overloaded, .busy, .windowExceeded, .tooManySessions, .limitReached, .storedReplyLimit,
       .shuttingDown, .quotaExceeded, .rateLimited:

@@ -209,6 +209,7 @@ extension CallKind {
     case .admin(.change): "change_membership"
     case .admin(.transferLeadership): "transfer_leadership"
     case .admin(.holdLevel): "pin_feature_level"
+    case .admin(.skipCommand): "skip_command"
     }
   }
 }

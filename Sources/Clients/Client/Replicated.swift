@@ -1,5 +1,5 @@
 public import RoostValues
-import RoostWire
+package import RoostWire
 
 /// A client for an application-defined state machine that runs on the cluster's members.
 ///
@@ -21,18 +21,27 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   /// - Returns: The state machine's response.
   /// - Throws: ``ClientError``, which indicates whether the command may have been applied. The code
   ///   is `fenced` if `grant` is no longer held, or `incompatible` if the members don't run a
-  ///   version of the state machine that supports the command.
+  ///   version of the state machine that supports the command. If the command throws, this method
+  ///   throws the same error if its type is `Storable`, and the code `commandFailed` otherwise.
   @discardableResult
   public func apply(
     _ command: Machine.Command,
     under grant: Grant? = nil
   ) async throws -> Machine.Response {
-    let request = MachineCommand(
+    var request = MachineCommand(
       version: UInt8(clamping: max(Machine.version(of: command), 1)),
       fence: grant?.fence,
       try Self.encode(command)
     )
-    return try Self.value(from: try await cluster.run(.machine(request)))
+    let writer = MachineIdentity(
+      version: UInt8(clamping: Machine.version),
+      name: Array(Machine.name.utf8)
+    )
+    if writer.version != request.version || !writer.name.isEmpty { request.writer = writer }
+    guard case .machine(let reply) = try await cluster.run(.machine(request)) else {
+      throw ClientError.unexpectedReply
+    }
+    return try Self.response(from: reply)
   }
 
   /// Runs a read-only query against the state machine.
@@ -47,7 +56,10 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     consistency: ReadConsistency = .linearizable
   ) async throws -> Machine.QueryResult {
     let request = Query.machine(try Self.encode(query))
-    return try Self.value(from: try await cluster.send(consistency.call(request)))
+    guard case .machine(let reply) = try await cluster.send(consistency.call(request)) else {
+      throw ClientError.unexpectedReply
+    }
+    return try Self.value(from: reply) { try Machine.QueryResult(decoding: $0) }
   }
 
   private static func encode(_ value: some Storable) throws -> [UInt8] {
@@ -64,13 +76,25 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     return bytes
   }
 
-  private static func value<Value: Storable>(from reply: Reply) throws -> Value {
-    guard case .machine(let reply) = reply else { throw ClientError.unexpectedReply }
+  /// Returns the response in the reply to a command, or throws the reply's error.
+  package static func response(from reply: MachineReply) throws -> Machine.Response {
+    try value(from: reply, Machine.responseCoding.decode)
+  }
+
+  private static func value<Value>(
+    from reply: MachineReply,
+    _ decode: ([UInt8]) throws -> Value
+  ) throws -> Value {
     switch reply {
     case .response(let bytes):
-      do { return try Value(decoding: bytes) } catch {
+      do { return try decode(bytes) } catch {
         throw ClientError.unreadableResponse(of: Machine.self, because: "\(error)")
       }
+    case .error(let bytes):
+      let type = Machine.CommandError.self as? any Storable.Type
+      if let error = (try? type?.init(decoding: bytes)) as? Machine.CommandError { throw error }
+      throw ClientError.commandFailed(bytes)
+    case .errorMessage(let bytes): throw ClientError.commandFailed(bytes)
     case .decodingFailed:
       let message =
         "invalid request for the cluster's state machine; check that \(Machine.self) matches it"

@@ -133,7 +133,7 @@ extension ClientMachine {
     }
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
-      .replicaTooStale:
+      .replicaTooStale, .halted:
       retry(id, after: failure, from: index, now: now)
     case .timedOut:
       // The node's disk is full, but the request is in its log and may still commit at any time.
@@ -211,6 +211,7 @@ extension ClientMachine {
       endpoints[index].failure = failure.code.message
     } else {
       calls[id]?.noQuorumSince = nil
+      if failure.code == .halted { endpoints[index].failure = failure.code.message }
     }
     scheduleRetry(id, now: now)
     if failure.code == .notLeader, failure.detail != 0 {

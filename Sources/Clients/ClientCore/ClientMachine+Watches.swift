@@ -179,7 +179,7 @@ extension ClientMachine {
       watches.remove(at: slot)
       effects.notices.append(.watch(id, .compacted(oldest: oldest)))
     case .notLeader, .noQuorum, .shuttingDown, .busy, .leadershipLost, .diverged, .notMember,
-      .timedOut, .overloaded, .limitReached:
+      .timedOut, .overloaded, .limitReached, .halted:
       watches[slot].state = .paused
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message

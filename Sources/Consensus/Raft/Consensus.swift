@@ -48,6 +48,8 @@ package struct Consensus: Hashable, Sendable {
   var random: SplitMix64
   /// The log's feature level, which a member must support before it can be promoted to voter.
   package var minFeatureLevel: UInt16 = 0
+  /// Whether cluster time stands still while this node leads, because it can't renew any lease.
+  package var isClockPaused = false
 
   // Role-specific state. At most one is non-nil, and all are nil on a follower with no known
   // leader.
@@ -356,7 +358,7 @@ extension Message {
   var isReply: Bool {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
-    case .stateCheck(let check): check.step == .response
+    case .stateCheck(let check): [.response, .machineResponse, .skipVote].contains(check.step)
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
       .readRequest, .readReply, .readRejected, .valueRepair:
       false

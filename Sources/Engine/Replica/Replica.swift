@@ -60,6 +60,7 @@ package struct Replica: Sendable {
   var evictor: ValueEvictor
   var throttle: WriteThrottle
   var divergenceDetector = DivergenceDetector()
+  var halt = HaltState()
   /// The warnings to log at the end of the turn.
   var pendingWarnings: [String] = []
   /// The backoff for incoming snapshots after one is rejected.
@@ -112,6 +113,7 @@ package struct Replica: Sendable {
     throttle = WriteThrottle(baseline: state.memoryByteCount)
     leaderTracker = LeaderTracker(now: now)
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
+    noteSkipEntries(in: initialState.entries)
   }
 
   package var id: NodeID { consensus.id }
@@ -206,6 +208,8 @@ package struct Replica: Sendable {
     expireForwards(now: now, into: &effects)
     checkDiskSpace(now: now, into: &effects)
     compareStates(now: now)
+    announceHalt(now: now)
+    advanceSkip(now: now, into: &effects)
     coordinateSnapshots(now: now)
     updateFeatureLevel(now: now, into: &effects)
     reviewQuotas(now: now, into: &effects)
@@ -234,6 +238,7 @@ package struct Replica: Sendable {
   ) {
     if !isDiverged { applyEntries(budget: &budget, into: &effects) }
     reportStateHash(now: now)
+    startMachineHash(into: &effects)
     leaderTracker.didApply(through: applied)
     advanceEviction(into: &effects)
     if applier.currentEntry == nil { saveSnapshotIfNeeded(now: now, into: &effects) }
@@ -246,8 +251,9 @@ package struct Replica: Sendable {
   /// Whether the apply backlog is large enough that the leader should pause replication.
   ///
   /// This is never true on a diverged node, which discards entries instead of applying them.
+  /// A halted node must keep receiving entries, because one of them may end the halt.
   private var isBacklogged: Bool {
-    guard !isDiverged, committed > applied else { return false }
+    guard !isDiverged, !isHalted, committed > applied else { return false }
     let limit = memory.maxUnappliedByteCount / (consensus.report.isBacklogged ? 2 : 1)
     return consensus.committedByteCount(after: applied) > limit
   }
@@ -265,7 +271,8 @@ package struct Replica: Sendable {
     if raftEffects.membershipChanged { effects.membershipChanged = true }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }
-    effects.messages += raftEffects.messages
+    noteSkipEntries(in: raftEffects.write.entries)
+    effects.messages += markingSkippedCommands(in: raftEffects.messages)
     if !raftEffects.write.isEmpty {
       var write = raftEffects.write
       write.commitIndex = consensus.commitIndex
@@ -345,6 +352,7 @@ package struct Replica: Sendable {
 
   private var canProposeTimeAdvance: Bool {
     consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasSpaceToCommit
+      && !isHalted
   }
 
   /// Whether the leader must propose an empty entry so that the state can finish overdue work, such
@@ -361,7 +369,7 @@ package struct Replica: Sendable {
   /// Whether a committed entry is ready and isn't waiting for an evicted value.
   private var canApplyEntries: Bool {
     applier.canApply && !coldQueries.isEntryBlocked && valueRepair.queue.blockingValue == nil
-      && !isApplyingPausedForMemory
+      && !isApplyingPausedForMemory && !isNextEntryHeld
   }
 
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
@@ -407,7 +415,7 @@ package struct Replica: Sendable {
     guard let storedEntry = consensus.entry(at: index) else {
       preconditionFailure("committed entry \(index) is missing from the log")
     }
-    let entry = applyInjectedBug(to: storedEntry)
+    let entry = applyInjectedBug(to: storedEntry).skipping(confirmedSkips)
     if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return nil }
     if let reason = incompatibility(with: entry) {
       effects.outdatedReason = reason
@@ -532,6 +540,8 @@ package struct Replica: Sendable {
     status[.incarnation] = consensus.incarnation.rawValue
     status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
     status[.hasDiverged] = isDiverged ? 1 : 0
+    if divergenceDetector.isSplit { status[.isStateSplit] = 1 }
+    if let command = haltedCommand { status[.haltedEntry] = command.index.rawValue }
     status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
     status[.featureLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
@@ -563,6 +573,7 @@ package struct Replica: Sendable {
   private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
   private func localFault(now: Instant) -> MemberFault? {
+    if isHalted { return .halted }
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
     if let start = proposals.oldestUnsyncedWriteTime, now > start.advanced(by: maxLag) {

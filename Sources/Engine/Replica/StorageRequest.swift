@@ -32,6 +32,8 @@ package enum StorageRequest: Sendable {
   case conserveSpace(Bool)
   /// Start the background file checks that are due.
   case scrub(now: Instant)
+  /// Hash a copy of the application's state machine in the background.
+  indirect case hashMachine(any ReplicatedMachine)
 
   /// The order in which a turn's requests start.
   ///
@@ -45,7 +47,7 @@ package enum StorageRequest: Sendable {
     case .receive: 4
     case .findValues: 5
     case .readValues: 6
-    case .load, .retainLog, .free, .retry, .conserveSpace, .scrub: 7
+    case .load, .retainLog, .free, .retry, .conserveSpace, .scrub, .hashMachine: 7
     }
   }
 }
@@ -74,6 +76,7 @@ package enum StorageCompletion: Sendable {
   indirect case diskSpace(DiskUsage)
   /// The scrubber made progress, or a file was found damaged or was repaired.
   indirect case scrubbed(ScrubStatus)
+  case hashedMachine(UInt64)
 }
 
 extension Replica {
@@ -118,6 +121,7 @@ extension Replica {
       disk.usage = usage
       capacity.diskByteCount = UInt64(usage.supportedQuota)
     case .scrubbed(let status): snapshotScheduler.repairIndex = status.repairIndex
+    case .hashedMachine(let hash): didHashMachine(hash, now: now)
     }
     return nil
   }

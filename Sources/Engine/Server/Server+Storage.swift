@@ -71,7 +71,8 @@ extension Server {
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
       // Scripts match "is not used" here and "received a snapshot" above.
       log(.warning, "the snapshot at index \(snapshot.metadata.index) is not used: \(reason)")
-    case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded:
+    case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded,
+      .hashedMachine:
       break
     }
   }

@@ -89,6 +89,9 @@ package final class Storage {
     case .retry: journal.retry()
     case .conserveSpace(let isConserving): journal.conserveSpace(isConserving)
     case .scrub(let now): journal.scrub(now: now)
+    case .hashMachine(let machine):
+      lastTag += 1
+      journal.start(HashMachineJob(machine: machine), tag: lastTag)
     }
   }
 
@@ -198,6 +201,8 @@ package struct StateLoader: Sendable {
   package var audit = (level: AuditLevel.off, firstIndex: LogIndex.zero)
   /// The highest feature level to adopt while replaying the log at startup, or `nil` for none.
   package var supportedLevel: FeatureLevel?
+  /// The entries that aren't replayed at startup, because they may contain a command to skip.
+  package var heldEntries: [ClosedRange<LogIndex>] = []
 
   package init(machine: (any ReplicatedMachine)? = nil, memoryLimits: MemoryLimits = MemoryLimits())
   {
@@ -240,6 +245,7 @@ package struct StateLoader: Sendable {
         // The running node reports entries that this binary can't apply, and can evict values. Stop
         // only at the hard limit, because the remaining entries have to stay in memory too.
         guard state?.appliedIndex != nil, state?.memoryByteCount ?? 0 <= memoryLimits.maxByteCount,
+          !heldEntries.contains(where: { $0.contains(entry.index) }),
           state?.incompatibility(with: entry.requests, at: entry.index) == nil
         else { return false }
         if entry.kind == .level {
@@ -410,6 +416,7 @@ extension Storage {
 
   private func didFinish(_ work: any DiskWork, _ tag: UInt64) {
     if let read = valueReads.removeValue(forKey: tag) { return results.append(.readValues(read)) }
+    if let job = work as? HashMachineJob { return results.append(.hashedMachine(job.hash)) }
     guard var job = work as? ScanValuesJob else { return }
     var result: ValueScanResult?
     if let values = job.takeValues(), let payload = job.payload {
@@ -436,6 +443,19 @@ private struct FetchValuesJob: DiskWork {
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     values.fetch()
+    return nil
+  }
+}
+
+/// A job that hashes a copy of the application's state machine.
+private struct HashMachineJob: DiskWork {
+  var machine: (any ReplicatedMachine)?
+  var hash: UInt64 = 0
+
+  var isLongRunning: Bool { true }
+
+  mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
+    if let machine = machine.take() { hash = machine.hashOfParts() }
     return nil
   }
 }

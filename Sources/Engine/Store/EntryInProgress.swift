@@ -146,6 +146,7 @@ extension ReplicatedState {
       }
       let replyStart = output.replyBytes.count
       commandWork = .unlimited
+      self.requestOffset = UInt32(truncatingIfNeeded: requestOffset)
       if keyspace.evictedValues.isEmpty {
         apply(entry.payload, request, into: &output)
       } else if !applyIfValuesAreIntact(request, of: &entry, into: &output) {

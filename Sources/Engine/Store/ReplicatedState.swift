@@ -46,6 +46,9 @@ package struct ReplicatedState: Sendable {
   var settings = ClusterSettings()
   /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
+  package internal(set) var machineMetadata = MachineMetadata()
+  /// The offset of the current request in its entry, which isn't replicated.
+  var requestOffset: UInt32 = 0
   /// A running hash of all replies, events, and user changes.
   var outputHash: UInt64 = 0
   /// The number of steps of cleanup and lock granting that may still run before the remaining work

@@ -89,7 +89,7 @@ package struct EtcdError: Error, Hashable, Sendable {
         .tooManyRequests
       case .diskFull, .storageQuotaExceeded, .outOfMemory:
         .etcd(.resourceExhausted, "mvcc: database space exceeded")
-      case .notLeader, .noQuorum, .notMember, .diverged: .noLeader
+      case .notLeader, .noQuorum, .notMember, .diverged, .halted: .noLeader
       case .shuttingDown: .etcd(.unavailable, "server stopped")
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .lostLeader

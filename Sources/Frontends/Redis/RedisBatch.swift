@@ -361,7 +361,7 @@ extension ErrorCode {
   fileprivate var isClusterError: Bool {
     switch self {
     case .notLeader, .noQuorum, .shuttingDown, .busy, .overloaded, .notMember,
-      .diverged, .windowExceeded:
+      .diverged, .halted, .windowExceeded:
       true
     default: false
     }

@@ -82,7 +82,7 @@ struct RedisError: Error, Hashable, Sendable {
       case .numberOverflow: .overflow
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .unknownOutcome
-      case .notLeader, .noQuorum, .notMember, .diverged:
+      case .notLeader, .noQuorum, .notMember, .diverged, .halted:
         RedisError("CLUSTERDOWN cannot reach a quorum of nodes: no changes were made")
       case .shuttingDown: RedisError("CLUSTERDOWN node is shutting down: connect to another node")
       case .tooLarge, .replyTooLarge: .tooLarge

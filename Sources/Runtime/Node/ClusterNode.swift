@@ -11,9 +11,11 @@ public import RoostValues
 ///
 /// A node owns a data directory, a listening socket, and an event loop thread. Access keys and
 /// locks through a `Cluster` client, since most requests involve another member anyway. A node
-/// doesn't exit the process on an unrecoverable error; it throws the error from ``run()``.
+/// doesn't exit the process on an unrecoverable error; it throws the error from ``run()``. A trap
+/// in your own state machine does crash the process.
 public final class ClusterNode: Sendable {
   private let engine: NodeEngine
+  private let id: MemberID
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
 
@@ -26,6 +28,7 @@ public final class ClusterNode: Sendable {
   /// - Throws: ``NodeError`` if the node can't start. Nothing is left running, although the data
   ///   directory may have been created.
   public init(_ configuration: NodeConfiguration) async throws(NodeError) {
+    id = configuration.id
     engine = try NodeEngine(configuration)
     address = try await engine.open()
   }
@@ -82,7 +85,41 @@ public final class ClusterNode: Sendable {
   ///
   /// The stream's buffer is unbounded, so events are never dropped. It finishes when the node
   /// stops.
-  public var events: AsyncStream<NodeEvent> { engine.events.stream() }
+  public var events: AsyncStream<NodeEvent> { engine.events.stream { $0 } }
+
+  /// A stream of this node's view of the leader, starting with the current one if it is known.
+  ///
+  /// Each element differs from the previous one, and none is dropped. When the node stops, the
+  /// stream finishes, and its last element never says that this node is the leader.
+  public var leadership: AsyncStream<Leadership> {
+    engine.events.stream { [id] in Leadership($0, on: id) }
+  }
+
+  /// Saves a snapshot of this node's state, so that its next start replays less of the log.
+  ///
+  /// - Returns: The index of the last entry in the snapshot, which includes every entry that this
+  ///   node had applied before the call.
+  /// - Throws: ``NodeError`` if the snapshot can't be saved or the node stops, or
+  ///   `CancellationError` if the task is canceled.
+  @discardableResult
+  public func saveSnapshot() async throws -> UInt64 {
+    for try await index in try await engine.saveSnapshot() { return index }
+    throw CancellationError()
+  }
+
+  /// Returns this member's copy of the state machine and the commands that it applies from now on.
+  ///
+  /// - Parameters:
+  ///   - machine: The state machine's type.
+  ///   - bufferLimit: The maximum number of commands that may wait for the consumer.
+  /// - Returns: A sequence for a single consumer, which never slows down the node.
+  /// - Throws: ``NodeError`` if the node has stopped or doesn't run this state machine.
+  public func appliedCommands<Machine: StateMachine>(
+    of machine: Machine.Type,
+    bufferLimit: Int = 10_000
+  ) async throws(NodeError) -> AppliedCommands<Machine> {
+    try await engine.appliedCommands(of: machine, bufferLimit: max(bufferLimit, 1))
+  }
 
   /// Calls a closure with this member's local copy of the state machine, without a network round
   /// trip.

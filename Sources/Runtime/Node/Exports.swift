@@ -1,2 +1,3 @@
+@_exported public import RoostClient
 @_exported public import RoostCodec
 @_exported public import RoostValues

@@ -20,34 +20,13 @@ public struct NodeConfiguration: Sendable {
   ///
   /// The directory is created if it doesn't exist. Each node needs its own.
   public var dataDirectory: String
-  /// Whether the node may bootstrap a new cluster if its data directory is empty.
-  ///
-  /// By default, an empty directory is an error. A member that has lost its data could vote twice
-  /// in one term, so it must be replaced instead of restarting with the same ID.
-  public var allowsBootstrap = false
+  /// The way to start if the data directory is empty, which is an error by default.
+  public var startMode = StartMode.existing
   /// The time to retain old log segments and snapshots for point-in-time restores.
   ///
   /// The files are kept in the `archive` subdirectory of the data directory. If this is `nil`, they
   /// are discarded as soon as the node no longer needs them.
   public var logRetention: Duration?
-  /// The path of a backup file or archive directory to restore, or `nil` to start with an empty
-  /// store.
-  ///
-  /// Every initial member must use the same backup and set ``allowsBootstrap``. The backup is
-  /// ignored if the data directory is already initialized.
-  public var backup: String?
-  /// The target time for a point-in-time restore, such as `2026-12-17T13:59:00Z`, or `nil` to
-  /// restore the entire archive.
-  public var restoresUntil: String?
-  /// Whether to restore the readable parts of a damaged ``backup`` instead of refusing it.
-  ///
-  /// Everything that was lost is logged as a warning.
-  public var salvages = false
-  /// Whether the node may join a running cluster if its data directory is empty.
-  ///
-  /// The node listens and waits until it is added as a member. ``peers`` may be empty, in which
-  /// case ``listen`` is required.
-  public var allowsJoin = false
   /// Whether to accept a data directory that was copied from another location.
   ///
   /// By default, a copy is rejected because it lacks any writes the node acknowledged and votes it
@@ -89,21 +68,15 @@ public struct NodeConfiguration: Sendable {
   public var directoryLockTimeout: Duration = .seconds(60)
   /// The handler for log messages, or `nil` to discard them.
   public var log: (@Sendable (NodeLogLevel, String) -> Void)?
-  /// The application's state machine in its initial state.
-  var machine: (any ReplicatedMachine)?
-
-  /// Configures the node to run an application-defined state machine alongside keys and locks.
+  /// The application-defined state machine to run alongside keys and locks, if any.
   ///
   /// Every member must run the same state machine. An existing cluster enables it once all members
   /// have been configured with it.
-  ///
-  /// - Parameter machine: The state machine's type.
-  public mutating func run<Machine: StateMachine>(_ machine: Machine.Type) {
-    self.machine = TypedMachine<Machine>()
-    features.level = features.level.with(machine: UInt8(Machine.version))
-  }
+  public var stateMachine: (any StateMachine.Type)?
+  /// An instance of ``stateMachine`` in its initial state, which is created during startup.
+  var machine: (any ReplicatedMachine)?
 
-  /// The log features that this node supports.
+  /// The log features that this node supports, other than the state machine's version.
   ///
   /// Tests override this to simulate mixed-version clusters.
   package var features = Features.current
@@ -234,6 +207,10 @@ public enum NodeError: Error, Sendable, Equatable {
   case outdated(String)
   /// A system call failed for another reason, such as running out of threads or file descriptors.
   case system(String)
+  /// The node has stopped, so it can't perform the call.
+  case stopped
+  /// A sequence of applied commands can't continue without a gap.
+  case missedCommands(String)
 }
 
 extension NodeError: CustomStringConvertible {
@@ -241,8 +218,9 @@ extension NodeError: CustomStringConvertible {
   public var description: String {
     switch self {
     case .usage(let text), .configuration(let text), .listen(let text), .storage(let text),
-      .disk(let text), .outdated(let text), .system(let text):
+      .disk(let text), .outdated(let text), .system(let text), .missedCommands(let text):
       text
+    case .stopped: "the node has stopped"
     }
   }
 }
@@ -253,22 +231,7 @@ extension NodeConfiguration {
     guard id > 0 else { throw .configuration("member ID must not be 0") }
     guard cluster > 0 else { throw .configuration("cluster ID must not be 0") }
     guard !dataDirectory.isEmpty else { throw .configuration("data directory path is empty") }
-    guard !(allowsBootstrap && allowsJoin) else {
-      throw .configuration("--bootstrap and --join are mutually exclusive")
-    }
-    guard backup == nil || allowsBootstrap else {
-      throw .configuration(
-        "--restore creates a new cluster and requires --bootstrap on every initial member"
-      )
-    }
-    guard !salvages || backup != nil else {
-      throw .configuration("--salvage requires --restore or --force-new-cluster")
-    }
-    guard restoresUntil == nil || backup != nil else {
-      throw .configuration(
-        "--restore-until requires --restore with the path of an archive"
-      )
-    }
+    try checkStateMachine()
     guard peers[id] != nil || allowsJoin else {
       throw .configuration(
         "member ID \(id) is not among the peers \(peers.keys.sorted())"
@@ -326,6 +289,20 @@ extension NodeConfiguration {
       members.append((id.rawValue, address))
     }
     return members
+  }
+
+  private func checkStateMachine() throws(NodeError) {
+    guard let stateMachine else { return }
+    guard (1...255).contains(stateMachine.version) else {
+      throw .configuration(
+        "invalid version \(stateMachine.version) of \(stateMachine): expected 1 to 255"
+      )
+    }
+    guard stateMachine.name.utf8.count <= MachineIdentity.maxNameByteCount else {
+      throw .configuration(
+        "the name of \(stateMachine) exceeds \(MachineIdentity.maxNameByteCount) bytes"
+      )
+    }
   }
 
   /// Rejects a non-loopback address unless every client must present a certificate.

@@ -87,6 +87,7 @@ final class NodeDriver {
   private var pipes: [UInt64: MemoryPipe] = [:]
   private let inProcessClients: InProcessClients
   private let events: NodeEventBroadcaster
+  private var application: ApplicationBridge
   /// The fatal error that stopped the node, if any.
   private(set) var failure: NodeError?
   /// The time of the next resource usage sample.
@@ -112,6 +113,7 @@ final class NodeDriver {
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
     (server, storage, disk, audit) = try NodeStartup.recover(configuration, validated)
+    application = ApplicationBridge(server.replica, events)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
         try ArchiveManager(
@@ -171,12 +173,19 @@ final class NodeDriver {
     if adminSocket != nil {
       WholeFile.remove("\(configuration.dataDirectory)/\(NodeConfiguration.adminSocketName)")
     }
+    application.close()
     inProcessClients.shutDown()
     for pipe in pipes.values { pipe.close(at: .node) }
   }
 
   /// The local copy of the application's state machine.
   var machine: (any ReplicatedMachine)? { server.replica.state.machine }
+
+  var monitor: MachineMonitor? { application.monitor }
+
+  func saveSnapshot() -> ApplicationBridge.SnapshotResult {
+    application.saveSnapshot(of: &server.replica)
+  }
 
   /// Records the metrics that are constant for the lifetime of the process.
   private func recordStaticMetrics() {
@@ -218,7 +227,13 @@ final class NodeDriver {
     for event in ready { handleReadiness(event) }
     if !awaitingDNS.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
-    while failure == nil, let step = server.next() { perform(step) }
+    let recorder = application.monitor?.recorder
+    while failure == nil, let step = server.next() {
+      recorder?.flush()
+      perform(step)
+    }
+    recorder?.flush()
+    if application.isWaiting { application.didFinishTurn(of: server.replica, now: server.now) }
     audit.flush()
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
@@ -331,7 +346,9 @@ final class NodeDriver {
   /// restart recovers whatever was persisted.
   private func pollStorage() {
     do throws(StorageFailure) {
-      server.handleStorageCompletions(try storage.takeResults())
+      let results = try storage.takeResults()
+      for result in results { application.observe(result) }
+      server.handleStorageCompletions(results)
     } catch {
       fail(.disk("\(error)"))
     }

@@ -14,13 +14,14 @@ actor NodeEngine: LoopDriver {
   private let configuration: NodeConfiguration
   private var driver: NodeDriver?
   nonisolated let inProcessClients: InProcessClients
-  nonisolated let events = NodeEventBroadcaster()
+  nonisolated let events: NodeEventBroadcaster
   private var exitWaiters: [CheckedContinuation<Void, Never>] = []
   /// The fatal error that stopped the node, if any.
   private var failure: NodeError?
 
   init(_ configuration: NodeConfiguration) throws(NodeError) {
     self.configuration = configuration
+    events = NodeEventBroadcaster(id: configuration.id)
     do throws(SystemError) {
       loop = try EventLoop(spinLimit: configuration.limits.busyPollDuration)
       inProcessClients = InProcessClients(loop)
@@ -69,6 +70,23 @@ actor NodeEngine: LoopDriver {
   ) rethrows -> Result? {
     guard let typedMachine = driver?.machine as? TypedMachine<Machine> else { return nil }
     return try body(typedMachine.machine)
+  }
+
+  func appliedCommands<Machine: StateMachine>(
+    of machine: Machine.Type,
+    bufferLimit: Int
+  ) throws(NodeError) -> AppliedCommands<Machine> {
+    guard let driver else { throw .stopped }
+    guard let typedMachine = driver.machine as? TypedMachine<Machine>, let monitor = driver.monitor
+    else { throw .configuration("the node doesn't run \(machine)") }
+    let stream = monitor.subscribe(bufferLimit: bufferLimit)
+    return AppliedCommands(initialState: typedMachine.machine, stream: stream)
+  }
+
+  func saveSnapshot() throws(NodeError) -> ApplicationBridge.SnapshotResult {
+    guard let driver else { throw .stopped }
+    loop.wakeUp()
+    return driver.saveSnapshot()
   }
 
   /// Stops the event loop thread when the owning `ClusterNode` is deinitialized.

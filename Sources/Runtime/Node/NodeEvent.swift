@@ -18,6 +18,11 @@ public enum NodeEvent: Sendable, Hashable {
   case members([MemberID])
   /// The node saved a snapshot and no longer needs the log up to `index`.
   case savedSnapshot(index: UInt64)
+  /// The node stopped applying the log before the given entry, because the process ended twice
+  /// while applying one of its commands.
+  case halted(entry: UInt64)
+  /// The node is applying the log again after a halt.
+  case resumed
 }
 
 extension NodeEvent {
@@ -36,44 +41,61 @@ extension NodeEvent {
     case .savedSnapshot(let index): self = .savedSnapshot(index: index.rawValue)
     }
   }
-
-  fileprivate var isLeadershipEvent: Bool {
-    switch self {
-    case .leads, .follows, .hasNoLeader: true
-    default: false
-    }
-  }
 }
 
 /// Broadcasts node events to listeners, replaying the current state to each new listener.
 final class NodeEventBroadcaster: Sendable {
+  private struct Listener {
+    let send: @Sendable (NodeEvent) -> Void
+    let finish: @Sendable () -> Void
+  }
+
   private struct State {
-    var listeners: [Int: AsyncStream<NodeEvent>.Continuation] = [:]
+    var listeners: [Int: Listener] = [:]
     var lastListenerID = 0
-    var leadership: NodeEvent?
+    var leadership: (event: NodeEvent, value: Leadership)?
     var members: NodeEvent?
+    var halt: NodeEvent?
     var isFinished = false
   }
 
+  private let id: MemberID
   private let state = Mutex(State())
+
+  init(id: MemberID) { self.id = id }
 
   func send(_ event: NodeEvent) {
     state.withLock { state in
-      if event.isLeadershipEvent { state.leadership = event }
+      if let leadership = Leadership(event, on: id) {
+        // A pre-vote changes the node's role, but not its term or leader.
+        guard leadership != state.leadership?.value else { return }
+        state.leadership = (event, leadership)
+      }
       if case .members = event { state.members = event }
-      for listener in state.listeners.values { listener.yield(event) }
+      if case .halted = event { state.halt = event }
+      if event == .resumed { state.halt = nil }
+      for listener in state.listeners.values { listener.send(event) }
     }
   }
 
-  /// Returns a stream that yields the latest membership and leadership events, followed by all new
-  /// events.
-  func stream() -> AsyncStream<NodeEvent> {
-    let (stream, continuation) = AsyncStream.makeStream(of: NodeEvent.self)
+  /// Returns a stream of the events that describe the current state, followed by all new events.
+  ///
+  /// The stream omits the events for which `transform` returns `nil`.
+  func stream<Element: Sendable>(
+    _ transform: @escaping @Sendable (NodeEvent) -> Element?
+  ) -> AsyncStream<Element> {
+    let (stream, continuation) = AsyncStream.makeStream(of: Element.self)
+    let listener = Listener(
+      send: { if let element = transform($0) { continuation.yield(element) } },
+      finish: { continuation.finish() }
+    )
     let listenerID = state.withLock { state -> Int? in
-      for event in [state.members, state.leadership] { if let event { continuation.yield(event) } }
+      for case let event? in [state.members, state.leadership?.event, state.halt] {
+        listener.send(event)
+      }
       guard !state.isFinished else { return nil }
       state.lastListenerID += 1
-      state.listeners[state.lastListenerID] = continuation
+      state.listeners[state.lastListenerID] = listener
       return state.lastListenerID
     }
     guard let listenerID else {
@@ -86,7 +108,11 @@ final class NodeEventBroadcaster: Sendable {
     return stream
   }
 
+  /// Ends the streams, after reporting that this node no longer leads if it did.
   func finish() {
+    if let last = state.withLock({ $0.leadership?.value }), last.isLeader {
+      send(.hasNoLeader(term: last.term))
+    }
     let listeners = state.withLock { state in
       defer { state.listeners = [:] }
       state.isFinished = true

@@ -7,6 +7,7 @@ import RoostReplica
 import RoostServer
 import RoostStorage
 import RoostStore
+import RoostValues
 import RoostWire
 
 /// The startup and recovery sequence of a node.
@@ -25,7 +26,12 @@ enum NodeStartup {
     configuration.log?(.info, "opening the data directory \(configuration.dataDirectory)")
     let disk = try openDisk(configuration)
     let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
-    let loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
+    var configuration = configuration
+    let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
+    var loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
+    loader.heldEntries = recorder?.heldEntries ?? []
+    // A failed start must not look like an interruption of the last command that it replayed.
+    defer { recorder?.flush() }
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
@@ -46,12 +52,8 @@ enum NodeStartup {
       snapshotByteCount: configuration.limits.snapshotBytes
     )
     replica.didStart(from: recovered)
-    if let reason = replica.setSupportedFeatures(configuration.features) {
-      throw .configuration(reason)
-    }
+    try configure(&replica, configuration, recorder)
     replica.adopt(budget)
-    replica.admission.limits.maxWatches = configuration.limits.maxWatches
-    replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
     let addresses = replica.consensus.membership.members.map {
       String(decoding: $0.contact, as: UTF8.self)
     }
@@ -66,6 +68,35 @@ enum NodeStartup {
       server.didMeasure(.snapshotTime, UInt64(clamping: time))
     }
     return (server, Storage(journal, loader), disk, audit)
+  }
+
+  /// Instantiates the application's state machine, if there is one, and returns its monitor.
+  private static func createStateMachine(
+    in configuration: inout NodeConfiguration,
+    on disk: FileDisk
+  ) -> MachineMonitor? {
+    guard let type = configuration.stateMachine else { return nil }
+    // Opening the journal reports any error.
+    let monitor = MachineMonitor(configuration, isLogNew: (try? Journal.exists(on: disk)) == false)
+    configuration.machine = type.makeReplicated(observer: monitor)
+    configuration.features.level = configuration.features.level.with(machine: UInt8(type.version))
+    return monitor
+  }
+
+  private static func configure(
+    _ replica: inout Replica,
+    _ configuration: NodeConfiguration,
+    _ recorder: CommandRecorder?
+  ) throws(NodeError) {
+    if let recorder {
+      recorder.didRecover(through: replica.consensus.lastIndex)
+      replica.adopt(recorder, haltingAt: recorder.haltPosition)
+    }
+    if let reason = replica.setSupportedFeatures(configuration.features) {
+      throw .configuration(reason)
+    }
+    replica.admission.limits.maxWatches = configuration.limits.maxWatches
+    replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
   }
 
   private static func openDisk(_ configuration: NodeConfiguration) throws(NodeError) -> FileDisk {

@@ -50,8 +50,8 @@ enum BenchMember {
       peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
       dataDirectory: try arguments.string("data-dir")
     )
-    configuration.allowsBootstrap = arguments.flag("bootstrap")
-    configuration.run(Values.self)
+    configuration.startMode = arguments.flag("bootstrap") ? .bootstrap : .existing
+    configuration.stateMachine = Values.self
     try await ClusterNode(configuration).run()
   }
 }

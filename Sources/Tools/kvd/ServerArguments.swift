@@ -20,7 +20,8 @@ enum ServerArguments {
     }
     if let path { arguments.addDefaults(from: try readFile(path)) }
     var configuration = try mapUsageError { () throws(UsageError) in try readNode(&arguments) }
-    if !configuration.allowsJoin || arguments.has("peers") {
+    configuration.startMode = try readStartMode(&arguments)
+    if configuration.startMode != .join || arguments.has("peers") {
       let peers = try mapUsageError { () throws(UsageError) in try arguments.string("peers") }
       configuration.peers = try NodeConfiguration.parsePeers(peers)
     }
@@ -70,7 +71,7 @@ enum ServerArguments {
     return file
   }
 
-  /// Reads everything except the peers.
+  /// Reads everything except the start mode and the peers.
   private static func readNode(_ arguments: inout Arguments) throws(UsageError) -> NodeConfiguration
   {
     ServerLog.isJSON.store(try arguments.string("log-format") == "json", ordering: .relaxed)
@@ -87,18 +88,39 @@ enum ServerArguments {
     configuration.timing.heartbeat = try arguments.duration("heartbeat-interval")
     configuration.timing.election = try arguments.duration("election-timeout")
     configuration.usesIOUring = !arguments.flag("no-io-uring")
-    configuration.allowsJoin = arguments.flag("join")
-    configuration.allowsBootstrap = arguments.flag("bootstrap")
     configuration.allowsMovedData = arguments.flag("allow-moved-data")
-    configuration.backup = try arguments.value(of: "restore")
-    configuration.restoresUntil = try arguments.value(of: "restore-until")
-    configuration.salvages = arguments.flag("salvage")
     configuration.logRetention = try arguments.time(of: "log-retention")
     configuration.limits = try readLimits(&arguments)
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
     configuration.faultFile = try arguments.value(of: "fault-file")
     configuration.log = { ServerLog.write($0, $1) }
     return configuration
+  }
+
+  private static func readStartMode(_ arguments: inout Arguments) throws(NodeError) -> StartMode {
+    let (bootstraps, joins) = (arguments.flag("bootstrap"), arguments.flag("join"))
+    let salvages = arguments.flag("salvage")
+    let (backup, time) = try mapUsageError { () throws(UsageError) in
+      (try arguments.value(of: "restore"), try arguments.value(of: "restore-until"))
+    }
+    guard !(bootstraps && joins) else {
+      throw .configuration("--bootstrap and --join are mutually exclusive")
+    }
+    if let backup {
+      guard bootstraps else {
+        throw .configuration(
+          "--restore creates a new cluster and requires --bootstrap on every initial member"
+        )
+      }
+      return .restore(from: backup, until: time, salvages: salvages)
+    }
+    guard !salvages else {
+      throw .configuration("--salvage requires --restore or --force-new-cluster")
+    }
+    guard time == nil else {
+      throw .configuration("--restore-until requires --restore with the path of an archive")
+    }
+    return bootstraps ? .bootstrap : joins ? .join : .existing
   }
 
   private static func readFrontends(_ arguments: inout Arguments) throws(UsageError) -> [Frontend] {
@@ -175,7 +197,7 @@ enum ServerArguments {
     case .storage: NodeExitCode.data
     case .disk: NodeExitCode.inputOutput
     case .outdated: NodeExitCode.configuration
-    case .system: NodeExitCode.system
+    case .system, .stopped, .missedCommands: NodeExitCode.system
     }
   }
 }

@@ -36,6 +36,7 @@ extension InputGenerator {
       let update = MemberUpdate(member, pick([.learner, .voter, .gone]), address: address)
       let request: AdminRequest = pick([
         .change(MembershipChange([update])), .transferLeadership(member), .holdLevel(oneIn(2)),
+        .skipCommand(LogIndex(member.rawValue)),
       ])
       return (.admin, request.encoded())
     default:

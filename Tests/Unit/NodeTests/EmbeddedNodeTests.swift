@@ -66,7 +66,7 @@ import Testing
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
     var configuration = NodeConfiguration.singleNode(in: directory)
-    configuration.run(Accumulator.self)
+    configuration.stateMachine = Accumulator.self
     // Force frequent snapshots.
     configuration.limits.snapshotBytes = 1000
     var sum = 0

@@ -59,11 +59,11 @@ import Testing
       peers: [1: "127.0.0.1:0"],
       dataDirectory: "\(root)/\(directory)"
     )
-    configuration.allowsBootstrap = true
+    configuration.startMode = .bootstrap
     configuration.logRetention = .seconds(3600)
     configuration.limits.segmentBytes = 16 << 20
     configuration.limits.snapshotBytes = 50_000
-    if let machine { configuration.run(machine) }
+    configuration.stateMachine = machine
     return configuration
   }
 
@@ -112,12 +112,12 @@ import Testing
     let contents = try await populate(withSnapshot: true)
     #expect(try BackupFile(at: root + "/backup").check().keys == 2)
     var restored = configuration(directory: "restored", cluster: 2)
-    restored.backup = "\(root)/\(source)"
+    restored.startMode = .restore(from: "\(root)/\(source)")
     try await expectContents(contents, restored)
 
     // A binary that lacks the state machine can restore the backup, but can't serve the data.
     var tool = configuration(nil, directory: "by-tool", cluster: 3)
-    tool.backup = restored.backup
+    tool.startMode = restored.startMode
     #expect(await startupError(tool).contains("application state machine"))
     try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
   }
@@ -125,10 +125,10 @@ import Testing
   @Test func pointInTimeRestoreFailsAfterEndOfArchiveAndCanBeRetried() async throws {
     let contents = try await populate(withSnapshot: true)
     var restored = configuration(directory: "restored", cluster: 2)
-    restored.backup = root + "/original"
-    restored.restoresUntil = ISO8601DateFormatter().string(from: Date() + 60)
+    let time = ISO8601DateFormatter().string(from: Date() + 60)
+    restored.startMode = .restore(from: root + "/original", until: time)
     #expect(await startupError(restored).contains("does not reach the requested time: it covers"))
-    restored.restoresUntil = nil
+    restored.startMode = .restore(from: root + "/original")
     try await expectContents(contents, restored)
   }
 

@@ -73,7 +73,7 @@ import Testing
       peers: [:],
       dataDirectory: authority.directory + "/2"
     )
-    (second.allowsJoin, second.listen) = (true, "127.0.0.1:0")
+    (second.startMode, second.listen) = (.join, "127.0.0.1:0")
     try configure(&first, host: "192.0.2.1")
     try configure(&second, host: "127.0.0.1")
     let (leader, joiner) = (try await ClusterNode(first), try await ClusterNode(second))

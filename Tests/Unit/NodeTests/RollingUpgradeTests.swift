@@ -35,7 +35,7 @@ import Testing
         peers: Dictionary(uniqueKeysWithValues: zip([1, 2, 3], endpoints)),
         dataDirectory: "\(directory)/d\(node)"
       )
-      configuration.allowsBootstrap = true
+      configuration.startMode = .bootstrap
       configuration.limits.segmentBytes = 16 << 20
       configuration.features = features
       nodes[node] = try await ClusterNode(configuration)

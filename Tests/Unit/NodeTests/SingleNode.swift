@@ -36,7 +36,7 @@ extension NodeConfiguration {
       peers: [1: "127.0.0.1:0"],
       dataDirectory: directory
     )
-    configuration.allowsBootstrap = true
+    configuration.startMode = .bootstrap
     configuration.limits.segmentBytes = 16 << 20
     return configuration
   }

@@ -12,7 +12,7 @@ func withCluster(_ body: (Cluster) async throws -> Void) async throws {
     peers: [1: "127.0.0.1:0"],
     dataDirectory: directory
   )
-  configuration.allowsBootstrap = true
+  configuration.startMode = .bootstrap
   configuration.limits.segmentBytes = 16 << 20
   let node = try await ClusterNode(configuration)
   var client = ClientConfiguration(endpoints: [node.address])

@@ -171,6 +171,7 @@ struct ReplicaCluster {
     case .save:
       failedSnapshots[index] += 1
       return .saveFailed(reason: "disk full")
+    case .hashMachine(let machine): return .hashedMachine(machine.hashOfParts())
     case .readValues(let read): return .readValues(read)
     // The test disks don't store log entries.
     case .readEntries(let read): return .readEntries(read, found: nil)

@@ -16,6 +16,7 @@ import Testing
   @Test func adminRequestsRoundTrip() {
     for request in [
       AdminRequest.change(Self.change), .transferLeadership(NodeID(2)), .holdLevel(true),
+      .skipCommand(LogIndex(9)),
     ] {
       EncodingChecks.expectRoundTrip(request)
       EncodingChecks.expectBitFlipsChangeValue(request)

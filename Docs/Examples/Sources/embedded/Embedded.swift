@@ -1,4 +1,3 @@
-import RoostClient
 import RoostNode
 
 /// A minimal embedded node: one member, an in-process client, and no frontends.
@@ -10,7 +9,7 @@ import RoostNode
       peers: [1: "unix:embedded.sock"],
       dataDirectory: "embedded-data"
     )
-    configuration.allowsBootstrap = true
+    configuration.startMode = .bootstrap
     let node = try await ClusterNode(configuration)
     let cluster = try node.client()
     try await cluster.put("greeting", "hello")

@@ -11,15 +11,24 @@ struct Ledger: StateMachine, Codable, Storable {
 
   var balances: [String: Int] = [:]
 
-  /// Applies a command, returning `false` if a transfer fails because of insufficient funds.
+  /// Applies a command, returning `false` if the amount is invalid or the funds are insufficient.
   mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
     switch command {
-    case .deposit(let amount, let name): balances[name, default: 0] += amount
+    case .deposit(let amount, let name): return credit(amount, to: name)
     case .transfer(let amount, let sender, let recipient):
-      guard balances[sender, default: 0] >= amount else { return false }
+      guard balances[sender, default: 0] >= amount, credit(amount, to: recipient) else {
+        return false
+      }
       balances[sender, default: 0] -= amount
-      balances[recipient, default: 0] += amount
+      return true
     }
+  }
+
+  /// Adds to a balance without trapping, because a trap would crash every member.
+  private mutating func credit(_ amount: Int, to name: String) -> Bool {
+    let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
+    guard amount > 0, !overflow else { return false }
+    balances[name] = sum
     return true
   }
 
@@ -54,10 +63,10 @@ struct Ledger: StateMachine, Codable, Storable {
       peers: members,
       dataDirectory: "member\(id)"
     )
-    configuration.allowsBootstrap = true
+    configuration.startMode = .bootstrap
     // Serves /metrics and health checks. By default, a node speaks only the native protocol.
     configuration.frontends = [.http()]
-    configuration.run(Ledger.self)
+    configuration.stateMachine = Ledger.self
     let node = try await ClusterNode(configuration)
     print("member \(id) started")
     try await node.run()

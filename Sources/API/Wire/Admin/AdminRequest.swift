@@ -3,7 +3,8 @@ package import RoostBase
 /// A cluster administration request, sent as the body of an admin frame.
 ///
 ///     offset  size  field
-///     0       1     kind   1 membership change, 2 leadership transfer, 3 feature level hold
+///     0       1     kind   1 membership change, 2 leadership transfer, 3 feature level hold,
+///                          4 command skip
 ///     1       ...   body
 ///
 /// Each request describes a desired state, so it is idempotent and safe to retry.
@@ -18,6 +19,10 @@ package enum AdminRequest: Hashable, Sendable {
   ///
   /// The body is one byte: 1 to pin the level, or 0 to let it advance again.
   case holdLevel(Bool)
+  /// Skips the application command at which the members have halted (kind 4).
+  ///
+  /// The body is the 8-byte index of the command's log entry.
+  case skipCommand(LogIndex)
 }
 
 /// The role that a member will have after a membership change.
@@ -95,6 +100,7 @@ extension AdminRequest: WireCodable {
     case 1: self = .change(try MembershipChange(decoding: &input))
     case 2: self = .transferLeadership(try NodeID(decoding: &input))
     case 3: self = .holdLevel(try input.readFlag("feature level hold flag"))
+    case 4: self = .skipCommand(try LogIndex(decoding: &input))
     default: throw .invalid("admin request kind")
     }
   }
@@ -110,6 +116,9 @@ extension AdminRequest: WireCodable {
     case .holdLevel(let isHeld):
       output.append(3)
       output.append(isHeld ? 1 : 0)
+    case .skipCommand(let index):
+      output.append(4)
+      index.encode(into: &output)
     }
   }
 }

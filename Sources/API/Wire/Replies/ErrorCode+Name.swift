@@ -44,6 +44,7 @@ extension ErrorCode: CustomStringConvertible {
     case .invalidAuthConfiguration: "invalidAuthConfiguration"
     case .quotaExceeded: "quotaExceeded"
     case .storageQuotaExceeded: "storageQuotaExceeded"
+    case .commandSkipped: "commandSkipped"
     case .notLeader: "notLeader"
     case .noQuorum: "noQuorum"
     case .timedOut: "timedOut"
@@ -66,6 +67,8 @@ extension ErrorCode: CustomStringConvertible {
     case .rateLimited: "rateLimited"
     case .outOfMemory: "outOfMemory"
     case .valueCorrupt: "valueCorrupt"
+    case .halted: "halted"
+    case .skipRefused: "skipRefused"
     }
   }
 

@@ -46,6 +46,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case invalidAuthConfiguration = 38
   case quotaExceeded = 39
   case storageQuotaExceeded = 40
+  case commandSkipped = 41
 
   case notLeader = 100
   case noQuorum = 101
@@ -69,6 +70,8 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case rateLimited = 119
   case outOfMemory = 120
   case valueCorrupt = 121
+  case halted = 122
+  case skipRefused = 123
 }
 
 extension ErrorCode {
@@ -134,6 +137,7 @@ extension ErrorCode {
     case .invalidAuthConfiguration: "invalid auth configuration"
     case .quotaExceeded: "user quota exceeded"
     case .storageQuotaExceeded: "storage quota exceeded; delete keys or raise the quota"
+    case .commandSkipped: "an operator skipped the command, so it was not applied"
     case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
     case .noQuorum: "no quorum: cannot reach a majority of the cluster"
@@ -159,6 +163,8 @@ extension ErrorCode {
     case .rateLimited: "rate limit exceeded; retry later"
     case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
     case .valueCorrupt: "a stored value is corrupt and hasn't been repaired; see the node's log"
+    case .halted: "node is halted before a command that may crash it; see the node's log"
+    case .skipRefused: "the command was not skipped"
     }
   }
 }

@@ -4,7 +4,9 @@ package import RoostBase
 ///
 ///     size  field
 ///     1     version   the state machine version that introduced the command, at least 1
-///     1     flags     bit 0: has a fence; bit 1: rejected by the leader
+///     1     flags     bit 0: has a fence; bit 1: rejected by the leader; bit 2: has a writer;
+///                     bit 3: skipped by an operator
+///     3+n   writer    the version and name of the client's state machine
 ///     ...   fence     a lock grant that must still be held
 ///     4+n   command   an opaque payload that the state machine decodes
 package struct MachineCommand: Hashable, Sendable {
@@ -18,6 +20,15 @@ package struct MachineCommand: Hashable, Sendable {
   /// The decision is stored in the log so that every version of the application gets the same
   /// result when it replays the entry.
   package var isRejected = false
+  /// Whether an operator decided that no member applies the command.
+  ///
+  /// Members set this flag on their copies of an entry. The leader rejects it in a new request.
+  package var isSkipped = false
+  /// The state machine that encoded the command, or `nil` if it has no name and is of `version`.
+  package var writer: MachineIdentity?
+
+  /// The version of the state machine that encoded the command.
+  package var writerVersion: UInt8 { writer?.version ?? version }
 
   package init(version: UInt8 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {
     self.version = version
@@ -35,6 +46,15 @@ extension MachineCommand {
     }
     try? self.init(decodingAll: request.extracting(droppingFirst: offset + 1))
   }
+
+  /// Marks the command of the request at `range` as skipped, if it is an application command.
+  package static func markSkipped(at range: Range<Int>, in bytes: inout [UInt8]) {
+    guard MachineCommand(inRequest: bytes.span.extracting(range)) != nil,
+      let offset = Request.commandOffset(in: bytes.span.extracting(range))
+    else { return }
+    // The flags follow the kind and the version.
+    bytes[range.lowerBound + offset + 2] |= 8
+  }
 }
 
 extension MachineCommand: WireCodable {
@@ -42,17 +62,53 @@ extension MachineCommand: WireCodable {
     version = try input.read()
     guard version > 0 else { throw .invalid("state machine version") }
     let flags = try input.read(UInt8.self)
-    guard flags < 4 else { throw .invalid("state machine command flags") }
+    guard flags < 16 else { throw .invalid("state machine command flags") }
     isRejected = flags & 2 != 0
+    isSkipped = flags & 8 != 0
+    writer = flags & 4 != 0 ? try MachineIdentity(decoding: &input) : nil
     fence = flags & 1 != 0 ? try Fence(decoding: &input) : nil
     bytes = try input.readPrefixedBytes("command", limit: CommandLimits.valueByteCount)
   }
 
   package func encode(into output: inout [UInt8]) {
     output.append(version)
-    output.append((fence == nil ? 0 : 1) | (isRejected ? 2 : 0))
+    var flags: UInt8 = fence == nil ? 0 : 1
+    if isRejected { flags |= 2 }
+    if writer != nil { flags |= 4 }
+    if isSkipped { flags |= 8 }
+    output.append(flags)
+    writer?.encode(into: &output)
     fence?.encode(into: &output)
     output.append(prefixed: bytes)
+  }
+}
+
+/// The version and name of the state machine that wrote a command or snapshot.
+///
+///     size  field
+///     1     version
+///     2+n   name     empty if the state machine has none
+package struct MachineIdentity: Hashable, Sendable {
+  package static let maxNameByteCount = 64
+
+  package let version: UInt8
+  package let name: [UInt8]
+
+  package init(version: UInt8, name: [UInt8]) {
+    self.version = version
+    self.name = name
+  }
+}
+
+extension MachineIdentity: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    version = try input.read()
+    name = try input.readShortBytes("state machine name", limit: Self.maxNameByteCount)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    output.append(version)
+    output.append(short: name)
   }
 }
 
@@ -62,22 +118,26 @@ extension MachineCommand: WireCodable {
 ///     1     outcome   0 success
 ///                     1 the command or query couldn't be decoded and had no effect
 ///                     2 the command took effect, but its response can't be sent
-///     4+n   response  outcome 0 only
+///                     3 the command threw an error of the machine's storable error type
+///                     4 the command threw another error, described in UTF-8
+///     4+n   response  outcomes 0, 3, and 4 only
 package enum MachineReply: Hashable, Sendable {
   case response([UInt8])
   case decodingFailed
   case encodingFailed
+  case error([UInt8])
+  case errorMessage([UInt8])
 }
 
 extension MachineReply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let limit = CommandLimits.valueByteCount
     switch try input.read(UInt8.self) {
-    case 0:
-      self = .response(
-        try input.readPrefixedBytes("response", limit: CommandLimits.valueByteCount)
-      )
+    case 0: self = .response(try input.readPrefixedBytes("response", limit: limit))
     case 1: self = .decodingFailed
     case 2: self = .encodingFailed
+    case 3: self = .error(try input.readPrefixedBytes("error", limit: limit))
+    case 4: self = .errorMessage(try input.readPrefixedBytes("error", limit: limit))
     default: throw .invalid("state machine outcome")
     }
   }
@@ -89,6 +149,12 @@ extension MachineReply: WireCodable {
       output.append(prefixed: bytes)
     case .decodingFailed: output.append(1)
     case .encodingFailed: output.append(2)
+    case .error(let bytes):
+      output.append(3)
+      output.append(prefixed: bytes)
+    case .errorMessage(let bytes):
+      output.append(4)
+      output.append(prefixed: bytes)
     }
   }
 }

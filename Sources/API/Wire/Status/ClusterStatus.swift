@@ -69,7 +69,8 @@ package struct ClusterStatus: Equatable, Sendable {
       }
       return nodesAtSameIndex.map(\.node)
     }
-    return []
+    // The hashes above don't cover an application state machine, which the leader compares.
+    return leader?[.isStateSplit] == 1 ? nodes.map(\.node) : []
   }
 
   /// Recent events from all nodes, newest first, with cluster-wide events deduplicated.

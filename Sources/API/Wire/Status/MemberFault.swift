@@ -15,6 +15,8 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   case diverged = 6
   /// The member needs a snapshot, or hasn't persisted an entry that is several seconds old.
   case lagging = 7
+  /// The member stopped applying the log before an application command that may crash it.
+  case halted = 8
 
   /// A phrase to append to a node's name, as in "Node 3 is unreachable".
   package var summary: String {
@@ -26,6 +28,7 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
     case .diskFull: "has a full disk"
     case .diverged: "has diverged"
     case .lagging: "is lagging"
+    case .halted: "is halted before a command that may crash it"
     }
   }
 }

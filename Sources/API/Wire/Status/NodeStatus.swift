@@ -147,6 +147,10 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case isOutOfMemory = 102
   /// The disk quota that this node's own disk can support, or 0 if it is unknown.
   case supportedDiskQuotaBytes = 103
+  /// The index of the log entry before which the node is halted, or 0 if it isn't halted.
+  case haltedEntry = 104
+  /// 1 if this leader found that no majority of the members has the same state.
+  case isStateSplit = 105
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace,

@@ -30,13 +30,14 @@ extension Sequence<MemberState> {
   /// The IDs of a group of members that have the same applied index but disagree on the state hash.
   ///
   /// If the array isn't empty, at least one of these members is corrupt. Members with different
-  /// applied indexes can't be compared, so check again when the write load is lower.
+  /// applied indexes can't be compared, so check again when the write load is lower. If the
+  /// leader has found that no majority has the same state, the array lists every member.
   public var divergent: [MemberID] {
     for (_, group) in Dictionary(grouping: self, by: \.applied) {
       guard Set(group.map(\.stateHash)).count > 1 else { continue }
       return group.map(\.id).sorted()
     }
-    return []
+    return contains(where: \.isStateSplit) ? map(\.id).sorted() : []
   }
 }
 
@@ -69,6 +70,13 @@ public struct MemberState: Sendable, Equatable {
   ///
   /// A diverged node doesn't serve requests until a snapshot replaces its state.
   public let hasDiverged: Bool
+  /// The log entry before which the node is halted, or `nil` if it isn't halted.
+  ///
+  /// See ``Admin/skipCommand(inEntry:)``.
+  public let haltedEntry: UInt64?
+  /// Whether the node is a leader that found no majority with the same state.
+  let isStateSplit: Bool
+  let cluster: ClusterID
   /// The highest feature level that the node's binary supports.
   public let supportedFeatureLevel: UInt64
   /// The log's active feature level.
@@ -131,6 +139,9 @@ public struct MemberState: Sendable, Equatable {
     revision = StoreRevision(status.revision.rawValue)
     stateHash = status[.stateHash]
     hasDiverged = status[.hasDiverged] != 0
+    haltedEntry = status[.haltedEntry] == 0 ? nil : status[.haltedEntry]
+    isStateSplit = status[.isStateSplit] != 0
+    cluster = status.cluster
     supportedFeatureLevel = status[.supportedFeatureLevel]
     featureLevel = status[.featureLevel]
     isFeatureLevelPinned = status[.isLevelHeld] != 0

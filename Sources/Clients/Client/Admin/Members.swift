@@ -24,7 +24,8 @@ public struct MembershipUpdate: Sendable, Hashable {
   ///   - targetRole: The role that the member will have after the change.
   ///   - priority: The leadership priority, or `nil` to leave it unchanged.
   ///   - address: The member's address. Required for a new member.
-  ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member.
+  ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member, so prefer
+  ///     ``Admin/addMember(at:as:within:)``, which looks it up.
   public init(
     _ id: MemberID,
     _ targetRole: MembershipRole,

@@ -210,7 +210,7 @@ package struct MemberCapacity: Hashable, Sendable {
   package init() {}
 }
 
-/// A message used to compare the members' state hashes at a log index.
+/// A message used to compare the members' states at a log index.
 package struct StateCheck: Hashable, Sendable {
   package enum Step: UInt8, Sendable {
     /// The leader requests the hash of the state at the index.
@@ -218,11 +218,22 @@ package struct StateCheck: Hashable, Sendable {
     case response = 2
     /// The leader sends the majority's hash to a member that reported a different one.
     case verdict = 3
+    /// A request that also covers the application's state machine, whose version is in `hash`.
+    case machineRequest = 4
+    case machineResponse = 5
+    /// The sender is halted before the entry at the index.
+    case halted = 6
+    /// The sender has applied the entry before which the recipient is halted.
+    case applied = 7
+    /// The leader requests a vote on the skip proposal at the index.
+    case skipRequest = 8
+    /// A vote on the skip proposal at the index, which is in `hash`.
+    case skipVote = 9
   }
 
   package let step: Step
   package let index: LogIndex
-  /// The state hash, or 0 in a request.
+  /// The state hash, a value that depends on the step, or 0.
   package let hash: UInt64
 
   package init(_ step: Step, at index: LogIndex, hash: UInt64 = 0) {
@@ -287,5 +298,5 @@ package struct SnapshotReceipt: Hashable, Sendable {
 /// A message and its recipient.
 package struct Envelope: Hashable, Sendable {
   package let recipient: NodeID
-  package let message: Message
+  package var message: Message
 }

@@ -45,7 +45,8 @@ extension Consensus {
   /// Returns the cluster time at `now` on the leader, or the last known cluster time on other
   /// nodes.
   package mutating func clusterTime(now: Instant) -> ClusterTime {
-    leaderState?.clock.read(at: now, limit: settings.minElectionTimeout) ?? lastKnownTime
+    let limit = isClockPaused ? .zero : settings.minElectionTimeout
+    return leaderState?.clock.read(at: now, limit: limit) ?? lastKnownTime
   }
 
   /// The latest cluster time known to this node.

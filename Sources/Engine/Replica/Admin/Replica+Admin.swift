@@ -113,6 +113,9 @@ extension Replica {
         pendingAdminRequests.append(
           PendingAdminRequest(waiter: waiter, operation: .holdLevel(isHeld))
         )
+      case .skipCommand(let index):
+        guard try !beginSkip(inEntry: index, for: waiter, now: now) else { return }
+        replySuccess(waiter, into: &effects)
       }
     } catch {
       respond(waiter, error, into: &effects)
@@ -132,6 +135,8 @@ extension Replica {
   ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
+    // A member that joined now could receive a command without having voted on skipping it.
+    guard halt.attempt == nil else { throw Failure(.busy) }
     guard hasSpaceToCommit else { throw noSpaceFailure }
     var members = membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
@@ -162,6 +167,11 @@ extension Replica {
           .invalidMembership,
           bytes: Array("missing address for new member \(update.id)".utf8)
         )
+      }
+      // No node would ever match the member, which would block all later additions.
+      guard update.incarnation != 0 else {
+        let reason = "missing incarnation for new member \(update.id); add the node by its address"
+        throw Failure(.invalidMembership, bytes: Array(reason.utf8))
       }
       member = Member(update.id, targetRole: TargetRole(update.targetRole))
     }

@@ -37,6 +37,7 @@ extension Replica {
       action = "transfer leadership"
       if member != .zero { subjects = ["\(member)"] }
     case .holdLevel(let isHeld): action = isHeld ? "hold level" : "release level"
+    case .skipCommand(let index): (action, subjects) = ("skip command", ["\(index)"])
     }
     let actor = state.auditActor(for: credential)
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })
@@ -46,8 +47,11 @@ extension Replica {
 }
 
 extension LogEntry {
-  /// The record of a membership or feature level change, or `nil` for any other entry.
+  /// The record of a membership change, feature level change, or skip, or `nil` for other entries.
   package var auditRecord: AuditRecord? {
+    if let record = skipRecord, record.step == .confirmed {
+      return AuditRecord(at: index, "skip command", [Array("\(record.position.index)".utf8)])
+    }
     if kind == .level, let change = try? LevelChange(decodingAll: payload) {
       let action = change.isHeld ? "hold level" : "set level"
       return AuditRecord(at: index, action, [Array("\(change.level)".utf8)])

@@ -126,7 +126,7 @@ extension Replica {
       consensus.minFeatureLevel = state.level.rawValue
       rejectOutdatedMembers(now: now, into: &effects)
     }
-    guard features.level != state.level, !state.isLevelHeld,
+    guard features.level != state.level, !state.isLevelHeld, !isHalted,
       !proposals.hasLevelChange(after: applied)
     else {
       return

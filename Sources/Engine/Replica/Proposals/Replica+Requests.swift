@@ -180,6 +180,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
+    guard !isHalted else { return respond(waiter, Failure(.halted), into: &effects) }
     if let failure = featureLevelError(for: bytes) ?? memoryError(for: bytes) {
       return respond(waiter, failure, into: &effects)
     }
@@ -213,6 +214,7 @@ extension Replica {
     guard let offset, var command = MachineCommand(inRequest: request) else {
       return proposals.add(request, of: credential, from: waiter)
     }
+    guard !command.isSkipped else { return respond(waiter, Failure(.malformed), into: &effects) }
     // Never run the application's decoder for a caller without permission. Applying the entry
     // reports the permission error, unless a pending change grants the permission first.
     if state.authorizationError(of: .machine, by: Request.credential(in: request) ?? credential)
@@ -221,9 +223,7 @@ extension Replica {
       guard consensus.isEstablished, !proposals.hasAuthChange(after: applied) else {
         return respond(waiter, Failure(.busy), into: &effects)
       }
-    } else if let version = try? state.machine?.version(of: command.bytes),
-      version <= state.level.machine
-    {
+    } else if let version = try? state.machine?.validate(command), version <= state.level.machine {
       // The version above comes from decoding the command, because the version that the client
       // declared may be wrong.
       return proposals.add(request, of: credential, from: waiter)

@@ -332,6 +332,7 @@ extension Replica {
     }
     // A member that is short of disk space may never get these entries, so send clients elsewhere.
     if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
+    if isHalted { fail(reads.takeAll(), .halted, into: &effects) }
     if let code = blockedLogError { fail(reads.takeAll(), code, into: &effects) }
     guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }

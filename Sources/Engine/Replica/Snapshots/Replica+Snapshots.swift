@@ -94,6 +94,20 @@ extension Replica {
       || snapshotScheduler.isOverdue || disk.isSnapshotUrgent
   }
 
+  /// The index of the newest snapshot on disk, or 0 if there is none.
+  package var snapshotIndex: LogIndex { snapshotScheduler.newestIndex }
+
+  /// Requests a snapshot that includes every applied entry.
+  package mutating func requestSnapshot() { snapshotScheduler.request() }
+
+  /// The reason why a requested snapshot can't be saved, or `nil` if it can.
+  package var snapshotObstacle: String? {
+    if isSavingSnapshot { return nil }
+    if isDiverged { return "the node's state has diverged" }
+    if !valueRepair.queue.isEmpty { return "corrupt values are waiting for repair" }
+    return disk.hasRoomForSnapshot(isSelfContained: true) ? nil : "not enough free disk space"
+  }
+
   /// Whether a local snapshot is being saved.
   package var isSavingSnapshot: Bool { snapshotScheduler.isSaving }
 

@@ -158,7 +158,7 @@ extension ErrorCode {
     switch self {
     case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
       .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead, .sessionExpired, .notAuthenticated,
-      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .valueCorrupt:
+      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .valueCorrupt, .halted:
       true
     default: false
     }

@@ -45,6 +45,7 @@ package struct OpaqueMachine: ReplicatedMachine {
 ///     8     log index
 ///     8     cluster time
 ///     1     machine version
+///     1     writer's version
 ///     4+n   command
 struct DeferredCommand: Sendable {
   let bytes: [UInt8]
@@ -56,7 +57,8 @@ extension DeferredCommand: WireCodable {
     context = MachineContext(
       index: try LogIndex(decoding: &input),
       time: try ClusterTime(decoding: &input),
-      version: try input.read()
+      version: try input.read(),
+      writerVersion: try input.read()
     )
     bytes = try input.readPrefixedBytes("command", limit: CommandLimits.valueByteCount)
   }
@@ -65,6 +67,7 @@ extension DeferredCommand: WireCodable {
     context.index.encode(into: &output)
     context.time.encode(into: &output)
     output.append(context.version)
+    output.append(context.writerVersion)
     output.append(prefixed: bytes)
   }
 }

@@ -1,4 +1,5 @@
 package import RoostBase
+import RoostValues
 package import RoostWire
 
 /// A type-erased application state machine that shares the log with the key-value store.
@@ -8,6 +9,10 @@ package import RoostWire
 package protocol ReplicatedMachine: Sendable {
   /// The highest version whose data this machine preserves.
   var version: UInt8 { get }
+  /// The name that is stored with the machine's data, or an empty array if it has none.
+  var name: [UInt8] { get }
+  /// The observer that is notified before and after each command, if any.
+  var observer: (any CommandObserver)? { get }
   /// Decodes a command and returns the version that introduced it.
   func version(of command: [UInt8]) throws(WireError) -> Int
   /// Applies a command deterministically, based only on the current state and the arguments.
@@ -30,6 +35,19 @@ package struct MachineContext: Sendable {
   package let time: ClusterTime
   /// The state machine version that all members support.
   package let version: UInt8
+  /// The version of the state machine that encoded the command.
+  package var writerVersion: UInt8 = 1
+  /// The offset of the command's request in its entry.
+  var offset: UInt32 = 0
+
+  package var position: CommandPosition { CommandPosition(index: index, offset: offset) }
+}
+
+/// An observer of the calls into an application's state machine, which must not affect them.
+package protocol CommandObserver: Sendable {
+  func willApply(at position: CommandPosition)
+  /// Handles the result of a command, and returns the work that it took, in `WorkBudget` units.
+  func didApply(_ command: [UInt8], at context: MachineContext, reply: MachineReply) -> Int
 }
 
 /// An iterator over the encoded parts of a state machine's snapshot.
@@ -42,9 +60,57 @@ package protocol SnapshotPartIterator: Sendable {
 }
 
 extension ReplicatedMachine {
+  package var name: [UInt8] { [] }
+  package var observer: (any CommandObserver)? { nil }
+
+  /// Returns a hash of the snapshot parts that doesn't depend on their order.
+  ///
+  /// This encodes the entire state, so don't call it on the event loop.
+  package func hashOfParts() -> UInt64 {
+    var (parts, hash) = (makeParts(), UInt64(0))
+    // Members with equal states fail at different parts, so the error is their only common result.
+    do {
+      while let part = try parts.next() {
+        hash &+= StateHash.mix(UInt64(CRC32C(of: part.span).value) ^ UInt64(part.count) << 32)
+      }
+    } catch { return .max }
+    return hash
+  }
+
+  /// Applies a command, notifies the observer, and returns the reply and the measured work.
+  mutating func applyObserved(
+    _ command: [UInt8],
+    at context: MachineContext
+  ) -> (reply: MachineReply, work: Int) {
+    let observer = observer
+    observer?.willApply(at: context.position)
+    let reply = apply(command, at: context)
+    return (reply, observer?.didApply(command, at: context, reply: reply) ?? 0)
+  }
+
+  /// Throws if data was written by a state machine with another name.
+  func checkName(of writer: MachineIdentity?) throws(WireError) {
+    guard let other = writer?.name, !other.isEmpty, !name.isEmpty, other != name else { return }
+    throw .incompatible(
+      """
+      the data belongs to the state machine '\(String(decoding: other, as: UTF8.self))', but this \
+      node runs '\(String(decoding: name, as: UTF8.self))'
+      """
+    )
+  }
+
+  /// Decodes a command that is meant for this machine and returns the version that introduced it.
+  package func validate(_ command: MachineCommand) throws(WireError) -> Int {
+    try checkName(of: command.writer)
+    return try WriterVersion.with(Int(command.writerVersion)) { () throws(WireError) in
+      try version(of: command.bytes)
+    }
+  }
+
   /// Checks that this version of the machine can decode a command that a leader accepted.
-  func checkAccepted(_ command: [UInt8], at index: LogIndex) throws(WireError) {
-    do { _ = try version(of: command) } catch {
+  func checkAccepted(_ command: MachineCommand, at index: LogIndex) throws(WireError) {
+    try checkName(of: command.writer)
+    do { _ = try validate(command) } catch {
       throw .incompatible(
         """
         cannot decode the command in log entry \(index): \(error). The cluster accepted this \
@@ -66,11 +132,20 @@ extension ReplicatedState {
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
       guard let command = MachineCommand(inRequest: payload.span.extracting(request)),
-        !command.isRejected
+        !command.isRejected, !command.isSkipped
       else { continue }
-      do { try machine.checkAccepted(command.bytes, at: index) } catch { return "\(error)" }
+      do { try machine.checkAccepted(command, at: index) } catch { return "\(error)" }
     }
     return nil
+  }
+
+  /// Returns whether the payload of an entry contains an application command.
+  package static func hasMachineCommand(_ payload: [UInt8]) -> Bool {
+    var offset = 0
+    while let request = nextRequest(in: payload, at: &offset) {
+      if MachineCommand(inRequest: payload.span.extracting(request)) != nil { return true }
+    }
+    return false
   }
 
   mutating func applyToMachine(
@@ -84,8 +159,14 @@ extension ReplicatedState {
     }
     guard !command.isRejected else { return output.reply(.machine(.decodingFailed)) }
     try requireStorageSpace()
-    let context = MachineContext(index: appliedIndex, time: time, version: level.machine)
-    guard let reply = machine?.apply(command.bytes, at: context) else { return }
+    var context = MachineContext(index: appliedIndex, time: time, version: level.machine)
+    (context.writerVersion, context.offset) = (command.writerVersion, requestOffset)
+    guard !command.isSkipped else {
+      machineMetadata.skippedCommands.append(context.position)
+      throw Failure(.commandSkipped, detail: appliedIndex.rawValue)
+    }
+    guard let (reply, work) = machine?.applyObserved(command.bytes, at: context) else { return }
+    commandWork.charge(bytes: work)
     output.reply(.machine(reply.sizeChecked))
   }
 
@@ -98,9 +179,10 @@ extension ReplicatedState {
 extension MachineReply {
   /// This reply, or `encodingFailed` if it exceeds the maximum reply size.
   fileprivate var sizeChecked: MachineReply {
-    if case .response(let bytes) = self, bytes.count > CommandLimits.valueByteCount {
-      return .encodingFailed
+    switch self {
+    case .response(let bytes), .error(let bytes), .errorMessage(let bytes):
+      bytes.count > CommandLimits.valueByteCount ? .encodingFailed : self
+    case .decodingFailed, .encodingFailed: self
     }
-    return self
   }
 }

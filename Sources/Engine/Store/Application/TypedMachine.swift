@@ -5,8 +5,11 @@ package import RoostWire
 /// An adapter from an application's `StateMachine` to the byte-oriented ``ReplicatedMachine``.
 package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
   package private(set) var machine = Machine()
+  package let name = Array(Machine.name.utf8)
+  package let observer: (any CommandObserver)?
 
-  package init(_: Machine.Type = Machine.self) {
+  package init(_: Machine.Type = Machine.self, observer: (any CommandObserver)? = nil) {
+    self.observer = observer
     precondition((1...255).contains(Machine.version), "state machine version must be in 1...255")
   }
 
@@ -19,8 +22,29 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
   }
 
   package mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply {
-    guard let command = try? Machine.Command(decoding: command) else { return .decodingFailed }
-    return Self.reply(machine.apply(command, at: ApplyContext(context)))
+    guard let command = try? Machine.decode(command, in: context) else { return .decodingFailed }
+    do throws(Machine.CommandError) {
+      let response = try machine.apply(command, at: ApplyContext(context))
+      return (try? Machine.responseCoding.encode(response)).map { .response($0) } ?? .encodingFailed
+    } catch {
+      guard Machine.CommandError.self is any Storable.Type, let value = error as? any Storable
+      else { return .errorMessage(Array(Self.describe(error).utf8)) }
+      return (try? value.encoded()).map { .error($0) } ?? .encodingFailed
+    }
+  }
+
+  /// Describes an error in the same way on every member.
+  ///
+  /// The default description won't do, because it lists sets and dictionaries in hash order.
+  private static func describe(_ error: any Error) -> String {
+    let errorType = type(of: error)
+    if errorType is any CustomStringConvertible.Type { return "\(error)" }
+    if let bytes = try? (error as? any Storable)?.encoded() {
+      return "\(errorType) \(String(decoding: bytes, as: UTF8.self))"
+    }
+    let mirror = Mirror(reflecting: error)
+    guard mirror.displayStyle == .enum else { return "\(errorType)" }
+    return "\(errorType).\(mirror.children.first?.label ?? "\(error)")"
   }
 
   package func executeQuery(_ query: [UInt8]) -> MachineReply {
@@ -39,9 +63,9 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     do { value = try Machine.Parts.Element(decoding: part) } catch {
       throw .incompatible(
         """
-        \(Machine.self) version \(Machine.version) cannot decode its snapshot (\(error)). Run the \
-        previous version of the application, or make \(Machine.Parts.Element.self) decode that \
-        format
+        \(Machine.self) version \(Machine.version) cannot decode the snapshot that version \
+        \(WriterVersion.current ?? Machine.version) wrote (\(error)). Run the previous version of \
+        the application, or make \(Machine.Parts.Element.self) decode that format
         """
       )
     }
@@ -51,7 +75,14 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
 
 extension StateMachine {
   /// Returns a type-erased instance in its initial state.
-  package static func makeReplicated() -> any ReplicatedMachine { TypedMachine<Self>() }
+  package static func makeReplicated(
+    observer: (any CommandObserver)? = nil
+  ) -> any ReplicatedMachine { TypedMachine<Self>(observer: observer) }
+
+  /// Decodes a command in the format of its writer's version.
+  package static func decode(_ command: [UInt8], in context: MachineContext) throws -> Command {
+    try WriterVersion.with(Int(context.writerVersion)) { try Command(decoding: command) }
+  }
 }
 
 /// An iterator that accesses a machine's `parts` lazily, so the work runs on the snapshot thread.
@@ -72,7 +103,7 @@ private struct TypedPartIterator<Machine: StateMachine>: SnapshotPartIterator {
 }
 
 extension ApplyContext {
-  init(_ context: MachineContext) {
+  package init(_ context: MachineContext) {
     self.init(
       index: context.index.rawValue,
       time: .nanoseconds(Int64(clamping: context.time.rawValue)),

@@ -1,4 +1,6 @@
 package import RoostBase
+import RoostValues
+import RoostWire
 
 /// A streaming decoder that rebuilds a state from the chunks produced by ``StateEncoder``.
 ///
@@ -194,19 +196,32 @@ package struct StateDecoder: Sendable {
   private mutating func decodeDeferredCommand(_ item: inout Span<UInt8>) throws(WireError) {
     try requireMachine()
     let command = try DeferredCommand(decoding: &item)
-    try machine?.checkAccepted(command.bytes, at: command.context.index)
-    _ = state?.machine?.apply(command.bytes, at: command.context)
+    let request = MachineCommand(version: command.context.writerVersion, command.bytes)
+    try machine?.checkAccepted(request, at: command.context.index)
+    _ = state?.machine?.applyObserved(command.bytes, at: command.context)
   }
 
   private mutating func decodeMachinePart(_ item: inout Span<UInt8>) throws(WireError) {
     try requireMachine()
+    if !item.isEmpty, item[0] == MachineMetadata.itemFlag {
+      item = item.extracting(droppingFirst: 1)
+      let metadata = try MachineMetadata(decoding: &item)
+      try machine?.checkName(of: metadata.writer)
+      state?.machineMetadata = metadata
+      return
+    }
     let hasMore = try item.readFlag("state machine continuation flag")
     machineBuffer.append(contentsOf: item)
     item = item.extracting(droppingFirst: item.count)
     guard !hasMore else { return }
     let completePart = machineBuffer
     machineBuffer = []
-    try state?.machine?.restore(completePart)
+    // A salvage may have lost the metadata. No member was older than the feature level.
+    let writer = state?.machineMetadata.writer.version ?? 0
+    let version = writer > 0 ? writer : max(header?.level.level.machine ?? 1, 1)
+    try WriterVersion.with(Int(version)) { () throws(WireError) in
+      try state?.machine?.restore(completePart)
+    }
   }
 
   private mutating func decodeEndMarker(

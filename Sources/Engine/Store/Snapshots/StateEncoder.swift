@@ -294,6 +294,13 @@ package struct StateEncoder: Sendable {
   /// Writes the parts of the application's state machine, splitting large parts across items.
   private mutating func writeMachine(into chunk: inout [UInt8]) -> Bool {
     guard let machine = state.machine else { return true }
+    if machineParts == nil, let metadata = state.metadataForSnapshot {
+      Self.appendItem(
+        .machine,
+        { $0 += [MachineMetadata.itemFlag] + metadata.encoded() },
+        to: &chunk
+      )
+    }
     do {
       var parts = self.machineParts ?? machine.makeParts()
       defer { self.machineParts = parts }
@@ -338,7 +345,8 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   case users = 13
   /// The parts of the application's state machine.
   ///
-  /// Each item starts with a flag byte that is 1 if the part continues in the next item.
+  /// Each item starts with a flag byte that is 1 if the part continues in the next item. The
+  /// first item has a flag of 2 if it holds the ``MachineMetadata``.
   case machine = 12
   /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
   case deferredCommands = 14

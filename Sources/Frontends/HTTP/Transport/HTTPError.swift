@@ -123,14 +123,14 @@ extension ErrorCode {
     case .fenced, .fencingTokenRequired, .lockNotHeld, .lockBusy, .lockTimedOut, .lockCancelled,
       .deadlock,
       .lockAlreadyHeld, .lockModeMismatch, .lockRevoked, .leaseExists, .requestAborted, .notANumber,
-      .numberOverflow:
+      .numberOverflow, .commandSkipped, .skipRefused:
       .conflict
     case .timedOut, .leadershipLost, .alreadyAcknowledged, .oneShotExpired: .timedOut
     case .diskFull, .storageQuotaExceeded, .outOfMemory: .insufficientStorage
     case .tooManySessions, .overloaded, .limitReached, .storedReplyLimit, .windowExceeded,
       .notLeader, .noQuorum, .shuttingDown, .replicaTooStale, .diverged, .busy, .notMember,
       .wrongCluster,
-      .versionMismatch, .oneShotTooFarAhead, .valueCorrupt:
+      .versionMismatch, .oneShotTooFarAhead, .valueCorrupt, .halted:
       .unavailable
     case .malformed, .unsupported, .sessionRequired, .invalidTTL, .tooManyOperations,
       .nestedTooDeep, .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum,

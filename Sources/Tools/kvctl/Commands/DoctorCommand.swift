@@ -172,6 +172,10 @@ private struct HealthChecks {
     case .diskFull:
       finding.detail =
         "Delete keys, remove other files, or enlarge the disk. Recovery is automatic."
+    case .halted:
+      let entry = status[member.id]?[.haltedEntry] ?? 0
+      finding.detail = "Deploy a version that can apply log entry \(entry), or skip its command."
+      finding.hint = target.hint("skip \(entry)")
     case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
     }
     return finding

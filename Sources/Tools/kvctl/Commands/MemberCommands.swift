@@ -143,13 +143,11 @@ private struct MemberChange {
   let cluster: Cluster
   let timeout: Duration
   let format: Format
-  private let configuration: ClientConfiguration
 
   init(_ cluster: Cluster, _ timeout: Duration, _ target: Target) {
     self.cluster = cluster
     self.timeout = timeout
     format = target.format
-    configuration = target.configuration
   }
 
   func perform(
@@ -238,17 +236,7 @@ private struct MemberChange {
     at address: String,
     _ role: MembershipRole
   ) async throws -> (id: MemberID, update: MembershipUpdate) {
-    var configuration = configuration
-    configuration.endpoints = [address]
-    configuration.failsFast = true
-    configuration.sessionLifetime = nil
-    let cluster = try Cluster(configuration)
-    let report = await cluster.admin.status().first
-    await cluster.close()
-    guard let state = report?.status else {
-      let reason = report?.failure ?? "no response"
-      throw ClientError(.invalid, "cannot reach a node at \(address): \(reason)")
-    }
+    let state = try await cluster.admin.state(ofNodeAt: address)
     let update = MembershipUpdate(state.id, role, address: address, incarnation: state.incarnation)
     return (state.id, update)
   }

@@ -359,7 +359,7 @@ extension SimulatedCluster {
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
     case .scrubbed(let status): if plan.bug == nil { check(status, of: node) }
     case .readValues: hit(.valuesReadFromFile)
-    case .read, .wrotePart, .archiveFailed: break
+    case .read, .wrotePart, .archiveFailed, .hashedMachine: break
     }
     process.server.handleStorageCompletions([result])
   }

@@ -1,0 +1,26 @@
+public import RoostValues
+
+/// A node's view of which member leads the cluster.
+///
+/// A partitioned leader takes up to an election timeout to notice that it has lost leadership, so
+/// use a lock for work that must never run on two members at once.
+public struct Leadership: Sendable, Hashable {
+  /// The leader's ID, or `nil` if this node doesn't know of one.
+  public let leader: MemberID?
+  /// The current Raft term.
+  public let term: UInt64
+  /// Whether this node is the leader.
+  public let isLeader: Bool
+}
+
+extension Leadership {
+  /// Converts an event of the node with the given ID, unless it isn't about leadership.
+  init?(_ event: NodeEvent, on id: MemberID) {
+    switch event {
+    case .leads(let term): self.init(leader: id, term: term, isLeader: true)
+    case .follows(let leader, let term): self.init(leader: leader, term: term, isLeader: false)
+    case .hasNoLeader(let term): self.init(leader: nil, term: term, isLeader: false)
+    case .members, .savedSnapshot, .halted, .resumed: return nil
+    }
+  }
+}

@@ -1,0 +1,198 @@
+import Foundation
+import RoostNode
+import Synchronization
+import TestSupport
+import Testing
+
+/// Tests the APIs of an embedded service, which must need no import other than `RoostNode`.
+@Suite(.realTime, .timeLimit(.minutes(2))) final class EmbeddedServiceTests: Sendable {
+  struct Counter: StateMachine, Codable, Storable {
+    enum Problem: Error, Codable, Storable { case negative }
+    static let name = "counter"
+    var sum = 0
+
+    mutating func apply(_ command: Int, at context: ApplyContext) throws(Problem) {
+      guard command >= 0 else { throw .negative }
+      sum += command
+    }
+  }
+
+  /// Shares the commands and snapshots of `Counter`, but not its name.
+  struct Gauge: StateMachine, Codable, Storable {
+    static let name = "gauge"
+    var sum = 0
+
+    mutating func apply(_ command: Int, at context: ApplyContext) { sum = command }
+  }
+
+  /// Responds with the versions that wrote its snapshot and its commands.
+  struct CounterV2: StateMachine, Codable, Storable {
+    struct Command: Storable {
+      var writer: Int?
+
+      init() {}
+      init(decoding bytes: [UInt8]) { writer = WriterVersion.current }
+      func encode(into bytes: inout [UInt8]) {}
+    }
+
+    static let name = "counter"
+    static let version = 2
+    var writers: [Int] = []
+
+    init() {}
+    init(from decoder: any Decoder) { writers = [-(decoder.writerVersion ?? 0)] }
+
+    mutating func apply(_ command: Command, at context: ApplyContext) -> [Int] {
+      writers.append(command.writer ?? 0)
+      return writers
+    }
+  }
+
+  struct Toolbox: StateMachine, Codable, Storable {
+    enum Problem: Error { case unknown(Set<String>) }
+    var names: Set<String> = []
+    var dice = 0
+
+    mutating func apply(_ command: String, at context: ApplyContext) throws -> [String]? {
+      switch command {
+      case "sleep": Thread.sleep(forTimeInterval: 0.11)
+      case "dice": dice = .random(in: 0 ... .max)
+      case "throw": throw Problem.unknown(["a", "b", "c"])
+      default: return names.insert(command).inserted ? [command] : nil
+      }
+      return nil
+    }
+  }
+
+  private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+  private let logLines = Mutex<[String]>([])
+
+  init() throws {
+    try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
+  }
+
+  deinit { try? FileManager.default.removeItem(atPath: root) }
+
+  private func start(
+    _ machine: any StateMachine.Type,
+    id: MemberID = 1,
+    cluster: UInt64 = 1
+  ) async throws -> ClusterNode {
+    var configuration = NodeConfiguration(
+      id: id,
+      cluster: cluster,
+      peers: [id: "unix:\(root)/\(id).sock"],
+      dataDirectory: "\(root)/\(id)"
+    )
+    configuration.startMode = id == 1 ? .bootstrap : .join
+    configuration.stateMachine = machine
+    configuration.limits.segmentBytes = 16 << 20
+    configuration.log = { [weak self] _, line in self?.logLines.withLock { $0.append(line) } }
+    return try await ClusterNode(configuration)
+  }
+
+  private func hasLogged(_ text: String) -> Bool {
+    logLines.withLock { $0.contains { $0.contains(text) } }
+  }
+
+  @Test func appliedCommandsFollowInitialStateAndReportGaps() async throws {
+    let node = try await start(Counter.self)
+    let counter = Replicated<Counter>(on: try node.client())
+    try await counter.apply(1)
+    let commands = try await node.appliedCommands(of: Counter.self)
+    let small = try await node.appliedCommands(of: Counter.self, bufferLimit: 1)
+    try await counter.apply(2)
+    await #expect(throws: Counter.Problem.negative) { try await counter.apply(-1) }
+    await #expect(throws: NodeError.self) { try await node.appliedCommands(of: Gauge.self) }
+    await node.stop()
+
+    #expect(commands.initialState.sum == 1)
+    var seen: [String] = []
+    for try await applied in commands { seen.append("\(applied.command) \(applied.result)") }
+    #expect(seen.count == 2 && seen[0] == "2 success()" && seen[1].hasPrefix("-1 failure"))
+    await #expect(throws: NodeError.self) {
+      for try await applied in small { #expect(applied.command == 2) }
+    }
+  }
+
+  @Test func applyMayReturnNilThrowAnyErrorAndIsTimed() async throws {
+    let node = try await start(Toolbox.self)
+    let toolbox = Replicated<Toolbox>(on: try node.client())
+    #expect(try await toolbox.apply("a") == ["a"])
+    #expect(try await toolbox.apply("a") == nil)
+    let error = await #expect(throws: ClientError.self) { try await toolbox.apply("throw") }
+    #expect(error?.code == .commandFailed)
+    #expect(error?.description == "the command failed: Problem.unknown")
+    try await toolbox.apply("sleep")
+    #expect(hasLogged("slow apply: a command in log entry"))
+    await node.stop()
+  }
+
+  @Test(arguments: [false, true])
+  func nameProtectsDataFromOtherStateMachine(savesSnapshot: Bool) async throws {
+    let node = try await start(Counter.self)
+    try await Replicated<Counter>(on: node.client()).apply(1)
+    let rejection = await #expect(throws: ClientError.self) {
+      try await Replicated<Gauge>(on: node.client()).apply(5)
+    }
+    #expect(rejection?.code == .incompatible)
+    if savesSnapshot { try await node.saveSnapshot() }
+    await node.stop()
+    let error = await #expect(throws: NodeError.self) { try await start(Gauge.self) }
+    #expect(error?.description.contains("'counter', but this node runs 'gauge'") == true)
+  }
+
+  @Test func decodersReceiveWritersVersion() async throws {
+    let old = try await start(Counter.self)
+    try await Replicated<Counter>(on: old.client()).apply(1)
+    let index = try await old.saveSnapshot()
+    #expect(try await old.saveSnapshot() >= index)
+    try await Replicated<Counter>(on: old.client()).apply(1)
+    await old.stop()
+    await #expect(throws: NodeError.stopped) { try await old.saveSnapshot() }
+    let new = try await start(CounterV2.self)
+    #expect(try await Replicated<CounterV2>(on: new.client()).apply(.init()) == [-1, 1, 2])
+    await new.stop()
+  }
+
+  @Test func growsToThreeMembersAndReportsLeadership() async throws {
+    let nodes = [
+      try await start(Counter.self), try await start(Counter.self, id: 2),
+      try await start(Counter.self, id: 3), try await start(Counter.self, id: 4, cluster: 9),
+    ]
+    let cluster = try nodes[0].client()
+    try await Replicated<Counter>(on: cluster).apply(7)
+    let error = await #expect(throws: ClientError.self) {
+      try await cluster.admin.change([MembershipUpdate(2, .voter, address: nodes[1].address)])
+    }
+    #expect(error?.description.contains("missing incarnation") == true)
+    for address in [nodes[3].address, "unix:\(root)/nobody.sock"] {
+      await #expect(throws: ClientError.self) { try await cluster.admin.addMember(at: address) }
+    }
+    for id in [2, 2, 3] {
+      #expect(try await cluster.admin.addMember(at: nodes[id - 1].address).rawValue == UInt64(id))
+    }
+    try await eventually { await nodes[2].withLocalState(of: Counter.self) { $0.sum } == 7 }
+
+    let changes = nodes[2].leadership
+    try await cluster.admin.transferLeadership(to: 3)
+    try await cluster.admin.removeMember(2)
+    for node in nodes { await node.stop() }
+    var seen: [Leadership] = []
+    for await leadership in changes { seen.append(leadership) }
+    #expect(seen.contains { $0.isLeader && $0.leader == 3 })
+    #expect(seen.last?.isLeader == false && Set(seen).count > 1)
+  }
+
+  // Invariants: M6.
+  @Test func detectsStatesThatDifferDespiteEqualResponses() async throws {
+    let nodes = [try await start(Toolbox.self), try await start(Toolbox.self, id: 2)]
+    let cluster = try nodes[0].client()
+    try await cluster.admin.addMember(at: nodes[1].address)
+    try await Replicated<Toolbox>(on: cluster).apply("dice")
+    try await eventually { hasLogged("Check that the application's state machine is determin") }
+    let observer = try Cluster(ClientConfiguration(endpoints: nodes.map(\.address)))
+    try await eventually { await observer.admin.status().compactMap(\.status).divergent == [1, 2] }
+    for node in nodes { await node.stop() }
+  }
+}

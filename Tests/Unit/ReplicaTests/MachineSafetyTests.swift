@@ -1,0 +1,200 @@
+import RoostBase
+import RoostRaft
+import RoostReplica
+import RoostStore
+import RoostValues
+import RoostWire
+import Testing
+
+/// Tests halting, skipping, and the comparison of application state machines.
+@Suite struct MachineSafetyTests {
+  /// Keeps its commands in a set, so its parts have no fixed order.
+  private struct Numbers: StateMachine {
+    var parts: Set<Int> = []
+
+    mutating func apply(_ command: Int, at context: ApplyContext) { parts.insert(command) }
+    mutating func restore(_ part: Int) { parts.insert(part) }
+  }
+
+  private struct FixedHistory: CommandHistory {
+    var answer = SkipVote.notApplied
+
+    func vote(onSkipping position: CommandPosition) -> SkipVote { answer }
+  }
+
+  private var cluster: ReplicaCluster
+  private var leader: Int
+  private var follower: Int { (leader + 1) % 3 }
+  private var lastID: UInt64 = 0
+
+  init() throws {
+    var state = ReplicatedState()
+    state.machine = TypedMachine<Numbers>()
+    cluster = ReplicaCluster(states: [0: state, 1: state, 2: state])
+    cluster.savesSnapshots = true
+    for member in 0..<3 { cluster.replicas[member].features.level = .first.with(machine: 1) }
+    leader = try cluster.elect()
+  }
+
+  private var contents: [Set<Int>?] {
+    cluster.replicas.map { ($0.state.machine as? TypedMachine<Numbers>)?.machine.parts }
+  }
+
+  private static func request(_ number: Int, isSkipped: Bool = false) throws -> [UInt8] {
+    var command = MachineCommand(try number.encoded())
+    command.isSkipped = isSkipped
+    let id = OneShotID(high: 1, low: UInt64(number))
+    return Request(.oneShot(id, expiry: ClusterTime(30_000_000_000)), .machine(command)).encoded()
+  }
+
+  private mutating func submit(_ request: [UInt8]) -> ClientTicket {
+    lastID += 1
+    return cluster.request(request, at: leader, lastID)
+  }
+
+  /// Commits commands 1, 2, and 3 in one entry, with the given members halting at command 2.
+  private mutating func halt(
+    _ members: [Int] = [0, 1, 2]
+  ) throws -> (CommandPosition, [ClientTicket]) {
+    let index = LogIndex(cluster.replicas[leader].consensus.lastIndex.rawValue + 1)
+    let position = CommandPosition(index: index, offset: UInt32(4 + (try Self.request(1)).count))
+    let tickets = try (1...3).map { submit(try Self.request($0)) }
+    for member in members { cluster.replicas[member].adopt(FixedHistory(), haltingAt: position) }
+    cluster.run(for: .milliseconds(100))
+    return (position, tickets)
+  }
+
+  private mutating func skip(_ position: CommandPosition, at member: Int) -> ClientTicket {
+    lastID += 1
+    let ticket = ClientTicket(connection: 9, correlationID: lastID)
+    let bytes = AdminRequest.skipCommand(position.index).encoded()
+    var effects = cluster.effects[member]
+    cluster.replicas[member].handleAdminRequest(
+      bytes.span,
+      from: ticket,
+      now: cluster.now,
+      into: &effects
+    )
+    cluster.effects[member] = effects
+    return ticket
+  }
+
+  private func code(of ticket: ClientTicket) -> ErrorCode? {
+    if case .failure(let failure) = cluster.replies[ticket] { failure.code } else { nil }
+  }
+
+  // Invariants: M5.
+  @Test mutating func skipsOnlyHaltedCommandOfEntry() throws {
+    let (position, tickets) = try halt()
+    let rejected = submit(try Self.request(4))
+    let read = cluster.query("key", .linearizable, at: follower, 99)
+    let time = cluster.replicas[leader].clusterTime(now: cluster.now)
+    cluster.run(for: .seconds(1))
+    #expect(code(of: rejected) == .halted && code(of: read) == .halted)
+    let laterTime = cluster.replicas[leader].clusterTime(now: cluster.now)
+    #expect(laterTime == time, "sessions must not expire during a halt")
+
+    let ticket = skip(position, at: leader)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replies[ticket] == .done)
+    #expect(tickets.map { code(of: $0) } == [nil, .commandSkipped, nil])
+    let retry = submit(try Self.request(2))
+    cluster.run(for: .seconds(2))
+    #expect(code(of: retry) == .commandSkipped)
+    #expect(contents == [[1, 3], [1, 3], [1, 3]])
+    #expect(cluster.warnings.joined().isEmpty)
+  }
+
+  // Invariants: M5.
+  @Test(arguments: [SkipVote.applied, .unknown, nil])
+  mutating func refusesSkipUnlessEveryMemberNeverAppliedCommand(vote: SkipVote?) throws {
+    let (position, _) = try halt()
+    if let vote {
+      cluster.replicas[follower].adopt(FixedHistory(answer: vote), haltingAt: position)
+    } else {
+      cluster.isolated = [follower]
+    }
+    let ticket = skip(position, at: leader)
+    cluster.run(for: .seconds(3))
+    #expect(code(of: ticket) == .skipRefused)
+
+    // The refusal releases the members, so a fix can still apply the command.
+    cluster.isolated = []
+    for member in 0..<3 { cluster.replicas[member].adopt(FixedHistory(), haltingAt: nil) }
+    cluster.run(for: .seconds(1))
+    #expect(contents == [[1, 2, 3], [1, 2, 3], [1, 2, 3]])
+  }
+
+  // Invariants: M5.
+  @Test(arguments: [false, true])
+  mutating func memberWithFixWaitsForDecisionAfterVoting(leaderFails: Bool) throws {
+    let (position, _) = try halt()
+    let other = (leader + 2) % 3
+    cluster.isolated = [other]
+    _ = skip(position, at: leader)
+    cluster.run(for: .milliseconds(100))
+    cluster.replicas[follower].adopt(FixedHistory(), haltingAt: nil)
+    cluster.run(for: .milliseconds(100))
+    #expect(contents[follower] == [])
+    cluster.isolated = leaderFails ? [leader] : []
+    cluster.run(for: .seconds(2))
+    cluster.isolated = []
+    cluster.run(for: .seconds(2))
+    #expect(contents == Array(repeating: leaderFails ? [1, 2, 3] : [1, 3], count: 3))
+  }
+
+  @Test(arguments: [false, true])
+  mutating func haltedMemberIsRepairedByMemberThatAppliedCommand(isLeader: Bool) throws {
+    let member = isLeader ? leader : follower
+    _ = try halt([member])
+    cluster.run(for: .seconds(2))
+    #expect(contents == [[1, 2, 3], [1, 2, 3], [1, 2, 3]])
+    #expect(cluster.replicas[member].haltedCommand == nil)
+  }
+
+  @Test mutating func rejectsCommandThatClientMarkedAsSkipped() throws {
+    let ticket = submit(try Self.request(1, isSkipped: true))
+    cluster.run(for: .milliseconds(100))
+    #expect(code(of: ticket) == .malformed)
+  }
+
+  /// Restarts the cluster with members that already hold different numbers.
+  private mutating func restart(with numbers: [[Int]], versions: [UInt8] = [1, 1, 1]) throws {
+    var states: [Int: ReplicatedState] = [:]
+    for (member, parts) in numbers.enumerated() {
+      var machine = TypedMachine<Numbers>()
+      for part in parts { try machine.restore(try part.encoded()) }
+      states[member, default: ReplicatedState()].machine = machine
+    }
+    cluster = ReplicaCluster(states: states)
+    cluster.savesSnapshots = true
+    for (member, version) in versions.enumerated() {
+      cluster.replicas[member].features.level = .first.with(machine: version)
+    }
+    cluster.run(for: .seconds(4))
+    leader = try cluster.elect()
+  }
+
+  // Invariants: M6.
+  @Test(arguments: 0..<3)
+  mutating func replacesStateMachineThatDiffersFromMajority(member: Int) throws {
+    try restart(with: (0..<3).map { $0 == member ? [7] : Array(1...50) })
+    #expect(contents == Array(repeating: Set(1...50), count: 3))
+    #expect(cluster.warnings.map(\.isEmpty) == (0..<3).map { $0 != member })
+  }
+
+  // Invariants: M6.
+  @Test mutating func keepsRejectingWritesWhileAllStateMachinesDiffer() throws {
+    try restart(with: [[1], [2], [3]])
+    for number in 1...10 {
+      let ticket = submit(try Self.request(number))
+      cluster.run(for: .milliseconds(300))
+      #expect(code(of: ticket) == .diverged)
+    }
+  }
+
+  @Test mutating func doesNotCompareStateMachinesOfDifferentVersions() throws {
+    try restart(with: [[1], [1], [2]], versions: [1, 1, 2])
+    #expect(cluster.warnings.joined().isEmpty && contents == [[1], [1], [2]])
+  }
+}
