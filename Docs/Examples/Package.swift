@@ -6,20 +6,26 @@ import PackageDescription
 let roost: [Target.Dependency] = [.product(name: "RoostRecipes", package: "roost")]
 let node: Target.Dependency = .product(name: "RoostNode", package: "roost")
 
+// CI sets ROOST_URL to a tagged clone, so that it builds the examples the way an app would.
+let dependency: Package.Dependency =
+  if let url = Context.environment["ROOST_URL"] {
+    .package(url: url, from: "0.1.0")
+  } else {
+    .package(name: "roost", path: "../..")
+  }
+
 let package = Package(
   name: "examples",
   platforms: [.macOS(.v26)],
-  dependencies: [.package(name: "roost", path: "../..")],
+  dependencies: [dependency],
   targets: [
     .executableTarget(name: "scheduler", dependencies: roost),
     .executableTarget(name: "cache", dependencies: roost),
     .executableTarget(name: "mailer", dependencies: roost),
     .executableTarget(name: "tour", dependencies: roost),
     .executableTarget(name: "holders", dependencies: roost),
-    .executableTarget(
-      name: "embedded",
-      dependencies: [node, .product(name: "RoostClient", package: "roost")]
-    ),
+    .executableTarget(name: "embedded", dependencies: [node]),
+    .executableTarget(name: "bank", dependencies: [node]),
     .executableTarget(
       name: "ledger",
       dependencies: roost + [node, .product(name: "RoostHTTP", package: "roost")]

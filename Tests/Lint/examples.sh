@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the package in Docs/Examples and runs its programs against a cluster while killing leaders.
-# With --build, skips the examples that need a cluster.
+# Builds the package in Docs/Examples against a tagged copy of this checkout, and runs its programs
+# while killing members. With --build, runs only the examples that embed their own nodes.
 #
 # usage: bash Tests/Lint/examples.sh [--debug | --build]
 set -u
@@ -68,14 +68,91 @@ kill_leaders_until_exit() {
   printf '%s leaders were killed\n' "$kills"
 }
 
-# Share the main package's build directory to avoid compiling Roost twice.
-swift build --package-path Docs/Examples --scratch-path .build >"$ROOST_HOME/build.txt" 2>&1 || fail "Docs/Examples does not build"
+# Depend on Roost by URL and version. The tag is on a copy, so it includes uncommitted changes.
+mkdir "$ROOST_HOME/roost" "$ROOST_HOME/Examples"
+cp -R Package.swift Sources Tests "$ROOST_HOME/roost"
+cp -R Docs/Examples/Package.swift Docs/Examples/Sources "$ROOST_HOME/Examples"
+copy() { git -C "$ROOST_HOME/roost" -c user.name=CI -c user.email=ci@example.com "$@"; }
+version=$(sed -n 's/.* let version = "\(.*\)"$/\1/p' Sources/Support/Base/Program.swift)
+{ copy init -q && copy add -A && copy commit -qm release && copy tag "$version"; } || fail "could not tag a copy"
+rm -rf .build/examples
+# SwiftPM remembers the commit of each version, so keep its records in the temporary directory.
+ROOST_URL=file://$ROOST_HOME/roost swift build --package-path "$ROOST_HOME/Examples" \
+  --scratch-path "$root/.build/examples" --cache-path "$ROOST_HOME/cache" \
+  --security-path "$ROOST_HOME/security" -debug-info-format none --disable-index-store \
+  >"$ROOST_HOME/build.txt" 2>&1 || fail "Docs/Examples does not build"
 ! grep -E 'Examples/.*warning:' "$ROOST_HOME/build.txt" || fail "Docs/Examples builds with warnings"
-programs=$root/.build/debug
+programs=$root/.build/examples/debug
 awk '/^<!-- Package.swift -->/ { state = 1 } /^```$/ { if (state == 2) exit } state == 2 { print }
   /^```swift$/ { if (state == 1) state = 2 }' Docs/guides/TUTORIAL.md >"$ROOST_HOME/Package.swift"
 swift package --package-path "$ROOST_HOME" dump-package >/dev/null || fail "the tutorial's manifest is invalid"
 (cd "$ROOST_HOME" && timeout 60 "$programs/embedded") || fail "the embedded example failed"
+
+# serve ID RELEASE MODE: starts a member of the bank.
+serve() {
+  : >"$ROOST_HOME/bank$1.txt"
+  run "bank$1" bank serve "$@"
+  banks[$1]=$pid
+  wait_for_line "bank$1" "member $1 started" 60
+}
+
+bank() { "$programs/bank" "$@" >"$ROOST_HOME/client.txt" 2>&1; }
+
+# expect_balance AMOUNT MEMBER...
+expect_balance() {
+  local id
+  for id in "${@:2}"; do
+    # The query fails while there is no leader.
+    for _ in {1..10}; do bank balance "$id" ann && break; done
+    [[ $(<"$ROOST_HOME/client.txt") == "$1" ]] || fail "expected a balance of $1 on member $id"
+  done
+}
+
+expect_error() {
+  if bank "${@:2}" || ! grep -q "$1" "$ROOST_HOME/client.txt"; then fail "expected '$1' from: ${*:2}"; fi
+}
+
+cd "$ROOST_HOME" || exit 1
+banks=()
+serve 1 v1 bootstrap
+bank deposit ann 100 || fail "could not deposit"
+expect_error invalidAmount deposit ann 9223372036854775807
+for id in 2 3; do
+  serve "$id" v1 join
+  bank add "$id" || fail "could not add member $id"
+done
+expect_balance 100 1 2 3
+echo "the bank grew from one member to three"
+
+for id in 1 2 3; do
+  expect_error upgrade freeze bob
+  kill "${banks[id]}"
+  wait "${banks[id]}" || fail "member $id did not stop cleanly"
+  grep -q "saved a snapshot" "bank$id.txt" || fail "member $id saved no snapshot"
+  serve "$id" v2 existing
+  bank deposit ann 1 || fail "could not deposit during the upgrade"
+done
+# The leader enables the new command once it has heard from every upgraded member.
+for _ in {1..100}; do bank freeze bob && break; sleep 0.1; done
+expect_error frozen deposit bob 1
+expect_balance 103 1 2 3
+echo "the bank changed its schema in a rolling upgrade"
+
+for id in 1 2 3; do crash "${banks[id]}"; done
+for id in 1 2 3; do serve "$id" v2 existing; done
+expect_balance 103 1 2 3
+echo "the bank survived kill -9 of every member"
+
+bank backup bank.backup || fail "could not take a backup"
+bank deposit ann 1000 || fail "could not deposit after the backup"
+for id in 1 2 3; do crash "${banks[id]}"; done
+rm -rf bank1 bank2 bank3
+BANK_CLUSTER=2 serve 1 v2 bank.backup
+expect_balance 103 1
+expect_error frozen deposit bob 1
+crash "${banks[1]}"
+echo "the bank was restored from a backup"
+cd "$root" || exit 1
 [[ $build != --build ]] || exit 0
 
 cluster start 3 >/dev/null || fail "could not start the cluster"
