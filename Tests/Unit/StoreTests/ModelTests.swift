@@ -154,6 +154,8 @@ import Testing
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
       // `StorageQuotaTests` covers this one.
       .storageQuotaExceeded,
+      // `MachineSafetyTests` covers this one.
+      .commandSkipped,
     ]
     #expect(missed.allSatisfy { coveredElsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")
