@@ -30,8 +30,6 @@ enum NodeStartup {
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
     var loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
     loader.heldEntries = recorder?.heldEntries ?? []
-    // A failed start must not look like an interruption of the last command that it replayed.
-    defer { recorder?.flush() }
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()

@@ -23,6 +23,8 @@ final class CommandRecorder: CommandHistory {
     var file: OpenFile?
     /// Whether a command has finished since the last write.
     var isDirty = false
+    /// Whether the node is still replaying its log, when nothing calls ``flush()``.
+    var isRecovering = true
     var buffer: [UInt8] = []
   }
 
@@ -72,9 +74,11 @@ final class CommandRecorder: CommandHistory {
   /// Whether the record may lack commands that an earlier process applied.
   var isIncomplete: Bool { state.withLock { !$0.progress.isComplete } }
 
-  /// Limits the entries that are held because the record was lost to those that exist.
+  /// Records the end of startup recovery.
   func didRecover(through lastIndex: LogIndex) {
     state.withLock { state in
+      state.isRecovering = false
+      // If the record was lost, only the entries that exist now can have been voted on.
       if state.progress.heldEntries?.upperBound == LogIndex(.max) {
         state.progress.heldEntries = lastIndex == .zero ? nil : LogIndex(1)...lastIndex
       }
@@ -100,7 +104,8 @@ final class CommandRecorder: CommandHistory {
   func finish(_ position: CommandPosition) {
     state.withLock { state in
       state.isDirty = true
-      if state.progress.finish(position) { write(&state, syncs: true) }
+      let syncs = state.progress.finish(position)
+      if syncs || state.isRecovering { write(&state, syncs: syncs) }
     }
   }
 
