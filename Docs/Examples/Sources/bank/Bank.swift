@@ -10,7 +10,7 @@ import RoostNode
 @main struct Bank {
   static func main() async {
     let arguments = Array(CommandLine.arguments.dropFirst())
-    let word = { arguments.indices.contains($0) ? arguments[$0] : "" }
+    let word: @Sendable (Int) -> String = { arguments.indices.contains($0) ? arguments[$0] : "" }
     do {
       switch (word(0), MemberID(word(1)), Int(word(2))) {
       case ("serve", let id?, _): try await serve(id, release: word(2), mode: word(3))
@@ -87,7 +87,7 @@ import RoostNode
 
   static func withClient(
     of members: [MemberID] = [1, 2, 3],
-    _ body: (Cluster) async throws -> Void
+    _ body: @Sendable (Cluster) async throws -> Void
   ) async throws {
     var configuration = ClientConfiguration(endpoints: members.map(address))
     // Allow enough time for restarts and elections.
