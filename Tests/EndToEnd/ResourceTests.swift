@@ -48,6 +48,30 @@ import Testing
     #expect(newClient.hello.result == .accepted)
   }
 
+  /// An embedding app can use up the descriptors that the node has reserved.
+  @Test(
+    .timeLimit(.minutes(2)),
+    .enabled(if: FileManager.default.isExecutableFile(atPath: "/usr/bin/prlimit"), "needs prlimit")
+  )
+  func logWaitsForFileDescriptorsInsteadOfFailing() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    var configuration = servers.configuration()
+    configuration.timeout = .seconds(60)
+    let cluster = try Cluster(configuration)
+    try await cluster.put("k", 0)
+    try servers.limitDescriptors(of: 1, to: 8)
+    // These writes don't fit in the first segment, so the node must open another one.
+    let writer = Task {
+      for _ in 0..<16 { try await cluster.put("k", [UInt8](repeating: 3, count: 1 << 19)) }
+    }
+    try await Task.sleep(for: .seconds(2))
+    #expect(servers.isRunning(1))
+    try servers.limitDescriptors(of: 1, to: 1000)
+    try await writer.value
+  }
+
   // Invariants: H6.
   @Test(.timeLimit(.minutes(2)))
   func connectionLimitReservesDescriptorsForLog() async throws {

@@ -140,7 +140,7 @@ final class Servers {
 
   /// Lowers a running node's file descriptor limit to `count`.
   func limitDescriptors(of node: Int, to count: Int) throws {
-    let arguments = ["--pid", "\(try processID(of: node))", "--nofile=\(count):\(count)"]
+    let arguments = ["--pid", "\(try processID(of: node))", "--nofile=\(count):"]
     try #require(try Self.run("/usr/bin/prlimit", arguments) == 0)
   }
 

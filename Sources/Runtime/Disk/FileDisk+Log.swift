@@ -3,7 +3,8 @@ import RoostPlatform
 
 /// A backend that writes to the log durably and asynchronously.
 protocol LogWriter: AnyObject {
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64)
+  /// Starts a write, or returns `false` without starting it if no file descriptor is available.
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) -> Bool
   /// Removes and returns the completions that aren't delivered through the shared queue.
   func takeCompletions() -> [DiskCompletion]
   /// Releases the buffer retained for a completed write.
@@ -90,7 +91,7 @@ final class RingWriter: LogWriter {
     }
   }
 
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) -> Bool {
     do throws(SystemError) {
       let file = try openFiles.file(name, in: files)
       let progress = WriteProgress(byteCount: buffer.byteCount)
@@ -102,8 +103,10 @@ final class RingWriter: LogWriter {
       )
       try start(number)
     } catch {
+      if inFlight[number] == nil, DiskError("open", name, error).isOutOfDescriptors { return false }
       fail(number, error)
     }
+    return true
   }
 
   private func start(_ number: UInt64) throws(SystemError) {
@@ -192,7 +195,7 @@ final class ThreadWriter: LogWriter {
     worker = try Worker(named: "journal-log")
   }
 
-  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) {
+  func write(_ buffer: DiskBuffer, to name: String, at offset: Int, number: UInt64) -> Bool {
     let completions = completions
     do throws(SystemError) {
       let file = try openFiles.file(name, in: files)
@@ -205,8 +208,11 @@ final class ThreadWriter: LogWriter {
         completions.add(DiskCompletion(id: number, error: error))
       }
     } catch {
-      completions.add(DiskCompletion(id: number, error: DiskError("open", name, error)))
+      let error = DiskError("open", name, error)
+      if error.isOutOfDescriptors { return false }
+      completions.add(DiskCompletion(id: number, error: error))
     }
+    return true
   }
 
   private static func write(

@@ -10,6 +10,9 @@ import Synchronization
 /// Two more threads run all other jobs. One handles jobs that the log may be waiting for, and the
 /// other handles snapshots at low priority. Each thread interleaves its jobs one operation at a
 /// time. Submitting a write or a job never blocks the caller.
+///
+/// If the process runs out of file descriptors, writes and jobs wait until one is available. An
+/// embedding app can cause this even though the node limits its own connections.
 package final class FileDisk: Disk {
   /// The mechanism used to write the log.
   package enum Backend: Equatable, Sendable {
@@ -34,6 +37,9 @@ package final class FileDisk: Disk {
 
   /// The number of submitted writes and jobs whose completions haven't been collected.
   private var inFlightCount = 0
+  /// The log writes that are waiting for a file descriptor, in submission order.
+  private var blockedWrites: [(buffer: DiskBuffer, name: String, offset: Int, id: UInt64)] = []
+  private static let descriptorRetryInterval = Duration.milliseconds(10)
 
   /// Opens and locks a data directory, creating it if necessary.
   package init(
@@ -126,50 +132,65 @@ package final class FileDisk: Disk {
   /// An operation that zero-fills a file advances by only one chunk per call.
   private static func advance(
     on work: InFlightWork,
-    filling: (operation: DiskOperation, fill: FillProgress)? = nil,
+    resuming unfinished: (operation: DiskOperation, fill: FillProgress?)? = nil,
     number: UInt64,
     on queue: Worker.Queue,
     files: DataFiles,
     into completions: DiskCompletionQueue
   ) {
     queue.perform {
+      guard let operation = unfinished?.operation ?? work.next(reading: files) else {
+        return completions.add(DiskCompletion(id: number, work: work.take(), error: nil))
+      }
+      var next: (operation: DiskOperation, fill: FillProgress?)?
       do throws(DiskError) {
-        guard let operation = filling?.operation ?? work.next(reading: files) else {
-          return completions.add(DiskCompletion(id: number, work: work.take(), error: nil))
-        }
-        var fillProgress: FillProgress?
         if case .fill(let name, let byteCount) = operation {
-          fillProgress = try files.fill(name, byteCount: byteCount, after: filling?.fill)
+          let progress = try files.fill(name, byteCount: byteCount, after: unfinished?.fill)
+          next = progress.map { (operation, $0) }
         } else {
           try files.perform(operation)
         }
-        let filling = fillProgress.map { (operation, $0) }
-        advance(
-          on: work,
-          filling: filling,
-          number: number,
-          on: queue,
-          files: files,
-          into: completions
-        )
+      } catch  where error.isOutOfDescriptors {
+        Thread.sleep(for: descriptorRetryInterval)
+        next = (operation, nil)
       } catch {
-        completions.add(DiskCompletion(id: number, work: work.take(), error: error))
+        return completions.add(DiskCompletion(id: number, work: work.take(), error: error))
       }
+      advance(on: work, resuming: next, number: number, on: queue, files: files, into: completions)
     }
   }
 
   package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
     inFlightCount += 1
-    logWriter.write(buffer, to: name, at: offset, number: id)
+    if blockedWrites.isEmpty, logWriter.write(buffer, to: name, at: offset, number: id) { return }
+    blockedWrites.append((buffer, name, offset, id))
+    scheduleWriteRetry()
   }
 
-  /// Resets ``notificationDescriptor``.
+  private func scheduleWriteRetry() {
+    guard completions.isRetryScheduled.exchange(true, ordering: .relaxed) == false else { return }
+    backgroundWorker.queue.perform { [completions] in
+      Thread.sleep(for: Self.descriptorRetryInterval)
+      completions.isRetryScheduled.store(false, ordering: .relaxed)
+      completions.signal.raise()
+    }
+  }
+
+  /// Resets ``notificationDescriptor`` and retries the writes that need a file descriptor.
   ///
   /// Call this when the descriptor is readable, before ``takeCompletions()``. The methods are
   /// separate for two reasons. Polling for completions without a notification then needs no system
   /// call. Also, the kernel may signal the descriptor after a write's completion has already been
   /// collected.
-  package func clearNotification() { completions.clearSignal() }
+  package func clearNotification() {
+    completions.clearSignal()
+    while let next = blockedWrites.first {
+      guard logWriter.write(next.buffer, to: next.name, at: next.offset, number: next.id) else {
+        return scheduleWriteRetry()
+      }
+      blockedWrites.removeFirst()
+    }
+  }
 
   package func takeCompletions() -> [DiskCompletion] {
     // This runs on every event loop turn, so avoid system calls when nothing is in flight.
@@ -232,6 +253,8 @@ private final class InFlightWork: Sendable {
 final class DiskCompletionQueue: Sendable {
   private let list = Mutex<[DiskCompletion]>([])
   let signal: Signal
+  /// Whether a worker is about to raise the signal so that blocked log writes are retried.
+  let isRetryScheduled = Atomic(false)
 
   init() throws(SystemError) { signal = try Signal() }
 

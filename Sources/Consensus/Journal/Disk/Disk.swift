@@ -238,11 +238,11 @@ package struct DiskError: Error, Equatable, Sendable {
     self.code = code
   }
 
+  /// Whether the error is `ENFILE` or `EMFILE`, which have the same values on Linux and macOS.
+  package var isOutOfDescriptors: Bool { code == 23 || code == 24 }
+
   /// Whether the process ran out of memory or file descriptors, so that a retry may succeed.
-  var isResourceShortage: Bool {
-    // ENOMEM, ENFILE, and EMFILE have the same values on Linux and macOS.
-    [12, 23, 24].contains(code)
-  }
+  var isResourceShortage: Bool { isOutOfDescriptors || code == 12 }
 }
 
 extension DiskError: CustomStringConvertible {
