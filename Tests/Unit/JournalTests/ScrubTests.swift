@@ -1,7 +1,7 @@
 import RoostBase
 @testable import RoostJournal
 import RoostRaft
-import RoostSimulation
+@testable import RoostSimulation
 import Testing
 
 /// Tests finding and repairing damaged files while the journal is running.
@@ -111,7 +111,7 @@ import Testing
     let node = try Node()
     node.run(seconds: 3)
     let name = try node.name(of: target)
-    // Markers and spares have no contents that could be corrupt.
+    // Markers have no contents, and zeros or a single stray bit don't harm an unused segment.
     let isEmpty = target == .marker || target == .spare
     try node.inflict(isEmpty && damage != .replaced ? .removed : damage, on: name)
     let needsRead = !isEmpty && [.flippedBit, .zeroedSector].contains(damage)
@@ -120,6 +120,60 @@ import Testing
     #expect(node.repairs == [name])
     #expect(node.journal.damagedFileCount == 0)
     try node.expectCleanRestart()
+  }
+
+  /// Recovery would mistake damage after the end of the log for a lost write.
+  @Test(arguments: [(Target.activeSegment, 16_000), (.spare, 16_000), (.spare, 4096), (.spare, 0)])
+  func repairsDamageInUnusedSpace(target: Target, offset: Int) throws {
+    let node = try Node()
+    node.run(seconds: 3)
+    let name = try node.name(of: target)
+    try #require(node.journal.active.offset < 16_000 - Sector.byteCount)
+    try node.disk.corrupt(name, offset..<offset + 16) { _ in 0xA5 }
+    node.run(seconds: 14)
+    #expect(node.damage.map(\.file) == [name] && node.repairs == [name])
+    try node.expectCleanRestart()
+  }
+
+  /// Regression test: a segment that was damaged after the last check was reused as it was, and the
+  /// node then refused to start.
+  @Test(arguments: [Damage.flippedBit, .truncated, .removed])
+  func zeroFillsDamagedSegmentBeforeReuse(damage: Damage) throws {
+    let harness = try SegmentRolloverTests.makeJournalWithRecycledSegments()
+    let recycled = try #require(harness.journal.recycledSegments.last)
+    try #require(recycled.originalNumber != nil)
+    let name = FileName.segment(recycled.number)
+    switch damage {
+    case .flippedBit: try harness.disk.flipBit(8 * 9000, of: name)
+    case .truncated: try harness.disk.truncate(name, to: 9000)
+    default: try harness.disk.tamper(.remove(name))
+    }
+    var damagedFiles: [String] = []
+    while harness.journal.recycledSegments.contains(recycled) {
+      harness.append([1450, 1450, 1450])
+      repeat {
+        harness.disk.finish()
+        let report = harness.journal.poll()
+        try #require(report.failure == nil)
+        damagedFiles += report.damagedFiles.map(\.file)
+      } while !harness.disk.pendingJobIDs.isEmpty
+    }
+    #expect(damagedFiles == [name])
+    let last = harness.journal.summary.last
+    harness.disk.crash { false }
+    try harness.reopen()
+    #expect(harness.recovered.findings.isEmpty && harness.recovered.entries.last?.position == last)
+  }
+
+  @Test func doesNotRetainDamagedSnapshotForMemberThatWasReceivingIt() throws {
+    let node = try Node(isIncremental: false)
+    let name = try node.name(of: .newestSnapshot)
+    let descriptor = try #require(node.journal.newestSnapshot).descriptor
+    try node.inflict(.flippedBit, on: name)
+    #expect(try node.harness.readChunk(of: descriptor, at: 0, byteCount: 1000) == nil)
+    node.save(at: 6)
+    node.harness.runUntilIdle()
+    #expect(try !node.disk.list().contains(name))
   }
 
   @Test func replacesSelfContainedSnapshotAndKeepsItsKeyIndex() throws {

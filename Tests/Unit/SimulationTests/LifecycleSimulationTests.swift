@@ -63,6 +63,14 @@ import Testing
     #expect(report.passed, "\(report)")
   }
 
+  /// Regression test: a segment that was damaged shortly before it was retired was reused unchecked.
+  @Test(.enabled(if: isFullTestRun), arguments: [700_214, 700_802] as [UInt64])
+  func restartsAfterDamagedSegmentIsRecycled(seed: UInt64) {
+    let plan = SimulationPlan(seed: seed, duration: 8_000_000_000)
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
   @Test func recoversQuorumAfterMemberReplacement() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.replaceMember]

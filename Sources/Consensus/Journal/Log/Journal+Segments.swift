@@ -86,24 +86,15 @@ extension Journal {
     }
     var next = SpareSegment(number: active.number + 1, byteCount: byteCount)
     spare = .preparing(next.number)
-    let name = FileName.segment(next.number)
-    let temporaryName = FileName.temporary(name)
     let recycled = takeRecycled(for: next)
-    var operations: [DiskOperation] = []
-    if let recycled {
-      operations = [.rename(FileName.segment(recycled.number), to: temporaryName), .syncDirectory]
-    }
-    if recycled?.originalNumber == nil {
-      operations.append(.fill(temporaryName, byteCount: byteCount))
-    }
     // Recovery expects a file without any header to have the same size as the previous segment.
     if recycled?.originalNumber != nil || byteCount != active.byteCount {
       let originalNumber = recycled?.originalNumber ?? next.number
       next.reuse = SegmentHeader.ReuseInfo(originalNumber: originalNumber, isUnused: true)
-      operations.append(.write(temporaryName, offset: 0, bytes: unusedHeader(of: next).areaBytes))
     }
-    operations += [.sync(temporaryName), .rename(temporaryName, to: name), .syncDirectory]
-    disk.submit(OperationList(operations), id: backgroundJobs.start(.spare(next)))
+    let placeholder = next.reuse == nil ? nil : unusedHeader(of: next)
+    let job = PrepareSpareJob(next, from: recycled, placeholder: placeholder)
+    disk.submit(job, id: backgroundJobs.start(.spare(next)))
   }
 
   /// Removes and returns a recycled segment, preferring one that doesn't need zero-filling.
@@ -169,6 +160,11 @@ extension Journal {
     }
     switch purpose {
     case .spare(let segment):
+      if let job = completion.work as? PrepareSpareJob, let corruption = job.corruption,
+        let number = job.recycledNumber
+      {
+        scrubber.markDamaged(.spare(number), corruption)
+      }
       switch completion.error?.reason {
       case nil:
         spare = .ready(segment)

@@ -75,6 +75,13 @@ extension Journal {
     scrubber.didRead(job.byteCount)
     guard verification?.isStale == false else { return }
     guard job.isFinished else { return scrubber.prioritize(job) }
+    // Writes may have reached the sector since the job was created, in which case the read either
+    // raced with a write or found damage that no longer exists.
+    if job.isCorruptionInUnusedSpace, case .segment(let number) = job.file,
+      number != active.number || job.corruption?.offset ?? 0 < active.offset
+    {
+      return
+    }
     recordDamage(job.corruption, to: job.file)
   }
 

@@ -79,6 +79,10 @@ struct VerifyFileJob: DiskWork {
   private var segment: SegmentIterator?
   /// The last group that was durable in the segment when the job was created, or 0 if none was.
   private var lastGroup: UInt64 = 0
+  /// The check of the space that the log hadn't reached when the job was created, if any.
+  private var unusedSpace: SectorVerifier?
+  /// Whether `corruption` is in that space.
+  private(set) var isCorruptionInUnusedSpace = false
 
   /// Creates a job, or returns `nil` if the file has no contents to verify.
   init?(_ file: JournalFile, of journal: Journal) {
@@ -88,10 +92,29 @@ struct VerifyFileJob: DiskWork {
     snapshot = SnapshotFile(file.name, of: journal.identity.cluster)
     reference = journal.snapshotReferences.first { .snapshot($0.index) == file }
     switch file {
-    case .marker, .spare: return nil
-    case .segment(let number): lastGroup = journal.scrubber.lastGroups[number] ?? 0
+    case .marker: return nil
+    // Other recycled files are verified when they are reused.
+    case .spare(let number):
+      guard case .ready(let spare) = journal.spare, spare.number == number else { return nil }
+      includeUnusedSpace(0..<spare.byteCount, of: spare.reuse?.originalNumber ?? number)
+    case .segment(let number):
+      lastGroup = journal.scrubber.lastGroups[number] ?? 0
+      let active = journal.active
+      guard number == active.number else { break }
+      includeUnusedSpace(
+        active.offset..<active.byteCount,
+        of: active.reuse?.originalNumber ?? number
+      )
     case .identity, .snapshot, .keyIndex: break
     }
+  }
+
+  private mutating func includeUnusedSpace(_ range: Range<Int>, of originalNumber: UInt64) {
+    unusedSpace = SectorVerifier(
+      file.name,
+      range: range.clamped(to: SegmentHeader.areaByteCount..<Int.max),
+      salt: SegmentSalt(owner, segment: originalNumber)
+    )
   }
 
   /// Whether the file is a snapshot or key index.
@@ -112,6 +135,7 @@ struct VerifyFileJob: DiskWork {
         switch file {
         case .identity: try verifyIdentity(on: device)
         case .segment(let number): try verifyGroup(of: number, on: device)
+        case .spare: try verifySpare(on: device)
         default: try verifyChunk(on: device)
         }
       }
@@ -159,7 +183,7 @@ struct VerifyFileJob: DiskWork {
     guard let nextGroup = segment?.nextGroup else {
       return try verifyHeader(of: number, on: device)
     }
-    guard nextGroup <= lastGroup else { return isFinished = true }
+    guard nextGroup <= lastGroup else { return try verifyUnusedChunk(on: device) }
     guard segment?.next(reading: device) == nil else { return }
     if let error = device.error { throw .disk(error) }
     fail(at: segment?.offset ?? 0, "group \(nextGroup) is missing or corrupt")
@@ -169,15 +193,39 @@ struct VerifyFileJob: DiskWork {
     of number: UInt64,
     on device: UncachedFiles
   ) throws(JournalError) {
+    guard case .started(let header) = try headerState(on: device), header.number == number,
+      header.identity == owner
+    else { return fail("the segment header is corrupt") }
+    segment = SegmentIterator(header)
+  }
+
+  /// Returns the state of the segment header, which is corrupt if either copy is.
+  private func headerState(on device: UncachedFiles) throws(JournalError) -> SegmentFile.State {
     let bytes = try Journal.mapDiskError { [name = file.name] () throws(DiskError) in
       try device.read(name, at: 0, byteCount: SegmentHeader.areaByteCount)
     }
     var findings: [RecoveryFinding] = []
     let (state, _) = try SegmentFile.state(of: bytes, name: file.name, findings: &findings)
-    guard findings.isEmpty, case .started(let header) = state, header.number == number,
-      header.identity == owner
-    else { return fail("the segment header is corrupt") }
-    segment = SegmentIterator(header)
+    return findings.isEmpty ? state : .corrupt
+  }
+
+  private mutating func verifySpare(on device: UncachedFiles) throws(JournalError) {
+    guard unusedSpace?.isFinished == true else {
+      try verifyUnusedChunk(on: device)
+      return isFinished = corruption != nil
+    }
+    isFinished = true
+    if try headerState(on: device) == .corrupt { fail("the segment header is corrupt") }
+  }
+
+  private mutating func verifyUnusedChunk(on device: UncachedFiles) throws(JournalError) {
+    do throws(DiskError) {
+      corruption = try unusedSpace?.verifyNextChunk(in: device)
+    } catch {
+      throw .disk(error)
+    }
+    isCorruptionInUnusedSpace = corruption != nil
+    isFinished = corruption != nil || unusedSpace?.isFinished != false
   }
 }
 
