@@ -97,6 +97,23 @@ import Testing
     #expect(try node.exchange(on: reader).map(\.errorCode) == [nil])
   }
 
+  /// Regression test: each short `SETRANGE` became a large write, regardless of the limit.
+  @Test func boundsMemoryOfShortCommandsThatExpandIntoLargeWrites() throws {
+    let (poolSize, size) = (1 << 20, 500_000)
+    var node = try SingleNode { $0.maxClientBufferBytes = poolSize }
+    let ids = try (0..<40).map { _ in try node.open(sending: "PING\r\n") }
+    node.settle()
+    node.driver.isDiskStalled = true
+    for (index, id) in ids.enumerated() {
+      node.driver.receive(Array("SETRANGE k\(index) \(size) x\r\n".utf8), on: id)
+    }
+    node.settle()
+    #expect(node.driver.server.clientMemoryByteCount < ids.count * size)
+    node.driver.isDiskStalled = false
+    node.wait(seconds: 5)
+    for id in ids { #expect(node.takeText(on: id).hasSuffix(":\(size + 1)\r\n")) }
+  }
+
   @Test func answersCompleteRequestsAfterHalfClose() throws {
     var node = try SingleNode()
     let id = try node.open(sending: String(repeating: "INCR n\r\n", count: 300) + "INCR")

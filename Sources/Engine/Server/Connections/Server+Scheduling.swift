@@ -212,11 +212,17 @@ extension Server {
     !memory.isFull || connections[id].flow.overdraft != nil
   }
 
+  /// Returns whether a frontend must not run even within its allowance.
+  ///
+  /// A frontend can turn a short request into a large write, so its allowance isn't a bound.
+  func isMemoryExhausted(for id: ConnectionID) -> Bool {
+    memory.byteCount / 2 > memory.byteLimit && !hasUnrestrictedMemory(id)
+  }
+
   func mayAllocate(_ id: ConnectionID) -> Bool {
     if hasUnrestrictedMemory(id) { return true }
-    // A frontend can turn a short request into a large write, so its allowance isn't a bound.
     let isUnbounded =
-      memory.byteCount > 2 * memory.byteLimit && connections[id].codec.isTranslated
+      isMemoryExhausted(for: id) && connections[id].codec.isTranslated
       && connections[id].codec.hasPendingWork
     return !isUnbounded && connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
   }

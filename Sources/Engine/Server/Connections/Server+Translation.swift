@@ -164,6 +164,12 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = beginCodecCall(on: id)
+    // The codec only stores the reply for now. One that already holds memory may free it by running.
+    if isMemoryExhausted(for: id),
+      connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
+    {
+      context.budget = WorkBudget(limit: 0)
+    }
     switch delivery {
     case .reply(let correlationID):
       connections[id].handleReply(bytes, to: correlationID, &context, &output)
