@@ -47,7 +47,9 @@ package struct ClusterVerdict: Equatable, Sendable {
       self.init(
         spareVoters < 0 ? .failed : .attention,
         Self.describe(faulty),
-        Self.outlook(spare: spareVoters)
+        spareVoters < 0 && faulty.allSatisfy { $0.fault == .diskFull }
+          ? "Writes are rejected until keys are deleted or disk space is freed."
+          : Self.outlook(spare: spareVoters)
       )
       return
     }

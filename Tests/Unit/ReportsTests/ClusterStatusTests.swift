@@ -101,6 +101,13 @@ import Testing
     )
   }
 
+  @Test func verdictExplainsHowToRecoverWhenAllDisksAreFull() {
+    var nodes = Self.cluster([1, 2, 3]).nodes
+    for index in nodes.indices { nodes[index][.fault] = UInt64(MemberFault.diskFull.rawValue) }
+    let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
+    #expect(verdict.level == .failed && verdict.outlook.contains("until keys are deleted"))
+  }
+
   @Test(arguments: MemberFault.allCases)
   func voterCountsAsUnavailableWhenLeaderReportsFault(fault: MemberFault) throws {
     var nodes = Self.cluster([1, 2, 3]).nodes
