@@ -119,7 +119,8 @@ final class ArchiveManager {
   }
 }
 
-private final class ArchiveFiles: ReadableFiles {
+/// The files in an archive directory.
+final class ArchiveFiles: ReadableFiles {
   private static let maxLineByteCount = 64
 
   private let directory: Directory

@@ -41,6 +41,10 @@ final class AuditFile: Sendable {
   /// Appends complete lines, preceded by a note if earlier lines were lost.
   func append(_ lines: [UInt8]) {
     let isDiskFull = directory.space().map { $0.free < min($0.total / 8, 128 << 20) } ?? false
+    append(lines, isDiskFull: isDiskFull)
+  }
+
+  func append(_ lines: [UInt8], isDiskFull: Bool) {
     state.withLock { state in
       // The free space may be the journal's released reserve, so use only a small part of it.
       state.bytesOnFullDisk = isDiskFull ? state.bytesOnFullDisk + lines.count : 0

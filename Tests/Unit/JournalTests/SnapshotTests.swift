@@ -30,7 +30,7 @@ import Testing
   }
 
   /// Returns a journal with 50 entries and a snapshot that covers them all.
-  private static func makeSender() throws -> JournalHarness {
+  static func makeSender() throws -> JournalHarness {
     let sender = try JournalHarness()
     sender.append([Int](repeating: 20, count: 50))
     sender.runUntilIdle()

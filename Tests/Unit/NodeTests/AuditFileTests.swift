@@ -42,6 +42,24 @@ import Testing
     #expect(try contents().contains("lose records") && contents().hasSuffix("}\nc\n"))
   }
 
+  @Test func limitsOutputWhileDiskIsFullAndNotesLoss() throws {
+    let file = AuditFile("audit", 32, in: try Directory(at: path), log: nil)
+    for line in ["a\n", "b\n", "c\n"] { file.append(Array(line.utf8), isDiskFull: true) }
+    #expect(try contents() == "a\nb\n")
+    file.append(Array("d\n".utf8), isDiskFull: false)
+    #expect(try contents().contains("disk is almost full") && contents().hasSuffix("}\nd\n"))
+  }
+
+  @Test func archiveDeletesUnexpiredFilesOnlyIfDiskIsFull() throws {
+    let name = "0000000000000001.log"
+    try Data([1]).write(to: URL(filePath: "\(path)/\(name)"))
+    let archive = try ArchiveFiles(at: path)
+    try archive.prune(before: 0, leaving: 0, nil)
+    #expect(try Directory(at: path).names() == [name])
+    try archive.prune(before: 0, leaving: .max, nil)
+    #expect(try Directory(at: path).names() == [])
+  }
+
   @Test func replaySkipsRecordedChangesAndRewritesTornLine() throws {
     func replay(count: Int) throws {
       let log = try AuditLog(in: path, log: nil)

@@ -23,7 +23,7 @@ import Testing
     var failedSaveCount = 0
     private var requestID: UInt64 = 0
 
-    init(on disk: SimulatedDisk = SimulatedDisk()) throws {
+    init(on disk: SimulatedDisk = SimulatedDisk(), isDamaged: Bool = false) throws {
       var memory = MemoryLimits()
       memory.byteCount = 1
       memory.spaceAmplification = .max
@@ -35,8 +35,9 @@ import Testing
         settings: .tiny,
         wasMoved: false
       )
-      #expect(recovered.findings.isEmpty)
+      #expect(isDamaged || recovered.findings.isEmpty)
       self.disk = disk
+      requestID = isDamaged ? 100 : 0
       self.journal = journal
       storage = Storage(journal, loader)
       replica = Replica(
@@ -134,6 +135,24 @@ import Testing
     try node.run(turns: 15)
     #expect(node.repairs.count == 1)
     try node.expectSameValuesAfterRestart()
+  }
+
+  /// Merging a base copies its values, which fails if one of them is unreadable.
+  @Test func keepsSavingSnapshotsWhileValueIsUnreadable() throws {
+    var node = try Node()
+    for key in UInt8(0)..<3 { try node.put(key) }
+    let name = try node.snapshotNames()[0]
+    let bytes = try node.disk.read(name, at: 0, byteCount: 1 << 20)
+    let value = try #require(bytes.firstRange(of: [UInt8](repeating: 1, count: 1200)))
+    try node.disk.flipBit(8 * (value.lowerBound + 600), of: name)
+    // An open simulated file doesn't see later damage, so restart the node.
+    node = try Node(on: node.disk.copy(), isDamaged: true)
+    try node.run(turns: 30)
+    try #require(node.journal.damagedFileCount == 1)
+    let evictedByteCount = node.replica.state.evictedByteCount
+    for key in UInt8(3)..<30 { try node.put(key) }
+    #expect(node.replica.state.evictedByteCount == evictedByteCount + 27 * 1200)
+    #expect(try node.snapshotNames().contains(name) && node.replica.corruptValueCount == 1)
   }
 
   /// With few distinct keys, only the history refers to the older files.
