@@ -6,6 +6,7 @@ final class TestClients: Sendable {
   private struct State {
     var clients: [(cluster: Cluster, host: TestClientHost)] = []
     var failure: (any Error)?
+    var users: Set<String> = []
     var isShutDown = false
   }
 
@@ -24,6 +25,9 @@ final class TestClients: Sendable {
       return cluster
     }
   }
+
+  /// Records that a user has a token, and returns whether the user is new.
+  func register(user: String) -> Bool { state.withLock { $0.users.insert(user).inserted } }
 
   /// Returns the host of `cluster`, or `nil` if it isn't one of these clients.
   func host(of cluster: Cluster) -> TestClientHost? {

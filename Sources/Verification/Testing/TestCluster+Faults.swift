@@ -49,9 +49,6 @@ extension TestCluster {
     case number(Int)
   }
 
-  /// The longest wait for an overdue session to expire.
-  private static var maxWait: Duration { .seconds(60) }
-
   /// Injects a fault into a member.
   ///
   /// If the member doesn't exist, the test ends with a `ClientError`.
@@ -98,24 +95,46 @@ extension TestCluster {
       await client.abort()
     case .sessionExpiry:
       host.disconnect()
-      if let session = host.session { await waitForExpiry(of: session, lifetime: host.lifetime) }
-      host.reconnect(after: duration)
+      defer { host.reconnect(after: duration) }
+      guard let session = host.session else { return }
+      do {
+        try await wait(for: "session \(session) to expire", extraTime: host.lifetime) {
+          await !driver.isOpen(session: session)
+        }
+      } catch {
+        driver.clients.fail(with: error)
+      }
     }
   }
 
-  private func waitForExpiry(of session: UInt64, lifetime: Duration) async {
-    let deadline = clock.now.advanced(by: lifetime + Self.maxWait)
-    while await driver.isOpen(session: session) {
+  /// Fast-forwards until a condition holds, which a cluster without a quorum may never reach.
+  func wait(
+    for event: String,
+    extraTime: Duration = .zero,
+    until condition: () async -> Bool
+  ) async throws {
+    let timeout = extraTime + .seconds(60)
+    let deadline = clock.now.advanced(by: timeout)
+    while await !condition() {
+      if let failure = driver.clients.failure { throw failure }
       guard clock.now < deadline else {
-        let message = "cannot expire session \(session): the cluster has no quorum"
-        return driver.clients.fail(with: ClientError(.invalid, message))
+        let message = "timed out after \(timeout) waiting for \(event); is a fault still active?"
+        throw ClientError(.timedOut, message)
       }
       await advance(by: .milliseconds(20))
     }
   }
 
+  /// Returns a member's zero-based index, waiting for an election if necessary.
+  func requireIndex(of member: Member) async throws -> Int {
+    while true {
+      if let index = try await index(of: member) { return index }
+      try await wait(for: "a leader") { await leader() != nil }
+    }
+  }
+
   /// Returns a member's zero-based index, or `nil` if it is the leader and there is none.
-  func index(of member: Member) async throws -> Int? {
+  private func index(of member: Member) async throws -> Int? {
     let ids = 1...driver.memberCount
     switch member {
     case .leader: return await leader().map { $0 - 1 }

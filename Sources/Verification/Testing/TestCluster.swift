@@ -1,7 +1,6 @@
 public import RoostClient
 import RoostPlatform
 import RoostSimulation
-import RoostStore
 public import RoostValues
 
 /// An in-memory cluster that runs the production server code with a simulated network, disks, and
@@ -33,10 +32,14 @@ public final class TestCluster: Sendable {
   public let cluster: Cluster
   let driver: TestClusterDriver
 
-  private init(_ driver: TestClusterDriver) throws {
+  /// The token of clients that belong to no particular user, or an empty array for none.
+  let defaultToken: [UInt8]
+
+  private init(_ driver: TestClusterDriver, requiresAuthentication: Bool) async throws {
+    if requiresAuthentication { try await Self.enableAuthentication(on: driver) }
     self.driver = driver
-    let host = TestClientHost(connectingTo: Array(0..<driver.memberCount), of: driver, token: [])
-    cluster = try driver.clients.add(ClientConfiguration(), on: host)
+    defaultToken = requiresAuthentication ? Self.adminToken : []
+    cluster = try driver.makeClient(ClientConfiguration(), token: defaultToken)
   }
 
   /// Starts a test cluster, waits for it to elect a leader, runs `body`, and shuts the cluster
@@ -45,48 +48,62 @@ public final class TestCluster: Sendable {
   /// - Parameters:
   ///   - members: The number of members, from 1 to 9.
   ///   - seed: The random seed for simulated network and disk latency.
+  ///   - requiresAuthentication: Whether to enable access control. Clients are then admins, unless
+  ///     you create them with ``client(_:user:permissions:through:)``.
   ///   - body: The test to run.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or ``InvariantViolation``.
+  /// - Throws: Any error thrown by `body`, ``InvariantViolation``, or `ClientError` if the test
+  ///   misuses the cluster.
   @discardableResult
   public static func with<Result: Sendable>(
     members: Int = 3,
     seed: UInt64 = 1,
+    requiresAuthentication: Bool = false,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    try await with(plan(members: members, seed: seed), isolation: #isolation, body)
+    let plan = try makePlan(members: members, seed: seed)
+    return try await run(plan, nil, requiresAuthentication, isolation: #isolation, body)
   }
 
   /// Runs `body` with a test cluster whose members host an application-defined state machine.
+  ///
+  /// The test fails as soon as the state machine turns out to be nondeterministic or to lose state
+  /// in a snapshot. The last check waits up to a second of real time, to detect uses of the system
+  /// clock.
   ///
   /// - Parameters:
   ///   - members: The number of members, from 1 to 9.
   ///   - machine: The state machine's type.
   ///   - seed: The random seed for simulated network and disk latency.
+  ///   - requiresAuthentication: Whether to enable access control. Clients are then admins, unless
+  ///     you create them with ``client(_:user:permissions:through:)``.
   ///   - body: The test to run.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or ``InvariantViolation``.
+  /// - Throws: ``StateMachineViolation``, any error thrown by `body`, ``InvariantViolation``, or
+  ///   `ClientError` if the test misuses the cluster.
   @discardableResult
   public static func with<Machine: StateMachine, Result: Sendable>(
     members: Int = 3,
     running machine: Machine.Type,
     seed: UInt64 = 1,
+    requiresAuthentication: Bool = false,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
-    var plan = try plan(members: members, seed: seed)
-    plan.application = (TypedMachine<Machine>(), UInt8(Machine.version))
-    return try await with(plan, isolation: #isolation, body)
+    let (plan, type) = (try makePlan(members: members, seed: seed), try MachineType(machine))
+    return try await run(plan, type, requiresAuthentication, isolation: #isolation, body)
   }
 
-  private static func plan(members: Int, seed: UInt64) throws -> SimulationPlan {
+  private static func makePlan(members: Int, seed: UInt64) throws -> SimulationPlan {
     guard (1...9).contains(members) else {
       throw ClientError(.invalid, "expected 1 to 9 members, got \(members)")
     }
     return SimulationPlan(forExternalClientsWithSeed: seed, nodeCount: members)
   }
 
-  private static func with<Result: Sendable>(
+  private static func run<Result: Sendable>(
     _ plan: SimulationPlan,
+    _ machine: MachineType?,
+    _ requiresAuthentication: Bool,
     isolation: isolated (any Actor)?,
     _ body: (TestCluster) async throws -> Result
   ) async throws -> Result {
@@ -94,14 +111,14 @@ public final class TestCluster: Sendable {
     do throws(SystemError) { scheduler = try TestScheduler.acquire() } catch {
       throw ClientError(.system, "\(error)")
     }
-    let driver = TestClusterDriver(plan, on: scheduler)
+    let driver = TestClusterDriver(plan, running: machine, on: scheduler)
     let result: Swift.Result<Result, any Error> = await withTaskExecutorPreference(scheduler) {
       // Capturing `isolation` keeps `body` on the caller's actor.
       _ = isolation
       await driver.start()
       let result: Swift.Result<Result, any Error>
       do {
-        let test = try TestCluster(driver)
+        let test = try await TestCluster(driver, requiresAuthentication: requiresAuthentication)
         result = .success(
           try await ClientClock.$taskSource.withValue(scheduler) {
             _ = isolation
@@ -119,19 +136,9 @@ public final class TestCluster: Sendable {
     scheduler.release()
     // Leave the scheduler's thread, so that it can exit.
     await Task.yield()
+    await driver.audit?.finish()
     if let failure = driver.clients.failure { throw failure }
     return try result.get()
-  }
-
-  /// Creates an additional client with its own session.
-  ///
-  /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
-  /// - Returns: A client that is closed automatically when the test cluster shuts down.
-  /// - Throws: `ClientError` if the client can't be created.
-  public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
-  {
-    let host = TestClientHost(connectingTo: Array(0..<driver.memberCount), of: driver, token: [])
-    return try driver.clients.add(configuration, on: host)
   }
 
   /// Returns the leader's member ID, or `nil` if there is no leader.

@@ -2,6 +2,7 @@ import RoostBase
 import RoostClient
 import RoostPlatform
 import RoostSimulation
+import RoostStore
 import Synchronization
 
 /// Runs the simulated members of a ``TestCluster`` on the clock of a ``TestScheduler``.
@@ -15,7 +16,9 @@ actor TestClusterDriver: LoopDriver {
   private static let maxFaultDuration: UInt64 = 1 << 61
 
   nonisolated let scheduler: TestScheduler
-  nonisolated let clients = TestClients()
+  nonisolated let clients: TestClients
+  /// The checks of the application's state machine, or `nil` if the cluster runs none.
+  nonisolated let audit: MachineAudit?
   nonisolated let memberCount: Int
   private nonisolated let loop: VirtualEventLoop
   /// The connections that clients have opened since the last turn, with their members' indexes.
@@ -26,8 +29,16 @@ actor TestClusterDriver: LoopDriver {
   private var connections: [PipeClient] = []
   private var isStopped = false
 
-  init(_ plan: SimulationPlan, on scheduler: TestScheduler) {
-    self.scheduler = scheduler
+  init(_ plan: SimulationPlan, running machine: MachineType?, on scheduler: TestScheduler) {
+    let clients = TestClients()
+    let audit = machine.map { MachineAudit($0, reportingTo: clients) }
+    var plan = plan
+    if let audit {
+      plan.application = (audit.referenceMachine, UInt8(audit.type.version))
+      // Save snapshots often, so that members that restart or fall behind load them.
+      plan.snapshotByteCount = 2048
+    }
+    (self.scheduler, self.clients, self.audit) = (scheduler, clients, audit)
     memberCount = plan.nodeCount
     loop = VirtualEventLoop(on: scheduler)
     simulation = SimulatedCluster(plan, frontends: [])
@@ -35,6 +46,11 @@ actor TestClusterDriver: LoopDriver {
 
   /// Elects a leader without moving the scheduler's clock, which other clusters may share.
   func start() {
+    if let audit {
+      for node in 0..<memberCount {
+        simulation.restart(node, running: audit.makeMemberMachine(audit.type))
+      }
+    }
     simulation.run(until: simulation.now + 60_000_000_000) { simulation.leader != nil }
     timeOffset = scheduler.now - simulation.now
     loop.start(driving: self)
@@ -47,6 +63,17 @@ actor TestClusterDriver: LoopDriver {
     for connection in connections { connection.pipe.close(at: .node) }
     connections = []
     loop.stop()
+  }
+
+  /// Creates a client of all members, or only of the one with the given zero-based index.
+  nonisolated func makeClient(
+    _ configuration: ClientConfiguration,
+    of member: Int? = nil,
+    token: [UInt8]
+  ) throws -> Cluster {
+    let members = member.map { [$0] } ?? Array(0..<memberCount)
+    let host = TestClientHost(connectingTo: members, of: self, token: token)
+    return try clients.add(configuration, on: host)
   }
 
   /// Opens a connection to the member with the given zero-based index.
@@ -64,6 +91,17 @@ actor TestClusterDriver: LoopDriver {
 
   /// Returns whether the cluster has yet to expire or close a session.
   func isOpen(session: UInt64) -> Bool { !isStopped && simulation.isOpen(session: session) }
+
+  /// Restarts a member with another state machine.
+  func restart(_ node: Int, running machine: any ReplicatedMachine) {
+    runSimulation()
+    simulation.restart(node, running: machine)
+  }
+
+  /// Returns whether a member is running and has caught up with a leader.
+  func isReady(_ node: Int) -> Bool { simulation.isReady(node) }
+
+  func isActive(machineVersion: Int) -> Bool { simulation.isActive(machineVersion: machineVersion) }
 
   /// Injects a fault into the member with the given zero-based index.
   func inject(_ fault: TestCluster.Fault, into node: Int, for duration: Duration) {

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostRaft
 import RoostReplica
-import RoostStore
+package import RoostStore
 import RoostWire
 
 /// A client that runs outside the simulation and connects to a simulated node.
@@ -72,6 +72,27 @@ extension SimulatedCluster {
   /// Returns whether the committed log has yet to expire or close a session.
   package func isOpen(session: UInt64) -> Bool {
     checker.locks.isActive(session, at: checker.oracle.time)
+  }
+
+  /// Makes a node run `machine` from now on, restarting the node if it is running.
+  package func restart(_ node: Int, running machine: any ReplicatedMachine) {
+    nodes[node].application = machine
+    kill(nodes[node], downtime: SimulationPlan.millisecond)
+  }
+
+  /// Returns whether a node is running and lags at most 100 ms behind the leader.
+  package func isReady(_ node: Int) -> Bool {
+    guard let leader, let term = nodes[leader].process?.term, let process = nodes[node].process
+    else { return false }
+    let applied = process.withReplica { $0.applied }
+    guard process.term == term, let entry = checker[applied] else { return false }
+    let lag = checker.oracle.time.rawValue - entry.time.rawValue
+    return entry.term == term && lag < 100 * SimulationPlan.millisecond
+  }
+
+  /// Returns whether the committed log has activated a version of the application's state machine.
+  package func isActive(machineVersion: Int) -> Bool {
+    Int(checker.oracle.level.machine) >= machineVersion
   }
 
   /// The index of the established leader, or `nil` if there is none or it is paused.

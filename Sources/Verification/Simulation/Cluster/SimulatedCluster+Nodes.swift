@@ -31,7 +31,7 @@ extension SimulatedCluster {
       node.disk.size = node.disk.capacity ?? 1 << 30
     }
     let loader = StateLoader(
-      machine: plan.machine(isUpgraded: node.isUpgraded),
+      machine: machine(of: node),
       memoryLimits: plan.memory
     )
     do throws(JournalError) {
@@ -52,6 +52,18 @@ extension SimulatedCluster {
     } catch {
       handleStartFailure(node, error: error)
     }
+  }
+
+  private func machine(of node: SimulatedNode) -> (any ReplicatedMachine)? {
+    node.application ?? plan.machine(isUpgraded: node.isUpgraded)
+  }
+
+  private func features(of node: SimulatedNode) -> Features {
+    var features = plan.features(isUpgraded: node.isUpgraded)
+    if let version = node.application?.version {
+      features.level = features.level.with(machine: version)
+    }
+    return features
   }
 
   private func incarnationForNewJournal(of node: SimulatedNode) -> Incarnation {
@@ -114,7 +126,7 @@ extension SimulatedCluster {
       replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
     }
     InjectedBug.inject(plan.bug, into: &replica)
-    if let reason = replica.setSupportedFeatures(plan.features(isUpgraded: node.isUpgraded)) {
+    if let reason = replica.setSupportedFeatures(features(of: node)) {
       reportViolation("outdated", "node \(node.id) can't start: \(reason)")
     }
     let process = NodeProcess(
@@ -154,7 +166,7 @@ extension SimulatedCluster {
     loaded: consuming ReplicatedState?
   ) -> ReplicatedState {
     var emptyState = InjectedBug.initialState(plan)
-    emptyState.machine = plan.machine(isUpgraded: node.isUpgraded)
+    emptyState.machine = machine(of: node)
     var state = loaded.map { InjectedBug.injected(plan.bug, in: $0) } ?? emptyState
     if node.divergence == .pending {
       // This changes the state hash without changing anything that the workload reads.

@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostServer
 import RoostStorage
+import RoostStore
 
 /// A simulated host with a disk and a clock.
 ///
@@ -49,6 +50,8 @@ final class SimulatedNode {
   var originalFiles: SimulatedDisk.MovedFiles?
   /// Whether the node's next process runs the upgraded binary.
   var isUpgraded = false
+  /// The application's state machine that the node's next process runs in place of the plan's.
+  var application: (any ReplicatedMachine)?
   /// Whether an operator procedure has damaged any of the node's files.
   var wasDamagedByProcedure = false
   /// The deliberate divergence that hasn't been repaired yet, if any.
