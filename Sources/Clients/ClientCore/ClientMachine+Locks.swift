@@ -6,6 +6,7 @@ import RoostWire
 /// Cleanup is needed in two cases. An acquire may have failed or been canceled on the client while
 /// the cluster can still execute it. Or a release may have received no reply.
 struct AbandonedAcquire: Equatable, Sendable {
+  /// The acquire's sequence number, or 0 if only a release remains to be done.
   let sequence: SequenceNumber
   /// The lock's name, or empty if the request covers several locks.
   let name: [UInt8]
@@ -72,10 +73,10 @@ extension ClientMachine {
   /// Retries an unacknowledged release in the background.
   ///
   /// Otherwise, the session would hold the lock for the lifetime of the client.
-  mutating func cleanUp(_ release: Release, _ request: Outcome, now: Instant) {
-    guard isOpen(request.session) else { return }
+  mutating func cleanUp(_ release: Release, sentIn session: SessionID?, now: Instant) {
+    guard session == nil || session == openSession else { return }
     removeHeldLock(release.token, release.name)
-    let grant = AbandonedAcquire(sequence: request.sequence, name: release.name)
+    let grant = AbandonedAcquire(sequence: .zero, name: release.name)
     cleanUp(grant, with: .release(release), now: now)
   }
 

@@ -113,6 +113,10 @@ extension ClientMachine {
   ///
   /// If the call was an acquire or release that got no reply, this also starts lock cleanup.
   mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
+    if case .failed = result, let release = call.release, call.purpose == .application {
+      // A release that never reached a node has no request ID, but must be retried all the same.
+      cleanUp(release, sentIn: call.request?.session, now: now)
+    }
     guard let request = call.request else { return }
     parkedCalls[request.sequence] = nil
     if case .replied = result {
@@ -121,9 +125,6 @@ extension ClientMachine {
     }
     updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
     if let acquire = call.acquire { cleanUp(acquire, request, now: now) }
-    if let release = call.release, call.purpose == .application {
-      cleanUp(release, request, now: now)
-    }
   }
 
   // MARK: Lifecycle
