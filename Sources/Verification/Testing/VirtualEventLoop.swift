@@ -10,6 +10,8 @@ final class VirtualEventLoop: SerialExecutor {
     var suspendedUntil: UInt64 = 0
     /// The work that became runnable while the loop was suspended.
     var deferredWork: [TestScheduler.Work] = []
+    /// The jobs that the running job has enqueued, or `nil` if no job is running.
+    var followUpJobs: [UnownedJob]?
   }
 
   private let scheduler: TestScheduler
@@ -89,13 +91,23 @@ final class VirtualEventLoop: SerialExecutor {
 
   func enqueue(_ job: consuming ExecutorJob) {
     let job = UnownedJob(job)
-    scheduler.submit {
-      self.perform {
-        // SAFETY: The closure retains the executor, and runs the job exactly once.
-        unsafe job.runSynchronously(on: self.asUnownedSerialExecutor())
-        self.wakeUp()
-      }
+    let isFollowUp = scheduler.isCurrent && state.withLock { $0.followUpJobs?.append(job) != nil }
+    if !isFollowUp { scheduler.submit { self.perform { self.run(job) } } }
+  }
+
+  /// Runs a job and the jobs that it enqueues, before any other job or turn.
+  ///
+  /// A task with an executor preference reenqueues itself at each call of an asynchronous function,
+  /// even one that doesn't suspend. The client must not see other events at those points.
+  private func run(_ job: UnownedJob) {
+    var jobs = [job]
+    while !jobs.isEmpty {
+      state.withLock { $0.followUpJobs = [] }
+      // SAFETY: The caller retains the executor, and each job runs exactly once.
+      for job in jobs { unsafe job.runSynchronously(on: asUnownedSerialExecutor()) }
+      jobs = state.withLock { $0.followUpJobs.take() ?? [] }
     }
+    wakeUp()
   }
 
   func asUnownedSerialExecutor() -> UnownedSerialExecutor {

@@ -76,6 +76,33 @@ import Testing
     }
   }
 
+  @Test func retriesReleaseThatTimedOutWhileDisconnected() async throws {
+    try await TestCluster.with(members: 1) { test in
+      var configuration = ClientConfiguration()
+      configuration.timeout = .milliseconds(200)
+      let client = try test.client(configuration)
+      try await client.withLock("a") { _ in
+        await test.inject(.disconnect, into: client, for: .seconds(1))
+        await test.advance(by: .milliseconds(10))
+      }
+      await test.advance(by: .seconds(2))
+      #expect(try await Self.isLockFree(in: test))
+    }
+  }
+
+  @Test func cancelledCallsReturn() async throws {
+    try await TestCluster.with(members: 1) { test in
+      await withTaskGroup(of: Void.self) { group in
+        group.cancelAll()
+        for _ in 0..<5 {
+          group.addTask {
+            _ = await #expect(throws: CancellationError.self) { try await test.cluster.put("a", 1) }
+          }
+        }
+      }
+    }
+  }
+
   @Test func shutsDownWithFrozenClient() async throws {
     let call = try await TestCluster.with(members: 1) { test in
       await test.inject(.freeze, into: test.cluster, for: .seconds(Int64.max))

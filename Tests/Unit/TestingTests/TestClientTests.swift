@@ -36,7 +36,7 @@ import Testing
   }
 
   @Test func lockOfKilledClientExpires() async throws {
-    try await TestCluster.with { test in
+    try await TestCluster.with(members: 1) { test in
       let primary = try test.client()
       _ = try await primary.acquire("scheduler")
       await test.inject(.kill, into: primary)

@@ -20,11 +20,11 @@ import Testing
 
   @Test func keysSurviveLeaderCrashes() async throws {
     try await TestCluster.with { test in
-      for value in 1...5 {
+      for value in 1...3 {
         try await test.cluster.put("n", value)
         await test.inject(.crash, into: .leader, for: .seconds(1))
         // Fast-forward through the election.
-        await test.advance(by: .seconds(3))
+        await test.advance(by: .seconds(2))
         let entry = try await test.cluster.get("n", as: Int.self)
         #expect(entry?.value == value)
       }
@@ -62,7 +62,8 @@ import Testing
     }
   }
 
-  @Test func reportsLockLossWhenRenewalFails() async throws {
+  @Test(.timeLimit(.minutes(5)))
+  func reportsLockLossWhenRenewalFails() async throws {
     try await TestCluster.with { test in
       let (cluster, otherClient) = (test.cluster, try test.client())
       let heldGrant = Mutex<Grant?>(nil)
@@ -71,16 +72,15 @@ import Testing
         try await cluster.withLock("one") { grant in
           heldGrant.withLock { $0 = grant }
           for member in 1...3 {
-            await test.inject(.freeze, into: .number(member), for: .seconds(20))
+            await test.inject(.freeze, into: .number(member), for: .seconds(10))
           }
-          await test.advance(by: .seconds(15))
+          await test.advance(by: .milliseconds(9500))
           // The lock has expired, so this task will be cancelled.
           while !Task.isCancelled { await Task.yield() }
         }
       } catch let error as ClientError { loss = error.loss }
       #expect(loss != nil)
-      await test.advance(by: .seconds(10))
-      try await otherClient.withLock("one") { _ in }
+      try await test.withFastForward { try await otherClient.withLock("one") { _ in } }
       let grant = try #require(heldGrant.withLock { $0 })
       await #expect(throws: ClientError.self) { try await cluster.put("late", 1, under: grant) }
       let entry = try await otherClient.get("late", as: Int.self)

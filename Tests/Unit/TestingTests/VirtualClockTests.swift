@@ -31,6 +31,16 @@ import Testing
     }
   }
 
+  @Test func pollingTaskDoesNotStopClock() async throws {
+    try await TestCluster.with(members: 1) { test in
+      let poller = Task { while !Task.isCancelled { await Task.yield() } }
+      let start = test.clock.now
+      await test.advance(by: .seconds(1))
+      poller.cancel()
+      #expect(start.duration(to: test.clock.now) >= .seconds(1))
+    }
+  }
+
   @Test func stalledThreadDoesNotExpireSession() async throws {
     try await TestCluster.with(members: 1) { test in
       var configuration = ClientConfiguration()
