@@ -49,6 +49,7 @@ package struct Replica: Sendable {
   var raftEffects = Effects()
 
   var proposals = ProposalPipeline()
+  var writeMonitor = WriteStallMonitor()
   var reads = ReadTable()
   var forwards: ForwardTable
   var snapshotScheduler: SnapshotScheduler
@@ -220,7 +221,7 @@ package struct Replica: Sendable {
     proposeBatch(now: now, into: &effects)
     requestReadIndex(now: now)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
-    drainRaftEffects(into: &effects)
+    drainRaftEffects(now: now, into: &effects)
     if consensus.isLeader {
       leaderTracker.recordContact(now: now)
       recordOwnCommit(now: now)
@@ -259,7 +260,7 @@ package struct Replica: Sendable {
   }
 
   /// Converts the accumulated Raft effects into replica effects and local updates.
-  private mutating func drainRaftEffects(into effects: inout ReplicaEffects) {
+  private mutating func drainRaftEffects(now: Instant, into effects: inout ReplicaEffects) {
     guard !raftEffects.isEmpty else { return }
     for read in raftEffects.entryReads { effects.enqueue(.readEntries(read)) }
     for read in raftEffects.snapshotReads { effects.enqueue(.read(read)) }
@@ -276,6 +277,7 @@ package struct Replica: Sendable {
     if !raftEffects.write.isEmpty {
       var write = raftEffects.write
       write.commitIndex = consensus.commitIndex
+      writeMonitor.didStartWrite(write.ticket, now: now)
       effects.enqueue(.write(write))
     }
     reads.didConfirm(raftEffects.readsReady)
@@ -576,9 +578,7 @@ package struct Replica: Sendable {
     if isHalted { return .halted }
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
-    if let start = proposals.oldestUnsyncedWriteTime, now > start.advanced(by: maxLag) {
-      return .lagging
-    }
+    if writeMonitor.isStalled(for: maxLag, now: now) { return .lagging }
     return isDiverged ? .diverged : nil
   }
 

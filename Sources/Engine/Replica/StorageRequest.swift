@@ -89,6 +89,7 @@ extension Replica {
     switch completion {
     case .persisted(let ticket):
       proposals.didPersist(through: ticket)
+      writeMonitor.didPersist(through: ticket, now: now)
       consensus.didPersist(through: ticket, now: now, into: &raftEffects)
     case .saved(let snapshot, let isSelfContained):
       didSaveSnapshot(snapshot, isSelfContained: isSelfContained)

@@ -19,6 +19,22 @@ import Testing
     #expect(status.faultyVoters.first?.fault == .lagging)
   }
 
+  /// A new leader doesn't know its followers' progress yet, so each member must report itself.
+  @Test(arguments: [false, true]) func followerReportsItsOwnStalledDisk(wasLeader: Bool) throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let member = wasLeader ? leader : (leader + 1) % 3
+    cluster.stalled = [member]
+    _ = cluster.request(ReplicaCluster.put("key", "value", requestID: 1), at: leader, 1)
+    if wasLeader { cluster.isolated = [leader] }
+    cluster.run(for: .seconds(5))
+    #expect(cluster.replicas[member].status(now: cluster.now).fault == .lagging)
+    cluster.stalled = []
+    cluster.isolated = []
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replicas[member].status(now: cluster.now).fault == nil)
+  }
+
   @Test(arguments: [MemberFault.notReplicating, .diskFull, .lagging])
   func leaderReportsFollowerThatCannotReplicate(fault: MemberFault) throws {
     var cluster = ReplicaCluster()

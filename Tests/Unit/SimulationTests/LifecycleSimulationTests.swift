@@ -71,6 +71,13 @@ import Testing
     #expect(report.passed, "\(report)")
   }
 
+  /// Regression test: a leader with a stalled disk stopped reporting it when it stepped down.
+  @Test(.enabled(if: isFullTestRun)) func healthReportIncludesStalledDiskAfterElection() {
+    let plan = SimulationPlan(seed: 810_414, duration: 8_000_000_000)
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
   @Test func recoversQuorumAfterMemberReplacement() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.replaceMember]
