@@ -111,9 +111,10 @@ public final class Cluster: Sendable {
 
   /// Closes the client.
   ///
-  /// This closes the session, which releases its locks and deletes its keys. It then fails all
-  /// pending calls and closes all connections.
+  /// This cancels the closures that are running under locks and closes the session, which releases
+  /// its locks and deletes its keys. It then fails all pending calls and closes all connections.
   public func close() async {
+    await engine.willClose()
     if await engine.session != nil {
       let timeout = min(configuration.timeout, .seconds(1))
       _ = await Task { await engine.call(.command(.closeSession), within: timeout) }.value
@@ -188,14 +189,8 @@ public final class Cluster: Sendable {
 
   // MARK: Lock owners
 
-  /// Returns the current task's lock owner ID, or a new ID if the task has none.
-  ///
-  /// Nested acquisitions share an owner so that the cluster can detect deadlocks.
-  func owner() -> UInt64 {
-    Self.lockOwner ?? lastOwnerID.wrappingAdd(1, ordering: .relaxed).newValue
-  }
-
-  @TaskLocal static var lockOwner: UInt64?
+  /// Returns an owner ID that no other lock request from this client has.
+  func makeLockOwner() -> UInt64 { lastOwnerID.wrappingAdd(1, ordering: .relaxed).newValue }
 }
 
 extension CallKind {

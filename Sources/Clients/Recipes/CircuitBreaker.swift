@@ -57,7 +57,7 @@ public struct CircuitBreaker: Sendable {
   ///   request fails during a trial call.
   public func run<Value: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
-    _ call: @escaping () async throws -> Value
+    _ call: () async throws -> Value
   ) async throws -> Value {
     guard isOpen else { return try await runCountingFailures(call) }
     guard state["rest"] == nil else { throw Open() }

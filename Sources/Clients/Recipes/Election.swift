@@ -38,7 +38,7 @@ public struct Election<Candidate: Storable>: Sendable {
   public func lead<Value: Sendable>(
     as candidate: Candidate,
     isolation: isolated (any Actor)? = #isolation,
-    _ work: @escaping (Grant) async throws -> Value
+    _ work: (Grant) async throws -> Value
   ) async throws -> Value {
     while true {
       let result: Result<Value, any Error>

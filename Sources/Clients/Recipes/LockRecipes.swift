@@ -8,15 +8,19 @@ public import RoostClient
 public struct ReadWriteLock: Sendable {
   fileprivate let space: any Keyspace
   fileprivate let name: Key
+  private let isReentrant: Bool
 
   /// Creates a handle to the named lock.
   ///
   /// - Parameters:
   ///   - name: The name of the lock.
+  ///   - reentrant: Whether a task that holds the lock can read again, and whether a writer can
+  ///     write again. A reader can never upgrade, and child tasks don't inherit reentrancy.
   ///   - space: The keyspace in which to store the shared state.
-  public init(_ name: Key, in space: some Keyspace) {
+  public init(_ name: Key, reentrant: Bool = false, in space: some Keyspace) {
     self.space = space
     self.name = name
+    isReentrant = reentrant
   }
 
   /// Runs `body` while holding the lock in shared mode.
@@ -32,9 +36,10 @@ public struct ReadWriteLock: Sendable {
   public func read<Result: Sendable>(
     timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
+    _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    try await space.withLock(.shared(name), timeout: timeout, isolation: isolation, body)
+    let lock = Lock.shared(name, reentrant: isReentrant)
+    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
   }
 
   /// Runs `body` while holding the lock in exclusive mode.
@@ -50,9 +55,10 @@ public struct ReadWriteLock: Sendable {
   public func write<Result: Sendable>(
     timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
+    _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    try await space.withLock(.exclusive(name), timeout: timeout, isolation: isolation, body)
+    let lock = Lock.exclusive(name, reentrant: isReentrant)
+    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
   }
 }
 
@@ -93,7 +99,7 @@ public struct DistributedSemaphore: Sendable {
     _ count: Int = 1,
     timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
+    _ body: (Grant) async throws -> Result
   ) async throws -> Result {
     let lock = Lock.permits(count, of: permits, name)
     return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
@@ -112,7 +118,7 @@ public struct DistributedSemaphore: Sendable {
   public func withPermitsIfFree<Result: Sendable>(
     _ count: Int = 1,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
+    _ body: (Grant) async throws -> Result
   ) async throws -> Result? {
     let lock = Lock.permits(count, of: permits, name)
     return try await space.withLockIfFree(lock, isolation: isolation, body)
@@ -131,8 +137,12 @@ public struct FairMutex: Sendable {
   ///
   /// - Parameters:
   ///   - name: The name of the mutex.
+  ///   - reentrant: Whether a task that holds the mutex can enter it again. Child tasks don't
+  ///     inherit reentrancy.
   ///   - space: The keyspace in which to store the shared state.
-  public init(_ name: Key, in space: some Keyspace) { lock = ReadWriteLock(name, in: space) }
+  public init(_ name: Key, reentrant: Bool = false, in space: some Keyspace) {
+    lock = ReadWriteLock(name, reentrant: reentrant, in: space)
+  }
 
   /// Runs `body` while holding the mutex.
   ///
@@ -147,7 +157,7 @@ public struct FairMutex: Sendable {
   public func withLock<Result: Sendable>(
     timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
+    _ body: (Grant) async throws -> Result
   ) async throws -> Result {
     try await lock.write(timeout: timeout, isolation: isolation, body)
   }

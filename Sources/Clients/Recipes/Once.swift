@@ -30,7 +30,7 @@ public struct Once<Value: Storable>: Sendable {
   public func value(
     expiration: Expiration = .unbounded,
     isolation: isolated (any Actor)? = #isolation,
-    _ compute: @escaping (Grant) async throws -> Value
+    _ compute: (Grant) async throws -> Value
   ) async throws -> Value {
     if let entry = try await space.get(key, as: Value.self) { return entry.value }
     return try await space.withLock(.exclusive(key), isolation: isolation) { grant in
@@ -67,7 +67,7 @@ public struct SingleFlight<Value: Storable>: Sendable {
   /// - Throws: Any error thrown by `compute`, or `ClientError` if a request fails.
   public func value(
     isolation: isolated (any Actor)? = #isolation,
-    _ compute: @escaping () async throws -> Value
+    _ compute: () async throws -> Value
   ) async throws -> Value {
     let initialRevision = try await space.get("value", as: Value.self)?.modified ?? 0
     while true {

@@ -84,6 +84,7 @@ extension InputGenerator {
         Acquire(
           list { Acquire.Target(lockName(), lockMode()) },
           owner: UInt64(below(2)),
+          parent: oneIn(3) ? id(.fencingToken) : 0,
           wait: pick([0, ttl(), .max]),
           delay: oneIn(4) ? number() : 0,
           isReentrant: rarely(16)

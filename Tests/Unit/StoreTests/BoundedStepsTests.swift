@@ -216,7 +216,7 @@ extension ReplicatedState {
       if request.isWaiting {
         waiting += 1
         var isFound = false
-        locks.forEachWaitingRequest(of: request.session, request.owner) { waiterSlot in
+        locks.forEachNestedRequest(of: request) { waiterSlot in
           isFound = isFound || waiterSlot == slot
           return true
         }

@@ -197,13 +197,14 @@ final class ScenarioInterpreter {
 
   private func acquire(_ arguments: [String]) throws -> Acquire {
     var targets: [Acquire.Target] = []
-    var (owner, wait, delay) = (UInt64(0), UInt64.max, UInt64(0))
+    var (owner, parent, wait, delay) = (UInt64(0), UInt64(0), UInt64.max, UInt64(0))
     for argument in arguments where argument != "again" {
       let pair = argument.split(separator: "=").map(String.init)
       switch pair[0] {
       case "wait": wait = Self.nanoseconds(pair[1]) / 1_000_000
       case "delay": delay = Self.nanoseconds(pair[1]) / 1_000_000
       case "owner": owner = UInt64(pair[1]) ?? 0
+      case "parent": parent = UInt64(pair[1]) ?? 0
       default:
         let components = argument.split(separator: ":").map(String.init)
         var mode = Acquire.Mode.exclusive
@@ -219,6 +220,7 @@ final class ScenarioInterpreter {
     return Acquire(
       targets,
       owner: owner,
+      parent: parent,
       wait: wait,
       delay: delay,
       isReentrant: arguments.contains("again")

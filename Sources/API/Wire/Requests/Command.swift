@@ -97,8 +97,9 @@ package struct Outcome: Hashable, Sendable {
 /// A command that atomically acquires a set of locks, optionally waiting for them (kind 48).
 ///
 ///     size  field
-///     1     flags     bit 0: reentrant (requires a single lock)
+///     1     flags     bit 0: reentrant (requires a single lock); bit 1: has a parent
 ///     8     owner     distinguishes threads that share a session
+///     8     parent    only if bit 1 is set: the nonzero token of the enclosing grant
 ///     8     wait      timeout in milliseconds; 0 to fail immediately; all ones to wait forever
 ///     8     delay     lock delay in milliseconds, applied if the session ends without releasing
 ///     2     count     number of targets that follow, at least 1
@@ -131,6 +132,8 @@ package struct Acquire: Hashable, Sendable {
 
   package let targets: [Target]
   package let owner: UInt64
+  /// The token of a grant that the session won't release until this request has finished, or 0.
+  package let parent: UInt64
   package let wait: UInt64
   package let delay: UInt64
   package let isReentrant: Bool
@@ -138,12 +141,14 @@ package struct Acquire: Hashable, Sendable {
   package init(
     _ targets: [Target],
     owner: UInt64 = 0,
+    parent: UInt64 = 0,
     wait: UInt64 = .max,
     delay: UInt64 = 0,
     isReentrant: Bool = false
   ) {
     self.targets = targets
     self.owner = owner
+    self.parent = parent
     self.wait = wait
     self.delay = delay
     self.isReentrant = isReentrant

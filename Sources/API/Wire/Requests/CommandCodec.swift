@@ -128,8 +128,12 @@ extension Outcome: WireCodable {
 
 extension Acquire: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    isReentrant = try input.readFlag("acquire flags")
+    let flags = try input.read(UInt8.self)
+    guard flags < 4 else { throw .invalid("acquire flags") }
+    isReentrant = flags & 1 != 0
     owner = try input.read()
+    parent = flags & 2 == 0 ? 0 : try input.read()
+    guard parent != 0 || flags & 2 == 0 else { throw .invalid("parent token") }
     wait = try input.read()
     delay = try input.read()
     let count = try input.read(UInt16.self)
@@ -142,8 +146,9 @@ extension Acquire: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(isReentrant ? 1 : 0)
+    output.append((isReentrant ? 1 : 0) | (parent == 0 ? 0 : 2))
     output.append(littleEndian: owner)
+    if parent != 0 { output.append(littleEndian: parent) }
     output.append(littleEndian: wait)
     output.append(littleEndian: delay)
     output.append(shortCount: targets.count)

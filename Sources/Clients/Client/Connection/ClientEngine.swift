@@ -46,6 +46,8 @@ actor ClientEngine: LoopDriver {
   /// The session most recently reported to `onEvent`.
   private var lastReportedSession: UInt64?
   private var isClosed = false
+  /// Whether the client has started or finished closing.
+  private(set) var isClosing = false
 
   nonisolated var unownedExecutor: UnownedSerialExecutor {
     // SAFETY: This actor retains the executor, so it stays valid for the actor's lifetime.
@@ -118,9 +120,16 @@ actor ClientEngine: LoopDriver {
 
   private func cancel(_ id: CallID) { machine.cancel(id, now: self.now, into: &effects) }
 
+  /// Resumes the tasks waiting in `waitForLoss(of:)` before closing the session frees their locks.
+  func willClose() {
+    isClosing = true
+    dispatcher.cancelLossWaiters()
+  }
+
   /// Fails all pending calls and closes all connections.
   func close() {
     guard !isClosed else { return }
+    isClosing = true
     isClosed = true
     machine.close(now: self.now, into: &effects)
     performEffects()
@@ -156,13 +165,23 @@ actor ClientEngine: LoopDriver {
     machine.holds(token) ? machine.validityDeadline?.nanoseconds : nil
   }
 
+  /// Returns the reason that a grant can no longer be relied on, or `nil` if it is held.
+  func currentLoss(of token: UInt64) -> ClientNotice.Loss? {
+    if machine.holds(token), !isClosing { return nil }
+    return dispatcher.knownLoss(of: token) ?? .sessionEnded
+  }
+
   /// Waits until a grant is lost and returns the reason.
   ///
   /// Returns `nil` if the grant is released, the task is canceled, or the client is
   /// closed.
   func waitForLoss(of token: UInt64) async -> ClientNotice.Loss? {
-    guard !isClosed, !Task.isCancelled else { return nil }
-    guard machine.holds(token) else { return dispatcher.knownLoss(of: token) }
+    guard !isClosing, !Task.isCancelled else { return nil }
+    guard machine.holds(token) else {
+      // The loss may have been detected earlier in this turn and not dispatched yet.
+      for case .lockLost(token, let loss) in effects.notices { return loss }
+      return dispatcher.knownLoss(of: token)
+    }
     let waiterID = dispatcher.nextWaiterID()
     return await withTaskCancellationHandler {
       await withCheckedContinuation { dispatcher.waitForLoss(of: token, at: waiterID, $0) }

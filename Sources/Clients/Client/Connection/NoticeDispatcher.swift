@@ -102,6 +102,10 @@ struct NoticeDispatcher {
     for (waiterID, waiter) in lossWaiters where waiter.token == token { cancelWaiter(id: waiterID) }
   }
 
+  mutating func cancelLossWaiters() {
+    for waiterID in lossWaiters.keys { cancelWaiter(id: waiterID) }
+  }
+
   mutating func trackLease(_ lease: UInt64) { leases[lease] = false }
 
   /// Stops tracking a lease and resumes the tasks waiting for it to expire.

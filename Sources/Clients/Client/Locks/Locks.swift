@@ -7,6 +7,11 @@ import RoostWire
 ///     try await cluster.withLock("nightly-report") { grant in ... }
 ///     // Acquires both locks atomically.
 ///     try await cluster.withLock("ledger", .shared("settings")) { grant in ... }
+///
+/// Locks aren't reentrant unless you ask for it. A *reentrant* request succeeds immediately if an
+/// enclosing `withLock` call on the same task and client holds the lock, either in the same mode or
+/// exclusively. Its closure receives the enclosing grant, which stays held until the enclosing call
+/// returns. Child tasks don't inherit reentrancy, because they would run in parallel.
 public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   enum Mode: Sendable, Hashable {
     case exclusive
@@ -17,18 +22,28 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   /// The lock's name.
   public let name: Key
   let mode: Mode
+  let isReentrant: Bool
 
   /// Creates an exclusive lock.
   ///
-  /// - Parameter name: The lock's name.
+  /// - Parameters:
+  ///   - name: The lock's name.
+  ///   - reentrant: Whether a task that already holds the lock can enter it again.
   /// - Returns: A lock that only one owner can hold at a time.
-  public static func exclusive(_ name: Key) -> Lock { Lock(name: name, mode: .exclusive) }
+  public static func exclusive(_ name: Key, reentrant: Bool = false) -> Lock {
+    Lock(name: name, mode: .exclusive, isReentrant: reentrant)
+  }
 
   /// Creates a shared lock.
   ///
-  /// - Parameter name: The lock's name.
+  /// - Parameters:
+  ///   - name: The lock's name.
+  ///   - reentrant: Whether a task that already holds the lock can enter it again, even if a writer
+  ///     is waiting.
   /// - Returns: A lock that can be held concurrently with other shared holders.
-  public static func shared(_ name: Key) -> Lock { Lock(name: name, mode: .shared) }
+  public static func shared(_ name: Key, reentrant: Bool = false) -> Lock {
+    Lock(name: name, mode: .shared, isReentrant: reentrant)
+  }
 
   /// Creates a lock that acts as a counting semaphore.
   ///
@@ -38,7 +53,7 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   ///   - name: The lock's name.
   /// - Returns: A lock that requests `count` permits.
   public static func permits(_ count: Int = 1, of total: Int, _ name: Key) -> Lock {
-    Lock(name: name, mode: .permits(count, of: total))
+    Lock(name: name, mode: .permits(count, of: total), isReentrant: false)
   }
 
   /// Creates an exclusive lock from a string literal.
@@ -49,9 +64,10 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
     self = .exclusive(Key(stringInterpolation: stringInterpolation))
   }
 
-  private init(name: Key, mode: Mode) {
+  private init(name: Key, mode: Mode, isReentrant: Bool) {
     self.name = name
     self.mode = mode
+    self.isReentrant = isReentrant
   }
 
   fileprivate func target(below prefix: Key) throws(ClientError) -> Acquire.Target {
@@ -120,8 +136,9 @@ public enum LockLoss: Sendable, Hashable {
 extension Keyspace {
   /// Atomically acquires one or more locks, waiting indefinitely.
   ///
-  /// Prefer ``withLock(_:timeout:lockDelay:isolation:_:)``, which also releases the locks and
-  /// cancels your work if they are lost.
+  /// Prefer `withLock`, which also releases the locks and cancels your work if they are lost. A
+  /// grant from this method doesn't belong to a task, because any task can release it. It therefore
+  /// can't be reentered, and Roost doesn't detect deadlocks that involve waiting for it.
   ///
   /// - Parameters:
   ///   - locks: The locks to acquire.
@@ -152,12 +169,31 @@ extension Keyspace {
     try await acquire(locks, timeout: timeout, lockDelay: lockDelay)
   }
 
-  /// Atomically acquires locks, returning `nil` if they don't become available in time.
-  package func acquire(
+  /// Atomically acquires an array of locks.
+  ///
+  /// - Parameters:
+  ///   - locks: The locks to acquire, which must not be reentrant.
+  ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
+  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
+  /// - Returns: The grant, or `nil` if the locks didn't become available in time.
+  /// - Throws: ``ClientError`` if the request fails.
+  public func acquire(
     _ locks: [Lock],
     timeout: Duration?,
     lockDelay: Duration = .zero
   ) async throws -> Grant? {
+    if let lock = locks.first(where: \.isReentrant) {
+      throw ClientError(.invalid, "cannot acquire reentrant lock '\(lock.name)'; use withLock")
+    }
+    return try await acquire(
+      targets: try targets(of: locks),
+      timeout: timeout,
+      lockDelay: lockDelay
+    )
+  }
+
+  /// Validates a request's locks and returns their full names and modes.
+  func targets(of locks: [Lock]) throws -> [Acquire.Target] {
     guard cluster.configuration.sessionLifetime != nil else {
       throw ClientError(.invalid, "locks require a session; set sessionLifetime")
     }
@@ -165,11 +201,18 @@ extension Keyspace {
       let message = "expected 1 to \(CommandLimits.maxLocksPerAcquire) locks, got \(locks.count)"
       throw ClientError(.invalid, message)
     }
-    var targets: [Acquire.Target] = []
-    for lock in locks { targets.append(try lock.target(below: prefix)) }
+    return try locks.map { try $0.target(below: prefix) }
+  }
+
+  func acquire(
+    targets: [Acquire.Target],
+    timeout: Duration?,
+    lockDelay: Duration
+  ) async throws -> Grant? {
     let acquire = Acquire(
       targets,
-      owner: cluster.owner(),
+      owner: cluster.makeLockOwner(),
+      parent: LockScope.parentToken(for: cluster),
       wait: timeout.map(\.wholeMilliseconds) ?? .max,
       delay: lockDelay.wholeMilliseconds
     )
@@ -245,114 +288,11 @@ extension Cluster {
   ///
   /// When the session ends, the cluster deletes the keys itself.
   private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
-    while await session() == grant.session {
+    while await session() == grant.session, await !engine.isClosing {
       do { return try await remove(removal) } catch {
         try? await clock.sleep(for: .milliseconds(200))
       }
     }
-  }
-}
-
-// MARK: Scoped locking
-
-extension Keyspace {
-  /// Acquires one or more locks, runs a closure, and releases the locks.
-  ///
-  /// The session is renewed in the background. If renewal fails, `body` is canceled while one tenth
-  /// of the session TTL still remains, so no other client can have acquired the locks yet. If
-  /// `body` ignores cancellation, writes fenced by its grant are rejected once the locks are lost.
-  ///
-  /// Locks acquired inside `body` have the same owner as the outer locks, so the cluster can detect
-  /// deadlocks.
-  ///
-  /// - Parameters:
-  ///   - locks: The locks to acquire atomically.
-  ///   - timeout: The maximum time to wait for the locks, or `nil` to wait indefinitely.
-  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
-  ///   - body: The closure to run while holding the locks.
-  /// - Returns: The value returned by `body`.
-  /// - Throws: Any error thrown by `body`, or ``ClientError``. The code is `lockBusy` if the wait
-  ///   timed out. If the locks are lost, `lockLost` is thrown after `body` finishes.
-  @discardableResult
-  public func withLock<Result: Sendable>(
-    _ locks: Lock...,
-    timeout: Duration? = nil,
-    lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
-  ) async throws -> Result {
-    let owner = cluster.owner()
-    let grant = try await Cluster.$lockOwner.withValue(owner) {
-      try await acquire(locks, timeout: timeout, lockDelay: lockDelay)
-    }
-    guard let grant else {
-      throw ClientError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
-    }
-    return try await run(body, under: grant, of: owner, isolation: isolation)
-  }
-
-  /// Runs a closure while holding the given locks, if they are immediately available.
-  ///
-  /// In all other respects, this method behaves like
-  /// ``withLock(_:timeout:lockDelay:isolation:_:)``.
-  ///
-  /// - Parameters:
-  ///   - locks: The locks to acquire atomically.
-  ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
-  ///   - body: The closure to run while holding the locks.
-  /// - Returns: The value returned by `body`, or `nil` if the locks are unavailable.
-  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the request fails or the locks are
-  ///   lost.
-  @discardableResult
-  public func withLockIfFree<Result: Sendable>(
-    _ locks: Lock...,
-    lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (Grant) async throws -> Result
-  ) async throws -> Result? {
-    let owner = cluster.owner()
-    let grant = try await Cluster.$lockOwner.withValue(owner) {
-      try await acquire(locks, timeout: .zero, lockDelay: lockDelay)
-    }
-    guard let grant else { return nil }
-    return try await run(body, under: grant, of: owner, isolation: isolation)
-  }
-
-  private func run<Result: Sendable>(
-    _ body: @escaping (Grant) async throws -> Result,
-    under grant: Grant,
-    of owner: UInt64,
-    isolation: isolated (any Actor)?
-  ) async throws -> Result {
-    // Use a separate task so that losing the lock cancels `body` without canceling the caller.
-    let bodyTask = Cluster.$lockOwner.withValue(owner) {
-      Task {
-        // Capturing `isolation` makes the task run on the caller's actor.
-        _ = isolation
-        return try await body(grant)
-      }
-    }
-    let watchdog = Task { () -> LockLoss? in
-      guard let loss = await self.loss(of: grant) else { return nil }
-      bodyTask.cancel()
-      return loss
-    }
-    let result = await withTaskCancellationHandler {
-      await bodyTask.result
-    } onCancel: {
-      bodyTask.cancel()
-    }
-    watchdog.cancel()
-    let loss = await watchdog.value
-    // Ignore release errors. The work is complete, and the client retries in the background.
-    let wasHeld = (try? await release(grant)) ?? true
-    if let loss { throw ClientError.lockLost(loss) }
-    let value = try result.get()
-    // If the lock was lost without a notification, `body` may have run without mutual exclusion.
-    guard wasHeld else { throw ClientError.lockLost(.sessionEnded) }
-    return value
   }
 }
 

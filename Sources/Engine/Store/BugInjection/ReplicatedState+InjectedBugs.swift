@@ -185,6 +185,7 @@ extension ReplicatedState {
         Acquire(
           acquire.targets,
           owner: acquire.owner,
+          parent: acquire.parent,
           wait: acquire.wait,
           isReentrant: acquire.isReentrant
         )

@@ -2,11 +2,19 @@ import RoostWire
 
 /// Deadlock detection.
 ///
-/// A waiting request depends on the holders of its locks. A holder is assumed to release nothing
-/// while the same session and owner is waiting for another lock. If these dependencies lead from a
-/// new request back to a lock that the requester holds, no request in the cycle can ever be
-/// granted. A request also depends on the multi-lock requests ahead of it in each queue.
+/// A grant isn't released until the requests nested in it have finished. These are the requests
+/// that name it as their parent, and the waiting requests with the same session and owner. A
+/// waiting request can't finish until the requests ahead of it have, and enough holders have left
+/// for each of its locks to admit it.
+///
+/// A cycle of such dependencies isn't always a deadlock, because a semaphore needs only some of its
+/// holders to leave. The search therefore lets every request finish that can, and reports a
+/// deadlock only if the new request is on a cycle among those that remain.
 extension LockTable {
+  /// The number of requests that a search may visit.
+  ///
+  /// Requests beyond the limit are assumed to finish, so the search can miss a deadlock but never
+  /// reports a false one. The requests in a missed deadlock wait until they time out.
   static let maxDeadlockVisits = 1500
 
   /// An edge in a wait-for cycle, consisting of a lock and the session that holds it.
@@ -15,123 +23,164 @@ extension LockTable {
     let holder: UInt64
   }
 
-  private struct Step {
-    let lock: UInt32
-    let requestSlot: UInt32
-    let parent: Int
+  /// The origin of a request that hasn't been added to the table yet.
+  struct Requester {
+    let session: UInt64
+    let owner: UInt64
+    /// The token of the enclosing grant, or 0 if there is none.
+    let parent: UInt64
   }
 
-  /// The state of a breadth-first search of the wait-for graph.
-  private struct Search {
-    /// The number of requests that the search may still visit before it gives up.
-    ///
-    /// If the search misses a deadlock, the requests involved wait until they time out.
-    var remainingVisits = LockTable.maxDeadlockVisits
-    var steps: [Step] = []
-    var visited: Set<UInt32> = []
-
-    mutating func add(_ requestSlot: UInt32, at lock: UInt32, parent: Int) {
-      guard visited.insert(requestSlot).inserted else { return }
-      steps.append(Step(lock: lock, requestSlot: requestSlot, parent: parent))
+  /// Returns the name of the first target that the requester's own grants make unavailable.
+  func findHeldTarget(_ targets: [Acquire.Target], of requester: Requester) -> [UInt8]? {
+    var remainingVisits = Self.maxDeadlockVisits
+    var ancestors: Set<UInt32> = []
+    var token = requester.parent
+    while token != 0, remainingVisits > 0, let slot = findRequest(withToken: token) {
+      remainingVisits -= 1
+      ancestors.insert(slot)
+      token = lockRequests[slot]?.parent ?? 0
     }
-  }
-
-  /// Searches for a deadlock that waiting for `targets` would create.
-  ///
-  /// - Parameters:
-  ///   - targets: The requested locks.
-  ///   - requester: The session and owner making the request.
-  /// - Returns: The path from a requested lock back to the requester, or `nil` if no cycle was
-  ///   found.
-  func findDeadlock(
-    targets: [Acquire.Target],
-    requester: (session: UInt64, owner: UInt64)
-  ) -> [WaitEdge]? {
-    var search = Search()
     for target in targets {
-      guard let lock = lock(named: target.name), let last = locks[lock]?.waiters.last else {
-        continue
+      guard let slot = lock(named: target.name), let record = locks[slot] else { continue }
+      var used = record.weight(of: target.mode)
+      forEachHolder(of: record) { entry, holder in
+        let isOwner = holder.session == requester.session && holder.owner == requester.owner
+        if isOwner || ancestors.contains(entry.requestSlot) {
+          used += record.weight(of: entry.mode)
+        }
+        remainingVisits -= 1
+        return remainingVisits > 0
       }
-      addBlockers(of: lock, endingWith: last, parent: -1, to: &search)
-    }
-    var next = 0
-    while next < search.steps.count, search.remainingVisits > 0 {
-      let current = next
-      next += 1
-      let slot = search.steps[current].requestSlot
-      guard let request = lockRequests[slot] else { continue }
-      guard !request.isWaiting else {
-        addBlockers(ofWaiter: slot, parent: current, to: &search)
-        continue
-      }
-      if request.session == requester.session, request.owner == requester.owner {
-        return path(to: current, in: search.steps)
-      }
-      forEachWaitingRequest(of: request.session, request.owner) { waiter in
-        search.remainingVisits -= 1
-        addBlockers(ofWaiter: waiter, parent: current, to: &search)
-        return search.remainingVisits > 0
-      }
+      if used > record.capacity { return target.name }
     }
     return nil
   }
 
-  private func addBlockers(
-    ofWaiter requestSlot: UInt32,
-    parent: Int,
-    to search: inout Search
-  ) {
-    let slots = entrySlots(requestSlot)
-    // A lock costs time even if it has no blockers to visit.
-    search.remainingVisits -= slots.count / 2
-    for entrySlot in slots {
-      guard let entry = entries[entrySlot] else { continue }
-      addBlockers(of: entry.lock, endingWith: entry.previous, parent: parent, to: &search)
-    }
-  }
-
-  /// Adds a lock's holders to the search, along with its multi-lock waiters up to and including
-  /// `last`.
-  private func addBlockers(
-    of lock: UInt32,
-    endingWith last: UInt32,
-    parent: Int,
-    to search: inout Search
-  ) {
-    guard let record = locks[lock] else { return }
-    var entrySlot = record.holders.first
-    while let holder = entries[entrySlot, orNone: Self.none], search.remainingVisits > 0 {
-      search.remainingVisits -= 1
-      // Revoked grants don't block other requests.
-      if lockRequests[holder.requestSlot]?.token ?? 0 > record.revokedThrough {
-        search.add(holder.requestSlot, at: lock, parent: parent)
+  /// Returns the cycle that waiting for `targets` would deadlock on, or `nil` if none was found.
+  ///
+  /// The cycle leads from a requested lock back to a grant that encloses the request.
+  func findDeadlock(_ targets: [Acquire.Target], of requester: Requester) -> [WaitEdge]? {
+    var graph = WaitForGraph()
+    for target in targets {
+      guard let lock = lock(named: target.name), let last = locks[lock]?.waiters.last else {
+        continue
       }
-      entrySlot = holder.next
+      addWait(of: WaitForGraph.root, for: (lock, target.mode), after: last, requester, to: &graph)
     }
-    guard record.multiLockWaiters > 0 else { return }
-    entrySlot = last
-    while let waiter = entries[entrySlot, orNone: Self.none], search.remainingVisits > 0 {
-      search.remainingVisits -= 1
-      if lockRequests[waiter.requestSlot]?.entryCount ?? 1 > 1 {
-        search.add(waiter.requestSlot, at: lock, parent: parent)
-      }
-      entrySlot = waiter.previous
+    var node = WaitForGraph.root + 1
+    while node < graph.nodes.count, graph.remainingVisits > 0 {
+      expand(node, requester, in: &graph)
+      node += 1
     }
-  }
-
-  private func path(to last: Int, in steps: [Step]) -> [WaitEdge] {
-    var edges: [WaitEdge] = []
-    var index = last
-    while index >= 0 {
-      let step = steps[index]
-      edges.append(
-        WaitEdge(
-          lock: locks[step.lock]?.name ?? [],
-          holder: lockRequests[step.requestSlot]?.session ?? 0
-        )
+    return graph.findCycle()?.map { step in
+      WaitEdge(
+        lock: locks[step.lock]?.name ?? [],
+        holder: lockRequests[step.requestSlot]?.session ?? 0
       )
-      index = step.parent
     }
-    return edges.reversed()
+  }
+
+  /// Adds the dependencies of a node's request to the graph.
+  private func expand(_ node: Int, _ requester: Requester, in graph: inout WaitForGraph) {
+    let slot = graph.nodes[node].requestSlot
+    guard !graph.nodes[node].isExpanded, let request = lockRequests[slot] else { return }
+    graph.nodes[node].isExpanded = true
+    guard !request.isWaiting else {
+      // A lock costs time even if it has no blockers to visit.
+      graph.remainingVisits -= request.entryCount / 2
+      for entrySlot in entrySlots(slot) {
+        guard let entry = entries[entrySlot] else { continue }
+        addWait(
+          of: node,
+          for: (entry.lock, entry.mode),
+          after: entry.previous,
+          requester,
+          to: &graph
+        )
+      }
+      return
+    }
+    if request.session == requester.session,
+      request.owner == requester.owner || request.token == requester.parent
+    {
+      graph.nodes[node].prerequisites.append((WaitForGraph.root, nil))
+    }
+    forEachNestedRequest(of: request) { nested in
+      graph.addPrerequisite(nested, to: node, label: nil)
+      return graph.remainingVisits > 0
+    }
+  }
+
+  /// Adds a waiter's dependencies on one lock's holders, and on its queue up to `previous`.
+  private func addWait(
+    of node: Int,
+    for target: (lock: UInt32, mode: Acquire.Mode),
+    after previous: UInt32,
+    _ requester: Requester,
+    to graph: inout WaitForGraph
+  ) {
+    let (lock, mode) = target
+    guard graph.remainingVisits > 0, let record = locks[lock] else { return }
+    let hasBusyHolders = addHolders(of: lock, requester, to: &graph)
+    if hasBusyHolders {
+      graph.nodes[node].admissions.append((lock, record.capacity - record.weight(of: mode)))
+    }
+    // Single-lock waiters depend only on this lock's holders. Skip them if those holders will all
+    // leave, or if this request has to wait for all of them anyway.
+    guard previous != Self.none,
+      record.multiLockWaiters > 0 || hasBusyHolders && mode != .exclusive
+    else { return }
+    // The head is usually the reason for the wait, and the queue may be too long to reach it.
+    for entrySlot in [record.waiters.first, previous] {
+      guard let slot = entries[entrySlot]?.requestSlot else { continue }
+      let isMultiLock = lockRequests[slot]?.entryCount ?? 1 > 1
+      graph.addPrerequisite(slot, to: node, label: isMultiLock ? lock : nil)
+    }
+  }
+
+  /// Adds a lock's holders that have nested requests, and returns whether there are any.
+  private func addHolders(
+    of lock: UInt32,
+    _ requester: Requester,
+    to graph: inout WaitForGraph
+  ) -> Bool {
+    if let holders = graph.holders[lock] { return !holders.isEmpty }
+    guard let record = locks[lock] else { return false }
+    var holders: [WaitForGraph.Holder] = []
+    forEachHolder(of: record) { entry, _ in
+      let node = graph.visit(entry.requestSlot)
+      expand(node, requester, in: &graph)
+      if !graph.nodes[node].prerequisites.isEmpty {
+        holders.append((node, record.weight(of: entry.mode)))
+      }
+      return graph.remainingVisits > 0
+    }
+    graph.holders[lock] = holders
+    return !holders.isEmpty
+  }
+
+  /// Calls `body` with each of a lock's unrevoked holders, newest first, until it returns `false`.
+  private func forEachHolder(of record: LockRecord, _ body: (LockQueueEntry, LockRequest) -> Bool) {
+    var entrySlot = record.holders.last
+    while let entry = entries[entrySlot, orNone: Self.none],
+      let request = lockRequests[entry.requestSlot], request.token > record.revokedThrough,
+      body(entry, request)
+    {
+      entrySlot = entry.previous
+    }
+  }
+}
+
+extension LockRecord {
+  /// The maximum total weight of the lock's holders.
+  fileprivate var capacity: UInt64 { UInt64(totalPermits == 0 ? .max : totalPermits) }
+
+  fileprivate func weight(of mode: Acquire.Mode) -> UInt64 {
+    switch mode {
+    case .exclusive: capacity
+    case .shared: 1
+    case .permits(let count, _): UInt64(count)
+    }
   }
 }

@@ -38,12 +38,34 @@ extension LockTable {
     waiterIndex.remove(Self.waiterKey(request, slot).span)
   }
 
-  /// Calls `body` with the slot of each of the owner's waiting requests until it returns `false`.
-  func forEachWaitingRequest(of session: UInt64, _ owner: UInt64, _ body: (UInt32) -> Bool) {
-    let start = session.bigEndianBytes + owner.bigEndianBytes
-    waiterIndex.visit(from: start.span, to: KeyRange(prefix: start).end) { record in
-      body(UInt32(record.created))
+  // MARK: Nested requests
+
+  private static func childKey(_ request: LockRequest, _ slot: UInt32) -> [UInt8] {
+    request.parent.bigEndianBytes + UInt64(slot).bigEndianBytes
+  }
+
+  mutating func indexChild(_ request: LockRequest, in slot: UInt32) {
+    if request.parent != 0 { childIndex.setSlot(slot, forKey: Self.childKey(request, slot)) }
+  }
+
+  mutating func unindexChild(_ request: LockRequest, in slot: UInt32) {
+    if request.parent != 0 { childIndex.remove(Self.childKey(request, slot).span) }
+  }
+
+  /// Calls `body` with the slot of each request nested in a grant, until it returns `false`.
+  ///
+  /// These are the waiting requests of the grant's owner, and the grant's children.
+  func forEachNestedRequest(of grant: LockRequest, _ body: (UInt32) -> Bool) {
+    var continues = true
+    func visit(_ index: RecordTree, _ prefix: [UInt8]) {
+      guard continues, index.count > 0 else { return }
+      index.visit(from: prefix.span, to: KeyRange(prefix: prefix).end) { record in
+        continues = body(UInt32(record.created))
+        return continues
+      }
     }
+    visit(waiterIndex, grant.session.bigEndianBytes + grant.owner.bigEndianBytes)
+    visit(childIndex, grant.token.bigEndianBytes)
   }
 
   // MARK: Shared grants
@@ -138,6 +160,7 @@ extension LockTable {
         indexSharedGrant(entrySlot)
       }
     }
+    indexChild(request, in: slot)
     if request.hasWaited {
       requestIndex.setSlot(slot, forKey: Self.requestKey(request.session, request.sequence))
     }

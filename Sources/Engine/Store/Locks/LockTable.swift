@@ -36,6 +36,8 @@ struct LockRequest: SlotElement {
   let sessionSlot: UInt32
   let sequence: UInt64
   let owner: UInt64
+  /// The token of the enclosing grant, which belongs to the same session, or 0 if there is none.
+  let parent: UInt64
   /// The lock delay to apply if the session expires while holding the locks, in nanoseconds.
   let lockDelay: UInt64
   /// The fencing token, or 0 while the request is waiting.
@@ -88,6 +90,8 @@ struct LockTable: Sendable {
   var requestIndex = RecordTree()
   /// An index of the currently waiting requests, keyed by session, owner, and slot.
   var waiterIndex = RecordTree()
+  /// An index of the requests that have a parent, keyed by the parent's token and slot.
+  var childIndex = RecordTree()
   /// An index of non-exclusive holder entries, keyed by lock, session, owner, mode, and token.
   var sharedGrantIndex = RecordTree()
   /// A map from key prefixes to the names of the locks that guard them.
@@ -180,6 +184,7 @@ struct LockTable: Sendable {
     }
     lockRequests.update(slot) { $0.entryCount = targets.count }
     if !isGranted { indexWaiter(of: slot) }
+    indexChild(request, in: slot)
     return slot
   }
 
@@ -278,6 +283,7 @@ struct LockTable: Sendable {
     if lockRequests[requestSlot]?.isWaiting == true { unindexWaiter(of: requestSlot) }
     guard let removed = lockRequests.remove(requestSlot) else { return }
     if !removed.isWaiting { grants.remove(removed.token.bigEndianBytes.span) }
+    unindexChild(removed, in: requestSlot)
     if removed.hasWaited { unindexRequest(of: removed, in: requestSlot) }
   }
 

@@ -18,13 +18,15 @@ extension ReplicatedState {
     }
     let now = time.rawValue
     let isFree = locks.isFree(acquire.targets, at: now)
-    if !isFree { try checkCanWait(acquire, by: caller) }
+    let requester = requester(of: acquire, by: caller)
+    if !isFree { try checkCanWait(acquire, of: requester, by: caller) }
     let deadline = isFree ? 0 : now.addingSaturating(acquire.wait.millisecondsAsNanoseconds)
     let request = LockRequest(
       session: caller.session.rawValue,
       sessionSlot: slot,
       sequence: caller.sequence.rawValue,
       owner: acquire.owner,
+      parent: requester.parent,
       lockDelay: min(acquire.delay, StateLimits.maxLockDelay) * 1_000_000,
       startTime: now,
       deadline: deadline
@@ -57,18 +59,32 @@ extension ReplicatedState {
     }
   }
 
+  /// Returns the origin of a request, ignoring a parent that the caller's session doesn't hold.
+  private func requester(of acquire: Acquire, by caller: Caller) -> LockTable.Requester {
+    let session = caller.session.rawValue
+    let parentSlot = acquire.parent == 0 ? nil : locks.findRequest(withToken: acquire.parent)
+    let holdsParent = parentSlot.flatMap { locks.lockRequests[$0]?.session } == session
+    return LockTable.Requester(
+      session: session,
+      owner: acquire.owner,
+      parent: holdsParent ? acquire.parent : 0
+    )
+  }
+
   /// Throws if the request doesn't allow waiting or if waiting would deadlock.
-  private mutating func checkCanWait(_ acquire: Acquire, by caller: Caller) throws(Failure) {
-    let requester = (session: caller.session.rawValue, owner: acquire.owner)
+  private mutating func checkCanWait(
+    _ acquire: Acquire,
+    of requester: LockTable.Requester,
+    by caller: Caller
+  ) throws(Failure) {
     commandWork.charge(steps: 2 * min(locks.lockRequests.count, LockTable.maxDeadlockVisits))
-    let cycle = locks.findDeadlock(targets: acquire.targets, requester: requester)
-    if let cycle {
-      if cycle.count == 1 {
-        throw Failure(.lockAlreadyHeld, bytes: cycle[0].lock)
-      }
-      if acquire.wait > 0 { throw Failure(.deadlock, bytes: encoded(cycle, for: caller.principal)) }
+    if let name = locks.findHeldTarget(acquire.targets, of: requester) {
+      throw Failure(.lockAlreadyHeld, bytes: name)
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
+    if let cycle = locks.findDeadlock(acquire.targets, of: requester) {
+      throw Failure(.deadlock, bytes: encoded(cycle, for: caller.principal))
+    }
   }
 
   /// Encodes a deadlock cycle for an error reply, as pairs of lock name and holding session.

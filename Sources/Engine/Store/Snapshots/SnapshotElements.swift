@@ -250,6 +250,7 @@ extension LockRequest: SnapshotElement {
     entryCount = Int(try input.read(UInt32.self))
     nextInSession = try input.read()
     previousInSession = try input.read()
+    parent = input.isEmpty ? 0 : try input.read()
   }
 
   func encode(into output: inout [UInt8]) {
@@ -261,6 +262,7 @@ extension LockRequest: SnapshotElement {
     for field in [firstEntry, UInt32(entryCount), nextInSession, previousInSession] {
       output.append(littleEndian: field)
     }
+    if parent != 0 { output.append(littleEndian: parent) }
   }
 }
 

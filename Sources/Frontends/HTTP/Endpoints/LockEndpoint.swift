@@ -108,6 +108,7 @@ struct LockAcquireExchange: HTTPExchange {
 
   private func acquire(_ session: SessionID, _ turn: inout HTTPTurn) {
     let command = Command.acquire(
+      // Each HTTP lock has its own session, so the request never has a parent.
       Acquire([Acquire.Target(name, mode)], owner: LockEndpoint.owner, wait: waitMilliseconds)
     )
     let identity = RequestIdentity.session(session, Self.sequence, firstIncomplete: Self.sequence)

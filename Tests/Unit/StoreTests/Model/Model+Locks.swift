@@ -50,16 +50,7 @@ extension Model {
     if let lock = locks.first(where: { $0.name == target.name }), lock.delayDeadline > time {
       return false
     }
-    let modes = holders.compactMap { $0.targets.first { $0.name == target.name }?.mode }
-    switch target.mode {
-    case .exclusive: return modes.isEmpty
-    case .shared: return !modes.contains(.exclusive)
-    case .permits(let permits, let total):
-      let used = modes.reduce(UInt64(0)) { sum, mode in
-        if case .permits(let permits, _) = mode { sum + UInt64(permits) } else { sum }
-      }
-      return used + UInt64(permits) <= UInt64(total)
-    }
+    return admits(target, beside: holders)
   }
 
   private mutating func acquire(
@@ -117,6 +108,7 @@ extension Model {
       session: session,
       sequence: sequence,
       owner: acquire.owner,
+      parent: parent(of: acquire, session),
       targets: acquire.targets,
       delay: min(acquire.delay, 60_000) * 1_000_000,
       deadline: wait > UInt64.max - time ? .max : time + wait,
@@ -151,29 +143,57 @@ extension Model {
     lockRequests[index].startTime = time
   }
 
+  private func parent(of acquire: Acquire, _ session: UInt64) -> UInt64 {
+    lockRequests.contains { $0.token == acquire.parent && $0.session == session }
+      ? acquire.parent : 0
+  }
+
+  /// Returns whether a lock would accept `target` if it had only the given holders.
+  private func admits(_ target: Acquire.Target, beside holders: [ModelLockRequest]) -> Bool {
+    let modes = holders.compactMap { $0.targets.first { $0.name == target.name }?.mode }
+    switch target.mode {
+    case .exclusive: return modes.isEmpty
+    case .shared: return !modes.contains(.exclusive)
+    case .permits(let permits, let total):
+      return modes.reduce(UInt64(permits)) { $0 + UInt64($1.fields.taken) } <= UInt64(total)
+    }
+  }
+
   /// Throws if the requester already holds one of the locks, has a zero timeout, or would deadlock.
   private func validateWait(_ acquire: Acquire, _ session: UInt64) throws(Failure) {
-    func isRequester(_ request: ModelLockRequest) -> Bool {
-      request.session == session && request.owner == acquire.owner
+    let new = ModelLockRequest(
+      id: .max,
+      session: session,
+      sequence: 0,
+      owner: acquire.owner,
+      parent: parent(of: acquire, session),
+      targets: acquire.targets,
+      delay: 0,
+      deadline: 0,
+      startTime: 0
+    )
+    var ancestors = [new.parent]
+    while let last = ancestors.last, last != 0 {
+      ancestors.append(lockRequests.first { $0.token == last }?.parent ?? 0)
     }
-    for target in acquire.targets where holders(of: target.name).contains(where: isRequester) {
-      throw Failure(.lockAlreadyHeld, bytes: target.name)
+    for target in acquire.targets {
+      let own = holders(of: target.name).filter {
+        $0.session == session && ($0.owner == new.owner || ancestors.contains($0.token))
+      }
+      if !admits(target, beside: own) { throw Failure(.lockAlreadyHeld, bytes: target.name) }
     }
     guard acquire.wait > 0 else { throw Failure(.lockBusy, bytes: acquire.targets[0].name) }
+    var stuck = lockRequests + [new]
+    while let index = stuck.firstIndex(where: { blockers(of: $0, among: stuck).isEmpty }) {
+      stuck.remove(at: index)
+    }
     var visited: [Int] = []
-    var pending = blockers(acquire.targets, before: .max)
+    var pending = blockers(of: new, among: stuck)
     while let request = pending.popLast() {
+      if request.id == new.id { throw Failure(.deadlock, bytes: validatedCycle(acquire, session)) }
       guard !visited.contains(request.id) else { continue }
       visited.append(request.id)
-      if request.token == 0 {
-        pending += blockers(request.targets, before: request.id)
-        continue
-      }
-      if isRequester(request) { throw Failure(.deadlock, bytes: validatedCycle(acquire, session)) }
-      for other in lockRequests
-      where other.token == 0 && other.session == request.session && other.owner == request.owner {
-        pending += blockers(other.targets, before: other.id)
-      }
+      pending += blockers(of: request, among: stuck)
     }
   }
 
@@ -198,10 +218,22 @@ extension Model {
     return isCycle ? failure.bytes : []
   }
 
-  private func blockers(_ targets: [Acquire.Target], before requestID: Int) -> [ModelLockRequest] {
-    targets.flatMap { target in
-      holders(of: target.name)
-        + waiters(of: target.name).filter { $0.id < requestID && $0.targets.count > 1 }
+  /// Returns the requests that prevent `request` from finishing, if only `others` remain.
+  private func blockers(
+    of request: ModelLockRequest,
+    among others: [ModelLockRequest]
+  ) -> [ModelLockRequest] {
+    guard request.token == 0 else {
+      return others.filter { other in
+        other.parent == request.token
+          || other.token == 0 && other.session == request.session && other.owner == request.owner
+      }
+    }
+    return request.targets.flatMap { target in
+      let users = others.filter { $0.targets.contains { $0.name == target.name } }
+      let holders = users.filter { $0.token != 0 }
+      return users.filter { $0.token == 0 && $0.id < request.id }
+        + (admits(target, beside: holders) ? [] : holders)
     }
   }
 

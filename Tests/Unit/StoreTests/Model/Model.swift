@@ -52,6 +52,7 @@ struct Model {
     var session: UInt64
     var sequence: UInt64
     var owner: UInt64
+    var parent: UInt64
     var targets: [Acquire.Target]
     var delay: UInt64
     var deadline: UInt64
