@@ -123,7 +123,11 @@ import Testing
     }
     /// Ends the cooldown early and repeats `tryAll` until a breaker allows a trial call.
     func runTrial() async throws -> [String] {
-      let cooldown = try await clients[0].get("_roost/circuit-breaker/s/rest", as: Int.self)
+      let cooldown = try await eventually {
+        try await clients[0].get("_roost/circuit-breaker/s/state/rest", as: Int.self)
+      } satisfies: {
+        $0 != nil
+      }
       #expect(cooldown?.lease != nil)
       try await clients[0].remove(try #require(cooldown).key)
       return try await eventually(tryAll) { $0 != ["rejected", "rejected", "rejected"] }

@@ -211,20 +211,20 @@ extension ClientError {
   }
 
   /// Returns an error indicating that fewer than a majority of `count` clusters responded.
-  package static func noMajority(of count: Int) -> ClientError {
+  package static func noMajority(of count: Int, mayHaveHappened: Bool) -> ClientError {
     let description = "fewer than \(count / 2 + 1) of \(count) clusters responded"
-    return ClientError(.noQuorum, description, mayHaveHappened: true)
+    return ClientError(.noQuorum, description, mayHaveHappened: mayHaveHappened)
   }
 
-  package static let registerContention = ClientError(
-    .timedOut,
-    "outcome unknown because of concurrent updates; read the register before retrying",
-    mayHaveHappened: true
-  )
+  package static func registerContention(mayHaveHappened: Bool) -> ClientError {
+    let description =
+      mayHaveHappened
+      ? "outcome unknown because of concurrent updates; read the register before retrying"
+      : "timed out because of concurrent updates; nothing was changed"
+    return ClientError(.timedOut, description, mayHaveHappened: mayHaveHappened)
+  }
 
-  package static let majorityLockLost = lockLost(.unproven)
-
-  static func lockLost(_ loss: LockLoss) -> ClientError {
+  package static func lockLost(_ loss: LockLoss) -> ClientError {
     let description = "the lock was lost: \(loss)"
     return ClientError(.lockLost, description, mayHaveHappened: true, loss: loss)
   }

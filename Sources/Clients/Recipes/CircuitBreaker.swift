@@ -3,32 +3,39 @@ public import RoostClient
 /// A circuit breaker that stops all processes from calling a failing service until a trial call
 /// succeeds.
 ///
-///     let breaker = try await CircuitBreaker("payments", in: cluster)
-///     let receipt = try await breaker.run { try await payments.charge(order) }
+///     let breaker = try await CircuitBreaker("prices", errorRate: 0.5, in: cluster)
+///     let price = try await breaker.run {
+///       try await prices.quote(item)
+///     } fallback: { _ in
+///       item.listPrice
+///     }
 ///
-/// **Guarantee:** Once the failure limit is reached, each process stops calling as soon as it is
-/// notified, which takes about one network delay. After the cooldown, one process makes a trial
-/// call, which closes or reopens the breaker for all processes. A closed breaker adds no round
-/// trips to successful calls.
+/// **Guarantee:** Once the failure limit or error rate is reached across all processes, each
+/// process stops calling as soon as it is notified, which takes about one network delay. After the
+/// cooldown, one process makes a trial call, which closes or reopens the breaker for all processes.
+/// A closed breaker adds no round trips to successful calls. A process that can't reach the cluster
+/// opens and closes the breaker based on its own calls, and cluster errors are never thrown.
+///
+/// A failing call waits up to 250 ms for its failure to be recorded, and a trial call waits up to
+/// one second for permission. Keep the handle, because it holds the process's own counts.
 public struct CircuitBreaker: Sendable {
   /// An error indicating that the call was skipped because the breaker is open.
   public struct Open: Error, Hashable {}
 
-  private let space: Namespace
-  private let state: KeyMirror<Int>
-  private let limit: Int
-  private let window: Duration
-  private let cooldown: Duration
+  private static let minDuration = Duration.milliseconds(100)
 
-  /// Creates a handle to the named circuit breaker and starts watching its state.
+  private let core: BreakerCore
+
+  /// Creates a breaker that opens after a number of failures, and starts watching its state.
   ///
   /// - Parameters:
   ///   - name: The name of the protected service.
   ///   - limit: The number of failures within `window` that opens the breaker.
-  ///   - window: The period over which failures are counted.
-  ///   - cooldown: The time the breaker stays open before allowing a trial call.
+  ///   - window: The period over which failures are counted, starting with the first. It must be at
+  ///     least 100 ms.
+  ///   - cooldown: The time the breaker stays open before allowing a trial call, at least 100 ms.
   ///   - space: The keyspace in which to store the shared state.
-  /// - Throws: `ClientError` if the breaker's state can't be read.
+  /// - Throws: `ClientError` if an argument is invalid or the breaker's state can't be read.
   public init(
     _ name: Key,
     limit: Int = 5,
@@ -36,64 +43,99 @@ public struct CircuitBreaker: Sendable {
     cooldown: Duration = .seconds(5),
     in space: some Keyspace
   ) async throws {
-    self.space = space.namespace(.recipe("circuit-breaker", name))
-    self.limit = limit
-    self.window = window
-    self.cooldown = cooldown
-    state = try await self.space.mirror()
+    guard limit > 0 else { throw ClientError(.invalid, "limit must be positive, got \(limit)") }
+    try await self.init(name, .failures(limit), window, cooldown, space)
+  }
+
+  /// Creates a breaker that opens at an error rate, and starts watching its state.
+  ///
+  /// Each process reports its successful calls in the background, at most 100 times per window.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the protected service.
+  ///   - errorRate: The share of failed calls that opens the breaker, above 0 and at most 1.
+  ///   - minimumCalls: The number of calls within `window` below which the rate is ignored.
+  ///   - window: The period over which calls are counted, starting with the first. It must be at
+  ///     least 100 ms.
+  ///   - cooldown: The time the breaker stays open before allowing a trial call, at least 100 ms.
+  ///   - space: The keyspace in which to store the shared state.
+  /// - Throws: `ClientError` if an argument is invalid or the breaker's state can't be read.
+  public init(
+    _ name: Key,
+    errorRate: Double,
+    minimumCalls: Int = 10,
+    within window: Duration = .seconds(10),
+    cooldown: Duration = .seconds(5),
+    in space: some Keyspace
+  ) async throws {
+    guard errorRate > 0, errorRate <= 1 else {
+      throw ClientError(.invalid, "error rate must be above 0 and at most 1, got \(errorRate)")
+    }
+    guard minimumCalls > 0 else {
+      throw ClientError(.invalid, "minimumCalls must be positive, got \(minimumCalls)")
+    }
+    let threshold = BreakerCore.Threshold.rate(errorRate, minimumCalls: minimumCalls)
+    try await self.init(name, threshold, window, cooldown, space)
+  }
+
+  private init(
+    _ name: Key,
+    _ threshold: BreakerCore.Threshold,
+    _ window: Duration,
+    _ cooldown: Duration,
+    _ space: some Keyspace
+  ) async throws {
+    guard min(window, cooldown) >= Self.minDuration else {
+      let message = "window (\(window)) and cooldown (\(cooldown)) must be at least"
+      throw ClientError(.invalid, "\(message) \(Self.minDuration)")
+    }
+    let space = space.namespace(.recipe("circuit-breaker", name))
+    let mirror = try await space.mirror(.prefix("state/"), as: [UInt8].self)
+    core = BreakerCore(space, mirror, threshold, window: window, cooldown: cooldown)
   }
 
   /// Whether the breaker has tripped and no trial call has succeeded since.
-  public var isOpen: Bool { state["tripped"] != nil }
+  public var isOpen: Bool { core.status != .closed }
 
   /// Runs `call` unless the breaker is open.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `call` runs, which defaults to the caller's.
-  ///   - call: The call to the service. Any error other than `CancellationError` counts toward the
-  ///     failure limit.
+  /// - Parameter call: The call to the service. Any error other than `CancellationError` counts as
+  ///   a failure.
   /// - Returns: The result of `call`.
-  /// - Throws: ``Open`` if the call was skipped, any error thrown by `call`, or `ClientError` if a
-  ///   request fails during a trial call.
-  public func run<Value: Sendable>(
-    isolation: isolated (any Actor)? = #isolation,
-    _ call: () async throws -> Value
-  ) async throws -> Value {
-    guard isOpen else { return try await runCountingFailures(call) }
-    guard state["rest"] == nil else { throw Open() }
-    let result = try await space.withLockIfFree("trial", isolation: isolation) { _ in
-      // The mirror may be stale: another process's trial may have just failed and restarted the
-      // cooldown.
-      guard try await space.get("rest", as: Int.self) == nil else { throw Open() }
-      let value: Value
-      do { value = try await call() } catch let error where !(error is CancellationError) {
-        try await space.put("rest", 1, expiration: .time(cooldown))
-        throw error
-      }
-      try await space.removeAll(.all)
-      return value
+  /// - Throws: ``Open`` if the call was skipped, any error thrown by `call`, or
+  ///   `CancellationError`.
+  public func run<Value>(_ call: () async throws -> Value) async throws -> Value {
+    let trial: BreakerCore.Trial?
+    switch core.status {
+    case .closed: trial = nil
+    case .coolingDown: throw Open()
+    case .halfOpen: trial = try await core.beginTrial()
     }
-    guard let result else { throw Open() }
-    return result
-  }
-
-  private func runCountingFailures<Value: Sendable>(
-    _ call: () async throws -> Value
-  ) async throws -> Value {
-    do { return try await call() } catch is CancellationError {
-      throw CancellationError()
+    do {
+      let value = try await call()
+      await core.record(.success, of: trial)
+      return value
     } catch {
-      // Rethrow the service's error even if the failure can't be recorded.
-      _ = try? await recordFailure()
+      await core.record(error is CancellationError ? .cancellation : .failure, of: trial)
       throw error
     }
   }
 
-  private func recordFailure() async throws {
-    guard try await space.add(1, to: "failures", expiration: .time(window)) >= limit else { return }
-    var transaction = TransactionRequest()
-    transaction.put("rest", 1, expiration: .time(cooldown))
-    transaction.put("tripped", 1)
-    try await space.perform(transaction)
+  /// Runs `call`, or `fallback` if the breaker is open or `call` fails.
+  ///
+  /// - Parameters:
+  ///   - call: The call to the service. Any error other than `CancellationError` counts as a
+  ///     failure.
+  ///   - fallback: A closure that produces a substitute result. It receives ``Open`` if the call
+  ///     was skipped, and otherwise the error that `call` threw.
+  /// - Returns: The result of `call` or `fallback`.
+  /// - Throws: Any error thrown by `fallback`, or `CancellationError`.
+  public func run<Value>(
+    _ call: () async throws -> Value,
+    fallback: (any Error) async throws -> Value
+  ) async throws -> Value {
+    do { return try await run(call) } catch let error where !(error is CancellationError) {
+      return try await fallback(error)
+    }
   }
 }

@@ -25,7 +25,8 @@ public struct Election<Candidate: Storable>: Sendable {
   /// Campaigns for leadership and runs `work` each time this candidate is elected, until `work`
   /// returns or throws.
   ///
-  /// If leadership is lost, `work` is cancelled and the candidate campaigns again.
+  /// If leadership is lost, `work` is cancelled, its result is discarded, and the candidate
+  /// campaigns again. While the cluster is unreachable, the candidate retries with backoff.
   ///
   /// - Parameters:
   ///   - candidate: The value to publish while this candidate is the leader, such as its address.
@@ -40,20 +41,19 @@ public struct Election<Candidate: Storable>: Sendable {
     isolation: isolated (any Actor)? = #isolation,
     _ work: (Grant) async throws -> Value
   ) async throws -> Value {
-    while true {
-      let result: Result<Value, any Error>
-      do {
-        result = try await space.withLock("leader", isolation: isolation) { grant in
-          try await space.put("leader", candidate, expiration: .grant(grant))
-          // Wrap errors from `work` so that they aren't mistaken for lock errors and retried.
-          do { return .success(try await work(grant)) } catch { return .failure(error) }
-        }
-      } catch let error as ClientError where error.code == .lockLost || error.isTransient {
-        try await space.clock.sleep(for: .milliseconds(100))
-        continue
-      }
-      return try result.get()
+    var policy = RetryPolicy.persistent
+    policy.shouldRetry = { error in
+      guard let error = error as? ClientError else { return false }
+      return error.code == .lockLost || error.isTransient
     }
+    let result: Result<Value, any Error> = try await policy.run(on: space.clock) {
+      try await space.withLock("leader", isolation: isolation) { grant in
+        try await space.put("leader", candidate, expiration: .grant(grant))
+        // Wrap errors from `work` so that they aren't mistaken for lock errors and retried.
+        do { return .success(try await work(grant)) } catch { return .failure(error) }
+      }
+    }
+    return try result.get()
   }
 
   /// Returns the current leader, or `nil` if there is none.
@@ -61,6 +61,7 @@ public struct Election<Candidate: Storable>: Sendable {
 
   /// A sequence that yields the current leader and then each new leader.
   ///
-  /// The element is `nil` while there is no leader.
-  public var leaders: CurrentValues<Candidate> { space.values(of: "leader") }
+  /// The element is `nil` while there is no leader. Terms are skipped only if their history is
+  /// compacted before they are delivered.
+  public var leaders: CurrentValues<Candidate> { space.values(of: "leader", coalescing: false) }
 }

@@ -165,7 +165,8 @@ public struct FairMutex: Sendable {
   /// Returns the number of waiters and whether the mutex is held.
   public func load() async throws -> (waiters: Int, isHeld: Bool) {
     let (space, name) = (lock.space, lock.name)
-    let status = try await space.cluster.admin.lock("\(space.prefix)\(name)", waiters: 1)
+    let path = Key(bytes: space.prefix.bytes + name.bytes)
+    let status = try await space.cluster.admin.lock(path, waiters: 1)
     return (status.waiterCount, !status.holders.isEmpty)
   }
 }

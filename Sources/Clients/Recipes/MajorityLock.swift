@@ -1,6 +1,7 @@
 import RoostBase
 public import RoostClient
 import RoostWire
+import Synchronization
 
 /// A lock that spans independent clusters and survives the loss of an entire cluster.
 ///
@@ -10,205 +11,270 @@ import RoostWire
 /// **Guarantee:** One closure runs at a time, provided that closures stop when they are cancelled
 /// and clock rates differ by less than 1%. Fencing tokens increase with each grant, so a resource
 /// that rejects tokens below the highest it has seen is safe regardless of clocks. The lock is
-/// available while a majority of the clusters is reachable. After a restore or quorum recovery on
-/// any of the clusters, these guarantees hold only for a new lock name.
+/// available while a majority of the clusters is reachable, and is released before `withLock`
+/// returns. Waiters are notified of a release, but aren't served in order. After a restore or
+/// quorum recovery on any of the clusters, these guarantees hold only for a new lock name.
+///
+/// An uncontended `withLock` sends each cluster three requests, or two if the same handle was the
+/// last to hold the lock. Each cluster keeps two small keys per name, so that tokens never repeat.
 ///
 /// Prefer a single-cluster lock unless you need to tolerate losing a cluster. It is faster, queues
-/// its waiters, and already tolerates member failures.
+/// its waiters, detects deadlocks, and already tolerates member failures.
 public struct MajorityLock: Sendable {
-  private let name: Key
-  private let clusters: [Cluster]
+  /// The promise from the handle's last release, which saves the next acquisition a round trip.
+  private final class PromiseCache: Sendable {
+    let promise = Mutex<QuorumPromise?>(nil)
+  }
+
+  private static let minTTL = Duration.milliseconds(100)
+  /// The locks that enclosing `withLock` calls have acquired.
+  @TaskLocal private static var enclosing: [MajorityLockDriver] = []
+
+  private let acceptors: Acceptors
   private let ttl: Duration
+  private let cache = PromiseCache()
 
   /// Creates a handle to the named lock.
   ///
-  /// All clients must pass the same TTL and the same clusters in the same order.
+  /// All clients must pass the same TTL and the same clusters.
   ///
   /// - Parameters:
   ///   - name: The name of the lock.
   ///   - clusters: Three or five clusters in independent failure domains.
-  ///   - ttl: The time after which a crashed holder loses the lock.
+  ///   - ttl: The time after which a crashed holder loses the lock, which must be at least 100 ms
+  ///     and much longer than a round trip.
   public init(_ name: Key, on clusters: [Cluster], ttl: Duration = .seconds(10)) {
-    precondition(!clusters.isEmpty, "clusters must not be empty")
-    self.name = .recipe("majority-lock", name)
-    self.clusters = clusters
+    acceptors = Acceptors(.recipe("majority-lock", name), on: clusters)
     self.ttl = ttl
   }
 
   /// Runs `body` while holding the lock.
   ///
   /// The lock is renewed in the background. If renewal fails, `body` is cancelled before another
-  /// client can acquire the lock.
+  /// client can acquire the lock. If a majority is unreachable afterward, the call returns without
+  /// a release, at the latest when the lock has expired.
   ///
   /// - Parameters:
+  ///   - timeout: The maximum time to wait for another holder, or `nil` to wait indefinitely. The
+  ///     first attempt can take up to two seconds longer, so `.zero` tries once.
   ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run, which receives the fencing token.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, `ClientError` with the code `lockLost` if the lock is
-  ///   lost, or `CancellationError`.
+  /// - Throws: Any error thrown by `body`, `CancellationError`, or `ClientError`. If the wait times
+  ///   out, the code is `lockBusy`, or `noQuorum` if no attempt completed. It is `lockLost` if the
+  ///   lock is lost, and `lockAlreadyHeld` if an enclosing call holds it. Errors such as `closed`
+  ///   are thrown if they leave no majority.
   @discardableResult
   public func withLock<Result: Sendable>(
+    timeout: Duration? = nil,
     isolation: isolated (any Actor)? = #isolation,
-    _ body: @escaping (_ token: FencingToken) async throws -> Result
+    _ body: (_ token: FencingToken) async throws -> Result
   ) async throws -> Result {
-    let driver = MajorityLockDriver(name, clusters, ttl)
-    await driver.start()
-    let token = await withTaskCancellationHandler {
-      await driver.waitForGrant()
-    } onCancel: {
-      Task { await driver.release() }
+    try await validate()
+    let driver = MajorityLockDriver(acceptors, ttl, cache.promise.withLock { $0.take() })
+    let token: FencingToken
+    do { token = FencingToken(try await driver.acquire(timeout: timeout)) } catch {
+      await release(driver)
+      throw error
     }
-    guard let token else { throw CancellationError() }
-    let work = Task {
-      // Capture `isolation` so that the task runs on the caller's actor.
-      _ = isolation
-      return try await body(FencingToken(token))
+    let (result, loss) = await runGuarded(isolation: isolation) {
+      try await Self.$enclosing.withValue(Self.enclosing + [driver]) {
+        // Capturing `isolation` keeps `body` on the caller's actor.
+        _ = isolation
+        return try await body(token)
+      }
+    } until: {
+      await driver.waitForLoss()
     }
-    let watchdog = Task { if await driver.waitForLoss() { work.cancel() } }
-    let result = await withTaskCancellationHandler {
-      await work.result
-    } onCancel: {
-      work.cancel()
-    }
-    let isLost = await driver.isLost
-    await driver.release()
-    await watchdog.value
-    if isLost { throw ClientError.majorityLockLost }
+    let wasHeld = await driver.isHeld
+    await release(driver)
+    guard loss == nil, wasHeld else { throw ClientError.lockLost(.unproven) }
     return try result.get()
+  }
+
+  private func validate() async throws {
+    try Task.checkCancellation()
+    guard ttl >= Self.minTTL else {
+      throw ClientError(.invalid, "TTL of \(ttl) is below the minimum of \(Self.minTTL)")
+    }
+    for driver in Self.enclosing where driver.acceptors.name == acceptors.name {
+      guard driver.acceptors.clusters.elementsEqual(acceptors.clusters, by: { $0 === $1 }),
+        await driver.isHeld
+      else { continue }
+      throw ClientError(.lockAlreadyHeld, "an enclosing call already holds '\(acceptors.name)'")
+    }
+  }
+
+  /// Releases the lock even if the task is cancelled.
+  private func release(_ driver: MajorityLockDriver) async {
+    guard let promise = await Task(operation: { await driver.release() }).value else { return }
+    cache.promise.withLock { $0 = promise }
   }
 }
 
 /// Connects a ``QuorumLock`` state machine to real clusters and timers.
 private actor MajorityLockDriver {
-  private let clusters: [Cluster]
+  /// The time by which the first attempt, or the cleanup of a failed one, may delay the caller.
+  private static let gracePeriod = Duration.seconds(2)
+
+  nonisolated let acceptors: Acceptors
+  private let ttl: Duration
   private let clock: ClientClock
   private let startTime: ClientClock.Instant
-  /// The time between reporting the lock as lost and the end of its validity.
-  private let lossMargin: Duration
-  /// The time limit for retrying a release, after which the lock is left to expire.
-  private let releaseTimeout: Duration
-  private var isStopped = false
   private var lock: QuorumLock
-  private var timer: Task<Void, Never>?
-  private var token: UInt64?
+  private var failures: PermanentFailures
+  private var timer: Task<Void, any Error>?
+  private var watchers: [Task<Void, Never>] = []
+  private var wasBlocked = false
   private var isFinished = false
-  private(set) var isLost = false
+  /// The time at which to stop retrying a release, because the lock has expired by then.
+  private var stopTime = Instant.distantFuture
   private var waiters: [CheckedContinuation<Void, Never>] = []
 
-  init(_ name: Key, _ clusters: [Cluster], _ ttl: Duration) {
-    self.clusters = clusters
-    clock = clusters[0].clock
-    startTime = clusters[0].clock.now
-    lossMargin = ttl / 10
-    releaseTimeout = ttl
-    lock = QuorumLock(
-      name.bytes,
-      clusterCount: clusters.count,
+  init(_ acceptors: Acceptors, _ ttl: Duration, _ promise: QuorumPromise?) {
+    self.acceptors = acceptors
+    self.ttl = ttl
+    clock = acceptors.clock
+    startTime = acceptors.clock.now
+    failures = PermanentFailures(of: acceptors)
+    var lock = QuorumLock(
+      acceptors.name.bytes,
+      clusterCount: acceptors.clusters.count,
       ttl: ttl,
       random: SplitMix64(seed: .random(in: 0 ... .max)),
       now: Instant(nanoseconds: 0)
     )
+    lock.promise = promise
+    lock.ballotOrigin = Acceptors.guessBallot()
+    self.lock = lock
   }
 
-  /// The time since initialization, including any time the system was suspended.
+  var isHeld: Bool { lock.validToken(at: now) != nil }
+
+  /// The time since initialization.
   private var now: Instant {
     Instant(nanoseconds: 0).advanced(by: startTime.duration(to: clock.now))
   }
 
-  func start() { tick() }
+  /// The time that the holder's closure gets to stop before the lock's validity ends.
+  private var lossMargin: Duration { ttl / 10 }
 
-  /// Waits for the lock and returns its fencing token, or `nil` if `release()` is called first.
-  func waitForGrant() async -> UInt64? {
-    while token == nil, !isFinished { await waitForChange() }
-    return isFinished ? nil : token
-  }
-
-  /// Waits until the lock is lost or released, and returns whether it was lost.
-  func waitForLoss() async -> Bool {
-    while !isLost, !isFinished { await waitForChange() }
-    return isLost
-  }
-
-  /// Releases the lock or cancels a pending acquisition.
-  func release() {
-    guard !isFinished else { return }
-    isFinished = true
-    var effects = QuorumLock.Effects()
-    lock.release(now: now, into: &effects)
-    perform(effects)
-    resumeWaiters()
-    Task {
-      try? await clock.sleep(for: releaseTimeout)
-      self.stop()
+  /// Waits for the lock and returns its fencing token.
+  func acquire(timeout: Duration?) async throws -> UInt64 {
+    defer { for watcher in watchers { watcher.cancel() } }
+    let deadline = timeout.map { now.advanced(by: max($0, .zero)) } ?? .distantFuture
+    step { $0.tick(now: $1, into: &$2) }
+    while true {
+      try Task.checkCancellation()
+      if let token = lock.validToken(at: now.advanced(by: lossMargin)) { return token }
+      if let error = failures.decisiveError { throw error }
+      // The grant arrived too late to be of use.
+      guard !isFinished else { throw ClientError.lockLost(.unproven) }
+      let limit = wasBlocked ? deadline : deadline.advanced(by: Self.gracePeriod)
+      guard now < limit else {
+        guard wasBlocked else {
+          throw ClientError.noMajority(of: acceptors.clusters.count, mayHaveHappened: false)
+        }
+        throw ClientError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
+      }
+      if wasBlocked, watchers.isEmpty {
+        watchers = acceptors.clusters.indices.map { watchLease(on: $0) }
+      }
+      await waitForChange(until: limit)
     }
   }
 
-  private func stop() {
-    isStopped = true
-    timer?.cancel()
+  /// Waits until the lock is about to be lost, or returns `nil` if the task is cancelled.
+  func waitForLoss() async -> LockLoss? {
+    while !Task.isCancelled {
+      guard lock.validToken(at: now.advanced(by: lossMargin)) != nil, failures.decisiveError == nil
+      else { return .unproven }
+      let lossTime = lock.validUntil.nanoseconds - lossMargin.wholeNanoseconds
+      await waitForChange(until: Instant(nanoseconds: lossTime))
+    }
+    return nil
   }
 
-  private func waitForChange() async { await withCheckedContinuation { waiters.append($0) } }
+  /// Releases the lock or cancels a pending acquisition, and returns any unused promise.
+  func release() async -> QuorumPromise? {
+    stopTime = now.advanced(by: ttl)
+    let deadline = isHeld ? lock.validUntil : min(stopTime, now.advanced(by: Self.gracePeriod))
+    step { $0.release(now: $1, into: &$2) }
+    while !isFinished, now < deadline, failures.decisiveError == nil {
+      await waitForChange(until: deadline)
+    }
+    return isFinished ? lock.promise.take() : nil
+  }
+
+  // MARK: Inputs and effects
+
+  /// Passes an input to the state machine and performs the effects.
+  private func step(_ input: (inout QuorumLock, Instant, inout QuorumLock.Effects) -> Void) {
+    let now = now
+    var effects = QuorumLock.Effects()
+    input(&lock, now, &effects)
+    for request in effects.requests {
+      acceptors.broadcast(request.transaction) { await self.handle($1, from: $0, to: request.id) }
+    }
+    if effects.events.contains(.blocked) { wasBlocked = true }
+    if effects.events.contains(.finished) { isFinished = true }
+    resumeWaiters()
+    timer?.cancel()
+    guard lock.nextDeadline < stopTime, failures.decisiveError == nil else { return }
+    timer = schedule(at: lock.nextDeadline) { driver in
+      driver.step { $0.tick(now: $1, into: &$2) }
+    }
+  }
+
+  private func handle(_ response: Acceptors.Response, from cluster: Int, to requestID: UInt64) {
+    let reply = failures.record(response, from: cluster)
+    step { $0.handleReply(cluster, to: requestID, reply, now: $1, into: &$2) }
+  }
+
+  private func watchLease(on index: Int) -> Task<Void, Never> {
+    let cluster = acceptors.clusters[index]
+    let key = Key(bytes: QuorumKeys(of: acceptors.name.bytes).lease)
+    return Task {
+      do {
+        try await cluster.retryingTransientErrors {
+          for try await lease in cluster.values(of: key, as: [UInt8].self, coalescing: false) {
+            step { $0.handleLease(exists: lease != nil, now: $1, into: &$2) }
+          }
+        }
+      } catch {
+        guard let error = error as? ClientError else { return }
+        failures.record(.failure(error), from: index)
+        resumeWaiters()
+      }
+    }
+  }
+
+  // MARK: Waiting
+
+  private func schedule(
+    at time: Instant,
+    _ action: @escaping @Sendable (isolated MajorityLockDriver) -> Void
+  ) -> Task<Void, any Error>? {
+    guard time != .distantFuture else { return nil }
+    return Task {
+      try await clock.sleep(until: startTime.advanced(by: .nanoseconds(time.nanoseconds)))
+      action(self)
+    }
+  }
+
+  /// Waits for the next input, the deadline, or cancellation, and may return early.
+  private func waitForChange(until deadline: Instant) async {
+    let timer = schedule(at: deadline) { $0.resumeWaiters() }
+    defer { timer?.cancel() }
+    await withTaskCancellationHandler {
+      await withCheckedContinuation { waiters.append($0) }
+    } onCancel: {
+      Task { await self.resumeWaiters() }
+    }
+  }
 
   private func resumeWaiters() {
-    let continuations = waiters
+    for continuation in waiters { continuation.resume() }
     waiters = []
-    for continuation in continuations { continuation.resume() }
-  }
-
-  private func tick() {
-    var effects = QuorumLock.Effects()
-    lock.tick(now: now, into: &effects)
-    // Report the loss early so that the caller's closure has time to stop.
-    if token != nil, !isFinished, lock.validToken(at: now.advanced(by: lossMargin)) == nil {
-      markLost()
-    }
-    perform(effects)
-  }
-
-  private func markLost() {
-    isLost = true
-    resumeWaiters()
-  }
-
-  private func perform(_ effects: QuorumLock.Effects) {
-    for request in effects.requests { broadcast(request) }
-    for event in effects.events {
-      switch event {
-      case .granted(let token): self.token = token
-      case .lost: isLost = true
-      case .finished: timer?.cancel()
-      }
-      resumeWaiters()
-    }
-    scheduleTimer()
-  }
-
-  private func broadcast(_ request: QuorumLock.Request) {
-    for (index, cluster) in clusters.enumerated() {
-      Task {
-        let reply = try? await cluster.transact(request.transaction)
-        self.handleReply(index, request.id, reply)
-      }
-    }
-  }
-
-  private func handleReply(_ cluster: Int, _ requestID: UInt64, _ reply: TransactionReply?) {
-    var effects = QuorumLock.Effects()
-    lock.handleReply(cluster, to: requestID, reply, now: now, into: &effects)
-    perform(effects)
-  }
-
-  private func scheduleTimer() {
-    timer?.cancel()
-    guard lock.nextDeadline != .distantFuture, !isStopped else { return }
-    var delay = lock.nextDeadline.nanoseconds(since: now)
-    if token != nil, !isFinished { delay = min(delay, lossMargin.wholeNanoseconds / 2) }
-    timer = Task {
-      guard (try? await clock.sleep(for: .nanoseconds(Int64(clamping: delay)))) != nil else {
-        return
-      }
-      self.tick()
-    }
   }
 }

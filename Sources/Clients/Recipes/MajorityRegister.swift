@@ -1,5 +1,7 @@
+import RoostBase
 public import RoostClient
 import RoostWire
+import Synchronization
 
 /// A value that spans independent clusters and survives the loss of an entire cluster.
 ///
@@ -11,24 +13,32 @@ import RoostWire
 /// `mayHaveHappened` reports an unknown outcome. An applied update survives the loss of a minority
 /// of the clusters and is visible to later reads. After a restore or quorum recovery on any of the
 /// clusters, use a new name, because that cluster may have lost its Paxos promises.
+///
+/// Each cluster keeps two keys per name, even while the register is empty.
 public struct MajorityRegister<Value: Storable>: Sendable {
-  private let quorum: Quorum
+  private let acceptors: Acceptors
+  private let timeout: Duration
 
   /// Creates a handle to the named register.
   ///
-  /// All clients must pass the same clusters in the same order.
+  /// All clients must pass the same clusters.
   ///
   /// - Parameters:
   ///   - name: The name of the register.
   ///   - clusters: Three or five clusters in independent failure domains.
   ///   - timeout: The time limit for each operation to reach a majority.
   public init(_ name: Key, on clusters: [Cluster], timeout: Duration = .seconds(10)) {
-    quorum = Quorum(name: .recipe("majority-register", name), clusters: clusters, timeout: timeout)
+    acceptors = Acceptors(.recipe("majority-register", name), on: clusters)
+    self.timeout = timeout
   }
 
   /// Returns the current value, or `nil` if the register is empty.
   public func get() async throws -> Value? {
-    try Self.decode(try await quorum.run(isIdempotent: true) { $0.value }.state.value)
+    // Commit the state that was read, because it may have reached only a minority so far.
+    var options = QuorumChange.Options()
+    options.confirmsRejection = true
+    var operation = RegisterOperation(acceptors, options) { _ in nil }
+    return try Self.decode(try await operation.run(within: timeout).state.value)
   }
 
   /// Atomically replaces the value with the result of a closure.
@@ -36,22 +46,25 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   /// - Parameter change: A closure that computes the new value from the current one, where `nil`
   ///   means empty. It may run more than once and must not have side effects.
   /// - Returns: The new value.
-  /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, or `timedOut` if
-  ///   concurrent updates prevent a definite result. Either way, the update may have been applied.
+  /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, `timedOut` if
+  ///   concurrent updates prevent a definite result, or `unreadable` if the current value can't be
+  ///   decoded. If the task is cancelled, the update may have been applied.
   @discardableResult
   public func update(_ change: @escaping @Sendable (Value?) -> Value?) async throws -> Value? {
-    let (wasApplied, state) = try await quorum.run { state in
-      try? Self.encode(change(try Self.decode(state.value)))
+    let codingError = Mutex<(any Error)?>(nil)
+    var operation = RegisterOperation(acceptors, QuorumChange.Options()) { state in
+      do { return try Self.encode(change(try Self.decode(state.value))) } catch {
+        codingError.withLock { $0 = error }
+        return nil
+      }
     }
-    let value = try Self.decode(state.value)
-    // The change is rejected only if decoding or encoding failed. Decoding succeeded above, so
-    // encode again to throw the encoding error to the caller.
-    if !wasApplied { _ = try Self.encode(change(value)) }
-    return value
+    let (wasApplied, state) = try await operation.run(within: timeout)
+    if !wasApplied, let error = codingError.withLock({ $0 }) { throw error }
+    return try Self.decode(state.value)
   }
 
   private static func decode(_ bytes: [UInt8]) throws -> Value? {
-    do { return bytes.isEmpty ? nil : try Value(decoding: Array(bytes.dropFirst())) } catch {
+    do { return bytes.isEmpty ? nil : .some(try Value(decoding: Array(bytes.dropFirst()))) } catch {
       throw ClientError(.unreadable, "cannot decode register value as \(Value.self): \(error)")
     }
   }
@@ -69,94 +82,100 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   }
 }
 
-/// Runs Paxos rounds for one register against a set of clusters.
-struct Quorum: Sendable {
-  private struct Response: Sendable {
-    let cluster: Int
-    let round: UInt64
-    var reply: TransactionReply?
-    var error: ClientError?
+/// Runs the Paxos rounds of one change against a set of clusters.
+private struct RegisterOperation {
+  private enum Input: Sendable {
+    case response(Acceptors.Response, cluster: Int, round: UInt64)
+    case retry(round: UInt64)
+    case timeout
   }
 
-  let name: Key
-  let clusters: [Cluster]
-  let timeout: Duration
+  private static let maxBackoffNanoseconds: UInt64 = 1_000_000_000
 
-  init(name: Key, clusters: [Cluster], timeout: Duration) {
-    precondition(!clusters.isEmpty, "clusters must not be empty")
-    self.name = name
-    self.clusters = clusters
-    self.timeout = timeout
-  }
+  private let acceptors: Acceptors
+  private let inputs = AsyncStream.makeStream(of: Input.self)
+  private var change: QuorumChange
+  private var failures: PermanentFailures
+  private var random = SplitMix64(seed: .random(in: 0 ... .max))
+  private var roundStartTime: ClientClock.Instant
+  /// Whether a competing writer was the reason that the last failed attempt failed.
+  private var wasPreempted = false
+  private var respondingClusters: Set<Int> = []
 
-  /// Attempts a change and returns whether it was applied, along with the resulting state.
-  ///
-  /// An idempotent change is restarted if its outcome is unknown.
-  func run(
-    isIdempotent: Bool = false,
+  init(
+    _ acceptors: Acceptors,
+    _ options: QuorumChange.Options,
     _ transform: @escaping @Sendable (QuorumState) -> [UInt8]?
-  ) async throws -> (wasApplied: Bool, state: QuorumState) {
-    let makeChange = {
-      QuorumChange(
-        of: name.bytes,
-        clusterCount: clusters.count,
-        proposer: .random(in: 1 ... .max),
-        baseProposalID: .random(in: 0 ... .max),
-        transform
-      )
-    }
-    var change = makeChange()
-    let deadline = clusters[0].clock.now.advanced(by: timeout)
-    var backoff = Duration.milliseconds(5)
-    var hasProposed = false
-    while true {
-      var failedClusters: Set<Int> = []
-      let (responses, continuation) = AsyncStream.makeStream(of: Response.self)
-      broadcast(change.begin(), change.round, continuation)
-      attempt: for await response in responses {
-        if let error = response.error, !error.isTransient {
-          failedClusters.insert(response.cluster)
-          // Retrying can't fix an error such as a missing permission.
-          guard clusters.count - failedClusters.count > clusters.count / 2 else {
-            throw hasProposed ? ClientError.noMajority(of: clusters.count) : error
-          }
-        }
-        switch change.handleReply(response.cluster, round: response.round, response.reply) {
-        case .wait: continue
-        case .send(let transaction):
-          hasProposed = true
-          broadcast(transaction, change.round, continuation)
+  ) {
+    self.acceptors = acceptors
+    change = QuorumChange(
+      of: acceptors.name.bytes,
+      clusterCount: acceptors.clusters.count,
+      ids: (.random(in: 1 ... .max), .random(in: 0 ... .max)),
+      options: options,
+      transform
+    )
+    failures = PermanentFailures(of: acceptors)
+    roundStartTime = acceptors.clock.now
+  }
+
+  /// Attempts the change and returns whether it was applied, along with the resulting state.
+  mutating func run(within timeout: Duration) async throws -> (wasApplied: Bool, state: QuorumState)
+  {
+    try Task.checkCancellation()
+    let timer = schedule(.timeout, after: timeout)
+    defer { timer.cancel() }
+    send(change.begin(above: Acceptors.guessBallot()))
+    for await input in inputs.stream {
+      switch input {
+      case .timeout where wasPreempted && respondingClusters.count > acceptors.clusters.count / 2:
+        throw ClientError.registerContention(mayHaveHappened: change.mayTakeEffect)
+      case .timeout: throw noMajority
+      case .retry(let round):
+        if round == change.round { send(change.begin(above: Acceptors.guessBallot())) }
+      case .response(let response, let cluster, let round):
+        let reply = failures.record(response, from: cluster)
+        if reply != nil { respondingClusters.insert(cluster) }
+        if let error = failures.decisiveError { throw change.mayTakeEffect ? noMajority : error }
+        switch change.handleReply(cluster, round: round, reply) {
+        case .wait: break
+        case .send(let transaction): send(transaction)
+        case .retry, .occupied: scheduleRetry()
         case .done(let state): return (true, state)
         case .rejected(let state): return (false, state)
-        case .unknown:
-          guard isIdempotent else { throw ClientError.registerContention }
-          change = makeChange()
-          break attempt
-        case .retry: break attempt
+        case .unknown: throw ClientError.registerContention(mayHaveHappened: true)
         }
       }
-      try Task.checkCancellation()
-      guard clusters[0].clock.now < deadline else {
-        throw change.hasConflict ? ClientError.registerContention : .noMajority(of: clusters.count)
-      }
-      try await clusters[0].clock.sleep(for: backoff * Double.random(in: 0.2...1))
-      backoff = min(backoff * 2, .milliseconds(500))
+    }
+    throw CancellationError()
+  }
+
+  private var noMajority: ClientError {
+    .noMajority(of: acceptors.clusters.count, mayHaveHappened: change.mayTakeEffect)
+  }
+
+  private mutating func send(_ transaction: RoostWire.TransactionOperation) {
+    roundStartTime = acceptors.clock.now
+    acceptors.broadcast(transaction) { [round = change.round, inputs = inputs.continuation] in
+      inputs.yield(.response($1, cluster: $0, round: round))
     }
   }
 
-  private func broadcast(
-    _ transaction: RoostWire.TransactionOperation,
-    _ round: UInt64,
-    _ continuation: AsyncStream<Response>.Continuation
-  ) {
-    for (index, cluster) in clusters.enumerated() {
-      Task {
-        var response = Response(cluster: index, round: round)
-        do { response.reply = try await cluster.transact(transaction) } catch {
-          response.error = error as? ClientError
-        }
-        continuation.yield(response)
-      }
+  private mutating func scheduleRetry() {
+    wasPreempted = change.hasConflict
+    // Failures can be immediate, so their round trip says little about when to try again.
+    let minRoundTrip = Duration.milliseconds(wasPreempted ? 0 : 20)
+    let roundTrip = max(roundStartTime.duration(to: acceptors.clock.now), minRoundTrip)
+    var backoff = change.backoff(afterRoundTrip: roundTrip.wholeNanoseconds, &random)
+    if backoff > Self.maxBackoffNanoseconds { backoff = random.below(Self.maxBackoffNanoseconds) }
+    schedule(.retry(round: change.round), after: .nanoseconds(backoff))
+  }
+
+  @discardableResult
+  private func schedule(_ input: Input, after delay: Duration) -> Task<Void, any Error> {
+    Task { [clock = acceptors.clock, inputs = inputs.continuation] in
+      try await clock.sleep(for: delay)
+      inputs.yield(input)
     }
   }
 }

@@ -26,7 +26,9 @@ public struct Once<Value: Storable>: Sendable {
   ///   - isolation: The actor on which `compute` runs, which defaults to the caller's.
   ///   - compute: A closure that computes the value.
   /// - Returns: The value computed by this or another caller.
-  /// - Throws: Any error thrown by `compute`, or `ClientError` if a request fails.
+  /// - Throws: Any error thrown by `compute`, or `ClientError`. The code is `lockLost` if the
+  ///   session is lost during the computation, and `unreadable` if the stored value can't be
+  ///   decoded.
   public func value(
     expiration: Expiration = .unbounded,
     isolation: isolated (any Actor)? = #isolation,
@@ -40,12 +42,20 @@ public struct Once<Value: Storable>: Sendable {
       return value
     }
   }
+
+  /// Removes the stored value, so that the next caller computes it again.
+  ///
+  /// - Throws: `ClientError` if the request fails.
+  public func reset() async throws { try await space.remove(key) }
 }
 
 /// Coalesces concurrent requests for an expensive value into one computation.
 ///
 /// **Guarantee:** Each caller gets a value whose computation finished after its call began. Only
-/// one caller computes at a time. Later calls get a fresh value.
+/// one caller computes at a time. Later calls get a fresh value. If the caller that is computing
+/// crashes or throws, the next one takes over.
+///
+/// The latest value is stored for 10 seconds, so that the waiting callers can read it.
 public struct SingleFlight<Value: Storable>: Sendable {
   private let space: Namespace
 
@@ -69,21 +79,31 @@ public struct SingleFlight<Value: Storable>: Sendable {
     isolation: isolated (any Actor)? = #isolation,
     _ compute: () async throws -> Value
   ) async throws -> Value {
-    let initialRevision = try await space.get("value", as: Value.self)?.modified ?? 0
-    while true {
-      let computedValue = try await space.withLockIfFree("making", isolation: isolation) { grant in
-        let value = try await compute()
-        // Keep the value long enough for the current waiters to read it.
-        try await space.put("value", value, expiration: .time(.seconds(10)), under: grant)
-        return value
-      }
-      if let computedValue { return computedValue }
-      // A shared lock lets all waiters proceed together once the computation finishes.
-      let entry = try await space.withLock(.shared("making"), isolation: isolation) { _ in
-        try await space.get("value", as: Value.self)
-      }
-      if let entry, entry.modified > initialRevision { return entry.value }
-      // The caller computing the value crashed or threw an error, so try again.
+    let initial = try await space.get("value", as: [UInt8].self)?.modified ?? 0
+    let computed = try await space.withLockIfFree("making", isolation: isolation) { grant in
+      try await store(try await compute(), under: grant)
     }
+    if let computed { return computed }
+    // A shared lock lets all waiters proceed together once the computation finishes.
+    let shared: Value? = try await space.withLock(.shared("making"), isolation: isolation) { _ in
+      try await storedValue(newerThan: initial)
+    }
+    if let shared { return shared }
+    // The computation failed. Queue for the next turn instead of racing the other waiters.
+    return try await space.withLock("making", isolation: isolation) { grant in
+      if let value = try await storedValue(newerThan: initial) { return value }
+      return try await store(try await compute(), under: grant)
+    }
+  }
+
+  private func storedValue(newerThan revision: StoreRevision) async throws -> Value? {
+    guard let entry = try await space.get("value", as: [UInt8].self), entry.modified > revision
+    else { return nil }
+    return .some(try entry.decoded(as: Value.self).value)
+  }
+
+  private func store(_ value: Value, under grant: Grant) async throws -> Value {
+    try await space.put("value", value, expiration: .time(.seconds(10)), under: grant)
+    return value
   }
 }

@@ -4,23 +4,24 @@ package import RoostWire
 /// The state machine for a lock that is replicated across independent clusters and available while
 /// a majority is reachable.
 ///
-/// The lock is a Paxos register that stores the holder's ID. The holder renews the lock by
-/// rewriting the register periodically. Mutual exclusion relies on each client measuring time on
-/// its own clock:
+/// The lock is a Paxos register that stores the holder's ID and expires unless the holder rewrites
+/// it. Mutual exclusion relies on two timers:
 ///
-/// - The holder treats the lock as valid for 0.98 times the TTL, starting from the *first attempt*
-///   of its last successful change.
-/// - A waiter records the entire state and the time it first saw it. If the state is unchanged
-///   after 1.02 times the TTL, the waiter takes over with a change conditional on that state.
+/// - The holder treats the lock as valid for 0.98 times the TTL, from the start of its last
+///   successful attempt.
+/// - Each cluster that accepts the holder's ID keeps a lease for 1.02 times the TTL. The lock is
+///   free once the cluster with the newest state in a prepare quorum has no lease.
 ///
-/// The change that produced the state began before the waiter saw it, so the holder's validity ends
-/// first as long as clock rates differ by less than 1%. If a renewal races with a takeover, only
-/// one succeeds. The fencing token protects against holders that overrun their validity: it is the
-/// register version that granted the lock, so it increases with each grant.
+/// That lease was written after the attempt began, so the holder's validity ends first as long as
+/// clock rates differ by less than 1%. If a renewal races with a takeover, only one succeeds. The
+/// fencing token protects against holders that overrun their validity: it is the register version
+/// that granted the lock, so it increases with each grant.
 package struct QuorumLock: Sendable {
   /// A change in the lock's status, reported to the caller.
   package enum Event: Equatable, Sendable {
     case granted(token: UInt64)
+    /// Another client holds the lock, so the caller should report changes to the lease keys.
+    case blocked
     /// The lock expired or was taken over, so the caller must stop relying on it.
     case lost
     /// The release completed, or this client no longer held the lock.
@@ -43,26 +44,22 @@ package struct QuorumLock: Sendable {
     package init() {}
   }
 
-  /// The timing margins and comparisons that mutual exclusion depends on.
+  /// The timing margins that mutual exclusion depends on.
   struct SafetyRules: Sendable {
-    /// Returns the instant from which the holder measures its TTL, given when the change began and
+    /// Returns the instant from which the holder measures its TTL, given when the attempt began and
     /// when it completed.
     var validityStart: @Sendable (Instant, Instant) -> Instant = { began, _ in began }
     /// The percentage of the TTL for which the holder relies on the lock.
     let validityPercent: UInt64 = 98
-    /// The percentage of the TTL for which the state must be unchanged before a waiter takes over.
-    var takeoverPercent: UInt64 = 102
-    /// Compares entire states, because competing proposals can have the same version.
-    var isUnchanged: @Sendable (QuorumState, QuorumState) -> Bool = { $0 == $1 }
+    /// The percentage of the TTL for which a cluster keeps the lease.
+    var leasePercent: UInt64 = 102
     var register = QuorumChange.SafetyRules()
   }
 
-  private enum PendingOperation: Sendable {
-    case read(QuorumRead)
-    case acquire(QuorumChange, QuorumState)
-    case renew(QuorumChange)
-    case release(QuorumChange)
-    case idle
+  private enum Goal: Sendable {
+    case acquire
+    case renew
+    case release
   }
 
   private let name: [UInt8]
@@ -70,18 +67,24 @@ package struct QuorumLock: Sendable {
   private let ttl: UInt64
   private let holderID: UInt64
   private var random: SplitMix64
-  private var operation = PendingOperation.idle
+  private var goal = Goal.acquire
+  /// The change in progress, or `nil` while waiting for the next one.
+  private var change: QuorumChange?
   /// The ID of the in-flight request, used to ignore stale replies.
   private var requestID: UInt64 = 0
-  /// The start time of the current operation's first attempt.
-  private var operationStartTime = Instant(nanoseconds: 0)
-  /// The state written by another holder, and the time it was first observed.
-  private var observed: (state: QuorumState, at: Instant)?
+  private var requestStartTime = Instant(nanoseconds: 0)
+  private var attemptStartTime = Instant(nanoseconds: 0)
+  /// Whether a lease ended after the current attempt began.
+  private var hasMissedVacancy = false
   private var token: UInt64?
-  private var validUntil = Instant(nanoseconds: 0)
-  private var isReleasing = false
+  /// The time until which the holder can rely on the lock.
+  private(set) var validUntil = Instant(nanoseconds: 0)
   /// The time at which the caller must next call ``tick(now:into:)``.
   package private(set) var nextDeadline: Instant
+  /// The promise from the last change, which a new instance can take over after `finished`.
+  package var promise: QuorumPromise?
+  /// The wall-clock time in microseconds at instant zero, from which ballots are guessed.
+  var ballotOrigin: UInt64 = 0
   var rules = SafetyRules()
 
   /// Creates a state machine that starts acquiring the lock on its first tick.
@@ -101,88 +104,34 @@ package struct QuorumLock: Sendable {
   }
 
   /// Returns the fencing token, or `nil` if the lock isn't held or has expired by `now`.
-  package func validToken(at now: Instant) -> UInt64? {
-    now < validUntil && !isReleasing ? token : nil
-  }
+  package func validToken(at now: Instant) -> UInt64? { now < validUntil ? token : nil }
 
   /// Releases the lock or cancels a pending acquisition.
   package mutating func release(now: Instant, into effects: inout Effects) {
-    guard !isReleasing else { return }
-    isReleasing = true
-    // Release even without a token, because an acquisition with an unknown outcome may have
-    // succeeded.
-    begin(
-      .release(makeChange { [holderID] in $0.holder == holderID ? QuorumState.free : nil }),
-      now,
-      into: &effects
-    )
+    guard goal != .release else { return }
+    // An acquisition with an unknown outcome may have succeeded.
+    let mayHold = goal == .renew || change?.mayBeAccepted == true
+    (goal, token) = (.release, nil)
+    if mayHold { begin(now, into: &effects) } else { finish(into: &effects) }
   }
 
-  /// Handles lock expiry and starts any renewal, poll, or retry that is due.
+  /// Handles lock expiry and starts any renewal or retry that is due.
   package mutating func tick(now: Instant, into effects: inout Effects) {
-    if token != nil, now >= validUntil, !isReleasing {
-      token = nil
-      effects.events.append(.lost)
-      return release(now: now, into: &effects)
-    }
+    if goal == .renew, now >= validUntil { return lose(now, into: &effects) }
     guard now >= nextDeadline else { return }
-    switch operation {
-    case .idle where isReleasing: nextDeadline = .distantFuture
-    case .idle where token != nil: renew(now, into: &effects)
-    case .idle: begin(.read(QuorumRead(at: name, clusterCount: clusterCount)), now, into: &effects)
-    // The previous attempt timed out or was preempted by another proposer.
-    default: startAttempt(now, into: &effects)
+    if change == nil { begin(now, into: &effects) } else { startAttempt(now, into: &effects) }
+  }
+
+  /// Handles a change to one cluster's lease key.
+  package mutating func handleLease(exists: Bool, now: Instant, into effects: inout Effects) {
+    guard goal == .acquire else { return }
+    if change != nil {
+      if !exists { hasMissedVacancy = true }
+    } else if exists {
+      waitForVacancy(now)
+    } else {
+      begin(now, into: &effects)
     }
-  }
-
-  // MARK: Requests
-
-  private mutating func begin(
-    _ operation: PendingOperation,
-    _ now: Instant,
-    into effects: inout Effects
-  ) {
-    self.operation = operation
-    operationStartTime = now
-    startAttempt(now, into: &effects)
-  }
-
-  private mutating func startAttempt(_ now: Instant, into effects: inout Effects) {
-    let transaction: RoostWire.TransactionOperation
-    switch operation {
-    case .idle: return
-    case .read:
-      let read = QuorumRead(at: name, clusterCount: clusterCount)
-      operation = .read(read)
-      transaction = read.request
-    case .acquire(var change, let state):
-      transaction = change.begin()
-      operation = .acquire(change, state)
-    case .renew(var change):
-      transaction = change.begin()
-      operation = .renew(change)
-    case .release(var change):
-      transaction = change.begin()
-      operation = .release(change)
-    }
-    send(transaction, now, into: &effects)
-  }
-
-  private mutating func send(
-    _ transaction: RoostWire.TransactionOperation,
-    _ now: Instant,
-    into effects: inout Effects
-  ) {
-    requestID += 1
-    effects.requests.append(Request(id: requestID, transaction: transaction))
-    // Unreachable clusters may never reply, so retry if a majority hasn't responded by this
-    // deadline.
-    setDeadline(now, in: ttl / 4 + random.below(ttl / 8 + 1))
-  }
-
-  private mutating func setDeadline(_ now: Instant, in nanoseconds: UInt64) {
-    nextDeadline = now.advanced(byNanoseconds: nanoseconds)
-    if token != nil, !isReleasing { nextDeadline = min(nextDeadline, validUntil) }
   }
 
   /// Handles a cluster's reply, which is `nil` if the request failed.
@@ -193,138 +142,132 @@ package struct QuorumLock: Sendable {
     now: Instant,
     into effects: inout Effects
   ) {
-    guard requestID == self.requestID else { return }
-    let action: QuorumChange.Action
-    switch operation {
-    case .idle: return
-    case .read(var read):
-      action = read.handleReply(cluster, reply)
-      operation = .read(read)
-    case .acquire(var change, let state):
-      action = change.handleReply(cluster, round: change.round, reply)
-      operation = .acquire(change, state)
-    case .renew(var change):
-      action = change.handleReply(cluster, round: change.round, reply)
-      operation = .renew(change)
-    case .release(var change):
-      action = change.handleReply(cluster, round: change.round, reply)
-      operation = .release(change)
-    }
+    guard requestID == self.requestID, var change else { return }
+    let action = change.handleReply(cluster, round: change.round, reply)
+    self.change = change
     switch action {
     case .wait: return
     case .send(let transaction): send(transaction, now, into: &effects)
-    case .retry: setDeadline(now, in: random.below(ttl / 16 + 1))
-    case .done(let state), .rejected(let state), .unknown(let state):
-      let succeeded = if case .done = action { true } else { false }
-      finishOperation(succeeded, state, now, into: &effects)
+    case .retry where change.hasConflict:
+      let roundTrip = now.nanoseconds(since: requestStartTime)
+      let backoff = change.backoff(afterRoundTrip: roundTrip, &random)
+      setDeadline(now, in: backoff < ttl / 8 ? backoff : random.below(ttl / 8 + 1))
+    case .retry: setDeadline(now, in: ttl / 32 + random.below(ttl / 16 + 1))
+    case .done(let state):
+      (self.change, promise) = (nil, change.promise)
+      didSucceed(state, now, into: &effects)
+    case .rejected, .occupied, .unknown:
+      self.change = nil
+      didFail(now, into: &effects)
     }
+  }
+
+  // MARK: Requests
+
+  private mutating func begin(_ now: Instant, into effects: inout Effects) {
+    var change = makeChange()
+    let transaction = promise.take().flatMap { change.begin(with: $0) }
+    self.change = change
+    guard let transaction else { return startAttempt(now, into: &effects) }
+    (attemptStartTime, hasMissedVacancy) = (now, false)
+    send(transaction, now, into: &effects)
+  }
+
+  private mutating func startAttempt(_ now: Instant, into effects: inout Effects) {
+    let minCounter = ballotOrigin &+ now.nanoseconds / 1000
+    guard let transaction = change?.begin(above: minCounter) else { return }
+    (attemptStartTime, hasMissedVacancy) = (now, false)
+    send(transaction, now, into: &effects)
+  }
+
+  private mutating func send(
+    _ transaction: RoostWire.TransactionOperation,
+    _ now: Instant,
+    into effects: inout Effects
+  ) {
+    requestID += 1
+    requestStartTime = now
+    effects.requests.append(Request(id: requestID, transaction: transaction))
+    // Unreachable clusters may never reply, so retry if a majority hasn't responded by this
+    // deadline.
+    setDeadline(now, in: ttl / 4 + random.below(ttl / 8 + 1))
+  }
+
+  private mutating func setDeadline(_ now: Instant, in nanoseconds: UInt64) {
+    nextDeadline = now.advanced(byNanoseconds: nanoseconds)
+    if goal == .renew { nextDeadline = min(nextDeadline, validUntil) }
+  }
+
+  private func makeChange() -> QuorumChange {
+    var options = QuorumChange.Options()
+    options.isIdempotent = true
+    options.confirmsRejection = goal == .release
+    options.requiresEmpty = goal == .acquire
+    options.ttl = ttl / 100 * rules.leasePercent / 1_000_000 + 1
+    var change = QuorumChange(
+      of: name,
+      clusterCount: clusterCount,
+      ids: (holderID, 0),
+      options: options
+    ) { [goal, holder = holderID.encodedHolder] state in
+      switch goal {
+      case .acquire: state.value.isEmpty || state.value == holder ? holder : nil
+      case .renew: state.value == holder ? holder : nil
+      case .release: state.value == holder ? [] : nil
+      }
+    }
+    change.rules = rules.register
+    return change
   }
 
   // MARK: State transitions
 
-  private mutating func finishOperation(
-    _ succeeded: Bool,
+  private mutating func didSucceed(
     _ state: QuorumState,
     _ now: Instant,
     into effects: inout Effects
   ) {
-    let completedOperation = operation
-    operation = .idle
-    switch completedOperation {
-    case .idle: break
-    case .read: acquireIfAvailable(state, now, into: &effects)
-    case .release:
-      token = nil
-      nextDeadline = .distantFuture
-      effects.events.append(.finished)
-    case .acquire where succeeded:
-      token = state.version
-      extendValidity(now)
-      effects.events.append(.granted(token: state.version))
-    case .acquire: observe(state, now)
-    case .renew where succeeded: extendValidity(now)
-    case .renew:
-      token = nil
-      effects.events.append(.lost)
-      release(now: now, into: &effects)
-    }
-  }
-
-  private mutating func extendValidity(_ now: Instant) {
-    let start = rules.validityStart(operationStartTime, now)
+    guard goal != .release else { return finish(into: &effects) }
+    let start = rules.validityStart(attemptStartTime, now)
     validUntil = start.advanced(byNanoseconds: ttl / 100 * rules.validityPercent)
     nextDeadline = start.advanced(byNanoseconds: ttl / 3)
+    guard goal == .acquire else { return }
+    (goal, token) = (.renew, state.version)
+    effects.events.append(.granted(token: state.version))
   }
 
-  /// Tries to acquire the lock if it is free or expired, and otherwise schedules another poll.
-  private mutating func acquireIfAvailable(
-    _ state: QuorumState,
-    _ now: Instant,
-    into effects: inout Effects
-  ) {
-    guard state.holder != 0 else { return acquire(state, now, into: &effects) }
-    let takeoverDelay = ttl / 100 * rules.takeoverPercent
-    guard let observed, rules.isUnchanged(observed.state, state) else { return observe(state, now) }
-    guard now >= observed.at.advanced(byNanoseconds: takeoverDelay) else { return backOff(now) }
-    acquire(state, now, into: &effects)
-  }
-
-  private mutating func observe(_ state: QuorumState, _ now: Instant) {
-    observed = (state, now)
-    backOff(now)
-  }
-
-  private mutating func backOff(_ now: Instant) {
-    setDeadline(now, in: ttl / 16 + random.below(ttl / 16 + 1))
-  }
-
-  private mutating func acquire(
-    _ state: QuorumState,
-    _ now: Instant,
-    into effects: inout Effects
-  ) {
-    let change = makeChange { [holderID, rules] current in
-      rules.isUnchanged(current, state) || current.holder == 0
-        ? QuorumState.held(by: holderID) : nil
+  private mutating func didFail(_ now: Instant, into effects: inout Effects) {
+    switch goal {
+    case .acquire:
+      effects.events.append(.blocked)
+      if hasMissedVacancy { begin(now, into: &effects) } else { waitForVacancy(now) }
+    case .renew: lose(now, into: &effects)
+    case .release: finish(into: &effects)
     }
-    begin(.acquire(change, state), now, into: &effects)
   }
 
-  private mutating func renew(_ now: Instant, into effects: inout Effects) {
-    begin(
-      .renew(makeChange { [holderID] in $0.holder == holderID ? $0.value : nil }),
-      now,
-      into: &effects
-    )
+  /// Schedules an attempt in case the end of the lease goes unreported because its cluster fails.
+  private mutating func waitForVacancy(_ now: Instant) {
+    setDeadline(now, in: ttl + ttl / 8 + random.below(ttl / 8 + 1))
   }
 
-  private mutating func makeChange(
-    _ transform: @escaping @Sendable (QuorumState) -> [UInt8]?
-  ) -> QuorumChange {
-    var change = QuorumChange(
-      of: name,
-      clusterCount: clusterCount,
-      proposer: holderID,
-      baseProposalID: random.next(),
-      transform
-    )
-    change.rules = rules.register
-    return change
+  private mutating func lose(_ now: Instant, into effects: inout Effects) {
+    effects.events.append(.lost)
+    release(now: now, into: &effects)
+  }
+
+  private mutating func finish(into effects: inout Effects) {
+    change = nil
+    nextDeadline = .distantFuture
+    effects.events.append(.finished)
   }
 }
 
-extension QuorumState {
-  /// The ID of the lock's holder, or 0 if the lock is free.
-  var holder: UInt64 {
-    var input = value.span
-    return (try? input.read(UInt64.self)) ?? 0
-  }
-
-  static let free: [UInt8] = []
-
-  static func held(by holder: UInt64) -> [UInt8] {
+extension UInt64 {
+  /// The register value that names this ID as the lock's holder.
+  fileprivate var encodedHolder: [UInt8] {
     var value: [UInt8] = []
-    value.append(littleEndian: holder)
+    value.append(littleEndian: self)
     return value
   }
 }

@@ -51,18 +51,36 @@ public struct RetryPolicy: Sendable {
   /// - Throws: The error from the last attempt, or `CancellationError` if the task is cancelled
   ///   between attempts.
   public func run<Value>(_ body: () async throws -> Value) async throws -> Value {
-    var backoff = initialBackoff
+    try await run(on: .current, body)
+  }
+
+  func run<Value>(on clock: ClientClock, _ body: () async throws -> Value) async throws -> Value {
+    var backoff = min(initialBackoff, maxBackoff)
     for _ in 1..<max(attempts, 1) {
       do { return try await body() } catch  where shouldRetry(error) {
-        try await ClientClock.current.sleep(for: backoff * Double.random(in: 0.5...1))
+        try await clock.sleep(for: backoff * Double.random(in: 0.5...1))
         backoff = min(backoff * 2, maxBackoff)
       }
     }
     return try await body()
   }
+
+  /// A policy that retries an idempotent operation after any transient error, without limit.
+  static var persistent: RetryPolicy {
+    var policy = RetryPolicy()
+    policy.attempts = .max
+    policy.maxBackoff = .seconds(1)
+    policy.shouldRetry = { ($0 as? ClientError)?.isTransient == true }
+    return policy
+  }
 }
 
 extension Keyspace {
+  /// Runs an idempotent operation until it succeeds, fails permanently, or is cancelled.
+  func retryingTransientErrors<Value>(_ body: () async throws -> Value) async throws -> Value {
+    try await RetryPolicy.persistent.run(on: clock, body)
+  }
+
   /// Reads a key, falling back to a possibly stale value if the cluster has no leader.
   ///
   /// **Guarantee:** If a linearizable read completes within the timeout, its result is returned

@@ -15,6 +15,7 @@ private struct QuorumLockSimulation {
     case request(Int, cluster: Int, generation: Int, QuorumLock.Request)
     case response(Int, cluster: Int, generation: Int, request: UInt64, TransactionReply?)
     case release(Int, generation: Int)
+    case lease(Int, exists: Bool)
   }
 
   struct Contender {
@@ -39,6 +40,7 @@ private struct QuorumLockSimulation {
   let bug: QuorumBug?
   var now = second
   var states = (0..<clusterCount).map { _ in ReplicatedState() }
+  var hasLease = [Bool](repeating: false, count: clusterCount)
   var contenders: [Contender] = []
   /// Pending events in descending time order, so the next event is last.
   var queue: [(time: UInt64, ScheduledEvent)] = []
@@ -82,8 +84,9 @@ private struct QuorumLockSimulation {
     schedule(.tick(contender), after: delay)
   }
 
-  /// Restarts a contender as a new process that tries to acquire the lock after `delay`.
+  /// Makes a contender try to acquire the lock again after `delay`, half the time as a new process.
   private mutating func restart(_ contender: Int, after delay: UInt64) {
+    let promise = random.chance(1, in: 2) ? contenders[contender].lock.promise : nil
     contenders[contender].generation += 1
     contenders[contender].lock = QuorumLock(
       Array("lock".utf8),
@@ -92,6 +95,7 @@ private struct QuorumLockSimulation {
       random: random.split(),
       now: contenders[contender].localTime(now + delay)
     )
+    contenders[contender].lock.promise = promise
     #if INJECTED_BUGS
     if let bug { contenders[contender].lock.inject(bug) }
     #endif
@@ -111,6 +115,7 @@ private struct QuorumLockSimulation {
     switch scheduled {
     case .request(let contender, let cluster, let generation, let request):
       let reply = apply(request.transaction, to: cluster)
+      reportLeaseChange(on: cluster)
       // The reply can be lost even though the request was applied.
       let response = random.chance(1, in: 20) ? nil : reply
       schedule(
@@ -123,7 +128,8 @@ private struct QuorumLockSimulation {
         ),
         after: randomDelay()
       )
-    case .tick(let contender), .response(let contender, _, _, _, _), .release(let contender, _):
+    case .tick(let contender), .response(let contender, _, _, _, _), .release(let contender, _),
+      .lease(let contender, _):
       if case .tick = scheduled {
         // Skip ticks that were superseded by an earlier one.
         guard now >= contenders[contender].nextTick else { return }
@@ -156,6 +162,8 @@ private struct QuorumLockSimulation {
       )
     case .release(_, contenders[contender].generation):
       contenders[contender].lock.release(now: localNow, into: &effects)
+    case .lease(_, let exists):
+      contenders[contender].lock.handleLease(exists: exists, now: localNow, into: &effects)
     case .tick: contenders[contender].lock.tick(now: localNow, into: &effects)
     default: return
     }
@@ -173,13 +181,26 @@ private struct QuorumLockSimulation {
       case .granted:
         grants += 1
         schedule(.release(contender, generation: generation), after: random.below(3 * Self.second))
-      case .lost: break
+      case .blocked, .lost: break
       case .finished: return restart(contender, after: random.below(Self.second))
       }
     }
     let next = contenders[contender].lock.nextDeadline
     if next != .distantFuture {
       scheduleTick(contender, after: next.nanoseconds(since: localNow) + 1000)
+    }
+  }
+
+  /// Notifies the contenders, unreliably, if a cluster's lease has appeared or disappeared.
+  private mutating func reportLeaseChange(on cluster: Int) {
+    var bytes: [UInt8] = []
+    states[cluster].read(Query.get(Get(key: Array("lock/lease".utf8))).encoded().span, into: &bytes)
+    guard case .value(_, let lease)? = try? Reply(decodingAll: bytes),
+      hasLease[cluster] != (lease != nil)
+    else { return }
+    hasLease[cluster].toggle()
+    for contender in contenders.indices where !shouldDropRequest(cluster) {
+      schedule(.lease(contender, exists: lease != nil), after: randomDelay())
     }
   }
 
@@ -241,9 +262,7 @@ private struct QuorumLockSimulation {
   // Invariants: R2.
   @Test(arguments: QuorumBug.allCases)
   func detectsInjectedBug(bug: QuorumBug) {
-    // Seed 191 is known to find the rarest bug.
-    let firstSeed: UInt64 = bug == .comparesVersions ? 191 : 1
-    for seed in firstSeed...(firstSeed + 5000) {
+    for seed in UInt64(1)...150 {
       var simulation = QuorumLockSimulation(seed: seed, bug: bug)
       simulation.run()
       if simulation.violation != nil { return }

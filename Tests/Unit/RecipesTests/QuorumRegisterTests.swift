@@ -13,7 +13,7 @@ import Testing
   /// Returns an update that appends the writer's number to the register.
   private func append(_ writer: UInt8) -> QuorumChange {
     let id = UInt64(writer)
-    return QuorumChange(of: [1], clusterCount: 3, proposer: id, baseProposalID: id << 32) {
+    return QuorumChange(of: [1], clusterCount: 3, ids: (id, id << 32)) {
       $0.value + [writer]
     }
   }
@@ -62,7 +62,7 @@ import Testing
       case .retry: transaction = change.begin()
       case .done(let state): return state.value
       case .unknown: return nil
-      case .wait, .rejected:
+      case .wait, .rejected, .occupied:
         Issue.record("the update is stuck although a majority responded")
         return nil
       }
@@ -102,7 +102,7 @@ import Testing
       case .send(let next): broadcast(next, from: writer)
       case .retry: broadcast(changes[writer].begin(), from: writer)
       case .done(let state): results.append(state.value)
-      case .wait, .rejected, .unknown: break
+      case .wait, .rejected, .occupied, .unknown: break
       }
     }
     let value = finish(append(6)) ?? []

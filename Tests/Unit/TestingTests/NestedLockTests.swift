@@ -182,6 +182,28 @@ import Testing
     }
   }
 
+  private actor Caller {
+    func run(_ cluster: Cluster) async throws {
+      try await NestedLockTests.checkIsolation(to: self, cluster)
+    }
+  }
+
+  /// Checks that closures without an isolation of their own run on the calling actor.
+  private static func checkIsolation(to caller: Caller, _ cluster: Cluster) async throws {
+    try await cluster.withLock("a") { _ in await check(isOn: caller) }
+    try await MajorityLock("a", on: [cluster]).withLock { _ in await check(isOn: caller) }
+  }
+
+  private static func check(isOn caller: Caller) async {
+    let isolation: (any Actor)? = #isolation
+    let isOnCaller = isolation === caller
+    #expect(isOnCaller)
+  }
+
+  @Test func lockBodyRunsOnCallingActor() async throws {
+    try await TestCluster.with(members: 1) { try await Caller().run($0.cluster) }
+  }
+
   @Test func closingClientCancelsLockBody() async throws {
     try await TestCluster.with(members: 1) { test in
       let client = try test.client()

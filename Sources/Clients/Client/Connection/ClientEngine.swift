@@ -101,7 +101,11 @@ actor ClientEngine: LoopDriver {
 
   /// Submits a call and waits until it completes, times out, or is canceled.
   func call(_ kind: CallKind, within timeout: Duration?) async -> CallCompletion {
-    guard !isClosed else { return CallCompletion(result: .failed(.closed), sendCount: 0) }
+    // A late acquire would open a new session, which would hold the lock until it expired.
+    let isAcquire = if case .command(.acquire) = kind { true } else { false }
+    guard !(isAcquire ? isClosing : isClosed) else {
+      return CallCompletion(result: .failed(.closed), sendCount: 0)
+    }
     let now = self.now
     refreshToken(now: now)
     let deadline = timeout.map { now.advanced(by: $0) } ?? .distantFuture

@@ -40,7 +40,11 @@ final class LockScope: Sendable {
   ) async rethrows -> Value {
     task.withLock { $0 = Self.currentTask }
     defer { task.withLock { $0 = nil } }
-    return try await Self.$current.withValue(self, operation: { try await body() })
+    return try await Self.$current.withValue(self) {
+      // Capturing `isolation` keeps `body` on the caller's actor.
+      _ = isolation
+      return try await body()
+    }
   }
 
   /// Returns the token of the client's innermost enclosing grant, or 0 if there is none.

@@ -2,8 +2,9 @@ public import RoostValues
 
 /// An asynchronous sequence that yields a key's current value and then its updates.
 ///
-/// Rapid changes may be coalesced into the latest value. Like ``Watch``, the sequence ends only by
-/// throwing, but it recovers from compaction automatically.
+/// By default, changes may be coalesced into the latest value, so a value that is quickly replaced
+/// may never appear. Like ``Watch``, the sequence ends only by throwing, but it recovers from
+/// compaction by skipping to the current value.
 public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
   /// The key's entry, or `nil` if the key doesn't exist.
   public typealias Element = Entry<Value>?
@@ -11,8 +12,10 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
   private let cluster: Cluster
   private let prefix: Key
   private let key: Key
+  private let isCoalescing: Bool
 
-  init(_ cluster: Cluster, below prefix: Key, _ key: Key) {
+  init(_ cluster: Cluster, below prefix: Key, _ key: Key, isCoalescing: Bool) {
+    self.isCoalescing = isCoalescing
     self.cluster = cluster
     self.prefix = prefix
     self.key = key
@@ -50,7 +53,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
       let namespace = Namespace(cluster: cluster, prefix: sequence.prefix)
       let page = try await cluster.page(.key(namespace.path(sequence.key)))
       var options = WatchOptions()
-      options.newestOnly = true
+      options.newestOnly = sequence.isCoalescing
       let keys = Keys.key(sequence.key)
       let watch = try await namespace.watch(
         keys,
@@ -74,9 +77,12 @@ extension Keyspace {
   /// - Parameters:
   ///   - key: The key to observe.
   ///   - type: The type to decode values as.
+  ///   - coalescing: Whether changes that haven't been delivered yet may be replaced by the latest
+  ///     one. Pass `false` if you are waiting for a value that may not last.
   /// - Returns: An asynchronous sequence of the key's entries.
   public func values<Value: Storable>(
     of key: Key,
-    as type: Value.Type = Value.self
-  ) -> CurrentValues<Value> { CurrentValues(cluster, below: prefix, key) }
+    as type: Value.Type = Value.self,
+    coalescing: Bool = true
+  ) -> CurrentValues<Value> { CurrentValues(cluster, below: prefix, key, isCoalescing: coalescing) }
 }

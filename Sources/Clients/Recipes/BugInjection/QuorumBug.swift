@@ -8,8 +8,8 @@ package enum QuorumBug: CaseIterable, Sendable {
   case measuresTTLFromCompletion
   /// Takes over from an unresponsive holder before its TTL has elapsed.
   case takesOverEarly
-  /// Detects renewals by comparing only versions instead of entire states.
-  case comparesVersions
+  /// Treats the lock as expired if any cluster lacks a lease, even one with an older state.
+  case trustsStaleLease
 }
 
 #if INJECTED_BUGS
@@ -20,8 +20,8 @@ extension QuorumLock {
     case .majorityOfOne: rules.register.quorumSize = { _ in 1 }
     case .skipsBallotCheck: rules.register.acceptConditions = { _, _ in [] }
     case .measuresTTLFromCompletion: rules.validityStart = { _, completed in completed }
-    case .takesOverEarly: rules.takeoverPercent = 50
-    case .comparesVersions: rules.isUnchanged = { $0.version == $1.version }
+    case .takesOverEarly: rules.leasePercent = 50
+    case .trustsStaleLease: rules.register.isExpired = { _, any in any }
     }
   }
 }

@@ -16,6 +16,7 @@ struct RecipeCase: Sendable, CustomTestStringConvertible {
   static var all: [RecipeCase] {
     var cases: [RecipeCase] = []
     cases += [plainLock]
+    cases += lockRecipes + sharedStateRecipes
     return cases
   }
 

@@ -1,0 +1,81 @@
+import RoostBase
+import RoostClient
+import RoostPlatform
+import RoostWire
+import Synchronization
+
+/// The independent clusters that store a majority lock or register.
+struct Acceptors: Sendable {
+  typealias Response = Result<TransactionReply, ClientError>
+
+  private static let lastGuess = Mutex<UInt64>(0)
+
+  let name: Key
+  let clusters: [Cluster]
+
+  init(_ name: Key, on clusters: [Cluster]) {
+    precondition(!clusters.isEmpty, "clusters must not be empty")
+    self.name = name
+    self.clusters = clusters
+  }
+
+  var clock: ClientClock { clusters[0].clock }
+
+  /// Returns the wall-clock time in microseconds, which usually exceeds every ballot in use.
+  static func guessBallot() -> UInt64 {
+    let (seconds, milliseconds) = SystemClock.wallClock()
+    return lastGuess.withLock { guess in
+      // Stay ahead of the few ballots that an operation in the same millisecond has used.
+      guess = max(guess + 8, UInt64(clamping: (seconds * 1000 + milliseconds) * 1000))
+      return guess
+    }
+  }
+
+  /// Sends a transaction to every cluster, and calls `handle` with each index and response.
+  func broadcast(
+    _ transaction: RoostWire.TransactionOperation,
+    _ handle: @escaping @Sendable (Int, Response) async -> Void
+  ) {
+    for (index, cluster) in clusters.enumerated() {
+      Task { await handle(index, await send(transaction, to: cluster)) }
+    }
+  }
+
+  private func send(
+    _ transaction: RoostWire.TransactionOperation,
+    to cluster: Cluster
+  ) async -> Response {
+    do {
+      let reply = try await cluster.transact(transaction)
+      if QuorumChange.isReadable(reply) { return .success(reply) }
+      return .failure(ClientError(.unreadable, "cannot decode the state stored under '\(name)/'"))
+    } catch {
+      return .failure(error as? ClientError ?? ClientError(.system, "\(error)"))
+    }
+  }
+}
+
+/// Tracks the errors that retrying can't fix, such as a closed client or a missing permission.
+struct PermanentFailures {
+  private var errors: [ClientError?]
+
+  init(of acceptors: Acceptors) { errors = acceptors.clusters.map { _ in nil } }
+
+  /// One of the errors, or `nil` if a majority of the clusters is still usable.
+  var decisiveError: ClientError? {
+    errors.count { $0 == nil } > errors.count / 2 ? nil : errors.lazy.compactMap { $0 }.first
+  }
+
+  /// Records a cluster's latest response, and returns its reply if it has one.
+  @discardableResult
+  mutating func record(_ response: Acceptors.Response, from cluster: Int) -> TransactionReply? {
+    switch response {
+    case .success(let reply):
+      errors[cluster] = nil
+      return reply
+    case .failure(let error):
+      errors[cluster] = error.isTransient ? nil : error
+      return nil
+    }
+  }
+}

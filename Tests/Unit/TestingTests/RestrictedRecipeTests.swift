@@ -1,0 +1,46 @@
+import RoostRecipes
+import RoostTesting
+import Testing
+
+/// Tests recipes as a user who is restricted to a prefix and connected to a follower.
+@Suite(.serialized, .timeLimit(.minutes(1))) struct RestrictedRecipeTests {
+  private struct ServiceError: Error {}
+
+  @Test func failureAndMembershipRecipesStayWithinPrefix() async throws {
+    try await TestCluster.with(requiresAuthentication: true) { test in
+      let client = try await test.client(
+        user: "app",
+        permissions: [.write("app/"), .lock("app/")],
+        through: .follower
+      )
+      try await test.withFastForward { try await Self.useRecipes(as: client, test) }
+    }
+  }
+
+  private static func useRecipes(as client: Cluster, _ test: TestCluster) async throws {
+    let space = client.namespace("app")
+    let group = ErrorGroup("g", in: space)
+    await #expect(throws: ServiceError.self) { try await group.run { throw ServiceError() } }
+    await #expect(throws: ErrorGroup.Failure.self) { try await group.wait() }
+    try await group.reset()
+
+    let breaker = try await CircuitBreaker("s", limit: 1, cooldown: .seconds(1), in: space)
+    _ = try? await breaker.run { throw ServiceError() }
+    let openKeyCount = try await space.count()
+    try await test.sleep(1.5)
+    try await breaker.run {}
+
+    let members = MembershipGroup<Int>("m", in: space)
+    let rejoinedCount = try await members.join("a", as: 1) {
+      await test.inject(.sessionExpiry, into: client)
+      try await test.sleep(3)
+      return try await members.members().count
+    }
+    let finalKeyCount = try await space.count()
+    #expect(openKeyCount == 2 && rejoinedCount == 1 && finalKeyCount == 0)
+
+    let denied = Task { try await MajorityLock("l", on: [client]).withLock { _ in } }
+    let code = await denied.failureCode
+    #expect(code == .permissionDenied)
+  }
+}
