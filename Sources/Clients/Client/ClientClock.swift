@@ -54,7 +54,8 @@ public struct ClientClock: Clock {
   public func sleep(until deadline: Instant, tolerance: Duration? = nil) async throws {
     let deadline = min(max(deadline.offset, .zero), .nanoseconds(UInt64.max)).wholeNanoseconds
     // Suspend at least once, so that a loop of zero-length sleeps can't starve other tasks.
-    if source.now >= deadline { await Task.yield() }
+    // `Task.yield()` bypasses the runtime's enqueue hook, so it would leave a test's scheduler.
+    if source.now >= deadline { await Task {}.value }
     while source.now < deadline, !Task.isCancelled { await source.sleep(until: deadline) }
     try Task.checkCancellation()
   }
