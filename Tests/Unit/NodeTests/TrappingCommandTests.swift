@@ -174,6 +174,23 @@ import Testing
     await node.stop()
   }
 
+  @Test func kvctlReportsAndSkipsHaltedEntry() async throws {
+    let cluster = try await startCluster(["buggy"])
+    let poison = sendPoison(to: cluster)
+    let entry = try await superviseUntilHalted(cluster)
+    try await supervise(cluster) { $0.role == .leader }
+    let kvctl = Bundle.main.bundleURL.appendingPathComponent("kvctl").path
+    let options = ["--endpoints", address(1), "--timeout", "30s"]
+
+    let doctor = try TestProcess.run(kvctl, ["doctor"] + options)
+    #expect(doctor.code == 4, "\(doctor.standardError)")
+    #expect(doctor.output.contains("kvctl skip \(entry)"))
+    let skip = try TestProcess.run(kvctl, ["skip", "\(entry)", "--yes"] + options)
+    #expect(skip.code == 0, "\(skip.standardError)")
+    let error = await #expect(throws: ClientError.self) { try await poison.value }
+    #expect(error?.code == .commandSkipped)
+  }
+
   @Test func clientThatGaveUpLearnsThatCommandWasSkipped() async throws {
     let cluster = try await startCluster(["buggy"])
     var configuration = ClientConfiguration(endpoints: [address(1)])

@@ -46,7 +46,8 @@ enum DoctorCommand {
       let checks = HealthChecks(status, response.failures, target)
       var findings = checks.findings
       var checkCount = checks.checkCount
-      if status.leader != nil {
+      // A halted node rejects linearizable reads, and that error would hide the findings.
+      if status.leader != nil, !status.nodes.contains(where: { $0.fault == .halted }) {
         checkCount += 1
         if let finding = try await Self.checkReadLatency(cluster) { findings.append(finding) }
       }
