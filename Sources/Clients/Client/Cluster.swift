@@ -220,6 +220,8 @@ extension Command {
       case .get: "get"
       case .range: "list"
       case .transaction: "transaction"
+      case .enqueue: "enqueue"
+      case .unlock: "release"
       }
     case .openSession: "open_session"
     case .keepAlive: "keep_alive"

@@ -65,7 +65,7 @@ extension ClientMachine {
   /// Starts cleaning up an abandoned acquire by looking up its outcome.
   mutating func cleanUp(_ acquire: Acquire, _ request: Outcome, now: Instant) {
     guard isOpen(request.session) else { return }
-    let name = acquire.targets.count == 1 ? acquire.targets[0].name : []
+    let name = acquire.targets.count == 1 && !acquire.isClaim ? acquire.targets[0].name : []
     let acquire = AbandonedAcquire(sequence: request.sequence, name: name)
     cleanUp(acquire, with: .outcome(request), now: now)
   }
@@ -100,7 +100,8 @@ extension ClientMachine {
       return cleanUp(acquire, with: command, now: now)
     }
     switch try? Reply(decodingAll: body) {
-    case .outcome(.executed(.lock(.granted(let token)))), .lock(.granted(let token)):
+    case .outcome(.executed(.lock(.granted(let token)))), .lock(.granted(let token)),
+      .outcome(.executed(.lock(.claimed(let token, _)))), .lock(.claimed(let token, _)):
       let release = Release(token: token, name: acquire.name)
       cleanUp(acquire, with: .release(release), now: now)
     case .outcome(.waiting), .outcome(.discarded):
@@ -139,8 +140,17 @@ extension ClientMachine {
     guard case .command(let command) = call.kind else { return }
     switch command {
     case .acquire(let acquire):
-      guard case .lock(.granted(let token)) = try? Reply(decodingAll: body) else { return }
-      didGrant(token, acquire.targets.map(\.name), to: call, into: &effects)
+      switch try? Reply(decodingAll: body) {
+      case .lock(.granted(let token)):
+        didGrant(token, acquire.targets.map(\.name), to: call, into: &effects)
+      case .lock(.claimed(let token, let key)): didGrant(token, [key], to: call, into: &effects)
+      default: return
+      }
+    case .operation(let operation):
+      guard !heldGrants.isEmpty, operation.contains({ $0 == CommandKind.unlock.rawValue }),
+        let reply = try? Reply(decodingAll: body)
+      else { return }
+      for fence in operation.unlockedFences(in: reply) { removeHeldLock(fence.token, []) }
     case .release(let release): didRelease(release, try? Reply(decodingAll: body))
     case .closeSession:
       guard case .done = try? Reply(decodingAll: body) else { return }

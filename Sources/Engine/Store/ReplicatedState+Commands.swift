@@ -12,6 +12,8 @@ extension ReplicatedState {
     let start = output.replyBytes.count
     let audit = beginAudit(of: bytes, by: caller.credential, level: output.auditLevel)
     defer { if let audit { finishAudit(audit, of: bytes, replyStart: start, into: &output) } }
+    let firstChange = keyspace.changes.nextPosition
+    defer { if locks.claimWaiterCount > 0 { offerKeys(createdFrom: firstChange, into: &output) } }
     do throws(WireError) {
       var input = bytes.extracting(...)
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
@@ -100,7 +102,8 @@ extension ReplicatedState {
     defer { commandWork.charge(keys: 4 * max(limits.cleanupSteps - stepsLeft, 0)) }
     switch command {
     case .operation(let operation):
-      try execute(operation, by: caller, into: &output.replyBytes)
+      let fences = try execute(operation, by: caller, into: &output.replyBytes)
+      unlock(fences, into: &output)
     case .openSession(let open): try self.openSession(open, by: caller, into: &output)
     case .keepAlive: try keepAlive(caller, into: &output)
     case .closeSession: try closeSession(caller, into: &output)

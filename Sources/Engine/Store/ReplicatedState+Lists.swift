@@ -179,7 +179,8 @@ extension ReplicatedState {
       info.token = request.token
       info.age = age(request.startTime)
       info.depth = mode == 2 ? permits : current.depth
-      info.mode = mode
+      // A claim is an exclusive lock, and older clients don't know its mode.
+      info.mode = current.mode == .claim ? 0 : mode
       infos.append(info)
     }
     return infos

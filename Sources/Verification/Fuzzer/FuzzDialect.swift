@@ -76,7 +76,8 @@ extension InputGenerator {
     switch reply {
     case .sessionOpened(let opened): record(opened.session.rawValue, as: .session, of: owner)
     case .leaseGranted(let id, _): record(id, as: .lease, of: owner)
-    case .lock(.granted(let token)): record(token, as: .fencingToken, of: owner)
+    case .lock(.granted(let token)), .lock(.claimed(let token, _)):
+      record(token, as: .fencingToken, of: owner)
     default: break
     }
   }

@@ -82,7 +82,8 @@ extension InputGenerator {
     case 9..<13:
       .acquire(
         Acquire(
-          list { Acquire.Target(lockName(), lockMode()) },
+          oneIn(4)
+            ? [Acquire.Target(prefix(), .claim)] : list { Acquire.Target(lockName(), lockMode()) },
           owner: UInt64(below(2)),
           parent: oneIn(3) ? id(.fencingToken) : 0,
           wait: pick([0, ttl(), .max]),
@@ -136,7 +137,13 @@ extension InputGenerator {
 
   private func operation(depth: Int) -> Operation {
     switch below(depth < 2 ? 12 : 10) {
-    case 0..<4: return .put(Put(key: key(), value: value(), options: writeOptions()))
+    case 0..<3: return .put(Put(key: key(), value: value(), options: writeOptions()))
+    case 3:
+      if oneIn(4) { return .unlock(Fence(lock: lockName(), token: id(.fencingToken))) }
+      let (suffix, delay) = (oneIn(4) ? key() : [], oneIn(2) ? 0 : ttl())
+      return .enqueue(
+        Enqueue(prefix: prefix(), suffix: suffix, value: value(), delay: delay, fence: fence())
+      )
     case 4:
       var options = writeOptions()
       options.lifetime = .unbounded
@@ -147,8 +154,9 @@ extension InputGenerator {
       )
     case 5, 6:
       let operand = Int64(bitPattern: number())
+      let reserve = Update.Change.reserve(cost: operand, limit: Int64(bitPattern: number()))
       let change: Update.Change =
-        oneIn(2) ? .append(value()) : pick([.add(operand), .min(operand), .max(operand)])
+        oneIn(2) ? .append(value()) : pick([.add(operand), .min(operand), .max(operand), reserve])
       return .update(Update(key: key(), change, options: writeOptions()))
     case 7, 8: return .get(Get(key: key(), revision: pastRevision()))
     case 9: return .range(rangeQuery())

@@ -32,6 +32,10 @@ enum CommandExamples {
     ),
     ("add", .operation(.update(Update(key: bytes("n"), .add(-2))))),
     ("append", .operation(.update(Update(key: bytes("n"), .append(bytes("xy")))))),
+    ("reserve", .operation(.update(Update(key: bytes("n"), .reserve(cost: 1, limit: 5))))),
+    ("enqueue", .operation(.enqueue(Enqueue(prefix: bytes("q/"), value: [49], delay: 100)))),
+    ("unlock", .operation(.unlock(Fence(lock: bytes("deploy"), token: 41)))),
+    ("claim", .acquire(Acquire([Acquire.Target(bytes("q/"), .claim)]))),
     (
       "transaction",
       .operation(
@@ -162,6 +166,7 @@ enum CommandExamples {
     ("renewed", .renewed([true, false])),
     ("waiting", .lock(.waiting(ahead: 2))),
     ("granted", .lock(.granted(token: 41))),
+    ("claimed", .lock(.claimed(token: 41, key: bytes("q/a")))),
     ("released", .released(depth: 0)),
     ("outcome executed", .outcome(.executed(.done))),
     ("outcome aborted", .outcome(.aborted)),

@@ -149,6 +149,9 @@ private struct PermissionModel {
     case .delete(let delete): return allows(delete.key, delete.options)
     case .update(let update): return allows(update.key, update.options)
     case .deleteRange(let delete): return canWrite(name, delete.range) && allows(delete.fence)
+    case .enqueue(let enqueue):
+      return canWrite(name, KeyRange(prefix: enqueue.prefix)) && allows(enqueue.fence)
+    case .unlock(let fence): return allows(fence)
     case .get(let get): return canRead(name, singleKeyRange(get.key))
     case .range(let range): return canRead(name, range.range)
     case .transaction(let transaction):

@@ -159,6 +159,12 @@ struct RandomWorkload {
 
   mutating func operation(depth: Int = 3) -> Operation {
     switch random.below(depth > 0 ? 12 : 10) {
+    case 3 where random.chance(1, in: 2):
+      guard random.chance(1, in: 2) else { return .unlock(fence()) }
+      let writeFence = random.chance(1, in: 4) ? fence() : nil
+      return .enqueue(
+        Enqueue(prefix: key(), suffix: key(), value: value(), delay: 5, fence: writeFence)
+      )
     case 0...3: return .put(Put(key: key(), value: value(), options: options()))
     case 4: return .delete(Delete(key: key(), options: options(forDelete: true)))
     case 5:
@@ -186,7 +192,7 @@ struct RandomWorkload {
     case 1: .min(Int64(random.below(100)) - 50)
     case 2: .max(Int64(random.below(100)) - 50)
     case 3: random.chance(1, in: 4) ? .append(value()) : .max(.max - 5)
-    default: .add(1)
+    default: random.chance(1, in: 2) ? .add(1) : .reserve(cost: 400_000, limit: 1_000_000)
     }
   }
 

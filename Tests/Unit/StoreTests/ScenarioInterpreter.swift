@@ -338,6 +338,8 @@ final class ScenarioInterpreter {
       return results.map { $0 ? "alive" : "expired" }.joined(separator: " ")
     case .lock(.waiting(let ahead)): return "waiting, \(ahead) ahead"
     case .lock(.granted(let token)): return "granted, token \(token)"
+    case .lock(.claimed(let token, let key)):
+      return "claimed \(String(decoding: key, as: UTF8.self)), token \(token)"
     case .released(let depth): return "released, depth \(depth)"
     case .outcome(.executed(let reply)): return "executed: \(format(reply))"
     case .outcome(let outcome): return "\(outcome)"

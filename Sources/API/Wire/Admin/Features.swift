@@ -29,7 +29,8 @@ package struct Features: Hashable, Sendable {
 
   /// The features supported by this release.
   ///
-  /// When you add a command or operation kind, raise the level and list the new kind here.
+  /// The first level covers everything in the first release. When you add a command or operation
+  /// kind after that, raise the level and list the new kind here.
   package static let current = Features()
 
   /// Returns the feature level that introduced a command or operation kind, or `nil` if this binary

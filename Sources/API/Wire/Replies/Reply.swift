@@ -195,12 +195,24 @@ package struct OpenSessionReply: Hashable, Sendable {
 /// The state of an `acquire` request (reply kind 9).
 ///
 ///     size  field
-///     1     state   0 waiting, 1 granted
-///     8     value   the fencing token if granted; otherwise an upper bound on the number of
+///     1     state   0 waiting, 1 granted, 2 claimed
+///     8     value   the fencing token, or if waiting, an upper bound on the number of
 ///                   requests ahead in the queue
+///     2+n   key     the claimed key, which is also the name of the lock (state 2 only)
 package enum LockState: Hashable, Sendable {
   case waiting(ahead: UInt64)
   case granted(token: UInt64)
+  case claimed(token: UInt64, key: [UInt8])
+}
+
+extension Reply {
+  /// The fencing token, or `nil` unless the reply grants a lock or a claim.
+  package var grantedToken: UInt64? {
+    switch self {
+    case .lock(.granted(let token)), .lock(.claimed(let token, _)): token
+    default: nil
+    }
+  }
 }
 
 /// The outcome of an earlier request (reply kind 11).

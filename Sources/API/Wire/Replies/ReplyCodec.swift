@@ -294,9 +294,12 @@ extension OpenSessionReply: WireCodable {
 
 extension LockState: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    let isGranted = try input.readFlag("lock state")
-    let value = try input.read(UInt64.self)
-    self = isGranted ? .granted(token: value) : .waiting(ahead: value)
+    switch try input.read(UInt8.self) {
+    case 0: self = .waiting(ahead: try input.read())
+    case 1: self = .granted(token: try input.read())
+    case 2: self = .claimed(token: try input.read(), key: try input.readLockName())
+    default: throw .invalid("lock state")
+    }
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -307,6 +310,10 @@ extension LockState: WireCodable {
     case .granted(let token):
       output.append(1)
       output.append(littleEndian: token)
+    case .claimed(let token, let key):
+      output.append(2)
+      output.append(littleEndian: token)
+      output.append(short: key)
     }
   }
 }

@@ -8,7 +8,7 @@ import RoostBase
 ///
 /// Kind values must never be reused. Replicas reject unknown kinds with ``ErrorCode/malformed``.
 package enum Command: Hashable, Sendable {
-  /// Runs a key-value operation (kinds 1 to 7).
+  /// Runs a key-value operation (kinds 1 to 9).
   case operation(Operation)
   /// Opens a session (kind 16).
   case openSession(OpenSession)
@@ -107,7 +107,7 @@ package struct Outcome: Hashable, Sendable {
 /// Each target is encoded as:
 ///
 ///     size  field
-///     1     mode      0 exclusive, 1 shared, 2 permits
+///     1     mode      0 exclusive, 1 shared, 2 permits, 3 claim
 ///     4     taken     number of permits to acquire in mode 2; otherwise 0
 ///     4     total     the lock's total number of permits in mode 2; otherwise 0
 ///     2+n   name
@@ -117,6 +117,11 @@ package struct Acquire: Hashable, Sendable {
     case exclusive
     case shared
     case permits(UInt32, of: UInt32)
+    /// Exclusively locks the first available key under the target's name, which ends with a slash.
+    ///
+    /// The granted lock has the name of the key. A key is available if no such lock is in use and
+    /// the key is due; see ``KeyStamp``. A claim must be its request's only target.
+    case claim
   }
 
   /// A lock name and the requested mode.
@@ -153,6 +158,9 @@ package struct Acquire: Hashable, Sendable {
     self.delay = delay
     self.isReentrant = isReentrant
   }
+
+  /// Whether the request is for the first available key under a prefix.
+  package var isClaim: Bool { targets.contains { $0.mode == .claim } }
 }
 
 /// A command that releases locks held under a grant (kind 49).

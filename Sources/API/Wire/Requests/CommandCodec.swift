@@ -4,7 +4,7 @@ extension Command: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     guard let kind = CommandKind(rawValue: try input.read()) else { throw .invalid("command kind") }
     switch kind {
-    case .put, .delete, .deleteRange, .update, .get, .range, .transaction:
+    case .put, .delete, .deleteRange, .update, .get, .range, .transaction, .enqueue, .unlock:
       var budget = TransactionDecodingBudget()
       self = .operation(try Operation(kind: kind, decoding: &input, within: &budget))
     case .openSession: self = .openSession(try OpenSession(decoding: &input))
@@ -143,6 +143,8 @@ extension Acquire: WireCodable {
     var targets: [Target] = []
     for _ in 0..<count { targets.append(try Target(decoding: &input)) }
     self.targets = targets
+    guard !isClaim || (count == 1 && !isReentrant && targets[0].name.last == UInt8(ascii: "/"))
+    else { throw .invalid("claim") }
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -184,6 +186,7 @@ extension Acquire.Mode {
     case (0, 0, 0): self = .exclusive
     case (1, 0, 0): self = .shared
     case (2, 1..., taken...): self = .permits(taken, of: total)
+    case (3, 0, 0): self = .claim
     default: return nil
     }
   }
@@ -194,6 +197,7 @@ extension Acquire.Mode {
     case .exclusive: (0, 0, 0)
     case .shared: (1, 0, 0)
     case .permits(let taken, let total): (2, taken, total)
+    case .claim: (3, 0, 0)
     }
   }
 }

@@ -7,6 +7,8 @@ package enum CommandKind: UInt8, Sendable {
   case get = 5
   case range = 6
   case transaction = 7
+  case enqueue = 8
+  case unlock = 9
 
   case openSession = 16
   case keepAlive = 17

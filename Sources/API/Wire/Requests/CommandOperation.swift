@@ -15,6 +15,8 @@ package enum CommandLimits {
   package static let maxStepsPerTransaction = 4096
   package static let maxLeasesPerRenewal = 4096
   package static let maxLocksPerAcquire = 64
+  /// The maximum number of keys that a claim examines to find one that is available.
+  package static let maxKeysPerClaim = 4096
   package static let maxRulesPerUser = 64
   package static let ruleByteCount = 1024
   package static let maxTokensPerUser = 1024
@@ -36,6 +38,11 @@ package enum Operation: Hashable, Sendable {
   case get(Get)
   case range(RangeQuery)
   indirect case transaction(TransactionOperation)
+  indirect case enqueue(Enqueue)
+  /// Releases all locks of the fence's grant when the command commits (kind 9).
+  ///
+  /// The command fails unless its session holds the grant.
+  case unlock(Fence)
 }
 
 /// A half-open range of keys in lexicographic byte order.
@@ -225,9 +232,10 @@ package struct DeleteRange: Hashable, Sendable {
 ///     size  field
 ///     1     flags    see `WriteOptions`
 ///     2+n   key
-///     1     change   0 add, 1 min, 2 max, 3 append
+///     1     change   0 add, 1 min, 2 max, 3 append, 4 reserve
 ///     8     number   signed operand for add, min, and max
 ///     4+n   bytes    operand for append
+///     8+8   times    cost and limit for reserve, neither of which is negative
 ///     ...   optional fields selected by the flags
 package struct Update: Hashable, Sendable {
   /// The modification to apply to the value.
@@ -239,6 +247,11 @@ package struct Update: Hashable, Sendable {
     case min(Int64)
     case max(Int64)
     case append([UInt8])
+    /// Raises the value to the cluster time and adds `cost`, all in microseconds.
+    ///
+    /// The update fails with `conditionFailed` if the result would be more than `limit` ahead of
+    /// the cluster time. The error's detail is the excess. This is the generic cell rate algorithm.
+    case reserve(cost: Int64, limit: Int64)
   }
 
   package let key: [UInt8]

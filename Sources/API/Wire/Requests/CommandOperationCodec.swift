@@ -32,6 +32,8 @@ extension Operation: WireCodable {
     case .range: self = .range(try RangeQuery(decoding: &input))
     case .transaction:
       self = .transaction(try TransactionOperation(decoding: &input, within: &budget))
+    case .enqueue: self = .enqueue(try Enqueue(decoding: &input))
+    case .unlock: self = .unlock(try Fence(decoding: &input))
     default: throw .invalid("operation kind")
     }
   }
@@ -46,6 +48,8 @@ extension Operation: WireCodable {
     case .get(let get): get.encode(into: &output)
     case .range(let range): range.encode(into: &output)
     case .transaction(let transaction): transaction.encode(into: &output)
+    case .enqueue(let enqueue): enqueue.encode(into: &output)
+    case .unlock(let fence): fence.encode(into: &output)
     }
   }
 
@@ -58,6 +62,19 @@ extension Operation: WireCodable {
     case .get: .get
     case .range: .range
     case .transaction: .transaction
+    case .enqueue: .enqueue
+    case .unlock: .unlock
+    }
+  }
+
+  /// Returns the fences of the `unlock` operations that ran, given the reply to this operation.
+  package func unlockedFences(in reply: Reply) -> [Fence] {
+    switch (self, reply) {
+    case (.unlock(let fence), .released): [fence]
+    case (.transaction(let transaction), .transaction(let result)):
+      zip(result.succeeded ? transaction.then : transaction.otherwise, result.results)
+        .flatMap { $0.unlockedFences(in: $1) }
+    default: []
     }
   }
 }
@@ -124,6 +141,10 @@ extension Update: WireCodable {
     case 1: change = .min(try input.read())
     case 2: change = .max(try input.read())
     case 3: change = .append(try input.readValue())
+    case 4:
+      let (cost, limit) = (try input.read(Int64.self), try input.read(Int64.self))
+      guard cost >= 0, limit >= 0 else { throw .invalid("reservation") }
+      change = .reserve(cost: cost, limit: limit)
     default: throw .invalid("change")
     }
     options = try WriteOptions(flags: flags, decoding: &input)
@@ -145,6 +166,10 @@ extension Update: WireCodable {
     case .append(let bytes):
       output.append(3)
       output.append(prefixed: bytes)
+    case .reserve(let cost, let limit):
+      output.append(4)
+      output.append(littleEndian: cost)
+      output.append(littleEndian: limit)
     }
     options.encodeFields(into: &output)
   }

@@ -206,7 +206,7 @@ extension Request {
   package static func mayGrowStore(_ request: borrowing Span<UInt8>) -> Bool {
     guard let offset = commandOffset(in: request) else { return false }
     switch CommandKind(rawValue: request[offset]) {
-    case .put, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
+    case .put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
     case .update, .transaction:
       guard
         case .operation(let operation)? = try? Command(
@@ -232,10 +232,10 @@ extension Request {
 extension Operation {
   fileprivate var mayGrowStore: Bool {
     switch self {
-    case .put: true
+    case .put, .enqueue: true
     // Appending nothing to an existing key renews its TTL.
     case .update(let update): update.change != .append([]) || update.options.condition != .present
-    case .delete, .deleteRange, .get, .range: false
+    case .delete, .deleteRange, .get, .range, .unlock: false
     case .transaction(let transaction):
       transaction.then.contains(where: \.mayGrowStore)
         || transaction.otherwise.contains(where: \.mayGrowStore)

@@ -411,7 +411,8 @@ extension Cluster {
       case .update(let update): try validate(key: update.key)
       case .get(let get): try validate(key: get.key)
       case .transaction(let inner): try validate(inner)
-      case .deleteRange, .range: break
+      case .enqueue(let enqueue): try validate(value: enqueue.value)
+      case .deleteRange, .range, .unlock: break
       }
     }
   }

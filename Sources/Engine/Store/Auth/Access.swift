@@ -78,7 +78,11 @@ extension Access {
     case .revokeLease(let id):
       body(.lease(id))
       body(.deleteAttachedKeys(id))
-    case .acquire(let acquire): for target in acquire.targets { body(.lock(target.name)) }
+    case .acquire(let acquire):
+      for target in acquire.targets {
+        body(.lock(target.name))
+        if target.mode == .claim { body(.read(KeyRange(prefix: target.name))) }
+      }
     case .forceRelease(let name):
       body(.lock(name))
       body(.administer)
@@ -110,6 +114,10 @@ extension Access {
       body(.write(delete.range))
       if delete.wantsPrevious { body(.read(delete.range)) }
       forEach(in: delete.fence, body)
+    case .enqueue(let enqueue):
+      body(.write(KeyRange(prefix: enqueue.prefix)))
+      forEach(in: enqueue.fence, body)
+    case .unlock(let fence): forEach(in: fence, body)
     case .get(let get): body(.read(key(get.key)))
     case .range(let range): body(.read(range.range))
     case .transaction(let transaction):

@@ -213,7 +213,7 @@ extension ReplicatedState {
           otherwise: applyInjectedBug(to: transaction.otherwise)
         )
       )
-    case .deleteRange, .get, .range: return operation
+    case .deleteRange, .get, .range, .enqueue, .unlock: return operation
     }
   }
 

@@ -96,7 +96,7 @@ extension ReplicatedState {
     copy.keyspace.makeDisposable()
     var reply: [UInt8] = []
     // Only the reads matter, and a failing operation makes the same reads when it is applied.
-    try? copy.execute(operation, by: caller, into: &reply)
+    _ = try? copy.execute(operation, by: caller, into: &reply)
   }
 
   private func caller(with credential: Credential) -> Caller {
@@ -128,7 +128,7 @@ extension Operation {
     case .delete(let delete): delete.options.readsValue ? [delete.key] : []
     case .update(let update): [update.key]
     case .get(let get): [get.key]
-    case .deleteRange, .range: []
+    case .deleteRange, .range, .enqueue, .unlock: []
     case .transaction(let transaction):
       transaction.compares.compactMap { compare in
         if case .value(let key, _) = compare.subject { key } else { nil }
@@ -139,7 +139,7 @@ extension Operation {
   /// Whether the operation may read values other than the newest ones of ``keysRead``.
   fileprivate var readsUnnamedValues: Bool {
     switch self {
-    case .put, .delete, .update: false
+    case .put, .delete, .update, .enqueue, .unlock: false
     case .get(let get): get.revision > .zero
     case .deleteRange(let delete): delete.wantsPrevious
     case .range(let range): !range.keysOnly && !range.countOnly

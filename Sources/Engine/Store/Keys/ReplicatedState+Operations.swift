@@ -10,6 +10,8 @@ struct ExecutionContext {
   var scanBudget: ScanBudget
   /// The implicit leases created for keys with a TTL.
   var createdLeases: [UInt64] = []
+  /// The fences whose grants are released if the command commits.
+  var unlocks: [Fence] = []
   /// The remaining budget for stored values that comparisons read, in bytes.
   var comparableBytes = CommandLimits.maxComparedBytes
 
@@ -25,11 +27,13 @@ struct ExecutionContext {
 
 /// Key-value commands, each of which executes atomically in a single revision.
 extension ReplicatedState {
+  /// Executes an operation, and returns the fences whose grants the caller must now release.
+  @discardableResult
   mutating func execute(
     _ operation: Operation,
     by caller: Caller,
     into output: inout [UInt8]
-  ) throws(Failure) {
+  ) throws(Failure) -> [Fence] {
     var context = ExecutionContext(
       caller: caller,
       remainingSteps: limits.operations,
@@ -37,7 +41,8 @@ extension ReplicatedState {
     )
     keyspace.begin(at: time.rawValue)
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
-      return beginDeletion(of: delete.range)
+      beginDeletion(of: delete.range)
+      return []
     }
     let (writtenBytes, scanBudget) = (keyspace.totalWrittenBytes, context.scanBudget)
     defer {
@@ -49,6 +54,7 @@ extension ReplicatedState {
     let (footprint, usage) = (keyspace.footprint, storageUsage)
     do throws(Failure) {
       try run(operation, &context, into: &output)
+      try requireOwnership(of: context.unlocks, by: caller)
       try requireNoGrowth(since: footprint, usage: usage)
       guard output.count - start <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
@@ -58,6 +64,7 @@ extension ReplicatedState {
       }
       commit()
       removeUnusedLeases(context.createdLeases)
+      return context.unlocks
     } catch {
       // The caller discards the partial reply.
       commandWork.charge(bytes: output.count - start)
@@ -85,6 +92,8 @@ extension ReplicatedState {
       guard !context.scanBudget.isExhausted else { throw Failure(.tooManyOperations) }
       try read(range, &context.scanBudget, into: &output)
     case .transaction(let transaction): try run(transaction, &context, into: &output)
+    case .enqueue(let enqueue): try run(.put(try put(for: enqueue)), &context, into: &output)
+    case .unlock(let fence): try prepareToUnlock(fence, &context, into: &output)
     }
   }
 
@@ -258,7 +267,7 @@ extension ReplicatedState {
     let old = keyspace.find(update.key.span)
     try context.chargeForCopy(of: old?.valueByteCount ?? 0)
     let current = old?.value(from: keyspace.evictedValues)
-    let (value, number) = try Self.updatedValue(of: current, applying: update.change)
+    let (value, number) = try updatedValue(of: current, applying: update.change)
     let result = keyspace.put(update.key.span, value.span, lease: lease)
     result.encode(
       number: number,
@@ -268,7 +277,7 @@ extension ReplicatedState {
     )
   }
 
-  private static func updatedValue(
+  private func updatedValue(
     of old: [UInt8]?,
     applying change: Update.Change
   ) throws(Failure) -> (value: [UInt8], number: Int64) {
@@ -281,7 +290,7 @@ extension ReplicatedState {
     return (Array(String(number).utf8), number)
   }
 
-  private static func updatedNumber(
+  private func updatedNumber(
     of old: [UInt8]?,
     applying change: Update.Change
   ) throws(Failure) -> Int64 {
@@ -297,6 +306,14 @@ extension ReplicatedState {
       return sum
     case .min(let bound): return min(current ?? bound, bound)
     case .max(let bound): return max(current ?? bound, bound)
+    case .reserve(let cost, let limit):
+      let now = Int64(time.rawValue / 1000)
+      let (end, overflow) = max(current ?? now, now).addingReportingOverflow(cost)
+      guard !overflow else { throw Failure(.numberOverflow) }
+      guard end - now <= limit else {
+        throw Failure(.conditionFailed, detail: UInt64(end - now - limit))
+      }
+      return end
     case .append: throw Failure(.notANumber)
     }
   }

@@ -154,6 +154,7 @@ extension LockTable {
   mutating func indexRestoredRequest(_ request: LockRequest, in slot: UInt32) {
     if request.isWaiting {
       waiterIndex.setSlot(slot, forKey: Self.waiterKey(request, slot))
+      claimWaiterCount += entrySlots(slot).count { entries[$0]?.mode == .claim }
     } else {
       grants.setSlot(slot, forKey: request.token.bigEndianBytes)
       for entrySlot in entrySlots(slot) where entries[entrySlot]?.mode != .exclusive {

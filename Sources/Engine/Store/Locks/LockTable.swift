@@ -21,6 +21,8 @@ struct LockRecord: SlotElement {
   ///
   /// Revoked grants stay at the front of `holders` until they are incrementally removed.
   var revokedThrough: UInt64 = 0
+  /// The time of the latest timer that was set for the waiting claims, or 0 if there was none.
+  var claimTimer: UInt64 = 0
 }
 
 /// The head and tail of an intrusive doubly linked list of lock queue entries.
@@ -58,7 +60,7 @@ struct LockRequest: SlotElement {
 /// A lock request's entry in the holder or waiter list of one lock.
 struct LockQueueEntry: SlotElement {
   let requestSlot: UInt32
-  let lock: UInt32
+  var lock: UInt32
   let mode: Acquire.Mode
   /// The number of times the owner has acquired the lock reentrantly, including the first.
   var depth: UInt32 = 1
@@ -98,6 +100,8 @@ struct LockTable: Sendable {
   var bindings = RecordTree()
   /// The latest fencing token, which increases monotonically across locks, restarts, and restores.
   var lastToken: UInt64
+  /// The number of claims that are waiting for a key, which isn't stored in snapshots.
+  var claimWaiterCount = 0
 
   init(epoch: UInt64) {
     locks = SlotTable(kind: 0, epoch: epoch)
@@ -136,7 +140,7 @@ struct LockTable: Sendable {
   static func admits(_ lock: borrowing LockRecord, _ mode: Acquire.Mode, at time: UInt64) -> Bool {
     guard lock.lockDelayDeadline <= time else { return false }
     switch mode {
-    case .exclusive: return lock.holders.count == 0
+    case .exclusive, .claim: return lock.holders.count == 0
     case .shared: return !lock.isExclusive
     case .permits(let count, let totalPermits):
       return lock.usedPermits + UInt64(count) <= UInt64(totalPermits)
@@ -146,7 +150,7 @@ struct LockTable: Sendable {
   /// Returns whether the mode matches the lock's kind and total number of permits.
   static func isCompatible(_ lock: borrowing LockRecord, _ mode: Acquire.Mode) -> Bool {
     switch mode {
-    case .exclusive, .shared: lock.totalPermits == 0
+    case .exclusive, .shared, .claim: lock.totalPermits == 0
     case .permits(_, let totalPermits): lock.totalPermits == totalPermits
     }
   }
@@ -197,6 +201,7 @@ struct LockTable: Sendable {
   }
 
   private mutating func enqueue(_ entrySlot: UInt32, in lock: UInt32, isMultiLock: Bool) {
+    if entries[entrySlot]?.mode == .claim { claimWaiterCount += 1 }
     var list =
       locks.update(lock) { lock in
         if isMultiLock { lock.multiLockWaiters += 1 }
@@ -232,7 +237,19 @@ struct LockTable: Sendable {
     return token
   }
 
+  /// Moves a waiting claim to a new lock named `key`, grants it, and returns the fencing token.
+  mutating func grantClaim(_ requestSlot: UInt32, on key: [UInt8], at time: UInt64) -> UInt64 {
+    let entrySlot = lockRequests.withElement(requestSlot) { $0.firstEntry }
+    let queue = entries.withElement(entrySlot) { $0.lock }
+    removeFromQueue(entrySlot, of: queue, isMultiLock: false)
+    unindexWaiter(of: requestSlot)
+    let lock = createLock(Acquire.Target(key))
+    entries.update(entrySlot) { $0.lock = lock }
+    return grant(requestSlot, wasWaiting: false, at: time)
+  }
+
   private mutating func removeFromQueue(_ entrySlot: UInt32, of lock: UInt32, isMultiLock: Bool) {
+    if entries[entrySlot]?.mode == .claim { claimWaiterCount -= 1 }
     var waiters =
       locks.update(lock) { lock in
         if isMultiLock { lock.multiLockWaiters -= 1 }
@@ -294,7 +311,8 @@ struct LockTable: Sendable {
       let isAdmitted = locks.withElement(current.lock) { lock in
         lock.waiters.first == entrySlot && Self.admits(lock, current.mode, at: time)
       }
-      guard isAdmitted else { return false }
+      // A claim also needs a key, so `grantClaims` handles it.
+      guard isAdmitted, current.mode != .claim else { return false }
       entrySlot = current.nextInRequest
     }
     return true
@@ -389,7 +407,7 @@ extension LockRecord {
   /// Updates the lock's usage for a new holder.
   mutating func addHolder(_ mode: Acquire.Mode) {
     switch mode {
-    case .exclusive: isExclusive = true
+    case .exclusive, .claim: isExclusive = true
     case .shared: usedPermits += 1
     case .permits(let count, _): usedPermits += UInt64(count)
     }
@@ -398,7 +416,7 @@ extension LockRecord {
   /// Updates the lock's usage after a holder is removed.
   mutating func removeHolder(_ mode: Acquire.Mode) {
     switch mode {
-    case .exclusive: isExclusive = false
+    case .exclusive, .claim: isExclusive = false
     case .shared: usedPermits -= 1
     case .permits(let count, _): usedPermits -= UInt64(count)
     }

@@ -17,7 +17,8 @@ extension ReplicatedState {
       throw Resource.locks.failure(.table, limit: locks.entries.count)
     }
     let now = time.rawValue
-    let isFree = locks.isFree(acquire.targets, at: now)
+    let claimed = acquire.isClaim ? immediateTarget(forClaim: acquire.targets[0]) : nil
+    let isFree = acquire.isClaim ? claimed != nil : locks.isFree(acquire.targets, at: now)
     let requester = requester(of: acquire, by: caller)
     if !isFree { try checkCanWait(acquire, of: requester, by: caller) }
     let deadline = isFree ? 0 : now.addingSaturating(acquire.wait.millisecondsAsNanoseconds)
@@ -31,18 +32,20 @@ extension ReplicatedState {
       startTime: now,
       deadline: deadline
     )
-    let requestSlot = locks.add(request, acquire.targets, isGranted: isFree)
+    let requestSlot = locks.add(request, claimed.map { [$0] } ?? acquire.targets, isGranted: isFree)
     link(requestSlot, to: slot)
     quotas.charge(acquire.targets.count, of: .locks, to: user)
     guard !isFree else {
-      let token = locks.grant(requestSlot, wasWaiting: false, at: now)
-      return output.reply(.lock(.granted(token: token)))
+      _ = locks.grant(requestSlot, wasWaiting: false, at: now)
+      return output.reply(.lock(locks.grantState(of: requestSlot)))
     }
     if deadline != .max {
       let id = locks.lockRequests.id(ofSlot: requestSlot)
       schedule(Timer(time: deadline, kind: .lockWaitTimeout, id: id))
     }
-    output.reply(.lock(.waiting(ahead: queuePosition(of: requestSlot))))
+    let position = queuePosition(of: requestSlot)
+    output.reply(.lock(.waiting(ahead: position)))
+    if acquire.isClaim, position == 0 { scheduleFirstClaim(under: acquire.targets[0].name) }
   }
 
   /// Throws if a lock is listed twice or its requested mode is incompatible with the existing lock.
@@ -128,10 +131,10 @@ extension ReplicatedState {
         sequence: caller.sequence.rawValue,
         session: caller.session.rawValue
       ),
-      let (isWaiting, token) = locks.lockRequests[requestSlot].map({ ($0.isWaiting, $0.token) })
+      let isWaiting = locks.lockRequests[requestSlot]?.isWaiting
     else { return nil }
     if isWaiting { return .waiting(ahead: queuePosition(of: requestSlot)) }
-    return locks.isRevoked(requestSlot) ? nil : .granted(token: token)
+    return locks.isRevoked(requestSlot) ? nil : locks.grantState(of: requestSlot)
   }
 
   /// Returns the slot of a lock request that had to wait or whose grant is still unacknowledged.
@@ -144,7 +147,7 @@ extension ReplicatedState {
     let isStored = sessions.withElement(slot) { session in
       session.replies.append(replyTo: sequence, to: &cachedReply)
     }
-    guard isStored, case .lock(.granted(let token))? = try? Reply(decodingAll: cachedReply),
+    guard isStored, let token = (try? Reply(decodingAll: cachedReply))?.grantedToken,
       let requestSlot = locks.findRequest(withToken: token),
       locks.lockRequests[requestSlot]?.session == session,
       locks.lockRequests[requestSlot]?.sequence == sequence
@@ -195,10 +198,10 @@ extension ReplicatedState {
   ) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     guard let requestSlot = findLockRequest(sequence: sequence.rawValue, by: caller, slot),
-      let (isWaiting, token) = locks.lockRequests[requestSlot].map({ ($0.isWaiting, $0.token) }),
+      let isWaiting = locks.lockRequests[requestSlot]?.isWaiting,
       isWaiting || !locks.isRevoked(requestSlot)
     else { throw Failure(.lockNotHeld) }
-    guard isWaiting else { return output.reply(.lock(.granted(token: token))) }
+    guard isWaiting else { return output.reply(.lock(locks.grantState(of: requestSlot))) }
     resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
     removeLockRequest(requestSlot, appliesDelay: false, into: &output)
     output.reply(.done)
@@ -234,7 +237,7 @@ extension ReplicatedState {
     advanceQueues([lock], into: &output)
   }
 
-  private mutating func scheduleAdvance(for lock: UInt32) {
+  mutating func scheduleAdvance(for lock: UInt32) {
     let id = locks.locks.id(ofSlot: lock)
     timers.insert(Timer(time: time.rawValue, kind: .lockAdvance, id: id))
   }
@@ -318,6 +321,13 @@ extension ReplicatedState {
 
   /// Grants released locks to their waiters, deferring any work that exceeds the step budget.
   mutating func advanceQueues(_ releasedLocks: [UInt32], into output: inout AppliedOutput) {
+    let queues = claimQueues(affectedBy: releasedLocks)
+    grantWaiters(of: releasedLocks, into: &output)
+    if !queues.isEmpty { grantClaims(in: queues, into: &output) }
+  }
+
+  /// Grants locks to the waiters that aren't claims, and removes the locks that are unused.
+  mutating func grantWaiters(of releasedLocks: [UInt32], into output: inout AppliedOutput) {
     var pendingLocks = releasedLocks
     let granted = locks.grantWaiters(
       &pendingLocks,

@@ -18,7 +18,7 @@ extension ReplicatedState {
   /// The number of nanoseconds that a restore adds to cluster time.
   ///
   /// The jump passes every expiration time that the old cluster granted.
-  private static let timeJump: UInt64 = 400 * 86_400 * 1_000_000_000
+  static let timeJump: UInt64 = 400 * 86_400 * 1_000_000_000
   /// The amount that a restore adds to the revision.
   ///
   /// It exceeds the number of revisions that the old cluster could have created since the backup.

@@ -215,24 +215,29 @@ extension LockRecord: SnapshotElement {
     name = try input.readLockName()
     totalPermits = try input.read()
     usedPermits = try input.read()
-    isExclusive = try input.readFlag("exclusive")
+    let flags = try input.read(UInt8.self)
+    guard flags < 4 else { throw .invalid("lock flags") }
+    isExclusive = flags & 1 != 0
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
     multiLockWaiters = Int(try input.read(UInt32.self))
     lockDelayDeadline = try input.read()
     revokedThrough = try input.read()
+    claimTimer = flags & 2 == 0 ? 0 : try input.read()
   }
 
   func encode(into output: inout [UInt8]) {
     output.append(short: name)
     output.append(littleEndian: totalPermits)
     output.append(littleEndian: usedPermits)
-    output.append(isExclusive ? 1 : 0)
+    let flags: UInt8 = (isExclusive ? 1 : 0) | (claimTimer == 0 ? 0 : 2)
+    output.append(flags)
     holders.encode(into: &output)
     waiters.encode(into: &output)
     output.append(littleEndian: UInt32(multiLockWaiters))
     output.append(littleEndian: lockDelayDeadline)
     output.append(littleEndian: revokedThrough)
+    if claimTimer != 0 { output.append(littleEndian: claimTimer) }
   }
 }
 

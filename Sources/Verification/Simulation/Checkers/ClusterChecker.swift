@@ -259,7 +259,11 @@ struct ClusterChecker {
       let (change, previous) = (record.changes[index], record.entry(before: index))
       if let problem = locks.observe(change, previous: previous, at: entry.time) { return problem }
     }
-    return nil
+    let missingKey = locks.claimedKeys.first { key in
+      record.entry(of: key, at: oracle.revision) == nil
+        && !record.changes[first...].contains { $0.entry.key == key }
+    }
+    return missingKey.map { "\(text($0)) was claimed, but doesn't exist" }
   }
 
   /// The fencing tokens of expired sessions whose locks have since been granted to other sessions.

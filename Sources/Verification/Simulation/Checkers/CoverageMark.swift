@@ -81,6 +81,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case clientDied = "client crashed with calls in flight"
   case largeEntry = "entry exceeds the log write size limit"
   case busy = "request rejected by a busy node"
+  case keyClaimed = "key claimed"
   case lockGrantedToWaiter = "lock granted to a waiter"
   case lockShared = "lock shared"
   case multipleLocksGranted = "several locks granted at once"

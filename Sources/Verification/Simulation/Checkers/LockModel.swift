@@ -69,6 +69,8 @@ struct LockModel {
   private var waiters: [WaiterID: QueuedAcquire] = [:]
   private var totalWaiters = 0
   private var bypasses: [QueueBypass] = []
+  /// The keys that the current entry granted to claims.
+  private(set) var claimedKeys: [[UInt8]] = []
   private var lastToken: UInt64 = 0
   /// The fencing tokens that the current entry grants to waiters.
   private var waiterTokens: Set<UInt64> = []
@@ -153,6 +155,8 @@ struct LockModel {
     case (.operation(.put(let put)), _):
       guard let fence = put.options.fence else { return nil }
       return check(fence, reply, at: now)
+    case (.operation(let operation), _):
+      return unlock(operation.unlockedFences(in: reply), by: caller.session)
     default: break
     }
     return nil
@@ -167,11 +171,14 @@ struct LockModel {
   ) -> String? {
     let waiterID = WaiterID(session: session.rawValue, sequence: sequence.rawValue)
     let waiter = waiters.removeValue(forKey: waiterID)
-    guard case .lock(.granted(let token)) = reply else { return nil }
+    guard let token = reply.grantedToken else { return nil }
     guard let waiter else { return "token \(token) was granted to an unknown waiter" }
     coverage.hit(.lockGrantedToWaiter)
     let now = time.rawValue
     recordBypass(of: waiter.acquire, before: waiter.order, at: now)
+    if case .lock(.claimed(_, let key)) = reply {
+      return grant(token, on: key, waiter.acquire, to: waiterID.session, at: now)
+    }
     return grant(token, waiter.acquire, to: waiterID.session, at: now)
   }
 
@@ -180,6 +187,7 @@ struct LockModel {
     waiterTokens = tokens
     lastTokenBeforeEntry = lastToken
     bypasses = []
+    claimedKeys = []
     keyTTLs = [:]
     removesKeys = false
     deletedRanges = []
@@ -240,6 +248,9 @@ struct LockModel {
       if acquire.isReentrant, waiterTokens.contains(token) { return nil }
       recordBypass(of: acquire, before: totalWaiters + 1, at: now)
       return grant(token, acquire, to: caller.session, at: now)
+    case .lock(.claimed(let token, let key)):
+      recordBypass(of: acquire, before: totalWaiters + 1, at: now)
+      return grant(token, on: key, acquire, to: caller.session, at: now)
     case .lock(.waiting):
       totalWaiters += 1
       let (deadline, overflow) = now.addingReportingOverflow(
@@ -306,6 +317,34 @@ struct LockModel {
     if acquire.targets.count > 1 { coverage.hit(.multipleLocksGranted) }
     let lockDelay = acquire.delay * 1_000_000
     grants[token] = Grant(session: session, targets: acquire.targets, lockDelay: lockDelay)
+    return nil
+  }
+
+  /// Records a granted claim, which is an exclusive lock on a key that is due.
+  private mutating func grant(
+    _ token: UInt64,
+    on key: [UInt8],
+    _ claim: Acquire,
+    to session: UInt64,
+    at now: UInt64
+  ) -> String? {
+    let prefix = claim.targets[0].name
+    guard claim.isClaim, key.starts(with: prefix) else {
+      return "\(text(key)) was granted to a request for \(text(prefix))"
+    }
+    guard KeyStamp.dueTime(of: key[prefix.count...]) ?? 0 <= now else {
+      return "\(text(key)) was claimed before it was due"
+    }
+    coverage.hit(.keyClaimed)
+    claimedKeys.append(key)
+    return grant(token, Acquire([Acquire.Target(key)], delay: claim.delay), to: session, at: now)
+  }
+
+  private mutating func unlock(_ fences: [Fence], by session: UInt64) -> String? {
+    if let fence = fences.first(where: { grants[$0.token]?.session != session }) {
+      return "a non-holder unlocked \(text(fence.lock)) with token \(fence.token)"
+    }
+    for fence in fences { grants[fence.token] = nil }
     return nil
   }
 

@@ -118,7 +118,11 @@ extension PermissionsModel.Period {
       update.options.needsOnlyKeyPermission ? canWrite(update.key) : nil
     case .operation(.deleteRange(let delete)):
       rules.contains { $0.writePrefix.map { delete.range.isWithin($0) } ?? false }
-    case .acquire(let acquire): acquire.targets.allSatisfy { canLock($0.name) }
+    case .operation(.enqueue(let enqueue)): enqueue.fence == nil ? canWrite(enqueue.prefix) : nil
+    case .acquire(let acquire):
+      acquire.targets.allSatisfy {
+        canLock($0.name) && ($0.mode != .claim || canRead(KeyRange(prefix: $0.name)))
+      }
     case .machine, .compact: rules.contains(.write([]))
     case .user: false
     default: nil

@@ -78,7 +78,7 @@ struct QuotaModel {
   private static func mayGrowStore(_ command: Command) -> Bool {
     switch command {
     case .operation(let operation):
-      operation.contains { $0 == CommandKind.put.rawValue || $0 == CommandKind.update.rawValue }
+      operation.contains { [.put, .update, .enqueue].contains(CommandKind(rawValue: $0)) }
     case .grantLease, .grantNamedLease, .bindPrefix, .machine: true
     default: false
     }

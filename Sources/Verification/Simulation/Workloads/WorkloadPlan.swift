@@ -25,6 +25,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   package var rareOperations: UInt64 = 1
   /// The weight of commands and queries for the application state machine.
   package var applicationCalls: UInt64 = 0
+  /// The weight of enqueues, claims, and reservations.
+  package var queueCalls: UInt64 = 0
   /// The maximum lock delay, in milliseconds.
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
@@ -56,13 +58,16 @@ package struct WorkloadPlan: Equatable, Sendable {
     leases = random.draw(from: 0...2)
     rangeQueries = random.draw(from: 0...2)
     rareOperations = random.draw(from: 0...1)
+    // Draw from a copy, so that the rest of the plan for a known seed stays the same.
+    var copy = random
+    queueCalls = copy.chance(1, in: 4) ? 3 : 0
   }
 
   private var weights: [UInt64] {
     [
       reads, serializableReads, puts, deletes, conditionalPuts, adds, transfers, accountScans,
       locks,
-      outcomeQueries, leases, rangeQueries, rareOperations, applicationCalls,
+      outcomeQueries, leases, rangeQueries, rareOperations, applicationCalls, queueCalls,
     ]
   }
 
@@ -101,6 +106,7 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 11: return pageQuery(&random, client)
     case 12: return rareOperation(&random, client, value)
     case 13: return TallyMachine.randomCall(&random)
+    case 14: return queueCall(&random, client, value)
     default:
       return .query(
         random.chance(leaseReadPercentage, in: 100) ? .lease : .linearizable,
@@ -198,6 +204,25 @@ package struct WorkloadPlan: Equatable, Sendable {
     )
   }
 
+  private func queueCall(
+    _ random: inout SplitMix64,
+    _ client: SimulatedClient,
+    _ value: [UInt8]
+  ) -> CallKind {
+    let prefix = Array("q/".utf8)
+    switch random.below(6) {
+    case 0..<3 where client.plan.hasSession:
+      let wait: UInt64 = [0, 300, 2000][Int(random.below(3))]
+      return .command(.acquire(Acquire([Acquire.Target(prefix, .claim)], wait: wait)))
+    case 3, 4:
+      let delay = random.chance(1, in: 3) ? random.below(1500) : 0
+      return .command(.operation(.enqueue(Enqueue(prefix: prefix, value: value, delay: delay))))
+    default:
+      let change = Update.Change.reserve(cost: 500_000, limit: 1_000_000)
+      return .command(.operation(.update(Update(key: Array("r".utf8), change))))
+    }
+  }
+
   private func leaseCall(
     _ random: inout SplitMix64,
     _ client: SimulatedClient,
@@ -289,7 +314,8 @@ extension SimulatedClient {
 
   /// Updates the client's state after a call completes, and queues any follow-up call.
   ///
-  /// A lock grant is followed by a fenced write and then, usually, a release.
+  /// A lock grant is followed by a fenced write and then, usually, a release. A claim is
+  /// usually followed by a transaction that deletes the key and unlocks it.
   func didComplete(_ call: RecordedCall, lane: Int, _ workload: WorkloadPlan, at globalTime: UInt64)
   {
     let keepsGrant = random.chance(workload.unreleasedGrantPercentage, in: 100)
@@ -305,6 +331,9 @@ extension SimulatedClient {
       followUpCalls[lane] = .command(
         .operation(.put(Put(key: key, value: value, options: options)))
       )
+    case (.command(.acquire), .lock(.claimed(let token, let key))) where !keepsGrant:
+      let steps: [Operation] = [.delete(Delete(key: key)), .unlock(Fence(lock: key, token: token))]
+      followUpCalls[lane] = .command(.operation(.transaction(TransactionOperation(then: steps))))
     case (.command(.operation(.put(let put))), .some):
       guard let fence = put.options.fence, !keepsGrant else { return }
       followUpCalls[lane] = .command(.release(Release(token: fence.token, name: fence.lock)))

@@ -54,6 +54,7 @@ extension Model {
     /// The remaining scan budget, where a live key costs 8 and a tombstone costs 1.
     var scanBudget: Int
     var createdLeases: [UInt64] = []
+    var unlocks: [(fence: Fence, request: ModelLockRequest)] = []
 
     mutating func charge(_ steps: Int = 1) throws(Failure) {
       guard steps <= remainingSteps else { throw Failure(.tooManyOperations) }
@@ -79,6 +80,9 @@ extension Model {
     let checkpoint = self
     do throws(Failure) {
       let reply = try run(operation, &context)
+      for (fence, request) in context.unlocks where request.session != session {
+        throw Failure(.lockNotHeld, bytes: fence.lock)
+      }
       guard reply.encoded().count <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
@@ -88,6 +92,7 @@ extension Model {
       where !log.contains(where: { isCurrent($0) && $0.new?.lease == id }) {
         removeLease(id)
       }
+      for (_, request) in context.unlocks { removeLockRequest(request.id, appliesDelay: false) }
       return reply
     } catch {
       self = checkpoint
@@ -158,6 +163,21 @@ extension Model {
       guard context.scanBudget > 0 else { throw Failure(.tooManyOperations) }
       return try read(range, &context.scanBudget)
     case .transaction(let transaction): return try run(transaction, &context)
+    case .enqueue(let enqueue):
+      let index = UInt16(log.count { $0.revision == revision + 1 })
+      let dueTime = time - sessionIDs.epoch * ReplicatedState.timeJump + enqueue.delay * 1_000_000
+      let stamp = KeyStamp.bytes(dueTime: dueTime, revision: revision + 1, index: index)
+      let (key, options) = (
+        enqueue.prefix + stamp + enqueue.suffix, WriteOptions(fence: enqueue.fence)
+      )
+      return try run(.put(Put(key: key, value: enqueue.value, options: options)), &context)
+    case .unlock(let fence):
+      guard isFenceValid(fence),
+        let request = lockRequests.first(where: { $0.token == fence.token })
+      else { throw Failure(.fenced, bytes: fence.lock) }
+      try context.charge(request.targets.count)
+      context.unlocks.append((fence, request))
+      return .released(depth: 0)
     }
   }
 
@@ -195,6 +215,13 @@ extension Model {
       new = sum
     case .min(let bound): new = min(number ?? bound, bound)
     case .max(let bound): new = max(number ?? bound, bound)
+    case .reserve(let cost, let limit):
+      let now = Int128(time / 1000)
+      let end = max(Int128(number ?? 0), now) + Int128(cost)
+      guard let result = Int64(exactly: end) else { throw Failure(.numberOverflow) }
+      let excess = end - now - Int128(limit)
+      guard excess <= 0 else { throw Failure(.conditionFailed, detail: UInt64(excess)) }
+      new = result
     case .append: new = 0
     }
     return (Array("\(new)".utf8), new)

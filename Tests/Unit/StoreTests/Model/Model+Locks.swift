@@ -152,7 +152,7 @@ extension Model {
   private func admits(_ target: Acquire.Target, beside holders: [ModelLockRequest]) -> Bool {
     let modes = holders.compactMap { $0.targets.first { $0.name == target.name }?.mode }
     switch target.mode {
-    case .exclusive: return modes.isEmpty
+    case .exclusive, .claim: return modes.isEmpty
     case .shared: return !modes.contains(.exclusive)
     case .permits(let permits, let total):
       return modes.reduce(UInt64(permits)) { $0 + UInt64($1.fields.taken) } <= UInt64(total)

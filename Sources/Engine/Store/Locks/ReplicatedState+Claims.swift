@@ -1,0 +1,205 @@
+import RoostBase
+import RoostWire
+
+/// The building blocks of queues: enqueuing a key, claiming one, and unlocking at commit.
+///
+/// A claim waits in the queue of the lock that is named after its prefix. When a key becomes
+/// available, the request moves to the lock that is named after that key. A claim stores no keys,
+/// so it works while the store is full, and it ends with its session like any other lock.
+extension ReplicatedState {
+  /// The longest time for which a timer waits for a key to become due, in nanoseconds.
+  ///
+  /// A timer can't be removed when an earlier key supersedes it, so this bounds their number.
+  private static let maxDueTimerDelay: UInt64 = 60_000_000_000
+
+  /// The clock of key stamps, which is cluster time without the jumps that restores add.
+  ///
+  /// A restore therefore doesn't make delayed keys due early.
+  private var stampTime: UInt64 { time.rawValue - min(time.rawValue, epoch &* Self.timeJump) }
+
+  // MARK: Operations
+
+  /// Returns the put that creates the key for `enqueue`.
+  func put(for enqueue: Enqueue) throws(Failure) -> Put {
+    guard enqueue.delay <= StateLimits.maxTTL else {
+      throw Failure(.invalidTTL, detail: enqueue.delay)
+    }
+    guard let index = UInt16(exactly: keyspace.transactionChanges.count) else {
+      throw Failure(.tooManyOperations)
+    }
+    let stamp = KeyStamp.bytes(
+      dueTime: stampTime.addingSaturating(enqueue.delay * 1_000_000),
+      revision: keyspace.pendingRevision,
+      index: index
+    )
+    return Put(
+      key: enqueue.prefix + stamp + enqueue.suffix,
+      value: enqueue.value,
+      options: WriteOptions(fence: enqueue.fence, condition: .absent)
+    )
+  }
+
+  /// Validates an `unlock` operation and defers it, because locks can't be rolled back.
+  func prepareToUnlock(
+    _ fence: Fence,
+    _ context: inout ExecutionContext,
+    into output: inout [UInt8]
+  ) throws(Failure) {
+    guard isFenceValid(fence), let slot = locks.findRequest(withToken: fence.token) else {
+      throw Failure(.fenced, bytes: fence.lock)
+    }
+    try context.charge(locks.entrySlots(slot).count)
+    context.unlocks.append(fence)
+    Reply.released(depth: 0).encode(into: &output)
+  }
+
+  /// Throws unless the caller's session holds every fence's grant.
+  ///
+  /// This check comes last so that a trial run, which has no session, makes all of its reads.
+  func requireOwnership(of fences: [Fence], by caller: Caller) throws(Failure) {
+    for fence in fences {
+      let session = locks.findRequest(withToken: fence.token)
+        .flatMap { locks.lockRequests[$0]?.session }
+      guard session == caller.session.rawValue else {
+        throw Failure(.lockNotHeld, bytes: fence.lock)
+      }
+    }
+  }
+
+  /// Releases the grants of a command that has committed.
+  mutating func unlock(_ fences: [Fence], into output: inout AppliedOutput) {
+    for fence in fences {
+      guard let slot = locks.findRequest(withToken: fence.token) else { continue }
+      removeLockRequest(slot, appliesDelay: false, into: &output)
+    }
+  }
+
+  // MARK: Claims
+
+  /// Returns the lock to grant to a new claim, or `nil` if the claim has to wait.
+  mutating func immediateTarget(forClaim target: Acquire.Target) -> Acquire.Target? {
+    guard locks.isFree([target], at: time.rawValue) else { return nil }
+    return firstAvailableKey(under: target.name).map { Acquire.Target($0, .claim) }
+  }
+
+  /// Sets the timer for a claim that is the first to wait, if a key under `prefix` isn't due yet.
+  mutating func scheduleFirstClaim(under prefix: [UInt8]) { _ = firstAvailableKey(under: prefix) }
+
+  /// Grants the keys that a command has created to waiting claims.
+  mutating func offerKeys(createdFrom firstChange: UInt64, into output: inout AppliedOutput) {
+    guard firstChange < keyspace.changes.nextPosition else { return }
+    var queues: Set<UInt32> = []
+    for position in firstChange..<keyspace.changes.nextPosition {
+      let record = keyspace.changes[position].record
+      guard !record.isTombstone, record.version == 1 else { continue }
+      commandWork.charge(keys: 1)
+      if let queue = locks.claimQueue(for: record.key) { queues.insert(queue) }
+    }
+    stepsLeft = limits.cleanupSteps
+    grantClaims(in: queues, into: &output)
+    commandWork.charge(keys: 4 * (limits.cleanupSteps - stepsLeft))
+  }
+
+  /// Returns the locks whose waiting claims may proceed after a change to the given locks.
+  func claimQueues(affectedBy changedLocks: [UInt32]) -> Set<UInt32> {
+    guard locks.claimWaiterCount > 0 else { return [] }
+    return Set(
+      changedLocks.compactMap { locks.locks[$0].flatMap { locks.claimQueue(for: $0.name) } }
+    )
+  }
+
+  /// Grants available keys to the claims that wait for the given locks, within the step budget.
+  mutating func grantClaims(in queues: Set<UInt32>, into output: inout AppliedOutput) {
+    for queue in queues.sorted() {
+      var lastKey: [UInt8]?
+      while let (requestSlot, prefix) = nextClaim(in: queue) {
+        guard stepsLeft > 0, locks.locks.hasCapacityForBatch else {
+          scheduleAdvance(for: queue)
+          break
+        }
+        stepsLeft -= LockTable.stepsPerLock
+        guard let key = firstAvailableKey(under: prefix, after: lastKey) else { break }
+        lastKey = key
+        let token = locks.grantClaim(requestSlot, on: key, at: time.rawValue)
+        resolve(requestSlot, .lock(.claimed(token: token, key: key)), into: &output)
+        // The lock may now be unused, or an ordinary request may be first in its queue.
+        grantWaiters(of: [queue], into: &output)
+      }
+    }
+  }
+
+  /// Returns the first waiter of a lock and the lock's name, if it is a claim that may proceed.
+  private func nextClaim(in queue: UInt32) -> (requestSlot: UInt32, prefix: [UInt8])? {
+    guard let lock = locks.locks[queue],
+      let entry = locks.entries[lock.waiters.first, orNone: LockTable.none], entry.mode == .claim,
+      LockTable.admits(lock, .claim, at: time.rawValue),
+      let session = locks.lockRequests[entry.requestSlot]?.session,
+      liveSession(SessionID(session)) != nil
+    else { return nil }
+    return (entry.requestSlot, lock.name)
+  }
+
+  /// Returns the first key under `prefix` that can be claimed.
+  ///
+  /// The search stops at a key that isn't due, and sets a timer if any claims are waiting.
+  private mutating func firstAvailableKey(
+    under prefix: [UInt8],
+    after lastKey: [UInt8]? = nil
+  ) -> [UInt8]? {
+    var (liveCount, tombstoneCount) = (0, 0)
+    var candidate: [UInt8]?
+    let start = (lastKey ?? prefix) + [0]
+    keyspace.tree.visit(from: start.span, to: KeyRange(prefix: prefix).end, liveOnly: true) {
+      record in
+      guard !record.isTombstone else {
+        tombstoneCount += 1
+        return true
+      }
+      liveCount += 1
+      if record.keyByteCount <= CommandLimits.lockNameByteCount, case let key = record.key,
+        locks.lock(named: key) == nil, !key[prefix.count...].contains(UInt8(ascii: "/"))
+      {
+        candidate = key
+      }
+      return candidate == nil && liveCount < CommandLimits.maxKeysPerClaim
+    }
+    stepsLeft -= liveCount / 4 + tombstoneCount / 256
+    guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
+      dueTime > stampTime,
+      // No delay is longer than this, but a salvage that overestimates the epoch sets the clock back.
+      dueTime - stampTime <= StateLimits.maxTTL * 1_000_000
+    else { return candidate }
+    if let queue = locks.lock(named: prefix) {
+      scheduleClaims(in: queue, after: dueTime - stampTime)
+    }
+    return nil
+  }
+
+  private mutating func scheduleClaims(in queue: UInt32, after delay: UInt64) {
+    let now = time.rawValue
+    let dueTime = now.addingSaturating(delay)
+    let scheduledTime = locks.locks.withElement(queue) { $0.claimTimer }
+    guard scheduledTime <= now || dueTime < scheduledTime else { return }
+    let fireTime = min(dueTime, now.addingSaturating(Self.maxDueTimerDelay))
+    locks.locks.update(queue) { $0.claimTimer = fireTime }
+    schedule(Timer(time: fireTime, kind: .lockAdvance, id: locks.locks.id(ofSlot: queue)))
+  }
+}
+
+extension LockTable {
+  /// Returns the lock at which claims for a key would wait, or `nil` if it isn't in use.
+  ///
+  /// If `name` ends with a slash, the result is the lock with that name.
+  fileprivate func claimQueue(for name: [UInt8]) -> UInt32? {
+    name.lastIndex(of: UInt8(ascii: "/")).flatMap { lock(named: Array(name[...$0])) }
+  }
+
+  /// Returns the state to report for a request that has been granted.
+  func grantState(of requestSlot: UInt32) -> LockState {
+    let (token, first) = lockRequests.withElement(requestSlot) { ($0.token, $0.firstEntry) }
+    guard let entry = entries[first, orNone: Self.none], entry.mode == .claim,
+      let key = locks[entry.lock]?.name
+    else { return .granted(token: token) }
+    return .claimed(token: token, key: key)
+  }
+}
