@@ -94,26 +94,6 @@ import Testing
     }
   }
 
-  @Test func workQueueBacksOffAfterPermanentError() async throws {
-    try await withCluster { cluster in
-      try await WorkQueue<String>("jobs", in: cluster).add("not a number")
-      let listCount = Mutex(0)
-      var configuration = cluster.configuration
-      configuration.hooks.call = { operation in
-        if operation == "list" { listCount.withLock { $0 += 1 } }
-        return { _ in }
-      }
-      let queue = WorkQueue<Int>("jobs", in: try Cluster(configuration))
-      let start = ContinuousClock.now
-      let worker = Task { try await queue.run(workers: 1) { _ in } }
-      defer { worker.cancel() }
-      // Each attempt makes two `list` calls, one for claims and one for jobs. By the ninth call,
-      // the worker has therefore backed off four times.
-      try await eventually { listCount.withLock { $0 >= 9 } }
-      #expect(ContinuousClock.now - start >= .milliseconds(400))
-    }
-  }
-
   @Test func canceledCircuitBreakerTrialDoesNotRestartCooldown() async throws {
     try await withCluster { cluster in
       struct ServiceError: Error {}

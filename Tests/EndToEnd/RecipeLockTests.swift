@@ -197,7 +197,7 @@ import Testing
     let second = Task { try await CyclicBarrier("c", parties: 2, in: clients[1]).arrive() }
     try await eventually { try await clients[2].count(participantKeys) > 0 }
     #expect(
-      try await clients[2].get("_roost/cyclic-barrier/c/round", as: Int.self) == nil,
+      try await clients[2].count(participantKeys) == 1,
       "the barrier should not trip with only one party"
     )
     try await CyclicBarrier("c", parties: 2, in: clients[2]).arrive()

@@ -131,8 +131,8 @@ import Testing
     #expect(startedJobs.elements.count { $0 == 7 } >= 2)
     for worker in workers { worker.cancel() }
     #expect(
-      try await clients[0].count(.prefix("_roost/work-queue/jobs/")) == 1,
-      "only the job counter should remain"
+      try await clients[0].count(.prefix("_roost/work-queue/jobs/")) == 0,
+      "no keys should remain"
     )
   }
 

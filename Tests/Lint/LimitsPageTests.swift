@@ -62,6 +62,7 @@ import Testing
       ("Stored values compared per transaction", formatBytes(CommandLimits.maxComparedBytes)),
       ("Transaction nesting depth", formatCount(CommandLimits.nestingDepth)),
       ("Locks per acquire request", formatCount(CommandLimits.maxLocksPerAcquire)),
+      ("Claimed keys per prefix (jobs in progress)", formatCount(CommandLimits.maxKeysPerClaim)),
       ("Rules per user", formatCount(CommandLimits.maxRulesPerUser)),
       ("Tokens per user", formatCount(CommandLimits.maxTokensPerUser)),
       ("Rule prefix size", formatBytes(CommandLimits.ruleByteCount)),

@@ -176,7 +176,7 @@ public final class Cluster: Sendable {
   package func session() async -> UInt64? { await engine.session }
 
   /// Returns the current session ID, opening a session if necessary.
-  func openSession() async throws -> UInt64 {
+  package func openSession() async throws -> UInt64 {
     guard configuration.sessionLifetime != nil else {
       throw ClientError(.invalid, "this operation requires a session; set sessionLifetime")
     }

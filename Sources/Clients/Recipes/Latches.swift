@@ -3,7 +3,8 @@ public import RoostClient
 /// A latch that releases its waiters after being counted down a given number of times.
 ///
 /// **Guarantee:** Each decrement is applied exactly once, even if the client has to resend it. All
-/// waiters resume when the count reaches zero, and none before.
+/// waiters resume when the count reaches zero, and none before, even if the latch is reset while
+/// they are disconnected. Only a disconnection that outlasts the history can hide that event.
 public struct CountDownLatch: Sendable {
   private let space: any Keyspace
   private let key: Key
@@ -34,8 +35,13 @@ public struct CountDownLatch: Sendable {
 
   /// Waits until the count reaches zero.
   public func wait() async throws {
-    for try await decrements in space.values(of: key, as: Int.self) {
-      if decrements?.value ?? 0 >= count { return }
+    try await space.restartingAfterCompaction {
+      let page = try await space.listWithRevision(.key(key))
+      if try page.values.first?.decoded(as: Int.self).value ?? 0 >= count { return }
+      // Watch every change, because a reset may follow the last decrement immediately.
+      for try await change in try await space.watch(.key(key), as: Int.self, after: page.revision) {
+        if change.value ?? 0 >= count { return }
+      }
     }
   }
 
@@ -46,7 +52,8 @@ public struct CountDownLatch: Sendable {
 /// A wait group that tracks running work across processes.
 ///
 /// **Guarantee:** `wait` doesn't return while work that started before the call is still running. A
-/// crashed client's work counts as finished when its session expires.
+/// crashed client's work counts as finished when its session expires. Work whose client can't renew
+/// its session is cancelled before that.
 public struct WaitGroup: Sendable {
   private let space: Namespace
 
@@ -61,28 +68,34 @@ public struct WaitGroup: Sendable {
 
   /// Runs `work` as part of the group, blocking waiters until it finishes.
   ///
-  /// - Parameter work: The closure to run.
+  /// - Parameters:
+  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
+  ///   - work: The closure to run.
   /// - Returns: The result of `work`.
-  /// - Throws: Any error thrown by `work`, or `ClientError` if a request fails.
-  public func run<Result>(_ work: () async throws -> Result) async throws -> Result {
+  /// - Throws: Any error thrown by `work`, or `ClientError` if a request fails. The code `lockLost`
+  ///   means that `work` was cancelled because the session couldn't be renewed.
+  public func run<Result: Sendable>(
+    isolation: isolated (any Actor)? = #isolation,
+    _ work: () async throws -> Result
+  ) async throws -> Result {
     let member = Key.unique()
-    return try await space.withKeyCleanup(member) {
-      try await withoutCancellation { _ = try await space.put(member, true, expiration: .client) }
+    return try await space.withLock(.exclusive(member), isolation: isolation) { grant in
+      try await withoutCancellation {
+        _ = try await space.put(member, true, expiration: .grant(grant))
+      }
       return try await work()
     }
   }
 
   /// Waits until no work is running in the group.
-  public func wait() async throws {
-    let members = try await space.mirror(as: Bool.self)
-    try await members.wait { $0.count == 0 }
-  }
+  public func wait() async throws { try await space.waitUntilEmpty(.all) }
 }
 
 /// A barrier that blocks callers while it is closed.
 ///
-/// **Guarantee:** No caller passes after `close` returns and before `open` is called. A barrier
-/// closed with the `.client` expiration opens when that client's session ends.
+/// **Guarantee:** No caller passes after `close` returns and before `open` is called. Every waiter
+/// passes once it opens, even if it closes again immediately. A barrier closed with the `.client`
+/// expiration opens when that client's session ends.
 public struct Barrier: Sendable {
   private let space: any Keyspace
   private let key: Key
@@ -110,128 +123,15 @@ public struct Barrier: Sendable {
 
   /// Waits until the barrier is open.
   public func pass() async throws {
-    for try await marker in space.values(of: key, as: Bool.self) where marker == nil { return }
-  }
-}
-
-/// A reusable barrier that releases a fixed number of parties together.
-///
-/// **Guarantee:** No party continues until all parties are waiting at the same time. A party that
-/// is cancelled while waiting no longer counts, so the others wait for a replacement. A crashed
-/// party counts until its session expires.
-public struct CyclicBarrier: Sendable {
-  private let rendezvous: Rendezvous
-
-  /// Creates a handle to the named barrier.
-  ///
-  /// - Parameters:
-  ///   - name: The name of the barrier.
-  ///   - parties: The number of parties, which must be the same for all clients.
-  ///   - space: The keyspace in which to store the shared state.
-  public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    rendezvous = Rendezvous(
-      space: space.namespace(.recipe("cyclic-barrier", name)),
-      parties: parties
-    )
-  }
-
-  /// Waits until all parties have arrived at the barrier.
-  public func arrive() async throws {
-    let participant = try await rendezvous.enter()
-    try await rendezvous.space.withKeyCleanup(participant.key) {}
-  }
-}
-
-/// A barrier that makes a fixed number of parties start and finish together.
-///
-/// **Guarantee:** No closure runs until all parties have arrived, and no call returns until all
-/// closures have finished. A crashed client's closure counts as finished when its session expires.
-public struct DoubleBarrier: Sendable {
-  private let rendezvous: Rendezvous
-
-  /// Creates a handle to the named barrier.
-  ///
-  /// - Parameters:
-  ///   - name: The name of the barrier.
-  ///   - parties: The number of parties, which must be the same for all clients.
-  ///   - space: The keyspace in which to store the shared state.
-  public init(_ name: Key, parties: Int, in space: some Keyspace) {
-    rendezvous = Rendezvous(
-      space: space.namespace(.recipe("double-barrier", name)),
-      parties: parties
-    )
-  }
-
-  /// Waits for all parties to arrive, runs `body`, and waits for all parties to finish.
-  ///
-  /// - Parameter body: The closure to run.
-  /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or `ClientError` if a request fails.
-  public func run<Result>(_ body: () async throws -> Result) async throws -> Result {
-    let participant = try await rendezvous.enter()
-    let result = try await rendezvous.space.withKeyCleanup(participant.key, after: body)
-    let others = try await rendezvous.space.mirror(participant.peers, as: Bool.self)
-    try await others.wait { $0.count == 0 }
-    return result
-  }
-}
-
-/// Groups arriving parties into rounds of a fixed size.
-///
-/// Each party registers in the current round. The party that fills the round increments the round
-/// number in the same transaction.
-struct Rendezvous: Sendable {
-  struct Participant: Sendable {
-    let round: Int
-    let key: Key
-
-    init(_ name: Key, round: Int) {
-      self.round = round
-      key = "seats" / round / name
-    }
-
-    /// The keys of all participants in the same round.
-    var peers: Keys { .prefix("seats" / round / "") }
-  }
-
-  let space: Namespace
-  let parties: Int
-
-  /// Registers in the current round and waits until it is full.
-  func enter() async throws -> Participant {
-    let participant = try await withoutCancellation { try await register() }
-    do {
-      for try await round in space.values(of: "round", as: Int.self) {
-        if round?.value ?? 0 > participant.round { break }
+    var closedAt: StoreRevision?
+    while true {
+      let page = try await space.listWithRevision(.key(key))
+      // A new creation revision means that the barrier opened during a gap in the history.
+      guard let marker = page.values.first, marker.created == closedAt ?? marker.created else {
+        return
       }
-      return participant
-    } catch {
-      // Withdraw from the round. If it has just filled, the other parties have already counted this
-      // participant and will continue without it.
-      _ = try? await withoutCancellation { try await space.remove(participant.key) }
-      throw error
-    }
-  }
-
-  private func register() async throws -> Participant {
-    let name = Key.unique()
-    var participant = Participant(name, round: 0)
-    do {
-      try await space.atomically { transaction in
-        participant = Participant(
-          name,
-          round: try await transaction.get("round", as: Int.self) ?? 0
-        )
-        let count = try await transaction.count(participant.peers) + 1
-        transaction.put(participant.key, true, expiration: .client)
-        if count >= parties { transaction.put("round", participant.round + 1) }
-      }
-      return participant
-    } catch {
-      // The registration may have committed. If this removal fails too, the key expires with the
-      // session.
-      _ = try? await space.remove(participant.key)
-      throw error
+      closedAt = marker.created
+      if try await space.nextRemoval(of: .key(key), after: page.revision) != nil { return }
     }
   }
 }

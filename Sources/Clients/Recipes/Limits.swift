@@ -5,7 +5,9 @@ public import RoostClient
 /// **Guarantee:** At most `limit` calls are admitted in any sliding window, measured in cluster
 /// time.
 public struct SlidingWindow: Sendable {
-  private let permits: ExpiringPermits
+  private let space: Namespace
+  private let limit: Int
+  private let window: Duration
 
   /// Creates a handle to the named rate limiter.
   ///
@@ -15,19 +17,36 @@ public struct SlidingWindow: Sendable {
   ///   - window: The length of the window. Values below 100 ms are treated as 100 ms.
   ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, limit: Int, per window: Duration, in space: some Keyspace) {
-    permits = ExpiringPermits(space: space.namespace(.recipe("sliding-window", name)), limit: limit)
-    { _ in window
-    }
+    self.space = space.namespace(.recipe("sliding-window", name))
+    self.limit = limit
+    self.window = max(window, .milliseconds(100))
   }
 
   /// Tries to admit the caller without waiting.
   ///
   /// - Returns: Whether the caller was admitted and counted toward the limit.
   /// - Throws: `ClientError` if the request fails.
-  public func take() async throws -> Bool { try await permits.take() }
+  public func take() async throws -> Bool { try await attempt() == nil }
 
   /// Waits until the caller is admitted, serving waiters in FIFO order.
-  public func wait() async throws { try await permits.wait() }
+  ///
+  /// A waiter keeps waiting if its session expires.
+  public func wait() async throws {
+    try await space.waitInLine("next", isRepeatable: true) {
+      try requirePositive(limit, "limit")
+      return try await attempt()
+    }
+  }
+
+  /// Records the admission as a key that expires when it leaves the window.
+  private func attempt() async throws -> RetryTrigger? {
+    let admissions = Keys.prefix("out/")
+    var request = TransactionRequest()
+    request.require(.count(admissions, .less, limit))
+    request.put("out" / Key.unique(), true, expiration: .time(window))
+    let result = try await space.perform(request)
+    return result.succeeded ? nil : .removal(admissions, after: result.revision)
+  }
 }
 
 /// A token-bucket rate limiter that allows bursts and is shared by many processes.
@@ -35,12 +54,11 @@ public struct SlidingWindow: Sendable {
 /// **Guarantee:** At most `capacity + t / interval` calls are admitted in any period `t` of cluster
 /// time.
 public struct TokenBucket: Sendable {
-  private let permits: ExpiringPermits
+  private let space: Namespace
+  private let capacity: Int
+  private let interval: Duration
 
   /// Creates a handle to the named token bucket.
-  ///
-  /// A token takes at least 100 ms to be replenished, so the full refill time,
-  /// `interval * capacity`, should be at least a few hundred milliseconds.
   ///
   /// - Parameters:
   ///   - name: The name of the bucket.
@@ -48,57 +66,34 @@ public struct TokenBucket: Sendable {
   ///   - interval: The time it takes to replenish one token.
   ///   - space: The keyspace in which to store the shared state.
   public init(_ name: Key, capacity: Int, interval: Duration, in space: some Keyspace) {
-    // Tokens are replenished one per interval, so a token returns to the bucket only after all the
-    // tokens that were taken before it.
-    permits = ExpiringPermits(
-      space: space.namespace(.recipe("token-bucket", name)),
-      limit: capacity
-    ) { usedCount in
-      interval * (usedCount + 1)
-    }
+    self.space = space.namespace(.recipe("token-bucket", name))
+    self.capacity = capacity
+    // The cluster counts whole microseconds, and rounding down would exceed the rate.
+    let microseconds = (max(interval, .zero) / .microseconds(1)).rounded(.up)
+    self.interval = .microseconds(Int64(min(microseconds, 1e15)))
   }
 
   /// Tries to take a token without waiting.
   ///
   /// - Returns: Whether a token was taken.
   /// - Throws: `ClientError` if the request fails.
-  public func take() async throws -> Bool { try await permits.take() }
+  public func take() async throws -> Bool { try await attempt() == nil }
 
   /// Waits for a token and takes it, serving waiters in FIFO order.
-  public func wait() async throws { try await permits.wait() }
-}
-
-/// A fixed number of permits, where each permit in use is a key with a TTL.
-private struct ExpiringPermits: Sendable {
-  let space: Namespace
-  let limit: Int
-  /// Returns the TTL of a new permit, given the number already in use.
-  let permitTTL: @Sendable (Int) -> Duration
-
-  func take() async throws -> Bool {
-    try await space.atomically { transaction in
-      let usedCount = try await transaction.count(.prefix("out/"))
-      guard usedCount < limit else { return false }
-      transaction.put(
-        "out" / Key.unique(),
-        true,
-        expiration: .time(max(permitTTL(usedCount), .milliseconds(100)))
-      )
-      return true
+  ///
+  /// A waiter keeps waiting if its session expires.
+  public func wait() async throws {
+    try await space.waitInLine("next", isRepeatable: true) {
+      try requirePositive(capacity, "capacity")
+      return try await attempt()
     }
   }
 
-  func wait() async throws {
-    if try await take() { return }
-    // Only the lock holder watches for expirations, so a freed permit wakes just one waiter.
-    try await space.withLock("next") { _ in
-      var options = WatchOptions()
-      options.withoutPuts = true
-      let expirations = try await space.watch(.prefix("out/"), as: Bool.self, options: options)
-      if try await take() { return }
-      for try await _ in expirations {
-        if try await take() { return }
-      }
-    }
+  /// Postpones the time at which the bucket is full again by one interval.
+  private func attempt() async throws -> RetryTrigger? {
+    // Limit the refill time to about a century, so that it can't overflow.
+    let maxCapacity = Int(Duration.seconds(3_000_000_000) / max(interval, .microseconds(1)))
+    let refillTime = interval * min(max(capacity, 0), maxCapacity)
+    return try await space.reserve(interval, within: refillTime, on: "full").map { .delay($0) }
   }
 }

@@ -13,24 +13,6 @@ func withoutCancellation<Result: Sendable>(
   _ operation: @escaping @Sendable () async throws -> Result
 ) async throws -> Result { try await Task { try await operation() }.value }
 
-extension Namespace {
-  /// Runs `body` and then removes this client's participation key, even if `body` throws.
-  func withKeyCleanup<Result>(
-    _ key: Key,
-    after body: () async throws -> Result
-  ) async throws -> Result {
-    let result: Result
-    do { result = try await body() } catch {
-      // Rethrow the original error even if the removal fails. The key expires with the session
-      // anyway.
-      _ = try? await withoutCancellation { try await remove(key) }
-      throw error
-    }
-    try await withoutCancellation { _ = try await remove(key) }
-    return result
-  }
-}
-
 extension Key {
   /// Returns the reserved path `_roost/KIND/NAME` under which a recipe stores its state.
   ///

@@ -1,86 +1,192 @@
 public import RoostClient
+import Synchronization
 
-/// A job queue that redelivers a job if its worker fails.
+/// A job queue and worker pool that redelivers a job if its worker fails.
 ///
-///     try await mails.run(workers: 8) { delivery in try await send(delivery.job) }
+///     let mails = WorkQueue<Mail>("mails", capacity: 1000, maxAttempts: 5, in: cluster)
+///     try await mails.run(workers: 8) { delivery in
+///       try await send(delivery.job)
+///       try await delivery.complete { $0.add(1, to: "sent") }
+///     } onError: { failure in
+///       print(failure.error)
+///     }
 ///
-/// **Guarantee:** Each job is processed at least once, and is removed only when a worker returns
-/// while still holding it. Two workers never process a job at the same time, provided that they
-/// stop when they are cancelled. A job is redelivered when a crashed worker's session expires, or
-/// after a backoff if the worker throws.
+/// **Guarantee:** A job stays queued until a worker finishes it while still holding it, or until it
+/// becomes a dead letter because it is unreadable or has used up its attempts. Two workers never
+/// process a job at the same time, provided that they stop when they are cancelled. A job is
+/// redelivered when a crashed worker's session expires, or after a backoff if the worker throws.
+/// Writes made through `Delivery.complete` take effect exactly once.
 public struct WorkQueue<Job: Storable>: Sendable {
   /// A job that has been delivered to a worker.
   public struct Delivery: Sendable {
     /// The job to process.
     public let job: Job
-    /// The delivery attempt number, starting at 1.
+    /// The attempt number, starting at 1.
     ///
-    /// Use this to set aside jobs that fail repeatedly.
+    /// An attempt counts if the worker throws, crashes, or loses its session, but not if it throws
+    /// because its task was cancelled.
     public let attempt: Int
     /// The grant for the job's lock.
     ///
-    /// Writes fenced by this grant are rejected once the worker loses the job.
-    public let grant: Grant
+    /// Writes fenced by this grant are rejected once the worker loses or finishes the job.
+    public var grant: Grant { element.grant }
+
+    fileprivate let store: QueueStore
+    fileprivate let element: QueueStore.ClaimedElement
+    fileprivate let completion = JobCompletion()
+
+    /// Finishes the job in the same transaction as the writes that `body` makes.
+    ///
+    /// The transaction works like `Keyspace.atomically` in the keyspace that contains the queue.
+    /// Once it has committed, the job isn't redelivered, even if the worker throws or crashes.
+    ///
+    /// - Parameter body: A closure that reads and writes keys. It may run more than once.
+    /// - Returns: The result of `body`.
+    /// - Throws: Any error thrown by `body`, or `ClientError`. The code `fenced` means that this
+    ///   worker has lost or already finished the job.
+    @discardableResult
+    public func complete<Result>(
+      _ body: (inout Transaction) async throws -> Result
+    ) async throws -> Result {
+      let result = try await store.space.atomically { transaction in
+        let result = try await body(&transaction)
+        transaction.requireHeld(grant)
+        transaction.perform(store.removal(of: element))
+        return result
+      }
+      completion.isCommitted.store(true, ordering: .relaxed)
+      return result
+    }
   }
 
-  private let space: Namespace
+  /// An error that a worker pool has recovered from.
+  public struct Failure: Sendable {
+    /// The error thrown by the job, or a `ClientError`.
+    public let error: any Error
+    /// The job, or `nil` if it is unreadable or the error occurred between jobs.
+    public let job: Job?
+    /// The number of times that a worker has started the job, or 0 if there is no job.
+    public let attempt: Int
+    /// Whether the job has become a dead letter.
+    public let isDeadLetter: Bool
+  }
+
+  /// The result of one claim.
+  private enum Outcome<Value: Sendable>: Sendable {
+    case finished(Value)
+    /// The job was started and failed.
+    case failed(Failure)
+    /// The job became a dead letter without being started.
+    case skipped(Failure)
+  }
+
+  /// The maximum number of unfinished jobs, or `nil` for no limit.
+  public let capacity: Int?
+  /// The number of attempts after which a job becomes a dead letter, or `nil` for no limit.
+  public let maxAttempts: Int?
+  private let store: QueueStore
 
   /// Creates a handle to the named queue.
   ///
+  /// The limits aren't stored: each producer applies its own `capacity`, and each worker its own
+  /// `maxAttempts`.
+  ///
   /// - Parameters:
   ///   - name: The name of the queue.
+  ///   - capacity: The maximum number of unfinished jobs, including those in progress.
+  ///   - maxAttempts: The number of attempts after which a job becomes a dead letter.
   ///   - space: The keyspace in which to store the shared state.
-  public init(_ name: Key, in space: some Keyspace) {
-    self.space = space.namespace(.recipe("work-queue", name))
+  public init(_ name: Key, capacity: Int? = nil, maxAttempts: Int? = nil, in space: some Keyspace) {
+    self.capacity = capacity
+    self.maxAttempts = maxAttempts
+    store = QueueStore("work-queue", name, in: space)
   }
 
-  /// Appends a job to the queue.
+  /// The jobs that are unreadable or have used up their attempts.
+  public var deadLetters: DeadLetters<Job> { DeadLetters(store: store) }
+
+  // MARK: Producing
+
+  /// Appends a job to the queue, waiting while the queue is at its capacity.
+  ///
+  /// - Parameter job: The job to add.
+  /// - Throws: `ClientError` if a request fails.
   public func add(_ job: Job) async throws {
-    let jobID = try await space.add(1, to: "last")
-    try await space.put("jobs" / jobID, job)
+    try await store.space.waitInLine(store.path / "producers", isRepeatable: false) {
+      try await tryToAdd(job)
+    }
   }
 
-  /// Returns the number of unfinished jobs, including those in progress.
-  public func count() async throws -> Int { try await space.count(.prefix("jobs/")) }
+  /// Appends a job unless the queue is at its capacity.
+  ///
+  /// - Parameter job: The job to add.
+  /// - Returns: Whether the job was added.
+  /// - Throws: `ClientError` if the request fails.
+  public func addIfNotFull(_ job: Job) async throws -> Bool { try await tryToAdd(job) == nil }
 
-  /// Waits until all jobs have finished.
+  private func tryToAdd(_ job: Job) async throws -> RetryTrigger? {
+    try requirePositive(capacity, "capacity")
+    let jobs = Keys.prefix(store.livePrefix)
+    var request = store.addition(of: job)
+    if let capacity { request.require(.count(jobs, .less, capacity)) }
+    let result = try await store.space.perform(request)
+    return result.succeeded ? nil : .removal(jobs, after: result.revision)
+  }
+
+  /// Returns the number of unfinished jobs, including those in progress but not dead letters.
+  public func count() async throws -> Int { try await store.count() }
+
+  /// Waits until every job has finished or become a dead letter.
   public func waitUntilEmpty() async throws {
-    var options = WatchOptions()
-    options.withoutPuts = true
-    let removals = try await space.watch(.prefix("jobs/"), as: Job.self, options: options)
-      .makeAsyncIterator()
-    var iterator = removals
-    while try await count() > 0 { _ = try await iterator.next() }
+    try await store.space.waitUntilEmpty(.prefix(store.livePrefix))
   }
 
-  /// Processes jobs concurrently until the task is cancelled.
+  // MARK: Consuming
+
+  /// Processes jobs concurrently until the task is cancelled or the client is closed.
+  ///
+  /// The workers continue after failed jobs, outages, and the loss of the client's session. At most
+  /// 4,096 jobs of one queue are in progress at a time, across all clients.
   ///
   /// - Parameters:
   ///   - workers: The number of concurrent workers.
-  ///   - work: A closure that processes a job. If it throws, the job is redelivered with a higher
-  ///     ``Delivery/attempt``.
-  /// - Throws: `CancellationError` when the task is cancelled.
+  ///   - work: A closure that processes a job, and is cancelled if the worker loses the job. If it
+  ///     throws, the job is redelivered after 100 ms, doubling with each attempt up to 51 s.
+  ///   - onError: A closure that receives each error that the workers recover from.
+  /// - Throws: `CancellationError` when the task is cancelled, or a `ClientError` that retrying
+  ///   can't fix, such as `closed` or `permissionDenied`.
   public func run(
     workers: Int,
-    _ work: @escaping @Sendable (Delivery) async throws -> Void
+    _ work: @escaping @Sendable (Delivery) async throws -> Void,
+    onError: @escaping @Sendable (Failure) async -> Void = { _ in }
   ) async throws {
+    try requirePositive(workers, "workers")
     try await withThrowingTaskGroup(of: Void.self) { group in
-      for _ in 0..<workers {
-        group.addTask {
-          while true {
-            do {
-              try await next(work)
-            } catch {
-              try Task.checkCancellation()
-              // Failed jobs have their own backoff, so sleep only after a failed request.
-              if error is ClientError {
-                try await space.clock.sleep(for: .milliseconds(100))
-              }
-            }
-          }
+      for _ in 0..<workers { group.addTask { try await runWorker(work, onError: onError) } }
+      // Workers end only by throwing, and the first error cancels the others.
+      try await group.next()
+    }
+  }
+
+  private func runWorker(
+    _ work: @Sendable (Delivery) async throws -> Void,
+    onError: @Sendable (Failure) async -> Void
+  ) async throws {
+    var backoff = Duration.milliseconds(100)
+    while true {
+      try Task.checkCancellation()
+      do {
+        switch try await process(claim(), isolation: nil, work) {
+        case .finished: break
+        case .failed(let failure): if !Task.isCancelled { await onError(failure) }
+        case .skipped(let failure): await onError(failure)
         }
+        backoff = .milliseconds(100)
+      } catch let error as ClientError where error.isTransient {
+        await onError(Failure(error: error, job: nil, attempt: 0, isDeadLetter: false))
+        try await store.space.cluster.clock.sleep(for: backoff)
+        backoff = min(backoff * 2, .seconds(2))
       }
-      try await group.waitForAll()
     }
   }
 
@@ -95,79 +201,113 @@ public struct WorkQueue<Job: Storable>: Sendable {
   @discardableResult
   public func next<Value: Sendable>(
     isolation: isolated (any Actor)? = #isolation,
-    _ work: @escaping (Delivery) async throws -> Value
-  ) async throws -> Value {
-    while true {
-      if let jobID = try await firstUnclaimedJob() {
-        let lock = Lock.exclusive("jobs" / jobID)
-        let result = try await space.withLockIfFree(lock, isolation: isolation) { grant in
-          try await perform(jobID, under: grant, work)
-        }
-        // A `nil` result means that another worker locked or finished the job first.
-        if let value = result.flatMap({ $0 }) { return value }
-      } else {
-        try await waitForJob()
-      }
-    }
-  }
-
-  private func perform<Value: Sendable>(
-    _ jobID: UInt64,
-    under grant: Grant,
     _ work: (Delivery) async throws -> Value
-  ) async throws -> Value? {
-    guard let job = try await space.get("jobs" / jobID, as: Job.self)?.value else { return nil }
-    var claim = TransactionRequest()
-    claim.add(1, to: "attempts" / jobID, under: grant)
-    claim.put("claims" / jobID, true, expiration: .grant(grant))
-    guard case .written(let writeResult) = try await space.perform(claim).steps.first,
-      let attempt = writeResult.number.map({ Int($0) })
-    else { return nil }
-    let value: Value
+  ) async throws -> Value {
+    // Report a cluster that can't be reached at all, instead of waiting for it.
+    _ = try await store.space.cluster.openSession()
+    while true {
+      let element = try await store.space.outlastingOutages { try await claim() }
+      switch try await process(element, isolation: isolation, work) {
+      case .finished(let value): return value
+      case .failed(let failure): throw failure.error
+      case .skipped: continue
+      }
+    }
+  }
+
+  private func claim() async throws -> QueueStore.ClaimedElement {
+    try requirePositive(maxAttempts, "maxAttempts")
+    while true {
+      if let element = try await store.claim(waits: true, countsDelivery: true) { return element }
+    }
+  }
+
+  /// Runs or sets aside a claimed job, and throws only if the queue itself can't be updated.
+  private func process<Value: Sendable>(
+    _ element: QueueStore.ClaimedElement,
+    isolation: isolated (any Actor)?,
+    _ work: (Delivery) async throws -> Value
+  ) async throws -> Outcome<Value> {
+    // The key's name has the attempts before it was last queued, and its version those since.
+    let attempt = element.name.attempts + Int(element.entry.version)
+    let job: Job
+    do { job = try element.entry.decoded(as: Job.self).value } catch {
+      return .skipped(try await setAside(element, .unreadable, error, nil, attempt: attempt - 1))
+    }
+    guard attempt <= maxAttempts ?? .max else {
+      let error = ClientError(.lockLost, "the job's worker crashed or lost its session")
+      return .skipped(try await setAside(element, .workerLost, error, job, attempt: attempt - 1))
+    }
+    let delivery = Delivery(job: job, attempt: attempt, store: store, element: element)
+    let (result, loss) = await store.space.runHolding(element.grant, isolation: isolation) {
+      try await work(delivery)
+    }
+    func failure(_ error: any Error) -> Outcome<Value> {
+      .failed(Failure(error: error, job: job, attempt: attempt, isDeadLetter: false))
+    }
+    let isCommitted = delivery.completion.isCommitted.load(ordering: .relaxed)
+    if let loss, !isCommitted {
+      await store.space.releaseEventually(element.grant)
+      return failure(ClientError.lockLost(loss))
+    }
     do {
-      value = try await work(Delivery(job: job, attempt: attempt, grant: grant))
-    } catch {
-      try await backOff(jobID, after: attempt, under: grant)
-      throw error
-    }
-    try await withoutCancellation {
-      var cleanup = TransactionRequest()
-      for key in ["jobs", "attempts", "claims"] as [Key] {
-        cleanup.remove(key / jobID, under: grant)
+      switch result {
+      case .success(let value):
+        if !isCommitted { try await store.remove(element) }
+        return .finished(value)
+      case .failure(let error):
+        return isCommitted ? failure(error) : .failed(try await retry(delivery, after: error))
       }
-      try await space.perform(cleanup)
-    }
-    return value
-  }
-
-  /// Delays redelivery of a job, doubling the delay with each attempt.
-  private func backOff(_ jobID: UInt64, after attempt: Int, under grant: Grant) async throws {
-    let delay = Duration.milliseconds(100 << min(attempt - 1, 9))
-    try await withoutCancellation {
-      _ = try await space.put("claims" / jobID, true, expiration: .time(delay), under: grant)
+    } catch let error as ClientError where error.code == .fenced {
+      return failure(ClientError.lockLost(.sessionEnded))
     }
   }
 
-  /// Returns the ID of the first unclaimed job, or `nil` if there is none.
-  private func firstUnclaimedJob() async throws -> UInt64? {
-    let claims = try await space.entries(.prefix("claims/"), as: Bool.self).all()
-    let claimedIDs = Set(claims.map(\.key.number))
-    for try await job in space.entries(.prefix("jobs/"), as: Job.self) {
-      if !claimedIDs.contains(job.key.number) { return job.key.number }
+  /// Queues a job that threw an error again, or sets it aside if it has no attempts left.
+  private func retry(_ delivery: Delivery, after error: any Error) async throws -> Failure {
+    let (element, attempt) = (delivery.element, delivery.attempt)
+    // Shutting a worker down isn't the job's fault.
+    let counts = !Task.isCancelled
+    if counts, attempt >= maxAttempts ?? .max {
+      return try await setAside(element, .failed, error, delivery.job, attempt: attempt)
     }
-    return nil
+    let replacement = store.addition(
+      of: element.entry.value,
+      after: counts ? .milliseconds(100 << min(attempt - 1, 9)) : .zero,
+      attempts: counts ? attempt : attempt - 1
+    )
+    do {
+      try await store.remove(element, replacingWith: replacement)
+    } catch let failure as ClientError where failure.code == .fenced {
+      // The job was lost, or completed although its commit reported an error.
+    }
+    return Failure(error: error, job: delivery.job, attempt: attempt, isDeadLetter: false)
   }
 
-  /// Waits for an unclaimed job, holding a lock so that each job wakes just one worker.
-  private func waitForJob() async throws {
-    try await space.withLock("next") { _ in
-      let changes = try await space.watch(as: [UInt8].self)
-      if try await firstUnclaimedJob() != nil { return }
-      for try await change in changes {
-        let isNewJob = change.entry != nil && change.key.hasPrefix("jobs/")
-        let isClaimReleased = change.entry == nil && change.key.hasPrefix("claims/")
-        if isNewJob || isClaimReleased, try await firstUnclaimedJob() != nil { return }
-      }
+  private func setAside(
+    _ element: QueueStore.ClaimedElement,
+    _ reason: DeadLetterReason,
+    _ error: any Error,
+    _ job: Job?,
+    attempt: Int
+  ) async throws -> Failure {
+    var isDeadLetter = true
+    do {
+      try await store.setAside(element, reason, attempts: attempt, message: "\(error)")
+    } catch let failure as ClientError where failure.code == .fenced {
+      isDeadLetter = false
     }
+    return Failure(error: error, job: job, attempt: attempt, isDeadLetter: isDeadLetter)
   }
+}
+
+/// Records whether a worker has finished its job with `Delivery.complete`.
+private final class JobCompletion: Sendable {
+  let isCommitted = Atomic(false)
+}
+
+/// Throws if a recipe's parameter is set and isn't positive.
+func requirePositive(_ value: Int?, _ name: String) throws {
+  guard let value, value <= 0 else { return }
+  throw ClientError(.invalid, "\(name) must be positive, got \(value)")
 }

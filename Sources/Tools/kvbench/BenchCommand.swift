@@ -25,6 +25,7 @@ enum BenchCommand {
       load      Write a million keys; measure throughput, memory, and restart time
       fill      Write every key once
       probe     Wait until a write succeeds
+      recipes   Measure WorkQueue and MajorityLock on three local clusters, as a table
 
     Commands don't need a cluster:
       state [KEYS [PART ...]]          Measure the store. Parts: get, put, rights,
@@ -46,12 +47,14 @@ enum BenchCommand {
       print("\(usage)\n\n\(Help.section("Workload options", options: options))")
     } else if let verb {
       return LoadCommand.run(verb, remainingArguments)
+    } else if name == "recipes" {
+      try await RecipeBenchmark.run(remainingArguments)
     } else if name == "member" {
       try await BenchMember.run(remainingArguments)
     } else if let command = Name(rawValue: name) {
       try run(command, remainingArguments)
     } else {
-      let names = Verb.allCases.map(\.rawValue) + Name.allCases.map(\.rawValue)
+      let names = Verb.allCases.map(\.rawValue) + Name.allCases.map(\.rawValue) + ["recipes"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0

@@ -16,7 +16,7 @@ struct Mail: Codable, Storable {
         try await queue.run(workers: 2) { delivery in
           print("sending to \(delivery.job.to), attempt \(delivery.attempt)")
           try await Task.sleep(for: .seconds(1))
-          try await cluster.add(1, to: "sent")
+          try await delivery.complete { $0.add(1, to: "sent") }
         }
       default: print("usage: mailer add ADDRESS ... | mailer work")
       }

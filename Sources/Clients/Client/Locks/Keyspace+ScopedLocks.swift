@@ -229,18 +229,41 @@ extension Keyspace {
     holding: LockScope.Holding,
     isolation: isolated (any Actor)?
   ) async throws -> Result {
-    let (engine, grant) = (holding.engine, holding.grant)
-    let (result, loss) = await runGuarded(in: LockScope(adding: holding), isolation: isolation) {
-      try await body(grant)
-    } until: { () -> LockLoss? in
-      if let loss = await engine.waitForLoss(of: grant.token.rawValue) { return LockLoss(loss) }
-      return await engine.isClosing && !Task.isCancelled ? .sessionEnded : nil
-    }
+    let grant = holding.grant
+    let (result, loss) = await guarding(holding, isolation: isolation) { try await body(grant) }
     // Ignore release errors. The work is complete, and the client retries in the background.
     let wasHeld = (try? await release(grant)) ?? true
     if let loss { throw ClientError.lockLost(loss) }
     // If the lock was lost without a notification, `body` may have run without mutual exclusion.
     guard wasHeld else { throw ClientError.lockLost(.sessionEnded) }
     return try result.get()
+  }
+
+  /// Runs `body` and cancels it if `grant` is lost, but leaves releasing the grant to the caller.
+  ///
+  /// The closure doesn't start if the grant has already been lost.
+  package func runHolding<Value: Sendable>(
+    _ grant: Grant,
+    isolation: isolated (any Actor)?,
+    _ body: () async throws -> Value
+  ) async -> GuardedResult<Value, LockLoss> {
+    if let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) {
+      return (.failure(CancellationError()), LockLoss(loss))
+    }
+    let holding = LockScope.Holding(engine: cluster.engine, grant: grant, targets: [])
+    return await guarding(holding, isolation: isolation, body)
+  }
+
+  private func guarding<Value: Sendable>(
+    _ holding: LockScope.Holding,
+    isolation: isolated (any Actor)?,
+    _ body: () async throws -> Value
+  ) async -> GuardedResult<Value, LockLoss> {
+    let (engine, token) = (holding.engine, holding.grant.token.rawValue)
+    return await runGuarded(in: LockScope(adding: holding), isolation: isolation, body) {
+      () -> LockLoss? in
+      if let loss = await engine.waitForLoss(of: token) { return LockLoss(loss) }
+      return await engine.isClosing && !Task.isCancelled ? .sessionEnded : nil
+    }
   }
 }

@@ -219,11 +219,12 @@ extension Keyspace {
     let callTimeout = timeout.map { $0 + cluster.configuration.timeout }
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
-      guard case .lock(.granted(let token)) = reply else { throw ClientError.unexpectedReply }
+      guard let token = reply.grantedToken else { throw ClientError.unexpectedReply }
       // The session may have ended since the reply arrived. Recording the wrong session ID is
       // harmless in that case, because the grant is already invalid.
       let session = await cluster.session()
-      let names = targets.map { Key(bytes: $0.name) }
+      var names = targets.map { Key(bytes: $0.name) }
+      if case .lock(.claimed(_, let key)) = reply { names = [Key(bytes: key)] }
       return Grant(locks: names, token: FencingToken(token), session: session)
     } catch let error as ClientError where error.code == .lockBusy {
       return nil
@@ -264,7 +265,13 @@ extension Keyspace {
 }
 
 extension Cluster {
-  fileprivate func releaseGrant(_ grant: Grant) async throws -> Bool {
+  /// Cleans up after a grant that a transaction has released.
+  func didUnlock(_ grant: Grant) async {
+    await engine.didRelease(grant.token.rawValue)
+    await removeKeys(of: grant)
+  }
+
+  private func removeKeys(of grant: Grant) async {
     for removal in grantKeys.takeRemovals(of: grant) {
       do { try await remove(removal) } catch {
         // The keys must still be deleted, but retry in the background to avoid delaying the
@@ -272,6 +279,10 @@ extension Cluster {
         Task { await retryRemoval(removal, of: grant) }
       }
     }
+  }
+
+  fileprivate func releaseGrant(_ grant: Grant) async throws -> Bool {
+    await removeKeys(of: grant)
     do {
       _ = try await run(.release(Release(token: grant.token.rawValue)))
       return true

@@ -246,6 +246,9 @@ public struct Transaction: Sendable {
     request.add(amount, to: key)
   }
 
+  /// Adds operations that run when the transaction commits, and that its reads don't see.
+  package mutating func perform(_ operations: TransactionRequest) { request.perform(operations) }
+
   /// Requires a grant to be held when the transaction commits.
   ///
   /// Otherwise, ``Keyspace/atomically(_:)`` throws a ``ClientError`` with the code `fenced`.

@@ -147,6 +147,7 @@ public struct TransactionRequest: Sendable {
   private enum Write {
     case key(Key, Expiration)
     case nested(TransactionRequest, stepIndex: Int)
+    case release(Grant)
   }
 
   private var checks: [Check] = []
@@ -258,6 +259,33 @@ public struct TransactionRequest: Sendable {
     }
   }
 
+  /// Adds an operation that creates a key from a prefix, a generated stamp, and a suffix.
+  package mutating func enqueue(
+    _ value: some Storable,
+    prefix: Key,
+    suffix: Key,
+    after delay: Duration
+  ) {
+    steps.append { context in
+      .enqueue(
+        Enqueue(
+          prefix: context.path(prefix),
+          suffix: suffix.bytes,
+          value: try value.encoded(),
+          delay: delay.wholeMilliseconds
+        )
+      )
+    }
+  }
+
+  /// Adds an operation that releases a grant if the transaction commits.
+  ///
+  /// Its result is a removal of no keys. The keys that expire with the grant are deleted afterward.
+  package mutating func release(_ grant: Grant) {
+    writes.append(.release(grant))
+    steps.append { _ in .unlock(grant.fence) }
+  }
+
   /// Adds a read that sees the effects of the preceding operations.
   ///
   /// - Parameter key: The key to read.
@@ -302,7 +330,13 @@ public struct TransactionRequest: Sendable {
   }
 
   /// Calls `body` for each key written or removed by the branches that ran, in order.
-  func forEachAppliedWrite(in result: TransactionResult, _ body: (Key, Expiration) -> Void) {
+  ///
+  /// - Returns: The grants that those branches released.
+  func forEachAppliedWrite(
+    in result: TransactionResult,
+    _ body: (Key, Expiration) -> Void
+  ) -> [Grant] {
+    var released: [Grant] = []
     for write in result.succeeded ? writes : elseWrites {
       switch write {
       case .key(let key, let expiration): body(key, expiration)
@@ -310,9 +344,11 @@ public struct TransactionRequest: Sendable {
         guard case .transaction(let innerResult) = result.steps.dropFirst(index).first else {
           continue
         }
-        inner.forEachAppliedWrite(in: innerResult, body)
+        released += inner.forEachAppliedWrite(in: innerResult, body)
+      case .release(let grant): released.append(grant)
       }
     }
+    return released
   }
 
   func transaction(at context: Context) throws -> RoostWire.TransactionOperation {
@@ -358,6 +394,8 @@ public struct TransactionResult: Sendable, Equatable {
       case .value(_, let keyValue): steps.append(.value(keyValue.map { Entry($0) }))
       case .page(let page): steps.append(.page(KeyPage(page)))
       case .transaction(let inner): steps.append(.transaction(try TransactionResult(inner)))
+      case .released:
+        steps.append(.removed(RemovalResult(DeleteReply(revision: reply.revision, count: 0))))
       default: throw .unexpectedReply
       }
     }
@@ -394,8 +432,11 @@ extension Keyspace {
       }
       throw error
     }
-    request.forEachAppliedWrite(in: result) { grantKeys.didWrite(path($0).bytes, $1) }
+    let released = request.forEachAppliedWrite(in: result) {
+      grantKeys.didWrite(path($0).bytes, $1)
+    }
     for (key, expiration) in request.expirations { grantKeys.endWrite(path(key).bytes, expiration) }
+    for grant in released { await cluster.didUnlock(grant) }
     return result
   }
 }

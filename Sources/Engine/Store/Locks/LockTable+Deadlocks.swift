@@ -129,7 +129,7 @@ extension LockTable {
     // Single-lock waiters depend only on this lock's holders. Skip them if those holders will all
     // leave, or if this request has to wait for all of them anyway.
     guard previous != Self.none,
-      record.multiLockWaiters > 0 || hasBusyHolders && mode != .exclusive
+      record.multiLockWaiters > 0 || hasBusyHolders && mode != .exclusive && mode != .claim
     else { return }
     // The head is usually the reason for the wait, and the queue may be too long to reach it.
     for entrySlot in [record.waiters.first, previous] {
@@ -178,7 +178,7 @@ extension LockRecord {
 
   fileprivate func weight(of mode: Acquire.Mode) -> UInt64 {
     switch mode {
-    case .exclusive: capacity
+    case .exclusive, .claim: capacity
     case .shared: 1
     case .permits(let count, _): UInt64(count)
     }

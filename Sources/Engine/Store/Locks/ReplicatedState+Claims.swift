@@ -166,7 +166,7 @@ extension ReplicatedState {
     stepsLeft -= liveCount / 4 + tombstoneCount / 256
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
       dueTime > stampTime,
-      // No delay is longer than this, but a salvage that overestimates the epoch sets the clock back.
+      // No delay is this long, but a salvage that overestimates the epoch sets the clock back.
       dueTime - stampTime <= StateLimits.maxTTL * 1_000_000
     else { return candidate }
     if let queue = locks.lock(named: prefix) {

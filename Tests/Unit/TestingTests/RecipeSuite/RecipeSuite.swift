@@ -17,6 +17,7 @@ struct RecipeCase: Sendable, CustomTestStringConvertible {
     var cases: [RecipeCase] = []
     cases += [plainLock]
     cases += lockRecipes + sharedStateRecipes
+    cases += queuesLimitersAndBarriers
     return cases
   }
 

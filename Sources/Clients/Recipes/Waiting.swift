@@ -1,0 +1,110 @@
+import RoostClient
+
+/// The event that a caller must wait for before it tries again.
+enum RetryTrigger: Sendable {
+  case delay(Duration)
+  /// The removal of any of the keys after the given revision.
+  case removal(Keys, after: StoreRevision)
+}
+
+extension ClientError {
+  /// Whether the client couldn't reach a leader, or lost its session because of that.
+  var isOutage: Bool {
+    [.unreachable, .noQuorum, .timedOut, .sessionEnded].contains(code)
+  }
+}
+
+extension Keyspace {
+  /// Runs `operation` again for as long as it fails because of an outage.
+  ///
+  /// Unless `isRepeatable` is set, an error with an unknown outcome is thrown instead.
+  func outlastingOutages<Result>(
+    isRepeatable: Bool = true,
+    _ operation: () async throws -> Result
+  ) async throws -> Result {
+    var backoff = Duration.milliseconds(100)
+    while true {
+      do {
+        return try await operation()
+      } catch let error as ClientError where error.isOutage {
+        guard isRepeatable || !error.mayHaveHappened else { throw error }
+      }
+      try await cluster.clock.sleep(for: backoff)
+      backoff = min(backoff * 2, .seconds(2))
+    }
+  }
+
+  /// Runs `operation` again if it fails because the history that it watches has been compacted.
+  func restartingAfterCompaction<Result>(
+    _ operation: () async throws -> Result
+  ) async throws -> Result {
+    while true {
+      do { return try await operation() } catch let error as ClientError {
+        guard error.code == .compacted else { throw error }
+      }
+    }
+  }
+
+  /// Runs `body`, and releases `grant` if it throws.
+  func releasingOnError<Result>(
+    _ grant: Grant,
+    _ body: () async throws -> Result
+  ) async throws -> Result {
+    do { return try await body() } catch {
+      await releaseEventually(grant)
+      throw error
+    }
+  }
+
+  /// Releases a grant, leaving it to the client to retry in the background if that fails.
+  func releaseEventually(_ grant: Grant) async { _ = try? await release(grant) }
+
+  /// Repeats `attempt` until it returns `nil`, taking turns with other callers in FIFO order.
+  ///
+  /// Only the holder of the lock `line` retries, so each caller makes a constant number of calls.
+  /// The lock isn't needed for correctness, so a caller that loses it continues.
+  func waitInLine(
+    _ line: Key,
+    isRepeatable: Bool,
+    _ attempt: () async throws -> RetryTrigger?
+  ) async throws {
+    guard try await attempt() != nil else { return }
+    let grant = try await outlastingOutages { try await acquire(.exclusive(line)) }
+    try await releasingOnError(grant) {
+      while let trigger = try await outlastingOutages(isRepeatable: isRepeatable, attempt) {
+        switch trigger {
+        case .delay(let delay): try await cluster.clock.sleep(for: delay)
+        case .removal(let keys, let revision): _ = try await nextRemoval(of: keys, after: revision)
+        }
+      }
+    }
+    await releaseEventually(grant)
+  }
+
+  /// Waits until one of the keys is removed, and returns the revision of the removal.
+  ///
+  /// The result is `nil` if a removal may have been missed because of compaction.
+  func nextRemoval(of keys: Keys, after revision: StoreRevision) async throws -> StoreRevision? {
+    let options = WatchOptions(withoutPuts: true)
+    let removals = try await watch(keys, as: [UInt8].self, after: revision, options: options)
+    var iterator = removals.makeAsyncIterator()
+    do {
+      return try await iterator.next()?.revision
+    } catch let error as ClientError where error.code == .compacted {
+      return nil
+    }
+  }
+
+  /// Waits until a range is empty, even if only for one revision.
+  func waitUntilEmpty(_ keys: Keys) async throws {
+    try await restartingAfterCompaction {
+      let (initialCount, revision) = try await countWithRevision(keys)
+      var count = initialCount
+      guard count > 0 else { return }
+      for try await change in try await watch(keys, as: [UInt8].self, after: revision) {
+        if change.entry?.version == 1 { count += 1 } else if change.entry == nil { count -= 1 }
+        if count == 0 { return }
+      }
+    }
+  }
+}
