@@ -176,7 +176,7 @@ let package = Package(
     ),
     tests(
       "Lint",
-      ["Node", "Redis"],
+      ["Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"],
       path: "Lint",
       exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "invariants.txt"]
     ),

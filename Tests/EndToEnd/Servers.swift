@@ -26,14 +26,7 @@ final class Servers {
   private var mounts: [String] = []
 
   /// The directory that contains this build's executables.
-  static let binaryDirectory: String = {
-    let arguments = CommandLine.arguments
-    if let index = arguments.firstIndex(of: "--test-bundle-path"), index + 1 < arguments.count {
-      return URL(fileURLWithPath: arguments[index + 1]).deletingLastPathComponent().path
-    }
-    let executable = URL(fileURLWithPath: "/proc/self/exe").resolvingSymlinksInPath()
-    return executable.deletingLastPathComponent().path
-  }()
+  static let binaryDirectory = buildDirectory
 
   /// Options for tests that assume the leader doesn't change when the machine stalls briefly.
   static let stableLeader = ["--election-timeout", "1000ms"]
