@@ -54,10 +54,15 @@ import Testing
       (
         "Lock delay", formatDuration(.milliseconds(StateLimits.maxLockDelay))
       ),
-      ("Comparisons and key operations executed per transaction", formatCount(limits.operations)),
       (
-        "Comparisons and operations in all branches of a transaction",
-        formatCount(CommandLimits.maxStepsPerTransaction)
+        "Transaction size: comparisons, and operations in each branch",
+        formatCount(CommandLimits.maxTransactionSize)
+      ),
+      ("Request size", formatBytes(Request.byteLimit)),
+      ("Keys visited per transaction, including its ranges", formatCount(limits.transactionKeys)),
+      (
+        "Stored values over 256 bytes appended to per transaction",
+        formatBytes(CommandLimits.maxUpdatedBytes)
       ),
       ("Stored values compared per transaction", formatBytes(CommandLimits.maxComparedBytes)),
       ("Transaction nesting depth", formatCount(CommandLimits.nestingDepth)),

@@ -276,6 +276,8 @@ extension ClientError {
       .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory,
       .skipRefused:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
+    case .tooLarge, .replyTooLarge:
+      if failure.detail > 0 { description += "; the limit is \(failure.detail) bytes" }
     case .compacted: description += "; the oldest available revision is \(failure.detail)"
     default: break
     }

@@ -39,8 +39,8 @@ struct EntryApplier: Sendable {
 
   /// Starts or continues applying the entry after ``applied``, and returns whether it finished.
   ///
-  /// Reads may use `state` between steps, because each request is atomic. A large range deletion
-  /// runs on a copy, which replaces `state` once all of its keys are removed.
+  /// Reads may use `state` between steps, because each request is atomic. A large transaction or
+  /// range deletion runs on a copy, which replaces `state` once the operation is complete.
   mutating func step(
     _ entry: LogEntry,
     on state: inout ReplicatedState,
@@ -60,12 +60,12 @@ struct EntryApplier: Sendable {
     if var copy = partial.workingState.take() {
       progress = copy.resume(with: &partial.progress, budget: &budget, into: &output)
       // The replies of earlier requests must not be sent before reads can see their effects. If
-      // the copy has reached the next deletion, it hasn't removed any of its keys yet.
-      if progress != .deleting || output.replyCount > 0 { state = copy }
-      if progress == .deleting { partial.workingState = copy }
+      // the copy has reached the next large operation, it hasn't changed any keys for it yet.
+      if progress != .executing || output.replyCount > 0 { state = copy }
+      if progress == .executing { partial.workingState = copy }
     } else {
       progress = state.resume(with: &partial.progress, budget: &budget, into: &output)
-      if progress == .deleting { partial.workingState = state }
+      if progress == .executing { partial.workingState = state }
     }
     guard progress == .finished else {
       partialEntry = partial
@@ -95,6 +95,6 @@ private struct PartialEntry: Sendable {
   let entry: LogEntry
   let previousHash: UInt64
   var progress: EntryInProgress
-  /// The copy of the state on which a large range deletion is running, if any.
+  /// The copy of the state on which a large operation is running, if any.
   var workingState: ReplicatedState?
 }

@@ -36,31 +36,44 @@ package enum ApplyProgress: Sendable {
   case finished
   /// The entry paused between two requests, so reads may use the state.
   case paused
-  /// The entry paused before or during a large range deletion.
+  /// The entry paused before or during a large transaction or range deletion.
   ///
-  /// Until the next step, which starts to remove keys, reads may use a copy of the state.
-  case deleting
+  /// Until the next step, which starts to change keys, reads may use a copy of the state.
+  case executing
   /// The entry paused before a request that needs a corrupt evicted value.
   ///
   /// Reads may use the state. The entry can resume once the value is repaired.
   case blocked
 }
 
-/// An incremental deletion of every key in a range, which costs one step per key.
-struct RangeDeletion: Sendable {
-  /// The cache that receives the reply when the deletion completes.
+/// A large transaction or a range deletion, which runs in steps after its request was admitted.
+struct PendingOperation: Sendable {
+  /// The cache that receives the reply when the operation completes.
   enum ReplyDestination: Sendable {
     case session(slot: UInt32, sequence: UInt64)
     case oneShot(OneShotKey)
   }
 
-  let range: KeyRange
-  /// The key at which the deletion resumes.
-  var nextKey: [UInt8]
-  var count = 0
-  /// Whether the entry must pause before the first key is removed.
-  var needsPause: Bool
+  var execution: Execution
+  /// The range of a deletion that can't fail, or `nil` for any other operation.
+  let range: KeyRange?
+  /// Whether the entry may pause between steps, in which case it must pause before the first.
+  let canPause: Bool
+  var hasPaused = false
+  var reply: [UInt8] = []
   var replyDestination: ReplyDestination?
+  /// The error to return, without caching it, if the reply cache has no room for the reply.
+  var shortageFailure: Failure?
+  /// The audit to finish when the operation completes.
+  var audit: PendingAudit?
+  /// The evicted values that were verified before the operation began.
+  var evictedValues: InsertOnlyMap<[UInt8]>?
+
+  init(_ execution: Execution, range: KeyRange?, canPause: Bool) {
+    self.execution = execution
+    self.range = range
+    self.canPause = canPause
+  }
 }
 
 /// Incremental application of log entries.
@@ -68,25 +81,6 @@ struct RangeDeletion: Sendable {
 /// The results don't depend on where an entry pauses. The caller must not save a snapshot or
 /// compare hashes while an entry is partially applied.
 extension ReplicatedState {
-  /// The maximum number of keys to delete per batch.
-  private static let deletionBatchSize = 256
-
-  /// Starts an incremental deletion, which pauses the entry if it takes more than one batch.
-  mutating func beginDeletion(of range: KeyRange) {
-    let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
-    let needsPause = count >= Self.deletionBatchSize
-    deletion = RangeDeletion(range: range, nextKey: range.start, needsPause: needsPause)
-  }
-
-  /// Returns whether a range deletion is exempt from the per-command key limit.
-  ///
-  /// The limit still applies if the deletion returns previous values or needs per-key fencing
-  /// checks.
-  func isUnbounded(_ delete: DeleteRange) -> Bool {
-    delete.limit == nil && !delete.wantsPrevious && delete.fence == nil
-      && locks.bindings.count == 0
-  }
-
   /// Starts applying an entry.
   ///
   /// The caller must then call ``resume(with:budget:into:)`` until the entry is finished.
@@ -132,7 +126,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) -> ApplyProgress {
     while true {
-      guard resumeDeletion(&entry, &budget, into: &output) else { return .deleting }
+      guard resumeOperation(&entry, &budget, into: &output) else { return .executing }
       guard entry.offset < entry.payload.count else { break }
       guard !budget.isExhausted else { return .paused }
       if entry.offset >= entry.nextPrefetchOffset {
@@ -174,6 +168,8 @@ extension ReplicatedState {
       return false
     }
     apply(entry.payload, request, into: &output)
+    let cache = keyspace.evictedValues.cache
+    pendingOperation?.evictedValues = cache
     precondition(
       keyspace.evictedValues.cache == nil || keyspace.evictedValues.corruptValues.isEmpty,
       "request read an evicted value that wasn't verified first"
@@ -186,7 +182,7 @@ extension ReplicatedState {
     // Compact more changes than the entry added, so that history can shrink regardless of entry
     // size. Changes from large range deletions are left for later entries to compact.
     let changeCount = Int(keyspace.changes.nextPosition - entry.firstChange)
-    let cappedCount = changeCount - max(entry.deletedCount - limits.operations, 0)
+    let cappedCount = changeCount - max(entry.deletedCount - limits.scanKeys, 0)
     let writtenBytes = Int(keyspace.totalWrittenBytes &- entry.initialWrittenBytes)
     compactHistory(
       before: entry.firstChange,
@@ -201,46 +197,63 @@ extension ReplicatedState {
     outputHash = StateHash.mix(outputHash ^ checksums)
   }
 
-  /// Continues the pending range deletion, if any, and returns whether it is complete.
-  private mutating func resumeDeletion(
+  /// Continues the pending operation, if any, and returns whether it is complete.
+  private mutating func resumeOperation(
     _ entry: inout EntryInProgress,
     _ budget: inout WorkBudget,
     into output: inout AppliedOutput
   ) -> Bool {
-    while var current = deletion.take() {
-      guard !current.needsPause, current.count == 0 || !budget.isExhausted else {
-        current.needsPause = false
-        deletion = current
+    guard pendingOperation != nil, var current = pendingOperation.take() else { return true }
+    guard current.hasPaused || !current.canPause else {
+      current.hasPaused = true
+      pendingOperation = current
+      return false
+    }
+    let entryCache = keyspace.evictedValues.cache
+    defer { keyspace.evictedValues.cache = entryCache }
+    keyspace.evictedValues.cache = current.evictedValues
+    while !advance(&current.execution, into: &current.reply) {
+      budget.charge(bytes: current.execution.context.work.spent)
+      current.execution.context.work = .unlimited
+      if current.canPause, budget.isExhausted {
+        pendingOperation = current
         return false
       }
-      var records: [KeyRecord] = []
-      keyspace.tree.visit(from: current.nextKey.span, to: current.range.end, liveOnly: true) {
-        record in
-        guard records.count < Self.deletionBatchSize else { return false }
-        if !record.isTombstone { records.append(record) }
-        return true
-      }
-      for record in records {
-        record.withKey { key in _ = keyspace.remove(key) }
-        if record.lease != 0 { removeLeaseIfImplicit(record.lease) }
-      }
-      current.count += records.count
-      // Deleting a key takes a lookup, a tombstone, and a change log entry.
-      budget.charge(keys: 4 * records.count + 1)
-      guard records.count < Self.deletionBatchSize, let destination = current.replyDestination
-      else {
-        current.nextKey = (records.last?.key ?? current.nextKey) + [0]
-        deletion = current
-        continue
-      }
-      entry.deletedCount += current.count
-      let start = output.replyBytes.count
-      let revision = Revision(visibleRevision)
-      output.reply(.deleted(DeleteReply(revision: revision, count: UInt64(current.count))))
-      keyspace.commit()
-      cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: destination)
-      output.endReply()
     }
+    // Whether any other operation is pending is a scheduling decision, which must not affect the
+    // state. One that runs immediately deletes at most a page of keys.
+    let deletedCount = current.execution.failure == nil ? current.execution.context.deletedCount : 0
+    entry.deletedCount += max(deletedCount - (current.range == nil ? limits.pageKeys : 0), 0)
+    if current.execution.failure == nil, current.range == nil {
+      commandWork = .unlimited
+      stepsLeft = limits.cleanupSteps
+      unlock(current.execution.context.unlocks, into: &output)
+      commandWork.charge(keys: 4 * max(limits.cleanupSteps - stepsLeft, 0))
+      if locks.claimWaiterCount > 0 {
+        offerKeys(createdFrom: current.execution.firstChange, into: &output)
+      }
+      budget.charge(bytes: commandWork.spent)
+    }
+    complete(current, into: &output)
     return true
+  }
+
+  /// Appends, caches, and audits the reply of an operation that has taken its last step.
+  private mutating func complete(_ operation: PendingOperation, into output: inout AppliedOutput) {
+    defer { output.endReply() }
+    let start = output.replyBytes.count
+    let failure = operation.execution.failure
+    let reply = failure?.encoded() ?? operation.reply
+    if let shortage = operation.shortageFailure,
+      failure?.code == .overloaded || reply.count > StateLimits.smallReplyBytes
+    {
+      return output.reply(.failure(shortage))
+    }
+    output.replyBytes += reply
+    if let destination = operation.replyDestination { cacheReply(reply.span, in: destination) }
+    if let audit = operation.audit {
+      let command = [audit.kind.rawValue]
+      finishAudit(audit, of: command.span, replyStart: start, into: &output)
+    }
   }
 }

@@ -18,8 +18,9 @@ extension ReplicatedState {
       var input = bytes.extracting(...)
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       // Decoding and authorizing take an allocation or a lookup for every few bytes, except in
-      // large values.
-      commandWork.charge(steps: min(input.count, 1 << 16) / 4)
+      // large values. Only a transaction can have many such fields.
+      let isTransaction = CommandKind(of: bytes) == .transaction
+      commandWork.charge(steps: min(input.count, isTransaction ? 3 << 17 : 1 << 16) / 4)
       let command = try Command(decoding: &input)
       try input.expectEnd()
       // Older binaries can't decode a command above the cluster's feature level, so reject such a
@@ -33,7 +34,8 @@ extension ReplicatedState {
         error.encode(into: &output.replyBytes)
       }
     } catch {
-      output.fail(error.isTooLarge ? .tooLarge : .malformed)
+      let sizeError: ErrorCode = error == .transactionTooLarge ? .tooManyOperations : .tooLarge
+      output.fail(error.isTooLarge ? sizeError : .malformed)
     }
   }
 

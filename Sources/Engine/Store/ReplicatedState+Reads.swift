@@ -240,7 +240,21 @@ struct ScanBudget {
 
   private var remaining: Int
 
-  init(_ limits: StateLimits) { remaining = Self.liveKeyCost * limits.operations }
+  /// Creates the budget for one range read.
+  init(_ limits: StateLimits) { self.init(keys: limits.scanKeys) }
+
+  init(keys: Int) { remaining = Self.liveKeyCost * keys }
+
+  /// Calls `body` with as much of this budget as one range read may use.
+  mutating func withPage(
+    _ limits: StateLimits,
+    _ body: (inout ScanBudget) throws(Failure) -> Void
+  ) throws(Failure) {
+    let reserved = max(remaining - ScanBudget(limits).remaining, 0)
+    remaining -= reserved
+    defer { remaining += reserved }
+    try body(&self)
+  }
 
   var isExhausted: Bool { remaining <= 0 }
   var remainingKeys: Int { remaining / Self.liveKeyCost }

@@ -61,8 +61,8 @@ package struct ReplicatedState: Sendable {
   /// This only determines where an entry pauses, so it isn't replicated.
   var commandWork = WorkBudget.unlimited
   private let addressOnlyMarker = AddressOnlyMarker()
-  /// The range deletion in progress, which must complete before any other request runs.
-  var deletion: RangeDeletion?
+  /// The operation in progress, which must complete before any other request runs.
+  var pendingOperation: PendingOperation?
   #if INJECTED_BUGS
   var injectedBug: StateBug?
   #endif

@@ -106,10 +106,15 @@ package struct HTTPCall: Sendable {
   /// The method used for routing, which treats HEAD as GET.
   var method: HTTPMethod { head.method == .head ? .get : head.method }
 
-  /// Parses the body as JSON, within limits that keep parsing to a few milliseconds.
-  package func decodeBody() throws(HTTPError) -> JSON {
+  /// Parses the body as JSON, within limits that bound the time that parsing takes.
+  package func decodeBody(isTransaction: Bool = false) throws(HTTPError) -> JSON {
+    // A comparison takes about five values, and so does an operation in either branch.
+    let valueCount = isTransaction ? 16 * CommandLimits.maxTransactionSize : 16_384
     do throws(JSONError) {
-      return try JSON(decoding: body, limits: JSON.Limits(valueCount: 16_384, nameByteCount: 32))
+      return try JSON(
+        decoding: body,
+        limits: JSON.Limits(valueCount: valueCount, nameByteCount: 32)
+      )
     } catch {
       throw HTTPError(
         .badRequest,

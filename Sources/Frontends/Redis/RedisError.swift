@@ -32,7 +32,7 @@ struct RedisError: Error, Hashable, Sendable {
     "ERR reply exceeds 8 MiB: request fewer keys"
   )
   static let tooManyKeys = RedisError(
-    "ERR transaction exceeds 512 reads and writes: split it",
+    "ERR transaction exceeds \(CommandLimits.maxTransactionSize) reads or writes: split it",
     abortsTransaction: true
   )
   static let workLimitExceeded = RedisError(

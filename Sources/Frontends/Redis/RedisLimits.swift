@@ -7,7 +7,7 @@ package enum RedisLimits {
   /// The maximum number of pattern bytes between a `*` and the next `*` or the end of the pattern.
   package static let maxGlobSegmentBytes = 256
 
-  package static let maxArgumentsPerCommand = 16_384
+  package static let maxArgumentsPerCommand = 32_768
   package static let maxCommandBytes = 8 << 20
   package static let maxUnauthenticatedArguments = 10
   package static let maxUnauthenticatedCommandBytes = 4 << 10
@@ -15,7 +15,7 @@ package enum RedisLimits {
   package static let maxReadBytes = 8 << 20
   /// The maximum total size of the commands queued by MULTI.
   package static let maxQueuedBytes = 4 << 20
-  package static let maxWatchedKeys = 1024
+  package static let maxWatchedKeys = CommandLimits.maxTransactionSize
   package static let maxSubscriptions = 1024
   /// The maximum total length of a connection's watched keys, and of its subscriptions.
   package static let maxRetainedNameBytes = 256 << 10

@@ -201,8 +201,9 @@ struct TransactionBuffer: Sendable {
   private mutating func add(_ operation: Operation, byteCount: Int) throws(CommandInterruption) {
     try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
-    guard stepCount < CommandLimits.maxStepsPerTransaction / 2 else { throw .failure(.tooManyKeys) }
+    guard operations.count < CommandLimits.maxTransactionSize else { throw .failure(.tooManyKeys) }
     guard writtenByteCount + byteCount <= Self.maxWrittenBytes else { throw .failure(.tooLarge) }
+    meter.allow(writeCount: operations.count + 1)
     try meter.charge(keys: 3, bytes: byteCount)
     operations.append(operation)
     writtenByteCount += byteCount
@@ -323,7 +324,7 @@ struct TransactionBuffer: Sendable {
   /// The error for a commit whose compares and operations don't fit in a request, if any.
   var commitError: RedisError? {
     guard !operations.isEmpty else { return nil }
-    guard stepCount <= CommandLimits.maxStepsPerTransaction else { return .tooManyKeys }
+    guard readSet.count <= CommandLimits.maxTransactionSize else { return .tooManyKeys }
     return readByteCount + writtenByteCount > Self.maxWrittenBytes ? .tooLarge : nil
   }
 }

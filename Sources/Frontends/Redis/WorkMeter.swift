@@ -2,12 +2,21 @@ import RoostBase
 
 /// The cost of one attempt at running a batch, in the units of `WorkBudget`.
 ///
-/// An attempt can't yield, so it fails instead when it reaches `WorkBudget.maxAtomicCost`. Callers
-/// charge before they do the work. Costs don't depend on the node's load, so a command that fits
-/// the limit once always fits on the same data.
+/// An attempt can't yield, so it fails instead when it reaches `WorkBudget.maxAtomicCost` plus an
+/// allowance for its writes. Callers charge before they do the work. Costs don't depend on the
+/// node's load, so a command that fits the limit once always fits on the same data.
 struct WorkMeter: Sendable {
+  /// The cost that each buffered write adds to the limit, so that a full transaction fits.
+  static let writeAllowance = 5 * WorkBudget.keyCost
+
+  private var limit = WorkBudget.maxAtomicCost
   private(set) var spent = 0
   private(set) var isExceeded = false
+
+  /// Raises the limit for an attempt that has buffered `writeCount` writes.
+  mutating func allow(writeCount: Int) {
+    limit = max(limit, WorkBudget.maxAtomicCost + writeCount * Self.writeAllowance)
+  }
 
   mutating func charge(
     keys: Int = 0,
@@ -15,9 +24,9 @@ struct WorkMeter: Sendable {
     bytes: Int = 0
   ) throws(CommandInterruption) {
     let cost = keys * WorkBudget.keyCost + steps * WorkBudget.stepCost + bytes
-    guard !isExceeded, cost <= WorkBudget.maxAtomicCost - spent else {
+    guard !isExceeded, cost <= limit - spent else {
       isExceeded = true
-      spent = WorkBudget.maxAtomicCost
+      spent = limit
       throw .failure(.workLimitExceeded)
     }
     spent += cost

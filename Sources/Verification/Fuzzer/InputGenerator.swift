@@ -14,7 +14,9 @@ final class InputGenerator {
     0, 1, 255, 256, 65_535, 65_536, 1 << 31 - 1, 1 << 31, 1 << 32 - 1, 1 << 32, 1 << 53,
     1 << 63 - 1, 1 << 63, 1 << 63 + 1, .max - 1, .max, .max / 2000, .max / 2_000_000_000,
   ]
-  private static let countLimits = [1, 8, 16, 64, 128, 200, 512, 1024, 4096, 16_384, 65_534]
+  private static let countLimits = [
+    1, 8, 16, 64, 128, 200, 512, 1024, 4096, CommandLimits.maxTransactionSize, 32_768, 65_534,
+  ]
   private static let sizeLimits = [
     1, 256, 1024, 4096, 8192, 16 << 10, 64 << 10, 256 << 10, 1 << 20, CommandLimits.valueByteCount,
   ]

@@ -60,10 +60,23 @@ import Testing
 
   @Test mutating func rejectsTransactionWithTooManyNestedSteps() {
     let puts = (0..<128).flatMap { field(2, field(2, Self.put("k\($0)"))) }
-    let request = (0..<40).flatMap { _ in field(2, field(4, puts)) }
+    let request = (0..<79).flatMap { _ in field(2, field(4, puts)) }
     let trailers = client.call(.transaction, request).trailers
     #expect(trailers == ["3", "etcdserver: too many operations in txn request"])
     #expect(client.server.requestCount == 0)
+  }
+
+  @Test mutating func acceptsTransactionAtSizeLimit() {
+    // Each key must have version 0, which is the default comparison.
+    func request(count: Int) -> [UInt8] {
+      (0..<count).flatMap { index in
+        field(1, field(3, text: "k\(index)")) + field(2, field(2, Self.put("k\(index)")))
+      }
+    }
+    let trailers = client.call(.transaction, request(count: 10_001)).trailers
+    #expect(trailers == ["3", "etcdserver: too many operations in txn request"])
+    #expect(client.call(.transaction, request(count: 10_000)).status == "0")
+    #expect(client.server.state.status.keys == 10_000)
   }
 
   @Test mutating func detectsDuplicateKeysAcrossNestedTransactions() {
@@ -83,6 +96,8 @@ import Testing
       (many + delete("k170", "k171"), false),
       (delete("k199", "") + many, false),
       (put("k1") + nested(put("k1", in: 3)), false),
+      (nested(delete("k", "k9") + put("k5", in: 3)) + delete("k4", "k6"), false),
+      (delete("k", "k6") + nested(delete("k1", "k9") + put("k5", in: 3) + put("k7", in: 3)), false),
     ]
     for (index, (request, isValid)) in cases.enumerated() {
       let message = isValid ? "" : "etcdserver: duplicate key given in txn request"

@@ -177,7 +177,7 @@ import Testing
     let range = Self.field(2, Self.field(1, Self.key + Self.field(2, [0])))
     let nested = Message(method: .transaction, path: (0..<1000).flatMap { _ in [2, 4] })
     #expect(call(path, nested.request(), server).contains("too many operations"))
-    #expect(call(path, (0..<129).flatMap { _ in range }, server).contains("too many operations"))
+    #expect(call(path, (0...10_000).flatMap { _ in range }, server).contains("too many operations"))
   }
 
   @Test func unknownMethodErrorFitsInOneFrame() {

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostCodec
 import RoostHTTP
+import RoostStore
 import RoostWire
 import TestSupport
 import Testing
@@ -81,10 +82,23 @@ import Testing
     #expect(page?["next"]?.bytes?.starts(with: "k164".utf8) == true)
   }
 
+  @Test func acceptsTransactionAtSizeLimit() {
+    var server = CodecTestServer()
+    func send(count: Int) -> String {
+      let compares = (0..<count).map { #"["modified","k\#($0)","=",0]"# }.joined(separator: ",")
+      let puts = (0..<count).map { #"["put","k\#($0)","v"]"# }.joined(separator: ",")
+      return server.sendRequest("POST /v1/txn", body: #"{"if":[\#(compares)],"then":[\#(puts)]}"#)
+        .body
+    }
+    #expect(send(count: 10_001).contains("transaction has 10001 operations; the limit is 10000"))
+    #expect(send(count: 10_000).hasPrefix(#"{"succeeded":true,"revision":1,"#))
+    #expect(server.state.status.keys == 10_000)
+  }
+
   @Test mutating func rejectsJSONWithTooManyValues() {
-    let body = #"{"then":[["# + String(repeating: "0,", count: 17_000) + "0]]}"
+    let body = #"{"then":[["# + String(repeating: "0,", count: 160_000) + "0]]}"
     let response = server.sendRequest("POST /v1/txn", "Authorization: app", body: body)
-    #expect(response.body.contains("exceeds the limit of 16384 values"))
+    #expect(response.body.contains("exceeds the limit of 160000 values"))
   }
 }
 

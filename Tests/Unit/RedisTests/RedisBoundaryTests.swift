@@ -160,11 +160,11 @@ import Testing
   @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
     var client = RedisTestClient()
     _ = client.send("MULTI\nSET k 1")
-    // A single EXISTS command with 8,193 keys exceeds the transaction limit. Eight such commands
+    // A single EXISTS command with 10,001 keys exceeds the transaction limit. Eight such commands
     // also overflow the 16-bit count in the wire format.
     for group in 0..<scaled(1, full: 8) {
       _ = client.server.send(
-        RedisTestClient.encode(["EXISTS"] + (0...8192).map { "\(group):\($0)" })
+        RedisTestClient.encode(["EXISTS"] + (0...10_000).map { "\(group):\($0)" })
       )
     }
     #expect(client.send("EXEC\nGET k") == "-\(RedisError.tooManyKeys.message) $-1")

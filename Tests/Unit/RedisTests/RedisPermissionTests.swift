@@ -88,17 +88,18 @@ import Testing
     #expect(client.server.state.status.keys == 0)
   }
 
-  @Test(arguments: [600, 2100]) mutating func oversizedTransactionCommitsNothing(keyCount: Int) {
-    let keys = (0..<keyCount).map { "app:\($0)" }.joined(separator: " ")
+  @Test mutating func oversizedTransactionCommitsNothing() {
+    let keys = (0..<10_000).map { "app:\($0)" }.joined(separator: " ")
     let reply = client.send("MULTI\nSET app:first 1\nDEL \(keys)\nEXEC")
     #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }
 
-  @Test(arguments: [600, 2100], ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
-  mutating func oversizedScriptDiscardsTransaction(keyCount: Int, call: String) {
-    let script = "for i = 1, \(keyCount) do \(call)'set', 'app:' .. i, 1) end"
-    let reply = client.send("MULTI\nSET app:first 1\nEVAL \"\(script)\" 0\nEXEC")
+  @Test(arguments: ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
+  mutating func oversizedScriptDiscardsTransaction(call: String) {
+    let script = "for i = 1, 2 do \(call)'set', 'app:' .. i, 1) end"
+    let keys = (1..<10_000).map { "app:\($0)" }.joined(separator: " ")
+    let reply = client.send("MULTI\nDEL \(keys)\nEVAL \"\(script)\" 0\nEXEC")
     #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }

@@ -28,8 +28,8 @@ import Testing
 
   // MARK: Commands
 
-  @Test mutating func mgetAcceptsMaximumArgumentCount() {
-    let keys = (1..<RedisLimits.maxArgumentsPerCommand).map { repeated("k", 75) + "\($0)" }
+  @Test mutating func mgetAcceptsThousandsOfKeys() {
+    let keys = (1..<16_384).map { repeated("k", 75) + "\($0)" }
     #expect(call(["MGET"] + keys).hasPrefix("*\(keys.count) $-1"))
   }
 
@@ -37,6 +37,24 @@ import Testing
     let reads = (0..<8000).map { "GET key:\($0)\n" }.joined()
     #expect(client.send("MULTI\n" + reads).hasSuffix("+QUEUED"))
     #expect(call(["EXEC"]).hasPrefix("*8000 $-1"))
+  }
+
+  @Test mutating func msetAcceptsTransactionLimit() {
+    let pairs = (0...CommandLimits.maxTransactionSize).flatMap { ["key:\($0)", "value"] }
+    let reply = client.server.exchange(RedisTestClient.encode(["MSET"] + pairs))
+    #expect(reply.starts(with: "-\(RedisError.tooManyKeys.message)".utf8))
+    #expect(client.server.state.status.keys == 0)
+    #expect(client.server.exchange(RedisTestClient.encode(["MSET"] + pairs[2...])).first == 43)
+    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 1)
+  }
+
+  @Test mutating func execAcceptsWatchedWritesUpToTransactionLimit() {
+    let keys = (0..<CommandLimits.maxTransactionSize).map { "key:\($0)" }
+    let commands = [["WATCH"] + keys, ["MULTI"]] + keys.map { ["SET", $0, "value"] }
+    _ = client.server.exchange(commands.flatMap { RedisTestClient.encode($0) })
+    #expect(client.server.exchange(RedisTestClient.encode(["EXEC"])).starts(with: "*10000".utf8))
+    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 1)
+    #expect(client.server.maxWorkPerCall < 5 * WorkBudget.maxAtomicCost / 2)
   }
 
   @Test mutating func hgetallAcceptsLargeHash() {

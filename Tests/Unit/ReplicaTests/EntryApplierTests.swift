@@ -68,8 +68,19 @@ import Testing
     let entry = Self.entry(2, [.deleteRange(DeleteRange(.all))] + Self.puts(1))
     var keyCounts: [UInt64] = []
     while !step(entry, work: 1) { keyCounts.append(state.status.keys) }
-    #expect(keyCounts == [1000, 1000, 1000, 1000, 0])
+    #expect(keyCounts.count > 4 && keyCounts.drop { $0 == 1000 } == [0])
     #expect(state.status.keys == 1)
+  }
+
+  @Test(arguments: [true, false])
+  mutating func readsNeverSeePartialTransaction(commits: Bool) {
+    let last = Put(key: [1], value: [], options: WriteOptions(condition: commits ? nil : .present))
+    let transaction = TransactionOperation(then: Self.puts(999) + [.put(last)])
+    let entry = Self.entry(1, [.transaction(transaction)])
+    var keyCounts: [UInt64] = []
+    while !step(entry, work: 200_000) { keyCounts.append(state.status.keys) }
+    #expect(keyCounts.count > 4 && keyCounts.allSatisfy { $0 == 0 })
+    #expect(state.status.keys == (commits ? 1000 : 0))
   }
 
   @Test mutating func latestSnapshotSupersedesPendingSnapshotAndEntry() {

@@ -104,7 +104,7 @@ import Testing
   // Invariants: S6.
   @Test func transactionRangesShareScanBudget() throws {
     var limits = StateLimits()
-    limits.operations = 10
+    limits.scanKeys = 4
     var driver = Driver(limits: limits)
     let session = try driver.openSession()
     for sequence in UInt64(1)...8 {
@@ -122,12 +122,12 @@ import Testing
         .operation(.transaction(transaction))
       )
     }
-    guard case .transaction(let result) = try readRanges(2),
-      case .page(let second)? = result.results.last
+    guard case .transaction(let result) = try readRanges(4),
+      case .page(let last)? = result.results.last
     else { return #expect(Bool(false)) }
-    // The first range scanned 8 of the 10 allowed keys, so the second returns a continuation key.
-    #expect(second.count == 2 && second.next == Array("3".utf8))
-    #expect(try readRanges(3) == .failure(Failure(.tooManyOperations)))
+    // Each range may scan 4 keys, and all of them together may scan 16.
+    #expect(last.count == 4 && last.next == Array("5".utf8))
+    #expect(try readRanges(5) == .failure(Failure(.tooManyOperations)))
   }
 
   /// Regression test: the history of a deleted key still used 840 MB after 11 minutes.
@@ -176,19 +176,13 @@ import Testing
     var driver = Driver()
     let session = try driver.openSession()
     let get = Operation.get(Get(key: [1]))
-    let inner = TransactionOperation(
-      compares: [],
-      then: Array(repeating: get, count: 700),
-      otherwise: []
-    )
+    let inner = TransactionOperation(then: Array(repeating: get, count: 7000))
     let outer = TransactionOperation(
       compares: [Compare(.exists(key: [9], false))],
       then: [],
       otherwise: Array(repeating: .transaction(inner), count: 6)
     )
     let reply = try driver.apply(requestID(session, 1), .operation(.transaction(outer)))
-    #expect(reply == .failure(Failure(.tooLarge)))
-    let innerReply = try driver.apply(requestID(session, 2), .operation(.transaction(inner)))
-    #expect(innerReply == .failure(Failure(.tooManyOperations)))
+    #expect(reply == .failure(Failure(.tooManyOperations)))
   }
 }

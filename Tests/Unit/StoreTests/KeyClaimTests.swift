@@ -81,6 +81,24 @@ import Testing
     #expect(try store.claim(wait: 0).code == .lockBusy)
   }
 
+  @Test func largeTransactionUnlocksAndWakesWaiterOnlyIfItCommits() throws {
+    var store = try Store()
+    try store.enqueue([1])
+    let fence = try Self.fence(of: store.claim())
+    try store.claim(in: 1)
+    let steps = Array(
+      repeating: Operation.enqueue(Enqueue(prefix: Self.prefix, value: [2])),
+      count: 600
+    )
+    let forbidden = Operation.put(Put(key: [1], value: []))
+    #expect(try store.transact(steps + [forbidden]).code == .permissionDenied)
+    #expect(try store.transact(steps + [.unlock(fence)], in: 1).code == .lockNotHeld)
+    #expect(try store.resolved().isEmpty && store.driver.state.status.keys == 1)
+    try store.transact(steps + [.delete(Delete(key: fence.lock)), .unlock(fence)])
+    #expect(try store.values(of: store.resolved()) == [2])
+    #expect(store.driver.state.status.lockRequests == 1)
+  }
+
   @Test func eachNewKeyWakesOneWaiterAcrossSnapshot() throws {
     var store = try Store()
     for ahead in 0..<UInt64(4) { #expect(try store.claim() == .lock(.waiting(ahead: ahead))) }

@@ -12,7 +12,7 @@ import Testing
   static var limits: StateLimits {
     var limits = StateLimits.tiny
     limits.cleanupSteps = 10_000
-    limits.operations = 40
+    limits.scanKeys = 6
     limits.historyRevisions = 25
     return limits
   }

@@ -85,11 +85,11 @@ import Testing
     #expect(try ReplicatedState(chunks: state.snapshotChunks()).stateHash == state.stateHash)
   }
 
-  @Test func deletesInOneStepWhenRangeIsSmallOrOptionsAreSet() throws {
+  @Test func deletesInOneStepWhenRangeOrLimitIsSmall() throws {
     let (driver, session, sequence) = try Self.makeStore(keyCount: 600)
     let deletions = [
       DeleteRange(KeyRange(from: [], to: Self.key(255))), DeleteRange(.all, limit: 5),
-      DeleteRange(.all, wantsPrevious: true),
+      DeleteRange(KeyRange(from: [], to: Self.key(400)), wantsPrevious: true),
     ]
     for deletion in deletions {
       var payload: [UInt8] = []

@@ -34,7 +34,7 @@ extension StateLimits {
     limits.totalStoredReplyBytes = 2000
     limits.maxOneShotTTL = 1_500_000_000
     limits.replyBytes = 700
-    limits.operations = 12
+    limits.scanKeys = 12
     limits.cleanupSteps = 3
     limits.historyRevisions = 20
     limits.historyAge = 1_000_000_000

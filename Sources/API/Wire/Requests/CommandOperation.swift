@@ -11,8 +11,10 @@ package enum CommandLimits {
   package static let lockNameByteCount = 1024
   package static let labelByteCount = 256
   package static let nestingDepth = 8
-  /// The maximum number of comparisons and operations across all branches of a transaction.
-  package static let maxStepsPerTransaction = 4096
+  /// The maximum number of comparisons, of operations in each branch, and of nested transactions.
+  ///
+  /// This limit applies to every protocol. ``TransactionSize`` defines how each is counted.
+  package static let maxTransactionSize = 10_000
   package static let maxLeasesPerRenewal = 4096
   package static let maxLocksPerAcquire = 64
   /// The maximum number of keys that a claim examines to find one that is available.
@@ -22,6 +24,8 @@ package enum CommandLimits {
   package static let maxTokensPerUser = 1024
   /// The maximum total size of the stored values that one transaction's comparisons may read.
   package static let maxComparedBytes = 8 << 20
+  /// The maximum total size of the stored values over 256 bytes that one transaction may update.
+  package static let maxUpdatedBytes = 2 << 20
   /// The lease IDs that only an admin may assign, because they represent etcd alarms.
   package static let reservedLeaseIDs: ClosedRange<UInt64> =
     0x616C_6172_6D00_0000...0x616C_6172_6DFF_FFFF
@@ -198,7 +202,7 @@ package struct Delete: Hashable, Sendable {
 /// An operation that deletes the keys in a range (kind 3).
 ///
 /// A range delete that has no flags set and isn't part of a transaction can delete any number of
-/// keys. Any other range delete must finish in one step, so it fails if it would delete too many.
+/// keys. Any other range delete may have to be rolled back, so it fails if it would delete too many.
 ///
 ///     size  field
 ///     1     flags    bits 0 and 4 as in `WriteOptions`; bit 6: delete at most `limit` keys

@@ -240,18 +240,20 @@ extension RangeQuery.Filter: WireCodable {
 struct TransactionDecodingBudget {
   /// The number of additional nesting levels allowed.
   var depth = CommandLimits.nestingDepth
-  private var remainingSteps = CommandLimits.maxStepsPerTransaction
+  private var remainingSteps = TransactionSize.maxStepCount
 
   /// Charges one comparison or operation to the budget shared by all branches.
   mutating func consumeStep() throws(WireError) {
-    guard remainingSteps > 0 else {
-      throw .tooLarge(
-        field: "transaction",
-        byteCount: UInt64(CommandLimits.maxStepsPerTransaction) + 1,
-        limit: CommandLimits.maxStepsPerTransaction
-      )
-    }
+    guard remainingSteps > 0 else { throw .transactionTooLarge }
     remainingSteps -= 1
+  }
+}
+
+extension WireError {
+  /// The error for a transaction that exceeds ``CommandLimits/maxTransactionSize``.
+  package static var transactionTooLarge: WireError {
+    let limit = CommandLimits.maxTransactionSize
+    return .tooLarge(field: "transaction", byteCount: UInt64(limit) + 1, limit: limit)
   }
 }
 
@@ -278,6 +280,9 @@ extension TransactionOperation: WireCodable {
     then = try Self.operations(decoding: &input, within: &budget)
     otherwise = try Self.operations(decoding: &input, within: &budget)
     budget.depth += 1
+    if budget.depth == CommandLimits.nestingDepth, TransactionSize(self).violation != nil {
+      throw .transactionTooLarge
+    }
   }
 
   private static func operations(

@@ -236,7 +236,7 @@ extension Cluster {
   /// Atomically deletes the keys in a range, up to an optional limit.
   ///
   /// Without a limit, the range can normally be any size. However, if such a request is fenced or
-  /// asks for previous values, it deletes nothing when the range has more than 512 keys.
+  /// asks for previous values, it deletes nothing when the range has more than 262,144 keys.
   @discardableResult
   package func deleteRange(
     _ keys: Keys,

@@ -184,7 +184,7 @@ extension Keyspace {
   /// Removes all keys in a range.
   ///
   /// Without a grant, any number of keys are removed atomically in one revision. With a grant, they
-  /// are removed in batches of up to 512, each in its own revision.
+  /// are removed in batches of up to 10,000, each in its own revision.
   ///
   /// - Parameters:
   ///   - keys: The keys to remove.
@@ -197,8 +197,8 @@ extension Keyspace {
     guard grant != nil else { return try await cluster.deleteRange(keys).count }
     var count = 0
     while true {
-      // The server lowers the limit to its maximum number of operations per command.
-      let result = try await cluster.deleteRange(keys, limit: 1000, guardedBy: grant)
+      let limit = CommandLimits.maxTransactionSize
+      let result = try await cluster.deleteRange(keys, limit: limit, guardedBy: grant)
       count += result.count
       if !result.hasMore { return count }
     }

@@ -92,20 +92,26 @@ final class GrantKeys: Sendable {
     else { return [] }
     var revisions = keys.revisions
     for key in keys.pendingWrites.keys { revisions[key] = 0 }
-    let removals = revisions.map { key, revision in
+    var batches: [[Operation]] = []
+    var byteCount = Self.maxBatchByteCount
+    for (key, revision) in revisions {
       var compares = [Compare(.lease(key: key, session))]
       if revision > 0 { compares.append(Compare(.modified(key: key, revision))) }
-      let delete = Operation.delete(Delete(key: key))
-      return Operation.transaction(
-        RoostWire.TransactionOperation(compares: compares, then: [delete])
-      )
+      let removal = TransactionOperation(compares: compares, then: [.delete(Delete(key: key))])
+      let removalByteCount = 3 * key.count + 64
+      if byteCount + removalByteCount > Self.maxBatchByteCount {
+        batches.append([])
+        byteCount = 0
+      }
+      batches[batches.count - 1].append(.transaction(removal))
+      byteCount += removalByteCount
     }
-    // The server allows 512 transaction steps per command, and deleting a key takes up to four.
-    let batchSize = 100
-    return stride(from: 0, to: removals.count, by: batchSize).map { start in
-      RoostWire.TransactionOperation(
-        then: Array(removals[start..<min(start + batchSize, removals.count)])
-      )
-    }
+    return batches.map { TransactionOperation(then: $0) }
   }
+
+  /// The size limit for one batch of removals.
+  ///
+  /// Each removal counts as over 64 bytes and has two comparisons, so this also keeps a batch
+  /// within the transaction size limit.
+  private static let maxBatchByteCount = 64 * CommandLimits.maxTransactionSize / 2
 }

@@ -24,6 +24,10 @@ public struct Transaction: Sendable {
   private var readSet: [Key: Entry<[UInt8]>?] = [:]
   private var pendingWrites: [Key: PendingWrite] = [:]
   private(set) var request = TransactionRequest()
+  /// The progress of `first(_:as:)` in each range, so that it skips a written key only once.
+  private var searches: [Keys: (start: Key, skippedCount: Int)] = [:]
+  /// The check that protects the latest result of `first(_:as:)` in each range.
+  private(set) var searchChecks: [Keys: TransactionRequest.Check] = [:]
   private(set) var grants: [Grant] = []
   /// The first encoding error, which is thrown instead of committing.
   private(set) var encodingError: (any Error)?
@@ -115,19 +119,24 @@ public struct Transaction: Sendable {
     var values: [Key: [UInt8]] = [:]
     var remainingKeys = keys.within(prefix)
     var count = 0
+    var newest: StoreRevision = 0
     while true {
       let page = try await page(remainingKeys, limit: 0)
       for entry in page.values {
         let key = entry.path.dropping(prefix) ?? entry.path
-        recordRead(key, entry)
+        readSet[key] = entry
+        newest = max(newest, entry.modified)
         values[key] = entry.value
         count += 1
       }
       guard let next = page.next else { break }
       remainingKeys = .range(from: next, to: remainingKeys.range.end.map { Key(bytes: $0) })
     }
+    // A put makes a key newer than any that was read, and a removal alone lowers the count.
     request.require(.count(keys, .equal, count))
+    request.require(.unmodified(keys, since: newest))
     for key in pendingWrites.keys where keys.contains(key) {
+      if values[key] == nil { readSet[key] = .some(nil) }
       values[key] = try await bytes(of: key)
     }
     return try values.sorted { $0.key < $1.key }.map { ($0.key, try decode($0.value, of: $0.key)) }
@@ -147,34 +156,24 @@ public struct Transaction: Sendable {
     as type: Value.Type = Value.self
   ) async throws -> (key: Key, value: Value)? {
     let range = keys.within(prefix).range
-    var start = Key(bytes: range.start)
     let end = range.end.map { Key(bytes: $0) }
+    var search = searches[keys] ?? (Key(bytes: range.start), 0)
+    defer { searches[keys] = search }
     while true {
-      let page = try await page(.range(from: start, to: end), limit: 1)
+      let page = try await page(.range(from: search.start, to: end), limit: 1)
       guard let entry = page.values.first else {
-        request.require(.count(keys, .equal, skippedCount(keys)))
+        searchChecks[keys] = .count(keys, .equal, search.skippedCount)
         return nil
       }
       let key = entry.path.dropping(prefix) ?? entry.path
       recordRead(key, entry)
       if pendingWrites[key] == nil {
-        let precedingKeys = Keys.range(
-          from: Key(bytes: range.start).dropping(prefix) ?? "",
-          to: key
-        )
-        request.require(.count(precedingKeys, .equal, skippedCount(precedingKeys)))
+        let start = Key(bytes: range.start).dropping(prefix) ?? ""
+        searchChecks[keys] = .count(.range(from: start, to: key), .equal, search.skippedCount)
         return (key, try decode(entry.value, of: key))
       }
-      start = Key(bytes: entry.path.bytes + [0])
+      search = (Key(bytes: entry.path.bytes + [0]), search.skippedCount + 1)
     }
-  }
-
-  /// Returns the number of stored keys in a range that `first(_:as:)` skips.
-  ///
-  /// A key counts if this transaction has read it, found that it exists, and buffered a write to
-  /// it.
-  private func skippedCount(_ keys: Keys) -> Int {
-    pendingWrites.keys.count { key in keys.contains(key) && readSet[key].flatMap { $0 } != nil }
   }
 
   /// Counts the keys in a range.
@@ -271,6 +270,9 @@ extension Keyspace {
   /// If anything that `body` read changes before the commit, its writes are discarded and it runs
   /// again. It should therefore have no side effects outside the transaction.
   ///
+  /// A transaction that writes can read 10,000 keys and make 10,000 writes. Reading a range counts
+  /// as two reads. A larger transaction fails with the code `tooLarge` and has no effect.
+  ///
   /// - Parameter body: The closure to run, on the caller's actor.
   /// - Returns: The value returned by the attempt that committed.
   /// - Throws: ``ClientError`` if the commit fails, or any error thrown by `body`, in which case
@@ -298,7 +300,9 @@ extension Keyspace {
     guard transaction.request.hasOperations || !transaction.grants.isEmpty else { return true }
     var request = TransactionRequest()
     for grant in transaction.grants { request.require(.held(grant)) }
-    request.perform(transaction.request)
+    var body = transaction.request
+    for check in transaction.searchChecks.values { body.require(check) }
+    request.perform(body)
     let result = try await perform(request)
     guard result.succeeded else { throw ClientError.fenced }
     guard case .transaction(let inner) = result.steps.first else {

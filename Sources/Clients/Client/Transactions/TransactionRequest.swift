@@ -27,6 +27,10 @@ public enum Relation: Sendable, Hashable {
 ///     move.otherwise { $0.put("missing", "a") }
 ///     let result = try await cluster.perform(move)
 ///
+/// A transaction can have 10,000 checks and 10,000 operations in each branch, and its encoding can
+/// take 1,600 KiB. A range counts as one check or operation. A larger transaction fails with the
+/// code `tooLarge` and has no effect.
+///
 /// For read-modify-write logic, ``Keyspace/atomically(_:)`` is simpler.
 public struct TransactionRequest: Sendable {
   /// A condition that determines which branch of a transaction runs.
@@ -111,6 +115,10 @@ public struct TransactionRequest: Sendable {
     /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
     public static func count(_ keys: Keys, _ relation: Relation, _ count: Int) -> Check {
       Check { Compare(.count(keys.within($0).range, UInt64(max(0, count))), relation.relation) }
+    }
+    /// Checks that no key in a range was written after `revision`.
+    static func unmodified(_ keys: Keys, since revision: StoreRevision) -> Check {
+      Check { Compare(.allKeys(keys.within($0).range, .modified(revision.rawValue)), .lessOrEqual) }
     }
     /// Checks that a grant is still held.
     ///
@@ -416,6 +424,9 @@ extension Keyspace {
       session = try await cluster.openSession()
     }
     let transaction = try request.transaction(at: .init(prefix: prefix, session: session))
+    if let violation = TransactionSize(transaction).violation {
+      throw ClientError(.tooLarge, violation)
+    }
     try cluster.validate(transaction)
     let grantKeys = cluster.grantKeys
     for (key, expiration) in request.expirations {

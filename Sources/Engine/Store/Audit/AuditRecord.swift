@@ -28,7 +28,7 @@ package struct AuditRecord: Equatable, Sendable {
   package var subjects: [[UInt8]]
   /// The revision that the change created, or `nil` if it didn't change any keys.
   package var revision: UInt64?
-  /// The number of keys in a deleted range, or of identical rejections.
+  /// The number of changed keys if they are too many to list, or of identical rejections.
   package var count: Int?
   package var outcome = "done"
 

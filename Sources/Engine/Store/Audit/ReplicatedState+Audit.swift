@@ -2,7 +2,7 @@ import RoostBase
 package import RoostWire
 
 /// The facts about a command that must be captured before it executes.
-struct PendingAudit {
+struct PendingAudit: Sendable {
   /// The caller, which the command itself may remove.
   let actor: AuditRecord.Actor
   let kind: CommandKind
@@ -39,21 +39,30 @@ extension ReplicatedState {
   }
 
   /// Appends a record for a command that has just executed, unless it failed or had no effect.
-  func finishAudit(
+  ///
+  /// If the command is pending and may still fail, the record is deferred until it completes.
+  mutating func finishAudit(
     _ audit: PendingAudit,
     of command: borrowing Span<UInt8>,
     replyStart: Int,
     into output: inout AppliedOutput
   ) {
+    if pendingOperation != nil, pendingOperation?.range == nil {
+      pendingOperation?.audit = audit
+      return
+    }
     var record = AuditRecord(at: appliedIndex, by: audit.actor, audit.kind.auditAction)
-    if let range = deletion?.range {
+    if let range = pendingOperation?.range {
       // The deletion runs later and can't fail. Its keys are too many to list.
       let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
       guard count > 0 else { return }
       record.subjects = [range.start] + (range.end.map { [$0] } ?? [])
       (record.revision, record.count) = (keyspace.pendingRevision, count)
     } else if keyspace.changes.nextPosition > audit.firstChange {
-      record.subjects = (audit.firstChange..<keyspace.changes.nextPosition).map(auditedKey)
+      // Ranges can change more keys than are worth listing.
+      let changes = audit.firstChange..<keyspace.changes.nextPosition
+      record.subjects = changes.prefix(CommandLimits.maxTransactionSize).map(auditedKey)
+      if changes.count > record.subjects.count { record.count = changes.count }
       record.revision = keyspace.revision
     } else {
       guard output.replyBytes[replyStart...].starts(with: [0, 0]),

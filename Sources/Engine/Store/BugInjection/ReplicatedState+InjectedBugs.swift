@@ -238,17 +238,15 @@ extension ReplicatedState {
   /// Reapplies the operations that a transaction completed before it failed.
   private mutating func redo(_ command: Command, by caller: Caller) {
     guard case .operation(.transaction(let transaction)) = command else { return }
-    var execution = ExecutionContext(
-      caller: caller,
-      remainingSteps: limits.operations,
-      scanBudget: ScanBudget(limits)
-    )
+    var execution = ExecutionContext(caller: caller, maxKeys: limits.transactionKeys)
     let conditionsHold = transaction.compares.allSatisfy {
       (try? self.evaluate($0, &execution)) ?? false
     }
     var replies: [UInt8] = []
     for operation in conditionsHold ? transaction.then : transaction.otherwise {
-      guard (try? execute(operation, by: caller, into: &replies)) != nil else { return }
+      var single = begin(operation, by: caller)
+      while !advance(&single, into: &replies) {}
+      guard single.failure == nil else { return }
     }
   }
 

@@ -96,7 +96,8 @@ extension ReplicatedState {
     copy.keyspace.makeDisposable()
     var reply: [UInt8] = []
     // Only the reads matter, and a failing operation makes the same reads when it is applied.
-    _ = try? copy.execute(operation, by: caller, into: &reply)
+    var execution = copy.begin(operation, by: caller)
+    while !copy.advance(&execution, into: &reply), case .running = execution.phase {}
   }
 
   private func caller(with credential: Credential) -> Caller {

@@ -4,8 +4,8 @@ import RoostBase
 ///
 /// A ``RecordTree`` holds the newest version of every key, plus tombstones for deletions that
 /// haven't been compacted. A ``ChangeLog`` holds the older versions. All changes between
-/// ``begin(at:)`` and ``commit()`` share one revision, and ``rollBack()`` discards them without
-/// creating one.
+/// ``begin(at:)`` and ``commit()`` share one revision, and ``rollBack(_:)`` discards them
+/// without creating one.
 struct MVCCStore: Sendable {
   var tree = RecordTree()
   var changes = ChangeLog()
@@ -78,9 +78,9 @@ struct MVCCStore: Sendable {
     replacedRecords = []
   }
 
-  /// Undoes all changes made by the current transaction.
-  mutating func rollBack() {
-    while hasChanges {
+  /// Undoes the last `count` changes of the current transaction, or all of them by default.
+  mutating func rollBack(_ count: Int = .max) {
+    for _ in transactionChanges.prefix(count) {
       let change = changes.removeLast()
       updateTotals(for: change.record, after: change.previous, isAdded: false)
       if let previous = change.previous {

@@ -1,80 +1,12 @@
 import RoostBase
 import RoostWire
 
-/// The state shared by all operations in one command.
-struct ExecutionContext {
-  let caller: Caller
-  /// The remaining budget for operations, comparisons, and key changes.
-  var remainingSteps: Int
-  /// The remaining budget for keys scanned by range reads and deletions.
-  var scanBudget: ScanBudget
-  /// The implicit leases created for keys with a TTL.
-  var createdLeases: [UInt64] = []
-  /// The fences whose grants are released if the command commits.
-  var unlocks: [Fence] = []
-  /// The remaining budget for stored values that comparisons read, in bytes.
-  var comparableBytes = CommandLimits.maxComparedBytes
-
-  /// Deducts `steps` from the command's budget, throwing if the budget is exceeded.
-  mutating func charge(_ steps: Int = 1) throws(Failure) {
-    guard steps <= remainingSteps else { throw Failure(.tooManyOperations) }
-    remainingSteps -= steps
-  }
-
-  /// Charges one step per 4 KiB for copying a stored value.
-  mutating func chargeForCopy(of byteCount: Int) throws(Failure) { try charge(byteCount / 4096) }
-}
-
-/// Key-value commands, each of which executes atomically in a single revision.
+/// Key-value operations, each of which executes atomically in a single revision.
 extension ReplicatedState {
-  /// Executes an operation, and returns the fences whose grants the caller must now release.
-  @discardableResult
-  mutating func execute(
-    _ operation: Operation,
-    by caller: Caller,
-    into output: inout [UInt8]
-  ) throws(Failure) -> [Fence] {
-    var context = ExecutionContext(
-      caller: caller,
-      remainingSteps: limits.operations,
-      scanBudget: ScanBudget(limits)
-    )
-    keyspace.begin(at: time.rawValue)
-    if case .deleteRange(let delete) = operation, isUnbounded(delete) {
-      beginDeletion(of: delete.range)
-      return []
-    }
-    let (writtenBytes, scanBudget) = (keyspace.totalWrittenBytes, context.scanBudget)
-    defer {
-      commandWork.charge(keys: 4 * (limits.operations - context.remainingSteps))
-      commandWork.charge(keys: scanBudget.remainingKeys - context.scanBudget.remainingKeys)
-      commandWork.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
-    }
-    let start = output.count
-    let (footprint, usage) = (keyspace.footprint, storageUsage)
-    do throws(Failure) {
-      try run(operation, &context, into: &output)
-      try requireOwnership(of: context.unlocks, by: caller)
-      try requireNoGrowth(since: footprint, usage: usage)
-      guard output.count - start <= limits.replyBytes else {
-        throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
-      }
-      if caller.needsSmallReply, output.count - start > StateLimits.smallReplyBytes {
-        throw Failure(.overloaded)
-      }
-      commit()
-      removeUnusedLeases(context.createdLeases)
-      return context.unlocks
-    } catch {
-      // The caller discards the partial reply.
-      commandWork.charge(bytes: output.count - start)
-      keyspace.rollBack()
-      removeUnusedLeases(context.createdLeases)
-      throw error
-    }
-  }
-
-  private mutating func run(
+  /// Runs an operation, or as much of it as fits in one step.
+  ///
+  /// A transaction only pushes a frame, and an unfinished range deletion leaves a cursor.
+  mutating func run(
     _ operation: Operation,
     _ context: inout ExecutionContext,
     into output: inout [UInt8]
@@ -90,8 +22,10 @@ extension ReplicatedState {
     case .range(let range):
       try context.charge()
       guard !context.scanBudget.isExhausted else { throw Failure(.tooManyOperations) }
-      try read(range, &context.scanBudget, into: &output)
-    case .transaction(let transaction): try run(transaction, &context, into: &output)
+      try context.scanBudget.withPage(limits) { (budget) throws(Failure) in
+        try read(range, &budget, into: &output)
+      }
+    case .transaction(let transaction): context.begin(transaction, replyingTo: &output)
     case .enqueue(let enqueue): try run(.put(try put(for: enqueue)), &context, into: &output)
     case .unlock(let fence): try prepareToUnlock(fence, &context, into: &output)
     }
@@ -176,20 +110,18 @@ extension ReplicatedState {
   ) throws(Failure) {
     try context.charge()
     _ = try validateWrite(delete.key, delete.options, &context)
-    let removed = keyspace.remove(delete.key.span).map { [$0] } ?? []
-    appendDeleteReply(
-      removed,
-      count: removed.count,
-      delete.options.wantsPrevious,
-      hasMore: false,
-      to: &output
-    )
+    let removed = keyspace.remove(delete.key.span)
+    var previous: [UInt8] = []
+    if delete.options.wantsPrevious {
+      removed?.encode(into: &previous, from: keyspace.evictedValues)
+    }
+    appendDeleteReply(count: removed == nil ? 0 : 1, previous, hasMore: false, to: &output)
   }
 
+  /// Appends a reply in which `previous` is empty or holds the encodings of all removed records.
   private func appendDeleteReply(
-    _ removed: [KeyRecord],
     count: Int,
-    _ wantsPrevious: Bool,
+    _ previous: [UInt8],
     hasMore: Bool,
     to output: inout [UInt8]
   ) {
@@ -198,10 +130,8 @@ extension ReplicatedState {
     output.append(littleEndian: visibleRevision)
     output.append(littleEndian: UInt64(count))
     output.append(hasMore ? 1 : 0)
-    output.append(littleEndian: UInt32(wantsPrevious ? removed.count : 0))
-    if wantsPrevious {
-      for record in removed { record.encode(into: &output, from: keyspace.evictedValues) }
-    }
+    output.append(littleEndian: UInt32(previous.isEmpty ? 0 : count))
+    output += previous
   }
 
   private mutating func run(
@@ -209,31 +139,48 @@ extension ReplicatedState {
     _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let range = delete.range
-    let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
-    let deleteCount = delete.limit.map { min(count, Int($0), context.remainingSteps) } ?? count
-    guard deleteCount <= context.remainingSteps else {
-      throw Failure(.tooManyOperations, detail: UInt64(count))
+    var cursor =
+      if let cursor = context.cursor.take() { cursor } else { try beginDeletion(delete, &context) }
+    let batchCount = min(cursor.deleteCount - cursor.count, Execution.batchSize)
+    let remainder = KeyRange(from: cursor.nextKey, to: delete.range.end)
+    let (removed, byteCount) = firstRecords(in: remainder, batchCount, &context.scanBudget)
+    cursor.count += removed.count
+    guard removed.count == batchCount || (delete.limit != nil && cursor.count > 0) else {
+      throw Failure(.tooManyOperations, detail: UInt64(cursor.liveCount))
     }
-    try context.charge(max(deleteCount, 1))
-    let (removed, byteCount) = firstRecords(in: range, deleteCount, &context.scanBudget)
-    guard removed.count == deleteCount || (delete.limit != nil && !removed.isEmpty) else {
-      throw Failure(.tooManyOperations, detail: UInt64(count))
-    }
-    if delete.wantsPrevious, byteCount > limits.replyBytes {
-      throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
+    if delete.wantsPrevious {
+      guard cursor.previous.count + byteCount <= limits.replyBytes else {
+        throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
+      }
+      for record in removed { record.encode(into: &cursor.previous, from: keyspace.evictedValues) }
     }
     if locks.bindings.count > 0 || delete.fence != nil {
       for record in removed { try checkFence(delete.fence, of: record.key, &context) }
     }
     for record in removed { record.withKey { key in _ = keyspace.remove(key) } }
-    appendDeleteReply(
-      removed,
-      count: removed.count,
-      delete.wantsPrevious,
-      hasMore: removed.count < count,
-      to: &output
-    )
+    // Deleting a key takes a scan, a lookup, a tombstone, and a change log entry.
+    context.work.charge(keys: 3 * removed.count + 1)
+    context.deletedCount += removed.count
+    if cursor.count < cursor.deleteCount, removed.count == batchCount, let last = removed.last {
+      cursor.nextKey = last.key + [0]
+      return context.cursor = cursor
+    }
+    let hasMore = cursor.count < cursor.liveCount
+    appendDeleteReply(count: cursor.count, cursor.previous, hasMore: hasMore, to: &output)
+  }
+
+  /// Reserves the steps for a range deletion and returns a cursor at its start.
+  private func beginDeletion(
+    _ delete: DeleteRange,
+    _ context: inout ExecutionContext
+  ) throws(Failure) -> RangeCursor {
+    let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
+    let deleteCount = delete.limit.map { min(count, Int($0), context.remainingSteps) } ?? count
+    guard max(deleteCount, 1) <= context.remainingSteps else {
+      throw Failure(.tooManyOperations, detail: UInt64(count))
+    }
+    context.remainingSteps -= max(deleteCount, 1)
+    return RangeCursor(nextKey: delete.range.start, liveCount: count, deleteCount: deleteCount)
   }
 
   /// Returns the first `count` live records in a range and their encoded size.
@@ -319,44 +266,8 @@ extension ReplicatedState {
   }
 }
 
-/// Transactions, which evaluate comparisons and then run one of two lists of operations.
+/// The comparisons of a transaction.
 extension ReplicatedState {
-  private mutating func run(
-    _ transaction: TransactionOperation,
-    _ context: inout ExecutionContext,
-    into output: inout [UInt8]
-  ) throws(Failure) {
-    var succeeded = true
-    for compare in transaction.compares {
-      try context.charge()
-      guard try self.evaluate(compare, &context) else {
-        succeeded = false
-        break
-      }
-    }
-    let operations = succeeded ? transaction.then : transaction.otherwise
-    let start = output.count
-    output.append(littleEndian: UInt16(0))
-    output.append(5)
-    output.append(littleEndian: UInt64(0))
-    output.append(succeeded ? 1 : 0)
-    output.append(littleEndian: UInt16(operations.count))
-    for (index, operation) in operations.enumerated() {
-      if index % RecordTree.prefetchWidth == 0 { prefetch(in: operations[index...]) }
-      let resultStart = output.count
-      output.append(littleEndian: UInt32(0))
-      try run(operation, &context, into: &output)
-      output.overwrite(
-        at: resultStart,
-        littleEndian: UInt32(output.count - resultStart - 4)
-      )
-      guard output.count - start <= limits.replyBytes else {
-        throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
-      }
-    }
-    output.overwrite(at: start + 3, littleEndian: visibleRevision)
-  }
-
   func evaluate(
     _ compare: Compare,
     _ context: inout ExecutionContext
@@ -391,15 +302,21 @@ extension ReplicatedState {
 
   /// Returns whether every key in a range satisfies the comparison.
   ///
-  /// An empty range is evaluated as a single missing key.
+  /// An empty range is evaluated as a single missing key. If the scan leaves a cursor in the
+  /// context, the result covers only the keys so far.
   private func evaluate(
     _ relation: Compare.Relation,
     _ target: Compare.Attribute,
     forAllOf range: KeyRange,
     _ context: inout ExecutionContext
   ) throws(Failure) -> Bool {
-    var (isEmpty, allMatch, isComplete) = (true, true, true)
-    keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
+    let cursor = context.cursor.take() ?? RangeCursor(nextKey: range.start)
+    var (count, allMatch, isComplete) = (cursor.count, true, true)
+    keyspace.tree.visit(from: cursor.nextKey.span, to: range.end, liveOnly: true) { record in
+      guard count < cursor.count + Execution.batchSize else {
+        context.cursor = RangeCursor(nextKey: record.key, count: count)
+        return false
+      }
       if case .value = target { context.comparableBytes -= record.valueByteCount }
       guard !context.scanBudget.isExhausted, context.comparableBytes >= 0 else {
         isComplete = false
@@ -407,12 +324,12 @@ extension ReplicatedState {
       }
       context.scanBudget.charge(isLive: !record.isTombstone)
       guard !record.isTombstone else { return true }
-      isEmpty = false
+      count += 1
       allMatch = relation.evaluate(target, of: record, from: keyspace.evictedValues)
       return allMatch
     }
     guard isComplete else { throw Failure(.tooManyOperations) }
-    return isEmpty ? relation.evaluate(target, of: nil, from: keyspace.evictedValues) : allMatch
+    return count == 0 ? relation.evaluate(target, of: nil, from: keyspace.evictedValues) : allMatch
   }
 }
 

@@ -148,11 +148,16 @@ extension ReplicatedState {
   /// Commits the current command's changes as a revision and removes orphaned implicit leases.
   mutating func commit() {
     guard keyspace.hasChanges else { return }
-    for position in keyspace.transactionChanges {
+    removeOrphanedLeases(of: keyspace.transactionChanges)
+    keyspace.commit()
+  }
+
+  /// Removes the implicit leases whose keys were deleted or detached by the given changes.
+  mutating func removeOrphanedLeases(of changes: Range<UInt64>) {
+    for position in changes {
       let (oldLease, newLease) = keyspace.changes.leases(around: position)
       if oldLease != 0, oldLease != newLease { removeLeaseIfImplicit(oldLease) }
     }
-    keyspace.commit()
   }
 
   /// Returns whether the lease was created by a write with a TTL.

@@ -64,7 +64,8 @@ extension ReplicatedState {
       caller.needsSmallReply = true
       let start = output.replyBytes.count
       execute(command, by: caller, into: &output)
-      guard deletion == nil else { return true }
+      pendingOperation?.shortageFailure = shortage.failure
+      guard pendingOperation == nil else { return true }
       let code = output.replyBytes.load(at: start, as: UInt16.self)
       let isSmall = output.replyBytes.count - start <= StateLimits.smallReplyBytes
       if shortage.allowsSmallReply, isSmall, code != ErrorCode.overloaded.rawValue { return true }

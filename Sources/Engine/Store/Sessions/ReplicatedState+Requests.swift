@@ -25,8 +25,8 @@ extension ReplicatedState {
     _ request: Range<Int>,
     into output: inout AppliedOutput
   ) {
-    // An incremental range deletion writes its reply when it completes.
-    defer { if deletion == nil { output.endReply() } }
+    // A pending operation writes its reply when it completes.
+    defer { if pendingOperation == nil { output.endReply() } }
     var input = payload.span.extracting(request)
     let identity: RequestIdentity
     var credential = Credential.none
@@ -97,12 +97,12 @@ extension ReplicatedState {
     } else {
       execute(command, by: sender, into: &output)
     }
-    let destination = RangeDeletion.ReplyDestination.session(
+    let destination = PendingOperation.ReplyDestination.session(
       slot: slot,
       sequence: sequence.rawValue
     )
-    if deletion != nil {
-      deletion?.replyDestination = destination
+    if pendingOperation != nil {
+      pendingOperation?.replyDestination = destination
       return
     }
     store(output.replyBytes.span.extracting(droppingFirst: start), for: sequence.rawValue, of: slot)
@@ -119,10 +119,10 @@ extension ReplicatedState {
     }
   }
 
-  /// Caches the reply to a one-shot request or to a completed incremental range deletion.
+  /// Caches the reply to a one-shot request or to a pending operation that has completed.
   mutating func cacheReply(
     _ reply: borrowing Span<UInt8>,
-    in destination: RangeDeletion.ReplyDestination
+    in destination: PendingOperation.ReplyDestination
   ) {
     switch destination {
     case .session(let slot, let sequence): store(reply, for: sequence, of: slot)
@@ -201,8 +201,8 @@ extension ReplicatedState {
     } else {
       execute(command, by: caller, into: &output)
     }
-    if deletion != nil {
-      deletion?.replyDestination = .oneShot(key)
+    if pendingOperation != nil {
+      pendingOperation?.replyDestination = .oneShot(key)
       return
     }
     cacheReply(output.replyBytes.span.extracting(droppingFirst: start), in: .oneShot(key))

@@ -108,10 +108,14 @@ package struct StateLimits: Hashable, Sendable {
   package var maxOneShotTTL: UInt64 = 60_000_000_000
   /// The maximum size of the reply to a mutating request, in bytes.
   package var replyBytes = CommandLimits.valueByteCount + 64 << 10
-  /// The maximum number of operations, comparisons, and modified or scanned keys per command.
+  /// The maximum number of keys that one range read may scan.
   ///
-  /// A command blocks all other work, so the default is chosen to keep it under 1 ms.
-  package var operations = 512
+  /// A read blocks all other work, so the default is chosen to keep it under 1 ms.
+  package var scanKeys = 512
+  /// The maximum number of keys that one transaction may visit, including those in its ranges.
+  ///
+  /// A large transaction yields to reads, but it delays all other writes.
+  package var transactionKeys: Int { scanKeys * scanKeys }
   /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
   /// The number of revisions to retain regardless of age, unless a retention time is configured.

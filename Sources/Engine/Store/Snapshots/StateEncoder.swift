@@ -476,7 +476,7 @@ extension StateLimits: WireCodable {
       \.storedReplyBytes, \.sessions, \.leases, \.lockRequests, \.bindings, \.oneShots,
       \.replyBytes,
       \.oneShotBytes, \.totalStoredReplyBytes,
-      \.operations, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems,
+      \.scanKeys, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems,
     ]
   }
 

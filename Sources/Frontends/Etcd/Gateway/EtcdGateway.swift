@@ -55,7 +55,8 @@ struct EtcdGateway: HTTPExchange {
     try call.requireMethod(.post)
     self.method = method
     transcoder = ResponseTranscoder(method)
-    request = call.body.isEmpty ? .object([]) : try call.decodeBody()
+    let isTransaction = path.hasSuffix("/kv/txn")
+    request = call.body.isEmpty ? .object([]) : try call.decodeBody(isTransaction: isTransaction)
     bufferedByteCount = call.body.count
   }
 

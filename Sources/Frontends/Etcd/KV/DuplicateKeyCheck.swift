@@ -2,32 +2,16 @@ import RoostWire
 
 /// The check that no put in a transaction overlaps another write that can run with it.
 ///
-/// The keys of all puts are sorted once. Each operation's writes then become a bit set over those
-/// keys, so nesting doesn't multiply the number of key comparisons.
+/// The keys of all puts are sorted once. Each write then becomes a range of positions in those keys,
+/// so nesting doesn't multiply the number of key comparisons.
 struct DuplicateKeyCheck {
-  /// The positions in ``keys`` that a group of operations puts and deletes.
-  private struct Writes {
-    var puts: [UInt64]
-    var deletions: [UInt64]
-
-    init(wordCount: Int) {
-      puts = [UInt64](repeating: 0, count: wordCount)
-      deletions = puts
-    }
-
-    func conflicts(with other: Writes) -> Bool {
-      puts.indices.contains { index in
-        puts[index] & (other.puts[index] | other.deletions[index]) != 0
-          || deletions[index] & other.puts[index] != 0
-      }
-    }
-
-    mutating func formUnion(_ other: Writes) {
-      for index in puts.indices {
-        puts[index] |= other.puts[index]
-        deletions[index] |= other.deletions[index]
-      }
-    }
+  /// The positions in ``keys`` that a put or a deletion covers.
+  private struct Write {
+    let start: Int
+    let end: Int
+    let isPut: Bool
+    /// The index of the operation that contains the write, in the branch being checked.
+    var operation = 0
   }
 
   /// The keys of all puts, in order.
@@ -56,34 +40,46 @@ struct DuplicateKeyCheck {
     }
   }
 
-  private var wordCount: Int { keys.count / 64 + 1 }
-
-  private func writes(of request: TxnRequest) throws(EtcdError) -> Writes {
+  private func writes(of request: TxnRequest) throws(EtcdError) -> [Write] {
     // Only one branch runs, so both may write the same key.
-    var result = try writes(of: request.success)
-    result.formUnion(try writes(of: request.failure))
-    return result
+    try writes(of: request.success) + writes(of: request.failure)
   }
 
-  private func writes(of operations: [EtcdOperation]) throws(EtcdError) -> Writes {
-    var result = Writes(wordCount: wordCount)
-    for operation in operations {
-      var added = Writes(wordCount: wordCount)
+  private func writes(of operations: [EtcdOperation]) throws(EtcdError) -> [Write] {
+    var result: [Write] = []
+    for (index, operation) in operations.enumerated() {
+      let first = result.count
       switch operation {
       case .range: continue
       case .put(let put):
-        let index = position(of: put.key)
-        Self.insert(index..<(index + 1), into: &added.puts)
+        let start = position(of: put.key)
+        result.append(Write(start: start, end: start + 1, isPut: true))
       case .delete(let delete):
         guard let range = try delete.keys.range else { continue }
         let end = range.end.map { position(of: $0) } ?? keys.count
-        Self.insert(position(of: range.start)..<end, into: &added.deletions)
-      case .transaction(let nested): added = try writes(of: nested)
+        result.append(Write(start: position(of: range.start), end: end, isPut: false))
+      case .transaction(let nested): result += try writes(of: nested)
       }
-      guard !result.conflicts(with: added) else { throw .duplicateKey }
-      result.formUnion(added)
+      for position in first..<result.count { result[position].operation = index }
     }
+    result.sort { $0.start == $1.start ? !$0.isPut && $1.isPut : $0.start < $1.start }
+    guard !Self.hasConflict(in: result) else { throw .duplicateKey }
     return result
+  }
+
+  /// Returns whether a put is covered by a write of another operation.
+  ///
+  /// The writes must be sorted by their start, with deletions before puts.
+  private static func hasConflict(in writes: [Write]) -> Bool {
+    // The furthest end so far, and the furthest end among all other operations.
+    var (furthest, otherEnd) = ((end: 0, operation: -1), 0)
+    for write in writes {
+      let isSameOperation = write.operation == furthest.operation
+      if write.isPut, write.start < (isSameOperation ? otherEnd : furthest.end) { return true }
+      if !isSameOperation { otherEnd = max(otherEnd, min(write.end, furthest.end)) }
+      if write.end > furthest.end { furthest = (write.end, write.operation) }
+    }
+    return false
   }
 
   /// Returns the index of the first element of ``keys`` that isn't less than `key`.
@@ -94,14 +90,5 @@ struct DuplicateKeyCheck {
       if keys[middle].compare(to: key) < 0 { low = middle + 1 } else { high = middle }
     }
     return low
-  }
-
-  private static func insert(_ positions: Range<Int>, into words: inout [UInt64]) {
-    var start = positions.lowerBound
-    while start < positions.upperBound {
-      let count = min(64 - start % 64, positions.upperBound - start)
-      words[start / 64] |= (UInt64.max >> (64 - count)) << (start % 64)
-      start += count
-    }
   }
 }

@@ -8,10 +8,7 @@ struct TransactionStepCounter {
 
   mutating func increment() throws(WireError) {
     count += 1
-    let limit = CommandLimits.maxStepsPerTransaction
-    guard count <= limit else {
-      throw .tooLarge(field: "transaction", byteCount: UInt64(count), limit: limit)
-    }
+    guard count <= TransactionSize.maxStepCount else { throw .transactionTooLarge }
   }
 }
 
@@ -78,9 +75,6 @@ indirect enum EtcdOperation: Sendable {
 
 /// A decoded etcd `TxnRequest` message.
 struct TxnRequest: Sendable {
-  /// The maximum number of comparisons, and of operations in each branch.
-  private static let maxOperations = 128
-
   var compares: [EtcdCompare] = []
   var success: [EtcdOperation] = []
   var failure: [EtcdOperation] = []
@@ -115,9 +109,6 @@ struct TxnRequest: Sendable {
   /// The equivalent native transaction.
   var transaction: TransactionOperation {
     get throws(EtcdError) {
-      guard max(compares.count, success.count, failure.count) <= Self.maxOperations else {
-        throw .tooManyOperations
-      }
       var nativeCompares: [Compare] = []
       for compare in compares { nativeCompares += try compare.compares }
       return TransactionOperation(
@@ -206,10 +197,12 @@ struct EtcdCompare: Sendable {
       case .modified: return compare(revision: operand) { .modified(key: key, $0) }
       case .value:
         guard value.count <= CommandLimits.valueByteCount else { throw .tooLarge }
-        // In etcd, a value comparison always fails if the key doesn't exist.
-        return [
-          Compare(.exists(key: key, true)), Compare(.value(key: key, value), relation),
-        ]
+        // In etcd, a value comparison always fails if the key doesn't exist. A native comparison
+        // treats a missing key as empty, so use a range where that would make a difference.
+        guard relation == .greater || relation == .equal && !value.isEmpty else {
+          return try compares(forKeysIn: KeyRange(from: key, to: key + [0]))
+        }
+        return [Compare(.value(key: key, value), relation)]
       }
     }
   }
@@ -277,7 +270,7 @@ struct TransactionCall: EtcdCall {
     let request: TxnRequest
     var input = message.extracting(...)
     var steps = TransactionStepCounter()
-    defer { turn.context.budget.charge(requests: steps.count) }
+    defer { turn.context.budget.charge(keys: steps.count + 4) }
     do throws(WireError) {
       request = try TxnRequest(decoding: &input, depth: 1, &steps)
     } catch {
@@ -285,6 +278,7 @@ struct TransactionCall: EtcdCall {
     }
     guard !request.returnsEntries || turn.acquire(.write) else { return }
     let transaction = try request.transaction
+    guard TransactionSize(transaction).violation == nil else { throw .tooManyOperations }
     try DuplicateKeyCheck.run(on: request)
     self.request = request
     requestByteCount = message.count
@@ -320,7 +314,7 @@ struct TransactionCall: EtcdCall {
     writer.append { $0.append(field: 2, result.succeeded) }
     var results = result.results[...]
     for operation in result.succeeded ? request.success : request.failure {
-      turn.context.budget.charge(requests: 1)
+      turn.context.budget.charge(keys: 2)
       writer.beginMessage(field: 3)
       writer.beginMessage(field: operation.responseField)
       // The header of a `ResponseOp` contains only the revision.

@@ -1,5 +1,6 @@
 import RoostReports
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// The handler for `POST /v1/txn`, which applies several operations atomically in one revision.
@@ -10,12 +11,15 @@ import RoostWire
 /// space-separated string.
 enum TransactionEndpoint {
   static func exchange(for call: HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let transaction = try parse(try call.decodeBody())
+    let transaction = try parse(try call.decodeBody(isTransaction: true))
+    let size = TransactionSize(transaction)
+    if let violation = size.violation { throw HTTPError(.badRequest, violation) }
     // The wire encoding can be larger than the JSON body, so check the size again.
     guard Operation.transaction(transaction).encoded().count < Request.byteLimit - 64 else {
       throw HTTPError(.contentTooLarge, "transaction exceeds the 1.5 MiB size limit")
     }
     return UnaryExchange { (turn) throws(HTTPError) in
+      turn.context.budget.charge(keys: size.stepCount)
       turn.submit(.operation(.transaction(transaction)), as: try turn.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .transaction(let result) = reply else { throw .unexpectedReply }
@@ -43,12 +47,7 @@ enum TransactionEndpoint {
   private static func steps(_ name: String, in value: JSON) throws(HTTPError) -> [JSON] {
     switch value[name] {
     case nil: return []
-    case .array(let steps) where steps.count <= CommandLimits.maxStepsPerTransaction: return steps
-    case .array:
-      throw HTTPError(
-        .badRequest,
-        "too many steps in '\(name)' (limit \(CommandLimits.maxStepsPerTransaction))"
-      )
+    case .array(let steps): return steps
     default: throw HTTPError(.badRequest, "'\(name)' must be an array")
     }
   }

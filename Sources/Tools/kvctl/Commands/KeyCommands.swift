@@ -184,7 +184,7 @@ enum RemoveCommand {
   /// The number of keys deleted per request with `--lock`.
   ///
   /// Without a lock, a single request deletes the entire prefix.
-  private static let fencedBatchSize = 500
+  private static let fencedBatchSize = CommandLimits.maxTransactionSize
 
   static let command = CLICommand(
     name: "rm",

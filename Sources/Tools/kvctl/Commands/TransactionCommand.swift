@@ -25,7 +25,8 @@ enum TransactionCommand {
         else ...                 same operations, run if any condition fails
 
       Prints the branch taken, the revision, and one line per operation. Exits with 4
-      if a condition failed.
+      if a condition failed. A transaction can have 10,000 conditions and 10,000
+      operations in each branch.
 
         kvctl txn 'if exists a' 'then put b x' 'then del a' 'else put missing a'
       """,
@@ -54,11 +55,11 @@ enum TransactionCommand {
 
   private static func readLines() throws(UsageError) -> [[UInt8]] {
     let input: [UInt8]?
-    do throws(SystemError) { input = try Process.readInput(limit: 3 << 19) } catch {
+    do throws(SystemError) { input = try Process.readInput(limit: 4 << 20) } catch {
       throw UsageError("\(error); nothing was sent")
     }
     guard let input else {
-      throw UsageError("transaction exceeds the limit of 1.5 MiB; nothing was sent")
+      throw UsageError("input exceeds the limit of 4 MiB; nothing was sent")
     }
     return input.split(separator: UInt8(ascii: "\n")).map { Array($0) }
   }

@@ -74,8 +74,8 @@ extension Model {
     }
     var context = CommandContext(
       session: session,
-      remainingSteps: limits.operations,
-      scanBudget: 8 * limits.operations
+      remainingSteps: limits.transactionKeys,
+      scanBudget: 8 * limits.transactionKeys
     )
     let checkpoint = self
     do throws(Failure) {
@@ -161,6 +161,9 @@ extension Model {
     case .range(let range):
       try context.charge()
       guard context.scanBudget > 0 else { throw Failure(.tooManyOperations) }
+      let reserved = max(context.scanBudget - 8 * limits.scanKeys, 0)
+      context.scanBudget -= reserved
+      defer { context.scanBudget += reserved }
       return try read(range, &context.scanBudget)
     case .transaction(let transaction): return try run(transaction, &context)
     case .enqueue(let enqueue):
@@ -411,7 +414,7 @@ extension Model {
   func read(_ query: RangeQuery) throws(Failure) -> Reply {
     // Outside a command, counting at a recent revision doesn't scan, so it has no scan budget.
     let isPinnedCount = query.countOnly && query.filter == nil && query.revision > .zero
-    var scanBudget = isPinnedCount ? .max : 8 * limits.operations
+    var scanBudget = isPinnedCount ? .max : 8 * limits.scanKeys
     return try read(query, &scanBudget)
   }
 

@@ -1,0 +1,219 @@
+import RoostBase
+import RoostWire
+
+/// The progress of one key-value command, which advances in steps of bounded cost.
+struct Execution: Sendable {
+  /// The maximum number of keys that one step scans, deletes, commits, or rolls back.
+  static let batchSize = 256
+
+  enum Phase: Sendable {
+    case running
+    /// The command succeeded, and its changes from `position` on may have orphaned leases.
+    case committing(position: UInt64)
+    case rollingBack
+    /// The command's new leases from `index` on may have no keys.
+    case removingLeases(index: Int)
+  }
+
+  let operation: Operation
+  var context: ExecutionContext
+  var phase = Phase.running
+  /// The reason that the command is rolled back, if any.
+  var failure: Failure?
+  var replyStart = 0
+  /// The position of the command's first change in the change log.
+  let firstChange: UInt64
+  /// The keys' footprint before the command.
+  let footprint: Footprint
+  /// The storage usage before the command.
+  let usage: Footprint
+}
+
+/// The execution of key-value commands.
+///
+/// A small command runs all of its steps immediately. A large one becomes the state's
+/// ``pendingOperation``, and its entry pauses between steps. The results are the same either way.
+extension ReplicatedState {
+  /// The estimated cost of seeking to a range and skipping its tombstones, in steps.
+  private static let rangeSteps = 32
+
+  /// Executes an operation and appends its reply, or leaves it pending if it is large.
+  ///
+  /// - Returns: The fences whose grants the caller must now release.
+  mutating func execute(
+    _ operation: Operation,
+    by caller: Caller,
+    into output: inout [UInt8]
+  ) throws(Failure) -> [Fence] {
+    var execution = begin(operation, by: caller)
+    if case .deleteRange(let delete) = operation, isUnbounded(delete) {
+      let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
+      let canPause = count >= Execution.batchSize
+      pendingOperation = PendingOperation(execution, range: delete.range, canPause: canPause)
+      return []
+    }
+    guard estimatedSteps(of: operation) <= limits.pageKeys else {
+      pendingOperation = PendingOperation(execution, range: nil, canPause: true)
+      return []
+    }
+    execution.replyStart = output.count
+    while !advance(&execution, into: &output) {}
+    commandWork.charge(bytes: execution.context.work.spent)
+    // The caller discards the partial reply.
+    if let failure = execution.failure { throw failure }
+    return execution.context.unlocks
+  }
+
+  /// Begins a revision and returns an execution that is ready for its first step.
+  mutating func begin(_ operation: Operation, by caller: Caller) -> Execution {
+    keyspace.begin(at: time.rawValue)
+    var maxKeys = limits.transactionKeys
+    if case .deleteRange(let delete) = operation, isUnbounded(delete) { maxKeys = .max / 16 }
+    return Execution(
+      operation: operation,
+      context: ExecutionContext(caller: caller, maxKeys: maxKeys),
+      firstChange: keyspace.changes.nextPosition,
+      footprint: keyspace.footprint,
+      usage: storageUsage
+    )
+  }
+
+  /// Returns whether a range deletion outside a transaction is exempt from the key limit.
+  ///
+  /// The limit applies if the deletion could fail, because it returns previous values or needs
+  /// per-key fencing checks.
+  private func isUnbounded(_ delete: DeleteRange) -> Bool {
+    delete.limit == nil && !delete.wantsPrevious && delete.fence == nil
+      && locks.bindings.count == 0
+  }
+
+  /// Estimates the cost of an operation, stopping once it is known to exceed a page of keys.
+  private func estimatedSteps(of operation: Operation) -> Int {
+    switch operation {
+    case .range: return 2 * Self.rangeSteps
+    case .deleteRange(let delete):
+      let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
+      return Self.rangeSteps + min(count, delete.limit.map(Int.init) ?? .max)
+    case .transaction(let transaction):
+      var steps = 1 + transaction.compares.count
+      for compare in transaction.compares where steps <= limits.pageKeys {
+        guard case .allKeys(let range, _) = compare.subject else { continue }
+        steps += Self.rangeSteps + keyspace.tree.liveCount(from: range.start.span, to: range.end)
+      }
+      for operation in transaction.then where steps <= limits.pageKeys {
+        steps += estimatedSteps(of: operation)
+      }
+      for operation in transaction.otherwise where steps <= limits.pageKeys {
+        steps += estimatedSteps(of: operation)
+      }
+      return steps
+    case .unlock: return CommandLimits.maxLocksPerAcquire
+    case .put, .delete, .update, .get, .enqueue: return 1
+    }
+  }
+
+  /// Takes one step and returns whether the command has been committed or rolled back.
+  mutating func advance(_ execution: inout Execution, into output: inout [UInt8]) -> Bool {
+    switch execution.phase {
+    case .running: runStep(&execution, into: &output)
+    case .committing(let position):
+      let changesEnd = keyspace.transactionChanges.upperBound
+      let end = min(position + UInt64(Execution.batchSize), changesEnd)
+      removeOrphanedLeases(of: position..<end)
+      execution.context.work.charge(steps: Int(end - position))
+      if end == changesEnd { keyspace.commit() }
+      execution.phase = end == changesEnd ? .removingLeases(index: 0) : .committing(position: end)
+    case .rollingBack:
+      let count = min(keyspace.transactionChanges.count, Execution.batchSize)
+      keyspace.rollBack(count)
+      execution.context.work.charge(keys: 4 * count)
+      if !keyspace.hasChanges { execution.phase = .removingLeases(index: 0) }
+    case .removingLeases(let index):
+      let end = min(index + Execution.batchSize, execution.context.createdLeases.count)
+      guard index < end else { return true }
+      removeUnusedLeases(Array(execution.context.createdLeases[index..<end]))
+      execution.context.work.charge(keys: 4 * (end - index))
+      execution.phase = .removingLeases(index: end)
+    }
+    return false
+  }
+
+  private mutating func runStep(_ execution: inout Execution, into output: inout [UInt8]) {
+    let (writtenBytes, replyEnd) = (keyspace.totalWrittenBytes, output.count)
+    let scannableKeys = execution.context.scanBudget.remainingKeys
+    defer {
+      let scannedKeys = scannableKeys - execution.context.scanBudget.remainingKeys
+      execution.context.work.charge(keys: scannedKeys)
+      execution.context.work.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
+      execution.context.work.charge(bytes: output.count - replyEnd)
+    }
+    do throws(Failure) {
+      if execution.context.frames.isEmpty {
+        try run(execution.operation, &execution.context, into: &output)
+      } else {
+        try resumeTransaction(&execution.context, into: &output)
+      }
+      guard execution.context.frames.isEmpty, execution.context.cursor == nil else { return }
+      try requireOwnership(of: execution.context.unlocks, by: execution.context.caller)
+      try requireNoGrowth(since: execution.footprint, usage: execution.usage)
+      let replyByteCount = output.count - execution.replyStart
+      guard replyByteCount <= limits.replyBytes else {
+        throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
+      }
+      if execution.context.caller.needsSmallReply, replyByteCount > StateLimits.smallReplyBytes {
+        throw Failure(.overloaded)
+      }
+      execution.phase = .committing(position: execution.firstChange)
+    } catch {
+      execution.failure = error
+      execution.phase = .rollingBack
+    }
+  }
+
+  /// Evaluates the innermost transaction's next comparison, runs its next operation, or ends it.
+  private mutating func resumeTransaction(
+    _ context: inout ExecutionContext,
+    into output: inout [UInt8]
+  ) throws(Failure) {
+    let level = context.frames.count - 1
+    let frame = context.frames[level]
+    if frame.succeeded, frame.nextCompare < frame.transaction.compares.count {
+      if context.cursor == nil { try context.charge() }
+      let succeeded = try evaluate(frame.transaction.compares[frame.nextCompare], &context)
+      context.frames[level].succeeded = succeeded
+      if context.cursor == nil { context.frames[level].nextCompare += 1 }
+      return
+    }
+    let operations = frame.succeeded ? frame.transaction.then : frame.transaction.otherwise
+    let index = frame.nextOperation
+    guard index < operations.count else {
+      output.overwrite(at: frame.replyStart + 3, littleEndian: visibleRevision)
+      output[frame.replyStart + 11] = frame.succeeded ? 1 : 0
+      output.overwrite(at: frame.replyStart + 12, littleEndian: UInt16(operations.count))
+      context.frames.removeLast()
+      if level > 0 { try endOperation(of: &context.frames[level - 1], in: &output) }
+      return
+    }
+    if context.cursor == nil {
+      if index % RecordTree.prefetchWidth == 0 { prefetch(in: operations[index...]) }
+      context.frames[level].resultStart = output.count
+      output.append(littleEndian: UInt32(0))
+    }
+    try run(operations[index], &context, into: &output)
+    guard context.cursor == nil, context.frames.count == level + 1 else { return }
+    try endOperation(of: &context.frames[level], in: &output)
+  }
+
+  /// Fills in the length of the current operation's result and moves on to the next operation.
+  private mutating func endOperation(
+    of frame: inout TransactionFrame,
+    in output: inout [UInt8]
+  ) throws(Failure) {
+    let byteCount = output.count - frame.resultStart - 4
+    output.overwrite(at: frame.resultStart, littleEndian: UInt32(byteCount))
+    frame.nextOperation += 1
+    guard output.count - frame.replyStart <= limits.replyBytes else {
+      throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
+    }
+  }
+}

@@ -1,0 +1,103 @@
+import RoostClient
+import TestSupport
+import Testing
+
+/// Tests the transaction size limit through the Swift client.
+@Suite(.realTime, .timeLimit(.minutes(5))) struct TransactionLimitTests {
+  private static func fill(_ space: some Keyspace, _ keys: Range<Int>) async throws {
+    var request = TransactionRequest()
+    for index in keys { request.put("k" / index, 0) }
+    try await space.perform(request)
+  }
+
+  @Test func atomicallyReadsAndWritesKeysUnderGrant() async throws {
+    // Each read is a round trip.
+    let count = scaled(600, full: 10_000)
+    try await withCluster { cluster in
+      try await Self.fill(cluster, 0..<count)
+      let grant = try await cluster.acquire("lock")
+      try await cluster.atomically { transaction in
+        transaction.requireHeld(grant)
+        for index in 0..<count {
+          let value = try await transaction.get("k" / index, as: Int.self)
+          transaction.put("k" / index, (value ?? 0) + 1)
+        }
+      }
+      let entries = try await cluster.entries(as: Int.self).all()
+      #expect(entries.count == count && entries.allSatisfy { $0.value == 1 && $0.modified == 2 })
+    }
+  }
+
+  @Test func rejectsTransactionOverLimitWithoutEffect() async throws {
+    try await withCluster { cluster in
+      var error = await #expect(throws: ClientError.self) {
+        try await Self.fill(cluster, 0..<10_001)
+      }
+      #expect(
+        error == ClientError(.tooLarge, "transaction has 10001 operations; the limit is 10000")
+      )
+      var request = TransactionRequest()
+      for index in 0..<2 { request.put("k" / index, [UInt8](repeating: 0, count: 1 << 20)) }
+      error = await #expect(throws: ClientError.self) { try await cluster.perform(request) }
+      #expect(error?.code == .tooLarge && error?.description.hasSuffix("1638400 bytes") == true)
+      let count = try await cluster.count()
+      #expect(count == 0)
+    }
+  }
+
+  @Test func rangeReadDetectsEveryKindOfConflict() async throws {
+    try await withCluster { cluster in
+      let space = cluster.namespace("n")
+      try await Self.fill(space, 0..<600)
+      var counts: [Int] = []
+      try await space.atomically { transaction in
+        counts.append(try await transaction.entries(.prefix("k/"), as: Int.self).count)
+        transaction.put("count", counts.count)
+        switch counts.count {
+        case 1: try await space.put("k" / 300, 1)
+        case 2: try await space.remove("k" / 301)
+        case 3:
+          try await space.remove("k" / 302)
+          try await space.put("k" / 301, 1)
+        default: try await space.put("unrelated", 1)
+        }
+      }
+      #expect(counts == [600, 600, 599, 599])
+    }
+  }
+
+  @Test func firstSkipsRemovedKeysAndDetectsEarlierInsertion() async throws {
+    try await withCluster { cluster in
+      try await Self.fill(cluster, 1..<4)
+      var attempts: [[UInt64?]] = []
+      try await cluster.atomically { transaction in
+        var numbers: [UInt64?] = []
+        while numbers.count < 3, let first = try await transaction.first(as: Int.self) {
+          numbers.append(first.key.number)
+          transaction.remove(first.key)
+        }
+        attempts.append(numbers)
+        if attempts.count == 1 { try await cluster.put("k" / 0, 0) }
+      }
+      #expect(attempts == [[1, 2, 3], [0, 1, 2]])
+    }
+  }
+
+  @Test(arguments: [(scaled(4000, full: 25_000), 0), (100, 8000)])
+  func releaseRemovesAnyNumberOfGrantKeys(count: Int, padding: Int) async throws {
+    try await withCluster { cluster in
+      let prefix = Key(String(repeating: "k", count: padding + 1))
+      let grant = try await cluster.acquire("lock")
+      for start in stride(from: 0, to: count, by: 100) {
+        var request = TransactionRequest()
+        for index in start..<(start + 100) {
+          request.put(prefix / index, 1, expiration: .grant(grant))
+        }
+        try await cluster.perform(request)
+      }
+      #expect(try await cluster.count() == count)
+      try await cluster.release(grant)
+      #expect(try await cluster.count() == 0)
+    }
+  }
+}
