@@ -79,6 +79,9 @@ public struct ErrorGroup: Sendable {
   ) async throws -> Value {
     let id = Key.unique()
     return try await space.withLock(id, isolation: isolation) { grant in
+      // `start` checks only for a stored failure, and a crash that nobody observed isn't stored.
+      let state = try await observe { _ in true }
+      if let failure = await firstFailure(in: state) { throw failure }
       try Task.checkCancellation()
       try await withoutCancellation { try await start(id, under: grant) }
       let (result, interruption) = await runGuarded(isolation: isolation, body) {

@@ -50,6 +50,23 @@ import Testing
     }
   }
 
+  @Test func unobservedCrashRejectsNewParticipants() async throws {
+    try await withFastCluster { test in
+      let client = try test.client()
+      let crashed = Self.participate(client, for: 100)
+      try await test.sleep(1)
+      await test.inject(.kill, into: client)
+      _ = await crashed.failure
+      while try await test.cluster.count(.prefix("_roost/error-group/g/alive/")) > 0 {
+        try await test.sleep(1)
+      }
+      let group = ErrorGroup("g", in: test.cluster)
+      await #expect(throws: ErrorGroup.Failure.self) {
+        try await group.run { _ = Issue.record("the closure ran in a failed group") }
+      }
+    }
+  }
+
   @Test func disconnectedClientsSeeFailureThatIsResetMeanwhile() async throws {
     try await withFastCluster { test in
       let (worker, coordinator) = (try test.client(), try test.client())
