@@ -151,6 +151,27 @@ extension Journal {
     ]
   }
 
+  private func didPrepare(_ segment: SpareSegment, _ completion: DiskCompletion) {
+    if let job = completion.work as? PrepareSpareJob, let corruption = job.corruption,
+      let number = job.recycledNumber
+    {
+      scrubber.markDamaged(.spare(number), corruption)
+    }
+    switch completion.error?.reason {
+    case nil:
+      spare = .ready(segment)
+      isDiskFull = false
+    case .noSpace:
+      didRunOutOfSpace()
+      // The partial file used up the remaining space. Remove it so that a snapshot can be saved,
+      // which in turn frees log segments.
+      let temporaryName = FileName.temporary(FileName.segment(segment.number))
+      let removal = OperationList([.remove(temporaryName), .syncDirectory])
+      disk.submit(removal, id: backgroundJobs.start(.spareCleanup))
+    default: failure = failure ?? completion.error
+    }
+  }
+
   func didCompleteJob(_ completion: DiskCompletion, into report: inout JournalReport) {
     didRewriteFiles(completion)
     let purpose = backgroundJobs.finish(completion.id)
@@ -159,25 +180,7 @@ extension Journal {
     default: space.isStale = true
     }
     switch purpose {
-    case .spare(let segment):
-      if let job = completion.work as? PrepareSpareJob, let corruption = job.corruption,
-        let number = job.recycledNumber
-      {
-        scrubber.markDamaged(.spare(number), corruption)
-      }
-      switch completion.error?.reason {
-      case nil:
-        spare = .ready(segment)
-        isDiskFull = false
-      case .noSpace:
-        didRunOutOfSpace()
-        // The partial file used up the remaining space. Remove it so that a snapshot can be saved,
-        // which in turn frees log segments.
-        let temporaryName = FileName.temporary(FileName.segment(segment.number))
-        let removal = OperationList([.remove(temporaryName), .syncDirectory])
-        disk.submit(removal, id: backgroundJobs.start(.spareCleanup))
-      default: failure = failure ?? completion.error
-      }
+    case .spare(let segment): didPrepare(segment, completion)
     case .spareCleanup:
       failure = failure ?? completion.error
       spare = .outOfSpace
