@@ -43,7 +43,8 @@ extension TestCluster {
     _ configuration: ClientConfiguration = ClientConfiguration(),
     through member: Member
   ) async throws -> Cluster {
-    try driver.makeClient(configuration, of: try await requireIndex(of: member), token: defaultToken)
+    let index = try await requireIndex(of: member)
+    return try driver.makeClient(configuration, of: index, token: defaultToken)
   }
 
   /// Creates a client for a user with the given permissions.
