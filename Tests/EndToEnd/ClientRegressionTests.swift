@@ -39,7 +39,7 @@ import Testing
         var request = TransactionRequest()
         request.put("key", 1, expiration: .grant(grant))
         // Exceed the server's limit on steps per command.
-        for _ in 0..<600 { request.get("other") }
+        for _ in 0..<10_000 { request.get("other") }
         let result = try? await cluster.perform(request)
         #expect(result == nil)
         try await cluster.put("key", 2, expiration: .client)

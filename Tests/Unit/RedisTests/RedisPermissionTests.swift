@@ -88,19 +88,26 @@ import Testing
     #expect(client.server.state.status.keys == 0)
   }
 
+  /// Sends `DEL` as an array, because it is too long for an inline command.
+  private mutating func delete(_ numbers: Range<Int>) -> String {
+    let command = RedisTestClient.encode(["DEL"] + numbers.map { "app:\($0)" })
+    return RedisTestClient.flatten(client.server.send(command))
+  }
+
   @Test mutating func oversizedTransactionCommitsNothing() {
-    let keys = (0..<10_000).map { "app:\($0)" }.joined(separator: " ")
-    let reply = client.send("MULTI\nSET app:first 1\nDEL \(keys)\nEXEC")
-    #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
+    #expect(client.send("MULTI\nSET app:first 1") == "+OK +QUEUED")
+    #expect(delete(0..<10_000) == "+QUEUED")
+    #expect(client.send("EXEC").hasPrefix("-ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }
 
   @Test(arguments: ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
   mutating func oversizedScriptDiscardsTransaction(call: String) {
     let script = "for i = 1, 2 do \(call)'set', 'app:' .. i, 1) end"
-    let keys = (1..<10_000).map { "app:\($0)" }.joined(separator: " ")
-    let reply = client.send("MULTI\nDEL \(keys)\nEVAL \"\(script)\" 0\nEXEC")
-    #expect(reply.hasPrefix("+OK +QUEUED +QUEUED -ERR transaction exceeds"))
+    #expect(client.send("MULTI") == "+OK")
+    #expect(delete(1..<10_000) == "+QUEUED")
+    let reply = client.send("EVAL \"\(script)\" 0\nEXEC")
+    #expect(reply.hasPrefix("+QUEUED -ERR transaction exceeds"))
     #expect(client.server.state.status.keys == 0)
   }
 

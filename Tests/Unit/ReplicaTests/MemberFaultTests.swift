@@ -31,6 +31,8 @@ import Testing
     #expect(cluster.replicas[member].status(now: cluster.now).fault == .lagging)
     cluster.stalled = []
     cluster.isolated = []
+    // The harness completes earlier writes only along with a new one.
+    _ = cluster.request(ReplicaCluster.put("key", "value", requestID: 2), at: (member + 1) % 3, 1)
     cluster.run(for: .seconds(1))
     #expect(cluster.replicas[member].status(now: cluster.now).fault == nil)
   }

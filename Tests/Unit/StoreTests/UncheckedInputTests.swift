@@ -15,7 +15,6 @@ import Testing
       .delete(Delete(key: [1], options: WriteOptions(lifetime: .keepExisting))),
       .deleteRange(DeleteRange(KeyRange(from: [], to: long))),
       .update(Update(key: [1], .add(1), options: WriteOptions(fence: Fence(lock: long, token: 1)))),
-      .transaction(TransactionOperation(then: Array(repeating: get, count: 65_536))),
     ]
     let commands: [Command] = [
       .openSession(OpenSession(ttl: 1000, label: long)), .forceRelease(long), .unbindPrefix(long),
@@ -29,6 +28,9 @@ import Testing
       let code = try driver.applyOneShot(command, as: .none).code
       #expect(code == .tooLarge || code == .malformed, "command \(index)")
     }
+    let transaction = TransactionOperation(then: Array(repeating: get, count: 65_536))
+    let code = try driver.applyOneShot(.operation(.transaction(transaction)), as: .none).code
+    #expect(code == .tooManyOperations)
     #expect(driver.state.revision == .zero)
   }
 

@@ -17,7 +17,11 @@ import Testing
     let provided = Arguments((options + [file]).map { "--\($0)" }, options: ServerOptions.all)
     let required = ["id", "cluster-id", "data-dir", "tls-ca", "tls-certificate", "tls-key"]
     let missing = required.filter { !provided.has($0) }.map { "\($0)=1" }
-    let argv = (options + missing + ["join", "config=\(path)"]).map { "--\($0)" }
+    let startMode =
+      provided.has("restore-until")
+      ? ["bootstrap", "restore=r", "peers=1=a:1"]
+      : provided.has("bootstrap") && !provided.has("join") ? ["peers=1=a:1"] : ["join"]
+    let argv = (options + missing + startMode + ["config=\(path)"]).map { "--\($0)" }
     return try #require(try ServerArguments.parse(Arguments(argv, options: ServerOptions.all)))
   }
 

@@ -46,7 +46,6 @@ extension RecipeCase {
     }
   }
 
-  // Invariants: R5.
   private static let queue = consumers(
     "Queue",
     add: { try await Queue("q", in: $1).add($0) },
@@ -66,7 +65,6 @@ extension RecipeCase {
   )
 
   /// Checks that a job has one worker at a time, and that its writes commit exactly once.
-  // Invariants: R6.
   private static let workQueue = RecipeCase("WorkQueue", retainsKey: { $0.hasPrefix("done/") }) {
     run in
     let gauges = (0..<4).map { _ in OccupancyGauge() }
@@ -127,7 +125,6 @@ extension RecipeCase {
     }
   }
 
-  // Invariants: R10.
   private static let slidingWindow = limiter("SlidingWindow") {
     try await SlidingWindow("l", limit: 1, per: .seconds(1), in: $0).wait()
   }
@@ -165,7 +162,6 @@ extension RecipeCase {
     }
   }
 
-  // Invariants: R4.
   private static let countDownLatch = gate(
     "CountDownLatch",
     close: { try await CountDownLatch("g", count: 1, in: $0).reset() },

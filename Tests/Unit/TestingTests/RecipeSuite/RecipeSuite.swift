@@ -4,6 +4,7 @@ import Testing
 
 /// Runs every recipe under every disruption, both alone and inside an election.
 @Suite(.serialized) struct RecipeSuite {
+  // Invariants: R4, R5, R6, R10.
   @Test(arguments: RecipeCase.all, RecipeScenario.all)
   func keepsGuaranteeAndLeavesNoKeys(recipe: RecipeCase, scenario: RecipeScenario) async throws {
     try await RecipeRun.perform(recipe, in: scenario)
