@@ -13,6 +13,8 @@ struct WorkMeter: Sendable {
   private(set) var spent = 0
   private(set) var isExceeded = false
 
+  var remaining: Int { limit - spent }
+
   /// Raises the limit for an attempt that has buffered `writeCount` writes.
   mutating func allow(writeCount: Int) {
     limit = max(limit, WorkBudget.maxAtomicCost + writeCount * Self.writeAllowance)

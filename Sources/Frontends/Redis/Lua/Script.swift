@@ -17,7 +17,7 @@ struct Script: Sendable {
 
   init(_ source: [UInt8], _ meter: inout WorkMeter) throws(CommandInterruption) {
     try meter.charge(keys: 8, bytes: Self.sourceByteCost * source.count)
-    let maxTokenCount = max(WorkBudget.maxAtomicCost - meter.spent, 0) / WorkBudget.keyCost
+    let maxTokenCount = meter.remaining / WorkBudget.keyCost
     var parser = ScriptParser(source, maxTokenCount: maxTokenCount)
     let result = Result { () throws(ScriptError) in try parser.parseScript() }
     // If the parser stopped at its token limit, this charge fails.
