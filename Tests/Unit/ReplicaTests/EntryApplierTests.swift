@@ -68,10 +68,7 @@ import Testing
     let entry = Self.entry(2, [.deleteRange(DeleteRange(.all))] + Self.puts(1))
     var keyCounts: [UInt64] = []
     while !step(entry, work: 1) { keyCounts.append(state.status.keys) }
-    // The put can take several steps too.
-    let laterCounts = keyCounts.drop { $0 == 1000 }
-    #expect(keyCounts.count - laterCounts.count >= 4, "\(keyCounts)")
-    #expect(laterCounts.first == 0 && laterCounts.allSatisfy { $0 <= 1 }, "\(keyCounts)")
+    #expect(keyCounts.count > 4 && keyCounts.drop { $0 == 1000 }.allSatisfy { $0 == 0 })
     #expect(state.status.keys == 1)
   }
 
