@@ -60,6 +60,7 @@ class TopProcess:
             os.kill(self.pid, signum)
         os.write(self.terminal, keys)
         final_output = ""
+        exited_pid = 0
         while True:
             # The terminal attributes remain readable as long as the master side is open.
             if select.select([self.terminal], [], [], 0.05)[0]:
@@ -67,9 +68,10 @@ class TopProcess:
                     final_output += os.read(self.terminal, 1 << 16).decode(errors="replace")
                 except OSError:
                     break
-            exited_pid, status = os.waitpid(self.pid, os.WNOHANG)
-            if exited_pid:
+            elif exited_pid:
                 break
+            # Output may still be unread when the process exits.
+            exited_pid = exited_pid or os.waitpid(self.pid, os.WNOHANG)[0]
         assert termios.tcgetattr(self.terminal) == self.original_attributes, "terminal attributes were not restored"
         os.close(self.terminal)
         alternate_screen, _, main_screen = final_output.partition("\x1b[?1049l")
@@ -97,7 +99,8 @@ def main():
         top.wait(lambda frame: "Node 1 is unreachable." in frame and "leader" in frame)
         top.resize(9, 40)
         top.wait(lambda frame: 0 < len(frame.split("\r\n")) <= 9 and max(map(len, frame.split("\r\n"))) <= 40)
-        assert "Node 1 is unreachable." in top.stop(b"q"), "last frame was not printed on exit"
+        screen = top.stop(b"q")
+        assert "Node 1 is unreachable." in screen, f"last frame was not printed on exit:\n{screen}"
 
         top = TopProcess(cluster, NO_COLOR="1")
         top.wait(lambda frame: "Node 1 is unreachable." in frame)
