@@ -214,6 +214,9 @@ extension ClientMachine {
       if failure.code == .halted { endpoints[index].failure = failure.code.message }
     }
     scheduleRetry(id, now: now)
+    // Every member forwards writes to the same halted leader. Switching endpoints would only steer
+    // the admin request that ends the halt away from that leader.
+    if failure.code == .halted, calls[id]?.isCommand == true { return }
     if failure.code == .notLeader, failure.detail != 0 {
       prefer(NodeID(failure.detail))
     } else if index == preferredIndex {

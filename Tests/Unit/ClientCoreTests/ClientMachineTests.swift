@@ -205,6 +205,19 @@ struct ClientMachineHarness {
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
+  /// Regression test: each retry changed the endpoint, so a skip request never reached the leader.
+  @Test func retriesWriteOnSameEndpointDuringHalt() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let link = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.halted)), on: link)
+    harness.advanceTime(.milliseconds(200))
+    let connect = harness.takeConnect()
+    #expect(connect == nil)
+    #expect(try harness.takeFrames().contains { $0.kind == .request })
+  }
+
   @Test func retriesAfterLeadershipLoss() throws {
     var harness = ClientMachineHarness()
     let id = harness.put()
