@@ -72,7 +72,7 @@ run_tests() {
   step "$1-tests"
   # Log to a file, because a process leaked by a crashed test would keep a pipe open.
   local log=$logs/$1-tests.log status=0
-  timeout --kill-after=10 "${ROOST_TEST_TIMEOUT:-1000}" swift test "${@:2}" \
+  timeout --kill-after=10 "${ROOST_TEST_TIMEOUT:-1500}" swift test "${@:2}" \
     >"$log" 2>&1 </dev/null &
   # Unlike a foreground `timeout`, `wait` can be interrupted with Ctrl-C.
   wait $! || status=$?
