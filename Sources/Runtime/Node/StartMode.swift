@@ -1,4 +1,4 @@
-/// What a node does if its data directory is empty.
+/// The behavior of a node whose data directory is empty.
 ///
 /// A node whose directory already contains a log always resumes from that log.
 public enum StartMode: Sendable, Hashable {
