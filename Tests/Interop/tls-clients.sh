@@ -22,7 +22,10 @@ if is_installed openssl; then
   expect '*TLSv1.3*Verify return code: 0 (ok)*' handshake http/1.1
   expect '*ALPN protocol: http/1.1*' handshake h2,http/1.1
   expect '*ALPN protocol: h2*' handshake h2
-  expect '*alert protocol version*' handshake h2 -tls1_2
+  expect '*Cipher is ECDHE-*-GCM-*Verify return code: 0 (ok)*' handshake h2 -tls1_2
+  expect '*Cipher is ECDHE-*-CHACHA20-POLY1305*' handshake h2 -tls1_2 -cipher CHACHA20
+  expect '*alert handshake failure*' handshake h2 -tls1_2 -cipher 'ALL:!AESGCM:!CHACHA20'
+  expect '*alert protocol version*' handshake h2 -tls1_1 -cipher 'ALL:@SECLEVEL=0'
 fi
 if is_installed etcdctl; then
   ctl() { timeout 20 etcdctl --cacert "$ca" --endpoints "https://$endpoint" "$@"; }

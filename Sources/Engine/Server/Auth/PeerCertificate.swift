@@ -17,7 +17,8 @@ package struct PeerCertificate: Equatable, Sendable {
   package let commonName: String
   /// Whether the certificate can authenticate a cluster member.
   ///
-  /// A member certificate must be issued by the peer CA and allow server authentication.
+  /// A member certificate must be issued by the peer CA, allow server authentication, and be
+  /// presented over TLS 1.3.
   package let canBeMember: Bool
   /// The IP addresses and lowercase DNS names that the certificate covers, including `*.`
   /// wildcards.

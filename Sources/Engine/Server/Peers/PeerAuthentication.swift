@@ -83,7 +83,7 @@ extension Server {
     guard certificate.canBeMember else {
       let reason = """
         '\(certificate.commonName)' has a client certificate; member certificates must be issued \
-        by the peer CA and allow server authentication
+        by the peer CA, allow server authentication, and be presented over TLS 1.3
         """
       return PeerRejection(result: .wrongCertificate, reason: reason)
     }

@@ -63,31 +63,43 @@ package final class TLSContext: @unchecked Sendable {
     library.SSL_CTX_free(context)
   }
 
+  /// The protocol version that members must use.
+  static let tls13 = 0x0304
+
   private enum Setting {
     static let mode: Int32 = 33
     /// `SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS`.
     static let modes = 0x2 | 0x10
     static let sessionCache: Int32 = 44
     static let minProtocolVersion: Int32 = 123
-    static let tls13 = 0x0304
+    static let tls12 = 0x0303
+    /// The TLS 1.2 cipher suites that have forward secrecy and authenticated encryption.
+    static let tls12Ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
     static let groups: Int32 = 92
     static let noCompression: UInt64 = 1 << 17
+    static let noRenegotiation: UInt64 = 1 << 30
     static let verifyPeer: Int32 = 1
     static let failWithoutCertificate: Int32 = 2
   }
 
   private func configure() {
+    // Older etcd clients support only TLS 1.2.
+    // SAFETY: OpenSSL doesn't retain the string.
+    let allowsTLS12 =
+      unsafe side != .dialing && library.SSL_CTX_set_cipher_list(context, Setting.tls12Ciphers) == 1
+    let minVersion = allowsTLS12 ? Setting.tls12 : Self.tls13
     // SAFETY: these commands ignore the pointer argument.
-    _ = library.SSL_CTX_ctrl(context, Setting.minProtocolVersion, Setting.tls13, nil)
+    _ = library.SSL_CTX_ctrl(context, Setting.minProtocolVersion, minVersion, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.mode, Setting.modes, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.sessionCache, 0, nil)
     // Every client supports one of these groups. Enabling all of OpenSSL 3.0's groups triples the
-    // cost of a handshake.
+    // cost of a handshake. In TLS 1.2, the list must also include the curve of a client's key.
+    let groups = allowsTLS12 ? "X25519:P-256:P-384:P-521" : "X25519:P-256"
     // SAFETY: OpenSSL doesn't modify or retain the string.
-    _ = unsafe "X25519:P-256".withCString {
+    _ = unsafe groups.withCString {
       unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
     }
-    _ = library.SSL_CTX_set_options(context, Setting.noCompression)
+    _ = library.SSL_CTX_set_options(context, Setting.noCompression | Setting.noRenegotiation)
     // Without a session ticket, clients that use Nagle's algorithm wait 40 ms for their first
     // response.
     _ = library.SSL_CTX_set_num_tickets(context, 1)

@@ -153,6 +153,7 @@ typealias TLSObject = UInt
   let SSL_CTX_free: VoidFunction
   let SSL_CTX_ctrl: ControlFunction
   let SSL_CTX_set_options: @convention(c) (TLSObject, UInt64) -> UInt64
+  let SSL_CTX_set_cipher_list: @convention(c) (TLSObject, UnsafePointer<CChar>?) -> Int32
   let SSL_CTX_set_num_tickets: @convention(c) (TLSObject, Int) -> Int32
   let SSL_CTX_set_verify: @convention(c) (TLSObject, Int32, UnsafeRawPointer?) -> Void
   let SSL_CTX_set1_cert_store: @convention(c) (TLSObject, TLSObject) -> Void
@@ -174,6 +175,7 @@ typealias TLSObject = UInt
   let SSL_read: @convention(c) (TLSObject, UnsafeMutableRawPointer?, Int32) -> Int32
   let SSL_write: @convention(c) (TLSObject, UnsafeRawPointer?, Int32) -> Int32
   let SSL_shutdown: IntFunction
+  let SSL_version: IntFunction
   let SSL_get_error: @convention(c) (TLSObject, Int32) -> Int32
   let SSL_get_verify_result: @convention(c) (TLSObject) -> Int
   let SSL_get_peer_cert_chain: ObjectFunction
@@ -198,6 +200,7 @@ typealias TLSObject = UInt
     SSL_CTX_free = try functions("SSL_CTX_free")
     unsafe SSL_CTX_ctrl = try functions("SSL_CTX_ctrl")
     SSL_CTX_set_options = try functions("SSL_CTX_set_options")
+    unsafe SSL_CTX_set_cipher_list = try functions("SSL_CTX_set_cipher_list")
     SSL_CTX_set_num_tickets = try functions("SSL_CTX_set_num_tickets")
     unsafe SSL_CTX_set_verify = try functions("SSL_CTX_set_verify")
     SSL_CTX_set1_cert_store = try functions("SSL_CTX_set1_cert_store")
@@ -216,6 +219,7 @@ typealias TLSObject = UInt
     unsafe SSL_read = try functions("SSL_read")
     unsafe SSL_write = try functions("SSL_write")
     SSL_shutdown = try functions("SSL_shutdown")
+    SSL_version = try functions("SSL_version")
     SSL_get_error = try functions("SSL_get_error")
     SSL_get_verify_result = try functions("SSL_get_verify_result")
     SSL_get_peer_cert_chain = try functions("SSL_get_peer_cert_chain")

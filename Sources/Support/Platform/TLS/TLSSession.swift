@@ -5,6 +5,8 @@ package struct TLSPeer: Equatable, Sendable {
   /// The peer's certificate, or `nil` if it didn't present one.
   package let certificate: TLSCertificate?
   /// Whether the certificate was issued by a member CA and is valid for server authentication.
+  ///
+  /// This is always `false` unless the connection uses TLS 1.3, which members must use.
   package let hasMemberCertificate: Bool
 }
 
@@ -250,7 +252,8 @@ package final class TLSSession {
       return TLSPeer(certificate: nil, hasMemberCertificate: false)
     }
     let hasMemberCertificate =
-      library.verify(
+      Int(library.SSL_version(session)) >= TLSContext.tls13
+      && library.verify(
         certificate,
         library.SSL_get_peer_cert_chain(session),
         against: context.memberTrustStore,
@@ -282,20 +285,21 @@ package final class TLSSession {
           at: host
         )
       } else {
-        Self.errorMessage(for: code) ?? "protocol error: \(reason)"
+        message(for: code) ?? "protocol error: \(reason)"
       }
     return SystemError("TLS", message: errorMessage)
   }
 
   /// Returns an actionable message for a common OpenSSL reason code, or `nil` for other codes.
-  private static func errorMessage(for code: Int32) -> String? {
+  private func message(for code: Int32) -> String? {
     switch code {
     // Alerts received from the peer are reported as 1000 plus the alert number.
     case 1042, 1043, 1046: "peer rejected the local certificate; see the peer's log for details"
     case 1045: "peer rejected the local certificate as expired"
     case 1048: "peer does not trust the CA that signed the local certificate"
     case 1116: "peer requires a client certificate; pass --tls-certificate and --tls-key"
-    case 1070, 258: "peer does not support TLS 1.3"
+    case 1070, 258: "peer does not support TLS \(host == nil ? "1.2 or " : "")1.3"
+    case 193: "no shared cipher; TLS 1.2 requires ECDHE with AES-GCM or ChaCha20-Poly1305"
     case 199: "peer sent no certificate, but --tls-clients is set to require"
     default: nil
     }
