@@ -16,7 +16,7 @@ package import RoostWire
 package struct ReplicaLimits: Sendable {
   /// The maximum number of watches across all clients of this node.
   package var maxWatches = 100_000
-  package var maxWatchesPerConnection = 10_000
+  package var maxWatchesPerConnection = 50_000
 
   package init() {}
 }

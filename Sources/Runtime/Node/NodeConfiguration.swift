@@ -152,7 +152,7 @@ public struct NodeLimits: Sendable, Equatable {
   /// The maximum number of watches across all of this node's clients.
   public var maxWatches = 100_000
   /// The maximum number of watches on one connection.
-  public var maxWatchesPerConnection = 10_000
+  public var maxWatchesPerConnection = 50_000
 
   /// The maximum size of log segments in bytes: a multiple of 1 MiB from 16 MiB to 4 GiB.
   ///

@@ -26,6 +26,9 @@ import Testing
         changes.append(change)
       }
       #expect(event.revision.rawValue >= lastRevision)
+      if event.hasMore || isMidRevision {
+        #expect(Set(event.changes.map(\.entry.modified)).count <= 1)
+      }
       lastRevision = event.hasMore ? event.revision.rawValue - 1 : event.revision.rawValue
       isMidRevision = event.hasMore
     }

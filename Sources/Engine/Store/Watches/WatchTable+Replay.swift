@@ -3,6 +3,18 @@ import RoostWire
 
 /// Round-robin replay of retained history to unsynced watchers.
 extension WatchTable {
+  /// The number of other keys' changes after which a watcher yields, if many are catching up.
+  private static let maxMissesPerReplay = 64
+
+  /// Adds an unsynced watcher to the shared scan if it is far behind, and returns the steps taken.
+  @discardableResult
+  mutating func joinScan(_ slot: Int, _ state: ReplicatedState) -> Int {
+    guard let watcher = watchers[slot], !watcher.isSynced,
+      watcher.position + UInt64(Self.maxMissesPerReplay) < state.keyspace.changes.nextPosition
+    else { return 0 }
+    return scan.add(slot, range: watcher.request.range, from: watcher.position) ? 6 : 0
+  }
+
   mutating func catchUp(
     _ state: ReplicatedState,
     _ steps: inout Int,
@@ -54,21 +66,59 @@ extension WatchTable {
       position = changes.position(ofRevision: watcher.nextRevision)
     }
     guard position <= changes.nextPosition else { return }
-    var matchingPositions: [UInt64] = []
-    var byteCount = 0
-    while position < changes.nextPosition, byteCount < fragmentByteCount, steps > 0 {
-      steps -= 1
-      if watcher.matches(position, state) {
-        matchingPositions.append(position)
-        byteCount += changes[position].eventByteCount(withPrevious: watcher.request.wantsPrevious)
-      }
-      position += 1
-    }
-    steps -= byteCount / 512
+    let (matchingPositions, isSparse) = findMatches(slot, watcher, &position, state, &steps)
     guard let state = cacheValues(at: matchingPositions, for: watcher, in: slot, state) else {
       return
     }
     finishReplay(slot, watcher, matchingPositions, position, state, &output)
+    scan.didReplay(slot, upTo: position)
+    if isSparse { steps -= joinScan(slot, state) }
+    // Moving a watcher from one index to the other costs more than visiting it.
+    if watchers[slot]?.isSynced == true { steps -= 6 }
+  }
+
+  /// Returns the changes for a watcher's next event, and advances `position` past them.
+  ///
+  /// The changes are either complete revisions or part of one revision. `isSparse` indicates that
+  /// the search visited many changes that didn't match.
+  private func findMatches(
+    _ slot: Int,
+    _ watcher: Watcher,
+    _ position: inout UInt64,
+    _ state: ReplicatedState,
+    _ steps: inout Int
+  ) -> (positions: [UInt64], isSparse: Bool) {
+    let changes = state.keyspace.changes
+    let waitingCount =
+      replayQueue.count + (connections[watcher.id.connection]?.unsyncedSlots.count ?? 0)
+    let maxMisses = waitingCount < HistoryScan.minWatcherCount ? .max : Self.maxMissesPerReplay
+    let end =
+      watcher.hasPartialRevision
+      ? changes.position(ofRevision: watcher.nextRevision + 1) : changes.nextPosition
+    var lookahead = scan.lookahead(of: slot)
+    var positions: [UInt64] = []
+    var (byteCount, missCount) = (0, 0)
+    while byteCount < fragmentByteCount, missCount < maxMisses, steps > 0 {
+      position = min(lookahead.nextCandidate(from: position), end)
+      guard position < end else { break }
+      steps -= 1
+      if watcher.matches(position, state) {
+        positions.append(position)
+        byteCount += changes[position].eventByteCount(withPrevious: watcher.request.wantsPrevious)
+      } else {
+        missCount += 1
+      }
+      position += 1
+    }
+    steps -= byteCount / 512
+    // Leave an incomplete revision for the next event, unless it is the only one.
+    if position < end, case let revision = changes[position].revision,
+      let index = positions.firstIndex(where: { changes[$0].revision == revision }), index > 0
+    {
+      position = positions[index]
+      positions.removeSubrange(index...)
+    }
+    return (positions, missCount >= Self.maxMissesPerReplay)
   }
 
   /// Sends the matching changes found before `position` and records where to resume.

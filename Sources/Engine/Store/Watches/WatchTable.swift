@@ -37,7 +37,7 @@ package struct WatchOutput: Sendable {
 /// When a connection exceeds its budget of unsent bytes, its watchers become unsynced. Nothing is
 /// buffered for them, and they catch up later from the retained history. Either way, a watcher
 /// receives every change in its range exactly once and in order, as complete revisions or marked
-/// fragments.
+/// fragments. A fragment contains changes from only one revision.
 ///
 /// Each call does a bounded amount of work, even if many watches match one key or are canceled at
 /// once. Keep calling ``advance(on:steps:syncedSteps:into:)`` while ``hasWork`` is `true`.
@@ -102,6 +102,8 @@ package struct WatchTable: Sendable {
   ///
   /// It may include connections that have since closed.
   var replayQueue = FIFOQueue<UInt64>()
+  /// The pass over the history that lets unsynced watchers skip the changes to other keys.
+  var scan = HistoryScan()
   /// The unsynced watchers that are waiting for a corrupt value, possibly including canceled ones.
   var blockedWatchers: [BlockedWatcher] = []
   /// The corrupt values that replay has found and the caller hasn't taken yet.
@@ -205,7 +207,12 @@ package struct WatchTable: Sendable {
     if slot == watchers.count { watchers.append(watcher) } else { watchers[slot] = watcher }
     slots.setSlot(UInt32(slot), forKey: id.key)
     connections[id.connection, default: ConnectionState()].watchCount += 1
-    if isSynced { markSynced(slot) } else { scheduleReplay(slot, of: id.connection) }
+    if isSynced {
+      markSynced(slot)
+    } else {
+      scheduleReplay(slot, of: id.connection)
+      joinScan(slot, state)
+    }
     return Revision(start)
   }
 
@@ -226,7 +233,7 @@ package struct WatchTable: Sendable {
     }
     watchers[slot] = nil
     freeSlots.append(slot)
-    return watcher.isSynced ? 10 : 3
+    return scan.remove(slot) || watcher.isSynced ? 10 : 3
   }
 
   /// Cancels all watches on a closed connection.
@@ -314,7 +321,10 @@ package struct WatchTable: Sendable {
     // Reduce the replay budget after heavy work to bound the total time, but keep a minimum so that
     // unsynced watchers aren't starved.
     var replaySteps = max(steps - (syncedSteps - remainingSteps) / 2, steps / 4)
-    if !isMemoryLow { catchUp(state, &replaySteps, into: &output) }
+    if !isMemoryLow, !replayQueue.isEmpty {
+      scan.advance(on: changes, steps: replaySteps)
+      catchUp(state, &replaySteps, into: &output)
+    }
     hasPendingChanges = nextPosition < changes.nextPosition
   }
 
@@ -390,6 +400,7 @@ package struct WatchTable: Sendable {
   /// Marks a watcher as synced by adding it to a group.
   mutating func markSynced(_ slot: Int) {
     guard let watcher = watchers[slot] else { return }
+    scan.remove(slot)
     let group = groups.add(watcher, in: slot)
     updateWatcher(slot) { $0.group = group }
   }
