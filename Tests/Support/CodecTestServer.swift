@@ -26,6 +26,7 @@ package struct CodecTestServer {
   package var commandAfterNextRead: Command?
   /// Whether to simulate a node that hasn't yet applied a revision that clients have already seen.
   package var isLagging = false
+  package var maxWatches = Int.max
   /// The consistency level of each read received so far.
   package private(set) var readLevels: [ReadLevel] = []
   package private(set) var isClosed = false
@@ -42,6 +43,7 @@ package struct CodecTestServer {
   private var index: UInt64 = 0
   private var random = SplitMix64(seed: 5)
   private var shared = SharedCodecState()
+  private var callStatistics = CallStatistics()
   private var reportedRevision = Revision.zero
 
   package init(codec: any ConnectionCodec) {
@@ -124,6 +126,7 @@ package struct CodecTestServer {
       random: random
     )
     context.shared = shared
+    context.callStatistics = callStatistics
     context.budget = WorkBudget(limit: 1 << 18)
     context.gate.connection = gate
     context.gate.isValid = state.credentialValidator
@@ -136,6 +139,7 @@ package struct CodecTestServer {
   private mutating func saveContext(_ context: CodecContext) {
     random = context.random
     shared = context.shared
+    callStatistics = context.callStatistics
     gate = context.gate.connection
     maxWorkPerCall = max(maxWorkPerCall, context.budget.spent)
     reportedRevision = context.node.reportedRevision
@@ -197,11 +201,16 @@ package struct CodecTestServer {
 
   private mutating func makeReply(_ request: CodecRequest, _ body: [UInt8]) -> [UInt8]? {
     switch request.kind {
-    case .status: return cluster.nodes[0].encoded()
+    case .status:
+      var status = cluster.nodes[0]
+      status.alarms = state.alarms
+      return status.encoded()
     case .clusterStatus: return cluster.encoded()
     case .progress:
-      let delivered = watches.deliveredRevision(of: 1, on: state)
-      return delivered.map { Reply.watching(from: Revision($0.rawValue + 1)).encoded() }
+      guard let delivered = watches.deliveredRevision(of: 1, on: state) else {
+        return Reply.failure(Failure(.busy)).encoded()
+      }
+      return Reply.watching(from: Revision(delivered.rawValue + 1)).encoded()
     case .cancelWatch:
       var input = body.span.extracting(...)
       guard let watch = try? input.read(UInt64.self) else { return nil }
@@ -240,7 +249,8 @@ package struct CodecTestServer {
           watch,
           as: id,
           by: request.credential ?? .none,
-          on: state
+          on: state,
+          capacity: maxWatches
         )
         return Reply.watching(from: startRevision).encoded()
       } catch {

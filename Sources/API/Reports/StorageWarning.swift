@@ -1,15 +1,17 @@
 import RoostBase
 package import RoostWire
 
-/// A storage quota that is nearly or completely used up, or a voter that is out of memory.
+/// A storage quota that is nearly or fully used up, a voter that is out of memory, or an alarm.
 package struct StorageWarning: Equatable, Sendable {
   /// The share of a quota at which warnings start.
   package static let percentage: UInt64 = 80
 
   package let finding: String
   package let outlook: String
-  /// The quota to raise, or `nil` if the warning is about a node's memory.
+  /// The quota to raise, or `nil` if the warning isn't about a quota.
   package let setting: ClusterSetting?
+  /// Whether the warning lasts until an admin disarms an alarm.
+  package var isAlarm = false
 }
 
 extension ClusterStatus {
@@ -42,6 +44,14 @@ extension ClusterStatus {
       )
       warnings.insert(warning, at: used >= quota ? 0 : warnings.count)
     }
-    return warnings
+    let alarms = Alarm.Kind.allCases.filter { kind in node.alarms.contains { $0.kind == kind } }
+    return alarms.map { kind in
+      StorageWarning(
+        finding: "The \(kind.name) alarm is active.",
+        outlook: "\(kind == .noSpace ? rejection : "Health checks fail") until it is disarmed.",
+        setting: nil,
+        isAlarm: true
+      )
+    } + warnings
   }
 }

@@ -230,7 +230,7 @@ extension Command {
     case .grantLease, .grantNamedLease, .renewLeases, .revokeLease: "lease"
     case .acquire, .cancelAcquire: "acquire"
     case .release: "release"
-    case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce, .configure:
+    case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce, .configure, .setAlarm:
       "admin"
     case .machine: "apply"
     case .user: "update_users"
@@ -242,7 +242,7 @@ extension Query {
   fileprivate var name: String {
     switch self {
     case .get: "get"
-    case .range: "list"
+    case .range, .changes, .keyCount: "list"
     case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspect"
     case .machine: "query"
     case .currentUser, .users, .permission: "get_users"

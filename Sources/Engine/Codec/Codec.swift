@@ -32,6 +32,7 @@ package struct CodecContext: Sendable {
   /// Use it only for client commands that involve absolute timestamps.
   package var wallTime: Int64 = 0
   package var shared = SharedCodecState()
+  package var callStatistics = CallStatistics()
   package var gate = AuthenticationGate()
   /// The work that the current call may do before it must yield.
   ///

@@ -131,7 +131,7 @@ extension Server {
     case .forwardReply: replica.receiveForwardReply(body, for: ticket, into: &effects)
     case .bootstrap: try handleBootstrapNotice(body, from: member, on: id)
     case .probe: append(to: id) { $0.appendFrame(.probeReply, correlationID: 0) { _ in } }
-    case .probeReply: peers.didReceiveProbeReply(member, on: id)
+    case .probeReply: peers.didReceiveProbeReply(member, on: id, now: now)
     case .memberStatus: handleStatusRequest(from: member)
     case .memberStatusReply: try handleStatusReply(body, from: member)
     default: throw .invalid("frame kind on this connection")

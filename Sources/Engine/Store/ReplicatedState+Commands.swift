@@ -73,7 +73,7 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) throws(WireError) -> Bool {
     guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0,
-      !isStorageFull
+      !isStorageFull, !settings.hasNoSpaceAlarm
     else { return false }
     let keyLength = Int(input[2]) | Int(input[3]) << 8
     guard (1...CommandLimits.keyByteCount).contains(keyLength), input.count >= keyLength + 8 else {
@@ -104,6 +104,7 @@ extension ReplicatedState {
     defer { commandWork.charge(keys: 4 * max(limits.cleanupSteps - stepsLeft, 0)) }
     switch command {
     case .operation(let operation):
+      if settings.hasNoSpaceAlarm, operation.mayGrowStore { throw Self.noSpaceAlarmFailure }
       let fences = try execute(operation, by: caller, into: &output.replyBytes)
       unlock(fences, into: &output)
     case .openSession(let open): try self.openSession(open, by: caller, into: &output)
@@ -129,6 +130,7 @@ extension ReplicatedState {
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
     case .configure(let setting, let value):
       try configure(setting, to: value, by: caller, into: &output)
+    case .setAlarm(let alarm, let isActive): try setAlarm(alarm, isActive: isActive, into: &output)
     case .user(let change): try self.applyUserChange(change, by: caller, into: &output)
     }
   }

@@ -78,10 +78,14 @@ extension ReplicatedState {
     switch query {
     case .get(let get): try read(get, into: &output)
     case .range(let range):
-      var work = WorkBudget(limit: 1 << 19)
+      var work = WorkBudget(limit: Self.maxCountWork)
       defer { budget.charge(keys: work.spent / WorkBudget.keyCost) }
       if let page = try countPinned(range, &work) { return Reply.page(page).encode(into: &output) }
       try read(range, &budget, into: &output)
+    case .changes(let watch, let offset):
+      try readChanges(of: watch, offset: offset, &budget, into: &output)
+    case .keyCount(let range, let revision, let offset):
+      try countKeys(in: range, at: revision, offset: offset, &budget, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
@@ -99,7 +103,7 @@ extension ReplicatedState {
   }
 
   /// Validates and returns the revision to read at, where a request for 0 means the latest.
-  private func resolveRevision(_ requested: Revision) throws(Failure) -> UInt64 {
+  func resolveRevision(_ requested: Revision) throws(Failure) -> UInt64 {
     guard requested > .zero else { return visibleRevision }
     guard requested.rawValue >= keyspace.minReadableRevision else {
       throw Failure(.compacted, detail: keyspace.minReadableRevision)
@@ -113,7 +117,7 @@ extension ReplicatedState {
   /// Counts the keys at a past revision without scanning the range.
   ///
   /// Returns `nil` for other queries, and if too much has changed since that revision. The caller
-  /// then scans the range one page at a time.
+  /// then scans one page of the range.
   private func countPinned(
     _ requested: RangeQuery,
     _ work: inout WorkBudget
@@ -124,10 +128,13 @@ extension ReplicatedState {
     let query = applyInjectedBug(to: requested)
     let (start, end) = (query.range.start, query.range.end)
     let revision = try resolveRevision(query.revision)
-    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, after: revision, &work)
-    else {
+    let changes = keyspace.changes
+    let first = changes.position(ofRevision: revision + 1)
+    guard ChangeLog.skipCost * Int(changes.nextPosition - first) < work.remaining else {
       return nil
     }
+    let (growth, next) = changes.keyCountChange(from: start, to: end, since: first, &work)
+    guard next == changes.nextPosition else { return nil }
     let count = keyspace.tree.liveCount(from: start.span, to: end) - growth
     return Page(revision: Revision(revision), count: UInt64(count), next: nil, entries: [])
   }

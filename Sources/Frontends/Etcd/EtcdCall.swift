@@ -21,6 +21,12 @@ protocol EtcdCall: Sendable {
   /// The number of bytes that the call is buffering.
   var heldByteCount: Int { get }
 
+  /// Whether the call has sent part of a streamed message.
+  ///
+  /// Until it sends the rest, it receives no request messages or events, and only the replies
+  /// with ``RevisionWriter/step``.
+  var isWritingMessage: Bool { get }
+
   /// Continues after ``EtcdTurn/yield()``, or after a slot that the call waited for is granted.
   ///
   /// The transport calls this only when the client has read the call's earlier output.
@@ -69,4 +75,5 @@ extension EtcdCall {
   mutating func handleTimer(_ turn: inout EtcdTurn) {}
   mutating func cancel(_ turn: inout EtcdTurn) {}
   var heldByteCount: Int { 0 }
+  var isWritingMessage: Bool { false }
 }

@@ -69,6 +69,11 @@ package struct EtcdCalls: Sendable {
     let retryTimeout: Duration
     /// The per-call credential, or `nil` to use the connection's credential.
     let credential: Credential?
+    let startedAt: Instant
+    /// The time after which a cancellation is counted as the client's timeout.
+    let timeoutThreshold: Instant
+    /// The method's index in the statistics, or `nil` until the call's start is recorded there.
+    var statisticsIndex: Int?
     var hasMessage = false
     /// A message to deliver again when the call has stopped waiting.
     var deferredMessage: [UInt8]?
@@ -84,7 +89,7 @@ package struct EtcdCalls: Sendable {
     var timerDeadline = Instant.distantFuture
 
     var isRequestComplete: Bool { hasMessage && !method.isClientStreaming }
-    var hasWork: Bool { needsResume || !inbox.isEmpty }
+    var hasWork: Bool { needsResume || !inbox.isEmpty && !call.isWritingMessage }
   }
 
   private struct Timer: Comparable, Sendable {
@@ -149,7 +154,7 @@ package struct EtcdCalls: Sendable {
   /// Returns whether a call can take a message, given whether other calls are ahead of it.
   func admission(of callID: UInt64, _ method: EtcdMethod, isBehindOthers: Bool) -> Admission {
     if method.isClientStreaming, let activeCall = activeCalls[callID],
-      activeCall.load.count >= Self.maxRequestsPerCall
+      activeCall.load.count >= Self.maxRequestsPerCall || activeCall.call.isWritingMessage
     {
       return .callIsBusy
     }
@@ -188,7 +193,11 @@ package struct EtcdCalls: Sendable {
       call: method.call,
       method: method,
       retryTimeout: retryTimeout,
-      credential: credential
+      credential: credential,
+      startedAt: now,
+      // The client's timer started earlier than this one.
+      timeoutThreshold: timeout == retryTimeout
+        ? now.advanced(by: retryTimeout / 8 * 7) : .distantFuture
     )
     heldByteCount += Self.callByteCount
     guard needsLeader else { return }
@@ -208,6 +217,7 @@ package struct EtcdCalls: Sendable {
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
       guard !activeCall.isRequestComplete else { return }
       activeCall.hasMessage = true
+      turn.context.callStatistics.receivedByteCount += UInt64(message.count)
       if !activeCall.method.isClientStreaming { activeCall.load.byteCount += message.count }
       try Self.deliver(message, to: &activeCall, &turn)
     }
@@ -243,15 +253,19 @@ package struct EtcdCalls: Sendable {
   }
 
   /// Cancels a call without sending a final status.
+  ///
+  /// Pass `failure` if the transport fails the call, rather than the client canceling it.
   package mutating func cancel(
     _ callID: UInt64,
+    because failure: EtcdError? = nil,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
     guard var (activeCall, turn) = beginTurn(callID, context, &output) else { return }
+    let code: EtcdError.Code =
+      context.now >= activeCall.timeoutThreshold ? .deadlineExceeded : .cancelled
     turn.end()
-    activeCall.call.cancel(&turn)
-    endTurn(callID, &activeCall, &turn, &context, &output)
+    endTurn(callID, &activeCall, &turn, &context, &output, failure ?? EtcdError(code, ""))
     // Drop the final status, because the client is no longer reading this call's response.
     if case .end(callID, _)? = responses.last { responses.removeLast() }
   }
@@ -261,6 +275,9 @@ package struct EtcdCalls: Sendable {
     // The server removes a closed connection's watches, so only lock calls have to clean up.
     let lockCalls = activeCalls.filter { $0.value.method == .lock || $0.value.method == .campaign }
     for callID in lockCalls.keys.sorted() { cancel(callID, &context, &output) }
+    for var activeCall in activeCalls.values {
+      Self.record(&activeCall, isFinished: true, .cancelled, &context)
+    }
     self = EtcdCalls()
   }
 
@@ -282,7 +299,9 @@ package struct EtcdCalls: Sendable {
       return
     }
     withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
-      if activeCall.method == .watch, !activeCall.inbox.isEmpty {
+      if activeCall.method == .watch, step != RevisionWriter.step,
+        !activeCall.inbox.isEmpty || activeCall.call.isWritingMessage
+      {
         return activeCall.inbox.append(.reply(reply.copied(), step: step))
       }
       activeCall.load.count = max(activeCall.load.count - 1, 0)
@@ -393,6 +412,7 @@ package struct EtcdCalls: Sendable {
     _ activeCall: inout ActiveCall,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> UInt64? {
+    guard !activeCall.call.isWritingMessage else { return nil }
     switch activeCall.inbox.first {
     case nil: return nil
     case .reply(let reply, let step)?:
@@ -406,7 +426,7 @@ package struct EtcdCalls: Sendable {
         try activeCall.call.handleEvent(event, for: watches[activeCall.deliveredCount], &turn)
         activeCall.deliveredCount += 1
       } while activeCall.deliveredCount < watches.count && !turn.context.budget.isExhausted
-        && turn.producedByteCount < eventBatchByteCount
+        && turn.producedByteCount < eventBatchByteCount && !activeCall.call.isWritingMessage
       guard activeCall.deliveredCount == watches.count else { return nil }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
@@ -489,6 +509,10 @@ package struct EtcdCalls: Sendable {
     swap(&turn.responses, &responses)
     context = turn.context
     let isFinished = turn.isFinished || failure != nil
+    // Drop the turn's reference, so that the statistics are updated in place.
+    turn.context.callStatistics = CallStatistics()
+    context.callStatistics.sentByteCount += UInt64(turn.producedByteCount)
+    Self.record(&activeCall, isFinished: isFinished, failure?.code, &context)
     activeCall.load.count += output.requests.count - turn.firstRequestIndex
     recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)
     let slots = isFinished ? [] : turn.heldSlots
@@ -510,6 +534,21 @@ package struct EtcdCalls: Sendable {
       activeCalls[waiter]?.needsResume = true
       runnableCalls.insert(waiter)
     }
+  }
+
+  /// Records a call's start in the statistics if that is still to do, and its end if it is over.
+  private static func record(
+    _ activeCall: inout ActiveCall,
+    isFinished: Bool,
+    _ code: EtcdError.Code?,
+    _ context: inout CodecContext
+  ) {
+    let index = activeCall.statisticsIndex ?? activeCall.method.statisticsIndex
+    if activeCall.statisticsIndex == nil { context.callStatistics.recordStart(ofMethodAt: index) }
+    activeCall.statisticsIndex = index
+    guard isFinished else { return }
+    let duration = context.now.nanoseconds(since: activeCall.startedAt)
+    context.callStatistics.recordEnd(ofMethodAt: index, code, nanoseconds: duration)
   }
 
   /// Updates the connection's totals with a call's unanswered requests and buffered bytes.

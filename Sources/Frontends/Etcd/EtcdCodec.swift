@@ -188,7 +188,12 @@ package struct EtcdCodec: ConnectionCodec {
       case .pending: return requestAwaitingGate = (stream, endStream)
       case .rejected(let failure):
         context.budget.charge(requests: 2)
-        return fail(stream, EtcdError(failure), &outbox)
+        let error = EtcdError(failure)
+        if let index = headers.method?.statisticsIndex {
+          context.callStatistics.recordStart(ofMethodAt: index)
+          context.callStatistics.recordEnd(ofMethodAt: index, error.code, nanoseconds: 0)
+        }
+        return fail(stream, error, &outbox)
       }
     }
     guard let method = headers.method else {
@@ -269,7 +274,7 @@ package struct EtcdCodec: ConnectionCodec {
     }
     if let failure {
       flushResponses(&outbox)
-      calls.cancel(callID, &context, &output)
+      calls.cancel(callID, because: failure, &context, &output)
       discardBuffer(id)
       fail(id, failure, &outbox)
     } else if stream.isEnded, !stream.buffer.hasMessage {

@@ -5,10 +5,12 @@ import RoostWire
 ///
 /// Messages match etcd's exactly where possible, because clients identify errors by their text.
 package struct EtcdError: Error, Hashable, Sendable {
-  /// The gRPC status codes that this server returns.
+  /// The gRPC status codes that this server returns or records.
   package enum Code: UInt8, Sendable {
+    case cancelled = 1
     case unknown = 2
     case invalidArgument = 3
+    case deadlineExceeded = 4
     case notFound = 5
     case permissionDenied = 7
     case resourceExhausted = 8

@@ -30,14 +30,20 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   case resign = "/v3electionpb.Election/Resign"
   case health = "/grpc.health.v1.Health/Check"
   case watchHealth = "/grpc.health.v1.Health/Watch"
+  case rangeStream = "/etcdserverpb.KV/RangeStream"
 
   /// The etcd version reported to clients, which use it to decide which features to enable.
-  package static let serverVersion = "3.5.21"
+  ///
+  /// kubeadm 1.34 requires at least 3.5.24. From 3.5.13 on, kube-apiserver serves consistent lists
+  /// from its cache, which relies on watch progress requests.
+  package static let serverVersion = "3.5.33"
+  /// The cluster and storage version, which etcd reports without a patch level.
+  static let clusterVersion = "3.5.0"
 
   /// Whether the response is a stream of messages.
   package var isServerStreaming: Bool {
     switch self {
-    case .watch, .keepLeaseAlive, .observe, .snapshot, .watchHealth: true
+    case .watch, .keepLeaseAlive, .observe, .snapshot, .watchHealth, .rangeStream: true
     default: false
     }
   }
@@ -99,7 +105,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     case .leader: ["/v3/election/leader"]
     case .observe: ["/v3/election/observe"]
     case .resign: ["/v3/election/resign"]
-    case .health, .watchHealth: []
+    case .health, .watchHealth, .rangeStream: []
     }
   }
 
@@ -107,6 +113,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   var messageTypes: (request: String, response: String) {
     switch self {
     case .compact: return ("CompactionRequest", "CompactionResponse")
+    case .rangeStream: return ("RangeRequest", "RangeStreamResponse")
     case .observe: return ("LeaderRequest", "LeaderResponse")
     default:
       let name = rawValue.split(separator: "/").last.map(String.init) ?? ""
@@ -118,6 +125,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   var call: any EtcdCall {
     switch self {
     case .range: RangeCall()
+    case .rangeStream: RangeStreamCall()
     case .put: WriteCalls.put
     case .deleteRange: DeleteRangeCall()
     case .transaction: TransactionCall()
@@ -154,6 +162,7 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
 extension EtcdError {
   /// Returns the `UNIMPLEMENTED` error, which clients treat as a sign of an older server version.
   static func unknownMethod(_ path: String) -> EtcdError {
+    if let method = UnsupportedMethod(path: path) { return method.error }
     // Truncate the path, because a one-byte HPACK index can repeat it in every request.
     let parts = Array(path.utf8.prefix(96)).split(separator: UInt8(ascii: "/"), maxSplits: 1)
     let service = String(decoding: parts.first ?? [], as: UTF8.self)

@@ -173,6 +173,7 @@ struct EtcdTurn: Sendable {
   /// Sends a unary response that already has its length prefix, and completes the call.
   mutating func respond(message: [UInt8]) {
     responses.append(.response(call: callID, message))
+    producedByteCount += message.count
     isFinished = true
     hasResponded = true
   }

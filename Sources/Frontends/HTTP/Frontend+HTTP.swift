@@ -6,6 +6,7 @@ extension Frontend {
   ///
   /// - Parameters:
   ///   - hosts: The `Host` header values to accept in addition to IP addresses and `localhost`.
+  ///     Health checks, metrics, and the routes also accept other names if there is no `Origin`.
   ///   - routes: Additional routes, such as `.etcdGateway` from `RoostEtcd`.
   /// - Returns: A frontend to add to a node's configuration.
   public static func http(hosts: [String] = [], routes: [HTTPRoute] = []) -> Frontend {
@@ -14,6 +15,8 @@ extension Frontend {
 }
 
 /// A group of paths that another module adds to the HTTP frontend.
+///
+/// The paths are served under any host name to requests that have no `Origin` header.
 public struct HTTPRoute: Sendable {
   /// Returns the handler for a request, or `nil` if its path doesn't belong to the route.
   package typealias Matcher = @Sendable (HTTPCall) throws(HTTPError) -> (any HTTPExchange)?
@@ -21,12 +24,17 @@ public struct HTTPRoute: Sendable {
   /// Returns the access policy of a path, or `nil` if the path doesn't belong to the route.
   package typealias Policy = @Sendable (_ path: [UInt8]) -> HTTPAccess?
 
+  /// Appends the route's metric families to the `/metrics` response.
+  package typealias Exporter = @Sendable (inout MetricsPage, CallStatistics) -> Void
+
   let access: Policy
   let match: Matcher
+  let export: Exporter
 
-  package init(access: @escaping Policy, match: @escaping Matcher) {
+  package init(access: @escaping Policy, match: @escaping Matcher, export: @escaping Exporter) {
     self.access = access
     self.match = match
+    self.export = export
   }
 }
 

@@ -4,7 +4,7 @@ import RoostWire
 package struct HTTPConfiguration: Sendable {
   /// The host names to accept in addition to IP addresses and `localhost`.
   ///
-  /// Requests for other hosts are rejected to prevent DNS rebinding attacks.
+  /// ``HostValidator`` restricts requests for other hosts to prevent DNS rebinding attacks.
   package var hosts: [String]
   /// Routes registered by other modules.
   package var routes: [HTTPRoute]

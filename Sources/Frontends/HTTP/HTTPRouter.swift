@@ -4,11 +4,24 @@ import RoostWire
 
 /// The router that maps request paths to handlers.
 enum HTTPRouter {
-  private static let anonymousPaths = ["/", "/livez", "/readyz", "/health"].map { Array($0.utf8) }
+  private static let probePaths = ["/livez", "/readyz", "/health"].map { Array($0.utf8) }
+
+  /// Returns whether a path is a health probe or one of its individual checks.
+  private static func isProbe(_ path: [UInt8]) -> Bool {
+    probePaths.contains { probe in
+      path.starts(with: probe) && (path.count == probe.count || path[probe.count] == 47)
+    }
+  }
+
+  /// Returns whether programs may request a path under a host name that isn't configured.
+  static func acceptsAnyHost(_ path: [UInt8], routes: [HTTPRoute]) -> Bool {
+    isProbe(path) || path.elementsEqual("/metrics".utf8)
+      || routes.contains { $0.access(path) != nil }
+  }
 
   /// Returns the authentication that a request needs, which is a valid credential by default.
   static func access(for head: HTTPHead, routes: [HTTPRoute]) -> HTTPAccess {
-    if anonymousPaths.contains(head.target.path) { return .anonymous }
+    if head.target.path.elementsEqual("/".utf8) || isProbe(head.target.path) { return .anonymous }
     for route in routes {
       if let access = route.access(head.target.path) { return access }
     }
@@ -66,12 +79,10 @@ enum HTTPRouter {
     _ path: String,
     _ call: inout HTTPCall
   ) throws(HTTPError) -> any HTTPExchange {
+    if let check = HealthCheck(path: path, &call.target) { return check }
     switch path {
     case "/": return StaticResponse(response: DashboardPage.response)
-    case "/livez": return HealthCheck(.liveness)
-    case "/readyz": return HealthCheck(.readiness)
-    case "/health": return HealthCheck(.etcdHealth)
-    case "/metrics": return MetricsPage.exchange()
+    case "/metrics": return MetricsExchange()
     case "/v1/status":
       return StatusExchange(clusterStatus: { HTTPResponse(json: ClusterReport($0).json) })
     case "/v1/members":

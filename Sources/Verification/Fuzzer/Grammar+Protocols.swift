@@ -61,6 +61,7 @@ extension Grammar {
       | <call /v3electionpb.Election/Observe election/observe:<bytes 1 name:<lock>> <last>>
       | <call /v3electionpb.Election/Resign election/resign:<leader>>
     otherCall = <call /etcdserverpb.KV/Compact kv/compaction:<int 1 revision:<revision>>>
+      | <call /etcdserverpb.KV/RangeStream kv/range:<range>>
       | <call /etcdserverpb.Lease/LeaseLeases lease/leases:>
       | <call /etcdserverpb.Cluster/MemberList cluster/member/list:<flag 1 linearizable:>>
       | <call /etcdserverpb.Maintenance/Alarm maintenance/alarm:<int 1 action:0|1|2|3>

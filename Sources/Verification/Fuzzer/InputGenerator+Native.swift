@@ -122,7 +122,13 @@ extension InputGenerator {
   private func query() -> Query {
     switch below(20) {
     case 0..<6: .get(Get(key: key(), revision: pastRevision()))
-    case 6..<12: .range(rangeQuery())
+    case 6..<10: .range(rangeQuery())
+    case 10:
+      .changes(
+        WatchRequest(watch: 0, range: rangeQuery().range, start: pastRevision()),
+        offset: number()
+      )
+    case 11: .keyCount(rangeQuery().range, at: pastRevision(), offset: number())
     case 12: pick([.status, .currentUser])
     case 13:
       pick([.sessions(after: number(), limit: limit()), .leases(after: number(), limit: limit())])

@@ -268,6 +268,6 @@ import Testing
   @Test func reportsEtcdVersion() {
     var server = CodecTestServer(routes: [.etcdGateway])
     let response = server.sendRequest("GET /version")
-    #expect(response.body == "{\"etcdserver\":\"3.5.21\",\"etcdcluster\":\"3.5.0\"}\n")
+    #expect(response.body == "{\"etcdserver\":\"3.5.33\",\"etcdcluster\":\"3.5.0\"}\n")
   }
 }

@@ -80,6 +80,14 @@ struct GRPCClient {
     return self[id]
   }
 
+  /// Sends another message on an open stream.
+  mutating func send(_ message: [UInt8], on id: UInt32) {
+    var body: [UInt8] = []
+    body.appendMessage { $0 += message }
+    streams[id]?.unsent += body
+    run()
+  }
+
   mutating func resumeReading(_ id: UInt32) {
     streams[id]?.isReading = true
     outgoing += Self.windowUpdate(id, 1 << 16)

@@ -36,6 +36,31 @@ import Testing
     #expect(client.maxHeldByteCount < 600_000 && client.server.maxWorkPerCall < 2 << 20)
   }
 
+  /// The options are a limit, descending order, a sort by revision, a filter, and `count_only`.
+  @Test(arguments: [[], [24, 7], [40, 2], [48, 3], [80, 5], [72, 1]] as [[UInt8]])
+  mutating func rangeStreamMergesToRangeResponse(options: [UInt8]) throws {
+    _ = fill(12, valueByteCount: 100_000)
+    let expected = try #require(client.call(.range, Self.range + options).messages.first)
+    let id = client.start(.rangeStream, [Self.range + options], isReading: false)
+    client.run()
+    client.server.put("k1011", "changed")
+    client.resumeReading(id)
+    let pages = client[id].messages.flatMap { $0[1] }
+    #expect(client[id].status == "0" && pages.allSatisfy { $0[2].count <= 2 })
+    #expect(pages.flatMap { $0.bytes[2] ?? [] } == expected.bytes[2] ?? [])
+    #expect(pages.dropLast().allSatisfy { $0.bytes[1] == nil && $0.integers.isEmpty })
+    #expect(pages.last?.bytes[1] == expected.bytes[1] && pages.last?.integers == expected.integers)
+    #expect(client.call(.rangeStream, field(1, text: "secret")).status == "7")
+  }
+
+  @Test mutating func countsPastRevisionAfterManyCreations() {
+    _ = fill(3, valueByteCount: 5)
+    let puts = (0..<9000).map { Operation.put(Put(key: Array("kk\($0)".utf8), value: [])) }
+    client.server.run(.operation(.transaction(TransactionOperation(then: puts))))
+    let request = Self.range + field(4, integer: 4) + field(9, integer: 1)
+    #expect(client.call(.range, request).messages.first?.integers[4] == 3)
+  }
+
   @Test mutating func concurrentListsSucceedWhileOneIsBlocked() {
     let keys = fill(8, valueByteCount: 100_000)
     let blocked = client.start(.range, [Self.range], isReading: false)

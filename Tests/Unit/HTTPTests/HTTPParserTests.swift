@@ -198,7 +198,7 @@ import Testing
     var settings = HTTPConfiguration()
     settings.hosts = ["store.example"]
     var server = CodecTestServer(settings)
-    let response = server.send("GET /livez HTTP/1.1\nHost: \(host)\n\n")
+    let response = server.send("GET /v1/members HTTP/1.1\nHost: \(host)\n\n")
     #expect(response.hasPrefix("HTTP/1.1 \(status)\r\n"), "\(response)")
   }
 

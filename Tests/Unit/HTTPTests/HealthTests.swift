@@ -1,4 +1,5 @@
 import RoostBase
+import RoostStore
 import RoostWire
 import Foundation
 import TestSupport
@@ -49,11 +50,41 @@ import Testing
     #expect(server.wait(.milliseconds(801)).hasPrefix("HTTP/1.1 503 "))
   }
 
+  @Test func healthHonorsEtcdParameters() {
+    var server = CodecTestServer()
+    server.run(.setAlarm(Alarm(.noSpace, member: 1), isActive: true))
+    let health = server.sendRequest("GET /health?serializable=true")
+    #expect(health.status.hasPrefix("503") && health.body.contains("ALARM NOSPACE"))
+    #expect(server.sendRequest("GET /readyz").status == "200 OK")
+    #expect(server.sendRequest("GET /metrics").body.contains("roost_alarm{type=\"NOSPACE\"} 1"))
+    server.cluster = Self.leaderless()
+    let probe = "GET /health?exclude=CORRUPT&exclude=NOSPACE&other&serializable="
+    #expect(server.sendRequest(probe + "false").status.hasPrefix("503"))
+    #expect(server.sendRequest(probe + "true").status == "200 OK")
+    #expect(server.readLevels.last == .serializable)
+  }
+
+  @Test func probesServeEtcdChecksWithoutToken() {
+    var server = CodecTestServer()
+    server.enableAuth(rules: [])
+    server.cluster = Self.leaderless()
+    #expect(server.sendRequest("GET /livez?verbose").body == "[+]serializable_read ok\nok\n")
+    for path in ["livez/serializable_read", "readyz/data_corruption", "readyz/non_learner"] {
+      #expect(server.sendRequest("GET /" + path) == ("200 OK", "ok\n"))
+    }
+    let read = server.sendRequest("GET /readyz/linearizable_read")
+    #expect(read.status.hasPrefix("503") && read.body.hasPrefix("[-]linearizable_read failed: "))
+    #expect(server.sendRequest("GET /readyz/other").status.hasPrefix("404"))
+    #expect(server.sendRequest("GET /readyz?exclude=linearizable_read").status == "200 OK")
+    server.run(.setAlarm(Alarm(.corrupt, member: 1), isActive: true))
+    #expect(server.sendRequest("GET /readyz?exclude=linearizable_read").status.hasPrefix("503"))
+  }
+
   @Test func exportsAllMetricFamilies() {
     var server = CodecTestServer()
     server.cluster = ClusterStatus(responder: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
     let text = server.sendRequest("GET /metrics").body
-    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 46)
+    #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 47)
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"0.00025\"} 25\n"))
     #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"+Inf\"} 50\n"))
     #expect(text.contains("\nroost_disk_sync_seconds_sum 0.01275\n"))

@@ -196,6 +196,7 @@ import Testing
     "/v1/locks/": (.rule("lock a"), "GET /v1/locks/a"),
     "/v1/leases/": (.authenticated, "GET /v1/leases/5"),
     "/v3/": (.authenticated, "POST /v3/auth/status"),
+    "/v3beta/": (.authenticated, "POST /v3beta/auth/status"),
     "/v1/txn": (.rule("write a"), "POST /v1/txn"),
     "/v1/leases": (.authenticated, "POST /v1/leases?ttl=10s"),
     "/": (.anonymous, "GET /"),
@@ -279,7 +280,9 @@ import Testing
 
   // Invariants: U1.
   @Test func everyEtcdMethodEnforcesPermissions() throws {
-    for method in EtcdMethod.allCases where method != .health && method != .watchHealth {
+    // These methods have no gateway path.
+    for method in EtcdMethod.allCases where ![.health, .watchHealth, .rangeStream].contains(method)
+    {
       let (access, path, body) = try #require(Self.methods[method], "\(method) is not in the table")
       #expect(EtcdMethod(jsonPath: "/v3/\(path)") == method)
       // Streaming methods always return 200 and report errors in the body.

@@ -1,5 +1,6 @@
 import RoostBase
 @testable import RoostServer
+import RoostWire
 import Testing
 
 @Suite struct PeerTransportTests {
@@ -51,8 +52,22 @@ import Testing
     #expect(peers.failedProbe(on: bulk, isAcknowledged: false, now: .ms(600)) == .ms(0))
     #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4799)) == nil)
     #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4800)) == .ms(0))
-    peers.didReceiveProbeReply(member, on: bulk)
+    peers.didReceiveProbeReply(member, on: bulk, now: .ms(4800))
     #expect(peers.poll(now: .ms(4800)) == [])
+  }
+
+  @Test mutating func reportsRoundTripsAndFailuresOfConsensusLane() {
+    open(.consensus, on: consensus)
+    open(.bulk, on: bulk)
+    peers.didUse(member, .consensus)
+    #expect(peers.poll(now: .ms(0)) == [.probe(consensus)])
+    peers.didReceiveProbeReply(member, on: consensus, now: .ms(7))
+    _ = peers.didLose(consensus, because: nil, now: .ms(8))
+    var status = NodeStatus()
+    status.members = [MemberSummary(id: member, isVoter: true, address: "", matchIndex: .zero)]
+    peers.report(into: &status)
+    #expect(status.members[0].link.roundTrips.sumNanoseconds == 7_000_000)
+    #expect(status.members[0].link.failureCount == 1)
   }
 
   @Test mutating func removedMemberExpiresAfterGracePeriod() {

@@ -83,6 +83,7 @@ enum CommandExamples {
     ("machine", .machine(MachineCommand(version: 2, fence: fence, bytes("deposit")))),
     ("compact once", .compactOnce(Revision(1000))),
     ("configure", .configure(.memoryQuota, 1 << 30)),
+    ("set alarm", .setAlarm(Alarm(.noSpace, member: 2), isActive: true)),
     (
       "set user",
       .user(.set(bytes("billing"), [.write(bytes("orders/")), .limit(.requests, 500)]))
@@ -113,6 +114,8 @@ enum CommandExamples {
         }()
       )
     ),
+    ("changes", .changes(WatchRequest(watch: 0, range: range, start: Revision(7)), offset: 512)),
+    ("key count", .keyCount(range, at: Revision(7), offset: 0)),
     ("status query", .status),
     ("sessions", .sessions(after: 0, limit: 100)),
     ("leases", .leases(after: 0x0200_0003, limit: 100)),
@@ -216,6 +219,8 @@ enum CommandExamples {
         )
       )
     ),
+    ("change page", .inspection(.changes(nextOffset: 512, []))),
+    ("key count term", .inspection(.keyCount(nextOffset: 512, term: -3))),
     (
       "allowed",
       .inspection(.permission(UserPermission(.write(bytes("orders/")), of: bytes("billing"))))

@@ -96,7 +96,7 @@ import Testing
     #expect(retry == .lock(.granted(token: 2)))
   }
 
-  @Test mutating func userCannotAssignGeneratedOrReservedLeaseID() throws {
+  @Test mutating func userCannotAssignGeneratedLeaseID() throws {
     let (lease, session) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
     driver.time += 10_000_000_000
     for id in [lease, session.rawValue] {
@@ -104,9 +104,6 @@ import Testing
         try driver.applyOneShot(.grantNamedLease(id: id, ttl: 1000), as: bert).code == .leaseExists
       )
     }
-    let alarm = Command.grantNamedLease(id: CommandLimits.reservedLeaseIDs.lowerBound, ttl: 1000)
-    #expect(try driver.applyOneShot(alarm, as: bert).code == .permissionDenied)
-    #expect(try driver.applyOneShot(alarm, as: .admin).code == nil)
     for id: UInt64 in [1, 1_700_000_000_000, .max] {
       #expect(try driver.applyOneShot(.grantNamedLease(id: id, ttl: 1000), as: bert).code == nil)
     }

@@ -126,7 +126,8 @@ private struct PermissionModel {
     case .closeSession: return keyRanges(of: session).allSatisfy { canWrite(name, $0) }
     case .acquire(let acquire): return acquire.targets.allSatisfy { canLock(name, $0.name) }
     case .compact, .compactOnce: return canWrite(name, .all)
-    case .forceRelease, .bindPrefix, .unbindPrefix, .user, .configure: return isAdmin(name)
+    case .forceRelease, .bindPrefix, .unbindPrefix, .user, .configure, .setAlarm:
+      return isAdmin(name)
     case .openSession, .keepAlive, .grantLease, .grantNamedLease, .release, .cancelAcquire:
       return true
     case .machine: return canWrite(name, .all)
@@ -171,6 +172,8 @@ private struct PermissionModel {
     switch query {
     case .get(let get): allows(name, Operation.get(get))
     case .range(let range): canRead(name, range.range)
+    case .changes(let watch, _): canRead(name, watch.range)
+    case .keyCount(let range, _, _): canRead(name, range)
     case .sessions, .leases, .locks: hasRule(name) { $0 == .monitor }
     case .lease(let id, _), .leaseKeys(let id, _, _):
       owns(name, id) && keyRanges(of: id).allSatisfy { canRead(name, $0) }

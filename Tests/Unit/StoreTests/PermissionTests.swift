@@ -93,6 +93,7 @@ extension Reply {
     "compact": ["write"],
     "compact once": ["write"],
     "configure": ["admin"],
+    "set alarm": ["admin"],
     "machine": ["write", "lock deploy"],
     "set user": ["admin"],
     "remove user": ["admin"],
@@ -104,6 +105,8 @@ extension Reply {
   static let queries: [String: [String]] = [
     "get": ["read a"],
     "range": ["read jobs/"],
+    "changes": ["read jobs/"],
+    "key count": ["read jobs/"],
     "status query": [],
     "sessions": ["look"],
     "leases": ["look"],

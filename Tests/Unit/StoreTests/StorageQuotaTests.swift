@@ -131,6 +131,47 @@ import Testing
     #expect(store.driver.state.storageQuota == Footprint(memory: 999, disk: .max))
   }
 
+  @Test func noSpaceAlarmRejectsWritesUntilAdminDisarmsIt() throws {
+    var store = try Store(.memoryQuota)
+    let lease = try store.driver.grantLease(as: store.user)
+    #expect(try store.error(.operation(write("k0", 10))) == nil)
+    let alarms = [Alarm(.noSpace, member: 1), Alarm(.noSpace, member: .max)]
+    #expect(try store.error(.setAlarm(alarms[0], isActive: true)) == .permissionDenied)
+    let hash = store.driver.state.settings.hash
+    for alarm in alarms + alarms {
+      #expect(try store.driver.applyOneShot(.setAlarm(alarm, isActive: true), as: .admin) == .done)
+    }
+    try store.driver.reload()
+    #expect(store.driver.state.alarms == alarms && store.driver.state.settings.hash != hash)
+    #expect(store.driver.state.restoredInNewEpoch().alarms == alarms)
+    let rejected: [Command] = [
+      .operation(write("k0", 1)), .operation(write("new", 0)), .grantLease(ttl: 1000),
+      .operation(.update(Update(key: Array("counter".utf8), .add(1)))),
+      .operation(.transaction(TransactionOperation(then: [write("n", 1)]))),
+    ]
+    for command in rejected { #expect(try store.error(command) == .storageQuotaExceeded) }
+    #expect(try store.error(.renewLeases([lease])) == nil)
+    #expect(try store.error(.operation(.deleteRange(DeleteRange(.all)))) == nil)
+    #expect(try store.error(.setAlarm(alarms[0], isActive: false)) == .permissionDenied)
+    for alarm in alarms {
+      #expect(try store.error(.operation(write("new", 0))) == .storageQuotaExceeded)
+      #expect(try store.driver.applyOneShot(.setAlarm(alarm, isActive: false), as: .admin) == .done)
+    }
+    #expect(try store.error(.operation(write("new", 0))) == nil)
+    #expect(store.driver.state.settings.hash == hash)
+  }
+
+  @Test func limitsNumberOfAlarms() throws {
+    var store = try Store(.memoryQuota)
+    for member in 0...Alarm.maxCount {
+      let command = Command.setAlarm(Alarm(.corrupt, member: UInt64(member)), isActive: true)
+      let code = try store.driver.applyOneShot(command, as: .admin).code
+      #expect(code == (member < Alarm.maxCount ? nil : .limitReached))
+    }
+    try store.driver.reload()
+    #expect(store.driver.state.alarms.count == Alarm.maxCount)
+  }
+
   @Test func sharedTablesShrinkWithMemory() throws {
     var driver = Driver()
     #expect(driver.state.capacity(of: .storedReplyBytes) == 1 << 30)

@@ -21,6 +21,15 @@ package enum Inspection: Hashable, Sendable {
   /// The body is a 1-byte flag. If access is allowed, the matching rule and the name of the user
   /// that defines it (2+n bytes) follow.
   case permission(UserPermission?)
+  /// A page of one revision's changes (kind 40).
+  ///
+  /// The body is the next offset (8 bytes), which is 0 on the last page, a 4-byte count, and the
+  /// changes.
+  case changes(nextOffset: UInt64, [WatchEvent.Change])
+  /// One term of a range's key count (kind 41).
+  ///
+  /// The body is the next offset (8 bytes), which is 0 for the last term, and the signed term (8).
+  case keyCount(nextOffset: UInt64, term: Int64)
 }
 
 /// Sizes and revision bounds of the replicated state (reply kind 32).
@@ -181,6 +190,8 @@ extension Inspection {
     case .lock: 37
     case .users: 38
     case .permission: 39
+    case .changes: 40
+    case .keyCount: 41
     }
   }
 
@@ -199,6 +210,9 @@ extension Inspection {
     case 38: self = .users(isAuthEnabled: try input.readFlag("auth flag"), try input.readList())
     case 39:
       self = .permission(try input.readFlag("allowed") ? try UserPermission(decoding: &input) : nil)
+    case 40: self = .changes(nextOffset: try input.read(), try input.readList())
+    case 41:
+      self = .keyCount(nextOffset: try input.read(), term: Int64(bitPattern: try input.read()))
     default: throw .invalid("reply kind")
     }
   }
@@ -220,6 +234,12 @@ extension Inspection {
     case .permission(let permission):
       output.append(permission == nil ? 0 : 1)
       permission?.encode(into: &output)
+    case .changes(let nextOffset, let changes):
+      output.append(littleEndian: nextOffset)
+      output.append(list: changes)
+    case .keyCount(let nextOffset, let term):
+      output.append(littleEndian: nextOffset)
+      output.append(littleEndian: UInt64(bitPattern: term))
     }
   }
 }

@@ -58,6 +58,11 @@ package enum Command: Hashable, Sendable {
   ///
   /// The body is the 1-byte setting and its 8-byte value.
   case configure(ClusterSetting, UInt64)
+  /// Raises or disarms an alarm (kind 67).
+  ///
+  /// The body is the alarm and a 1-byte flag. Disarming an inactive alarm fails with
+  /// `conditionFailed`.
+  case setAlarm(Alarm, isActive: Bool)
   /// Changes users, tokens, or authentication settings (kinds 97 to 101).
   case user(UserChange)
 }

@@ -30,6 +30,8 @@ extension Command: WireCodable {
       let (setting, value) = (try ClusterSetting(decoding: &input), try input.read(UInt64.self))
       guard value <= setting.maxValue else { throw .invalid("value of \(setting.name)") }
       self = .configure(setting, value)
+    case .setAlarm:
+      self = .setAlarm(try Alarm(decoding: &input), isActive: try input.readFlag("alarm flag"))
     case .machine: self = .machine(try MachineCommand(decoding: &input))
     case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled:
       self = .user(try UserChange(kind: kind, decoding: &input))
@@ -70,6 +72,9 @@ extension Command: WireCodable {
     case .configure(let setting, let value):
       setting.encode(into: &output)
       output.append(littleEndian: value)
+    case .setAlarm(let alarm, let isActive):
+      alarm.encode(into: &output)
+      output.append(isActive ? 1 : 0)
     case .machine(let command): command.encode(into: &output)
     case .user(let change): change.encode(into: &output)
     }
@@ -95,6 +100,7 @@ extension Command: WireCodable {
     case .compact: .compact
     case .compactOnce: .compactOnce
     case .configure: .configure
+    case .setAlarm: .setAlarm
     case .machine: .machine
     case .user(let change): change.kind
     }

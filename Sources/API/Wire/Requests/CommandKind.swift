@@ -30,6 +30,7 @@ package enum CommandKind: UInt8, Sendable {
   case compact = 64
   case compactOnce = 65
   case configure = 66
+  case setAlarm = 67
 
   case machine = 80
 

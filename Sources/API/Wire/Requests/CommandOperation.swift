@@ -26,9 +26,6 @@ package enum CommandLimits {
   package static let maxComparedBytes = 8 << 20
   /// The maximum total size of the stored values over 256 bytes that one transaction may update.
   package static let maxUpdatedBytes = 2 << 20
-  /// The lease IDs that only an admin may assign, because they represent etcd alarms.
-  package static let reservedLeaseIDs: ClosedRange<UInt64> =
-    0x616C_6172_6D00_0000...0x616C_6172_6DFF_FFFF
 }
 
 /// A key-value read or write, executed on its own or as part of a transaction.

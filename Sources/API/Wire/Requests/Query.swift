@@ -38,6 +38,15 @@ package enum Query: Hashable, Sendable {
   ///
   /// The body is the lease ID (8 bytes), the start key (2+n), and the maximum number of keys (4).
   case leaseKeys(UInt64, from: [UInt8], limit: UInt32)
+  /// Returns a page of the changes that a watch reports for its start revision (kind 135).
+  ///
+  /// The body is the watch and an offset (8 bytes), which is 0 or comes from the previous page.
+  case changes(WatchRequest, offset: UInt64)
+  /// Counts a range at a past revision, by correcting today's count or by scanning (kind 136).
+  ///
+  /// The body is the range, the revision (8 bytes), and an offset (8), which is 0 or comes from the
+  /// previous reply. At offset 0, the reply is a page of a scan if scanning is cheaper.
+  case keyCount(KeyRange, at: Revision, offset: UInt64)
   /// Returns the authenticated user (kind 144, empty body).
   case currentUser
   /// Lists users in name order (kind 145).
@@ -69,6 +78,10 @@ extension Query: WireCodable {
       )
     case 134:
       self = .leaseKeys(try input.read(), from: try input.readKey(), limit: try input.read())
+    case 135: self = .changes(try WatchRequest(decoding: &input), offset: try input.read())
+    case 136:
+      let range = try KeyRange(decoding: &input)
+      self = .keyCount(range, at: try Revision(decoding: &input), offset: try input.read())
     case 144: self = .currentUser
     case 145:
       let name = try input.readShortBytes("name", limit: CommandLimits.labelByteCount)
@@ -111,6 +124,15 @@ extension Query: WireCodable {
       output.append(littleEndian: id)
       output.append(short: key)
       output.append(littleEndian: limit)
+    case .changes(let watch, let offset):
+      output.append(135)
+      watch.encode(into: &output)
+      output.append(littleEndian: offset)
+    case .keyCount(let range, let revision, let offset):
+      output.append(136)
+      range.encode(into: &output)
+      revision.encode(into: &output)
+      output.append(littleEndian: offset)
     case .currentUser: output.append(144)
     case .users(let name, let limit):
       output.append(145)

@@ -231,7 +231,7 @@ extension Request {
 }
 
 extension Operation {
-  fileprivate var mayGrowStore: Bool {
+  package var mayGrowStore: Bool {
     switch self {
     case .put, .enqueue: true
     // Appending nothing to an existing key renews its TTL.

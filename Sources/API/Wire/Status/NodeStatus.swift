@@ -79,6 +79,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case failedLeadershipLost = 49
   case failedBusy = 50
   case failedNoSpace = 51
+  /// Attempts to write that failed because no leader or quorum was available.
+  case failedProposals = 52
 
   /// The number of keys in the store.
   case keys = 64
@@ -179,6 +181,8 @@ package struct MemberSummary: Equatable, Sendable {
   ///
   /// Always `nil` in a follower's status.
   package var fault: MemberFault?
+  /// The measurements of the reporting node's connections to the member.
+  package var link = LinkStatistics()
 
   package init(id: NodeID, isVoter: Bool, address: String, matchIndex: LogIndex) {
     precondition(address.utf8.count <= Self.maxAddressLength, "member address is too long")
@@ -219,6 +223,8 @@ package struct MemberSummary: Equatable, Sendable {
 /// 5. `NodeHistoryEvent` values (33 each).
 /// 6. `NodeSample` values for the last minute, oldest first.
 /// 7. Each member's `MemberFault`, or 0 if healthy (1).
+/// 8. The active `Alarm` values (9 each). The section is omitted if there are none.
+/// 9. Each member's `LinkStatistics` (128). The section is omitted if all are zero.
 ///
 /// Decoders must skip unknown fields and sections, which later versions may add.
 package struct NodeStatus: Equatable, Sendable {
@@ -251,6 +257,8 @@ package struct NodeStatus: Equatable, Sendable {
   package var historyEvents: [NodeHistoryEvent] = []
   /// Activity samples for the last minute, oldest first.
   package var samples: [NodeSample] = []
+  /// The alarms that are active as of the applied index.
+  package var alarms: [Alarm] = []
 
   package init() {}
 
@@ -347,6 +355,12 @@ extension NodeStatus: WireCodable {
           // A fault added by a later version must not be reported as healthy.
           members[index].fault = code == 0 ? nil : MemberFault(rawValue: code) ?? .notReplicating
         }
+      case 8:
+        while !section.isEmpty { alarms.append(try Alarm(decoding: &section)) }
+      case 9:
+        for index in members.indices {
+          members[index].link = try LinkStatistics(decoding: &section)
+        }
       default: break
       }
     }
@@ -385,7 +399,8 @@ extension NodeStatus: WireCodable {
   }
 
   private func encodeSections(into output: inout [UInt8]) {
-    output.append(7)
+    let hasLinks = members.contains { $0.link != LinkStatistics() }
+    output.append(7 + (alarms.isEmpty ? 0 : 1) + (hasLinks ? 1 : 0))
     output.appendSection(1) { output in
       for (tag, value) in fields.sorted(by: { $0.key < $1.key }) {
         output.append(littleEndian: tag)
@@ -416,6 +431,8 @@ extension NodeStatus: WireCodable {
       for sample in samples { sample.encode(into: &output) }
     }
     output.appendSection(7) { $0 += members.map { $0.fault?.rawValue ?? 0 } }
+    if !alarms.isEmpty { output.appendSection(8) { $0 += alarms.flatMap { $0.encoded() } } }
+    if hasLinks { output.appendSection(9) { $0 += members.flatMap { $0.link.encoded() } } }
   }
 }
 

@@ -17,6 +17,7 @@ package struct ServerCounters: Sendable {
   var acceptFailures: UInt64 = 0
   var watchEvents: UInt64 = 0
   var snapshotBytes: UInt64 = 0
+  var failedProposals: UInt64 = 0
 
   func fill(_ status: inout NodeStatus) {
     status[.acceptedConnections] = acceptedConnections
@@ -30,6 +31,7 @@ package struct ServerCounters: Sendable {
     status[.acceptFailures] = acceptFailures
     status[.events] = watchEvents
     status[.snapshotBytes] = snapshotBytes
+    status[.failedProposals] = failedProposals
   }
 }
 
@@ -45,6 +47,7 @@ extension Server {
     if acceptsPlaintextPeersDespiteAuth { status[.acceptsPlaintextPeers] = 1 }
     status[.watches] = UInt64(replica.watchCount)
     connections.report(into: &status)
+    peers.report(into: &status)
     metrics.report(into: &status, now: now)
     return status
   }

@@ -34,7 +34,11 @@ struct ServerMetrics: Sendable {
 
   mutating func recordReply(to ticket: ClientTicket, error: ErrorCode?, now: Instant) {
     nodeMetrics.recordDuration(ticket.operationKind, in: now.nanoseconds(since: ticket.arrivedAt))
-    if let error { nodeMetrics.didFail(error) }
+    guard let error else { return }
+    nodeMetrics.didFail(error)
+    if ticket.operationKind != .read, [.noQuorum, .leadershipLost, .timedOut].contains(error) {
+      counters.failedProposals += 1
+    }
   }
 
   mutating func didBeginWrite(_ ticket: UInt64, now: Instant) {

@@ -58,6 +58,8 @@ struct Link: Sendable {
   var lastFailureReason: String?
   /// Whether the peer runs a version that doesn't accept an incarnation in the handshake.
   var rejectsIncarnation = false
+  /// The failures and round-trip times of the consensus lane.
+  var statistics = LinkStatistics()
 
   subscript(lane: Lane) -> LaneState {
     get { lane == .consensus ? consensus : bulk }

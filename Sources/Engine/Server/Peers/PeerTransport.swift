@@ -46,6 +46,13 @@ struct PeerTransport: Sendable {
     linkIndex(to: member).map { links[$0].addresses }
   }
 
+  /// Adds each link's measurements to `status`.
+  func report(into status: inout NodeStatus) {
+    for (index, member) in status.members.enumerated() {
+      if let link = linkIndex(to: member.id) { status.members[index].link = links[link].statistics }
+    }
+  }
+
   func member(dialedOn id: ConnectionID) -> NodeID? { locate(id).map { links[$0.index].member } }
 
   /// Returns whether the lane is connecting or open.
@@ -157,6 +164,7 @@ struct PeerTransport: Sendable {
     let wasOpen = links[index][lane].isOpen
     links[index][lane].didFail(now: now)
     if lane == .bulk { return .bulk(member) }
+    links[index].statistics.failureCount += 1
     let text = reason ?? "connection closed by peer"
     let isRepeat = !wasOpen && links[index].lastFailureReason == text
     links[index].lastFailureReason = text
@@ -203,10 +211,12 @@ struct PeerTransport: Sendable {
     if let index = linkIndex(to: member) { links[index][lane].hasSent = true }
   }
 
-  /// Clears the connection's outstanding probe.
-  mutating func didReceiveProbeReply(_ member: NodeID, on id: ConnectionID) {
+  /// Clears the connection's outstanding probe and records its round-trip time.
+  mutating func didReceiveProbeReply(_ member: NodeID, on id: ConnectionID, now: Instant) {
     guard let index = linkIndex(to: member), links[index].contains(id) else { return }
-    links[index][links[index].lane(of: id)].probedAt = nil
+    let lane = links[index].lane(of: id)
+    guard let probedAt = links[index][lane].probedAt.take(), lane == .consensus else { return }
+    links[index].statistics.roundTrips.add(now.nanoseconds(since: probedAt))
   }
 
   // MARK: Inbound connections

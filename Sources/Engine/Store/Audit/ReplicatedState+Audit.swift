@@ -111,6 +111,9 @@ extension ReplicatedState {
     case .configure(let setting, let value):
       guard ClusterSetting.configurable.contains(setting) else { return false }
       record.subjects = [Array(setting.name.utf8), Array("\(value)".utf8)]
+    case .setAlarm(let alarm, let isActive):
+      record.action = isActive ? "raise alarm" : "disarm alarm"
+      record.subjects = [Array(alarm.kind.name.utf8), Array("\(alarm.member)".utf8)]
     case .user(.set(let name, let rules)):
       record.subjects = [name] + rules.map { Array("\($0)".utf8) }
     case .user(.remove(let name)): record.subjects = [name]
@@ -128,7 +131,7 @@ extension CommandKind {
   /// Whether the command is audited even when writes aren't.
   var isAdministrative: Bool {
     self == .forceRelease || self == .bindPrefix || self == .unbindPrefix || self == .configure
-      || UserChange.kinds.contains(rawValue)
+      || self == .setAlarm || UserChange.kinds.contains(rawValue)
   }
 
   /// The command's name in the audit log.
@@ -142,6 +145,7 @@ extension CommandKind {
     case .bindPrefix: "bind prefix"
     case .unbindPrefix: "unbind prefix"
     case .compactOnce: "compact"
+    case .setAlarm: "raise or disarm alarm"
     case .machine: "apply to the application's state machine"
     case .setUser: "set user"
     case .removeUser: "remove user"

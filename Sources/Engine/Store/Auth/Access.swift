@@ -66,9 +66,7 @@ extension Access {
     switch command {
     case .operation(let operation): forEach(in: operation, body)
     // Quotas limit what a user can create.
-    case .openSession, .grantLease: body(.authenticated)
-    case .grantNamedLease(let id, _):
-      body(CommandLimits.reservedLeaseIDs.contains(id) ? .administer : .authenticated)
+    case .openSession, .grantLease, .grantNamedLease: body(.authenticated)
     // These act on the request's session, whose owner has already been checked. Closing it also
     // needs `deleteAttachedKeys`, which is checked on execution because the ID isn't known here.
     case .keepAlive, .closeSession, .cancelAcquire, .release: body(.authenticated)
@@ -97,7 +95,7 @@ extension Access {
     case .machine(let command):
       body(.machine)
       forEach(in: command.fence, body)
-    case .user, .configure: body(.administer)
+    case .user, .configure, .setAlarm: body(.administer)
     }
   }
 
@@ -160,6 +158,8 @@ extension Access {
     switch query {
     case .get(let get): forEach(in: Operation.get(get), body)
     case .range(let range): body(.read(range.range))
+    case .changes(let watch, _): body(.read(watch.range))
+    case .keyCount(let range, _, _): body(.read(range))
     // Without `monitor`, the reply contains only the revisions and the time.
     case .status: body(.authenticated)
     case .sessions, .leases, .locks: body(.monitor)

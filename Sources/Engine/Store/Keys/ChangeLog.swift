@@ -49,6 +49,8 @@ struct KeyChange: Sendable {
 ///
 /// Changes are stored in groups of chunks, which copies of the log share.
 struct ChangeLog: Sendable {
+  /// The work to visit a change without loading its record.
+  static var skipCost: Int { 8 }
   private static var chunkBits: UInt64 { 9 }
   private static var chunkMask: UInt64 { 511 }
   private static var groupBits: UInt64 { 15 }
@@ -123,22 +125,20 @@ struct ChangeLog: Sendable {
     }
   }
 
-  /// Returns the number of keys created minus the number deleted in a range after `revision`.
+  /// Returns the number of keys created minus the number deleted in a range, from a position on.
   ///
-  /// Returns `nil` if that would exceed the budget. Overwrites are cheap to skip, because their
-  /// records aren't loaded.
+  /// Stops when the budget runs out, and also returns the first position that it didn't visit.
+  /// Overwrites are cheap to skip, because their records aren't loaded.
   func keyCountChange(
     from start: [UInt8],
     to end: [UInt8]?,
-    after revision: UInt64,
+    since first: UInt64,
     _ budget: inout WorkBudget
-  ) -> Int? {
-    let positions = position(ofRevision: revision + 1)..<nextPosition
-    guard 8 * positions.count < budget.remaining else { return nil }
-    budget.charge(bytes: 8 * positions.count)
+  ) -> (growth: Int, nextPosition: UInt64) {
     var growth = 0
-    for position in positions {
-      guard !budget.isExhausted else { return nil }
+    for position in first..<nextPosition {
+      guard !budget.isExhausted else { return (growth, position) }
+      budget.charge(bytes: Self.skipCost)
       // SAFETY: The pointer is valid for the duration of the closure.
       let delta = unsafe withPointer(at: position) {
         unsafe ($0.pointee.isRemoval ? 0 : 1) - ($0.pointee.replacesLiveRecord ? 1 : 0)
@@ -151,7 +151,7 @@ struct ChangeLog: Sendable {
       if let end, record.compare(to: end.span) >= 0 { continue }
       growth += delta
     }
-    return growth
+    return (growth, nextPosition)
   }
 
   /// One flag per retained change, set if the log contains a later change to the same key.

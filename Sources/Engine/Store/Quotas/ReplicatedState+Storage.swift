@@ -27,8 +27,9 @@ extension ReplicatedState {
   /// Returns a setting's value, or 0 if it hasn't been set.
   package func value(of setting: ClusterSetting) -> UInt64 { settings[setting] }
 
-  /// Throws if the store is full.
+  /// Throws if the store is full or the NOSPACE alarm is active.
   func requireStorageSpace() throws(Failure) {
+    if settings.hasNoSpaceAlarm { throw Self.noSpaceAlarmFailure }
     guard isStorageFull else { return }
     throw quotaFailure(isMemory: storageUsage.memory >= settings.quota.memory, usage: storageUsage)
   }
@@ -122,9 +123,10 @@ extension ReplicatedState {
     return keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition).time
   }
 
-  /// Adds the quotas, their usage, and the history's limits to a node's status.
+  /// Adds the quotas, their usage, the alarms, and the history's limits to a node's status.
   package func describeStorage(in status: inout NodeStatus) {
     let (quota, usage) = (settings.quota, storageUsage)
+    status.alarms = alarms
     status[.memoryQuotaBytes] = quota.memory == .max ? 0 : quota.memory
     status[.memoryQuotaUsedBytes] = usage.memory
     status[.diskQuotaBytes] = quota.disk == .max ? 0 : quota.disk

@@ -18,7 +18,7 @@ struct EtcdGateway: HTTPExchange {
   static let version = HTTPResponse(
     json: .members(
       ("etcdserver", .string(EtcdMethod.serverVersion)),
-      ("etcdcluster", .string("3.5.0"))
+      ("etcdcluster", .string(EtcdMethod.clusterVersion))
     )
   )
 
@@ -38,13 +38,20 @@ struct EtcdGateway: HTTPExchange {
   var hasPendingWork: Bool { request != nil || !responses.isEmpty || calls.hasRunnableCall }
 
   /// Returns the authentication that a path under `/v3/` needs.
-  static func access(for path: [UInt8]) -> HTTPAccess {
-    let method = EtcdMethod(jsonPath: String(decoding: path.prefix(64), as: UTF8.self))
+  static func access(for path: String) -> HTTPAccess {
+    let method = EtcdMethod(jsonPath: path)
     return method?.isPublic == true ? .login : .authenticated { response(for: EtcdError($0)) }
   }
 
-  init(_ call: HTTPCall) throws(HTTPError) {
-    let path = String(decoding: call.target.path, as: UTF8.self)
+  /// Returns the handler for a request, given its path under `/v3/`.
+  static func exchange(for call: HTTPCall, path: String) throws(HTTPError) -> any HTTPExchange {
+    guard let unsupported = UnsupportedMethod(jsonPath: path) else {
+      return try EtcdGateway(call, path: path)
+    }
+    return StaticResponse(response: response(for: unsupported.error))
+  }
+
+  private init(_ call: HTTPCall, path: String) throws(HTTPError) {
     guard let method = EtcdMethod(jsonPath: path) else {
       throw HTTPError(
         .notFound,
@@ -213,7 +220,7 @@ extension EtcdError {
     case .resourceExhausted: .tooManyRequests
     case .unimplemented: .notImplemented
     case .unavailable: .unavailable
-    case .unknown, .internalError: .internalError
+    case .cancelled, .unknown, .deadlineExceeded, .internalError: .internalError
     }
   }
 }

@@ -164,6 +164,7 @@ package enum EtcdSchema {
       10:min_mod_revision:int64 11:max_mod_revision:int64 12:min_create_revision:int64
       13:max_create_revision:int64
     RangeResponse 1:header:ResponseHeader 2:kvs:*KeyValue 3:more:bool 4:count:int64
+    RangeStreamResponse 1:range_response:RangeResponse
     PutRequest 1:key:bytes 2:value:bytes 3:lease:int64 4:prev_kv:bool 5:ignore_value:bool
       6:ignore_lease:bool
     PutResponse 1:header:ResponseHeader 2:prev_kv:KeyValue
@@ -221,6 +222,7 @@ package enum EtcdSchema {
       5:raftIndex:uint64 6:raftTerm:uint64 7:raftAppliedIndex:uint64 8:errors:*string
       9:dbSizeInUse:int64 10:isLearner:bool 11:storageVersion:string 12:dbSizeQuota:int64
       13:downgradeInfo:DowngradeInfo
+    DowngradeInfo 1:enabled:bool 2:targetVersion:string
     AuthStatusRequest
     AuthStatusResponse 1:header:ResponseHeader 2:enabled:bool 3:authRevision:uint64
     AuthenticateRequest 1:name:string 2:password:string

@@ -63,7 +63,7 @@ struct RangeCall: EtcdCall {
     if writer == nil { reader?.continueMeasuring(&turn) }
   }
 
-  private static func header(for reader: RangeReader, _ turn: inout EtcdTurn) -> EtcdHeader {
+  static func header(for reader: RangeReader, _ turn: inout EtcdTurn) -> EtcdHeader {
     // A historical read reports the store's current revision. A read of the latest state reports
     // the revision it observed, so that the client can start a watch from there.
     let revision = reader.scan.revision

@@ -24,6 +24,8 @@ struct RangeReader: Sendable {
   /// The key range that remains to be counted.
   private var uncountedRange: KeyRange?
   private var countedKeys: UInt64 = 0
+  /// The offset of the next `keyCount` query, or `nil` unless one query failed to count the range.
+  private var countOffset: UInt64?
   /// The known size of a larger range, if the reader is counting the keys to subtract from it.
   private var enclosingCount: UInt64?
 
@@ -70,6 +72,10 @@ struct RangeReader: Sendable {
 
   /// Submits the next read of the first pass, or sorts some entries and yields.
   mutating func continueMeasuring(_ turn: inout EtcdTurn) {
+    if let countOffset, let uncountedRange {
+      let query = Query.keyCount(uncountedRange, at: scan.revision, offset: countOffset)
+      return turn.submit(query, .serializable)
+    }
     if let nextOperation { return scan.submit(nextOperation, &turn) }
     sorter?.sortSome(&turn.context.budget)
     turn.yield()
@@ -129,10 +135,17 @@ struct RangeReader: Sendable {
   }
 
   private mutating func addCount(_ reply: Reply) throws(EtcdError) {
+    if case .inspection(.keyCount(let nextOffset, let term)) = reply {
+      countedKeys &+= UInt64(bitPattern: term)
+      countOffset = nextOffset
+      if nextOffset == 0 { uncountedRange = nil }
+      return
+    }
     guard case .page(let page) = reply, let range = uncountedRange else { throw .unexpectedReply }
     guard !scan.request.isAtEmptyRevision else { return setEmptyResult() }
     scan.pin(page.revision)
     countedKeys += page.count
+    countOffset = 0
     uncountedRange = page.next.map { KeyRange(from: $0, to: range.end) }
   }
 

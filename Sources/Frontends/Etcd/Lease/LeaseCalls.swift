@@ -136,7 +136,7 @@ struct LeaseListCall: EtcdCall {
   ) throws(EtcdError) {
     guard case .inspection(.leases(let page)) = try Reply(reply) else { throw .unexpectedReply }
     try leases.append { output in
-      for lease in page where !AlarmCall.isAlarm(lease.id) {
+      for lease in page {
         output.append(message: 2) { $0.append(field: 1, lease.id) }
       }
     }

@@ -34,13 +34,21 @@ enum ClusterCalls {
     turn.respond { output in
       header.encode(into: &output)
       output.append(field: 2, EtcdMethod.serverVersion)
-      output.append(field: 3, max(status[.logBytes], status[.stateBytes]))
+      output.append(field: 3, status.etcdDatabaseSize)
       output.append(field: 4, status.leader.rawValue)
       output.append(field: 5, status.committed.rawValue)
       output.append(field: 6, status.term.rawValue)
       output.append(field: 7, status.applied.rawValue)
-      output.append(field: 9, status[.stateBytes])
+      if status.leader == .zero { output.append(field: 8, EtcdError.noLeader.message) }
+      for alarm in status.alarms {
+        let member = alarm.member == 0 ? "" : "memberID:\(alarm.member) "
+        output.append(field: 8, "\(member)alarm:\(alarm.kind.name) ")
+      }
+      output.append(field: 9, status.etcdDatabaseSize)
       output.append(field: 10, status.role == .learner)
+      output.append(field: 11, EtcdMethod.clusterVersion)
+      output.append(field: 12, status.etcdQuota)
+      output.append(message: 13) { _ in }
     }
   }
 

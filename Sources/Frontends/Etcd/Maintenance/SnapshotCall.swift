@@ -87,7 +87,7 @@ struct SnapshotCall: EtcdCall {
       turn.output.requests[turn.output.requests.count - 1].exportsSnapshot = true
     case .listingLeases:
       guard case .inspection(.leases(let page)) = reply else { throw .unexpectedReply }
-      for lease in page where !AlarmCall.isAlarm(lease.id) {
+      for lease in page {
         generator.leases.insert(Lease(id: lease.id, ttl: lease.ttl, remaining: lease.remaining))
       }
       turn.context.budget.charge(keys: page.count)

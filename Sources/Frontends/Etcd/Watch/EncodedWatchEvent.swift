@@ -24,8 +24,21 @@ struct EncodedWatchEvent: Sendable {
     hasMore = event.hasMore
     compactedBelow = event.compactedBelow
     watchCount = max(event.watches.count, 1)
+    var bytes = Self.encode(event.changes, &context.budget)
+    if bytes.count >= 16 << 10 {
+      if let shared = context.shared[SharedChanges.self], shared.bytes.compare(to: bytes) == 0 {
+        bytes = shared.bytes
+      } else {
+        context.shared[SharedChanges.self] = SharedChanges(bytes: bytes)
+      }
+    }
+    changes = bytes
+  }
+
+  /// Returns the changes as the repeated `events` field of a `WatchResponse`.
+  static func encode(_ changes: [WatchEvent.Change], _ budget: inout WorkBudget) -> [UInt8] {
     var bytes: [UInt8] = []
-    for change in event.changes {
+    for change in changes {
       bytes.append(message: 11) { output in
         output.append(field: 1, change.isRemoval)
         output.append(message: 2) { entry in
@@ -41,15 +54,8 @@ struct EncodedWatchEvent: Sendable {
         }
       }
     }
-    context.budget.charge(keys: 2 * event.changes.count)
-    context.budget.charge(bytes: 2 * bytes.count)
-    if bytes.count >= 16 << 10 {
-      if let shared = context.shared[SharedChanges.self], shared.bytes.compare(to: bytes) == 0 {
-        bytes = shared.bytes
-      } else {
-        context.shared[SharedChanges.self] = SharedChanges(bytes: bytes)
-      }
-    }
-    changes = bytes
+    budget.charge(keys: 2 * changes.count)
+    budget.charge(bytes: 2 * bytes.count)
+    return bytes
   }
 }

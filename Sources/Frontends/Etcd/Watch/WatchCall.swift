@@ -1,51 +1,71 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// Implements the `Watch` RPC, which multiplexes watches over one stream.
+///
+/// An error that concerns one watch cancels that watch and leaves the stream open.
 struct WatchCall: EtcdCall {
-  /// The maximum number of bytes to buffer for one revision before splitting it across messages.
-  private static let messageByteLimit = 8 << 20
-  /// The number of bytes buffered by a connection's calls at which smaller revisions are split too.
+  /// The maximum number of bytes to buffer for one revision.
   ///
-  /// This is more than the calls can hold for any other purpose.
-  private static let connectionByteLimit = 192 << 20
+  /// A larger revision is sent by a ``RevisionWriter``.
+  private static let revisionByteLimit = 4 << 20
+  /// The number of bytes buffered by a connection's calls at which no revision is buffered.
+  private static let connectionByteLimit = 16 << 20
+  /// The maximum size of one response's changes, which leaves room for the other fields.
+  private static let maxChangesByteCount = Int(Int32.max) - 128
+  /// The maximum number of unanswered progress requests, beyond which they are merged.
+  private static let maxProgressRequests = 256
+  private static let progressRetryDelay = Duration.milliseconds(100)
+  private static let progressStep = RevisionWriter.step + 1
+
+  /// A revision of which only some fragments have arrived.
+  private struct PartialRevision: Sendable {
+    let revision: Revision
+    /// The encoded changes, or `nil` if they were discarded.
+    var chunks: [[UInt8]]? = []
+    var byteCount = 0
+    /// This watch's part of the buffered bytes, which it shares with other watches.
+    var heldByteCount = 0
+  }
 
   private struct Watch: Sendable {
     let id: Int64
-    /// Whether the watch reports only future changes instead of replaying history.
-    var startsAtLatest = false
-    var notifiesProgress = false
-    /// Whether the client accepts a revision that is split across several messages.
-    var allowsFragments = false
+    let range: KeyRange
+    let options: CreateRequest
     /// Whether the watch is waiting for this node to apply the client's earlier writes.
     var isAwaitingBarrier = false
     /// Whether the `created` response has been sent to the client.
     var isCreated = false
     /// Events that arrived before the server confirmed the watch.
     var pendingEvents: [EncodedWatchEvent] = []
-    /// The encoded changes of a partially received revision.
-    var bufferedChanges: [[UInt8]] = []
-    var bufferedByteCount = 0
-    /// This watch's part of the buffered bytes, which it shares with other watches.
-    var heldByteCount = 0
+    var partial: PartialRevision?
   }
 
   private enum Step: Sendable {
-    case readBarrier(UInt32, KeyRange, CreateRequest)
+    case readBarrier(UInt32)
     case creation(UInt32)
-    case cancellation(Int64)
-    case progress
+    case cancellation(UInt32)
   }
 
   private struct CreateRequest: Sendable {
-    var request = RangeRequest()
+    var key: [UInt8] = []
+    var end: [UInt8] = []
     var startRevision: Int64 = 0
     var notifiesProgress = false
     /// The filter types as a bit set.
     var filters: UInt64 = 0
     var wantsPrevious = false
     var id: Int64 = 0
+    /// Whether the client accepts a revision that is split across several messages.
     var allowsFragments = false
+
+    func configure(_ request: inout WatchRequest) {
+      request.excludesPuts = filters & 1 != 0
+      request.excludesDeletes = filters & 2 != 0
+      request.wantsPrevious = wantsPrevious
+      request.wantsProgress = notifiesProgress
+    }
   }
 
   private enum StreamRequest: Sendable {
@@ -60,9 +80,19 @@ struct WatchCall: EtcdCall {
   private var lastInternalID: UInt32 = 0
   private var nextID: Int64 = 0
   private var pendingSteps: [Int: Step] = [:]
-  private var lastStep = 0
+  private var lastStep = 0xFFFF
+  /// The number of progress requests that the native request in flight will answer.
+  private var submittedProgressCount = 0
+  /// The number of progress requests that need another native request.
+  private var waitingProgressCount = 0
+  private var writer: RevisionWriter?
+  /// The pending events of a new watch that must wait for the writer.
+  private var postponedEvents: ArraySlice<(event: EncodedWatchEvent, internalID: UInt32)> = []
 
   private(set) var heldByteCount = 0
+  private(set) var timerDeadline = Instant.distantFuture
+
+  var isWritingMessage: Bool { writer != nil }
 
   // MARK: Client requests
 
@@ -74,12 +104,14 @@ struct WatchCall: EtcdCall {
       try Self.decodeRequest(&input)
     }
     switch request {
-    case .create(let createRequest)?: try create(createRequest, &turn)
+    case .create(let createRequest)?: create(createRequest, &turn)
     case .cancel(let id)?:
       guard let internalID = internalIDs[id], let watch = watches[internalID] else { return }
-      if watch.isAwaitingBarrier { return confirmCancellation(id, internalID, &turn) }
-      turn.cancelWatch(internalID, step: registerStep(.cancellation(id)))
-    case .progress?: turn.submit(.progress, step: registerStep(.progress))
+      if watch.isAwaitingBarrier { return confirmCancellation(internalID, &turn) }
+      turn.cancelWatch(internalID, step: registerStep(.cancellation(internalID)))
+    case .progress?:
+      waitingProgressCount = min(waitingProgressCount + 1, Self.maxProgressRequests)
+      requestProgress(&turn)
     case nil: break
     }
   }
@@ -124,8 +156,8 @@ struct WatchCall: EtcdCall {
     var createRequest = CreateRequest()
     while let (fieldNumber, wireType) = try input.readTag() {
       switch fieldNumber {
-      case 1: createRequest.request.key = try input.readFieldBytes(wireType)
-      case 2: createRequest.request.end = try input.readFieldBytes(wireType)
+      case 1: createRequest.key = try input.readFieldBytes(wireType)
+      case 2: createRequest.end = try input.readFieldBytes(wireType)
       case 3: createRequest.startRevision = try input.readSigned(wireType)
       case 4: createRequest.notifiesProgress = try input.readUnsigned(wireType) != 0
       case 5 where wireType == .bytes:
@@ -147,72 +179,89 @@ struct WatchCall: EtcdCall {
   }
 
   private mutating func registerStep(_ step: Step) -> Int {
-    lastStep = lastStep % 0xFFFF + 1
+    lastStep = lastStep < 0xFFFF ? lastStep + 1 : Self.progressStep + 1
     pendingSteps[lastStep] = step
     return lastStep
   }
 
-  private mutating func create(
-    _ createRequest: CreateRequest,
-    _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
+  private mutating func create(_ createRequest: CreateRequest, _ turn: inout EtcdTurn) {
     guard createRequest.id == 0 || internalIDs[createRequest.id] == nil else {
-      return reject("mvcc: duplicate watch ID provided on the WatchStream", &turn)
+      return reject(because: "mvcc: duplicate watch ID provided on the WatchStream", &turn)
     }
-    var request = createRequest.request
-    if request.key.isEmpty { request.key = [0] }
-    guard let range = try request.keys.range else {
-      return reject("mvcc: watcher range is empty", &turn)
+    let keys: EtcdKeys
+    do throws(EtcdError) {
+      keys = try EtcdKeys(
+        createRequest.key.isEmpty ? [0] : createRequest.key,
+        end: createRequest.end
+      )
+    } catch {
+      return reject(because: error.message, &turn)
+    }
+    guard let range = keys.range else {
+      return reject(because: "mvcc: watcher range is empty", &turn)
     }
     while createRequest.id == 0, internalIDs[nextID] != nil { nextID += 1 }
-    var watch = Watch(id: createRequest.id == 0 ? nextID : createRequest.id)
+    let id = createRequest.id == 0 ? nextID : createRequest.id
+    var watch = Watch(id: id, range: range, options: createRequest)
     if createRequest.id == 0 { nextID += 1 }
-    watch.startsAtLatest = createRequest.startRevision <= 0
-    watch.isAwaitingBarrier = !watch.startsAtLatest && turn.isLagging
-    watch.notifiesProgress = createRequest.notifiesProgress
-    watch.allowsFragments = createRequest.allowsFragments
+    watch.isAwaitingBarrier = createRequest.startRevision > 0 && turn.isLagging
     lastInternalID &+= 1
     watches[lastInternalID] = watch
-    internalIDs[watch.id] = lastInternalID
-    if watch.isAwaitingBarrier {
-      // Wait for this node to catch up by submitting a linearizable read and ignoring the result.
-      turn.submit(
-        .get(Get(key: [0])),
-        step: registerStep(.readBarrier(lastInternalID, range, createRequest))
-      )
-    } else {
-      startWatch(lastInternalID, range, createRequest, &turn)
-    }
+    internalIDs[id] = lastInternalID
+    guard watch.isAwaitingBarrier else { return startWatch(lastInternalID, &turn) }
+    // Wait for this node to catch up with a linearizable read that every user may make.
+    turn.submit(Query.status, step: registerStep(.readBarrier(lastInternalID)))
   }
 
-  private mutating func startWatch(
-    _ internalID: UInt32,
-    _ range: KeyRange,
-    _ createRequest: CreateRequest,
-    _ turn: inout EtcdTurn
-  ) {
-    guard watches[internalID] != nil else { return }
+  private mutating func startWatch(_ internalID: UInt32, _ turn: inout EtcdTurn) {
+    guard let watch = watches[internalID] else { return }
     watches[internalID]?.isAwaitingBarrier = false
     turn.watch(
       internalID,
-      range,
-      from: Revision(etcdRevision: createRequest.startRevision),
-      step: registerStep(.creation(internalID))
-    ) { request in
-      request.excludesPuts = createRequest.filters & 1 != 0
-      request.excludesDeletes = createRequest.filters & 2 != 0
-      request.wantsPrevious = createRequest.wantsPrevious
-      request.wantsProgress = createRequest.notifiesProgress
-    }
+      watch.range,
+      from: Revision(etcdRevision: watch.options.startRevision),
+      step: registerStep(.creation(internalID)),
+      watch.options.configure
+    )
   }
 
-  private func reject(_ reason: String, _ turn: inout EtcdTurn) {
-    send(-1, at: nil, &turn) { output in
+  private func reject(_ id: Int64 = -1, because reason: String, _ turn: inout EtcdTurn) {
+    send(id, at: nil, &turn) { output in
       output.append(field: 3, true)
       output.append(field: 4, true)
       output.append(field: 6, reason)
     }
   }
+
+  // MARK: Progress
+
+  private mutating func requestProgress(_ turn: inout EtcdTurn) {
+    guard submittedProgressCount == 0, waitingProgressCount > 0 else { return }
+    (submittedProgressCount, waitingProgressCount) = (waitingProgressCount, 0)
+    timerDeadline = .distantFuture
+    turn.submit(.progress, step: Self.progressStep)
+  }
+
+  /// Answers the submitted progress requests, or keeps them until the watches have caught up.
+  private mutating func handleProgress(
+    _ reply: borrowing Span<UInt8>,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    let count = submittedProgressCount
+    submittedProgressCount = 0
+    do throws(EtcdError) {
+      guard case .watching(let next) = try Reply(reply) else { throw .unexpectedReply }
+      // All events before revision `next` have already been sent.
+      for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &turn) { _ in } }
+      requestProgress(&turn)
+    } catch {
+      guard error == .tooManyRequests || error == .noLeader else { throw error }
+      waitingProgressCount = min(waitingProgressCount + count, Self.maxProgressRequests)
+      timerDeadline = turn.context.now.advanced(by: Self.progressRetryDelay)
+    }
+  }
+
+  mutating func handleTimer(_ turn: inout EtcdTurn) { requestProgress(&turn) }
 
   // MARK: Native replies
 
@@ -221,20 +270,16 @@ struct WatchCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    switch pendingSteps.removeValue(forKey: step) {
-    case .readBarrier(let internalID, let range, let createRequest)?:
-      _ = try Reply(reply)
-      startWatch(internalID, range, createRequest, &turn)
-    case .creation(let internalID)?:
-      guard let reply = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
-      try didCreate(internalID, reply, &turn)
-    case .cancellation(let id)?:
-      if let internalID = internalIDs[id] { confirmCancellation(id, internalID, &turn) }
-    case .progress?:
-      // All events before revision `next` have already been sent.
-      guard case .watching(let next) = try Reply(reply) else { throw .unexpectedReply }
-      send(-1, at: Revision(next.rawValue - 1), &turn) { _ in }
-    case nil: break
+    if step == RevisionWriter.step { return try writePage(reply, &turn) }
+    if step == Self.progressStep { return try handleProgress(reply, &turn) }
+    guard let step = pendingSteps.removeValue(forKey: step) else { return }
+    guard let reply = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
+    switch step {
+    case .readBarrier(let internalID):
+      guard case .failure(let failure) = reply else { return startWatch(internalID, &turn) }
+      try failCreation(internalID, failure, &turn)
+    case .creation(let internalID): try didCreate(internalID, reply, &turn)
+    case .cancellation(let internalID): confirmCancellation(internalID, &turn)
     }
   }
 
@@ -243,29 +288,65 @@ struct WatchCall: EtcdCall {
     _ reply: Reply,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard let watch = watches[internalID] else { return }
-    let appendCreatedFlag: (inout [UInt8]) -> Void = { $0.append(field: 3, true) }
+    guard let watch = watches[internalID] else {
+      // The server retried the creation after the client canceled the watch.
+      if case .watching = reply { turn.cancelWatch(internalID) }
+      return
+    }
     switch reply {
     case .watching(let startRevision):
       // The watch will deliver every change after the revision in the header.
-      let headerRevision = watch.startsAtLatest ? Revision(startRevision.rawValue - 1) : nil
-      send(watch.id, at: headerRevision, &turn, appendCreatedFlag)
-      watches[internalID]?.isCreated = true
+      let startsAtLatest = watch.options.startRevision <= 0
+      sendCreated(
+        internalID,
+        at: startsAtLatest ? Revision(startRevision.rawValue - 1) : nil,
+        &turn
+      )
       watches[internalID]?.pendingEvents = []
-      for encodedEvent in watch.pendingEvents { deliver(encodedEvent, internalID, &turn) }
+      postponedEvents += watch.pendingEvents.map { ($0, internalID) }
+      deliverPostponedEvents(&turn)
     case .failure(let failure) where failure.code == .compacted:
-      send(watch.id, at: nil, &turn, appendCreatedFlag)
+      sendCreated(internalID, at: nil, &turn)
       terminateWatch(internalID, compactRevision: Revision(failure.detail), &turn)
-    case .failure(let failure): throw EtcdError(failure)
+    case .failure(let failure): try failCreation(internalID, failure, &turn)
+    // The client canceled the watch before it started, and that reply comes next.
+    case .done: break
     default: throw .unexpectedReply
     }
   }
 
-  private mutating func confirmCancellation(
-    _ id: Int64,
+  /// Rejects one watch, or throws if the failure applies to the entire stream.
+  private mutating func failCreation(
     _ internalID: UInt32,
+    _ failure: Failure,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    guard let id = watches[internalID]?.id else { return }
+    let error = EtcdError(failure)
+    if error.code == .permissionDenied {
+      reject(because: "rpc error: code = PermissionDenied desc = \(error.message)", &turn)
+    } else if failure.code == .limitReached || failure.code == .quotaExceeded {
+      reject(id, because: "roost: too many watches for this connection, user, or node", &turn)
+    } else {
+      guard error == .tooManyRequests else { throw error }
+      reject(id, because: error.message, &turn)
+    }
+    removeWatch(internalID)
+  }
+
+  private mutating func sendCreated(
+    _ internalID: UInt32,
+    at revision: Revision?,
     _ turn: inout EtcdTurn
   ) {
+    guard let watch = watches[internalID], !watch.isCreated else { return }
+    watches[internalID]?.isCreated = true
+    send(watch.id, at: revision, &turn) { $0.append(field: 3, true) }
+  }
+
+  private mutating func confirmCancellation(_ internalID: UInt32, _ turn: inout EtcdTurn) {
+    guard let id = watches[internalID]?.id else { return }
+    sendCreated(internalID, at: nil, &turn)
     removeWatch(internalID)
     send(id, at: nil, &turn) { $0.append(field: 4, true) }
   }
@@ -273,7 +354,7 @@ struct WatchCall: EtcdCall {
   private mutating func removeWatch(_ internalID: UInt32) {
     guard let watch = watches.removeValue(forKey: internalID) else { return }
     internalIDs[watch.id] = nil
-    heldByteCount -= watch.heldByteCount
+    heldByteCount -= watch.partial?.heldByteCount ?? 0
   }
 
   /// Cancels a watch after compaction and reports the oldest revision that is still available.
@@ -336,26 +417,90 @@ struct WatchCall: EtcdCall {
       return terminateWatch(internalID, compactRevision: compactRevision, &turn)
     }
     guard var watch = watches.removeValue(forKey: internalID) else { return }
-    defer { watches[internalID] = watch }
-    let changes = encodedEvent.changes
-    if encodedEvent.hasMore, !watch.allowsFragments,
-      watch.bufferedByteCount + changes.count <= Self.messageByteLimit,
-      turn.connectionByteCount < Self.connectionByteLimit
-    {
-      let share = changes.count / encodedEvent.watchCount + 8
-      watch.bufferedChanges.append(changes)
-      watch.bufferedByteCount += changes.count
-      watch.heldByteCount += share
-      heldByteCount += share
-      return
+    let (revision, changes) = (encodedEvent.revision, encodedEvent.changes)
+    let wasPartial = watch.partial != nil
+    guard !watch.options.allowsFragments, wasPartial || encodedEvent.hasMore else {
+      // The client needs the last fragment of a revision even if that fragment is empty.
+      if !changes.isEmpty || wasPartial || watch.options.notifiesProgress {
+        var start = Self.responseStart(of: watch, at: revision, &turn)
+        start.append(field: 7, encodedEvent.hasMore)
+        turn.send(chunks: [start, changes])
+      }
+      watch.partial = encodedEvent.hasMore ? PartialRevision(revision: revision) : nil
+      return watches[internalID] = watch
     }
-    guard watch.notifiesProgress || watch.bufferedByteCount > 0 || !changes.isEmpty else { return }
-    var start = turn.header(encodedEvent.revision).encoded
+    var partial = watch.partial.take() ?? PartialRevision(revision: revision)
+    heldByteCount -= partial.heldByteCount
+    partial.byteCount += changes.count
+    partial.chunks?.append(changes)
+    partial.heldByteCount += changes.count / encodedEvent.watchCount + 8
+    guard encodedEvent.hasMore else {
+      watches[internalID] = watch
+      return send(partial, to: watch, internalID, &turn)
+    }
+    if partial.chunks == nil || partial.byteCount > Self.revisionByteLimit
+      || turn.connectionByteCount >= Self.connectionByteLimit
+    {
+      (partial.chunks, partial.heldByteCount) = (nil, 0)
+    }
+    heldByteCount += partial.heldByteCount
+    watch.partial = partial
+    watches[internalID] = watch
+  }
+
+  private static func responseStart(
+    of watch: Watch,
+    at revision: Revision,
+    _ turn: inout EtcdTurn
+  ) -> [UInt8] {
+    var start = turn.header(revision).encoded
     start.append(field: 2, UInt64(bitPattern: watch.id))
-    start.append(field: 7, encodedEvent.hasMore && watch.allowsFragments)
-    turn.send(chunks: [start] + watch.bufferedChanges + [changes])
-    heldByteCount -= watch.heldByteCount
-    (watch.bufferedChanges, watch.bufferedByteCount, watch.heldByteCount) = ([], 0, 0)
+    return start
+  }
+
+  /// Sends a revision whose last fragment has arrived, or starts to if it wasn't buffered.
+  private mutating func send(
+    _ partial: PartialRevision,
+    to watch: Watch,
+    _ internalID: UInt32,
+    _ turn: inout EtcdTurn
+  ) {
+    guard partial.byteCount <= Self.maxChangesByteCount else {
+      removeWatch(internalID)
+      turn.cancelWatch(internalID)
+      return send(watch.id, at: nil, &turn) { output in
+        output.append(field: 4, true)
+        output.append(field: 6, "roost: revision exceeds the 2 GiB message limit; use fragments")
+      }
+    }
+    let start = Self.responseStart(of: watch, at: partial.revision, &turn)
+    if let chunks = partial.chunks { return turn.send(chunks: [start] + chunks) }
+    var prefix: [UInt8] = []
+    prefix.appendMessagePrefix(byteCount: start.count + partial.byteCount)
+    turn.send(chunk: prefix + start)
+    var request = WatchRequest(watch: 0, range: watch.range, start: partial.revision)
+    watch.options.configure(&request)
+    writer = RevisionWriter(request, byteCount: partial.byteCount)
+    turn.yield()
+  }
+
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { writer?.requestPage(&turn) }
+
+  private mutating func writePage(
+    _ reply: borrowing Span<UInt8>,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    try writer?.sendPage(reply, &turn)
+    guard writer?.isFinished == true else { return turn.yield() }
+    writer = nil
+    deliverPostponedEvents(&turn)
+  }
+
+  private mutating func deliverPostponedEvents(_ turn: inout EtcdTurn) {
+    while writer == nil, let (event, internalID) = postponedEvents.popFirst() {
+      deliver(event, internalID, &turn)
+    }
+    if postponedEvents.isEmpty { postponedEvents = [] }
   }
 
   // MARK: Cancellation

@@ -8,12 +8,22 @@ import RoostWire
 /// - `/livez` is for process supervisors. It ignores leadership, disk space, and latency, because a
 ///   restart wouldn't fix them.
 /// - `/readyz` is for load balancers. It checks that this node can complete a linearizable read.
-/// - `/health` is the same check as `/readyz`, in etcd's response format.
+/// - `/health` is the same check as `/readyz` in etcd's response format, and also fails on NOSPACE.
+///
+/// The probes accept etcd's query parameters and check names, and like etcd ignore unknown ones.
 struct HealthCheck: HTTPExchange {
   enum Probe: Sendable {
     case liveness
     case readiness
     case etcdHealth
+  }
+
+  /// One of etcd's named checks, each of which covers some of this node's results.
+  private enum NamedCheck: String, CaseIterable, Sendable {
+    case dataCorruption = "data_corruption"
+    case serializableRead = "serializable_read"
+    case linearizableRead = "linearizable_read"
+    case nonLearner = "non_learner"
   }
 
   struct CheckResult: Equatable, Sendable {
@@ -27,20 +37,59 @@ struct HealthCheck: HTTPExchange {
   /// The timeout for the readiness read, chosen to fit within the typical 1-second probe timeout.
   private static let readTimeout = Duration.milliseconds(800)
 
-  let probe: Probe
+  private let probe: Probe
+  private var checks: [NamedCheck]
+  /// The alarms that fail `/health`.
+  private var alarmKinds: [Alarm.Kind] = []
+  /// Whether to list the named checks, or `nil` to list this node's own results.
+  private var isVerbose: Bool?
   private var status: NodeStatus?
   private var readResult: CheckResult?
   private var requestedAt = Instant(nanoseconds: 0)
 
-  init(_ probe: Probe) { self.probe = probe }
+  /// Creates the handler for a path and consumes its parameters, or returns `nil` for other paths.
+  init?(path: String, _ target: inout HTTPTarget) {
+    let components = path.split(separator: "/", maxSplits: 1)
+    switch components.first {
+    case "livez"?: (probe, checks) = (.liveness, [.serializableRead])
+    case "readyz"?:
+      (probe, checks) = (.readiness, [.dataCorruption, .serializableRead, .linearizableRead])
+    case "health"?: (probe, checks) = (.etcdHealth, [.serializableRead, .linearizableRead])
+    default: return nil
+    }
+    let parameters = target.takeAll().map {
+      (name: $0.name, value: String(decoding: $0.value, as: UTF8.self))
+    }
+    let excluded = parameters.filter { $0.name == "exclude" }.map { $0.value }
+    if components.count > 1 {
+      guard let check = NamedCheck(rawValue: String(components[1])),
+        probe == .readiness || probe == .liveness && check == .serializableRead
+      else { return nil }
+      (checks, isVerbose) = ([check], false)
+    } else if probe == .etcdHealth {
+      alarmKinds = Alarm.Kind.allCases.filter { !excluded.contains($0.name) }
+      if parameters.first(where: { $0.name == "serializable" })?.value == "true" {
+        checks = [.serializableRead]
+      }
+    } else {
+      checks.removeAll { excluded.contains($0.rawValue) }
+    }
+    if parameters.contains(where: { $0.name == "verbose" }) { isVerbose = true }
+  }
+
+  /// The consistency level of the probe's read, or `nil` if the node's status is enough.
+  private var readLevel: ReadLevel? {
+    if checks.contains(.linearizableRead) { return .linearizable }
+    return probe != .liveness && checks.contains(.serializableRead) ? .serializable : nil
+  }
 
   mutating func begin(_ turn: inout HTTPTurn) {
     requestedAt = turn.context.now
     // Probes don't send a token. Bypassing authentication is safe because they expose only health.
     turn.output.credential = .owner
     turn.submit(.status)
-    guard probe != .liveness else { return }
-    turn.submit(Query.status, step: 1, retryTimeout: .zero)
+    guard let readLevel else { return }
+    turn.submit(Query.status, readLevel, step: 1, retryTimeout: .zero)
     turn.timerDeadline = requestedAt.advanced(by: Self.readTimeout)
   }
 
@@ -61,7 +110,7 @@ struct HealthCheck: HTTPExchange {
         readResult = CheckResult(name: "read", reason: error.message, hasFailed: true)
       }
     }
-    guard let status, probe == .liveness || readResult != nil else { return }
+    guard let status, readLevel == nil || readResult != nil else { return }
     respond(status, &turn)
   }
 
@@ -73,10 +122,10 @@ struct HealthCheck: HTTPExchange {
     respond(status, &turn)
   }
 
-  private func respond(_ status: NodeStatus, _ turn: inout HTTPTurn) {
-    var results: [CheckResult]
-    if probe == .liveness {
-      results = [
+  private func results(of check: NamedCheck, _ status: NodeStatus) -> [CheckResult] {
+    switch check {
+    case .serializableRead where probe == .liveness:
+      return [
         CheckResult(
           name: "loop",
           reason: "running for \(HumanFormat.time(status.uptimeNanoseconds))"
@@ -85,25 +134,45 @@ struct HealthCheck: HTTPExchange {
         // this check passes whenever the node is running.
         CheckResult(name: "disk", reason: "no log write failures"),
       ]
-    } else {
-      results = Self.clusterChecks(for: status)
-      if let readResult { results.append(readResult) }
+    case .serializableRead: return readLevel == .serializable ? readResult.map { [$0] } ?? [] : []
+    case .linearizableRead:
+      return Self.clusterChecks(for: status) + (readResult.map { [$0] } ?? [])
+    case .dataCorruption:
+      guard status.alarms.contains(where: { $0.kind == .corrupt }) else { return [] }
+      return [CheckResult(name: "alarm", reason: "CORRUPT is active", hasFailed: true)]
+    case .nonLearner:
+      guard status.role == .learner else { return [] }
+      return [CheckResult(name: "member", reason: "this node is a learner", hasFailed: true)]
     }
-    let failures = results.filter(\.hasFailed)
-    let code = failures.isEmpty ? HTTPStatus.ok : .unavailable
-    guard probe == .etcdHealth else {
-      return turn.respond(HTTPResponse(code, text: results.map(\.line).joined()))
-    }
-    let reason = failures.map { "\($0.name): \($0.reason)" }.joined(separator: "; ")
-    turn.respond(
-      HTTPResponse(
-        code,
-        json: .members(
-          ("health", .string(failures.isEmpty ? "true" : "false")),
-          ("reason", failures.isEmpty ? nil : .string(reason))
-        )
+  }
+
+  /// Returns a description of the failed results, or `nil` if all passed.
+  private static func failureReason(of results: [CheckResult]) -> String? {
+    let failures = results.filter(\.hasFailed).map { "\($0.name): \($0.reason)" }
+    return failures.isEmpty ? nil : failures.joined(separator: "; ")
+  }
+
+  private func respond(_ status: NodeStatus, _ turn: inout HTTPTurn) {
+    let allResults = checks.flatMap { results(of: $0, status) }
+    let alarm = status.alarms.first { alarmKinds.contains($0.kind) }
+    let reason = alarm.map { "ALARM \($0.kind.name)" } ?? Self.failureReason(of: allResults)
+    let code = reason == nil ? HTTPStatus.ok : .unavailable
+    guard probe != .etcdHealth else {
+      let json = JSON.members(
+        ("health", .string(reason == nil ? "true" : "false")),
+        ("reason", reason.map { .string($0) })
       )
-    )
+      return turn.respond(HTTPResponse(code, json: json))
+    }
+    guard let isVerbose else {
+      return turn.respond(HTTPResponse(code, text: allResults.map(\.line).joined()))
+    }
+    var text = ""
+    for check in checks where isVerbose || reason != nil {
+      let failure = Self.failureReason(of: results(of: check, status))
+      text += failure.map { "[-]\(check.rawValue) failed: \($0)\n" } ?? "[+]\(check.rawValue) ok\n"
+    }
+    turn.respond(HTTPResponse(code, text: reason == nil ? text + "ok\n" : text))
   }
 
   /// Returns the results of the leader, quorum, and membership checks that apply to the node's

@@ -1,12 +1,13 @@
 import RoostBase
-import RoostWire
+import RoostCodec
+package import RoostWire
 
 /// The `/metrics` response, in version 0.0.4 of the Prometheus text format.
 ///
 /// Units are seconds and bytes, and counter names end in `_total`. Labels never contain keys or
 /// user names, which keeps cardinality bounded. Families with no data on this node are omitted.
-struct MetricsPage {
-  private let status: NodeStatus
+package struct MetricsPage {
+  package let status: NodeStatus
   private(set) var text = ""
 
   init(_ status: NodeStatus) {
@@ -21,31 +22,20 @@ struct MetricsPage {
     appendProcessMetrics()
   }
 
-  static func exchange() -> any HTTPExchange {
-    StatusExchange(nodeStatus: { status in
-      var response = HTTPResponse(
-        type: "text/plain; version=0.0.4; charset=utf-8",
-        body: Array(MetricsPage(status).text.utf8)
-      )
-      response.headers.append(HTTPResponse.Header("Cache-Control", "no-store"))
-      return response
-    })
-  }
-
   // MARK: Formatting
 
-  private enum Kind: String { case gauge, counter, histogram }
+  package enum Kind: String { case gauge, counter, histogram }
 
   /// Appends the `HELP` and `TYPE` lines that start a metric family.
-  private mutating func appendFamily(_ name: String, _ kind: Kind, _ help: String) {
+  package mutating func appendFamily(_ name: String, _ kind: Kind, _ help: String) {
     text += "# HELP \(name) \(help)\n# TYPE \(name) \(kind.rawValue)\n"
   }
 
-  private mutating func appendSample(_ name: String, _ value: String) {
+  package mutating func appendSample(_ name: String, _ value: String) {
     text += "\(name) \(value)\n"
   }
 
-  private mutating func appendSample(_ name: String, _ labels: String, _ value: String) {
+  package mutating func appendSample(_ name: String, _ labels: String, _ value: String) {
     text += labels.isEmpty ? "\(name) \(value)\n" : "\(name){\(labels)} \(value)\n"
   }
 
@@ -84,7 +74,14 @@ struct MetricsPage {
     _ labels: String,
     _ operation: OperationKind
   ) {
-    guard let histogram = status.durations[operation] else { return }
+    if let histogram = status.durations[operation] { appendBuckets(name, labels, of: histogram) }
+  }
+
+  package mutating func appendBuckets(
+    _ name: String,
+    _ labels: String,
+    of histogram: DurationHistogram
+  ) {
     let prefix = labels.isEmpty ? "" : labels + ","
     var cumulativeCount: UInt64 = 0
     for (index, count) in histogram.counts.enumerated() {
@@ -100,6 +97,11 @@ struct MetricsPage {
 
   // MARK: Metrics
 
+  /// Whether the node is a leader or has recently heard from one.
+  package var hasLeader: Bool {
+    status.leader != .zero && status.nanosecondsSinceContact < 1_000_000_000
+  }
+
   private mutating func appendRaftMetrics() {
     appendFamily("roost_info", .gauge, "Version, cluster ID, and node ID. Always 1.")
     appendSample(
@@ -114,7 +116,6 @@ struct MetricsPage {
       .gauge,
       "1 if this node is in contact with a leader or is a leader with quorum, otherwise 0."
     )
-    let hasLeader = status.leader != .zero && status.nanosecondsSinceContact < 1_000_000_000
     appendSample("roost_has_leader", hasLeader ? "1" : "0")
     appendFamily("roost_term", .gauge, "Current Raft term.")
     appendSample("roost_term", "\(status.term)")
@@ -213,6 +214,11 @@ struct MetricsPage {
   }
 
   private mutating func appendStoreMetrics() {
+    appendFamily("roost_alarm", .gauge, "1 if an alarm of this type is active, otherwise 0.")
+    for kind in Alarm.Kind.allCases {
+      let isActive = status.alarms.contains { $0.kind == kind }
+      appendSample("roost_alarm", "type=\"\(kind.name)\"", isActive ? "1" : "0")
+    }
     appendMetric("roost_keys", .gauge, "Number of keys in the store.", .keys)
     appendMetric(
       "roost_state_bytes",
@@ -380,5 +386,26 @@ struct MetricsPage {
       "Unix time when the process started.",
       .startTime
     )
+  }
+}
+
+/// The handler for `/metrics`.
+struct MetricsExchange: HTTPExchange {
+  func begin(_ turn: inout HTTPTurn) { turn.submit(.status) }
+
+  func handleReply(
+    _ reply: borrowing Span<UInt8>,
+    to step: Int,
+    _ turn: inout HTTPTurn
+  ) throws(HTTPError) {
+    var page = MetricsPage(try NodeStatus(statusReply: reply))
+    for route in turn.configuration.routes { route.export(&page, turn.context.callStatistics) }
+    turn.context.budget.charge(bytes: 8 * page.text.utf8.count)
+    var response = HTTPResponse(
+      type: "text/plain; version=0.0.4; charset=utf-8",
+      body: Array(page.text.utf8)
+    )
+    response.headers.append(HTTPResponse.Header("Cache-Control", "no-store"))
+    turn.respond(response)
   }
 }

@@ -29,12 +29,6 @@ extension WireCodable {
   }
 }
 
-extension StatusExchange<NodeStatus> {
-  init(nodeStatus makeResponse: @escaping @Sendable (NodeStatus) -> HTTPResponse) {
-    self.init(kind: .status, makeResponse: makeResponse)
-  }
-}
-
 extension StatusExchange<ClusterStatus> {
   init(clusterStatus makeResponse: @escaping @Sendable (ClusterStatus) -> HTTPResponse) {
     self.init(kind: .clusterStatus, makeResponse: makeResponse)

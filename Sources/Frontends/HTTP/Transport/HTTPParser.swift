@@ -41,7 +41,7 @@ struct HTTPParser: Sendable {
 
   init(_ configuration: HTTPConfiguration) {
     headByteLimit = configuration.headByteLimit
-    hostValidator = HostValidator(allowedHosts: configuration.hosts)
+    hostValidator = HostValidator(configuration)
   }
 
   var heldByteCount: Int { request.body.count }

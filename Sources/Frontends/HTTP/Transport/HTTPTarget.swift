@@ -73,6 +73,12 @@ package struct HTTPTarget: Equatable, Sendable {
     return value
   }
 
+  /// Removes and returns all parameters.
+  mutating func takeAll() -> [Parameter] {
+    defer { parameters = [] }
+    return parameters
+  }
+
   /// Removes a valueless parameter and returns whether it was present.
   mutating func takeFlag(_ name: String) throws(HTTPError) -> Bool {
     guard let value = try take(name) else { return false }

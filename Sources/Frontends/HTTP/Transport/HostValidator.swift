@@ -5,17 +5,25 @@ import RoostBase
 /// Any web page that a user opens can send requests to a node on loopback. Checking `Host` against
 /// an allowlist prevents DNS rebinding, and requiring `Origin` to match `Host` prevents cross-site
 /// request forgery.
+///
+/// Probes, scrapers, and etcd clients use names that the node can't know. Their paths accept any
+/// name, but only without an `Origin` header, which browsers add to every POST.
 struct HostValidator: Sendable {
   private let allowedHosts: Set<String>
+  private let routes: [HTTPRoute]
 
-  init(allowedHosts: [String]) {
-    self.allowedHosts = Set(allowedHosts.map { $0.lowercased() } + ["localhost"])
+  init(_ configuration: HTTPConfiguration) {
+    allowedHosts = Set(configuration.hosts.map { $0.lowercased() } + ["localhost"])
+    routes = configuration.routes
   }
 
   func validate(_ head: HTTPHead) throws(HTTPError) {
     if let host = head.host {
       guard let name = Self.hostname(from: host) else { throw .malformed("invalid Host header") }
-      guard allowedHosts.contains(name) || Self.isIPAddress(name) else {
+      guard
+        allowedHosts.contains(name) || Self.isIPAddress(name)
+          || head.origin == nil && HTTPRouter.acceptsAnyHost(head.target.path, routes: routes)
+      else {
         throw HTTPError(
           .forbidden,
           "host '\(name)' is not allowed",

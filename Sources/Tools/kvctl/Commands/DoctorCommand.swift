@@ -195,8 +195,12 @@ private struct HealthChecks {
   }
 
   private func storage(_ warning: StorageWarning) -> Finding {
-    Finding(
-      title: "\(warning.finding) \(warning.outlook)",
+    let title = "\(warning.finding) \(warning.outlook)"
+    guard !warning.isAlarm else {
+      return Finding(title: title, detail: "An admin raised it.", hint: "etcdctl alarm disarm")
+    }
+    return Finding(
+      title: title,
       detail: warning.setting == .diskQuota
         ? "Delete keys, or enlarge the disks. The default quota grows with them."
         : "Delete keys, or give every node more memory. The default quota grows with it.",

@@ -14,6 +14,7 @@ struct QuotaModel {
   /// Whether a command may create any number of keys and leases.
   var allowsArbitraryRequests = false
   private var settings: [ClusterSetting: UInt64] = [:]
+  private var noSpaceAlarms: Set<Alarm> = []
   private var upperBound: UInt64 = 0
   /// The store's status after the current entry.
   private var statusAfterEntry = StateStatus()
@@ -39,18 +40,24 @@ struct QuotaModel {
       if reply.code == .unsupported { return "\(setting.name) can't be configured" }
       if reply.code == nil { settings[setting] = value }
     }
+    if case .setAlarm(let alarm, let isActive) = command, alarm.kind == .noSpace, reply == .done {
+      if isActive { noSpaceAlarms.insert(alarm) } else { noSpaceAlarms.remove(alarm) }
+    }
     guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply) }
     rejectionCount += 1
     guard Self.mayGrowStore(command) else { return "\(command) was rejected because of a quota" }
-    guard upperBound < min(memoryQuota, diskQuota) else { return nil }
+    guard noSpaceAlarms.isEmpty, upperBound < min(memoryQuota, diskQuota) else { return nil }
     return """
       a write was rejected with at most \(upperBound) bytes in use, but the quotas are \
       \(memoryQuota) (memory) and \(diskQuota) (disk)
       """
   }
 
-  /// Returns a violation if a put created a key although usage had reached a quota.
+  /// Returns a violation if a write succeeded despite an alarm, or created a key despite a quota.
   private func checkAccepted(_ command: Command, _ reply: Reply) -> String? {
+    if !noSpaceAlarms.isEmpty, case .operation(.put) = command, reply.code == nil {
+      return "\(command) succeeded while the NOSPACE alarm was active"
+    }
     guard case .operation(.put) = command, case .written(let written) = reply, written.version == 1
     else { return nil }
     // Whatever the entry added is at most as large as the entry, whose requests take more bytes

@@ -30,6 +30,19 @@ extension SimulatedCluster {
       return reportViolation("quota", "writes didn't resume after keys were deleted")
     }
     for other in [ClusterSetting.memoryQuota, .diskQuota] { _ = configure(other, to: 0, client) }
+    if report.passed { exerciseAlarm(client) }
+  }
+
+  /// Raises the NOSPACE alarm for a few writes, whose results `QuotaModel` checks.
+  private func exerciseAlarm(_ client: OperatorClient) {
+    let alarm = Alarm(.noSpace, member: 1)
+    for isActive in [true, false] {
+      guard client.execute(.setAlarm(alarm, isActive: isActive)) == .done else {
+        if report.passed { reportViolation("quota", "failed to raise or disarm an alarm") }
+        return
+      }
+      for _ in 0..<3 { _ = client.put("resumed") }
+    }
   }
 
   /// An upper bound on the usage that one command adds, in bytes.

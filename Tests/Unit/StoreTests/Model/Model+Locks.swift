@@ -455,7 +455,8 @@ extension Model {
           .sessions(sorted.prefix(min(Int(limit), limits.maxListItems)).map { describe($0) })
         )
       case .status: return .done
-      case .machine, .currentUser, .users, .permission: throw Failure(.unsupported)
+      case .machine, .currentUser, .users, .permission, .changes, .keyCount:
+        throw Failure(.unsupported)
       }
     } catch {
       return .failure(error)

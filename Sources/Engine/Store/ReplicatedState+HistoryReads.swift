@@ -1,0 +1,87 @@
+import RoostBase
+import RoostWire
+
+/// Queries that read the change log one part at a time.
+///
+/// Their offsets are relative to the start of a revision, so any value is safe.
+extension ReplicatedState {
+  /// The work that one query may spend on correcting a count.
+  static var maxCountWork: Int { 1 << 19 }
+  /// The size at which a page of changes ends.
+  private static var changePageByteCount: Int { 256 << 10 }
+
+  /// Appends a page of the changes that a watch reports for its start revision.
+  func readChanges(
+    of watch: WatchRequest,
+    offset: UInt64,
+    _ budget: inout ScanBudget,
+    into output: inout [UInt8]
+  ) throws(Failure) {
+    let revision = watch.start.rawValue
+    guard revision > keyspace.oldestRevision else {
+      throw Failure(.compacted, detail: keyspace.minWatchableRevision)
+    }
+    guard revision <= keyspace.revision else {
+      throw Failure(.futureRevision, detail: keyspace.revision)
+    }
+    let changes = keyspace.changes
+    let first = changes.position(ofRevision: revision)
+    let end = changes.position(ofRevision: revision + 1)
+    var position = first + min(offset, end - first)
+    let start = output.count
+    Reply.inspection(.changes(nextOffset: 0, [])).encode(into: &output)
+    let bodyStart = output.count
+    var count: UInt32 = 0
+    while position < end, !budget.isExhausted, output.count - start < Self.changePageByteCount {
+      budget.charge(keys: 1)
+      if watch.matches(position, self) {
+        changes[position].encode(
+          withPrevious: watch.wantsPrevious,
+          from: keyspace.evictedValues,
+          into: &output
+        )
+        count += 1
+      }
+      position += 1
+    }
+    output.overwrite(at: bodyStart - 12, littleEndian: position < end ? position - first : 0)
+    output.overwrite(at: bodyStart - 4, littleEndian: count)
+  }
+
+  /// Appends one term of a range's key count at a past revision, or a page of a scan.
+  ///
+  /// Each term subtracts the growth over one part of the log. The last one adds the current count,
+  /// so the sum is right even if keys are written between the queries.
+  func countKeys(
+    in range: KeyRange,
+    at revision: Revision,
+    offset: UInt64,
+    _ budget: inout ScanBudget,
+    into output: inout [UInt8]
+  ) throws(Failure) {
+    let changes = keyspace.changes
+    let first = changes.position(ofRevision: try resolveRevision(revision) + 1)
+    let changeCount = changes.nextPosition - first
+    let liveCount = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+    guard offset > 0 || Int(changeCount) * ChangeLog.skipCost < liveCount * WorkBudget.keyCost
+    else {
+      var query = RangeQuery(range)
+      query.revision = revision
+      query.countOnly = true
+      return try read(query, &budget, into: &output)
+    }
+    var work = WorkBudget(limit: Self.maxCountWork)
+    let start = first + min(offset, changeCount)
+    let (growth, next) = changes.keyCountChange(
+      from: range.start,
+      to: range.end,
+      since: start,
+      &work
+    )
+    budget.charge(keys: work.spent / WorkBudget.keyCost)
+    let isLast = next == changes.nextPosition
+    let term = Int64((isLast ? liveCount : 0) - growth)
+    Reply.inspection(.keyCount(nextOffset: isLast ? 0 : next - first, term: term))
+      .encode(into: &output)
+  }
+}

@@ -1,0 +1,96 @@
+import RoostBase
+import RoostEtcd
+import RoostHTTP
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+/// Tests what operators' tools use: alarms, status, metrics, and the gateway's names and paths.
+@Suite struct EtcdOperationsTests {
+  private var server = CodecTestServer(routes: [.etcdGateway])
+
+  private mutating func alarm(_ action: String, token: String = "root") -> String {
+    let body = #"{"action":"\#(action)","memberID":"18446744073709551615","alarm":"NOSPACE"}"#
+    let header = "Authorization: Bearer \(token)"
+    return server.sendRequest("POST /v3/maintenance/alarm", header, body: body).body
+  }
+
+  private mutating func put() -> String {
+    server.sendRequest("POST /v3/kv/put", "Authorization: Bearer app", body: #"{"key":"aw=="}"#)
+      .body
+  }
+
+  @Test mutating func noSpaceAlarmStopsWritesUntilDisarmed() {
+    server.enableAuth(rules: ["write k"])
+    let listed = #""alarms":[{"memberID":"18446744073709551615","alarm":"NOSPACE"}]"#
+    #expect(alarm("ACTIVATE", token: "app").contains("permission denied"))
+    #expect(alarm("ACTIVATE").contains(listed))
+    #expect(alarm("GET").contains(listed))
+    #expect(put().contains("etcdserver: mvcc: database space exceeded"))
+    let native = server.sendRequest("PUT /v1/keys/k", "Authorization: Bearer app")
+    #expect(native.status.hasPrefix("507"))
+    let status = server.sendRequest("POST /v3/maintenance/status", "Authorization: Bearer root")
+    #expect(status.body.contains(#""errors":["memberID:18446744073709551615 alarm:NOSPACE "]"#))
+    #expect(
+      status.body.contains(#""storageVersion":"3.5.0","dbSizeQuota":"7300","downgradeInfo":{}"#)
+    )
+    #expect(alarm("DEACTIVATE", token: "app").contains("permission denied"))
+    #expect(alarm("DEACTIVATE").contains(listed))
+    for action in ["DEACTIVATE", "GET"] { #expect(alarm(action).hasPrefix(#"{"header":{"#)) }
+    #expect(!alarm("GET").contains("alarms"))
+    #expect(put().contains("revision"))
+  }
+
+  @Test mutating func exportsMetricsOfStandardAlerts() {
+    var status = ClusterStatus.example.nodes[0]
+    status.members[1].link.failureCount = 3
+    status.members[1].link.roundTrips.add(2_000_000)
+    // The memory quota is half used, and the disk quota only a tenth.
+    (status[.memoryQuotaUsedBytes], status[.memoryQuotaBytes]) = (500, 1000)
+    (status[.diskQuotaUsedBytes], status[.diskQuotaBytes]) = (10_000, 100_000)
+    server.cluster = ClusterStatus(responder: status.node, nodes: [status])
+    for body in [#"{"key":"aw=="}"#, #"{"key":"aw=="}"#, "{}"] {
+      _ = server.sendRequest("POST /v3/kv/put", body: body)
+    }
+    let lines = server.sendRequest("GET /metrics").body.split(separator: "\n").map(String.init)
+    let put = #"grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#
+    for line in [
+      "etcd_server_has_leader 1", "etcd_server_leader_changes_seen_total 11",
+      "etcd_server_proposals_failed_total 52", "etcd_mvcc_db_total_size_in_bytes 10000",
+      "etcd_server_quota_backend_bytes 20000", "etcd_disk_wal_fsync_duration_seconds_count 50",
+      #"etcd_network_peer_sent_failures_total{To="2"} 3"#,
+      #"etcd_network_peer_round_trip_time_seconds_sum{To="2"} 0.002"#,
+      "grpc_server_started_total{\(put)} 3", "grpc_server_handling_seconds_count{\(put)} 3",
+      #"grpc_server_handled_total{grpc_code="OK",\#(put)} 2"#,
+      #"grpc_server_handled_total{grpc_code="InvalidArgument",\#(put)} 1"#,
+    ] {
+      #expect(lines.contains(line), "\(line)")
+    }
+  }
+
+  @Test(arguments: [
+    ("POST /v3/maintenance/status", true), ("POST /v3beta/maintenance/status", true),
+    ("GET /version", true), ("GET /metrics", true), ("GET /health", true), ("GET /readyz", true),
+    ("GET /", false), ("GET /v1/status", false), ("GET /v1/keys/k", false),
+  ])
+  mutating func unconfiguredHostIsServedOnlyWithoutOrigin(request: String, isServed: Bool) {
+    let head = "\(request) HTTP/1.1\nHost: etcd.default.svc:2379\n"
+    #expect(server.send(head + "\n").hasPrefix(isServed ? "HTTP/1.1 200" : "HTTP/1.1 403"))
+    for origin in ["http://etcd.default.svc:2379", "null", ""] {
+      server.reconnect(routes: [.etcdGateway])
+      #expect(server.send(head + "Origin: \(origin)\n\n").hasPrefix("HTTP/1.1 403"))
+    }
+  }
+
+  @Test mutating func managementMethodsNameEquivalentCommand() {
+    let response = server.sendRequest("POST /v3/cluster/member/add", body: "{}")
+    #expect(response.status.hasPrefix("501") && response.body.contains("kvctl member add"))
+    var block: [UInt8] = [0x83]
+    block.append(header: ":path", "/etcdserverpb.Auth/AuthEnable".utf8)
+    block.append(header: "content-type", "application/grpc".utf8)
+    server.reconnect(codec: EtcdCodec())
+    let request = HTTP2Client.frame(4) + HTTP2Client.frame(1, flags: 5, stream: 1, block)
+    #expect(server.send(HTTP2Connection.preface + request).contains("use 'kvctl auth on'"))
+  }
+}
