@@ -254,7 +254,7 @@ package struct Replica: Sendable {
   /// This is never true on a diverged node, which discards entries instead of applying them.
   /// A halted node must keep receiving entries, because one of them may end the halt.
   private var isBacklogged: Bool {
-    guard !isDiverged, !isHalted, !isNextEntryHeld, committed > applied else { return false }
+    guard committed > applied, !isDiverged, !isHalted, !isNextEntryHeld else { return false }
     let limit = memory.maxUnappliedByteCount / (consensus.report.isBacklogged ? 2 : 1)
     return consensus.committedByteCount(after: applied) > limit
   }

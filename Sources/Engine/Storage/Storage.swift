@@ -104,7 +104,7 @@ package final class Storage {
   ///
   /// Throws after a failed write, fsync, or load. The process must then exit and recover from disk.
   package func takeResults() throws(StorageFailure) -> [StorageCompletion] {
-    while let state = statesToFree.popLast() { journal.free(state) }
+    while !statesToFree.isEmpty { journal.free(statesToFree.removeLast()) }
     let report = journal.poll()
     if let failure = report.failure {
       throw StorageFailure(description: "cannot write the log: \(failure)")
@@ -182,9 +182,13 @@ package final class Storage {
       guard let read = snapshotReads.removeValue(forKey: result.tag) else { continue }
       results.append(.read(read, bytes: result.bytes))
     }
-    if let loaded = report.loadResult, let state = (loaded.sink as? StateSink)?.state {
-      results.append(.loaded(loaded.snapshot, state))
-    }
+    if let loaded = report.loadResult { didLoad(loaded.snapshot, into: loaded.sink) }
+  }
+
+  // If this is inlined, every turn pays for the large temporary that holds the state.
+  @inline(never)
+  private func didLoad(_ snapshot: SnapshotDescriptor, into sink: any SnapshotSink) {
+    if let state = (sink as? StateSink)?.state { results.append(.loaded(snapshot, state)) }
   }
 }
 

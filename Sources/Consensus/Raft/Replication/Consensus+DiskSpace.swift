@@ -4,9 +4,9 @@ package import RoostBase
 extension Consensus {
   /// Whether this node is the leader and any member, including itself, is short of disk space.
   package var isAnyMemberShortOfSpace: Bool {
-    guard let leaderState else { return false }
+    guard let progress = leaderState?.progress else { return false }
     return report.diskSpace != .available
-      || leaderState.progress.contains { $0.report.diskSpace != .available }
+      || progress.indices.contains { progress[$0].report.diskSpace != .available }
   }
 
   /// Returns the highest level that a quorum has, or `available` if this node isn't the leader.

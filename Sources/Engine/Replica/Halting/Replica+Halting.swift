@@ -40,7 +40,7 @@ extension Replica {
 
   /// Whether the next entry must wait, because of a halt or an undecided proposal to skip.
   var isNextEntryHeld: Bool {
-    applier.currentEntry == nil && (isHalted || isNextEntryAwaitingSkipDecision)
+    (isHalted || isNextEntryAwaitingSkipDecision) && applier.currentEntry == nil
   }
 
   /// Asks the other members whether they have applied the entry that this node is halted before.

@@ -66,8 +66,10 @@ extension Replica {
 
   /// Returns outgoing messages with the skipped commands marked in their entries.
   func markingSkippedCommands(in messages: [Envelope]) -> [Envelope] {
+    guard !state.machineMetadata.skippedCommands.isEmpty || !halt.skipEntries.isEmpty else {
+      return messages
+    }
     let skipped = state.machineMetadata.skippedCommands + confirmedSkips
-    guard !skipped.isEmpty else { return messages }
     return messages.map { envelope in
       guard case .append(let request) = envelope.message.body else { return envelope }
       let entries = request.entries.map { $0.skipping(skipped) }

@@ -44,7 +44,8 @@ package final class CorruptValueSet: Sendable {
 
   package init() {}
 
-  package var isEmpty: Bool { map.isEmpty }
+  // This runs on every turn, and the map's generic atomics aren't specialized.
+  package var isEmpty: Bool { byteCount.load(ordering: .acquiring) == 0 }
   /// The values, starting with the one that was found first.
   package var values: [ValueID] { map.values }
   /// Whether further insertions are ignored.
@@ -57,7 +58,7 @@ package final class CorruptValueSet: Sendable {
     guard !isFull, map[record.position] == nil else { return }
     let value = ValueID(record)
     map.insert(value, for: record.position)
-    byteCount.add(Self.cost(of: value), ordering: .relaxed)
+    byteCount.add(Self.cost(of: value), ordering: .releasing)
   }
 }
 

@@ -18,8 +18,6 @@ final class InsertOnlyMap<Value: Sendable>: Sendable {
 
   private let root = AtomicLazyReference<Node>()
 
-  var isEmpty: Bool { root.load() == nil }
-
   /// All values in a deterministic order that starts with the first one inserted.
   var values: [Value] {
     var result: [Value] = []
