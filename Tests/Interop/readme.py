@@ -46,6 +46,8 @@ class Shell:
         if expected is not None:
             # Any node can win the first election.
             actual = re.sub(r"node \d killed", "node 1 killed", output)
+            # On a slow disk, kvctl also reports how long it waited for a lock.
+            actual = re.sub(r"^locked after .*\n", "", actual, flags=re.M)
             assert actual.strip() == expected.strip(), f"expected:\n{expected}got:\n{output}"
         leaked = [name for name in self.processes().values() if name != "kvd"]
         assert not leaked, f"processes left behind: {leaked}"
