@@ -165,6 +165,9 @@ extension Server {
   ///
   /// If the lane is backlogged, a request fails immediately and is known not to have executed.
   /// Small requests get a higher limit so that heavy traffic can't starve session renewals.
+  ///
+  /// A restarted member can forward a request before this node has redialed the bulk lane. Small
+  /// replies use the consensus lane until then, so that the member doesn't wait for its timeout.
   mutating func routeForwards() {
     guard !effects.forwards.isEmpty else { return }
     let forwards = effects.forwards
@@ -173,7 +176,9 @@ extension Server {
       let member = forward.ticket.member
       let kind: FrameKind =
         forward.isReply ? .forwardReply : forward.isAdmin ? .forwardAdmin : .forward
-      guard let id = peers.connection(to: member, .bulk) else {
+      let lane: Link.Lane =
+        forward.isReply && peers.connection(to: member, .bulk) == nil ? .consensus : .bulk
+      guard let id = peers.connection(to: member, lane) else {
         if !forward.isReply { replica.didFailToForward(forward.ticket, .noQuorum, into: &effects) }
         continue
       }
@@ -182,12 +187,14 @@ extension Server {
       let isBacklogged = pendingBytes > (bytes.count > 1024 ? 4 : 8) * settings.outboxByteLimit
       if forward.isReply {
         // The cluster caches the reply, so the client gets it when it retries.
-        if isBacklogged, bytes.count > 1024 { bytes = Failure(.leadershipLost).encoded() }
+        if isBacklogged || lane == .consensus, bytes.count > 1024 {
+          bytes = Failure(.leadershipLost).encoded()
+        }
       } else if isBacklogged {
         replica.didFailToForward(forward.ticket, .busy, into: &effects)
         continue
       }
-      peers.didUse(member, .bulk)
+      peers.didUse(member, lane)
       connections[id].outbox.appendFrame(
         kind,
         correlationID: forward.ticket.correlationID,

@@ -70,6 +70,19 @@ import Testing
     #expect(node.sentFrameKinds(on: id, after: HelloReply.byteCount).contains(.probeReply))
   }
 
+  @Test func repliesToForwardWhileBulkLaneIsConnecting() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    let consensus = try #require(node.dialed.first?.id)
+    node.completeHandshake(consensus, as: 2)
+    let accepted = node.server.didAccept()
+    let inbound = try #require(accepted)
+    let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
+    node.receive(hello.encoded() + .frame(.forward, 1), on: inbound)
+    node.turn()
+    #expect(node.sentFrameKinds(on: consensus, after: Hello.byteCount).contains(.forwardReply))
+  }
+
   // Invariants: I4.
   @Test func prioritizesMemberInputOverClientInput() throws {
     var node = ServerDriver(voters: [1, 2])
