@@ -59,7 +59,11 @@ import Testing
         formatCount(CommandLimits.maxTransactionSize)
       ),
       ("Request size", formatBytes(Request.byteLimit)),
-      ("Keys visited per transaction, including its ranges", formatCount(limits.transactionKeys)),
+      (
+        "Keys visited per transaction, plus twice the number of stored keys",
+        formatCount(limits.transactionKeys)
+      ),
+      ("Keys visited per transaction that skips the log", formatCount(limits.queryKeys)),
       (
         "Stored values over 256 bytes appended to per transaction",
         formatBytes(CommandLimits.maxUpdatedBytes)
@@ -71,7 +75,7 @@ import Testing
       ("Rules per user", formatCount(CommandLimits.maxRulesPerUser)),
       ("Tokens per user", formatCount(CommandLimits.maxTokensPerUser)),
       ("Rule prefix size", formatBytes(CommandLimits.ruleByteCount)),
-      ("Write reply size", formatBytes(limits.replyBytes)),
+      ("Write reply size, excluding deferred results", formatBytes(limits.replyBytes)),
       ("Range page size", "\(formatCount(limits.pageKeys)) keys, \(formatBytes(limits.pageBytes))"),
       ("In-flight requests per session", formatCount(limits.requestWindow)),
     ]

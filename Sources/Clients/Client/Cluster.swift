@@ -243,6 +243,7 @@ extension Query {
     switch self {
     case .get: "get"
     case .range: "list"
+    case .transaction: "transaction"
     case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspect"
     case .machine: "query"
     case .currentUser, .users, .permission: "get_users"

@@ -19,7 +19,8 @@ extension ReplicatedState {
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       // Decoding and authorizing take an allocation or a lookup for every few bytes, except in
       // large values. Only a transaction can have many such fields.
-      let isTransaction = CommandKind(of: bytes) == .transaction
+      let kind = CommandKind(of: bytes)
+      let isTransaction = kind == .transaction || kind == .completeTransaction
       commandWork.charge(steps: min(input.count, isTransaction ? 3 << 17 : 1 << 16) / 4)
       let command = try Command(decoding: &input)
       try input.expectEnd()
@@ -150,6 +151,8 @@ extension ReplicatedState {
     to revision: Revision,
     into output: inout AppliedOutput
   ) throws(Failure) {
+    // Revision 0 has no history to discard.
+    if revision == .zero, keyspace.compactedRevision == 0 { return output.reply(.done) }
     guard revision.rawValue > keyspace.compactedRevision else {
       throw Failure(.compacted, detail: keyspace.compactedRevision)
     }

@@ -54,7 +54,7 @@ extension ReplicatedState {
     return 3..<keyEnd
   }
 
-  private func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
+  func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
     output.append(littleEndian: UInt16(0))
     output.append(3)
     output.append(littleEndian: revision)
@@ -77,11 +77,15 @@ extension ReplicatedState {
   ) throws(Failure) {
     switch query {
     case .get(let get): try read(get, into: &output)
+    case .transaction(let transaction): try read(transaction, &budget, into: &output)
     case .range(let range):
       var work = WorkBudget(limit: 1 << 19)
       defer { budget.charge(keys: work.spent / WorkBudget.keyCost) }
-      if let page = try countPinned(range, &work) { return Reply.page(page).encode(into: &output) }
-      try read(range, &budget, into: &output)
+      let view = try view(of: range, usesHolds: true)
+      if let page = countPinned(range, view, &work) {
+        return Reply.page(page).encode(into: &output)
+      }
+      read(range, view, &budget, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
@@ -110,60 +114,90 @@ extension ReplicatedState {
     return requested.rawValue
   }
 
+  /// Validates and returns the state that a range query reads.
+  ///
+  /// If `usesHolds` is set, a `ReadPoint` may be in compacted history that is still held.
+  func view(of query: RangeQuery, usesHolds: Bool = false) throws(Failure) -> KeyspaceView {
+    guard let changeCount = query.changeCount else {
+      let revision = try resolveRevision(query.revision)
+      return KeyspaceView(revision: revision, isLatest: query.readsLatest)
+    }
+    var view = KeyspaceView(revision: query.revision.rawValue, changeCount: changeCount)
+    let held = usesHolds && !view.isEmptyStore ? keyspace.holds.oldestRevision : nil
+    guard view.revision >= min(keyspace.minReadableRevision, held ?? .max) else {
+      throw Failure(.compacted, detail: keyspace.minReadableRevision)
+    }
+    guard view.revision < keyspace.revision + (changeCount == 0 ? 1 : 0) else {
+      throw Failure(.futureRevision, detail: keyspace.revision)
+    }
+    guard changeCount > 0 else { return view }
+    let first = keyspace.changes.position(ofRevision: view.revision + 1)
+    let end = keyspace.changes.position(ofRevision: view.revision + 2)
+    view.firstHiddenChange = min(first.addingSaturating(changeCount), end)
+    return view
+  }
+
   /// Counts the keys at a past revision without scanning the range.
   ///
   /// Returns `nil` for other queries, and if too much has changed since that revision. The caller
   /// then scans the range one page at a time.
   private func countPinned(
     _ requested: RangeQuery,
+    _ view: KeyspaceView,
     _ work: inout WorkBudget
-  ) throws(Failure) -> Page? {
-    guard requested.countOnly, requested.revision > .zero, requested.filter == nil else {
+  ) -> Page? {
+    guard requested.countOnly, !view.isLatest, !view.isEmptyStore, requested.filter == nil else {
       return nil
     }
     let query = applyInjectedBug(to: requested)
     let (start, end) = (query.range.start, query.range.end)
-    let revision = try resolveRevision(query.revision)
-    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, after: revision, &work)
+    let first = view.firstHiddenChange ?? keyspace.changes.position(ofRevision: view.revision + 1)
+    guard let growth = keyspace.changes.keyCountChange(from: start, to: end, since: first, &work)
     else {
       return nil
     }
     let count = keyspace.tree.liveCount(from: start.span, to: end) - growth
-    return Page(revision: Revision(revision), count: UInt64(count), next: nil, entries: [])
+    return Page(revision: Revision(view.revision), count: UInt64(count), next: nil, entries: [])
   }
 
-  func read(_ get: Get, into output: inout [UInt8]) throws(Failure) {
+  /// Returns the revision that a get reads, and the key's version at that revision.
+  func find(_ get: Get) throws(Failure) -> (revision: UInt64, record: KeyRecord?) {
     let revision = try resolveRevision(get.revision)
-    var record = keyspace.find(get.key.span)
-    if get.revision > .zero {
-      let newest = keyspace.tree.find(get.key.span)
-      record = newest.flatMap { keyspace.version(of: $0, at: revision).record }
-    }
+    guard get.revision > .zero else { return (revision, keyspace.find(get.key.span)) }
+    let newest = keyspace.tree.find(get.key.span)
+    return (revision, newest.flatMap { keyspace.version(of: $0, at: revision).record })
+  }
+
+  private func read(_ get: Get, into output: inout [UInt8]) throws(Failure) {
+    let (revision, record) = try find(get)
     appendValue(record, at: revision, to: &output)
   }
 
+  /// Appends the first page of a range, and returns its count and whether it is also the last.
+  @discardableResult
   func read(
     _ requested: RangeQuery,
+    _ view: KeyspaceView,
     _ budget: inout ScanBudget,
     into output: inout [UInt8]
-  ) throws(Failure) {
+  ) -> (count: UInt64, isLast: Bool) {
     let query = applyInjectedBug(to: requested)
-    let revision = try resolveRevision(query.revision)
-    let range = query.range
-    if query.countOnly, query.revision == .zero, query.filter == nil {
-      let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
+    let (range, revision) = (query.range, view.revision)
+    if view.needsNoScan(for: query) {
+      let count =
+        view.isEmptyStore ? 0 : keyspace.tree.liveCount(from: range.start.span, to: range.end)
       let page = Page(
         revision: Revision(revision),
         count: UInt64(count),
         next: nil,
         entries: []
       )
-      return Reply.page(page).encode(into: &output)
+      Reply.page(page).encode(into: &output)
+      return (page.count, true)
     }
-    let start = output.count
     output.append(contentsOf: [0, 0, 4])
     output.append(littleEndian: revision)
-    let isPinned = query.revision > .zero
+    let isPinned = !view.isLatest
     var page = PageBuilder(query, limits, budget)
     var entries: [UInt8] = []
     keyspace.tree.visit(
@@ -174,7 +208,7 @@ extension ReplicatedState {
     ) { newest in
       let (record, skippedVersions) =
         isPinned
-        ? keyspace.version(of: newest, at: revision) : (newest.isTombstone ? nil : newest, 0)
+        ? keyspace.version(of: newest, in: view) : (newest.isTombstone ? nil : newest, 0)
       return page.add(
         record,
         skippedVersions: skippedVersions,
@@ -189,7 +223,7 @@ extension ReplicatedState {
     output.append(short: page.nextKey ?? [])
     output.append(littleEndian: query.countOnly ? 0 : UInt32(page.count))
     output.append(contentsOf: entries)
-    assert(output.count > start)
+    return (page.count, page.nextKey == nil)
   }
 
   /// The store's sizes and revision bounds, computed without scanning.
@@ -246,14 +280,14 @@ struct ScanBudget {
   init(keys: Int) { remaining = Self.liveKeyCost * keys }
 
   /// Calls `body` with as much of this budget as one range read may use.
-  mutating func withPage(
+  mutating func withPage<Result>(
     _ limits: StateLimits,
-    _ body: (inout ScanBudget) throws(Failure) -> Void
-  ) throws(Failure) {
+    _ body: (inout ScanBudget) -> Result
+  ) -> Result {
     let reserved = max(remaining - ScanBudget(limits).remaining, 0)
     remaining -= reserved
     defer { remaining += reserved }
-    try body(&self)
+    return body(&self)
   }
 
   var isExhausted: Bool { remaining <= 0 }

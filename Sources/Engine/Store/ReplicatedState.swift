@@ -89,6 +89,7 @@ package struct ReplicatedState: Sendable {
       hash = StateHash.mix(hash ^ field)
     }
     if keyspace.compactedRevision > 0 { hash = StateHash.mix(hash ^ keyspace.compactedRevision) }
+    if let held = keyspace.holds.oldestRevision { hash = StateHash.mix(hash ^ ~held) }
     if settings.hash != 0 { hash = StateHash.mix(hash ^ settings.hash) }
     guard level != .first || isLevelHeld else { return hash }
     return StateHash.mix(hash ^ UInt64(level.rawValue) << 1 ^ (isLevelHeld ? 1 : 0))
@@ -106,6 +107,7 @@ package struct ReplicatedState: Sendable {
     var earliest = timers.first?.time
     if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
     if let deadline = historyDeadline { earliest = min(earliest ?? deadline, deadline) }
+    if let end = keyspace.holds.nextDeadline { earliest = min(earliest ?? end, end) }
     if isHistoryOverLimit { earliest = min(earliest ?? .max, time.rawValue) }
     return earliest.map { ClusterTime($0) }
   }
@@ -178,6 +180,7 @@ package struct ReplicatedState: Sendable {
   mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
     let (byteLimit, retention) = (historyByteLimit, historyRetention)
+    if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
     for _ in 0..<steps {
       guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
       if keyspace.historyBytes <= byteLimit {
@@ -187,6 +190,7 @@ package struct ReplicatedState: Sendable {
           && time.rawValue - min(time.rawValue, change.time) > retention.age
         guard isExpired || change.revision <= keyspace.oldestRevision else { return }
       }
+      guard keyspace.holds.isEmpty || !isOldestChangeHeld else { return }
       bytesLeft -= keyspace.discardOldestChange()
     }
   }

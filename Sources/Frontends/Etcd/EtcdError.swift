@@ -102,6 +102,14 @@ package struct EtcdError: Error, Hashable, Sendable {
       }
   }
 
+  /// Returns the error for a write that took effect before its response failed with this error.
+  ///
+  /// The status is one that clients neither retry nor mistake for a rejection.
+  func afterWrite(at revision: Revision) -> EtcdError {
+    let prefix = "roost: the write was applied at revision \(revision.etcdRevision)"
+    return EtcdError(.unknown, "\(prefix), but reading its results failed: \(message)")
+  }
+
   /// Creates an error for a malformed request message.
   init(_ error: WireError) {
     self.init(.internalError, "grpc: error unmarshalling request: \(error)")

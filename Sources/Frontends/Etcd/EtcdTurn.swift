@@ -75,6 +75,9 @@ struct EtcdTurn: Sendable {
   /// writes from that member.
   var isLagging: Bool { context.node.reportedRevision > context.node.revision }
 
+  /// The newest revision that this node has applied or reported, which never decreases.
+  var currentRevision: Revision { max(context.node.revision, context.node.reportedRevision) }
+
   /// The consistency level for local reads, upgraded to linearizable while this node is lagging.
   var localReadLevel: ReadLevel { isLagging ? .linearizable : .serializable }
 
@@ -188,11 +191,11 @@ struct EtcdTurn: Sendable {
 
   /// Returns a response header for `revision` and records that revision as reported.
   ///
-  /// Pass `nil` if the response doesn't reflect the store's contents. The header then carries the
-  /// node's current revision.
+  /// Pass `nil` if the response doesn't reflect the store's contents. The header then carries
+  /// ``currentRevision``.
   mutating func header(_ revision: Revision? = nil) -> EtcdHeader {
     if let revision { context.node.reportedRevision = max(context.node.reportedRevision, revision) }
-    return EtcdHeader(context.node, at: revision ?? context.node.revision)
+    return EtcdHeader(context.node, at: revision ?? currentRevision)
   }
 }
 

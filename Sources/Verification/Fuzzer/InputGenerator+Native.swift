@@ -119,10 +119,28 @@ extension InputGenerator {
     ])
   }
 
+  private func pointQuery() -> RangeQuery {
+    var query = rangeQuery()
+    query.changeCount = oneIn(2) ? 1 : number()
+    return query
+  }
+
+  private func readOnlyTransaction() -> TransactionOperation {
+    var transaction = TransactionOperation(
+      compares: list(compare),
+      then: list { .range(rangeQuery()) },
+      otherwise: list { .get(Get(key: key(), revision: pastRevision())) }
+    )
+    transaction.mode = pick([.paged, .complete, .etcd])
+    return transaction
+  }
+
   private func query() -> Query {
     switch below(20) {
     case 0..<6: .get(Get(key: key(), revision: pastRevision()))
-    case 6..<12: .range(rangeQuery())
+    case 6..<10: .range(rangeQuery())
+    case 10: .range(pointQuery())
+    case 11: .transaction(readOnlyTransaction())
     case 12: pick([.status, .currentUser])
     case 13:
       pick([.sessions(after: number(), limit: limit()), .leases(after: number(), limit: limit())])
@@ -166,9 +184,10 @@ extension InputGenerator {
         then: list { operation(depth: depth + 1) },
         otherwise: oneIn(2) ? list { operation(depth: depth + 1) } : []
       )
-      for _ in 0..<(rarely(10) ? pick([6, 7, 8, 100]) : 0) {
+      for _ in 0..<(rarely(10) ? pick([30, 31, 32, 100]) : 0) {
         transaction = TransactionOperation(then: [.transaction(transaction)])
       }
+      if depth == 0 { transaction.mode = pick([.paged, .complete, .etcd]) }
       return .transaction(transaction)
     }
   }

@@ -320,6 +320,7 @@ package struct SimulationPlan: Sendable {
     }
     limitRequestRate()
     workload.randomize(&random)
+    if workload.completeTransactions > 0 { stateLimits.pageKeys = 5 }
     applyThemeToClients(&random)
     workload.maxPadding = hasLargeValues ? 3000 : 40
   }

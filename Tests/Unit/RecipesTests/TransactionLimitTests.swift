@@ -28,6 +28,27 @@ import Testing
     }
   }
 
+  @Test func largeResultsReflectTheirStep() async throws {
+    try await withCluster { cluster in
+      try await Self.fill(cluster, 0..<600)
+      var request = TransactionRequest()
+      request.put("a", "first")
+      request.list(.all)
+      request.list(.all, limit: 550)
+      request.put("a", "second")
+      let result = try await cluster.perform(request)
+      guard case .page(let all) = result.steps[1], case .page(let limited) = result.steps[2] else {
+        return #expect(Bool(false), "expected two pages")
+      }
+      #expect(
+        all.values.count == 601 && all.next == nil && all.values[0].value == Array("first".utf8)
+      )
+      #expect(limited.values == Array(all.values[..<550]) && limited.next != nil)
+      let removal = try await cluster.deleteRange(.all, wantsPrevious: true)
+      #expect(removal.previous.count == 601 && removal.previous[0].value == Array("second".utf8))
+    }
+  }
+
   @Test func rejectsTransactionOverLimitWithoutEffect() async throws {
     try await withCluster { cluster in
       var error = await #expect(throws: ClientError.self) {

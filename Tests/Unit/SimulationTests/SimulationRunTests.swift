@@ -33,6 +33,16 @@ import Testing
     #expect(report.highestTerm == 2, "the leader must not change without faults")
   }
 
+  // Invariants: S2.
+  @Test func deferredTransactionResultsMatchModel() {
+    var plan = SimulationPlan(seed: 3, duration: 2 * Self.second)
+    plan.workload.completeTransactions = 20
+    plan.stateLimits.pageKeys = 5
+    let report = Self.run(plan)
+    #expect(report.passed, "\(report)")
+    #expect(report.marks["transaction deferred a result"] != nil)
+  }
+
   @Test func sameSeedProducesSameTrace() {
     func trace(_ seed: UInt64) -> [String] {
       var lines: [String] = []

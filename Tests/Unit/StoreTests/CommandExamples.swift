@@ -22,6 +22,14 @@ enum CommandExamples {
     return options
   }()
 
+  private static let completeTransaction: TransactionOperation = {
+    var query = RangeQuery(range)
+    (query.revision, query.changeCount) = (Revision(7), 2)
+    var transaction = TransactionOperation(then: [.range(query)])
+    transaction.mode = .complete
+    return transaction
+  }()
+
   static let commands: [(name: String, command: Command)] = [
     ("put", .operation(.put(Put(key: bytes("a"), value: bytes("1"))))),
     ("put with all options", .operation(.put(Put(key: bytes("a"), value: [], options: options)))),
@@ -48,6 +56,7 @@ enum CommandExamples {
         )
       )
     ),
+    ("complete transaction", .operation(.transaction(completeTransaction))),
     ("open session", .openSession(OpenSession(ttl: 10_000, label: bytes("worker 7")))),
     ("keep alive", .keepAlive),
     ("close session", .closeSession),
@@ -113,6 +122,7 @@ enum CommandExamples {
         }()
       )
     ),
+    ("transaction query", .transaction(TransactionOperation(then: [.get(Get(key: bytes("a")))]))),
     ("status query", .status),
     ("sessions", .sessions(after: 0, limit: 100)),
     ("leases", .leases(after: 0x0200_0003, limit: 100)),
@@ -149,6 +159,24 @@ enum CommandExamples {
           revision: Revision(8),
           succeeded: true,
           results: [.written(WriteReply(revision: Revision(8), version: 3))]
+        )
+      )
+    ),
+    (
+      "deferred",
+      .transaction(
+        TransactionReply(
+          revision: Revision(8),
+          succeeded: true,
+          results: [
+            .deferred(
+              DeferredReply(
+                point: ReadPoint(revision: Revision(7), changeCount: 1),
+                summary: .value(revision: Revision(8), nil)
+              )
+            )
+          ],
+          superseded: [SupersededVersion(changeIndex: 0, entry: entry)]
         )
       )
     ),

@@ -190,6 +190,25 @@ import Testing
     #expect(response.suffix(332).prefix(300) == [UInt8](repeating: 7, count: 300)[...])
   }
 
+  @Test func deferredResultsIncludeEvictedValues() throws {
+    var (driver, files) = (Driver(), FakeSnapshotFiles())
+    driver.state.limits.pageKeys = 4
+    let values = (UInt8(1)...9).map { [UInt8](repeating: $0, count: 300) }
+    _ = try driver.transact(values.map { .put(Put(key: [$0[0]], value: $0)) })
+    let index = try files.save(driver.state, isSelfContained: true)
+    try files.evict(&driver.state, to: index, chunkSize: 1000, all: true)
+    #expect(driver.state.evictedByteCount == 2700)
+    let operations: [Operation] = [
+      .get(Get(key: [1])), .deleteRange(DeleteRange(.all, wantsPrevious: true)),
+    ]
+    let reply = try driver.transact(operations)
+    let operation = Operation.transaction(TransactionOperation(then: operations))
+    guard case .transaction(let result) = try driver.completing(reply, to: operation),
+      case .deleted(let deleted) = result.results[1]
+    else { return #expect(Bool(false), "\(reply)") }
+    #expect(reply.hasDeferredResults && deleted.previous.map(\.value) == values)
+  }
+
   @Test func reloadDetectsCorruptValue() throws {
     var files = FakeSnapshotFiles()
     var state = try stateWithOneValue(&files)

@@ -171,6 +171,7 @@ private struct PermissionModel {
     switch query {
     case .get(let get): allows(name, Operation.get(get))
     case .range(let range): canRead(name, range.range)
+    case .transaction(let transaction): allows(name, Operation.transaction(transaction))
     case .sessions, .leases, .locks: hasRule(name) { $0 == .monitor }
     case .lease(let id, _), .leaseKeys(let id, _, _):
       owns(name, id) && keyRanges(of: id).allSatisfy { canRead(name, $0) }

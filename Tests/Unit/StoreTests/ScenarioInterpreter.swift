@@ -345,6 +345,7 @@ final class ScenarioInterpreter {
     case .outcome(let outcome): return "\(outcome)"
     case .watching(let start): return "watching from revision \(start)"
     case .boundedRead(let age, let reply): return "\(age) ns old: \(format(reply))"
+    case .deferred(let reply): return "deferred: \(format(reply.summary))"
     case .machine(let reply): return "machine reply: \(reply)"
     case .inspection(let inspection): return format(inspection)
     }

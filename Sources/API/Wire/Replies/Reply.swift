@@ -40,6 +40,8 @@ package enum Reply: Hashable, Sendable {
   indirect case boundedRead(age: UInt64, Reply)
   /// A response from the application's state machine (kind 14).
   case machine(MachineReply)
+  /// A result of a complete transaction whose entries must be read separately (kind 15).
+  indirect case deferred(DeferredReply)
   /// The result of an inspection query (kinds 32 and above).
   case inspection(Inspection)
 }
@@ -159,15 +161,24 @@ package struct Page: Hashable, Sendable {
 ///
 ///     size  field
 ///     8     revision   the store revision after the transaction
-///     1     succeeded  1 if all comparisons passed and `then` ran; 0 if `otherwise` ran
+///     1     flags      bit 0: all comparisons passed and `then` ran; bit 1: has versions
 ///     2     count      number of replies
 ///     ...   replies    each with a 4-byte length prefix
+///     4+... versions   the number of superseded versions and each version, if bit 1 is set
 package struct TransactionReply: Hashable, Sendable {
   package let revision: Revision
   package let succeeded: Bool
   package let results: [Reply]
+  /// The versions that deferred results need at any level, which only the outermost reply lists.
+  package let superseded: [SupersededVersion]
 
-  package init(revision: Revision, succeeded: Bool, results: [Reply]) {
+  package init(
+    revision: Revision,
+    succeeded: Bool,
+    results: [Reply],
+    superseded: [SupersededVersion] = []
+  ) {
+    self.superseded = superseded
     self.revision = revision
     self.succeeded = succeeded
     self.results = results

@@ -2,7 +2,7 @@ package import RoostBase
 
 extension Reply: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    try self.init(decoding: &input, depth: CommandLimits.nestingDepth + 1)
+    try self.init(decoding: &input, depth: CommandLimits.nestingDepth + 2)
   }
 
   init(decoding input: inout Span<UInt8>, depth: Int) throws(WireError) {
@@ -26,6 +26,7 @@ extension Reply: WireCodable {
     case 5: self = .transaction(try TransactionReply(decoding: &input, depth: depth - 1))
     case 6...13: try self.init(otherKind: kind, decoding: &input, depth: depth)
     case 14: self = .machine(try MachineReply(decoding: &input))
+    case 15: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
     case 32...: self = .inspection(try Inspection(kind: kind, decoding: &input))
     default: throw .invalid("reply kind")
     }
@@ -81,6 +82,7 @@ extension Reply: WireCodable {
       output.append(littleEndian: age)
       reply.encode(into: &output)
     case .machine(let reply): reply.encode(into: &output)
+    case .deferred(let reply): reply.encode(into: &output)
     case .inspection(let inspection): inspection.encodeBody(into: &output)
     }
   }
@@ -102,6 +104,7 @@ extension Reply: WireCodable {
     case .watching: 12
     case .boundedRead: Self.boundedReadKind
     case .machine: 14
+    case .deferred: 15
     case .inspection(let inspection): inspection.kind
     }
   }
@@ -245,7 +248,9 @@ extension TransactionReply: WireCodable {
 
   init(decoding input: inout Span<UInt8>, depth: Int) throws(WireError) {
     revision = try Revision(decoding: &input)
-    succeeded = try input.readFlag("success")
+    let flags = try input.read(UInt8.self)
+    guard flags < 4 else { throw .invalid("transaction reply flags") }
+    succeeded = flags & 1 != 0
     var results: [Reply] = []
     for _ in 0..<(try input.read(UInt16.self)) {
       let byteCount = Int(try input.read(UInt32.self))
@@ -258,13 +263,24 @@ extension TransactionReply: WireCodable {
       input = input.extracting(droppingFirst: byteCount)
     }
     self.results = results
+    var superseded: [SupersededVersion] = []
+    if flags & 2 != 0 {
+      for _ in 0..<(try input.read(UInt32.self)) {
+        superseded.append(try SupersededVersion(decoding: &input))
+      }
+      guard !superseded.isEmpty else { throw .invalid("superseded version count") }
+    }
+    self.superseded = superseded
   }
 
   package func encode(into output: inout [UInt8]) {
     revision.encode(into: &output)
-    output.append(succeeded ? 1 : 0)
+    output.append((succeeded ? 1 : 0) | (superseded.isEmpty ? 0 : 2))
     output.append(littleEndian: UInt16(results.count))
     for result in results { result.encodePrefixed(into: &output) }
+    guard !superseded.isEmpty else { return }
+    output.append(littleEndian: UInt32(superseded.count))
+    for version in superseded { version.encode(into: &output) }
   }
 }
 

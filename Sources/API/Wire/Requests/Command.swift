@@ -8,7 +8,7 @@ import RoostBase
 ///
 /// Kind values must never be reused. Replicas reject unknown kinds with ``ErrorCode/malformed``.
 package enum Command: Hashable, Sendable {
-  /// Runs a key-value operation (kinds 1 to 9).
+  /// Runs a key-value operation (kinds 1 to 10).
   case operation(Operation)
   /// Opens a session (kind 16).
   case openSession(OpenSession)

@@ -4,7 +4,8 @@ extension Command: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     guard let kind = CommandKind(rawValue: try input.read()) else { throw .invalid("command kind") }
     switch kind {
-    case .put, .delete, .deleteRange, .update, .get, .range, .transaction, .enqueue, .unlock:
+    case .put, .delete, .deleteRange, .update, .get, .range, .transaction, .enqueue, .unlock,
+      .completeTransaction:
       var budget = TransactionDecodingBudget()
       self = .operation(try Operation(kind: kind, decoding: &input, within: &budget))
     case .openSession: self = .openSession(try OpenSession(decoding: &input))

@@ -9,6 +9,7 @@ package enum CommandKind: UInt8, Sendable {
   case transaction = 7
   case enqueue = 8
   case unlock = 9
+  case completeTransaction = 10
 
   case openSession = 16
   case keepAlive = 17

@@ -10,7 +10,7 @@ package enum CommandLimits {
   package static let valueByteCount = 3 << 19
   package static let lockNameByteCount = 1024
   package static let labelByteCount = 256
-  package static let nestingDepth = 8
+  package static let nestingDepth = 32
   /// The maximum number of comparisons, of operations in each branch, and of nested transactions.
   ///
   /// This limit applies to every protocol. ``TransactionSize`` defines how each is counted.
@@ -201,8 +201,8 @@ package struct Delete: Hashable, Sendable {
 
 /// An operation that deletes the keys in a range (kind 3).
 ///
-/// A range delete that has no flags set and isn't part of a transaction can delete any number of
-/// keys. Any other range delete may have to be rolled back, so it fails if it would delete too many.
+/// A range delete can delete any number of keys if it is part of a complete transaction, or if it
+/// stands alone and has no flags set. Any other range delete fails if it would delete too many.
 ///
 ///     size  field
 ///     1     flags    bits 0 and 4 as in `WriteOptions`; bit 6: delete at most `limit` keys
@@ -287,12 +287,14 @@ package struct Get: Hashable, Sendable {
 /// An operation that reads one page of keys from a range (kind 6).
 ///
 ///     size  field
-///     1     flags       bit 0: reverse; bit 1: keys only; bit 2: count only; bit 3: has filter
+///     1     flags       bit 0: reverse; bit 1: keys only; bit 2: count only; bit 3: has filter;
+///                       bit 4: has change count
 ///     ...   range
 ///     8     revision    0 for the latest
 ///     4     limit       maximum number of keys, or 0 for a full page
 ///     4     byte limit  maximum size of keys and values, or 0 for a full page
 ///     32    filter      min and max modification revision, then min and max creation revision
+///     8     changes     the change count of a `ReadPoint`
 package struct RangeQuery: Hashable, Sendable {
   /// Inclusive revision bounds that a key must satisfy to appear in the result.
   package struct Filter: Hashable, Sendable {
@@ -305,8 +307,12 @@ package struct RangeQuery: Hashable, Sendable {
     }
   }
 
-  package let range: KeyRange
+  package var range: KeyRange
   package var revision: Revision = .zero
+  /// The number of the next revision's changes to include, or `nil` to read a whole revision.
+  ///
+  /// If this is set, revision 0 is the empty store instead of the latest revision.
+  package var changeCount: UInt64?
   package var limit: UInt32 = 0
   package var byteLimit: UInt32 = 0
   package var isReverse = false
@@ -315,19 +321,38 @@ package struct RangeQuery: Hashable, Sendable {
   package var filter: Filter?
 
   package init(_ range: KeyRange) { self.range = range }
+
+  /// Whether the query reads the current state instead of the history.
+  package var readsLatest: Bool { revision == .zero && changeCount == nil }
 }
 
-/// A group of operations that are applied atomically in a single revision (kind 7).
+/// A group of operations that are applied atomically in a single revision (kinds 7 and 10).
 ///
 /// If all comparisons pass, the `then` branch runs; if not, the `otherwise` branch runs. Operations
 /// run in order and see the effects of earlier ones. If any operation fails, the entire transaction
 /// is rolled back.
 ///
 ///     size  field
+///     1     mode (kind 10 only)
 ///     2     comparison count, followed by the comparisons
 ///     2     `then` count, followed by the operations
 ///     2     `otherwise` count, followed by the operations
 package struct TransactionOperation: Hashable, Sendable {
+  /// The rules that a transaction runs under, which also apply to its nested transactions.
+  package enum Mode: UInt8, Hashable, Sendable {
+    /// A range returns one page, and the transaction fails if its reply is too large (kind 7).
+    case paged = 0
+    /// Results can have any size, because a ``DeferredReply`` replaces those that don't fit.
+    case complete = 1
+    /// Like `complete`, with three of etcd's rules.
+    ///
+    /// Nested comparisons see the state before the transaction. A failed write takes precedence
+    /// over an earlier failed read. A page's count is the number of keys in the entire range.
+    case etcd = 2
+  }
+
+  /// The mode, which must be `paged` in a nested transaction.
+  package var mode = Mode.paged
   package let compares: [Compare]
   package let then: [Operation]
   package let otherwise: [Operation]
@@ -336,6 +361,21 @@ package struct TransactionOperation: Hashable, Sendable {
     self.compares = compares
     self.then = then
     self.otherwise = otherwise
+  }
+
+  /// Whether neither branch can change anything, so that the transaction can run as a query.
+  package var isReadOnly: Bool {
+    then.allSatisfy(\.isReadOnly) && otherwise.allSatisfy(\.isReadOnly)
+  }
+}
+
+extension Operation {
+  fileprivate var isReadOnly: Bool {
+    switch self {
+    case .get, .range: true
+    case .transaction(let transaction): transaction.isReadOnly
+    case .put, .delete, .deleteRange, .update, .enqueue, .unlock: false
+    }
   }
 }
 

@@ -32,6 +32,13 @@ extension Operation: WireCodable {
     case .range: self = .range(try RangeQuery(decoding: &input))
     case .transaction:
       self = .transaction(try TransactionOperation(decoding: &input, within: &budget))
+    case .completeTransaction:
+      guard budget.depth == CommandLimits.nestingDepth,
+        let mode = TransactionOperation.Mode(rawValue: try input.read()), mode != .paged
+      else { throw .invalid("transaction mode") }
+      var transaction = try TransactionOperation(decoding: &input, within: &budget)
+      transaction.mode = mode
+      self = .transaction(transaction)
     case .enqueue: self = .enqueue(try Enqueue(decoding: &input))
     case .unlock: self = .unlock(try Fence(decoding: &input))
     default: throw .invalid("operation kind")
@@ -47,7 +54,9 @@ extension Operation: WireCodable {
     case .update(let update): update.encode(into: &output)
     case .get(let get): get.encode(into: &output)
     case .range(let range): range.encode(into: &output)
-    case .transaction(let transaction): transaction.encode(into: &output)
+    case .transaction(let transaction):
+      if transaction.mode != .paged { output.append(transaction.mode.rawValue) }
+      transaction.encode(into: &output)
     case .enqueue(let enqueue): enqueue.encode(into: &output)
     case .unlock(let fence): fence.encode(into: &output)
     }
@@ -61,7 +70,8 @@ extension Operation: WireCodable {
     case .update: .update
     case .get: .get
     case .range: .range
-    case .transaction: .transaction
+    case .transaction(let transaction):
+      transaction.mode == .paged ? .transaction : .completeTransaction
     case .enqueue: .enqueue
     case .unlock: .unlock
     }
@@ -190,7 +200,7 @@ extension Get: WireCodable {
 extension RangeQuery: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 16 else { throw .invalid("range flags") }
+    guard flags < 32 else { throw .invalid("range flags") }
     range = try KeyRange(decoding: &input)
     revision = try Revision(decoding: &input)
     limit = try input.read()
@@ -199,17 +209,19 @@ extension RangeQuery: WireCodable {
     keysOnly = flags & 2 != 0
     countOnly = flags & 4 != 0
     filter = flags & 8 == 0 ? nil : try Filter(decoding: &input)
+    changeCount = flags & 16 == 0 ? nil : try input.read(UInt64.self)
   }
 
   package func encode(into output: inout [UInt8]) {
     let flags: UInt8 =
       (isReverse ? 1 : 0) | (keysOnly ? 2 : 0) | (countOnly ? 4 : 0) | (filter == nil ? 0 : 8)
-    output.append(flags)
+    output.append(changeCount == nil ? flags : flags | 16)
     range.encode(into: &output)
     revision.encode(into: &output)
     output.append(littleEndian: limit)
     output.append(littleEndian: byteLimit)
     filter?.encode(into: &output)
+    if let changeCount { output.append(littleEndian: changeCount) }
   }
 }
 

@@ -10,6 +10,11 @@ package enum Query: Hashable, Sendable {
   case get(Get)
   /// Reads a key range, using the same encoding as the `range` operation (kind 6).
   case range(RangeQuery)
+  /// Runs a read-only transaction, using the same encoding as the operation (kinds 7 and 10).
+  ///
+  /// A query can't yield, so it may visit fewer keys than a command. If it fails with
+  /// `tooManyOperations`, send the transaction as a command.
+  case transaction(TransactionOperation)
   /// Returns the size and revision bounds of the state (kind 128, empty body).
   case status
   /// Lists sessions (kind 129).
@@ -52,6 +57,13 @@ package enum Query: Hashable, Sendable {
 
 extension Query: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    if !input.isEmpty, input[0] == 7 || input[0] == 10 {
+      guard case .transaction(let transaction) = try Operation(decoding: &input),
+        transaction.isReadOnly
+      else { throw .invalid("write in a query") }
+      self = .transaction(transaction)
+      return
+    }
     switch try input.read(UInt8.self) {
     case 5: self = .get(try Get(decoding: &input))
     case 6: self = .range(try RangeQuery(decoding: &input))
@@ -82,6 +94,7 @@ extension Query: WireCodable {
     switch self {
     case .get(let get): Operation.get(get).encode(into: &output)
     case .range(let range): Operation.range(range).encode(into: &output)
+    case .transaction(let transaction): Operation.transaction(transaction).encode(into: &output)
     case .status: output.append(128)
     case .sessions(let id, let limit):
       output.append(129)

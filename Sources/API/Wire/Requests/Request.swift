@@ -177,7 +177,7 @@ extension Request {
     guard let offset = commandOffset(in: request) else { return 0 }
     switch CommandKind(rawValue: request[offset]) {
     case .acquire, .release, .cancelAcquire, .machine: return 1 << 17
-    case .transaction: return max(1 << 21, min(64 * request.count, 1 << 25))
+    case .transaction, .completeTransaction: return max(1 << 21, min(64 * request.count, 1 << 25))
     case .update where request.count > offset + 4:
       // An append (change 3) copies the whole value.
       let change = offset + 4 + (Int(request[offset + 2]) | Int(request[offset + 3]) << 8)
@@ -208,7 +208,7 @@ extension Request {
     guard let offset = commandOffset(in: request) else { return false }
     switch CommandKind(rawValue: request[offset]) {
     case .put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
-    case .update, .transaction:
+    case .update, .transaction, .completeTransaction:
       guard
         case .operation(let operation)? = try? Command(
           decodingAll: request.extracting(droppingFirst: offset)

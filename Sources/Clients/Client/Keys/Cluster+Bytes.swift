@@ -235,8 +235,8 @@ extension Cluster {
 
   /// Atomically deletes the keys in a range, up to an optional limit.
   ///
-  /// Without a limit, the range can normally be any size. However, if such a request is fenced or
-  /// asks for previous values, it deletes nothing when the range has more than 262,144 keys.
+  /// The range can be any size, with one exception. While any prefix is bound to a lock, a request
+  /// without a grant or previous values fails if the range has more than 262,144 keys.
   @discardableResult
   package func deleteRange(
     _ keys: Keys,
@@ -250,7 +250,14 @@ extension Cluster {
       fence: grant?.fence,
       limit: limit.map { UInt32(clamping: $0) }
     )
-    return try await remove(.deleteRange(delete))
+    guard wantsPrevious || grant != nil else { return try await remove(.deleteRange(delete)) }
+    var transaction = TransactionOperation(then: [.deleteRange(delete)])
+    transaction.mode = .complete
+    let reply = try await readDeferredResults(of: transaction, transact(transaction))
+    guard case .deleted(let deleted)? = reply.results.first else {
+      throw ClientError.unexpectedReply
+    }
+    return RemovalResult(deleted)
   }
 
   private func remove(_ operation: Operation) async throws -> RemovalResult {

@@ -396,7 +396,7 @@ public struct TransactionResult: Sendable, Equatable {
     revision = StoreRevision(reply.revision.rawValue)
     var steps: [Step] = []
     for result in reply.results {
-      switch result {
+      switch result.summary {
       case .written(let written): steps.append(.written(WriteResult(written)))
       case .deleted(let deleted): steps.append(.removed(RemovalResult(deleted)))
       case .value(_, let keyValue): steps.append(.value(keyValue.map { Entry($0) }))
@@ -414,16 +414,21 @@ public struct TransactionResult: Sendable, Equatable {
 extension Keyspace {
   /// Executes a transaction atomically and at most once.
   ///
+  /// Each read returns the state at its own step, however large the result. A transaction that only
+  /// reads is linearizable and normally skips the log.
+  ///
   /// - Parameter request: The transaction to execute.
   /// - Returns: The result, whose entries have full keys that include any namespace prefix.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``ClientError`` if the request fails. If the transaction was applied but a large
+  ///   result couldn't be fetched, ``ClientError/mayHaveHappened`` is `true`.
   @discardableResult
   public func perform(_ request: TransactionRequest) async throws -> TransactionResult {
     var session: UInt64 = 0
     if request.expirations.contains(where: { $0.expiration == .client }) {
       session = try await cluster.openSession()
     }
-    let transaction = try request.transaction(at: .init(prefix: prefix, session: session))
+    var transaction = try request.transaction(at: .init(prefix: prefix, session: session))
+    transaction.mode = .complete
     if let violation = TransactionSize(transaction).violation {
       throw ClientError(.tooLarge, violation)
     }
@@ -432,11 +437,11 @@ extension Keyspace {
     for (key, expiration) in request.expirations {
       grantKeys.beginWrite(path(key).bytes, expiration)
     }
+    let reply: TransactionReply
     let result: TransactionResult
     do {
-      let reply = try await cluster.run(.operation(.transaction(transaction)))
-      guard case .transaction(let outcome) = reply else { throw ClientError.unexpectedReply }
-      result = try TransactionResult(outcome)
+      reply = try await cluster.transactOrQuery(transaction)
+      result = try TransactionResult(reply)
     } catch {
       for (key, expiration) in request.expirations {
         grantKeys.failWrite(path(key).bytes, expiration, error: error)
@@ -448,7 +453,8 @@ extension Keyspace {
     }
     for (key, expiration) in request.expirations { grantKeys.endWrite(path(key).bytes, expiration) }
     for grant in released { await cluster.didUnlock(grant) }
-    return result
+    guard Reply.transaction(reply).hasDeferredResults else { return result }
+    return try TransactionResult(await cluster.readDeferredResults(of: transaction, reply))
   }
 }
 

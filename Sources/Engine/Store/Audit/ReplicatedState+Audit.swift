@@ -135,6 +135,7 @@ extension CommandKind {
   package var auditAction: String {
     switch self {
     case .deleteRange: "delete range"
+    case .completeTransaction: "transaction"
     case .closeSession: "close session"
     case .revokeLease: "revoke lease"
     case .acquire: "lock"

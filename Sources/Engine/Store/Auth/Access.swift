@@ -160,6 +160,7 @@ extension Access {
     switch query {
     case .get(let get): forEach(in: Operation.get(get), body)
     case .range(let range): body(.read(range.range))
+    case .transaction(let transaction): forEach(in: Operation.transaction(transaction), body)
     // Without `monitor`, the reply contains only the revisions and the time.
     case .status: body(.authenticated)
     case .sessions, .leases, .locks: body(.monitor)

@@ -30,6 +30,9 @@ extension ReplicatedState {
 
   func authorize(_ query: Query, for principal: Principal) throws(Failure) {
     guard !principal.isUnrestricted else { return }
+    if case .transaction(let transaction) = query {
+      return try authorize(Command.operation(.transaction(transaction)), for: principal)
+    }
     var isPermitted = true
     Access.forEach(in: query) { isPermitted = isPermitted && permits($0, principal) }
     guard !isPermitted else { return }

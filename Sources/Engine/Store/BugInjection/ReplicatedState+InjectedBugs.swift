@@ -206,13 +206,13 @@ extension ReplicatedState {
         Update(key: update.key, update.change, options: applyInjectedBug(to: update.options))
       )
     case .transaction(let transaction):
-      return .transaction(
-        TransactionOperation(
-          compares: transaction.compares,
-          then: applyInjectedBug(to: transaction.then),
-          otherwise: applyInjectedBug(to: transaction.otherwise)
-        )
+      var changed = TransactionOperation(
+        compares: transaction.compares,
+        then: applyInjectedBug(to: transaction.then),
+        otherwise: applyInjectedBug(to: transaction.otherwise)
       )
+      changed.mode = transaction.mode
+      return .transaction(changed)
     case .deleteRange, .get, .range, .enqueue, .unlock: return operation
     }
   }
@@ -275,7 +275,7 @@ extension ReplicatedState {
     }
     guard let firstKey else { return query }
     var narrowedQuery = RangeQuery(KeyRange(from: firstKey + [0], to: query.range.end))
-    narrowedQuery.revision = query.revision
+    (narrowedQuery.revision, narrowedQuery.changeCount) = (query.revision, query.changeCount)
     narrowedQuery.countOnly = true
     narrowedQuery.filter = query.filter
     return narrowedQuery

@@ -38,7 +38,10 @@ extension ReplicatedState {
     guard let operation = Self.operation(in: request) else { return [] }
     let caller = caller(with: Request.credential(in: request) ?? credential)
     guard isAuthorized(operation, caller) else { return [] }
-    if !preload(operation.keysRead) || operation.readsUnnamedValues { rehearse(operation, caller) }
+    let isPreloaded = preload(operation.keysRead)
+    if !isPreloaded || operation.readsUnnamedValues {
+      rehearse(operation, caller, isPreloaded: isPreloaded)
+    }
     return takeCorruptValues()
   }
 
@@ -52,7 +55,7 @@ extension ReplicatedState {
     _ = takeCorruptValues()
     guard !isPreloaded || operation.readsUnnamedValues else { return [] }
     let caller = caller(with: Request.credential(in: request) ?? .none)
-    if isAuthorized(operation, caller) { rehearse(operation, caller) }
+    if isAuthorized(operation, caller) { rehearse(operation, caller, isPreloaded: isPreloaded) }
     return takeCorruptValues()
   }
 
@@ -91,13 +94,17 @@ extension ReplicatedState {
   }
 
   /// Runs an operation on a copy of the state, which shares the cache and the corrupt value set.
-  private func rehearse(_ operation: Operation, _ caller: Caller) {
+  private func rehearse(_ operation: Operation, _ caller: Caller, isPreloaded: Bool) {
     var copy = self
     copy.keyspace.makeDisposable()
     var reply: [UInt8] = []
     // Only the reads matter, and a failing operation makes the same reads when it is applied.
     var execution = copy.begin(operation, by: caller)
-    while !copy.advance(&execution, into: &reply), case .running = execution.phase {}
+    let canStopEarly = isPreloaded && !operation.comparesRangeValues
+    while !copy.advance(&execution, into: &reply), case .running = execution.phase {
+      // Deferred results read no values, so there is no need to rehearse a large deletion.
+      if canStopEarly, execution.context.results?.inlineByteLimit == 0 { return }
+    }
   }
 
   private func caller(with credential: Credential) -> Caller {
@@ -145,10 +152,22 @@ extension Operation {
     case .deleteRange(let delete): delete.wantsPrevious
     case .range(let range): !range.keysOnly && !range.countOnly
     case .transaction(let transaction):
-      transaction.compares.contains { compare in
-        if case .allKeys(_, .value) = compare.subject { true } else { false }
-      } || (transaction.then + transaction.otherwise).contains(where: \.readsUnnamedValues)
+      transaction.compares.contains(where: \.readsRangeValues)
+        || (transaction.then + transaction.otherwise).contains(where: \.readsUnnamedValues)
     }
+  }
+
+  /// Whether the operation is a transaction that compares the values in a range, at any level.
+  fileprivate var comparesRangeValues: Bool {
+    guard case .transaction(let transaction) = self else { return false }
+    return transaction.compares.contains(where: \.readsRangeValues)
+      || (transaction.then + transaction.otherwise).contains(where: \.comparesRangeValues)
+  }
+}
+
+extension Compare {
+  fileprivate var readsRangeValues: Bool {
+    if case .allKeys(_, .value) = subject { true } else { false }
   }
 }
 

@@ -123,17 +123,17 @@ struct ChangeLog: Sendable {
     }
   }
 
-  /// Returns the number of keys created minus the number deleted in a range after `revision`.
+  /// Returns the number of keys created minus the number deleted in a range from `first` on.
   ///
   /// Returns `nil` if that would exceed the budget. Overwrites are cheap to skip, because their
   /// records aren't loaded.
   func keyCountChange(
     from start: [UInt8],
     to end: [UInt8]?,
-    after revision: UInt64,
+    since first: UInt64,
     _ budget: inout WorkBudget
   ) -> Int? {
-    let positions = position(ofRevision: revision + 1)..<nextPosition
+    let positions = first..<nextPosition
     guard 8 * positions.count < budget.remaining else { return nil }
     budget.charge(bytes: 8 * positions.count)
     var growth = 0

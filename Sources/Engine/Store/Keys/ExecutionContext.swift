@@ -21,6 +21,10 @@ struct ExecutionContext: Sendable {
   var frames: [TransactionFrame] = []
   /// The position of an unfinished range deletion or range comparison.
   var cursor: RangeCursor?
+  /// The progress of a complete transaction's results, or `nil` for any other command.
+  var results: CompleteResults?
+  /// The state of a transaction in `etcd` mode, or `nil` for any other command.
+  var etcd: EtcdTransactionState?
   /// The number of keys removed by range deletions.
   var deletedCount = 0
   /// The work that hasn't been charged to a turn yet.
@@ -51,7 +55,11 @@ struct ExecutionContext: Sendable {
 
   /// Pushes a frame and appends the header of its reply, which is filled in when it finishes.
   mutating func begin(_ transaction: TransactionOperation, replyingTo output: inout [UInt8]) {
-    frames.append(TransactionFrame(transaction: transaction, replyStart: output.count))
+    var frame = TransactionFrame(transaction: transaction, replyStart: output.count)
+    if let succeeded = etcd?.takeOutcome() {
+      (frame.succeeded, frame.nextCompare) = (succeeded, transaction.compares.count)
+    }
+    frames.append(frame)
     output.append(littleEndian: UInt16(0))
     output.append(5)
     output.append(littleEndian: UInt64(0))
@@ -59,6 +67,32 @@ struct ExecutionContext: Sendable {
     output.append(littleEndian: UInt16(0))
     work.charge(keys: 1)
   }
+}
+
+/// The state that makes a transaction evaluate and fail in the same order as etcd.
+///
+/// If transactions are nested, a first pass evaluates only the comparisons, so that all of them see
+/// the state before the first write. The second pass follows the branches that they selected.
+struct EtcdTransactionState: Sendable {
+  private(set) var isSelectingBranches: Bool
+  /// The error of the first read that failed, which is reported unless a write fails.
+  var readFailure: Failure?
+  /// The outcome of each transaction's comparisons, in the order in which the transactions begin.
+  private var outcomes: ArraySlice<Bool> = []
+
+  init(_ transaction: TransactionOperation) {
+    let isNested = { (operation: Operation) -> Bool in
+      if case .transaction = operation { true } else { false }
+    }
+    isSelectingBranches =
+      transaction.then.contains(where: isNested) || transaction.otherwise.contains(where: isNested)
+  }
+
+  mutating func record(outcome: Bool) { outcomes.append(outcome) }
+  mutating func finishSelectingBranches() { isSelectingBranches = false }
+
+  /// Returns the outcome for the next transaction, or `nil` if it must evaluate its comparisons.
+  mutating func takeOutcome() -> Bool? { isSelectingBranches ? nil : outcomes.popFirst() }
 }
 
 /// The progress of one transaction.
@@ -82,6 +116,7 @@ struct RangeCursor: Sendable {
   var liveCount = 0
   /// The number of those keys to delete.
   var deleteCount = 0
-  /// The encoded records that were deleted, if the request asks for them.
+  /// Whether to collect the deleted records in ``previous``.
+  var keepsPrevious = false
   var previous: [UInt8] = []
 }

@@ -19,6 +19,8 @@ struct MVCCStore: Sendable {
   ///
   /// Earlier revisions can't be read, even if their history hasn't been discarded yet.
   private(set) var compactedRevision: UInt64 = 0
+  /// The history that compaction must leave for deferred results.
+  var holds = HistoryHolds()
   /// The wrapping sum of the live records' hashes, which is independent of their order.
   private(set) var hash: UInt64 = 0
   /// The total size of the live keys and values.
@@ -43,7 +45,7 @@ struct MVCCStore: Sendable {
   /// The records that the current transaction created and then replaced or rolled back.
   ///
   /// They aren't freed until the transaction ends, because its reply may include them.
-  private var replacedRecords: [KeyRecord] = []
+  private(set) var replacedRecords: [KeyRecord] = []
 
   init() {}
 
@@ -315,6 +317,7 @@ struct MVCCStore: Sendable {
     let change = changes.removeFirst()
     let allocator = tree.uniqueAllocator()
     oldestRevision = max(oldestRevision, change.revision)
+    if !holds.isEmpty { holds.release(before: change.revision) }
     historyBytes &-= Self.changeByteCount
     let byteCount = Int(change.previousByteCount)
     if change.replacesLiveRecord { historyBytes &-= UInt64(byteCount) }
@@ -357,6 +360,7 @@ extension MVCCStore {
     self.revision = revision
     oldestRevision = revision
     compactedRevision = 0
+    holds = HistoryHolds()
     changes = ChangeLog(startingAt: max(position, changes.nextPosition))
     transactionStart = changes.nextPosition
   }

@@ -27,6 +27,8 @@ struct Execution: Sendable {
   let footprint: Footprint
   /// The storage usage before the command.
   let usage: Footprint
+  /// The size of the history before the command.
+  let historyBytes: UInt64
 }
 
 /// The execution of key-value commands.
@@ -69,12 +71,22 @@ extension ReplicatedState {
     keyspace.begin(at: time.rawValue)
     var maxKeys = limits.transactionKeys
     if case .deleteRange(let delete) = operation, isUnbounded(delete) { maxKeys = .max / 16 }
+    var context = ExecutionContext(caller: caller, maxKeys: maxKeys)
+    if case .transaction(let transaction) = operation, transaction.mode != .paged {
+      // Allow a comparison and a deletion of every key, including the tombstones in between.
+      maxKeys += 2 * Int(keyspace.tree.liveCount) + keyspace.changes.count / 4
+      context = ExecutionContext(caller: caller, maxKeys: maxKeys)
+      let byteLimit = caller.needsSmallReply ? 0 : limits.inlineResultBytes
+      context.results = CompleteResults(inlineByteLimit: byteLimit)
+      if transaction.mode == .etcd { context.etcd = EtcdTransactionState(transaction) }
+    }
     return Execution(
       operation: operation,
-      context: ExecutionContext(caller: caller, maxKeys: maxKeys),
+      context: context,
       firstChange: keyspace.changes.nextPosition,
       footprint: keyspace.footprint,
-      usage: storageUsage
+      usage: storageUsage,
+      historyBytes: keyspace.historyBytes
     )
   }
 
@@ -121,7 +133,7 @@ extension ReplicatedState {
       let end = min(position + UInt64(Execution.batchSize), changesEnd)
       removeOrphanedLeases(of: position..<end)
       execution.context.work.charge(steps: Int(end - position))
-      if end == changesEnd { keyspace.commit() }
+      if end == changesEnd { commit(execution) }
       execution.phase = end == changesEnd ? .removingLeases(index: 0) : .committing(position: end)
     case .rollingBack:
       let count = min(keyspace.transactionChanges.count, Execution.batchSize)
@@ -138,6 +150,15 @@ extension ReplicatedState {
     return false
   }
 
+  /// Commits a command's changes, and holds the history that its deferred results need.
+  private mutating func commit(_ execution: Execution) {
+    keyspace.commit()
+    guard let revision = execution.context.results?.oldestRevision else { return }
+    let byteCount = keyspace.historyBytes - execution.historyBytes
+    keyspace.holds.removeExpired(now: time.rawValue)
+    keyspace.holds.add(revision: revision, byteCount: byteCount, now: time.rawValue)
+  }
+
   private mutating func runStep(_ execution: inout Execution, into output: inout [UInt8]) {
     let (writtenBytes, replyEnd) = (keyspace.totalWrittenBytes, output.count)
     let scannableKeys = execution.context.scanBudget.remainingKeys
@@ -145,7 +166,7 @@ extension ReplicatedState {
       let scannedKeys = scannableKeys - execution.context.scanBudget.remainingKeys
       execution.context.work.charge(keys: scannedKeys)
       execution.context.work.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
-      execution.context.work.charge(bytes: output.count - replyEnd)
+      execution.context.work.charge(bytes: max(output.count - replyEnd, 0))
     }
     do throws(Failure) {
       if execution.context.frames.isEmpty {
@@ -153,7 +174,10 @@ extension ReplicatedState {
       } else {
         try resumeTransaction(&execution.context, into: &output)
       }
+      if execution.context.results != nil { saveSupersededVersions(&execution.context) }
       guard execution.context.frames.isEmpty, execution.context.cursor == nil else { return }
+      if let failure = execution.context.etcd?.readFailure { throw failure }
+      execution.context.results?.finishReply(at: execution.replyStart, in: &output)
       try requireOwnership(of: execution.context.unlocks, by: execution.context.caller)
       try requireNoGrowth(since: execution.footprint, usage: execution.usage)
       let replyByteCount = output.count - execution.replyStart
@@ -185,6 +209,9 @@ extension ReplicatedState {
       return
     }
     let operations = frame.succeeded ? frame.transaction.then : frame.transaction.otherwise
+    if context.etcd?.isSelectingBranches == true {
+      return selectBranches(in: operations, &context, into: &output)
+    }
     let index = frame.nextOperation
     guard index < operations.count else {
       output.overwrite(at: frame.replyStart + 3, littleEndian: visibleRevision)
@@ -202,6 +229,27 @@ extension ReplicatedState {
     try run(operations[index], &context, into: &output)
     guard context.cursor == nil, context.frames.count == level + 1 else { return }
     try endOperation(of: &context.frames[level], in: &output)
+  }
+
+  /// Moves on to the next nested transaction, or starts the second pass if there are no more.
+  private func selectBranches(
+    in operations: [Operation],
+    _ context: inout ExecutionContext,
+    into output: inout [UInt8]
+  ) {
+    let level = context.frames.count - 1
+    let frame = context.frames[level]
+    if frame.nextOperation == 0 { context.etcd?.record(outcome: frame.succeeded) }
+    for index in frame.nextOperation..<operations.count {
+      guard case .transaction(let nested) = operations[index] else { continue }
+      context.frames[level].nextOperation = index + 1
+      return context.begin(nested, replyingTo: &output)
+    }
+    context.frames.removeLast()
+    output.removeSubrange(frame.replyStart...)
+    guard level == 0 else { return }
+    context.etcd?.finishSelectingBranches()
+    context.begin(frame.transaction, replyingTo: &output)
   }
 
   /// Fills in the length of the current operation's result and moves on to the next operation.

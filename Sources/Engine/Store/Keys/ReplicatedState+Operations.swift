@@ -16,14 +16,14 @@ extension ReplicatedState {
     case .delete(let delete): try run(delete, &context, into: &output)
     case .deleteRange(let delete): try run(delete, &context, into: &output)
     case .update(let update): try run(update, &context, into: &output)
-    case .get(let get):
+    case .get, .range:
       try context.charge()
-      try read(get, into: &output)
-    case .range(let range):
-      try context.charge()
-      guard !context.scanBudget.isExhausted else { throw Failure(.tooManyOperations) }
-      try context.scanBudget.withPage(limits) { (budget) throws(Failure) in
-        try read(range, &budget, into: &output)
+      do throws(Failure) {
+        if case .get(let get) = operation { try run(get, &context, into: &output) }
+        if case .range(let range) = operation { try run(range, &context, into: &output) }
+      } catch {
+        guard context.etcd != nil else { throw error }
+        if context.etcd?.readFailure == nil { context.etcd?.readFailure = error }
       }
     case .transaction(let transaction): context.begin(transaction, replyingTo: &output)
     case .enqueue(let enqueue): try run(.put(try put(for: enqueue)), &context, into: &output)
@@ -43,7 +43,8 @@ extension ReplicatedState {
   ) throws(Failure) {
     try context.charge()
     let lease = try validateWrite(put.key, put.options, &context)
-    let previous = put.options.wantsPrevious ? keyspace.find(put.key.span) : nil
+    let previous =
+      put.options.wantsPrevious ? inlineEntry(keyspace.find(put.key.span), &context, &output) : nil
     let result = keyspace.put(put.key.span, put.value.span, lease: lease)
     result.encode(previous: previous, from: keyspace.evictedValues, into: &output)
   }
@@ -110,11 +111,12 @@ extension ReplicatedState {
   ) throws(Failure) {
     try context.charge()
     _ = try validateWrite(delete.key, delete.options, &context)
-    let removed = keyspace.remove(delete.key.span)
     var previous: [UInt8] = []
     if delete.options.wantsPrevious {
-      removed?.encode(into: &previous, from: keyspace.evictedValues)
+      let entry = inlineEntry(keyspace.find(delete.key.span), &context, &output)
+      entry?.encode(into: &previous, from: keyspace.evictedValues)
     }
+    let removed = keyspace.remove(delete.key.span)
     appendDeleteReply(count: removed == nil ? 0 : 1, previous, hasMore: false, to: &output)
   }
 
@@ -140,7 +142,9 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) throws(Failure) {
     var cursor =
-      if let cursor = context.cursor.take() { cursor } else { try beginDeletion(delete, &context) }
+      if let cursor = context.cursor.take() { cursor } else {
+        try beginDeletion(delete, &context, &output)
+      }
     let batchCount = min(cursor.deleteCount - cursor.count, Execution.batchSize)
     let remainder = KeyRange(from: cursor.nextKey, to: delete.range.end)
     let (removed, byteCount) = firstRecords(in: remainder, batchCount, &context.scanBudget)
@@ -148,7 +152,7 @@ extension ReplicatedState {
     guard removed.count == batchCount || (delete.limit != nil && cursor.count > 0) else {
       throw Failure(.tooManyOperations, detail: UInt64(cursor.liveCount))
     }
-    if delete.wantsPrevious {
+    if cursor.keepsPrevious {
       guard cursor.previous.count + byteCount <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
@@ -172,7 +176,8 @@ extension ReplicatedState {
   /// Reserves the steps for a range deletion and returns a cursor at its start.
   private func beginDeletion(
     _ delete: DeleteRange,
-    _ context: inout ExecutionContext
+    _ context: inout ExecutionContext,
+    _ output: inout [UInt8]
   ) throws(Failure) -> RangeCursor {
     let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
     let deleteCount = delete.limit.map { min(count, Int($0), context.remainingSteps) } ?? count
@@ -180,7 +185,26 @@ extension ReplicatedState {
       throw Failure(.tooManyOperations, detail: UInt64(count))
     }
     context.remainingSteps -= max(deleteCount, 1)
-    return RangeCursor(nextKey: delete.range.start, liveCount: count, deleteCount: deleteCount)
+    var cursor = RangeCursor(
+      nextKey: delete.range.start,
+      liveCount: count,
+      deleteCount: deleteCount
+    )
+    cursor.keepsPrevious = delete.wantsPrevious
+    guard context.results != nil, deleteCount > 0 else { return cursor }
+    // A rehearsal can stop here if no later result reads values.
+    if deleteCount > limits.pageKeys { context.results?.inlineByteLimit = 0 }
+    guard delete.wantsPrevious else { return cursor }
+    let capacity = context.inlineCapacity(of: output)
+    if capacity > 0 {
+      var budget = ScanBudget(keys: 2 * limits.scanKeys)
+      let (records, byteCount) = firstRecords(in: delete.range, deleteCount, &budget)
+      context.work.charge(keys: records.count)
+      if records.count == deleteCount, byteCount <= capacity { return cursor }
+    }
+    beginDeferredReply(at: nil, &context, &output)
+    cursor.keepsPrevious = false
+    return cursor
   }
 
   /// Returns the first `count` live records in a range and their encoded size.
@@ -215,13 +239,9 @@ extension ReplicatedState {
     try context.chargeForCopy(of: old?.valueByteCount ?? 0)
     let current = old?.value(from: keyspace.evictedValues)
     let (value, number) = try updatedValue(of: current, applying: update.change)
+    let previous = update.options.wantsPrevious ? inlineEntry(old, &context, &output) : nil
     let result = keyspace.put(update.key.span, value.span, lease: lease)
-    result.encode(
-      number: number,
-      previous: update.options.wantsPrevious ? old : nil,
-      from: keyspace.evictedValues,
-      into: &output
-    )
+    result.encode(number: number, previous: previous, from: keyspace.evictedValues, into: &output)
   }
 
   private func updatedValue(

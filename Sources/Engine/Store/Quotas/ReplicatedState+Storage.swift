@@ -100,7 +100,9 @@ extension ReplicatedState {
   }
 
   /// Whether the history exceeds its size limit, in which case every entry compacts part of it.
-  package var isHistoryOverLimit: Bool { keyspace.historyBytes > historyByteLimit }
+  package var isHistoryOverLimit: Bool {
+    keyspace.historyBytes > historyByteLimit && !isOldestChangeHeld
+  }
 
   /// The time to retain history in nanoseconds, and the number of revisions that outlive that time.
   var historyRetention: (age: UInt64, revisions: UInt64) {
@@ -112,7 +114,9 @@ extension ReplicatedState {
   ///
   /// The deadline includes some slack, so that one entry compacts many changes.
   var historyDeadline: UInt64? {
-    guard settings[.historyRetention] > 0, let oldest = oldestChangeTime else { return nil }
+    guard settings[.historyRetention] > 0, !isOldestChangeHeld, let oldest = oldestChangeTime else {
+      return nil
+    }
     let age = historyRetention.age
     return oldest.addingSaturating(age + max(age / 16, 1_000_000_000))
   }

@@ -116,6 +116,12 @@ package struct StateLimits: Hashable, Sendable {
   ///
   /// A large transaction yields to reads, but it delays all other writes.
   package var transactionKeys: Int { scanKeys * scanKeys }
+  /// The maximum number of keys that a transaction may visit if it runs as a query.
+  package var queryKeys: Int { 24 * scanKeys }
+  /// The reply size at which a complete transaction starts to defer its results, in bytes.
+  ///
+  /// This leaves room for a deferred result for every operation.
+  package var inlineResultBytes: Int { replyBytes / 3 }
   /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
   /// The number of revisions to retain regardless of age, unless a retention time is configured.
@@ -132,6 +138,8 @@ package struct StateLimits: Hashable, Sendable {
 
   package init() {}
 
+  /// The time for which a write's deferred results stay readable despite compaction, in seconds.
+  package static let historyHoldSeconds: UInt64 = 60
   package static let minTTL: UInt64 = 100
   package static let maxTTL: UInt64 = 366 * 86_400_000
   /// The maximum lock delay, in milliseconds.

@@ -265,6 +265,7 @@ extension ReplicatedState {
       compactedRevision: header.compactedRevision,
       firstChange: header.firstChange
     )
+    keyspace.holds = header.holds
   }
 
   /// Rebuilds the derived indexes that snapshots omit, and validates the references between tables.

@@ -396,6 +396,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 ///     3     feature level, as a `LevelChange`; defaults to 1 and not held if omitted
 ///     8     compacted revision; defaults to 0 if omitted
 ///     ...   ``ClusterSettings``; none are set if omitted
+///     ...   ``HistoryHolds``; there are none if omitted
 struct SnapshotHeader {
   var epoch: UInt64
   var time: UInt64
@@ -409,6 +410,7 @@ struct SnapshotHeader {
   var level: LevelChange
   var compactedRevision: UInt64
   var settings: ClusterSettings
+  var holds: HistoryHolds
 
   init(of state: ReplicatedState) {
     epoch = state.epoch
@@ -423,6 +425,7 @@ struct SnapshotHeader {
     level = LevelChange(state.level, isHeld: state.isLevelHeld)
     compactedRevision = state.keyspace.compactedRevision
     settings = state.settings
+    holds = state.keyspace.holds
   }
 }
 
@@ -440,6 +443,7 @@ extension SnapshotHeader: WireCodable {
     level = input.isEmpty ? LevelChange(.first) : try LevelChange(decoding: &input)
     compactedRevision = input.isEmpty ? 0 : try input.read()
     settings = input.isEmpty ? ClusterSettings() : try ClusterSettings(decoding: &input)
+    holds = input.isEmpty ? HistoryHolds() : try HistoryHolds(decoding: &input)
   }
 
   func encode(into output: inout [UInt8]) {
@@ -449,10 +453,12 @@ extension SnapshotHeader: WireCodable {
       output.append(littleEndian: field)
     }
     limits.encode(into: &output)
-    let needsRevision = compactedRevision > 0 || settings.hash != 0
+    let needsSettings = settings.hash != 0 || !holds.isEmpty
+    let needsRevision = compactedRevision > 0 || needsSettings
     if level != LevelChange(.first) || needsRevision { level.encode(into: &output) }
     if needsRevision { output.append(littleEndian: compactedRevision) }
-    if settings.hash != 0 { settings.encode(into: &output) }
+    if needsSettings { settings.encode(into: &output) }
+    if !holds.isEmpty { holds.encode(into: &output) }
   }
 }
 

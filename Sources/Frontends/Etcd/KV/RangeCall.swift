@@ -24,7 +24,6 @@ struct RangeCall: EtcdCall {
       try RangeRequest(decoding: &input)
     }
     var reader = try RangeReader(request)
-    guard !reader.isMeasured else { return Self.respond(&reader, &turn) }
     RangeCountCache.apply(to: &reader, turn)
     reader.continueMeasuring(&turn)
     self.reader = reader
@@ -67,8 +66,8 @@ struct RangeCall: EtcdCall {
     // A historical read reports the store's current revision. A read of the latest state reports
     // the revision it observed, so that the client can start a watch from there.
     let revision = reader.scan.revision
-    let isLatestRead = reader.scan.request.revision == 0 && revision > .zero
-    return turn.header(isLatestRead ? revision : max(revision, turn.context.node.revision))
+    let isLatestRead = reader.scan.request.revision <= 0
+    return turn.header(isLatestRead ? revision : max(revision, turn.currentRevision))
   }
 
   /// Sends a response whose entries are all in the reader's buffer.

@@ -34,7 +34,17 @@ struct RangeReader: Sendable {
     if case .range = scan.keys, request.sortTarget != .key { sorter = RangeSorter(request) }
     // A get reveals the count, so don't build a range for it.
     if case .single = scan.keys, !scan.isFinished { return }
-    if includesSummary { uncountedRange = scan.keys.range }
+    // Even an empty range needs a query, which checks the revision and the permissions.
+    let range = scan.keys.range ?? KeyRange(from: request.key, to: request.key)
+    if includesSummary { uncountedRange = range }
+  }
+
+  /// Handles the result of ``nextOperation`` in a transaction, which is complete or deferred.
+  mutating func handle(result: Reply, _ turn: inout EtcdTurn) throws(EtcdError) {
+    if case .deferred(let deferred) = result { return scan.pin(deferred.point) }
+    try measure(result, bufferLimit: 0, &turn)
+    guard case .page(let page) = result else { return }
+    (countedKeys, uncountedRange) = (page.count, nil)
   }
 
   var heldByteCount: Int { buffer.count + (sorter?.heldByteCount ?? 0) }
@@ -55,8 +65,7 @@ struct RangeReader: Sendable {
   var nextOperation: Operation? {
     guard scan.isFinished else { return scan.nextOperation }
     guard let uncountedRange else { return nil }
-    var query = RangeQuery(uncountedRange)
-    query.revision = scan.revision
+    var query = scan.makeQuery(for: uncountedRange)
     query.countOnly = true
     return .range(query)
   }
@@ -81,18 +90,12 @@ struct RangeReader: Sendable {
     bufferLimit: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    do throws(EtcdError) {
-      try measure(try Reply(reply), bufferLimit: bufferLimit, &turn)
-    } catch {
-      // An empty store is at etcd revision 1, so that isn't a future revision.
-      guard scan.request.isAtEmptyRevision, error == .futureRevision else { throw error }
-      setEmptyResult()
-    }
+    try measure(try Reply(reply), bufferLimit: bufferLimit, &turn)
   }
 
   /// Handles the reply to ``nextOperation``.
   ///
-  /// The first page is always buffered, because a transaction's page can't be read again.
+  /// The page that pins the revision is always buffered.
   mutating func measure(
     _ reply: Reply,
     bufferLimit: Int,
@@ -105,6 +108,8 @@ struct RangeReader: Sendable {
     }
     let entries = try scan.handle(reply, &turn.context.budget)
     if scan.totalCount != nil { uncountedRange = nil }
+    // A transaction can have many sorted ranges, which together must fit in memory.
+    if scan.changeCount != nil, bufferLimit == 0 { sorter?.keepsValues = false }
     guard sorter == nil else { return try sort(entries, isFirstPage: isFirstPage, &turn) }
     let withValue = !scan.request.keysOnly
     for entry in entries {
@@ -130,15 +135,9 @@ struct RangeReader: Sendable {
 
   private mutating func addCount(_ reply: Reply) throws(EtcdError) {
     guard case .page(let page) = reply, let range = uncountedRange else { throw .unexpectedReply }
-    guard !scan.request.isAtEmptyRevision else { return setEmptyResult() }
     scan.pin(page.revision)
     countedKeys += page.count
     uncountedRange = page.next.map { KeyRange(from: $0, to: range.end) }
-  }
-
-  private mutating func setEmptyResult() {
-    uncountedRange = nil
-    scan.pin(.zero)
   }
 
   // MARK: Writing
@@ -162,7 +161,10 @@ struct RangeReader: Sendable {
   /// Refills the buffer and returns `true`, or submits the reads for that and returns `false`.
   mutating func readMore(_ turn: inout EtcdTurn) -> Bool {
     remainder?.requestNextPage(&turn)
-    guard let batch = sorter?.nextBatch(at: scan.revision, &turn) else { return false }
+    let (revision, changeCount) = (scan.revision, scan.changeCount)
+    guard let batch = sorter?.nextBatch(at: revision, changeCount: changeCount, &turn) else {
+      return false
+    }
     encode(batch)
     return true
   }

@@ -99,8 +99,6 @@ struct RangeRequest: Sendable {
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
   /// Whether the request reads etcd revision 1, at which the store was empty.
-  ///
-  /// A query is still needed to find out whether that revision has been compacted.
   var isAtEmptyRevision: Bool { revision == 1 }
 
   /// The native revision filter, or `nil` if the request sets no revision bounds.

@@ -13,6 +13,8 @@ struct RangeScan: Sendable {
   let request: RangeRequest
   let keys: EtcdKeys
   private(set) var revision: Revision
+  /// The change count of the `ReadPoint` to read at, or `nil` to read a whole revision.
+  private(set) var changeCount: UInt64?
   private(set) var isRevisionPinned = false
   /// The number of entries returned so far.
   private(set) var entryCount = 0
@@ -28,8 +30,9 @@ struct RangeScan: Sendable {
     guard !request.hasInvalidSortOption else { throw .invalidSortOption }
     self.request = request
     keys = try request.keys
-    revision = Revision(etcdRevision: request.revision)
-    let hasEntries = !request.countOnly && !request.hasEmptyFilter && !request.isAtEmptyRevision
+    revision = request.isAtEmptyRevision ? .zero : Revision(etcdRevision: request.revision)
+    changeCount = request.isAtEmptyRevision ? 0 : nil
+    let hasEntries = !request.countOnly && !request.hasEmptyFilter
     unreadRange = hasEntries ? keys.range : nil
     if keys == .none { totalCount = 0 }
   }
@@ -46,14 +49,23 @@ struct RangeScan: Sendable {
   /// The next read to perform, or `nil` if the scan is finished.
   var nextOperation: Operation? {
     guard let unreadRange else { return nil }
-    if case .single(let key) = keys { return .get(Get(key: key, revision: revision)) }
-    var query = RangeQuery(unreadRange)
-    query.revision = revision
+    if case .single(let key) = keys {
+      return changeCount == nil
+        ? .get(Get(key: key, revision: revision)) : .range(makeQuery(for: unreadRange))
+    }
+    var query = makeQuery(for: unreadRange)
     query.isReverse = isReverse
     query.keysOnly = request.keysOnly && request.sortTarget != .value
     query.filter = request.filter
     query.limit = remainingLimit.map { UInt32(clamping: $0 + 1) } ?? 0
     return .range(query)
+  }
+
+  /// Returns a query for a range in the state that the scan reads.
+  func makeQuery(for range: KeyRange) -> RangeQuery {
+    var query = RangeQuery(range)
+    (query.revision, query.changeCount) = (revision, changeCount)
+    return query
   }
 
   /// Submits the next read, or returns `false` if the scan is finished.
@@ -66,10 +78,12 @@ struct RangeScan: Sendable {
 
   /// Submits a get or range operation with the request's consistency level.
   func submit(_ operation: Operation, _ turn: inout EtcdTurn, step: Int = 0) {
-    // Later pages can be read locally, because this node has already served the pinned revision.
-    let level: ReadLevel =
-      isRevisionPinned
-      ? .serializable : request.isSerializable ? turn.localReadLevel : .linearizable
+    var level = request.isSerializable ? turn.localReadLevel : .linearizable
+    if isRevisionPinned {
+      // This node has served the pinned revision, unless it came from a reply of the leader.
+      let needed = changeCount.map { revision.rawValue + min($0, 1) } ?? 0
+      level = turn.context.node.revision.rawValue < needed ? .linearizable : .serializable
+    }
     switch operation {
     case .get(let get): turn.submit(.get(get), level, step: step)
     case .range(var query):
@@ -84,10 +98,19 @@ struct RangeScan: Sendable {
     self.revision = revision
   }
 
+  /// Makes the scan read the state at one step of a transaction.
+  mutating func pin(_ point: ReadPoint) {
+    pin(point.revision)
+    changeCount = point.changeCount
+  }
+
   /// Advances past the reply to ``nextOperation`` and returns its entries.
   mutating func handle(_ reply: Reply, _ budget: inout WorkBudget) throws(EtcdError) -> [KeyValue] {
     guard let range = unreadRange.take() else { throw .unexpectedReply }
-    var entries: [KeyValue]
+    var (reply, entries) = (reply, [KeyValue]())
+    if case .single = keys, case .page(let page) = reply {
+      reply = .value(revision: page.revision, page.entries.first)
+    }
     switch reply {
     case .value(let revision, let entry):
       pin(revision)

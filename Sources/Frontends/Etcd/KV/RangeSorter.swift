@@ -76,6 +76,8 @@ struct RangeSorter: Sendable {
   /// The batch whose values are being fetched.
   private var batch: [KeyValue] = []
   private var missingValueCount = 0
+  /// Whether new entries may keep their values, up to the retention limit.
+  var keepsValues = true
   private(set) var heldByteCount = 0
   /// The size of the retained entries in the response.
   private(set) var encodedByteCount = 0
@@ -117,7 +119,8 @@ struct RangeSorter: Sendable {
       }
     let comparesValues = request.sortTarget == .value
     let dropsValue =
-      !comparesValues && !entry.value.isEmpty && heldByteCount >= Self.valueRetentionLimit
+      !comparesValues && !entry.value.isEmpty
+      && (!keepsValues || heldByteCount >= Self.valueRetentionLimit)
     let revisions = (created: entry.created, modified: entry.modified)
     return Candidate(
       entry: dropsValue
@@ -151,15 +154,19 @@ struct RangeSorter: Sendable {
   }
 
   /// Returns the next entries in order, or `nil` after submitting queries for their values.
-  mutating func nextBatch(at revision: Revision, _ turn: inout EtcdTurn) -> [KeyValue]? {
+  mutating func nextBatch(
+    at revision: Revision,
+    changeCount: UInt64? = nil,
+    _ turn: inout EtcdTurn
+  ) -> [KeyValue]? {
     var byteCount = 0
     while sorted.count > 0, batch.count < Self.stepEntryCount,
       byteCount < RangeScan.pageByteLimit, missingValueCount < Self.maxFetchesPerBatch
     {
       let candidate = sorted.removeLast()
       if candidate.needsFetch {
-        let get = Get(key: candidate.entry.key, revision: revision)
-        turn.submit(.get(get), .serializable, step: batch.count)
+        let query = Self.query(for: candidate.entry.key, at: revision, changeCount: changeCount)
+        turn.submit(query, .serializable, step: batch.count)
         turn.context.budget.charge(requests: 1)
         missingValueCount += 1
       }
@@ -171,10 +178,23 @@ struct RangeSorter: Sendable {
     return takeBatchIfComplete()
   }
 
-  /// Handles the reply to a query from ``nextBatch(at:_:)``, and returns the batch once it is
-  /// complete.
+  private static func query(for key: [UInt8], at revision: Revision, changeCount: UInt64?) -> Query
+  {
+    guard changeCount != nil else { return .get(Get(key: key, revision: revision)) }
+    var query = RangeQuery(KeyRange(from: key, to: key + [0]))
+    (query.revision, query.changeCount) = (revision, changeCount)
+    return .range(query)
+  }
+
+  /// Handles the reply to a query for a value, and returns the batch once it is complete.
   mutating func handleFetch(_ reply: Reply, step: Int) throws(EtcdError) -> [KeyValue]? {
-    guard case .value(_, let entry?) = reply, step < batch.count else { throw .unexpectedReply }
+    let entry: KeyValue? =
+      switch reply {
+      case .value(_, let entry): entry
+      case .page(let page): page.entries.first
+      default: nil
+      }
+    guard let entry, step < batch.count else { throw .unexpectedReply }
     batch[step] = entry
     missingValueCount -= 1
     return takeBatchIfComplete()

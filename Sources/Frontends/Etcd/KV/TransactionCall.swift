@@ -124,14 +124,27 @@ struct TxnRequest: Sendable {
     for operation in requests {
       switch operation {
       case .range(let request):
-        if let query = try RangeReader(request).nextOperation { operations.append(query) }
+        guard let read = try RangeReader(request).nextOperation else {
+          preconditionFailure("a new range reader has no first read")
+        }
+        operations.append(read)
       case .put(let request): operations.append(try request.operation)
-      case .delete(let request):
-        if let deletion = try request.operation { operations.append(deletion) }
+      case .delete(let request): operations.append(try request.operation)
       case .transaction(let request): operations.append(.transaction(try request.transaction))
       }
     }
     return operations
+  }
+
+  /// Whether the transaction consists of ranges that all ask for a serializable read.
+  ///
+  /// Unlike in etcd, a transaction with only comparisons is linearizable.
+  var isSerializable: Bool {
+    let operations = success + failure
+    return !operations.isEmpty
+      && operations.allSatisfy {
+        if case .range(let range) = $0 { range.isSerializable } else { false }
+      }
   }
 
   /// Whether the reply can contain stored keys or values.
@@ -257,11 +270,12 @@ struct EtcdCompare: Sendable {
 /// Implements the `Txn` RPC.
 struct TransactionCall: EtcdCall {
   private var request: TxnRequest?
-  /// The writer of the response, which reads any pages that didn't fit in the native reply.
-  private var writer: ResponseWriter?
+  /// The native transaction while it is running as a query.
+  private var query: TransactionOperation?
+  private var response: TransactionResponse?
   private var requestByteCount = 0
 
-  var heldByteCount: Int { writer?.heldByteCount ?? requestByteCount }
+  var heldByteCount: Int { response?.heldByteCount ?? requestByteCount }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -277,12 +291,16 @@ struct TransactionCall: EtcdCall {
       throw error.isTooLarge ? .tooManyOperations : EtcdError(error)
     }
     guard !request.returnsEntries || turn.acquire(.write) else { return }
-    let transaction = try request.transaction
+    var transaction = try request.transaction
+    transaction.mode = .etcd
     guard TransactionSize(transaction).violation == nil else { throw .tooManyOperations }
     try DuplicateKeyCheck.run(on: request)
     self.request = request
     requestByteCount = message.count
-    turn.submit(.operation(.transaction(transaction)))
+    guard transaction.isReadOnly else { return turn.submit(.operation(.transaction(transaction))) }
+    query = transaction
+    let level = request.isSerializable ? turn.localReadLevel : .linearizable
+    turn.submit(.transaction(transaction), level)
   }
 
   mutating func handleReply(
@@ -290,66 +308,18 @@ struct TransactionCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
+    if let query = query.take(), (try? Failure(decodingAll: reply))?.code == .tooManyOperations {
+      // A command can visit more keys, because it runs over several turns.
+      return turn.submit(.operation(.transaction(query)))
+    }
     guard let request = request.take() else {
-      try writer?.handleReply(reply, to: step, &turn)
+      try response?.handleReply(reply, to: step, &turn)
       return
     }
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
-    var writer = ResponseWriter()
-    writer.append(turn.header(result.revision).encode)
-    try Self.append(request, result, to: &writer, &turn)
-    try writer.resume(&turn)
-    self.writer = writer
+    response = try TransactionResponse(request, result, &turn)
+    try resume(&turn)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try writer?.resume(&turn) }
-
-  /// Appends the `TxnResponse` fields that follow the header.
-  private static func append(
-    _ request: TxnRequest,
-    _ result: TransactionReply,
-    to writer: inout ResponseWriter,
-    _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
-    writer.append { $0.append(field: 2, result.succeeded) }
-    var results = result.results[...]
-    for operation in result.succeeded ? request.success : request.failure {
-      turn.context.budget.charge(keys: 2)
-      writer.beginMessage(field: 3)
-      writer.beginMessage(field: operation.responseField)
-      // The header of a `ResponseOp` contains only the revision.
-      writer.append { output in
-        output.append(message: 1) { $0.append(field: 3, result.revision.etcdRevision) }
-      }
-      try append(operation, &results, to: &writer, &turn)
-      writer.endMessage()
-      writer.endMessage()
-    }
-  }
-
-  /// Appends an operation's response, consuming its result if it had a native operation.
-  private static func append(
-    _ operation: EtcdOperation,
-    _ results: inout ArraySlice<Reply>,
-    to writer: inout ResponseWriter,
-    _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
-    switch operation {
-    case .range(let request):
-      var reader = try RangeReader(request)
-      if reader.nextOperation != nil {
-        try reader.measure(results.popFirst() ?? .done, bufferLimit: 0, &turn)
-      }
-      writer.append(reader)
-    case .put:
-      let reply = results.popFirst() ?? .done
-      writer.append { PutRequest.encode(reply, into: &$0) }
-    case .delete(let request):
-      let reply = try request.keys == .none ? .done : results.popFirst() ?? .done
-      writer.append { DeleteRangeRequest.encode(reply, into: &$0) }
-    case .transaction(let request):
-      guard case .transaction(let result)? = results.popFirst() else { throw .unexpectedReply }
-      try append(request, result, to: &writer, &turn)
-    }
-  }
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try response?.resume(&turn) }
 }

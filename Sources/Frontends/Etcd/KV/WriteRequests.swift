@@ -73,14 +73,14 @@ struct DeleteRangeRequest: Sendable {
 
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
-  /// The equivalent native operation, or `nil` if the key range is empty.
-  var operation: Operation? {
+  /// The equivalent native operation.
+  var operation: Operation {
     get throws(EtcdError) {
       switch try keys {
       case .single(let key):
         .delete(Delete(key: key, options: WriteOptions(wantsPrevious: wantsPrevious)))
       case .range(let range): .deleteRange(DeleteRange(range, wantsPrevious: wantsPrevious))
-      case .none: nil
+      case .none: .deleteRange(DeleteRange(KeyRange(from: key, to: key)))
       }
     }
   }
@@ -127,7 +127,7 @@ enum WriteCalls {
       return revision
     }
     guard revision > 0 else { throw .compacted }
-    turn.submit(.compactOnce(Revision(etcdRevision: revision)))
+    turn.submit(.compactOnce(Revision(UInt64(revision - 1))))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader()
@@ -136,29 +136,26 @@ enum WriteCalls {
 
 /// Implements the `DeleteRange` RPC.
 struct DeleteRangeCall: EtcdCall {
-  /// The range to read for `prev_kvs`, which may be too large to fit in the native delete reply.
-  private var previousRange: RangeRequest?
-  private var writer: ResponseWriter?
+  /// The request, if it asks for `prev_kvs` and therefore runs as a transaction.
+  private var request: DeleteRangeRequest?
+  private var response: TransactionResponse?
 
-  var heldByteCount: Int { writer?.heldByteCount ?? 0 }
+  var heldByteCount: Int { response?.heldByteCount ?? 0 }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    var request = try EtcdError.decoding(message) { (input) throws(WireError) in
+    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try DeleteRangeRequest(decoding: &input)
     }
-    guard !request.wantsPrevious || turn.acquire(.write) else { return }
-    if case .range = try request.keys, request.wantsPrevious {
-      // Read the previous values afterward, page by page, at the revision before the deletion.
-      var range = RangeRequest()
-      (range.key, range.end) = (request.key, request.end)
-      previousRange = range
-      request.wantsPrevious = false
-    }
-    guard let operation = try request.operation else { return turn.respondWithHeader() }
-    turn.submit(.operation(operation))
+    let operation = try request.operation
+    guard request.wantsPrevious else { return turn.submit(.operation(operation)) }
+    guard turn.acquire(.write) else { return }
+    self.request = request
+    var transaction = TransactionOperation(then: [operation])
+    transaction.mode = .etcd
+    turn.submit(.operation(.transaction(transaction)))
   }
 
   mutating func handleReply(
@@ -166,25 +163,22 @@ struct DeleteRangeCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard writer == nil else {
-      try writer?.handleReply(reply, to: step, &turn)
+    guard response == nil else {
+      try response?.handleReply(reply, to: step, &turn)
       return
     }
     let reply = try Reply(reply)
+    if let request = request.take(), case .transaction(let result) = reply {
+      response = try TransactionResponse(request, result, &turn)
+      return try resume(&turn)
+    }
     guard case .deleted(let deleted) = reply else { throw .unexpectedReply }
     let header = turn.header(deleted.revision)
-    let encode: (inout [UInt8]) -> Void = { output in
+    turn.respond { output in
       header.encode(into: &output)
       DeleteRangeRequest.encode(reply, into: &output)
     }
-    guard var range = previousRange, deleted.count > 0 else { return turn.respond(encode) }
-    range.revision = Int64(clamping: deleted.revision.etcdRevision - 1)
-    var writer = ResponseWriter()
-    writer.append(encode)
-    writer.append(try RangeReader(range, field: 3, includesSummary: false))
-    self.writer = writer
-    try resume(&turn)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try writer?.resume(&turn) }
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try response?.resume(&turn) }
 }

@@ -11,20 +11,15 @@ import RoostWire
 /// space-separated string.
 enum TransactionEndpoint {
   static func exchange(for call: HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let transaction = try parse(try call.decodeBody(isTransaction: true))
+    var transaction = try parse(try call.decodeBody(isTransaction: true))
+    transaction.mode = .complete
     let size = TransactionSize(transaction)
     if let violation = size.violation { throw HTTPError(.badRequest, violation) }
     // The wire encoding can be larger than the JSON body, so check the size again.
     guard Operation.transaction(transaction).encoded().count < Request.byteLimit - 64 else {
       throw HTTPError(.contentTooLarge, "transaction exceeds the 1.5 MiB size limit")
     }
-    return UnaryExchange { (turn) throws(HTTPError) in
-      turn.context.budget.charge(keys: size.stepCount)
-      turn.submit(.operation(.transaction(transaction)), as: try turn.identity())
-    } makeResponse: { (reply) throws(HTTPError) in
-      guard case .transaction(let result) = reply else { throw .unexpectedReply }
-      return HTTPResponse(json: json(result))
-    }
+    return TransactionExchange(transaction, stepCount: size.stepCount)
   }
 
   // MARK: Request parsing
@@ -118,7 +113,7 @@ enum TransactionEndpoint {
     )
   }
 
-  private static func json(_ reply: Reply) -> JSON {
+  static func json(_ reply: Reply) -> JSON {
     switch reply {
     case .written(let written):
       .members(
@@ -127,11 +122,7 @@ enum TransactionEndpoint {
       )
     case .deleted(let deleted): .members(("deleted", .number(deleted.count)))
     case .value(_, let entry): entry?.json ?? .null
-    case .page(let page):
-      .members(
-        ("keys", .array(page.entries.map(\.json))),
-        ("more", page.next == nil ? nil : .bool(true))
-      )
+    case .page(let page): .members(("keys", .array(page.entries.map(\.json))))
     case .transaction(let inner): json(inner)
     default: .members()
     }

@@ -204,6 +204,17 @@ package struct HTTPTurn: Sendable {
     }
   }
 
+  /// Appends JSON of any size to a stream started by `beginJSONStream()`.
+  ///
+  /// The body is queued, so wait for ``canProduce`` before writing to the stream in any other way.
+  mutating func send(json body: HTTPBody) {
+    guard responseState == .chunking else { return send(body) }
+    let size = HTTPBody(Array("\(String(body.byteCount, radix: 16))\r\n".utf8))
+    for part in [size, body, HTTPBody(Array("\r\n".utf8))] {
+      unsentBody.append(part, &outbox, &context.budget)
+    }
+  }
+
   /// Closes the connection in the middle of a response, so that the client sees it as truncated.
   package mutating func abort() {
     responseState = .complete

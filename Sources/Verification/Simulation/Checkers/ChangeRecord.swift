@@ -120,6 +120,18 @@ struct ChangeRecord {
       .compactMap { entry(of: $0, at: revision) }
   }
 
+  /// Returns the entries in `range` at a step of a transaction, sorted by key.
+  func entries(in range: KeyRange, at point: ReadPoint) -> [KeyValue] {
+    var result = entries(in: range, at: point.revision)
+    guard point.changeCount > 0 else { return result }
+    let next = Revision(point.revision.rawValue + 1)
+    for change in changes(in: .all, from: next, through: next).prefix(Int(point.changeCount)) {
+      result.removeAll { $0.key == change.entry.key }
+      if !change.isRemoval, range.contains(change.entry.key) { result.append(change.entry) }
+    }
+    return result.sorted { $0.key.lexicographicallyPrecedes($1.key) }
+  }
+
   /// Returns the changes to `range` with revisions in `first...last`.
   func changes(
     in range: KeyRange,

@@ -142,7 +142,8 @@ extension ChangeRecord {
       return "\(call), but at that revision the value was \(expected.register)"
     case (.query(_, .range(let range)), .page(let page)):
       let revision = range.revision == .zero ? page.revision : range.revision
-      let expected = entries(in: range.range, at: revision)
+      let point = ReadPoint(revision: revision, changeCount: range.changeCount ?? 0)
+      let expected = entries(in: range.range, at: point)
       if range.countOnly {
         guard page.next == nil, page.count != UInt64(expected.count) else { return nil }
         return "\(call), but at that revision there were \(expected.count) keys"
@@ -150,6 +151,9 @@ extension ChangeRecord {
       let expectedPage = page.next == nil ? expected : Array(expected.prefix(page.entries.count))
       guard page.entries != expectedPage else { return nil }
       return "\(call), but at that revision there were \(expected.count) keys"
+    case (.query(_, .transaction(let transaction)), .transaction(let reply)),
+      (.command(.operation(.transaction(let transaction))), .transaction(let reply)):
+      return TransactionModel.check(reply, to: transaction, against: self).map { "\(call): \($0)" }
     default: return nil
     }
   }

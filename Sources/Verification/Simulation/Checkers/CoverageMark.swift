@@ -99,6 +99,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case staleTokenRejected = "write with a stale fencing token rejected"
   case leaseEnded = "lease ended and its keys were deleted"
   case transactionElse = "transaction took its else branch"
+  case resultDeferred = "transaction deferred a result"
   case guestServed = "restricted user allowed access"
   case guestDenied = "restricted user denied access"
   case guestWatchRevoked = "watch canceled after its permission was revoked"

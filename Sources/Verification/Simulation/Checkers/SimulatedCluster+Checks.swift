@@ -280,7 +280,7 @@ extension RecordedCall {
   /// The store revision in the reply, or `nil` if there is none or the read was historical.
   var revision: Revision? {
     if case .query(_, .get(let get)) = kind, get.revision != .zero { return nil }
-    if case .query(_, .range(let range)) = kind, range.revision != .zero { return nil }
+    if case .query(_, .range(let range)) = kind, !range.readsLatest { return nil }
     return replyRevision
   }
 
@@ -300,7 +300,7 @@ extension RecordedCall {
     switch reply {
     case .written: true
     case .deleted(let deleted): deleted.count > 0
-    case .transaction: true
+    case .transaction: reply?.hasEffect == true
     default: false
     }
   }

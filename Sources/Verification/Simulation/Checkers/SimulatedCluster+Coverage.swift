@@ -85,6 +85,7 @@ extension SimulatedCluster {
 
   /// Records the coverage marks for a call's result.
   func recordCoverage(_ call: RecordedCall) {
+    if call.reply?.hasDeferredResults == true { hit(.resultDeferred) }
     switch call.reply {
     case .failure(let failure):
       switch failure.code {

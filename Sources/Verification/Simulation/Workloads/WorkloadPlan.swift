@@ -27,6 +27,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   package var applicationCalls: UInt64 = 0
   /// The weight of enqueues, claims, and reservations.
   package var queueCalls: UInt64 = 0
+  /// The weight of transactions whose results can exceed a page, and are then deferred.
+  package var completeTransactions: UInt64 = 0
   /// The maximum lock delay, in milliseconds.
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
@@ -61,6 +63,7 @@ package struct WorkloadPlan: Equatable, Sendable {
     // Draw from a copy, so that the rest of the plan for a known seed stays the same.
     var copy = random
     queueCalls = copy.chance(1, in: 4) ? 3 : 0
+    completeTransactions = copy.chance(1, in: 6) ? 3 : 0
   }
 
   private var weights: [UInt64] {
@@ -68,6 +71,7 @@ package struct WorkloadPlan: Equatable, Sendable {
       reads, serializableReads, puts, deletes, conditionalPuts, adds, transfers, accountScans,
       locks,
       outcomeQueries, leases, rangeQueries, rareOperations, applicationCalls, queueCalls,
+      completeTransactions,
     ]
   }
 
@@ -107,6 +111,7 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 12: return rareOperation(&random, client, value)
     case 13: return TallyMachine.randomCall(&random)
     case 14: return queueCall(&random, client, value)
+    case 15: return TransactionModel.randomCall(&random, value: value)
     default:
       return .query(
         random.chance(leaseReadPercentage, in: 100) ? .lease : .linearizable,
@@ -342,6 +347,9 @@ extension SimulatedClient {
       if keepsLease { keepAlive(id, ttl: ttl, at: globalTime) }
     case (.command(.revokeLease(let id)), _): stopRenewing(id)
     default: break
+    }
+    if let query = TransactionModel.followUpQuery(to: call) {
+      followUpCalls[lane] = .query(.linearizable, .range(query))
     }
     lastRevision = call.revision ?? lastRevision
     highestRevision = max(highestRevision, call.revision ?? .zero)

@@ -454,6 +454,9 @@ extension Model {
         return .inspection(
           .sessions(sorted.prefix(min(Int(limit), limits.maxListItems)).map { describe($0) })
         )
+      case .transaction(let transaction):
+        var copy = self
+        return try copy.execute(Operation.transaction(transaction), 0)
       case .status: return .done
       case .machine, .currentUser, .users, .permission: throw Failure(.unsupported)
       }

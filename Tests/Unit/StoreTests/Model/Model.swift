@@ -352,6 +352,7 @@ struct Model {
       oldestRevision = max(oldestRevision, revision.rawValue)
       return .done
     case .compactOnce(let revision):
+      if revision == .zero, compactedRevision == 0 { return .done }
       guard revision.rawValue > compactedRevision else {
         throw Failure(.compacted, detail: compactedRevision)
       }

@@ -1,0 +1,82 @@
+import RoostBase
+import RoostWire
+
+/// The revisions that must stay readable while clients fetch the deferred results of their writes.
+///
+/// A hold outlasts explicit compaction and the retention time. It also raises the history's size
+/// limit by what its transaction added, so that a deletion of any size can return its entries. It
+/// ends early if later writes exceed even that limit.
+struct HistoryHolds: Sendable {
+  private static let second: UInt64 = 1_000_000_000
+
+  private struct Hold: Sendable {
+    var revision: UInt64
+    var byteCount: UInt64
+    /// The cluster time at which the hold ends, rounded up to a second so that holds can be merged.
+    let deadline: UInt64
+  }
+
+  /// The holds in order of their deadlines.
+  private var holds: [Hold] = []
+
+  init() {}
+
+  var isEmpty: Bool { holds.isEmpty }
+  var nextDeadline: UInt64? { holds.first?.deadline }
+  /// The oldest revision that is held, or `nil` if there are no holds.
+  var oldestRevision: UInt64? { holds.lazy.map(\.revision).min() }
+  /// The number of bytes by which the history may exceed its limit.
+  var extraByteCount: UInt64 { holds.reduce(0) { max($0, $1.byteCount) } }
+
+  /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
+  mutating func add(revision: UInt64, byteCount: UInt64, now: UInt64) {
+    let duration = (StateLimits.historyHoldSeconds + 1) * Self.second
+    let deadline = (now - now % Self.second).addingSaturating(duration)
+    var hold = Hold(revision: revision, byteCount: byteCount, deadline: deadline)
+    if let last = holds.last, last.deadline == deadline {
+      hold.revision = min(revision, last.revision)
+      hold.byteCount = max(byteCount, last.byteCount)
+      holds.removeLast()
+    }
+    holds.append(hold)
+  }
+
+  mutating func removeExpired(now: UInt64) { holds.removeAll { $0.deadline <= now } }
+
+  /// Ends the holds on revisions before `revision`.
+  mutating func release(before revision: UInt64) { holds.removeAll { $0.revision < revision } }
+}
+
+/// The snapshot format: a 1-byte count, and each hold's revision, size, and deadline (8 each).
+extension HistoryHolds: WireCodable {
+  init(decoding input: inout Span<UInt8>) throws(WireError) {
+    self.init()
+    let count = try input.read(UInt8.self)
+    guard count <= 2 * StateLimits.historyHoldSeconds else { throw .invalid("history hold count") }
+    for _ in 0..<count {
+      holds.append(
+        Hold(revision: try input.read(), byteCount: try input.read(), deadline: try input.read())
+      )
+    }
+  }
+
+  func encode(into output: inout [UInt8]) {
+    output.append(UInt8(holds.count))
+    for hold in holds {
+      output.append(littleEndian: hold.revision)
+      output.append(littleEndian: hold.byteCount)
+      output.append(littleEndian: hold.deadline)
+    }
+  }
+}
+
+extension ReplicatedState {
+  /// Whether a hold keeps compaction from discarding the oldest change.
+  var isOldestChangeHeld: Bool {
+    guard !keyspace.holds.isEmpty, let held = keyspace.holds.oldestRevision,
+      keyspace.changes.count > 0
+    else { return false }
+    return keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition).revision > held
+      && keyspace.historyBytes <= historyByteLimit.addingSaturating(keyspace.holds.extraByteCount)
+  }
+}

@@ -1,0 +1,31 @@
+import RoostBase
+import RoostWire
+
+/// The validated state that a range read sees: the latest, a revision, or a `ReadPoint`.
+struct KeyspaceView {
+  let revision: UInt64
+  var isLatest = false
+  var changeCount: UInt64 = 0
+  /// The position of the first change that the view excludes, or `nil` if `changeCount` is 0.
+  var firstHiddenChange: UInt64?
+
+  /// Whether the view is the state before the first write.
+  var isEmptyStore: Bool { revision == 0 && changeCount == 0 && !isLatest }
+
+  /// Returns whether a query can be answered without visiting any keys.
+  func needsNoScan(for query: RangeQuery) -> Bool {
+    isEmptyStore || isLatest && query.countOnly && query.filter == nil
+  }
+}
+
+extension MVCCStore {
+  /// Returns the key's version in a historical view and the number of changes visited to find it.
+  func version(of newest: KeyRecord, in view: KeyspaceView) -> (record: KeyRecord?, steps: Int) {
+    guard let hidden = view.firstHiddenChange else { return version(of: newest, at: view.revision) }
+    let (later, steps) = changes.version(of: newest, at: view.revision + 1)
+    guard let later else { return (nil, steps) }
+    let isVisible = later.modified <= view.revision || later.position < hidden
+    let record = isVisible ? later : changes[later.position].previous
+    return (record?.isTombstone == true ? nil : record, steps)
+  }
+}

@@ -1,0 +1,124 @@
+import RoostBase
+import RoostCodec
+import RoostReports
+import RoostWire
+
+/// Runs a transaction and sends its results, reading deferred ones as the client receives them.
+struct TransactionExchange: HTTPExchange {
+  private static let pageByteLimit: UInt32 = 256 << 10
+
+  private enum Step: Int { case command, query, page }
+
+  private let transaction: TransactionOperation
+  private let stepCount: Int
+  /// The reply whose results are being streamed.
+  private var reply: TransactionReply?
+  private var nextResult = 0
+  /// The reader of the result before ``nextResult``, if that result is deferred and unfinished.
+  private var reader: DeferredReader?
+  /// Whether the list that ``reader`` is reading has any entries so far.
+  private var hasListedEntry = false
+  private var isAwaitingPage = false
+  private(set) var heldByteCount = 0
+
+  init(_ transaction: TransactionOperation, stepCount: Int) {
+    self.transaction = transaction
+    self.stepCount = stepCount
+  }
+
+  var hasPendingWork: Bool { reply != nil && !isAwaitingPage }
+
+  func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
+    turn.context.budget.charge(keys: stepCount)
+    // Only the log can return the original response to a retry.
+    guard transaction.isReadOnly, turn.head.idempotencyKey == nil else {
+      return try submitCommand(&turn)
+    }
+    turn.submit(.transaction(transaction), .linearizable, step: Step.query.rawValue)
+  }
+
+  private func submitCommand(_ turn: inout HTTPTurn) throws(HTTPError) {
+    let command = Command.operation(.transaction(transaction))
+    turn.submit(command, as: try turn.identity(), step: Step.command.rawValue)
+  }
+
+  mutating func handleReply(
+    _ bytes: borrowing Span<UInt8>,
+    to step: Int,
+    _ turn: inout HTTPTurn
+  ) throws(HTTPError) {
+    guard step != Step.page.rawValue else {
+      // The status has been sent, so a truncated response is the only way to report an error.
+      guard case .page(let page)? = try? Reply(decodingAll: bytes) else { return turn.abort() }
+      send(page, &turn)
+      return try resume(&turn)
+    }
+    if step == Step.query.rawValue, (try? Failure(decodingAll: bytes))?.code == .tooManyOperations {
+      return try submitCommand(&turn)
+    }
+    let decoded = try Reply(bytes)
+    guard case .transaction(let result) = decoded else { throw .unexpectedReply }
+    guard decoded.hasDeferredResults else {
+      return turn.respond(HTTPResponse(json: TransactionEndpoint.json(result)))
+    }
+    (reply, heldByteCount) = (result, bytes.count)
+    turn.timerDeadline = .distantFuture
+    turn.beginJSONStream()
+    send(#"{"succeeded":\#(result.succeeded),"revision":\#(result.revision),"results":["#, &turn)
+    try resume(&turn)
+  }
+
+  mutating func resume(_ turn: inout HTTPTurn) throws(HTTPError) {
+    while let reply, !isAwaitingPage, turn.canProduce {
+      turn.context.budget.charge(requests: 1)
+      if var query = reader?.nextQuery {
+        query.byteLimit = Self.pageByteLimit
+        // A follower can receive the reply before it has applied the transaction.
+        let level: ReadLevel =
+          turn.context.node.revision < reply.revision ? .linearizable : .serializable
+        turn.submit(.range(query), level, step: Step.page.rawValue)
+        isAwaitingPage = true
+      } else if nextResult < reply.results.count {
+        beginNextResult(of: reply, &turn)
+      } else {
+        self.reply = nil
+        turn.send(encodedJSON: Array("]}\n".utf8))
+        turn.endJSONStream()
+      }
+    }
+  }
+
+  private mutating func beginNextResult(of reply: TransactionReply, _ turn: inout HTTPTurn) {
+    let (index, separator) = (nextResult, nextResult == 0 ? "" : ",")
+    nextResult += 1
+    guard case .deferred(let deferred) = reply.results[index] else {
+      let json = TransactionEndpoint.json(reply.results[index])
+      turn.context.budget.charge(jsonBytes: reply.results[index].encoded().count)
+      return turn.send(json: HTTPBody(prefix: separator, json, suffix: ""))
+    }
+    let operation = (reply.succeeded ? transaction.then : transaction.otherwise)[index]
+    turn.context.budget.charge(keys: reply.superseded.count)
+    reader = DeferredReader(operation, deferred, superseded: reply.superseded)
+    hasListedEntry = false
+    send(separator + (isListing ? #"{"keys":["# : ""), &turn)
+  }
+
+  /// Whether the current result is a list instead of a single entry.
+  private var isListing: Bool {
+    if case .page? = reply?.results[nextResult - 1].summary { true } else { false }
+  }
+
+  private mutating func send(_ page: Page, _ turn: inout HTTPTurn) {
+    isAwaitingPage = false
+    for entry in reader?.advance(past: page) ?? [] {
+      turn.context.budget.charge(requests: 2)
+      turn.send(json: HTTPBody(prefix: hasListedEntry ? "," : "", entry.json, suffix: ""))
+      hasListedEntry = true
+    }
+    if reader?.nextQuery == nil, isListing { send("]}", &turn) }
+  }
+
+  private func send(_ text: String, _ turn: inout HTTPTurn) {
+    if !text.isEmpty { turn.send(json: HTTPBody(Array(text.utf8))) }
+  }
+}
