@@ -66,9 +66,7 @@ package struct CodecRequest: Equatable, Sendable {
   ///
   /// Rate limits and auditing still apply.
   package var runsAsOwner = false
-  /// Whether the server records a snapshot export in the audit log for this request.
-  ///
-  /// A codec sets this on one request per export, once the client has passed the permission check.
+  /// Whether the backup that this request begins is in etcd's snapshot format.
   package var exportsSnapshot = false
 
   package init(

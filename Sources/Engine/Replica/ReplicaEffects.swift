@@ -20,6 +20,8 @@ package struct ClientTicket: Hashable, Sendable {
   package var reservedByteCount = 0
   /// Whether the request's reply or cost may be much larger than the request.
   package var isExpensive = false
+  /// Whether the request begins a backup in etcd's snapshot format.
+  package var exportsSnapshot = false
   /// The request's ID in one of the node's sessions, or `nil` if the client chose the ID.
   package var nodeSequence: NodeSequence?
 

@@ -7,7 +7,24 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// The backups in progress.
+/// The contents of a backup in one of the supported formats.
+protocol BackupSource: Sendable {
+  /// The number of bytes emitted so far.
+  var byteCount: Int { get }
+  var isFinished: Bool { get }
+  var failure: String? { get }
+
+  /// Returns the next bytes, which may be empty if the budget ran out.
+  mutating func next(_ budget: inout WorkBudget) -> [UInt8]
+}
+
+extension EtcdSnapshotStream: BackupSource {}
+
+extension SnapshotStream: BackupSource {
+  mutating func next(_ budget: inout WorkBudget) -> [UInt8] { next() }
+}
+
+/// The backups and etcd snapshots in progress.
 ///
 /// Each backup streams a copy of the state as a snapshot file, which the client fetches in chunks.
 struct Backups: Sendable {
@@ -17,10 +34,14 @@ struct Backups: Sendable {
   static let maxConcurrentBackups = 2
   /// The period of inactivity after which a backup is abandoned.
   static let idleTimeout = Duration.seconds(60)
+  /// The work after which a part is sent even if it is empty.
+  static let workPerPart = 256 << 10
 
   private struct ActiveBackup: Sendable {
     let id: UInt64
-    var stream: SnapshotStream
+    var stream: any BackupSource
+    /// The connection of an etcd client, which can't continue on another one.
+    let owner: ConnectionID?
     /// The corrupt values that made the stream fail.
     let corruptValues: CorruptValueSet
     /// The most recent chunk, cached in case the client retries.
@@ -35,12 +56,19 @@ struct Backups: Sendable {
 
   mutating func begin(
     _ id: UInt64,
-    _ stream: SnapshotStream,
+    _ stream: any BackupSource,
+    owner: ConnectionID?,
     corruptValues: CorruptValueSet,
     now: Instant
   ) {
     activeBackups.append(
-      ActiveBackup(id: id, stream: stream, corruptValues: corruptValues, lastUsedAt: now)
+      ActiveBackup(
+        id: id,
+        stream: stream,
+        owner: owner,
+        corruptValues: corruptValues,
+        lastUsedAt: now
+      )
     )
   }
 
@@ -50,13 +78,18 @@ struct Backups: Sendable {
   }
 
   /// Returns the chunk at `offset`, or `nil` if the backup is unknown or the offset is unexpected.
-  mutating func part(of id: UInt64, from offset: UInt64, now: Instant) -> BackupReply? {
+  mutating func part(
+    of id: UInt64,
+    from offset: UInt64,
+    now: Instant,
+    _ budget: inout WorkBudget
+  ) -> BackupReply? {
     guard let index = activeBackups.firstIndex(where: { $0.id == id }) else { return nil }
     activeBackups[index].lastUsedAt = now
     if offset != activeBackups[index].lastOffset || activeBackups[index].lastChunk.isEmpty {
       guard offset == UInt64(activeBackups[index].stream.byteCount) else { return nil }
       activeBackups[index].lastOffset = offset
-      activeBackups[index].lastChunk = activeBackups[index].stream.next()
+      activeBackups[index].lastChunk = activeBackups[index].stream.next(&budget)
       if let reason = activeBackups[index].stream.failure {
         let hasCorruptValues = !activeBackups.remove(at: index).corruptValues.isEmpty
         let message = Array(reason.utf8.prefix(Failure.byteLimit))
@@ -72,9 +105,12 @@ struct Backups: Sendable {
 
   mutating func end(_ id: UInt64) { activeBackups.removeAll { $0.id == id } }
 
-  /// Removes backups that have exceeded the idle timeout.
-  mutating func expireIdle(now: Instant) {
-    activeBackups.removeAll { now >= $0.lastUsedAt.advanced(by: Self.idleTimeout) }
+  /// Returns the backups that have exceeded the idle timeout or lost their connection.
+  func abandonedIDs(now: Instant, isOpen: (ConnectionID) -> Bool) -> [UInt64] {
+    activeBackups.filter { backup in
+      if let owner = backup.owner, !isOpen(owner) { return true }
+      return now >= backup.lastUsedAt.advanced(by: Self.idleTimeout)
+    }.map(\.id)
   }
 }
 
@@ -86,12 +122,15 @@ extension Server {
   ) throws(WireError) {
     switch try BackupRequest(decodingAll: body) {
     case .begin:
+      discardAbandonedBackups()
       guard backups.hasCapacity else { return effects.reply(Failure(.busy), to: client) }
       replica.requestCopy(for: client, into: &effects)
     case .part(let id, let offset):
       let corruptValues = backups.corruptValues(of: id)
       // The backup may have expired or been lost in a restart.
-      let reply = backups.part(of: id, from: offset, now: now)
+      var budget = WorkBudget(limit: Backups.workPerPart)
+      let reply = backups.part(of: id, from: offset, now: now, &budget)
+      charge(budget.spent, to: ConnectionID(token: client.connection))
       replica.scheduleRepair(of: corruptValues?.values ?? [])
       if case .failure(let failure)? = reply {
         let reason = String(decoding: failure.bytes, as: UTF8.self)
@@ -103,6 +142,10 @@ extension Server {
       backups.end(id)
       sendReply(BackupReply.ended.encoded().span, to: client)
     }
+  }
+
+  mutating func discardAbandonedBackups() {
+    for id in backups.abandonedIDs(now: now, isOpen: { hasConnection($0) }) { backups.end(id) }
   }
 
   /// Starts a repair if a snapshot or backup failed because the state in memory is corrupt.
@@ -121,21 +164,38 @@ extension Server {
         continue
       }
       let id = context.random.next()
-      let stream = SnapshotStream(
-        SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
-        of: settings.cluster,
-        from: StateSource(encoder: StateEncoder(of: copy.state, reportingTo: copy.corruptValues))
-      )
-      backups.begin(id, stream, corruptValues: copy.corruptValues, now: now)
+      let stream = makeStream(of: copy, inEtcdFormat: client.exportsSnapshot)
+      let owner = client.exportsSnapshot ? ConnectionID(token: client.connection) : nil
+      backups.begin(id, stream, owner: owner, corruptValues: copy.corruptValues, now: now)
       let start = BackupStart(
         id: id,
         revision: copy.state.revision,
         contentByteCount: copy.state.status.keyBytes
       )
-      recordExport("backup", to: client)
-      log(.info, "starting backup at index \(copy.mark.index)")
+      let action = client.exportsSnapshot ? "snapshot" : "backup"
+      recordExport(action, to: client)
+      log(
+        .info,
+        "starting \(client.exportsSnapshot ? "etcd " : "")\(action) at index \(copy.mark.index)"
+      )
       sendReply(BackupReply.started(start).encoded().span, to: client)
     }
     effects.copies.removeAll()
+  }
+
+  private func makeStream(of copy: SnapshotToSave, inEtcdFormat: Bool) -> any BackupSource {
+    guard inEtcdFormat else {
+      return SnapshotStream(
+        SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
+        of: settings.cluster,
+        from: StateSource(encoder: StateEncoder(of: copy.state, reportingTo: copy.corruptValues))
+      )
+    }
+    return EtcdSnapshotStream(
+      of: copy.state,
+      at: copy.mark.position,
+      in: settings.cluster,
+      reportingTo: copy.corruptValues
+    )
   }
 }

@@ -23,7 +23,7 @@ extension Server {
   /// Closes timed-out connections, discards idle state, and retries stalled storage requests.
   private mutating func checkTimeouts() {
     steps.append(.store(.retry))
-    backups.expireIdle(now: now)
+    discardAbandonedBackups()
     steps.logSuppressedCounts(now: now)
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
     nodeSessions.discardIdle(now: now)

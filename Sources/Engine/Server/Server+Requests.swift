@@ -30,7 +30,7 @@ extension Server {
       if request.kind == .request, let offset = Request.commandOffset(in: body) {
         ticket.commandKind = body[offset]
       }
-      if request.exportsSnapshot { recordExport("snapshot", to: ticket) }
+      ticket.exportsSnapshot = request.exportsSnapshot
       ticket.nodeSequence = retry?.nodeSequence
       ticket.reservedByteCount = body.count + ClientFlow.requestOverhead
       ticket.isExpensive =

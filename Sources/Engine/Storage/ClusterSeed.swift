@@ -21,8 +21,9 @@ package struct ClusterSeed: Sendable {
 
   /// The restored state.
   ///
-  /// All sessions have ended, and any ID issued from now on exceeds those of the old cluster.
-  package let state: ReplicatedState
+  /// All sessions have ended, and any ID issued from now on exceeds those of the old cluster. Only
+  /// a state that was imported from etcd keeps its revision.
+  package private(set) var state: ReplicatedState
   /// The last entry included in the state, after which the new log starts.
   package let position: LogPosition
   /// The keys, leases, and locks that the restore affected.
@@ -47,6 +48,17 @@ package struct ClusterSeed: Sendable {
     oldState = ReplicatedState()
     self.position = position
   }
+
+  /// Creates a seed that continues where etcd stopped, which leaves `importedState` empty.
+  init(importing importedState: inout ReplicatedState, at position: LogPosition) {
+    state = importedState
+    importedState = ReplicatedState()
+    self.position = position
+    summary = RestoreSummary()
+  }
+
+  /// Skips `count` revisions, which then count as compacted.
+  package mutating func bumpRevision(by count: UInt64) { state.bumpRevision(by: count) }
 
   /// Creates the journal seed for a member of the new cluster.
   ///
@@ -84,13 +96,48 @@ package struct ClusterSeed: Sendable {
 ///
 /// The values stay in the file, which must not change while the state is in use.
 package struct BackupContent: Sendable {
-  /// The cluster that was backed up.
+  /// The program that wrote a file, and the file's format.
+  package enum Kind: Sendable {
+    case backup
+    /// An etcd snapshot that Roost wrote, which holds everything that a backup does but history.
+    case exportedSnapshot
+    /// A snapshot that etcd wrote.
+    case etcdSnapshot
+  }
+
+  package let kind: Kind
+  /// The cluster that was backed up, or 0 if it was etcd.
   package let cluster: ClusterID
   package let header: SnapshotFileHeader
   package private(set) var state: ReplicatedState
   package let byteCount: Int
   /// Operator-facing descriptions of the damage and losses that a salvage found.
   package let salvageReport: [String]
+  /// Operator-facing descriptions of the parts of an etcd snapshot that aren't imported as is.
+  package let warnings: [String]
+
+  /// Creates the content of an etcd snapshot, given the Roost cluster that wrote it, if any.
+  init(
+    state: ReplicatedState,
+    at position: LogPosition,
+    of cluster: ClusterID?,
+    byteCount: Int,
+    warnings: [String]
+  ) {
+    let metadata = SnapshotMetadata(
+      index: position.index,
+      term: position.term,
+      time: state.time,
+      membership: .none
+    )
+    kind = cluster == nil ? .etcdSnapshot : .exportedSnapshot
+    self.cluster = cluster ?? .zero
+    header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
+    self.state = state
+    self.byteCount = byteCount
+    salvageReport = []
+    self.warnings = warnings
+  }
 
   /// Reads and verifies a backup file with the loader that a node uses.
   ///
@@ -107,6 +154,8 @@ package struct BackupContent: Sendable {
     options: RestoreOptions = RestoreOptions()
   ) throws(JournalError) {
     let loader = StateLoader(restoring: machine)
+    kind = .backup
+    warnings = []
     do throws(DiskError) { byteCount = try files.open(name).byteCount } catch { throw .disk(error) }
     if options.salvages {
       let replayer = LogReplayer(loader, until: nil, options)
@@ -124,12 +173,15 @@ package struct BackupContent: Sendable {
 
   /// Returns a seed for a new cluster with this backup's data.
   package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    try ClusterSeed(state, at: header.metadata.position)
+    var copy = self
+    return try copy.takeSeed()
   }
 
   /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
   package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    try ClusterSeed(taking: &state, at: header.metadata.position)
+    let position = header.metadata.position
+    guard kind != .etcdSnapshot else { return ClusterSeed(importing: &state, at: position) }
+    return try ClusterSeed(taking: &state, at: position)
   }
 }
 

@@ -39,7 +39,7 @@ extension StateLoader {
   /// The size from which a restore leaves values on disk.
   ///
   /// It is lower than a running node's, because a restore reads each value only about once.
-  private static let minRestoreValueSize = 32
+  static let minRestoreValueSize = 32
 
   /// Creates a loader that leaves all but the smallest values in their files.
   init(restoring machine: (any ReplicatedMachine)?) {

@@ -78,7 +78,7 @@ struct EtcdTurn: Sendable {
   /// The consistency level for local reads, upgraded to linearizable while this node is lagging.
   var localReadLevel: ReadLevel { isLagging ? .linearizable : .serializable }
 
-  private func correlationID(_ step: Int) -> UInt64 { callID << 16 | UInt64(step & 0xFFFF) }
+  func correlationID(_ step: Int) -> UInt64 { callID << 16 | UInt64(step & 0xFFFF) }
 
   mutating func submit(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
     output.appendRequest(.query, correlationID: correlationID(step), retryTimeout: retryTimeout) {

@@ -6,10 +6,12 @@ package import RoostStore
 import RoostWire
 
 /// A backup file that can be inspected or used to bootstrap a cluster.
+///
+/// The file can also be the output of `etcdctl snapshot save`, from either etcd or Roost.
 public struct BackupFile: Sendable {
   /// A summary of a valid backup.
   public struct Content: Equatable, Sendable {
-    /// The ID of the cluster that was backed up.
+    /// The ID of the cluster that was backed up, or 0 for a snapshot of etcd.
     public let cluster: UInt64
     /// The number of keys in the backup.
     public let keys: Int
@@ -17,12 +19,16 @@ public struct BackupFile: Sendable {
     public let revision: UInt64
     /// The file size in bytes.
     public let bytes: Int
+    /// Descriptions of the parts of an etcd snapshot that a restore wouldn't import.
+    public let warnings: [String]
   }
 
   /// An error that prevents a backup from being restored.
   public enum ReadError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The file is corrupt or truncated at the given byte offset.
     case damaged(path: String, byte: Int)
+    /// The file is an etcd snapshot that is corrupt or truncated.
+    case damagedSnapshot(path: String, reason: String)
     /// The file can't be read or isn't a backup, as explained by the associated message.
     case unreadable(String)
 
@@ -31,6 +37,8 @@ public struct BackupFile: Sendable {
       switch self {
       case .damaged(let path, let byte):
         "\(path) is corrupt at byte \(byte) and cannot be restored"
+      case .damagedSnapshot(let path, let reason):
+        "etcd snapshot \(path) is corrupt and cannot be restored: \(reason)"
       case .unreadable(let reason): reason
       }
     }
@@ -64,7 +72,8 @@ public struct BackupFile: Sendable {
       cluster: content.cluster.rawValue,
       keys: Int(clamping: status.keys),
       revision: status.revision,
-      bytes: content.byteCount
+      bytes: content.byteCount,
+      warnings: content.warnings
     )
   }
 
@@ -73,32 +82,50 @@ public struct BackupFile: Sendable {
     machine: (any ReplicatedMachine)? = nil,
     options: RestoreOptions
   ) throws(ReadError) -> BackupContent {
-    // A salvage may be able to correct the magic number.
-    let files = try open(checksMagic: !options.salvages)
-    do throws(JournalError) {
-      return try BackupContent(
-        of: path,
-        in: files,
-        machine: machine ?? OpaqueMachine(),
-        options: options
-      )
-    } catch {
-      throw readError(for: error)
-    }
-  }
-
-  private func open(checksMagic: Bool) throws(ReadError) -> StandaloneFile {
     let file: StandaloneFile
     do throws(SystemError) {
       file = try StandaloneFile(at: path)
     } catch {
       throw .unreadable("cannot read \(path): \(error.reason)")
     }
+    let machine = machine ?? OpaqueMachine()
+    if EtcdSnapshotFormat.matches(file) { return try readSnapshot(file, machine, options) }
+    // A salvage may be able to correct the magic number.
+    try checkHeader(of: file, checksMagic: !options.salvages)
+    do throws(JournalError) {
+      return try BackupContent(of: path, in: file, machine: machine, options: options)
+    } catch {
+      throw readError(for: error)
+    }
+  }
+
+  private func readSnapshot(
+    _ file: StandaloneFile,
+    _ machine: any ReplicatedMachine,
+    _ options: RestoreOptions
+  ) throws(ReadError) -> BackupContent {
+    do throws(EtcdSnapshotError) {
+      return try .load(etcdSnapshot: file, named: path, machine: machine, options: options)
+    } catch {
+      switch error {
+      case .corrupt(let reason): throw .damagedSnapshot(path: path, reason: reason)
+      case .unsupported(let reason):
+        throw .unreadable("etcd snapshot \(path) cannot be restored: \(reason)")
+      }
+    }
+  }
+
+  private func checkHeader(of file: StandaloneFile, checksMagic: Bool) throws(ReadError) {
     let magic = Array("ROOSTSNP".utf8)
     if let header = file.read(at: 0, byteCount: min(magic.count, file.byteCount), blocking: true),
       header != magic, checksMagic
     {
-      throw .unreadable("\(path) is not a Roost backup: expected a file written by kvctl backup")
+      throw .unreadable(
+        """
+        \(path) is not a Roost backup or an etcd snapshot, or its header is corrupt or truncated: \
+        expected a file written by 'kvctl backup' or 'etcdctl snapshot save'
+        """
+      )
     }
     var reader = RoostJournal.SnapshotFileReader(path, on: file, of: nil)
     _ = try? reader.nextChunk()
@@ -110,7 +137,6 @@ public struct BackupFile: Sendable {
         """
       )
     }
-    return file
   }
 
   private func readError(for error: JournalError) -> ReadError {

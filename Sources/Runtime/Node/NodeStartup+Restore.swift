@@ -10,8 +10,35 @@ import RoostWire
 
 /// Bootstrapping a new cluster from a backup.
 extension NodeStartup {
+  /// Restores the configured backup, and removes a new data directory again if that fails.
+  static func restoreIfRequested(
+    on disk: FileDisk,
+    isNewDirectory: Bool,
+    _ configuration: NodeConfiguration,
+    _ audit: AuditLog
+  ) throws(NodeError) {
+    guard let path = configuration.backup else { return }
+    do throws(NodeError) {
+      try restore(path, on: disk, configuration, audit)
+    } catch {
+      // A leftover directory has no data, so failing to remove it is harmless.
+      if isNewDirectory { try? removeUnusedDirectory(at: configuration.dataDirectory) }
+      throw error
+    }
+    Memory.releaseFreeMemory()
+  }
+
+  /// Removes a data directory if it has only the files that every start creates.
+  private static func removeUnusedDirectory(at path: String) throws(SystemError) {
+    let directory = try Directory(at: path)
+    let names = try directory.names()
+    guard Set(names).isSubset(of: ["lock", CommandRecorder.fileName]) else { return }
+    for name in names { try directory.remove(name) }
+    try Directory.removeEmpty(at: path)
+  }
+
   /// Creates a journal from a backup, unless the data directory already contains a journal.
-  static func restore(
+  private static func restore(
     _ path: String,
     on disk: FileDisk,
     _ configuration: NodeConfiguration,
@@ -46,7 +73,6 @@ extension NodeStartup {
     options.memoryLimits = configuration.limits.memoryBudget.limits
     options.progress = reporter.update
     let seed = try seed(from: path, configuration, options)
-    log(seed, configuration)
     do throws(JournalError) {
       let journal = seed.journal(
         of: identity,
@@ -66,10 +92,34 @@ extension NodeStartup {
     _ configuration: NodeConfiguration,
     _ options: RestoreOptions
   ) throws(NodeError) -> ClusterSeed {
-    configuration.log?(.info, "restoring from \(path)")
-    if (try? Directory(at: path)) != nil {
-      return try seed(fromArchive: path, configuration, options)
+    let bump = configuration.revisionBump
+    guard bump <= StartMode.maxRevisionBump else {
+      throw .configuration(
+        "revision bump \(bump) exceeds the limit of \(StartMode.maxRevisionBump)"
+      )
     }
+    configuration.log?(.info, "restoring from \(path)")
+    var seed: ClusterSeed
+    var kind = BackupContent.Kind.backup
+    if (try? Directory(at: path)) != nil {
+      seed = try Self.seed(fromArchive: path, configuration, options)
+    } else {
+      (seed, kind) = try Self.seed(fromFile: path, configuration, options)
+    }
+    seed.bumpRevision(by: bump)
+    if kind == .etcdSnapshot {
+      logImport(of: seed, configuration)
+    } else {
+      log(seed, configuration)
+    }
+    return seed
+  }
+
+  private static func seed(
+    fromFile path: String,
+    _ configuration: NodeConfiguration,
+    _ options: RestoreOptions
+  ) throws(NodeError) -> (ClusterSeed, BackupContent.Kind) {
     guard configuration.restoresUntil == nil else {
       throw .configuration("--restore-until requires an archive, but \(path) is not a directory")
     }
@@ -80,10 +130,22 @@ extension NodeStartup {
       guard case .damaged = error, !options.salvages else { throw .storage("\(error)") }
       throw .storage("\(error). \(JournalError.salvageAdvice)")
     }
-    try requireNewClusterID(of: content.cluster, path, configuration)
+    if content.kind == .backup {
+      try requireNewClusterID(of: content.cluster, path, configuration)
+    } else if content.cluster.rawValue == configuration.cluster {
+      // Procedures that were written for etcd restore with an unchanged configuration.
+      configuration.log?(
+        .warning,
+        """
+        \(path) is a snapshot of cluster \(content.cluster), and the new cluster has the same ID; \
+        make sure that no member of the old cluster runs again, or choose another --cluster-id
+        """
+      )
+    }
+    for line in content.warnings { configuration.log?(.warning, line) }
     for line in content.salvageReport { configuration.log?(.warning, "salvage: \(line)") }
     do throws(ClusterSeed.SeedError) {
-      return try content.takeSeed()
+      return (try content.takeSeed(), content.kind)
     } catch {
       throw .storage("\(path): \(error)")
     }
@@ -103,6 +165,28 @@ extension NodeStartup {
       """
       \(path) is a backup of cluster \(sourceCluster). Choose a different --cluster-id so that the \
       old cluster's members and clients cannot mistake the new cluster for their own
+      """
+    )
+  }
+
+  private static func logImport(of seed: ClusterSeed, _ configuration: NodeConfiguration) {
+    let (status, bump) = (seed.state.status, configuration.revisionBump)
+    if bump == 0 {
+      configuration.log?(
+        .warning,
+        """
+        keeping etcd's revision, which is safe only if writes stopped before the snapshot was \
+        saved. Otherwise, clients have seen revisions that will be reused; restore into an empty \
+        data directory with --bump-revision 1000000000 instead
+        """
+      )
+    }
+    // An empty store is at revision 1 in etcd, instead of 0.
+    configuration.log?(
+      .info,
+      """
+      imported \(status.keys) keys and \(status.leases) leases from etcd; etcd clients see \
+      revision \(status.revision + 1), and leases restart with their full TTL
       """
     )
   }

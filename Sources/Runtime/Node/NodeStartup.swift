@@ -24,10 +24,12 @@ enum NodeStartup {
       budget.bufferByteCount
     )
     configuration.log?(.info, "opening the data directory \(configuration.dataDirectory)")
+    let isNewDirectory = (try? Directory(at: configuration.dataDirectory)) == nil
     let disk = try openDisk(configuration)
     let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
     var configuration = configuration
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
+    try restoreIfRequested(on: disk, isNewDirectory: isNewDirectory, configuration, audit)
     var loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
     loader.heldEntries = recorder?.heldEntries ?? []
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
@@ -136,10 +138,6 @@ enum NodeStartup {
   ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
     let canCreateJournal = configuration.allowsBootstrap || configuration.allowsJoin
-    if let backup = configuration.backup {
-      try restore(backup, on: disk, configuration, audit)
-      Memory.releaseFreeMemory()
-    }
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
       guard exists || canCreateJournal else { throw JournalError.identityMissing }

@@ -14,18 +14,29 @@ public enum StartMode: Sendable, Hashable {
   /// ``NodeConfiguration/peers`` may be empty, in which case ``NodeConfiguration/listen`` is
   /// required.
   case join
-  /// Creates a new cluster from a backup file or an archive directory.
+  /// Creates a new cluster from a backup file, an etcd snapshot, or an archive directory.
   ///
   /// Every initial member must use the same backup, and the cluster needs a new ID. For an archive,
   /// `until` is the time to restore to, such as `2026-12-17T13:59:00Z`. With `salvages`, the
   /// readable parts of a damaged backup are restored and everything that was lost is logged.
-  case restore(from: String, until: String? = nil, salvages: Bool = false)
+  ///
+  /// A snapshot of etcd keeps its revision, which is safe only if writes stopped before it was
+  /// saved. Otherwise, set `revisionBump` to more than the number of later writes. It is added to
+  /// the restored revision, and must be the same on every member.
+  case restore(from: String, until: String? = nil, salvages: Bool = false, revisionBump: UInt64 = 0)
+
+  /// The largest revision bump that a restore accepts.
+  public static let maxRevisionBump: UInt64 = 1 << 48
 }
 
 extension NodeConfiguration {
   var allowsBootstrap: Bool { startMode != .existing && startMode != .join }
   var allowsJoin: Bool { startMode == .join }
-  var backup: String? { if case .restore(let path, _, _) = startMode { path } else { nil } }
-  var restoresUntil: String? { if case .restore(_, let time, _) = startMode { time } else { nil } }
-  var salvages: Bool { if case .restore(_, _, let flag) = startMode { flag } else { false } }
+  var backup: String? { if case .restore(let path, _, _, _) = startMode { path } else { nil } }
+  var salvages: Bool { if case .restore(_, _, let flag, _) = startMode { flag } else { false } }
+  var revisionBump: UInt64 { if case .restore(_, _, _, let bump) = startMode { bump } else { 0 } }
+
+  var restoresUntil: String? {
+    if case .restore(_, let time, _, _) = startMode { time } else { nil }
+  }
 }

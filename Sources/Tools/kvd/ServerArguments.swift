@@ -42,6 +42,9 @@ enum ServerArguments {
       guard !arguments.has("restore") else {
         throw UsageError("--force-new-cluster and --restore are mutually exclusive")
       }
+      guard !arguments.has("bump-revision") else {
+        throw UsageError("--bump-revision requires --restore")
+      }
       let cluster = try readClusterID(&arguments)
       return QuorumRecoveryCommand.RecoveryArguments(
         path: try arguments.string("data-dir"),
@@ -103,6 +106,9 @@ enum ServerArguments {
     let (backup, time) = try mapUsageError { () throws(UsageError) in
       (try arguments.value(of: "restore"), try arguments.value(of: "restore-until"))
     }
+    let bump = try mapUsageError { () throws(UsageError) in
+      try arguments.number(of: "bump-revision")
+    }
     guard !(bootstraps && joins) else {
       throw .configuration("--bootstrap and --join are mutually exclusive")
     }
@@ -112,8 +118,9 @@ enum ServerArguments {
           "--restore creates a new cluster and requires --bootstrap on every initial member"
         )
       }
-      return .restore(from: backup, until: time, salvages: salvages)
+      return .restore(from: backup, until: time, salvages: salvages, revisionBump: bump ?? 0)
     }
+    guard bump == nil else { throw .configuration("--bump-revision requires --restore") }
     guard !salvages else {
       throw .configuration("--salvage requires --restore or --force-new-cluster")
     }

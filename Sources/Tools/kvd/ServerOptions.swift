@@ -153,8 +153,16 @@ enum ServerOptions {
       "restore",
       .text("PATH"),
       help: """
-        With --bootstrap, start from a backup file or a data directory's archive. Use the same \
-        one on every initial member
+        With --bootstrap, start from a backup file, an etcd snapshot, or a data directory's \
+        archive. Use the same one on every initial member
+        """
+    ),
+    Option(
+      "bump-revision",
+      .integer(0...StartMode.maxRevisionBump),
+      help: """
+        With --restore, add this to the revision. Needed if etcd accepted writes after its \
+        snapshot was saved
         """
     ),
     Option(

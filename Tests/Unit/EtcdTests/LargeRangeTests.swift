@@ -133,21 +133,4 @@ import Testing
     let value = keys[4] + String(repeating: "v", count: 69_996)
     #expect(entries.count == 5 && entries[4]["value"] == .string(Base64.encode(Array(value.utf8))))
   }
-
-  @Test mutating func snapshotStreamsCompleteFile() throws {
-    _ = fill(300, valueByteCount: 1500)
-    client.server.run(.grantLease(ttl: 60_000))
-    client.token = "root"
-    let id = client.start(.snapshot, [[]], isReading: false)
-    client.run()
-    #expect(client[id].data.count == 65_535 && client.maxHeldByteCount < 1 << 20)
-    client.resumeReading(id)
-    let messages = client[id].messages
-    let blobs = messages.compactMap { $0.bytes[3]?.first }
-    let file = blobs.dropLast().flatMap(\.self)
-    #expect(client[id].status == "0" && blobs.last == SHA256.hash(file[...]))
-    #expect(messages[0].integers[2] == UInt64(file.count - blobs[0].count))
-    // The meta page holds the file's page count at offset 56.
-    #expect(Int(file[56]) | Int(file[57]) << 8 == file.count / 4096)
-  }
 }

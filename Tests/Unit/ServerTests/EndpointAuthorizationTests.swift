@@ -258,7 +258,7 @@ import Testing
     .defragment: (.authenticated, "maintenance/defragment", "{}"),
     .hash: (.rule("read"), "maintenance/hash", "{}"),
     .hashKV: (.rule("read"), "maintenance/hashkv", "{}"),
-    .snapshot: (.rule("read"), "maintenance/snapshot", "{}"),
+    .snapshot: (.rule("admin"), "maintenance/snapshot", "{}"),
     .moveLeader: (.rule("admin"), "maintenance/transfer-leadership", #"{"targetID":1}"#),
     .authenticationStatus: (.authenticated, "auth/status", "{}"),
     .authenticate: (.anonymous, "auth/authenticate", #"{"name":"a","password":"b"}"#),

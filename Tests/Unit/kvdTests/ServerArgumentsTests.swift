@@ -29,6 +29,12 @@ import Testing
     String(reflecting: try parse(options, file: file))
   }
 
+  @Test func revisionBumpRequiresRestore() throws {
+    let mode = try parse(["bootstrap", "restore=r", "bump-revision=5"]).startMode
+    #expect(mode == .restore(from: "r", revisionBump: 5))
+    #expect(throws: NodeError.self) { try parse(["bump-revision=5"]) }
+  }
+
   @Test(arguments: [
     "found": "bootstrap",
     "moved": "allow-moved-data",

@@ -11,6 +11,8 @@ package struct RestoreSummary: Equatable, Sendable {
   package internal(set) var leaseCount = 0
   /// The number of locks that can't be granted until their holders' sessions would have expired.
   package internal(set) var delayedLockCount = 0
+
+  package init() {}
 }
 
 /// Seeding a new cluster from a backup or from a surviving member of an old cluster.

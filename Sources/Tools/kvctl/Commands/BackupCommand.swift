@@ -22,7 +22,8 @@ enum BackupCommand {
       the result.
 
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
-      is corrupt. To restore a backup, use 'kvd --restore FILE'.
+      is corrupt. It also accepts the output of 'etcdctl snapshot save'. To restore a
+      backup, use 'kvd --restore FILE'.
       See Docs/operations/OPERATING.md.
       """,
     options: [
@@ -148,17 +149,23 @@ enum BackupCommand {
   private static func check(_ path: String) -> Int32 {
     do throws(BackupFile.ReadError) {
       let content = try verify(path)
+      for warning in content.warnings { Process.printError("warning: \(warning)") }
+      // An empty store is at revision 1 in etcd, instead of 0.
+      let (source, revision) =
+        content.cluster == 0
+        ? ("etcd", content.revision + 1)
+        : ("cluster \(ClusterID(content.cluster))", content.revision)
       Output.line(
         """
         \(HumanFormat.bytes(UInt64(content.bytes))), valid: \
-        \(ExportCommand.formatKeyCount(content.keys)) from cluster \(ClusterID(content.cluster)) \
-        at revision \(HumanFormat.count(content.revision))
+        \(ExportCommand.formatKeyCount(content.keys)) from \(source) at revision \
+        \(HumanFormat.count(revision))
         """
       )
       return ExitCode.success
     } catch {
       Process.printError("error: \(error)")
-      guard case .damaged = error else { return ExitCode.failed }
+      if case .unreadable = error { return ExitCode.failed }
       return ExitCode.corrupted
     }
   }

@@ -243,6 +243,10 @@ extension SimulatedCluster {
       let file = SimulatedBackupFile(disk: input.disk)
       let name = SimulatedBackupFile.name
       var content = try BackupContent(of: name, in: file, machine: machine, options: options)
+      // A snapshot in etcd's format must restore to the same state as a backup.
+      if plan.bug == nil, content.header.index.rawValue % 2 == 0 {
+        content = try convertedToEtcdSnapshot(content, machine, options)
+      }
       if plan.bug == .lifecycle(.restoreIgnoresMemoryLimit) {
         var reader = SnapshotFileReader(name, on: file, of: nil)
         let state = try StateLoader(machine: machine).load(&reader)
@@ -262,6 +266,24 @@ extension SimulatedCluster {
       )
       return try survivor.takeSeed()
     }
+  }
+
+  private func convertedToEtcdSnapshot(
+    _ content: BackupContent,
+    _ machine: any ReplicatedMachine,
+    _ options: RestoreOptions
+  ) throws -> BackupContent {
+    var stream = EtcdSnapshotStream(
+      of: content.state,
+      at: content.header.metadata.position,
+      in: content.cluster,
+      minBatchSize: 8
+    )
+    var (bytes, budget) = ([UInt8](), WorkBudget.unlimited)
+    while !stream.isFinished { bytes += stream.next(&budget) }
+    let (disk, name) = (SimulatedDisk(), SimulatedBackupFile.name)
+    try disk.tamper(.write(name, offset: 0, bytes: Array(bytes.dropFirst(8))))
+    return try .load(etcdSnapshot: disk.open(name), named: name, machine: machine, options: options)
   }
 
   /// Checks that the loader kept no more evictable values in memory than the budget allows.

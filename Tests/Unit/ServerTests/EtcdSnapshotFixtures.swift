@@ -1,0 +1,160 @@
+import RoostBase
+import RoostJournal
+import RoostRaft
+import RoostStorage
+import RoostStore
+import RoostWire
+import Testing
+
+/// A file in memory.
+final class InMemoryFile: OpenFile {
+  let bytes: [UInt8]
+
+  init(_ bytes: [UInt8]) { self.bytes = bytes }
+
+  var byteCount: Int { bytes.count }
+
+  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
+    Array(bytes.dropFirst(offset).prefix(byteCount))
+  }
+}
+
+/// A builder for the snapshots that etcd writes.
+struct EtcdDatabase {
+  private var buckets: [String: [[UInt8]: [UInt8]]] = [
+    "key": [:], "meta": [:], "members": [[49]: []],
+  ]
+
+  static func bigEndian(_ value: UInt64) -> [UInt8] {
+    (0..<8).map { UInt8(truncatingIfNeeded: value >> UInt64(56 - 8 * $0)) }
+  }
+
+  static func revisionKey(_ revision: UInt64) -> [UInt8] {
+    bigEndian(revision) + [UInt8(ascii: "_")] + bigEndian(0)
+  }
+
+  mutating func set(_ bucket: String, _ key: [UInt8], _ value: [UInt8] = []) {
+    buckets[bucket, default: [:]][key] = value
+  }
+
+  /// Adds a write whose value has `byteCount` bytes that equal the low byte of the revision.
+  mutating func put(
+    _ key: String,
+    at revision: UInt64,
+    history: (created: UInt64, version: UInt64)? = nil,
+    byteCount: Int = 1,
+    lease: UInt64 = 0
+  ) {
+    var record = EtcdRecord()
+    record.append(1, Array(key.utf8))
+    record.append(2, history?.created ?? revision)
+    record.append(3, revision)
+    record.append(4, history?.version ?? 1)
+    record.append(5, [UInt8](repeating: UInt8(truncatingIfNeeded: revision), count: byteCount))
+    record.append(6, lease)
+    set("key", Self.revisionKey(revision), record.bytes)
+  }
+
+  mutating func delete(_ key: String, at revision: UInt64) {
+    var record = EtcdRecord()
+    record.append(1, Array(key.utf8))
+    set("key", Self.revisionKey(revision) + [UInt8(ascii: "t")], record.bytes)
+  }
+
+  mutating func grantLease(_ id: UInt64, seconds: UInt64) {
+    var record = EtcdRecord()
+    record.append(1, id)
+    record.append(2, seconds)
+    set("lease", Self.bigEndian(id), record.bytes)
+  }
+
+  /// The database without its hash, in which the `key` bucket starts at page 3.
+  var pages: [UInt8] {
+    var writer = BoltWriter()
+    for name in ["key"] + buckets.keys.filter({ $0 != "key" }).sorted() {
+      let entries = buckets[name, default: [:]].sorted { $0.key.lexicographicallyPrecedes($1.key) }
+      for (key, value) in entries { writer.add(key: key, value: value) }
+      writer.finishBucket(named: name)
+    }
+    writer.finish()
+    return writer.reservedPages + writer.takeOutput()
+  }
+
+  var file: [UInt8] {
+    let pages = self.pages
+    return pages + SHA256.hash(pages[...])
+  }
+}
+
+extension BackupContent {
+  /// Loads an etcd snapshot.
+  ///
+  /// A salvage needs no hash, which is slow to compute in a debug build.
+  static func load(_ bytes: [UInt8], salvages: Bool = false) throws(EtcdSnapshotError) -> Self {
+    let options = RestoreOptions(salvages: salvages)
+    return try load(etcdSnapshot: InMemoryFile(bytes), named: "db", options: options)
+  }
+}
+
+extension ClusterSeed {
+  /// Writes the seed to a journal's snapshot format and decodes it, as a starting node would.
+  func reloadedState() throws -> ReplicatedState {
+    var (encoder, decoder) = (StateEncoder(of: state), StateDecoder(machine: OpaqueMachine()))
+    while let chunk = encoder.nextChunk() { try decoder.add(chunk) }
+    return try decoder.finish()
+  }
+}
+
+extension ReplicatedState {
+  func query(_ query: Query, by credential: Credential = .owner) throws -> Reply {
+    var bytes: [UInt8] = []
+    let encoded = query.encoded()
+    _ = read(encoded.span, by: credential, into: &bytes)
+    return try Reply(decodingAll: bytes)
+  }
+
+  /// Returns the first page of keys.
+  func entries() throws -> [KeyValue] {
+    guard case .page(let page) = try query(.range(RangeQuery(.all))) else { return [] }
+    return page.entries
+  }
+
+  /// Returns the TTL in milliseconds of each lease in the first page.
+  func leaseTTLs() throws -> [UInt64: UInt64] {
+    guard case .inspection(.leases(let page)) = try query(.leases(after: 0, limit: 250)) else {
+      return [:]
+    }
+    return Dictionary(uniqueKeysWithValues: page.map { ($0.id, $0.ttl) })
+  }
+
+  @discardableResult
+  mutating func execute(_ command: Command, as identity: RequestIdentity? = nil) throws -> Reply {
+    let index = LogIndex(appliedIndex.rawValue + 1)
+    let expiry = ClusterTime(time.rawValue + 1_000_000_000)
+    let id = identity ?? .oneShot(OneShotID(high: 3, low: index.rawValue), expiry: expiry)
+    var (payload, output) = ([UInt8](), AppliedOutput())
+    let request = Request(id, command).encoded()
+    RequestBatch.append(request.span, of: .owner, to: &payload)
+    apply(payload, at: index, time: time, into: &output)
+    return try Reply(decodingAll: Array(output.replyBytes[output.replyRange(0)]))
+  }
+
+  /// Returns the state as an etcd snapshot, and checks the work of each step.
+  func etcdSnapshot(minBatchSize: Int = 1000) throws -> [UInt8] {
+    var stream = EtcdSnapshotStream(
+      of: self,
+      at: LogPosition(term: Term(1), index: LogIndex(appliedIndex.rawValue + 1)),
+      in: ClusterID(7),
+      minBatchSize: minBatchSize
+    )
+    var bytes: [UInt8] = []
+    while !stream.isFinished {
+      var budget = WorkBudget(limit: 20_000)
+      bytes += stream.next(&budget)
+      #expect(budget.spent < 1 << 20)
+    }
+    let failure = stream.failure
+    try #require(failure == nil)
+    return Array(bytes.dropFirst(8))
+  }
+}
