@@ -53,22 +53,22 @@ extension ReplicatedState {
   /// Each term subtracts the growth over one part of the log. The last one adds the current count,
   /// so the sum is right even if keys are written between the queries.
   func countKeys(
-    in range: KeyRange,
-    at revision: Revision,
+    _ query: RangeQuery,
     offset: UInt64,
     _ budget: inout ScanBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let changes = keyspace.changes
-    let first = changes.position(ofRevision: try resolveRevision(revision) + 1)
+    let (changes, range) = (keyspace.changes, query.range)
+    let view = try view(of: query, usesHolds: true)
+    let first = view.firstHiddenChange ?? changes.position(ofRevision: view.revision + 1)
     let changeCount = changes.nextPosition - first
     let liveCount = keyspace.tree.liveCount(from: range.start.span, to: range.end)
-    guard offset > 0 || Int(changeCount) * ChangeLog.skipCost < liveCount * WorkBudget.keyCost
+    let isScanCheaper = liveCount * WorkBudget.keyCost <= Int(changeCount) * ChangeLog.skipCost
+    guard query.countOnly, query.filter == nil, !view.needsNoScan(for: query),
+      offset > 0 || !isScanCheaper
     else {
-      var query = RangeQuery(range)
-      query.revision = revision
-      query.countOnly = true
-      return try read(query, &budget, into: &output)
+      read(query, view, &budget, into: &output)
+      return
     }
     var work = WorkBudget(limit: Self.maxCountWork)
     let start = first + min(offset, changeCount)

@@ -77,10 +77,15 @@ import Testing
   @Test mutating func countsPastRevisionWithoutScanningAfterManyChanges() throws {
     try write(0..<1000)
     let revision = driver.state.revision
+    func query(of range: KeyRange, offset: UInt64) -> Query {
+      var counting = RangeQuery(range)
+      (counting.revision, counting.countOnly) = (revision, true)
+      return .keyCount(counting, offset: offset)
+    }
     try write(1000..<9000)
     var (count, offset, queryCount): (Int64, UInt64, Int) = (0, 0, 0)
     repeat {
-      let reply = try driver.read(.keyCount(.all, at: revision, offset: offset), as: .none)
+      let reply = try driver.read(query(of: .all, offset: offset), as: .none)
       guard case .inspection(.keyCount(let nextOffset, let term)) = reply else {
         return #expect(Bool(false), "\(reply)")
       }
@@ -90,7 +95,7 @@ import Testing
     #expect(count == 1000 && queryCount == 2)
     // A small range is cheaper to scan.
     let range = KeyRange(from: Self.key(995), to: Self.key(1005))
-    let reply = try driver.read(.keyCount(range, at: revision, offset: 0), as: .none)
+    let reply = try driver.read(query(of: range, offset: 0), as: .none)
     #expect(reply == .page(Page(revision: revision, count: 5, next: nil, entries: [])))
   }
 }

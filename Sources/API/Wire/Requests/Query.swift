@@ -10,6 +10,11 @@ package enum Query: Hashable, Sendable {
   case get(Get)
   /// Reads a key range, using the same encoding as the `range` operation (kind 6).
   case range(RangeQuery)
+  /// Runs a read-only transaction, using the same encoding as the operation (kinds 7 and 10).
+  ///
+  /// A query can't yield, so it may visit fewer keys than a command. If it fails with
+  /// `tooManyOperations`, send the transaction as a command.
+  case transaction(TransactionOperation)
   /// Returns the size and revision bounds of the state (kind 128, empty body).
   case status
   /// Lists sessions (kind 129).
@@ -44,9 +49,9 @@ package enum Query: Hashable, Sendable {
   case changes(WatchRequest, offset: UInt64)
   /// Counts a range at a past revision, by correcting today's count or by scanning (kind 136).
   ///
-  /// The body is the range, the revision (8 bytes), and an offset (8), which is 0 or comes from the
-  /// previous reply. At offset 0, the reply is a page of a scan if scanning is cheaper.
-  case keyCount(KeyRange, at: Revision, offset: UInt64)
+  /// The body is a range query and an offset (8 bytes), which is 0 or comes from the previous reply.
+  /// At offset 0, the reply is the query's own page if scanning is cheaper.
+  case keyCount(RangeQuery, offset: UInt64)
   /// Returns the authenticated user (kind 144, empty body).
   case currentUser
   /// Lists users in name order (kind 145).
@@ -61,6 +66,13 @@ package enum Query: Hashable, Sendable {
 
 extension Query: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    if !input.isEmpty, input[0] == 7 || input[0] == 10 {
+      guard case .transaction(let transaction) = try Operation(decoding: &input),
+        transaction.isReadOnly
+      else { throw .invalid("write in a query") }
+      self = .transaction(transaction)
+      return
+    }
     switch try input.read(UInt8.self) {
     case 5: self = .get(try Get(decoding: &input))
     case 6: self = .range(try RangeQuery(decoding: &input))
@@ -79,9 +91,7 @@ extension Query: WireCodable {
     case 134:
       self = .leaseKeys(try input.read(), from: try input.readKey(), limit: try input.read())
     case 135: self = .changes(try WatchRequest(decoding: &input), offset: try input.read())
-    case 136:
-      let range = try KeyRange(decoding: &input)
-      self = .keyCount(range, at: try Revision(decoding: &input), offset: try input.read())
+    case 136: self = .keyCount(try RangeQuery(decoding: &input), offset: try input.read())
     case 144: self = .currentUser
     case 145:
       let name = try input.readShortBytes("name", limit: CommandLimits.labelByteCount)
@@ -95,6 +105,7 @@ extension Query: WireCodable {
     switch self {
     case .get(let get): Operation.get(get).encode(into: &output)
     case .range(let range): Operation.range(range).encode(into: &output)
+    case .transaction(let transaction): Operation.transaction(transaction).encode(into: &output)
     case .status: output.append(128)
     case .sessions(let id, let limit):
       output.append(129)
@@ -128,10 +139,9 @@ extension Query: WireCodable {
       output.append(135)
       watch.encode(into: &output)
       output.append(littleEndian: offset)
-    case .keyCount(let range, let revision, let offset):
+    case .keyCount(let query, let offset):
       output.append(136)
-      range.encode(into: &output)
-      revision.encode(into: &output)
+      query.encode(into: &output)
       output.append(littleEndian: offset)
     case .currentUser: output.append(144)
     case .users(let name, let limit):

@@ -158,8 +158,9 @@ extension Access {
     switch query {
     case .get(let get): forEach(in: Operation.get(get), body)
     case .range(let range): body(.read(range.range))
+    case .transaction(let transaction): forEach(in: Operation.transaction(transaction), body)
     case .changes(let watch, _): body(.read(watch.range))
-    case .keyCount(let range, _, _): body(.read(range))
+    case .keyCount(let query, _): body(.read(query.range))
     // Without `monitor`, the reply contains only the revisions and the time.
     case .status: body(.authenticated)
     case .sessions, .leases, .locks: body(.monitor)

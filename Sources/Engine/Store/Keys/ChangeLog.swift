@@ -125,7 +125,7 @@ struct ChangeLog: Sendable {
     }
   }
 
-  /// Returns the number of keys created minus the number deleted in a range, from a position on.
+  /// Returns the number of keys created minus the number deleted in a range from `first` on.
   ///
   /// Stops when the budget runs out, and also returns the first position that it didn't visit.
   /// Overwrites are cheap to skip, because their records aren't loaded.
