@@ -49,7 +49,7 @@ package enum Query: Hashable, Sendable {
   case changes(WatchRequest, offset: UInt64)
   /// Counts a range at a past revision, by correcting today's count or by scanning (kind 136).
   ///
-  /// The body is a range query and an offset (8 bytes), which is 0 or comes from the previous reply.
+  /// The body is a range query and an offset (8 bytes), which is 0 or is from the previous reply.
   /// At offset 0, the reply is the query's own page if scanning is cheaper.
   case keyCount(RangeQuery, offset: UInt64)
   /// Returns the authenticated user (kind 144, empty body).
