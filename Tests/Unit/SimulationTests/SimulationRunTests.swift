@@ -1,4 +1,5 @@
 import RoostSimulation
+import RoostStore
 import TestSupport
 import Testing
 
