@@ -48,9 +48,16 @@ extension Replica {
   }
 
   /// The commands whose confirmations are committed but not yet applied.
-  var confirmedSkips: [CommandPosition] {
+  ///
+  /// This uses Raft's commit index, because ``committed`` lags until the end of the turn. In the
+  /// turn in which a new leader commits its predecessor's confirmation, it would otherwise still
+  /// appear to be halted and could propose the skip again.
+  var confirmedSkips: [CommandPosition] { skips(confirmedThrough: consensus.commitIndex) }
+
+  /// Returns the commands that have an unapplied confirmation at or before `index`.
+  func skips(confirmedThrough index: LogIndex) -> [CommandPosition] {
     guard !halt.skipEntries.isEmpty else { return [] }
-    return skipRecords.filter { $0.record.step == .confirmed && $0.at.index <= committed }
+    return skipRecords.filter { $0.record.step == .confirmed && $0.at.index <= index }
       .map(\.record.position)
   }
 
@@ -152,7 +159,8 @@ extension Replica {
       return Self.refusal("the leader is halted at log entry \(command.index), not \(index)")
     }
     // This leader is still catching up, and may halt when it reaches the entry.
-    return index <= committed ? Failure(.busy) : Self.refusal("log entry \(index) not found")
+    if index <= consensus.commitIndex { return Failure(.busy) }
+    return Self.refusal("log entry \(index) not found")
   }
 
   private static func refusal(_ reason: String) -> Failure {
