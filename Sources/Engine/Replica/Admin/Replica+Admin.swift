@@ -37,11 +37,8 @@ extension Replica {
         into: &effects
       )
     } else if leader != .zero {
-      let ticket = forwards.add(
-        client,
-        to: leader,
-        until: now.advanced(by: Self.adminForwardTimeout)
-      )
+      let deadline = now.advanced(by: forwardTimeout(forAdminRequest: bytes))
+      let ticket = forwards.add(client, to: leader, until: deadline)
       var forward = Forward(
         ticket: ticket,
         isReply: false,
@@ -55,8 +52,14 @@ extension Replica {
     }
   }
 
-  /// The timeout for forwarded admin requests, which allows time for a new member to catch up.
-  private static let adminForwardTimeout = Duration.seconds(120)
+  /// Returns the time after which the reply to a forwarded admin request is considered lost.
+  ///
+  /// Only a membership change gets longer than a write, because a new member has to catch up.
+  private func forwardTimeout(forAdminRequest bytes: borrowing Span<UInt8>) -> Duration {
+    var input = bytes.extracting(...)
+    guard case .change? = try? AdminRequest(decoding: &input) else { return forwardTimeout }
+    return .seconds(120)
+  }
 
   /// Handles a forwarded admin request, which is prefixed with the caller's credential.
   package mutating func receiveForwardAdmin(
