@@ -14,6 +14,11 @@ struct ReplicaCluster {
   var watchEvents: [WatchEvent] = []
   /// Members whose inbound and outbound messages are dropped.
   var isolated: Set<Int> = []
+  /// The percentage of Raft messages that are dropped.
+  var lossPercentage: UInt64 = 0
+  var random: SplitMix64
+  /// The durable state from which each member restarts.
+  private var storedStates: [InitialState] = []
   /// Whether replies to forwarded requests are dropped.
   var dropsForwardReplies = false
   /// Members that receive heartbeats but no log entries.
@@ -59,16 +64,19 @@ struct ReplicaCluster {
     rejectedChunks = Array(repeating: 0, count: count)
     warnings = Array(repeating: [], count: count)
     effects = Array(repeating: ReplicaEffects(), count: count)
+    random = SplitMix64(seed: seed)
     for id in ids {
       let isInitialVoter = replicas.count < voterCount
+      let initialState = InitialState(
+        incarnation: isInitialVoter ? .zero : Self.joinerIncarnation,
+        metadata: SnapshotMetadata(bootstrap: isInitialVoter ? initialMembership : .none)
+      )
+      storedStates.append(initialState)
       replicas.append(
         Replica(
           id: id,
           settings: RaftConfiguration(),
-          initialState: InitialState(
-            incarnation: isInitialVoter ? .zero : Self.joinerIncarnation,
-            metadata: SnapshotMetadata(bootstrap: isInitialVoter ? initialMembership : .none)
-          ),
+          initialState: initialState,
           state: states[Int(id.rawValue) - 1] ?? ReplicatedState(),
           random: SplitMix64(seed: id.rawValue + seed),
           now: now,
@@ -85,13 +93,18 @@ struct ReplicaCluster {
     var isIdle = false
     while !isIdle {
       isIdle = true
-      for index in replicas.indices {
-        replicas[index].finishTurn(now: now, into: &effects[index])
-        replicas[index].applyAndServe(now: now, into: &effects[index])
-        if !effects[index].isEmpty { isIdle = false }
-        performEffects(index)
-      }
+      for index in replicas.indices where runTurn(index) { isIdle = false }
     }
+  }
+
+  /// Runs one turn of a member, performs its effects, and returns whether there were any.
+  @discardableResult
+  mutating func runTurn(_ index: Int) -> Bool {
+    replicas[index].finishTurn(now: now, into: &effects[index])
+    replicas[index].applyAndServe(now: now, into: &effects[index])
+    let hasEffects = !effects[index].isEmpty
+    performEffects(index)
+    return hasEffects
   }
 
   private mutating func performEffects(_ index: Int) {
@@ -122,9 +135,15 @@ struct ReplicaCluster {
       let target = Int(envelope.recipient.rawValue) - 1
       guard isolated.isDisjoint(with: [index, target]) else { continue }
       if case .append = envelope.message.body, heartbeatOnlyMembers.contains(target) { continue }
+      if random.chance(lossPercentage, in: 100) { continue }
       replicas[target].receive(envelope.message, from: sender, now: now)
     }
-    for forward in pending.forwards {
+    deliver(pending.forwards, from: index)
+  }
+
+  private mutating func deliver(_ forwards: [Forward], from index: Int) {
+    let sender = replicas[index].id
+    for forward in forwards {
       let target = Int(forward.ticket.member.rawValue) - 1
       guard isolated.isDisjoint(with: [index, target]) else { continue }
       let ticket = ForwardTicket(member: sender, correlationID: forward.ticket.correlationID)
@@ -133,6 +152,13 @@ struct ReplicaCluster {
         replicas[target].receiveForwardReply(
           forward.bytes.span,
           for: ticket,
+          into: &effects[target]
+        )
+      } else if forward.isAdmin {
+        replicas[target].receiveForwardAdmin(
+          forward.bytes.span,
+          from: ticket,
+          now: now,
           into: &effects[target]
         )
       } else {
@@ -146,11 +172,14 @@ struct ReplicaCluster {
     }
   }
 
-  /// Performs a request for a snapshot or for old entries.
+  /// Performs a storage request.
   ///
-  /// Returns `nil` for any other request.
+  /// Returns `nil` unless the request is for a snapshot or for old entries.
   private mutating func complete(_ request: StorageRequest, at index: Int) -> StorageCompletion? {
     switch request {
+    case .write(let write):
+      storedStates[index].apply(write)
+      return nil
     case .save(let snapshot) where savesSnapshots:
       if snapshot.isSelfContained, snapshot.state.evictedByteCount > 0 {
         var encoder = StateEncoder(of: snapshot.state, reportingTo: snapshot.corruptValues)
@@ -194,13 +223,31 @@ struct ReplicaCluster {
     replicas[index].handle(.diskSpace(DiskUsage(logSpace: level)), now: now)
   }
 
+  /// Restarts a member from its log, and from `emptyState` unless it has installed a snapshot.
+  mutating func restart(_ index: Int, from emptyState: ReplicatedState) {
+    let (stored, features) = (storedStates[index], replicas[index].features)
+    replicas[index] = Replica(
+      id: replicas[index].id,
+      settings: RaftConfiguration(),
+      initialState: stored,
+      state: stored.snapshot.flatMap { savedStates[$0] } ?? emptyState,
+      random: random.split(),
+      now: now
+    )
+    replicas[index].features = features
+    replicas[index].didStart(from: stored.snapshot, isSelfContained: true, appliedByteCount: 0)
+    effects[index] = ReplicaEffects()
+  }
+
   /// Restarts a member with an empty disk.
   mutating func wipeAndRestart(_ index: Int) {
     let ids = replicas.map(\.id)
+    let metadata = SnapshotMetadata(bootstrap: Membership(voters: ids))
+    storedStates[index] = InitialState(metadata: metadata)
     replicas[index] = Replica(
       id: ids[index],
       settings: RaftConfiguration(),
-      initialState: InitialState(metadata: SnapshotMetadata(bootstrap: Membership(voters: ids))),
+      initialState: storedStates[index],
       state: ReplicatedState(),
       random: SplitMix64(seed: 99),
       now: now
@@ -307,6 +354,17 @@ struct SlowDisk {
       current = (next, ticket, now)
     }
     return completed
+  }
+}
+
+extension InitialState {
+  fileprivate mutating func apply(_ write: Write) {
+    if let restart = write.restart {
+      (snapshot, metadata, entries) = (restart, restart.metadata, [])
+    }
+    if let index = write.truncateFrom { entries.removeAll { $0.index >= index } }
+    entries += write.entries
+    hardState = write.hardState ?? hardState
   }
 }
 
