@@ -53,14 +53,19 @@ import Testing
     process?.waitForExit()
   }
 
+  private var patientClient: ClientConfiguration {
+    var configuration = ClientConfiguration(endpoints: behaviors.keys.sorted().map(address))
+    configuration.timeout = .seconds(120)
+    configuration.quorumTimeout = .seconds(120)
+    configuration.sessionLifetime = .seconds(120)
+    return configuration
+  }
+
   /// Starts a cluster, applies one command, and returns a patient client.
   private func startCluster(_ members: [String]) async throws -> Cluster {
     for (index, behavior) in members.enumerated() { behaviors[index + 1] = behavior }
     for id in behaviors.keys { try start(id) }
-    var configuration = ClientConfiguration(endpoints: behaviors.keys.sorted().map(address))
-    configuration.timeout = .seconds(120)
-    configuration.quorumTimeout = .seconds(120)
-    let cluster = try Cluster(configuration)
+    let cluster = try Cluster(patientClient)
     try await Replicated<Notes>(on: cluster).apply("before")
     return cluster
   }
@@ -94,6 +99,19 @@ import Testing
     }
     #expect(error?.code == .skipRefused)
     return error?.description ?? ""
+  }
+
+  /// Skips a command, repeating the call if a running member was too slow to vote.
+  private func skip(_ entry: UInt64, _ cluster: Cluster) async throws {
+    try await eventually {
+      do {
+        try await cluster.admin.skipCommand(inEntry: entry)
+        return true
+      } catch let error as ClientError where error.code == .skipRefused {
+        guard error.description.contains("is unreachable") else { throw error }
+        return false
+      }
+    }
   }
 
   /// Checks the state of each member, none of which may crash in the meantime.
@@ -130,11 +148,17 @@ import Testing
     for id in 1...3 { #expect(log(id).contains("halting before log entry \(entry),")) }
     #expect(await refusal(ofSkipping: entry + 1, cluster).contains("halted at log entry \(entry)"))
     kill(3)
-    #expect(await refusal(ofSkipping: entry, cluster).contains("member 3 is unreachable"))
+    // The refusal names the first member that didn't vote in time, which may just be slow.
+    try await eventually {
+      let reason = await refusal(ofSkipping: entry, cluster)
+      try #require(reason.contains("is unreachable"))
+      return reason.contains("member 3")
+    }
     try start(3)
     #expect(try await superviseUntilHalted(cluster) == entry)
 
-    for _ in 0..<2 { try await cluster.admin.skipCommand(inEntry: entry) }
+    try await skip(entry, cluster)
+    try await cluster.admin.skipCommand(inEntry: entry)
     let error = await #expect(throws: ClientError.self) { try await poison.value }
     #expect(error?.code == .commandSkipped && error?.mayHaveHappened == false)
     #expect(try await Replicated<Notes>(on: cluster).apply("after") == 2)
@@ -146,7 +170,8 @@ import Testing
     (joining.id, joining.listen, joining.peers) = (4, address(4), [:])
     let node = try await ClusterNode(joining)
     #expect(try await cluster.admin.addMember(at: node.address) == 4)
-    #expect(try await Replicated<Notes>(on: node.client()).query(true) == ["before", "after"])
+    let local = try node.client(patientClient)
+    #expect(try await Replicated<Notes>(on: local).query(true) == ["before", "after"])
     await node.stop()
   }
 
