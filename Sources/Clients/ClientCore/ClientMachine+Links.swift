@@ -233,11 +233,14 @@ extension ClientMachine {
     }
   }
 
-  /// Makes the given node's endpoint the preferred one, if its endpoint is known.
+  /// Makes the given node's endpoint the preferred one.
+  ///
+  /// Only a handshake reveals an endpoint's node, so for an unknown node this selects the first
+  /// endpoint that hasn't been tried. If there is none, the current endpoint stays preferred.
   mutating func prefer(_ node: NodeID) {
-    guard node != .zero, let index = endpoints.firstIndex(where: { $0.node == node }) else {
-      return
-    }
-    preferredIndex = index
+    preferredIndex =
+      endpoints.firstIndex { $0.node == node }
+      ?? endpoints.firstIndex { $0.node == .zero && $0.failureCount == 0 }
+      ?? preferredIndex
   }
 }

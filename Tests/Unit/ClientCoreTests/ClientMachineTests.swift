@@ -218,6 +218,21 @@ struct ClientMachineHarness {
     #expect(try harness.takeFrames().contains { $0.kind == .request })
   }
 
+  @Test func leaderHintForUnknownNodeTriesEachRemainingEndpointOnce() throws {
+    var harness = ClientMachineHarness()
+    let id = harness.put()
+    let hint = Reply.failure(Failure(.notLeader, detail: 9))
+    let firstLink = try harness.accept()
+    harness.deliverReply(id, hint, on: firstLink)
+    #expect(harness.effects.connects.map(\.1) == [1])
+    try harness.refuseConnection()
+    let thirdLink = try harness.accept()
+    harness.advanceTime(.milliseconds(200))
+    harness.deliverReply(id, hint, on: thirdLink)
+    harness.advanceTime(.milliseconds(200))
+    #expect(harness.effects.connects.isEmpty)
+  }
+
   @Test func retriesAfterLeadershipLoss() throws {
     var harness = ClientMachineHarness()
     let id = harness.put()
