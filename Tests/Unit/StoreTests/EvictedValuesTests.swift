@@ -158,6 +158,47 @@ import Testing
     #expect(corruptValues.isEmpty)
   }
 
+  @Test func queueOperationsWorkOnEvictedValues() throws {
+    var original = Driver(limits: StateLimits())
+    let session = try original.openSession()
+    var (evicting, files, sequence) = (original, FakeSnapshotFiles(), UInt64(0))
+    // Applies a command to both stores, and then evicts all values of the second one.
+    @discardableResult func run(_ command: Command) throws -> Reply {
+      sequence += 1
+      let reply = try original.apply(requestID(session, sequence), command)
+      #expect(try evicting.apply(requestID(session, sequence), command) == reply)
+      #expect(reply.code == nil && evicting.state.stateHash == original.state.stateHash)
+      let index = try files.save(evicting.state, isSelfContained: true)
+      try files.evict(&evicting.state, to: index, chunkSize: 100, all: true)
+      #expect(evicting.state.evictedByteCount >= 300)
+      return reply
+    }
+
+    let prefix = Array("q/".utf8)
+    let jobs = (1...3).map { [UInt8](repeating: $0, count: 300) }
+    for job in jobs { try run(.operation(.enqueue(Enqueue(prefix: prefix, value: job)))) }
+    for job in jobs.prefix(2) {
+      let claim = try run(.acquire(Acquire([Acquire.Target(prefix, .claim)], wait: 0)))
+      var claimed: Fence?
+      if case .lock(.claimed(let token, let key)) = claim {
+        claimed = Fence(lock: key, token: token)
+      }
+      let fence = try #require(claimed)
+      let options = WriteOptions(wantsPrevious: true, lifetime: .keepExisting, fence: fence)
+      let delivery = try run(
+        .operation(.update(Update(key: fence.lock, .append([]), options: options)))
+      )
+      #expect(delivery.encoded().count { $0 == job[0] } >= job.count)
+      let steps: [Operation] = [
+        .enqueue(Enqueue(prefix: prefix, value: job, delay: 5)), .delete(Delete(key: fence.lock)),
+        .unlock(fence),
+      ]
+      try run(.operation(.transaction(TransactionOperation(then: steps))))
+      try run(.operation(.update(Update(key: [1], .reserve(cost: 400_000, limit: 1_000_000)))))
+    }
+    #expect(evicting.state.snapshotChunks() == original.state.snapshotChunks())
+  }
+
   /// Returns a state with a single key whose value is evicted.
   private func stateWithOneValue(_ files: inout FakeSnapshotFiles) throws -> ReplicatedState {
     var driver = Driver(limits: StateLimits())
