@@ -28,9 +28,10 @@ public struct SlidingWindow: Sendable {
   /// - Throws: `ClientError` if the request fails.
   public func take() async throws -> Bool { try await attempt() == nil }
 
-  /// Waits until the caller is admitted, serving waiters in FIFO order.
+  /// Waits until the caller is admitted.
   ///
-  /// A waiter keeps waiting if its session expires.
+  /// Waiters are served in FIFO order, but a new caller that finds a free slot is admitted ahead of
+  /// them. A waiter keeps waiting if its session expires.
   public func wait() async throws {
     try await space.waitInLine("next", isRepeatable: true) {
       try requirePositive(limit, "limit")
@@ -79,8 +80,9 @@ public struct TokenBucket: Sendable {
   /// - Throws: `ClientError` if the request fails.
   public func take() async throws -> Bool { try await attempt() == nil }
 
-  /// Waits for a token and takes it, serving waiters in FIFO order.
+  /// Waits for a token and takes it.
   ///
+  /// Waiters are served in FIFO order, but a new caller that finds a token takes it ahead of them.
   /// A waiter keeps waiting if its session expires.
   public func wait() async throws {
     try await space.waitInLine("next", isRepeatable: true) {

@@ -63,6 +63,9 @@ extension Keyspace {
   ///
   /// Only the holder of the lock `line` retries, so each caller makes a constant number of calls.
   /// The lock isn't needed for correctness, so a caller that loses it continues.
+  ///
+  /// The first attempt bypasses the line and can overtake it. Transactions can't test whether a
+  /// lock is free, so preventing that would triple the cost of an uncontended call.
   func waitInLine(
     _ line: Key,
     isRepeatable: Bool,

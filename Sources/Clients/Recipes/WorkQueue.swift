@@ -109,6 +109,9 @@ public struct WorkQueue<Job: Storable>: Sendable {
 
   /// Appends a job to the queue, waiting while the queue is at its capacity.
   ///
+  /// Waiting producers are served in FIFO order, but a new one that finds room adds its job ahead
+  /// of them.
+  ///
   /// - Parameter job: The job to add.
   /// - Throws: `ClientError` if a request fails.
   public func add(_ job: Job) async throws {
