@@ -15,14 +15,17 @@ final class CallCounter: Sendable {
 
   var count: Int { calls.load(ordering: .relaxed) }
 
-  func client(of test: TestCluster) throws -> Cluster {
+  /// A configuration for a client whose calls are counted.
+  var configuration: ClientConfiguration {
     var configuration = ClientConfiguration()
     configuration.hooks.call = { _ in
       self.calls.add(1, ordering: .relaxed)
       return { _ in }
     }
-    return try test.client(configuration)
+    return configuration
   }
+
+  func client(of test: TestCluster) throws -> Cluster { try test.client(configuration) }
 }
 
 extension TestCluster {

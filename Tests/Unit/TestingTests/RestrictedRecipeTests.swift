@@ -43,4 +43,27 @@ import Testing
     let code = await denied.failureCode
     #expect(code == .permissionDenied)
   }
+
+  @Test func releaseStopsRemovingGrantKeysAfterPermissionIsRevoked() async throws {
+    try await TestCluster.with(members: 1, requiresAuthentication: true) { test in
+      let calls = CallCounter()
+      let client = try await test.client(
+        calls.configuration,
+        user: "app",
+        permissions: [.write("app/"), .lock("app/")]
+      )
+      let grant = try await client.acquire("app/lock")
+      try await client.put("app/key", 1, expiration: .grant(grant))
+      _ = try await test.client(user: "app", permissions: [.lock("app/")])
+      #expect(try await client.release(grant))
+      await test.advance(by: .seconds(1))
+      let callCount = calls.count
+      await test.advance(by: .seconds(5))
+      #expect(calls.count == callCount)
+      #expect(try await test.cluster.count() == 1)
+      await test.inject(.sessionExpiry, into: client)
+      await test.advance(by: .seconds(1))
+      #expect(try await test.cluster.count() == 0)
+    }
+  }
 }

@@ -234,7 +234,8 @@ extension Keyspace {
   /// Releases a grant and deletes the keys that expire with it.
   ///
   /// This method ignores task cancellation because other clients may be waiting for the lock. If
-  /// the request times out, the client keeps retrying in the background.
+  /// the request times out, the client keeps retrying in the background. Keys that the client
+  /// can't delete, for example because it lost its write permission, expire with its session.
   ///
   /// - Parameter grant: The grant to release.
   /// - Returns: Whether the grant was still held.
@@ -295,13 +296,16 @@ extension Cluster {
     _ = try await run(.operation(.transaction(removal)))
   }
 
-  /// Retries deleting a grant's keys until the deletion succeeds or the session ends.
+  /// Retries deleting a grant's keys until the deletion succeeds or fails permanently.
   ///
-  /// When the session ends, the cluster deletes the keys itself.
+  /// When the session ends, the cluster deletes the remaining keys itself.
   private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
+    var backoff = Duration.milliseconds(200)
     while await session() == grant.session, await !engine.isClosing {
       do { return try await remove(removal) } catch {
-        try? await clock.sleep(for: .milliseconds(200))
+        guard (error as? ClientError)?.isTransient == true else { return }
+        try? await clock.sleep(for: backoff)
+        backoff = min(backoff * 2, .seconds(2))
       }
     }
   }
