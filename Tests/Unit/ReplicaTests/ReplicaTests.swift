@@ -163,12 +163,13 @@ import Testing
     #expect(timeSinceContact() == afterStepDown + 1_000_000_000)
   }
 
-  @Test func forwardedAdminRequestTimesOutWhenReplyIsLost() throws {
+  @Test func forwardedMembershipChangeTimesOutWhenReplyIsLost() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()
     let follower = (leader + 1) % 3
     cluster.dropsForwardReplies = true
-    let body = AdminRequest.transferLeadership(NodeID(UInt64(leader + 1))).encoded()
+    let update = MemberUpdate(NodeID(UInt64(leader + 1)), .voter, incarnation: 0, address: [])
+    let body = AdminRequest.change(MembershipChange([update])).encoded()
     let ticket = ClientTicket(connection: UInt64(follower), correlationID: 1)
     cluster.replicas[follower].handleAdminRequest(
       body.span,
@@ -177,7 +178,7 @@ import Testing
       into: &cluster.effects[follower]
     )
     cluster.run(for: .seconds(60))
-    #expect(cluster.replies[ticket] == nil, "admin requests should have a longer timeout")
+    #expect(cluster.replies[ticket] == nil, "a membership change should have a longer timeout")
     cluster.run(for: .seconds(61))
     #expect(cluster.replies[ticket] == .failure(Failure(.leadershipLost)))
     #expect(cluster.replicas[follower].isIdle)
