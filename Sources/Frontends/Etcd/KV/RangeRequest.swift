@@ -117,10 +117,10 @@ struct RangeRequest: Sendable {
     )
   }
 
-  /// Whether the filter matches nothing because a maximum revision is below its minimum.
+  /// Whether the filter matches nothing because a maximum is negative or below its minimum.
   var hasEmptyFilter: Bool {
-    revisionBounds[1] > 0 && revisionBounds[1] < revisionBounds[0]
-      || revisionBounds[3] > 0 && revisionBounds[3] < revisionBounds[2]
+    revisionBounds[1] != 0 && revisionBounds[1] < max(revisionBounds[0], 0)
+      || revisionBounds[3] != 0 && revisionBounds[3] < max(revisionBounds[2], 0)
   }
 }
 

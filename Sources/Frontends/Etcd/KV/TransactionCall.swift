@@ -78,6 +78,7 @@ struct TxnRequest: Sendable {
   var compares: [EtcdCompare] = []
   var success: [EtcdOperation] = []
   var failure: [EtcdOperation] = []
+  private var hasEmptyOperation = false
 
   init(
     decoding input: inout Span<UInt8>,
@@ -97,7 +98,11 @@ struct TxnRequest: Sendable {
         let operation = try input.readMessage(wireType) { (nested) throws(WireError) in
           try EtcdOperation.decode(&nested, depth: depth, &steps)
         }
-        guard let operation else { throw .invalid("transaction operation") }
+        guard let operation else {
+          hasEmptyOperation = true
+          try steps.increment()
+          continue
+        }
         if fieldNumber == 2 { success.append(operation) } else { failure.append(operation) }
       default:
         try steps.increment()
@@ -109,6 +114,8 @@ struct TxnRequest: Sendable {
   /// The equivalent native transaction.
   var transaction: TransactionOperation {
     get throws(EtcdError) {
+      // This is the error that etcd returns for an operation with no request.
+      guard !hasEmptyOperation else { throw .keyNotFound }
       var nativeCompares: [Compare] = []
       for compare in compares { nativeCompares += try compare.compares }
       return TransactionOperation(
@@ -188,7 +195,7 @@ struct EtcdCompare: Sendable {
       case .single(let singleKey): key = singleKey
       case .range(let range): return try compares(forKeysIn: range)
       // An empty range compares like a missing key.
-      case .none: return try compares(forKeysIn: KeyRange(from: [0], to: [0]))
+      case .none: return try compares(forKeysIn: KeyRange(from: self.key, to: self.key))
       }
       switch target {
       case .version: return compare(operand) { .version(key: key, $0) }
@@ -223,11 +230,11 @@ struct EtcdCompare: Sendable {
   /// Translates an integer comparison.
   ///
   /// Stored values are never negative, so a comparison with a negative operand is either always
-  /// true or always false.
+  /// true or always false. It is still sent to the store, which checks the caller's permission.
   private func compare(_ operand: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
     guard operand < 0 else { return [Compare(subject(UInt64(operand)), relation)] }
-    return relation == .greater || relation == .notEqual
-      ? [] : [Compare(subject(0), .less)]
+    let holds = relation == .greater || relation == .notEqual
+    return [Compare(subject(0), holds ? .greaterOrEqual : .less)]
   }
 
   /// Compares lease IDs, which can be negative and are stored as their bit patterns.
@@ -247,7 +254,7 @@ struct EtcdCompare: Sendable {
     guard revision == 1 else { return compare(revision > 1 ? revision - 1 : revision, subject) }
     return switch relation {
     case .equal: [Compare(subject(0), .less)]
-    case .notEqual: []
+    case .notEqual: [Compare(subject(0), .greaterOrEqual)]
     case .greater: [Compare(subject(0), .greater)]
     default: [Compare(subject(0), .equal)]
     }

@@ -1,0 +1,44 @@
+import RoostEtcd
+import Testing
+
+/// Regression tests for differences that the comparison with a real etcd server found.
+@Suite struct EtcdConformanceTests {
+  private static let key = field(1, text: "key")
+
+  @Test(arguments: [11, 13])
+  func negativeMaximumRevisionMatchesNothing(fieldNumber: Int) throws {
+    var client = GRPCClient()
+    #expect(client.call(.put, Self.key).status == "0")
+    var filter: [UInt8] = []
+    filter.append(field: fieldNumber, UInt64.max)
+    for end in [[], field(2, [0])] {
+      let stream = client.call(.range, Self.key + end + filter)
+      let response = try #require(stream.messages.first)
+      #expect(response.keys() == [])
+      #expect(response.integers[4] == 1)
+    }
+  }
+
+  @Test func comparisonNeedsPermissionForItsKeyOnly() {
+    var client = GRPCClient()
+    client.logInAsUser()
+    let emptyRange = field(3, text: "k2") + field(64, text: "k1")
+    #expect(client.call(.transaction, field(1, emptyRange)).messages.first?.integers[2] == 1)
+    // No key has a modification revision of 1 or -1, so these comparisons always hold.
+    for revision in [1, UInt64.max] {
+      var isNotEqual = field(1, integer: 3) + field(2, integer: 2)
+      isNotEqual.append(field: 6, revision)
+      let allowed = client.call(.transaction, field(1, isNotEqual + field(3, text: "k")))
+      #expect(allowed.messages.first?.integers[2] == 1)
+      #expect(client.call(.transaction, field(1, isNotEqual + field(3, text: "a"))).status == "7")
+    }
+  }
+
+  @Test func rejectsTransactionWithEmptyOperation() {
+    var client = GRPCClient()
+    let nested = field(4, field(3, []))
+    let stream = client.call(.transaction, field(2, field(2, Self.key)) + field(3, nested))
+    #expect(stream.trailers == ["3", "etcdserver: key not found"])
+    #expect(client.call(.range, Self.key).messages.first?.keys() == [])
+  }
+}
