@@ -211,6 +211,8 @@ extension Server {
     var bytes: [UInt8] = []
     swap(&replies, &effects.replies)
     swap(&bytes, &effects.replyBytes)
+    // The replies can reflect entries that were applied after the turn began.
+    context.node.revision = replica.state.revision
     for reply in replies {
       let content = bytes.span.extracting(reply.range)
       switch ConnectionID(token: reply.ticket.connection) {
