@@ -138,6 +138,8 @@ package struct SimulationPlan: Sendable {
     if budgetRandom.chance(1, in: 3) { turnBudget = Int(budgetRandom.draw(from: 2000...100_000)) }
     var lifecycleRandom = random.split()
     if includesLifecycle { randomizeLifecycle(&lifecycleRandom) }
+    var etcdRandom = random.split()
+    generateEtcdClients(&etcdRandom)
     // Lease reads assume bounded clock drift.
     if self.faults.contains(where: { $0.action.kind == "clock jump" }) {
       settings.leaseReads = false
@@ -332,6 +334,15 @@ package struct SimulationPlan: Sendable {
       client.thinkTime = 1_000_000...random.draw(from: 50...1000) * Self.millisecond
       client.isSlow = random.chance(1, in: 4)
       return client
+    }
+  }
+
+  private mutating func generateEtcdClients(_ random: inout SplitMix64) {
+    guard random.chance(1, in: 3) else { return }
+    for _ in 0..<random.draw(from: 1...3) {
+      var client = HTTPClientPlan(.etcd)
+      client.thinkTime = 1_000_000...random.draw(from: 50...600) * Self.millisecond
+      httpClients.append(client)
     }
   }
 

@@ -52,13 +52,14 @@ import Testing
   /// Regression test: a power failure while a failed restore removed its files left the staged
   /// identity behind, so the next attempt installed a journal without a snapshot.
   @Test func restoreSurvivesPowerFailureDuringCleanup() {
-    Self.expect(.restoreInterrupted, in: SimulationPlan(seed: 500_304, duration: 8_000_000_000))
+    let plan = SimulationPlan(seed: 500_304, duration: 8_000_000_000).withoutEtcdClients()
+    Self.expect(.restoreInterrupted, in: plan)
   }
 
   /// Regression test: a client that first reached a new member before it had loaded the users never
   /// received lock events on that connection.
   @Test(.enabled(if: isFullTestRun)) func clientOfNewMemberReceivesLockEvents() {
-    let plan = SimulationPlan(seed: 500_453, duration: 8_000_000_000)
+    let plan = SimulationPlan(seed: 500_453, duration: 8_000_000_000).withoutEtcdClients()
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
     #expect(report.passed, "\(report)")
   }
@@ -66,14 +67,14 @@ import Testing
   /// Regression test: a segment that was damaged shortly before it was retired was reused unchecked.
   @Test(.enabled(if: isFullTestRun), arguments: [700_214, 700_802] as [UInt64])
   func restartsAfterDamagedSegmentIsRecycled(seed: UInt64) {
-    let plan = SimulationPlan(seed: seed, duration: 8_000_000_000)
+    let plan = SimulationPlan(seed: seed, duration: 8_000_000_000).withoutEtcdClients()
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
     #expect(report.passed, "\(report)")
   }
 
   /// Regression test: a leader with a stalled disk stopped reporting it when it stepped down.
   @Test(.enabled(if: isFullTestRun)) func healthReportIncludesStalledDiskAfterElection() {
-    let plan = SimulationPlan(seed: 810_414, duration: 8_000_000_000)
+    let plan = SimulationPlan(seed: 810_414, duration: 8_000_000_000).withoutEtcdClients()
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
     #expect(report.passed, "\(report)")
   }

@@ -12,6 +12,13 @@ extension SimulationPlan {
     return plan
   }
 
+  /// Returns the plan without etcd clients, which would change the run of a seed found before them.
+  func withoutEtcdClients() -> SimulationPlan {
+    var plan = self
+    plan.httpClients.removeAll { $0.behavior == .etcd }
+    return plan
+  }
+
   /// Returns the plan with less frequent client requests, or unchanged in a full test run.
   func withLightLoad() -> SimulationPlan {
     guard !isFullTestRun else { return self }

@@ -19,7 +19,7 @@ import Testing
   ) -> SimulationReport {
     let report = SimulatedCluster(
       SimulationPlan(seed: seed, duration: seconds * second, includesLifecycle: false)
-        .shortened(settlingSeconds: 3),
+        .withoutEtcdClients().shortened(settlingSeconds: 3),
       frontends: allFrontends
     ).run()
     #expect(report.passed, "\(report)", sourceLocation: sourceLocation)

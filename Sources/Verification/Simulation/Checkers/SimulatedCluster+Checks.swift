@@ -127,6 +127,9 @@ extension SimulatedCluster {
     checkLinearizability()
     checkSums()
     checkGuest()
+    if let problem = EtcdModel.check(etcdCalls, against: checker.record) {
+      reportViolation("invalid etcd response", problem)
+    }
   }
 
   /// Checks that every reply matches the log and that rejected requests weren't executed.

@@ -42,7 +42,7 @@ package final class SimulatedCluster {
   var nodes: [SimulatedNode] = []
   private(set) lazy var faults = FaultInjector(cluster: self)
   private(set) lazy var nativeDriver = NativeClientDriver(cluster: self, workloadSeed: workloadSeed)
-  /// The HTTP and Redis clients, which are numbered after the native clients.
+  /// The HTTP, Redis, and etcd clients, which are numbered after the native clients.
   private(set) var textDrivers: [any TextClientDriver] = []
   var clients: [SimulatedClient] { nativeDriver.clients }
   var checker: ClusterChecker
@@ -151,8 +151,11 @@ package final class SimulatedCluster {
       random: random.split()
     )
     let driver: any TextClientDriver =
-      plan.behavior == .locks
-      ? RedisClientDriver(client, cluster: self) : HTTPClientDriver(client, cluster: self)
+      switch plan.behavior {
+      case .requests, .watches, .malformedRequests: HTTPClientDriver(client, cluster: self)
+      case .locks: RedisClientDriver(client, cluster: self)
+      case .etcd: EtcdClientDriver(client, cluster: self)
+      }
     textDrivers.append(driver)
     driver.scheduleNextOperation()
   }

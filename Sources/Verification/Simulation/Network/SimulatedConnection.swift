@@ -36,7 +36,7 @@ final class SimulatedConnection {
   /// The log index that the node must apply before responding, for each pending correlation ID.
   var pendingResponses: [UInt64: LogIndex] = [:]
   var hasWatches = false
-  /// Whether the connection carries HTTP or Redis traffic instead of native frames.
+  /// Whether the connection carries HTTP, Redis, or etcd traffic instead of native frames.
   var usesTextProtocol = false
 
   init(_ id: UInt64, from initiator: End, to host: Int) {

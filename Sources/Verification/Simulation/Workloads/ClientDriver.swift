@@ -12,7 +12,7 @@ enum TextClientTimer {
   case begin, sendMore, timeout
 }
 
-/// Drives one HTTP or Redis client.
+/// Drives one HTTP, Redis, or etcd client.
 ///
 /// The client sends one request at a time on a single connection.
 protocol TextClientDriver: ClientDriver {
@@ -72,7 +72,7 @@ extension TextClientDriver {
     )
     connection.usesTextProtocol = true
     connection.upstream.isUnbounded = true
-    connection.hasWatches = client.plan.behavior == .watches
+    connection.hasWatches = [.watches, .etcd].contains(client.plan.behavior)
     client.connection = connection
   }
 

@@ -2,7 +2,7 @@ import RoostBase
 import RoostClientCore
 import RoostWire
 
-/// The configuration of a simulated HTTP or Redis client.
+/// The configuration of a simulated HTTP, Redis, or etcd client.
 package struct HTTPClientPlan: Equatable, Sendable {
   package enum Behavior: UInt64, CaseIterable, Sendable {
     /// Reads and writes keys over a persistent connection.
@@ -13,6 +13,8 @@ package struct HTTPClientPlan: Equatable, Sendable {
     case malformedRequests
     /// Acquires and releases locks using Redis commands.
     case locks
+    /// Uses keys, transactions, leases, and a watch through the etcd API.
+    case etcd
   }
 
   package var behavior: Behavior
@@ -23,7 +25,7 @@ package struct HTTPClientPlan: Equatable, Sendable {
   package init(_ behavior: Behavior) { self.behavior = behavior }
 }
 
-/// The connection state and random number generator of an HTTP or Redis client.
+/// The connection state and random number generator of an HTTP, Redis, or etcd client.
 final class SimulatedHTTPClient {
   /// The index among all clients, where native clients come first.
   let index: Int
