@@ -40,16 +40,35 @@ kill_tree() {
 
 # need PROGRAM[:PACKAGE]...: installs the Debian package of each missing program.
 need() {
-  local tool packages=() apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qy)
+  local tool packages=()
   for tool in "$@"; do has "${tool%:*}" || packages+=("${tool#*:}"); done
-  ((${#packages[@]} > 0)) || return 0
+  ((${#packages[@]} == 0)) || install_packages "${packages[@]}"
+}
+
+install_packages() {
+  echo "installing $*"
+  update_package_lists
+  apt_get install --no-install-recommends "$@"
+}
+
+# unpack_package PACKAGE: extracts a Debian package into $tools/PACKAGE without running its scripts.
+unpack_package() {
+  echo "unpacking $1"
+  update_package_lists
+  (cd "$scratch" && apt-get -qq -o APT::Sandbox::User=root download "$1")
+  dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1"
+}
+
+update_package_lists() {
+  [[ -e $scratch/apt-updated ]] || apt_get update
+  touch "$scratch/apt-updated"
+}
+
+apt_get() {
+  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qy)
   ((EUID == 0)) || apt=(sudo "${apt[@]}")
   # A background job may be installing packages too.
-  apt=(flock --close "$scratch/apt.lock" "${apt[@]}")
-  echo "installing ${packages[*]}"
-  [[ -e $scratch/apt-updated ]] || "${apt[@]}" update >/dev/null
-  touch "$scratch/apt-updated"
-  "${apt[@]}" install --no-install-recommends "${packages[@]}" >/dev/null
+  flock --close "$scratch/apt.lock" "${apt[@]}" "$@" >/dev/null
 }
 
 # logged NAME COMMAND...: runs a build, and prints its last line or its errors.
@@ -112,7 +131,7 @@ await_job() {
 record() {
   local result=passed
   (($2 == 0)) || result=FAILED failures=$((failures + 1))
-  summary+=("$(printf '%-8s %s  %s' "$1" "$result" "$3")")
+  summary+=("$(printf '%-12s %s  %s' "$1" "$result" "$3")")
 }
 
 # attempt NAME COMMAND...: runs a command and records the result instead of exiting on failure.
