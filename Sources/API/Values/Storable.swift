@@ -51,9 +51,7 @@ extension Storable {
 extension Storable where Self: Codable {
   /// Appends the value as JSON with sorted object keys.
   public func encode(into bytes: inout [UInt8]) throws {
-    let slot = TreeSlot()
-    try slot.write(self, at: [])
-    slot.tree.encode(into: &bytes)
+    try TreeSlot.encode(self, into: &bytes)
   }
 
   /// Decodes a value from JSON, ignoring unknown fields.
@@ -149,9 +147,7 @@ extension Array: Storable where Element: Codable & Storable {
     if Element.self == UInt8.self, let rawBytes = self as? [UInt8] {
       bytes += rawBytes
     } else {
-      let slot = TreeSlot()
-      try slot.write(self, at: [])
-      slot.tree.encode(into: &bytes)
+      try TreeSlot.encode(self, into: &bytes)
     }
   }
 

@@ -26,9 +26,26 @@ final class TreeSlot {
 
   var count: Int { elements?.count ?? 0 }
 
+  /// Appends a value as JSON, or throws if it is nested too deeply to be decoded again.
+  static func encode(_ value: some Encodable, into bytes: inout [UInt8]) throws {
+    let slot = TreeSlot()
+    try slot.write(value, at: [])
+    let tree = slot.tree
+    try checkDepth(tree.depth)
+    tree.encode(into: &bytes)
+  }
+
+  private static func checkDepth(_ depth: Int) throws {
+    guard depth > JSON.depthLimit else { return }
+    let reason = "nesting exceeds the maximum depth of \(JSON.depthLimit)"
+    throw EncodingError.invalidValue(depth, .init(codingPath: [], debugDescription: reason))
+  }
+
   func write(_ tree: JSON) { leaf = tree }
 
   func write<Value: Encodable>(_ value: Value, at path: [any CodingKey]) throws {
+    // Stop before a long chain or a reference cycle overflows the stack.
+    try Self.checkDepth(path.count)
     if let scalar = value as? any JSONScalar {
       leaf = scalar.tree
     } else if let form = FoundationForm(of: Value.self) {
@@ -53,6 +70,17 @@ final class TreeSlot {
     let slot = TreeSlot()
     fields[name] = slot
     return slot
+  }
+}
+
+extension JSON {
+  /// The number of arrays and objects that enclose the most deeply nested value.
+  fileprivate var depth: Int {
+    switch self {
+    case .array(let elements): elements.reduce(0) { max($0, $1.depth + 1) }
+    case .object(let members): members.reduce(0) { max($0, $1.value.depth + 1) }
+    default: 0
+    }
   }
 }
 
