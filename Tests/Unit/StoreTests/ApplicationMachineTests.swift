@@ -190,7 +190,10 @@ struct Inventory: StateMachine {
       bytes += "\(number)".utf8
     }
 
-    init(decoding bytes: [UInt8]) throws { number = try Int(decoding: bytes) }
+    init(decoding bytes: [UInt8]) throws {
+      number = try Int(decoding: bytes)
+      guard number >= 0 else { throw ValueDecodingError("\(number) must not be negative") }
+    }
   }
 
   struct Accumulator: StateMachine {
@@ -202,6 +205,15 @@ struct Inventory: StateMachine {
       return sum
     }
     mutating func restore(_ part: SingleDigit) { sum = part }
+  }
+
+  // Invariants: M3.
+  @Test func snapshotFailsWhenPartCannotBeDecoded() throws {
+    var fixture = Fixture(TypedMachine<Accumulator>())
+    _ = try fixture.apply(-1)
+    var encoder = StateEncoder(of: fixture.state)
+    while encoder.nextChunk() != nil {}
+    #expect(encoder.failure?.contains("cannot decode its own snapshot part") == true)
   }
 
   /// Encoding failures must be reported instead of trapping.

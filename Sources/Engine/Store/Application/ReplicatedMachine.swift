@@ -57,6 +57,14 @@ package protocol SnapshotPartIterator: Sendable {
   /// - Returns: The encoded part, or `nil` if there are no more parts.
   /// - Throws: An error if the part can't be encoded, which fails the snapshot.
   mutating func next() throws -> [UInt8]?
+  /// Throws an error if a part that ``next()`` returned couldn't be restored.
+  ///
+  /// A snapshot replaces the log, so a node that saved such a part could never start again.
+  func verify(_ part: [UInt8]) throws
+}
+
+extension SnapshotPartIterator {
+  package func verify(_ part: [UInt8]) throws {}
 }
 
 extension ReplicatedMachine {

@@ -100,6 +100,14 @@ private struct TypedPartIterator<Machine: StateMachine>: SnapshotPartIterator {
     }
     return try iterator?.next()?.encoded()
   }
+
+  func verify(_ part: [UInt8]) throws {
+    do {
+      _ = try WriterVersion.with(Machine.version) { try Machine.Parts.Element(decoding: part) }
+    } catch {
+      throw ValueDecodingError("\(Machine.self) cannot decode its own snapshot part (\(error))")
+    }
+  }
 }
 
 extension ApplyContext {

@@ -307,6 +307,7 @@ package struct StateEncoder: Sendable {
       while chunk.count < Self.chunkByteCount {
         if pendingPart.isEmpty {
           guard let next = try parts.next() else { return true }
+          try parts.verify(next)
           pendingPart = next[...]
         }
         let fragment = pendingPart.prefix(Self.chunkByteCount)
