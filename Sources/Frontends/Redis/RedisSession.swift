@@ -69,6 +69,8 @@ struct RedisSession: Sendable {
 /// The keys named by WATCH and their modification revisions at that time.
 struct WatchedKeys: Sendable {
   private(set) var entries: [(key: RedisKey, modified: Revision)] = []
+  /// Whether a WATCH failed, so that the next transaction must be aborted.
+  var isIncomplete = false
   private var keys: Set<RedisKey> = []
   private var nameByteCount = 0
 

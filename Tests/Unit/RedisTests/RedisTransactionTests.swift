@@ -5,6 +5,21 @@ import Testing
 @Suite struct RedisTransactionTests {
   private var client = RedisTestClient()
 
+  @Test mutating func execAbortsAfterFailedWatch() {
+    let keys = (0..<70).map { "\($0)" + String(repeating: "k", count: 4000) }
+    client.expectTranscript(
+      """
+      WATCH \(keys.joined(separator: " ")) -> -ERR watched keys exceed 256 KiB
+      MULTI -> +OK
+      SET a 1 -> +QUEUED
+      EXEC -> -EXECABORT Transaction discarded because of previous errors.
+      MULTI -> +OK
+      GET a -> +QUEUED
+      EXEC -> *1 $-1
+      """
+    )
+  }
+
   @Test mutating func execRunsQueuedCommandsAtomically() {
     client.expectTranscript(
       """

@@ -33,6 +33,18 @@ enum TransactionCommands {
     guard !turn.session.isInTransaction else {
       throw .failure("ERR WATCH inside MULTI is not allowed")
     }
+    do throws(CommandInterruption) { try addWatches(command, &turn) } catch {
+      // A client that pipelines its transaction sees this error only after it has sent EXEC.
+      if case .failure = error { turn.session.watches.isIncomplete = true }
+      throw error
+    }
+    return .ok
+  }
+
+  private static func addWatches(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) {
     try turn.transaction.requireNoWrites()
     let keys = try turn.keys(command.arguments.dropFirst())
     try turn.transaction.fetch(keys)
@@ -43,7 +55,6 @@ enum TransactionCommands {
       try watches.insert(key, modified: entry?.modified ?? .zero)
     }
     turn.session.watches = watches
-    return .ok
   }
 
   @Sendable private static func unwatch(
@@ -61,7 +72,7 @@ enum TransactionCommands {
     guard turn.session.isInTransaction else { throw .failure("ERR EXEC without MULTI") }
     let session = turn.session
     turn.session.endTransaction()
-    guard !session.hasQueueError else {
+    guard !session.hasQueueError, !session.watches.isIncomplete else {
       throw .failure("EXECABORT Transaction discarded because of previous errors.")
     }
     do throws(CommandInterruption) {
