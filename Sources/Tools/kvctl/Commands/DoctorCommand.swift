@@ -189,7 +189,8 @@ private struct HealthChecks {
     return Finding(
       level: .failed,
       title: "Nodes \(names) have diverged: their states differ at the same applied index.",
-      detail: "Preserve their data directories, and replace the diverged node with a new one.",
+      detail: "Preserve their data directories. If a majority agrees, replace the other nodes. "
+        + "Otherwise, remove all members but one, or restore a backup.",
       hint: target.hint("member replace ID ADDRESS")
     )
   }
