@@ -52,7 +52,7 @@ import Testing
         "\(StateLimits.minTTL) ms to \(formatDuration(.milliseconds(StateLimits.maxTTL)))"
       ),
       (
-        "Lock delay", formatDuration(.milliseconds(StateLimits.maxLockDelay))
+        "Lock delay", formatDuration(.milliseconds(CommandLimits.maxLockDelay))
       ),
       (
         "Transaction size: comparisons, and operations in each branch",

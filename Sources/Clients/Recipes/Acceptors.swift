@@ -14,9 +14,13 @@ struct Acceptors: Sendable {
   let clusters: [Cluster]
 
   init(_ name: Key, on clusters: [Cluster]) {
-    precondition(!clusters.isEmpty, "clusters must not be empty")
     self.name = name
     self.clusters = clusters
+  }
+
+  /// Throws an error if there are no clusters, which must be ruled out before any other use.
+  func validate() throws(ClientError) {
+    guard !clusters.isEmpty else { throw ClientError(.invalid, "clusters must not be empty") }
   }
 
   var clock: ClientClock { clusters[0].clock }

@@ -20,7 +20,7 @@ public struct CountDownLatch: Sendable {
   public init(_ name: Key, count: Int, in space: some Keyspace) {
     self.space = space
     key = .recipe("count-down-latch", name)
-    self.count = count
+    self.count = max(0, count)
   }
 
   /// Decrements the count.

@@ -41,8 +41,8 @@ public struct MajorityLock: Sendable {
   /// - Parameters:
   ///   - name: The name of the lock.
   ///   - clusters: Three or five clusters in independent failure domains.
-  ///   - ttl: The time after which a crashed holder loses the lock, which must be at least 100 ms
-  ///     and much longer than a round trip.
+  ///   - ttl: The time after which a crashed holder loses the lock, which must be from 100 ms to a
+  ///     day, and much longer than a round trip.
   public init(_ name: Key, on clusters: [Cluster], ttl: Duration = .seconds(10)) {
     acceptors = Acceptors(.recipe("majority-lock", name), on: clusters)
     self.ttl = ttl
@@ -94,9 +94,11 @@ public struct MajorityLock: Sendable {
 
   private func validate() async throws {
     try Task.checkCancellation()
+    try acceptors.validate()
     guard ttl >= Self.minTTL else {
-      throw ClientError(.invalid, "TTL of \(ttl) is below the minimum of \(Self.minTTL)")
+      throw ClientError(.invalid, "TTL must be at least \(Self.minTTL)")
     }
+    guard ttl <= .seconds(86_400) else { throw ClientError(.invalid, "TTL must be at most a day") }
     for driver in Self.enclosing where driver.acceptors.name == acceptors.name {
       guard driver.acceptors.clusters.elementsEqual(acceptors.clusters, by: { $0 === $1 }),
         await driver.isHeld

@@ -34,6 +34,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
 
   /// Returns the current value, or `nil` if the register is empty.
   public func get() async throws -> Value? {
+    try acceptors.validate()
     // Commit the state that was read, because it may have reached only a minority so far.
     var options = QuorumChange.Options()
     options.confirmsRejection = true
@@ -51,6 +52,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   ///   decoded. If the task is cancelled, the update may have been applied.
   @discardableResult
   public func update(_ change: @escaping @Sendable (Value?) -> Value?) async throws -> Value? {
+    try acceptors.validate()
     let codingError = Mutex<(any Error)?>(nil)
     var operation = RegisterOperation(acceptors, QuorumChange.Options()) { state in
       do { return try Self.encode(change(try Self.decode(state.value))) } catch {

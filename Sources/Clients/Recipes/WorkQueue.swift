@@ -39,6 +39,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
     ///
     /// The transaction works like `Keyspace.atomically` in the keyspace that contains the queue.
     /// Once it has committed, the job isn't redelivered, even if the worker throws or crashes.
+    /// Finishing the job counts as two operations toward the transaction size limit.
     ///
     /// - Parameter body: A closure that reads and writes keys. It may run more than once.
     /// - Returns: The result of `body`.

@@ -17,6 +17,8 @@ package enum CommandLimits {
   package static let maxTransactionSize = 10_000
   package static let maxLeasesPerRenewal = 4096
   package static let maxLocksPerAcquire = 64
+  /// The maximum lock delay, in milliseconds.
+  package static let maxLockDelay: UInt64 = 60_000
   /// The maximum number of keys that a claim examines to find one that is available.
   package static let maxKeysPerClaim = 4096
   package static let maxRulesPerUser = 64

@@ -209,6 +209,10 @@ extension Keyspace {
     timeout: Duration?,
     lockDelay: Duration
   ) async throws -> Grant? {
+    guard lockDelay.wholeMilliseconds <= CommandLimits.maxLockDelay else {
+      let limit = CommandLimits.maxLockDelay / 1000
+      throw ClientError(.invalid, "lock delay must be at most \(limit) seconds")
+    }
     let acquire = Acquire(
       targets,
       owner: cluster.makeLockOwner(),

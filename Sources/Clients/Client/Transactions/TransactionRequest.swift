@@ -463,7 +463,13 @@ extension Cluster {
       case .update(let update): try validate(key: update.key)
       case .get(let get): try validate(key: get.key)
       case .transaction(let inner): try validate(inner)
-      case .enqueue(let enqueue): try validate(value: enqueue.value)
+      case .enqueue(let enqueue):
+        try validate(value: enqueue.value)
+        let count = enqueue.prefix.count + KeyStamp.byteCount + enqueue.suffix.count
+        guard count <= CommandLimits.lockNameByteCount else {
+          let limit = CommandLimits.lockNameByteCount
+          throw ClientError(.tooLarge, "item key of \(count) bytes exceeds the limit of \(limit)")
+        }
       case .deleteRange, .range, .unlock: break
       }
     }

@@ -28,7 +28,7 @@ extension ReplicatedState {
       sequence: caller.sequence.rawValue,
       owner: acquire.owner,
       parent: requester.parent,
-      lockDelay: min(acquire.delay, StateLimits.maxLockDelay) * 1_000_000,
+      lockDelay: min(acquire.delay, CommandLimits.maxLockDelay) * 1_000_000,
       startTime: now,
       deadline: deadline
     )

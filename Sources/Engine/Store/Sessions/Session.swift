@@ -134,6 +134,4 @@ package struct StateLimits: Hashable, Sendable {
 
   package static let minTTL: UInt64 = 100
   package static let maxTTL: UInt64 = 366 * 86_400_000
-  /// The maximum lock delay, in milliseconds.
-  package static let maxLockDelay: UInt64 = 60_000
 }

@@ -315,7 +315,7 @@ struct LockModel {
       }
     }
     if acquire.targets.count > 1 { coverage.hit(.multipleLocksGranted) }
-    let lockDelay = acquire.delay * 1_000_000
+    let lockDelay = min(acquire.delay, CommandLimits.maxLockDelay) * 1_000_000
     grants[token] = Grant(session: session, targets: acquire.targets, lockDelay: lockDelay)
     return nil
   }
