@@ -47,7 +47,8 @@ def run(*command, code=0):
     result = subprocess.run(
         command, env={**os.environ, "ETCDCTL_API": "3"}, text=True, timeout=120,
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    check(code in (None, result.returncode), f"{command} exited {result.returncode}: {result.stdout}")
+    status = result.returncode
+    check(code in (None, status), f"{command} exited with {status}: {result.stdout}")
     return result.stdout
 
 
@@ -190,7 +191,16 @@ def test_round_trip():
     (roost,) = start_roost(exports[0])
     contents = roost.contents()
     check(contents[0] > expected[0] + 10**9 and contents[1:] == expected[1:], "Roost to Roost")
+    # No key has this cluster's revision.
+    restored = roost.save("restored.db")
     roost.stop()
+    status = json.loads(run(ETCDUTL or ETCDCTL, "snapshot", "status", restored, "-w=json")
+                        .splitlines()[-1])
+    check(status["revision"] == contents[0], f"revision in {status}")
+    etcd = start_etcd(restored).wait()
+    check(etcd.contents() == contents, "restored Roost to etcd")
+    etcd.ctl("compaction", "--physical", str(etcd.put("a")))
+    etcd.stop()
     etcd = start_etcd(exports[1]).wait()
     check(etcd.contents() == expected, "Roost to etcd")
     check_compacted(etcd, expected[0] - 1)
@@ -255,7 +265,7 @@ def check_etcd_requires_root_certificate(snapshot):
             f"--key={key}", "--dial-timeout=60s", "--command-timeout=60s"]
     check(run(*root, "get", "a").split() == ["a", "v"], "root can read with a certificate")
     check("user name is empty" in etcd.ctl("get", "a", code=1), "auth stays on in etcd")
-    check("authentication failed" in etcd.ctl("--user=root:x", "get", "a", code=None), "no password")
+    check("authentication failed" in etcd.ctl("--user=root:x", "get", "a", code=None), "password")
     run(*root, "auth", "disable")
     check(etcd.ctl("get", "a").split() == ["a", "v"], "root can disable auth")
     etcd.stop()

@@ -198,9 +198,7 @@ private final class EtcdSnapshotLoader {
       if seconds > maxSeconds { shortenedCount += 1 }
       let ttl = UInt64(min(max(seconds, 1), maxSeconds)) * 1000
       guard importer.addLease(id, ttlMilliseconds: ttl) else {
-        throw .unsupported(
-          "lease \(String(id, radix: 16)) has a reserved ID, or there are too many leases"
-        )
+        throw .unsupported("it has more leases than a cluster can hold")
       }
     }
     guard shortenedCount > 0 else { return }

@@ -122,7 +122,7 @@ private struct EtcdDatabaseEncoder: Sendable {
     let outputByteCount = writer.outputByteCount
     switch item {
     case .key(let entry, let valueByteCount): add(entry, valueByteCount: valueByteCount)
-    case .endOfKeys: writer.finishBucket(named: "key")
+    case .endOfKeys: finishKeys()
     case .lease(let id, let ttl):
       var record = EtcdRecord()
       record.append(1, id)
@@ -165,7 +165,17 @@ private struct EtcdDatabaseEncoder: Sendable {
     writer.add(key: key, value: record.bytes, omittedByteCount: omitted)
   }
 
-  /// Marks the history as compacted, which also preserves the revision if no key has it.
+  /// Ends the keys with the latest revision, which is the one that `etcdutl` reports and bumps.
+  private mutating func finishKeys() {
+    if lastChange.revision < exporter.revision {
+      // No watch can match a deletion of the empty key.
+      let key = EtcdSnapshotFormat.revisionKey(exporter.revision.rawValue + 1, index: 0)
+      writer.add(key: key + [EtcdSnapshotFormat.deletionMarker], value: [])
+    }
+    writer.finishBucket(named: "key")
+  }
+
+  /// Marks the history as compacted.
   private mutating func addMetadata() {
     writer.add(key: Array("consistent_index".utf8), value: EtcdSnapshotFormat.bigEndian(1))
     if exporter.revision > .zero {
