@@ -116,7 +116,7 @@ extension ReplicatedState {
     case .renewLeases(let ids): try renewLeases(ids, by: caller, into: &output)
     case .grantNamedLease(let id, let ttl):
       try grantLease(ttl: ttl, customID: id, by: caller, into: &output)
-    case .revokeLease(let id): try revokeLease(id, into: &output)
+    case .revokeLease(let id): try revokeLease(id, by: caller, into: &output)
     case .acquire(let acquire): try self.acquire(acquire, by: caller, into: &output)
     case .release(let release): try self.release(release, by: caller, into: &output)
     case .cancelAcquire(let sequence):

@@ -38,7 +38,7 @@ extension ReplicatedState {
   }
 
   /// Returns the number of keys attached to a lease or session.
-  private func keyCount(of id: UInt64) -> UInt64 {
+  func keyCount(of id: UInt64) -> UInt64 {
     let start = MVCCStore.attachmentKey(id)
     let end = KeyRange(prefix: start).end
     return UInt64(keyspace.attachments.liveCount(from: start.span, to: end))

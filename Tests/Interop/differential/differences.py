@@ -19,13 +19,12 @@ MAX_TXN_KEYS = 262_144
 MAX_COMPARED_BYTES = 8 << 20
 MAX_UPDATED_BYTES = 2 << 20
 MAX_SORTED_BYTES = 48 << 20
-MAX_REVOKED_KEYS = 192
 MAX_TTL = 366 * 86_400
 
 NAMES = [
     "request-size", "transaction-size", "transaction-data", "sort-size", "overlapping-writes",
     "sort-ties", "sort-without-order", "header-revision", "maximum-ttl", "watch-batching",
-    "compacted-watch", "large-lease", "invalid-fields",
+    "compacted-watch", "invalid-fields",
 ]
 # Two of these are never counted. Watches are always compared as lists of events (watch-batching),
 # and the workload doesn't send the fields that etcd's versions disagree on (invalid-fields).

@@ -338,10 +338,6 @@ class Workload:
             self.systems.probe_lease(pb.LeaseGrantRequest(id=lease, ttl=ttl))
 
     def revoke(self, lease):
-        response = self.call(pb.LeaseTimeToLiveRequest(id=lease, keys=True))
-        if len(response.keys) > limits.MAX_REVOKED_KEYS:
-            # The revisions of the two systems would differ from here on.
-            return limits.tolerate("large-lease")
         if self.call(pb.LeaseRevokeRequest(id=lease)):
             self.leases.remove(lease)
 

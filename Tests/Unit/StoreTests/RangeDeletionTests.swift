@@ -25,6 +25,22 @@ import Testing
     return (driver, session, sequence + 1)
   }
 
+  @Test(arguments: [0, 193, 255, 256, 700])
+  func revokingLeaseDeletesKeysInOneRevision(count: Int) throws {
+    var driver = Driver()
+    let session = try driver.openSession(ttl: 1_000_000)
+    _ = try driver.apply(requestID(session, 1), .grantNamedLease(id: 7, ttl: 100_000))
+    let puts = (0..<count).map {
+      Operation.put(Put(key: Array("k\($0)".utf8), value: [], options: .init(lifetime: .lease(7))))
+    }
+    let fill = TransactionOperation(compares: [], then: puts, otherwise: [])
+    _ = try driver.apply(requestID(session, 2), .operation(.transaction(fill)))
+    for _ in 0..<2 { #expect(try driver.apply(requestID(session, 3), .revokeLease(7)) == .done) }
+    #expect(driver.state.revision == Revision(count == 0 ? 0 : 2))
+    #expect(driver.state.keyspace.tree.liveCount == 0)
+    #expect(try driver.apply(requestID(session, 4), .revokeLease(7)).code == .leaseNotFound)
+  }
+
   // Invariants: S3.
   @Test func deletesLargeRangeInOneRevision() throws {
     var (driver, session, sequence) = try Self.makeStore(keyCount: 3000)

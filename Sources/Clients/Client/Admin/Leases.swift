@@ -87,7 +87,7 @@ extension Admin {
     return results
   }
 
-  /// Revokes a lease and deletes its keys.
+  /// Revokes a lease and deletes its keys in one revision.
   ///
   /// - Parameter lease: The ID of the lease to revoke.
   /// - Throws: ``ClientError`` if the request fails.

@@ -15,7 +15,12 @@ struct Execution: Sendable {
     case removingLeases(index: Int)
   }
 
-  let operation: Operation
+  enum Action: Sendable {
+    case operation(Operation)
+    case revokeLease(id: UInt64)
+  }
+
+  let action: Action
   var context: ExecutionContext
   var phase = Phase.running
   /// The reason that the command is rolled back, if any.
@@ -80,8 +85,12 @@ extension ReplicatedState {
       context.results = CompleteResults(inlineByteLimit: byteLimit)
       if transaction.mode == .etcd { context.etcd = EtcdTransactionState(transaction) }
     }
-    return Execution(
-      operation: operation,
+    return makeExecution(of: .operation(operation), in: context)
+  }
+
+  func makeExecution(of action: Execution.Action, in context: ExecutionContext) -> Execution {
+    Execution(
+      action: action,
       context: context,
       firstChange: keyspace.changes.nextPosition,
       footprint: keyspace.footprint,
@@ -127,7 +136,11 @@ extension ReplicatedState {
   /// Takes one step and returns whether the command has been committed or rolled back.
   mutating func advance(_ execution: inout Execution, into output: inout [UInt8]) -> Bool {
     switch execution.phase {
-    case .running: runStep(&execution, into: &output)
+    case .running:
+      switch execution.action {
+      case .operation(let operation): runStep(of: operation, &execution, into: &output)
+      case .revokeLease(let id): continueRevoking(id, &execution, into: &output)
+      }
     case .committing(let position):
       let changesEnd = keyspace.transactionChanges.upperBound
       let end = min(position + UInt64(Execution.batchSize), changesEnd)
@@ -159,7 +172,11 @@ extension ReplicatedState {
     keyspace.holds.add(revision: revision, byteCount: byteCount, now: time.rawValue)
   }
 
-  private mutating func runStep(_ execution: inout Execution, into output: inout [UInt8]) {
+  private mutating func runStep(
+    of operation: Operation,
+    _ execution: inout Execution,
+    into output: inout [UInt8]
+  ) {
     let (writtenBytes, replyEnd) = (keyspace.totalWrittenBytes, output.count)
     let scannableKeys = execution.context.scanBudget.remainingKeys
     defer {
@@ -170,7 +187,7 @@ extension ReplicatedState {
     }
     do throws(Failure) {
       if execution.context.frames.isEmpty {
-        try run(execution.operation, &execution.context, into: &output)
+        try run(operation, &execution.context, into: &output)
       } else {
         try resumeTransaction(&execution.context, into: &output)
       }

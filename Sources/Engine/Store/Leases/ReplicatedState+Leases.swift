@@ -116,13 +116,49 @@ extension ReplicatedState {
     output.reply(.renewed(results))
   }
 
-  mutating func revokeLease(_ id: UInt64, into output: inout AppliedOutput) throws(Failure) {
+  /// Removes a lease and deletes all of its keys in one revision.
+  mutating func revokeLease(
+    _ id: UInt64,
+    by caller: Caller,
+    into output: inout AppliedOutput
+  ) throws(Failure) {
     guard let slot = liveLease(id), leases[slot]?.isImplicit == false else {
       throw Failure(.leaseNotFound, detail: id)
     }
-    leases.update(slot) { $0.isTerminating = true }
-    removeKeysAndLease(slot)
-    output.reply(.done)
+    keyspace.begin(at: time.rawValue)
+    let context = ExecutionContext(caller: caller, maxKeys: 0)
+    var execution = makeExecution(of: .revokeLease(id: id), in: context)
+    guard keyCount(of: id) < Execution.batchSize else {
+      return pendingOperation = PendingOperation(execution, range: nil, canPause: true)
+    }
+    while !advance(&execution, into: &output.replyBytes) {}
+    commandWork.charge(bytes: execution.context.work.spent)
+  }
+
+  /// Deletes a batch of a lease's keys, and removes the lease once it has none.
+  mutating func continueRevoking(
+    _ id: UInt64,
+    _ execution: inout Execution,
+    into output: inout [UInt8]
+  ) {
+    let keys = attachedKeys(of: id, limit: Execution.batchSize)
+    for key in keys { keyspace.remove(key.span) }
+    execution.context.deletedCount += keys.count
+    execution.context.work.charge(keys: 8 * keys.count)
+    guard keys.count < Execution.batchSize else { return }
+    if let slot = leases.slot(of: id) { removeLease(slot) }
+    Reply.done.encode(into: &output)
+    execution.phase = .committing(position: execution.firstChange)
+  }
+
+  private func attachedKeys(of owner: UInt64, limit: Int) -> [[UInt8]] {
+    let start = MVCCStore.attachmentKey(owner)
+    var keys: [[UInt8]] = []
+    keyspace.attachments.visit(from: start.span, to: KeyRange(prefix: start).end) { record in
+      keys.append(Array(record.key[8...]))
+      return keys.count < limit
+    }
+    return keys
   }
 
   /// Deletes the keys attached to a lease or session and returns whether all of them were deleted.
@@ -130,14 +166,7 @@ extension ReplicatedState {
   /// Each key costs one step of `stepsLeft`, and deletion stops when that budget runs out.
   mutating func removeKeys(of owner: UInt64) -> Bool {
     let limit = max(stepsLeft, 1)
-    let start = MVCCStore.attachmentKey(owner)
-    let end = KeyRange(prefix: start).end
-    var keys: [[UInt8]] = []
-    keyspace.attachments.visit(from: start.span, to: end) { record in
-      guard keys.count <= limit else { return false }
-      keys.append(Array(record.key[8...]))
-      return true
-    }
+    let keys = attachedKeys(of: owner, limit: limit + 1)
     keyspace.begin(at: time.rawValue)
     for key in keys.prefix(limit) { keyspace.remove(key.span) }
     commit()
@@ -175,10 +204,7 @@ extension ReplicatedState {
   /// Removes any of the given newly created leases that have no attached keys.
   mutating func removeUnusedLeases(_ ids: [UInt64]) {
     for id in ids {
-      let start = MVCCStore.attachmentKey(id)
-      guard keyspace.attachments.liveCount(from: start.span, to: KeyRange(prefix: start).end) == 0,
-        let slot = leases.slot(of: id)
-      else { continue }
+      guard keyCount(of: id) == 0, let slot = leases.slot(of: id) else { continue }
       removeLease(slot)
     }
   }
@@ -200,7 +226,7 @@ extension ReplicatedState {
     removeKeysAndLease(slot)
   }
 
-  /// Deletes the keys of an expired or revoked lease and then the lease, scheduling a timer to
+  /// Deletes the keys of an expired lease and then the lease, scheduling a timer to
   /// continue if the step budget runs out.
   mutating func removeKeysAndLease(_ slot: UInt32) {
     let generatedID = leases.slots.id(ofSlot: slot)
