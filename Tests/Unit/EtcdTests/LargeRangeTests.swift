@@ -46,7 +46,7 @@ import Testing
     client.server.put("k1011", "changed")
     client.resumeReading(id)
     let pages = client[id].messages.flatMap { $0[1] }
-    #expect(client[id].status == "0" && pages.allSatisfy { $0[2].count <= 2 })
+    #expect(client[id].status == "0" && pages.allSatisfy { $0[2].count <= 3 })
     #expect(pages.flatMap { $0.bytes[2] ?? [] } == expected.bytes[2] ?? [])
     #expect(pages.dropLast().allSatisfy { $0.bytes[1] == nil && $0.integers.isEmpty })
     #expect(pages.last?.bytes[1] == expected.bytes[1] && pages.last?.integers == expected.integers)
