@@ -157,7 +157,10 @@ struct AdminFixture {
       for _ in 0..<10 { fixture.node.turn() }
     }
     for action in ["backup", "snapshot", "transfer leadership"] {
-      #expect(fixture.lines(action).map { $0.hasPrefix(#"{"user":"anna""#) } == [true], "\(action)")
+      let lines = fixture.lines(action).filter { !$0.contains("permissionDenied") }
+      #expect(lines.map { $0.hasPrefix(#"{"user":"anna""#) } == [true], "\(action)")
     }
+    let denials = fixture.lines("snapshot").filter { $0.contains("permissionDenied") }
+    #expect(denials.map { $0.hasPrefix(#"{"user":"bob""#) } == [true])
   }
 }

@@ -63,8 +63,9 @@ extension Server {
   /// Records a reply if it reports that the user lacks a permission.
   mutating func recordIfDenied(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
     guard ErrorCode(in: reply) == .permissionDenied else { return }
+    let kind = client.exportsSnapshot ? "snapshot" : "\(client.frameKind)"
     recordRejection(
-      action: CommandKind(rawValue: client.commandKind)?.auditAction ?? "\(client.frameKind)",
+      action: CommandKind(rawValue: client.commandKind)?.auditAction ?? kind,
       code: .permissionDenied,
       credential: client.credential,
       on: ConnectionID(token: client.connection)
