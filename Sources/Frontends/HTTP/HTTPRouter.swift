@@ -4,14 +4,10 @@ import RoostWire
 
 /// The router that maps request paths to handlers.
 enum HTTPRouter {
-  private static let probePaths = ["/livez", "/readyz", "/health"].map { Array($0.utf8) }
+  private static let probePaths = HealthCheck.paths.map { Array($0.utf8) }
 
   /// Returns whether a path is a health probe or one of its individual checks.
-  private static func isProbe(_ path: [UInt8]) -> Bool {
-    probePaths.contains { probe in
-      path.starts(with: probe) && (path.count == probe.count || path[probe.count] == 47)
-    }
-  }
+  private static func isProbe(_ path: [UInt8]) -> Bool { probePaths.contains(path) }
 
   /// Returns whether programs may request a path under a host name that isn't configured.
   static func acceptsAnyHost(_ path: [UInt8], routes: [HTTPRoute]) -> Bool {

@@ -34,6 +34,11 @@ struct HealthCheck: HTTPExchange {
     var line: String { "\(hasFailed ? "failed" : "ok") \(name): \(reason)\n" }
   }
 
+  /// The paths of all probes and of their individual checks.
+  static let paths =
+    ["/livez", "/readyz", "/health", "/livez/\(NamedCheck.serializableRead.rawValue)"]
+    + NamedCheck.allCases.map { "/readyz/\($0.rawValue)" }
+
   /// The timeout for the readiness read, chosen to fit within the typical 1-second probe timeout.
   private static let readTimeout = Duration.milliseconds(800)
 
