@@ -31,7 +31,7 @@ struct UnsupportedMethod: Sendable {
   private init(_ name: String, _ jsonPath: String, _ command: String) {
     path = "/etcdserverpb." + name
     self.jsonPath = "/v3/" + jsonPath
-    error = EtcdError(.unimplemented, "roost: \(name) is not implemented; use 'kvctl \(command)'")
+    error = EtcdError(.unimplemented, "roost: \(name) is not supported; use 'kvctl \(command)'")
   }
 
   init?(path: String) {
