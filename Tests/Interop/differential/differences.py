@@ -72,7 +72,6 @@ def touches_too_much_data(request, read):
     if not isinstance(request, pb.TxnRequest):
         return False
     compares = [compare for txn in api.parts(request, pb.TxnRequest) for compare in txn.compare]
-    scans = compares + api.parts(request, (pb.RangeRequest, pb.DeleteRangeRequest))
     compared = [part for part in compares if api.COMPARE_FIELDS[part.target] == "value"]
     updated = [pb.RangeRequest(key=put.key) for put in api.parts(request, pb.PutRequest)
                if put.ignore_value]
@@ -80,8 +79,7 @@ def touches_too_much_data(request, read):
     def size(requests):
         return sum(len(kv.value) for part in requests for kv in read(part).kvs)
 
-    return (size(compared) > MAX_COMPARED_BYTES or size(updated) > MAX_UPDATED_BYTES
-            or sum(read(part, count_only=True).count + 1 for part in scans) > MAX_TXN_KEYS)
+    return size(compared) > MAX_COMPARED_BYTES or size(updated) > MAX_UPDATED_BYTES
 
 
 def sorts_too_much_data(request, read):
