@@ -7,9 +7,10 @@ import Testing
 
   @Test mutating func execAbortsAfterFailedWatch() {
     let keys = (0..<70).map { "\($0)" + String(repeating: "k", count: 4000) }
+    let replies = keys.map { client.call("WATCH", $0) }
+    #expect(replies.last == "-ERR watched keys exceed 256 KiB")
     client.expectTranscript(
       """
-      WATCH \(keys.joined(separator: " ")) -> -ERR watched keys exceed 256 KiB
       MULTI -> +OK
       SET a 1 -> +QUEUED
       EXEC -> -EXECABORT Transaction discarded because of previous errors.

@@ -216,6 +216,7 @@ import Testing
   @Test func everyHTTPPathEnforcesPermissions() throws {
     let source = try [
       "Sources/Frontends/HTTP/HTTPRouter.swift", "Sources/Frontends/Etcd/Frontend+Etcd.swift",
+      "Sources/Frontends/HTTP/Monitoring/HealthCheck.swift",
     ]
     .map { try String(contentsOf: repositoryRoot.appending(path: $0), encoding: .utf8) }.joined()
     let routerPaths = Set(source.matches(of: #/"(/[a-z0-9/]*)"/#).map { String($0.output.1) })

@@ -30,8 +30,8 @@ import Testing
     return (cluster.etcdCalls, cluster.checker.record)
   }
 
-  @Test func survivesFailoverWithAuthEvictionAndSmallPages() {
-    var plan = Self.makePlan(nodeCount: 3)
+  private static func makeFailoverPlan(seed: UInt64) -> SimulationPlan {
+    var plan = Self.makePlan(seed: seed, nodeCount: 3)
     plan.duration = 3 * Self.second
     plan.hasUsers = true
     plan.stateLimits.pageKeys = 5
@@ -42,12 +42,20 @@ import Testing
       let time = Self.second + UInt64(node) * Self.second / 2
       return Fault(time: time, action: .kill(node: node, downtime: Self.second / 10))
     }
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
-    #expect(report.passed, "\(report)")
-    let marks: [CoverageMark] = [
+    return plan
+  }
+
+  @Test func survivesFailoverWithAuthEvictionAndSmallPages() {
+    var unreached: [CoverageMark] = [
       .etcdTransactionCompleted, .etcdLeaseRenewed, .etcdWatchResumed, .etcdWatchProgressed,
     ]
-    #expect(marks.filter { report.marks[$0.rawValue] == nil } == [])
+    for seed in UInt64(1)...8 where !unreached.isEmpty {
+      let plan = Self.makeFailoverPlan(seed: seed)
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "\(report)")
+      unreached.removeAll { report.marks[$0.rawValue] != nil }
+    }
+    #expect(unreached == [])
   }
 
   /// Regression test: a read of a past revision reported the revision at the start of the node's

@@ -124,6 +124,7 @@ enum CommandExamples {
       )
     ),
     ("transaction query", .transaction(TransactionOperation(then: [.get(Get(key: bytes("a")))]))),
+    ("complete transaction query", .transaction(completeTransaction)),
     ("changes", .changes(WatchRequest(watch: 0, range: range, start: Revision(7)), offset: 512)),
     ("key count", .keyCount(RangeQuery(range), offset: 512)),
     ("status query", .status),

@@ -75,6 +75,7 @@ extension Reply {
     "unlock": ["lock deploy"],
     "claim": ["read q/", "lock q/"],
     "transaction": ["write a", "lock deploy"],
+    "complete transaction": ["read jobs/"],
     "open session": [],
     "keep alive": ["own"],
     "close session": ["own"],
@@ -105,6 +106,8 @@ extension Reply {
   static let queries: [String: [String]] = [
     "get": ["read a"],
     "range": ["read jobs/"],
+    "transaction query": ["read a"],
+    "complete transaction query": ["read jobs/"],
     "changes": ["read jobs/"],
     "key count": ["read jobs/"],
     "status query": [],
