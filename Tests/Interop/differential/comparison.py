@@ -55,8 +55,15 @@ class WatchReader:
 
     def read(self):
         response = self.stream.receive()
-        if isinstance(response, Error) or not response.events:
+        if isinstance(response, Error) or response.created or response.canceled:
             return self.notices.append(response)
+        if not response.events:
+            revision, was_fragment = self.last_responses.get(response.watch_id, (0, False))
+            if not was_fragment or response.fragment:
+                return self.notices.append(response)
+            # Roost ends a revision with an empty fragment if its last changes don't match.
+            self.last_responses[response.watch_id] = revision, False
+            return
         self.events[response.watch_id] += response.events
         first, last = (response.events[index].kv.mod_revision for index in (0, -1))
         previous, was_fragment = self.last_responses.get(response.watch_id, (0, False))

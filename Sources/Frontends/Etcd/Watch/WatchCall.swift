@@ -421,12 +421,13 @@ struct WatchCall: EtcdCall {
     let wasPartial = watch.partial != nil
     guard !watch.options.allowsFragments, wasPartial || encodedEvent.hasMore else {
       // The client needs the last fragment of a revision even if that fragment is empty.
-      if !changes.isEmpty || wasPartial || watch.options.notifiesProgress {
+      let needsEmpty = !encodedEvent.hasMore && (wasPartial || watch.options.notifiesProgress)
+      if !changes.isEmpty || needsEmpty {
         var start = Self.responseStart(of: watch, at: revision, &turn)
         start.append(field: 7, encodedEvent.hasMore)
         turn.send(chunks: [start, changes])
+        watch.partial = encodedEvent.hasMore ? PartialRevision(revision: revision) : nil
       }
-      watch.partial = encodedEvent.hasMore ? PartialRevision(revision: revision) : nil
       return watches[internalID] = watch
     }
     var partial = watch.partial.take() ?? PartialRevision(revision: revision)
