@@ -220,7 +220,7 @@ extension Keyspace {
       wait: timeout.map(\.wholeMilliseconds) ?? .max,
       delay: lockDelay.wholeMilliseconds
     )
-    let callTimeout = timeout.map { $0 + cluster.configuration.timeout }
+    let callTimeout = timeout.map { max($0, .zero) + cluster.configuration.timeout }
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
       guard let token = reply.grantedToken else { throw ClientError.unexpectedReply }
