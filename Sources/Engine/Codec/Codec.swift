@@ -15,6 +15,8 @@ package struct NodeInfo: Equatable, Sendable {
   package var hasLeader = true
   /// Whether clients have to use TLS.
   package var isEncrypted = false
+  /// The active alarms as of the last applied entry.
+  package var alarms: [Alarm] = []
 
   package init() {}
 }

@@ -167,6 +167,7 @@ package struct Server: Sendable {
         // Messages and writes have already been issued, so replication and disk I/O overlap with
         // applying.
         replica.applyCommitted(now: now, budget: &applyBudget, into: &effects)
+        context.node.alarms = replica.state.alarms
         guard isSettled, effects.isEmpty else {
           stage = .settling
           return .pollStorage

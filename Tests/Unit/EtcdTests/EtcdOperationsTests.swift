@@ -26,7 +26,7 @@ import Testing
     let listed = #""alarms":[{"memberID":"18446744073709551615","alarm":"NOSPACE"}]"#
     #expect(alarm("ACTIVATE", token: "app").contains("permission denied"))
     #expect(alarm("ACTIVATE").contains(listed))
-    #expect(alarm("GET").contains(listed))
+    #expect(alarm("GET", token: "app").contains(listed))
     #expect(put().contains("etcdserver: mvcc: database space exceeded"))
     let native = server.sendRequest("PUT /v1/keys/k", "Authorization: Bearer app")
     #expect(native.status.hasPrefix("507"))

@@ -255,7 +255,7 @@ import Testing
     .leaseTimeToLive: (.authenticated, "lease/timetolive", #"{"ID":5}"#),
     .leases: (.rule("look"), "lease/leases", "{}"),
     .members: (.rule("look"), "cluster/member/list", "{}"),
-    .alarm: (.rule("look"), "maintenance/alarm", "{}"),
+    .alarm: (.authenticated, "maintenance/alarm", "{}"),
     .status: (.rule("look"), "maintenance/status", "{}"),
     .defragment: (.authenticated, "maintenance/defragment", "{}"),
     .hash: (.rule("read"), "maintenance/hash", "{}"),

@@ -4,7 +4,7 @@ import RoostWire
 /// Implements the `Alarm` RPC, which lists, activates, and deactivates alarms.
 struct AlarmCall: EtcdCall {
   private enum Action: UInt64 { case get, activate, deactivate }
-  private enum Step: Int { case change, readBarrier, status }
+  private enum Step: Int { case change, readBarrier }
 
   /// The type of the alarms to list, or `nil` for all types.
   private var kind: Alarm.Kind?
@@ -30,7 +30,7 @@ struct AlarmCall: EtcdCall {
     guard let action = Action(rawValue: fields[0]), kind != nil || fields[2] == 0 else {
       throw EtcdError(.invalidArgument, "roost: invalid alarm action or type")
     }
-    // The node's status lists the alarms, so wait until this node has applied all earlier changes.
+    // Wait until this node has applied all earlier changes to the alarms.
     guard action != .get else { return turn.submit(Query.status, step: Step.readBarrier.rawValue) }
     guard let kind else { return respond([], &turn) }
     let alarm = Alarm(kind, member: member)
@@ -52,10 +52,7 @@ struct AlarmCall: EtcdCall {
       respond([Alarm(kind, member: member)], &turn)
     case .readBarrier?:
       _ = try Reply(reply)
-      turn.submit(FrameKind.status, step: Step.status.rawValue)
-    case .status?:
-      let alarms = try NodeStatus(decodingStatus: reply).alarms
-      respond(alarms.filter { kind == nil || $0.kind == kind }, &turn)
+      respond(turn.context.node.alarms.filter { kind == nil || $0.kind == kind }, &turn)
     case nil: throw .unexpectedReply
     }
   }
