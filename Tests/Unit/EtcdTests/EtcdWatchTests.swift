@@ -94,6 +94,15 @@ import Testing
     #expect(responses.map { $0.integers[7] } == [1, nil])
   }
 
+  @Test mutating func filteredRevisionSendsNoFragments() {
+    fill(7)
+    let noDeletions = field(5, integer: 1)
+    let id = watch(Self.withPrevious + noDeletions + field(8, integer: 1))
+    deleteAll()
+    settle()
+    #expect(client[id].messages.count == 1)
+  }
+
   @Test mutating func progressRequestWaitsForWatchThatIsBehind() throws {
     fill(20)
     let id = watch(Self.range + field(3, integer: 1))

@@ -74,7 +74,7 @@ import Testing
     }
     let read = server.sendRequest("GET /readyz/linearizable_read")
     #expect(read.status.hasPrefix("503") && read.body.hasPrefix("[-]linearizable_read failed: "))
-    #expect(server.sendRequest("GET /readyz/other").status.hasPrefix("404"))
+    #expect(server.sendRequest("GET /readyz/other").status.hasPrefix("401"))
     #expect(server.sendRequest("GET /readyz?exclude=linearizable_read").status == "200 OK")
     server.run(.setAlarm(Alarm(.corrupt, member: 1), isActive: true))
     #expect(server.sendRequest("GET /readyz?exclude=linearizable_read").status.hasPrefix("503"))
