@@ -297,7 +297,8 @@ private final class EtcdSnapshotLoader {
       warnings.append(
         """
         etcd had authentication enabled, but AUTHENTICATION IS OFF in the new cluster; create the \
-        users and run 'kvctl auth on' before allowing clients to connect
+        users and run 'kvctl auth on' before allowing clients to connect. After that, only admins \
+        can renew or use the imported leases
         """
       )
     }
