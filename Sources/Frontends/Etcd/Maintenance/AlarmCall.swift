@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
 /// Implements the `Alarm` RPC, which lists, activates, and deactivates alarms.
