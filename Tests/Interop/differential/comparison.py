@@ -167,6 +167,9 @@ class Comparison:
 
     def create_watch(self, request):
         """Compares the responses to a new watch, and returns it unless it was canceled."""
+        is_old_etcd = self.servers.etcd_version.startswith("3.4.")
+        if is_old_etcd and self.servers.options.auth and request.range_end == b"\0":
+            return differences.tolerate("permission-checks")
         node = self.choose_node(request)
         self.synchronize(node)
         readers = self.readers[node]

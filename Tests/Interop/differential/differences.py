@@ -9,6 +9,7 @@ import re
 
 from . import api
 from .api import Error, pb
+from .servers import PREFIX
 
 MAX_KEY_SIZE = 8 << 10
 MAX_VALUE_SIZE = 1536 << 10
@@ -23,7 +24,7 @@ MAX_TTL = 366 * 86_400
 NAMES = [
     "request-size", "transaction-size", "transaction-data", "sort-size", "overlapping-writes",
     "sort-ties", "sort-without-order", "header-revision", "maximum-ttl", "watch-batching",
-    "compacted-watch", "invalid-fields",
+    "permission-checks", "compacted-watch", "invalid-fields",
 ]
 # Two of these are never counted. Watches are always compared as lists of events (watch-batching),
 # and the workload doesn't send the fields that etcd's versions disagree on (invalid-fields).
@@ -105,6 +106,19 @@ def has_overlap_that_etcd_misses(request):
     return False
 
 
+def has_forbidden_nested_step(request):
+    """Returns whether a nested transaction names a key outside the restricted user's prefix."""
+    def is_allowed(step):
+        end = getattr(step, "range_end", b"")
+        return step.key.startswith(PREFIX) and end != b"\0" and end <= PREFIX[:-1] + b"0"
+
+    for txn in api.parts(request, pb.TxnRequest)[1:]:
+        steps = api.parts(txn, (pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest))
+        if not all(map(is_allowed, [*txn.compare, *steps])):
+            return True
+    return False
+
+
 def is_documented_rejection(request, response, read):
     """Returns whether Roost rejected a request for a documented reason that applies to it.
 
@@ -122,6 +136,8 @@ def is_documented_rejection(request, response, read):
         tolerate("sort-size")
     elif "duplicate key" in message and has_overlap_that_etcd_misses(request):
         tolerate("overlapping-writes")
+    elif "permission denied" in message and has_forbidden_nested_step(request):
+        tolerate("permission-checks")
     else:
         return False
     return True

@@ -90,7 +90,7 @@ class Servers:
             "--initial-cluster", f"default={peer}", "--max-txn-ops", 100_000,
             "--max-request-bytes", 3 << 20, "--quota-backend-bytes", 8 << 30,
             "--auth-token-ttl", 86_400, "--bcrypt-cost", 4, "--logger", "zap",
-            "--log-level", "error")
+            "--log-level", "error", "--unsafe-no-fsync")
 
     def start_roost(self):
         peers = ",".join(f"{node}=127.0.0.1:{port}" for node, port in enumerate(self.ports, 1))
