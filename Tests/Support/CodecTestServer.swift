@@ -133,6 +133,7 @@ package struct CodecTestServer {
     context.wallTime = 1_800_000_000_000 + Int64(now.nanoseconds / 1_000_000)
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision
+    context.node.alarms = state.alarms
     return context
   }
 
