@@ -46,10 +46,6 @@ package struct EtcdError: Error, Hashable, Sendable {
     .resourceExhausted,
     "roost: response exceeds the 2 GiB gRPC message limit; set a limit on the range request"
   )
-  static let sortTooLarge = EtcdError(
-    .resourceExhausted,
-    "roost: sorting needs more than \(RangeSorter.byteLimit >> 20) MiB; set a limit or sort by key"
-  )
   static let listTooLarge = EtcdError(
     .resourceExhausted,
     "roost: list of leases or lease keys exceeds \(CollectedList.byteLimit >> 20) MiB"

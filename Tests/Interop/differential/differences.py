@@ -18,11 +18,10 @@ MAX_TXN_SIZE = 10_000
 MAX_TXN_DEPTH = 32
 MAX_COMPARED_BYTES = 8 << 20
 MAX_UPDATED_BYTES = 2 << 20
-MAX_SORTED_BYTES = 48 << 20
 MAX_TTL = 366 * 86_400
 
 NAMES = [
-    "request-size", "transaction-size", "transaction-data", "sort-size", "overlapping-writes",
+    "request-size", "transaction-size", "transaction-data", "overlapping-writes",
     "sort-ties", "sort-without-order", "header-revision", "maximum-ttl", "watch-batching",
     "permission-checks", "compacted-watch", "invalid-fields",
 ]
@@ -82,13 +81,6 @@ def touches_too_much_data(request, read):
     return size(compared) > MAX_COMPARED_BYTES or size(updated) > MAX_UPDATED_BYTES
 
 
-def sorts_too_much_data(request, read):
-    return MAX_SORTED_BYTES - (2 << 20) < sum(
-        len(kv.key) + 96 + len(kv.value) * (api.SORT_FIELDS[part.sort_target] == "value")
-        for part in api.parts(request, pb.RangeRequest) if part.sort_target
-        for kv in read(part, revision=part.revision).kvs)
-
-
 def has_overlap_that_etcd_misses(request):
     """Returns whether a put overlaps an unbounded deletion or one in a later nested transaction."""
     for txn in api.parts(request, pb.TxnRequest):
@@ -132,8 +124,6 @@ def is_documented_rejection(request, response, read):
         tolerate("transaction-size")
     elif "too many operations" in message and touches_too_much_data(request, read):
         tolerate("transaction-data")
-    elif "sorting needs more" in message and sorts_too_much_data(request, read):
-        tolerate("sort-size")
     elif "duplicate key" in message and has_overlap_that_etcd_misses(request):
         tolerate("overlapping-writes")
     elif "permission denied" in message and has_forbidden_nested_step(request):

@@ -28,7 +28,7 @@ SHAPES = [
 ]
 # These take seconds, so one runs after every HUGE_INTERVAL calls.
 # With many more keys, etcd's own request timeout expires on a busy machine.
-HUGE_SHAPES = [(400, 34 * MIB), (66_000, None), (400, limits.MAX_SORTED_BYTES + MIB)]
+HUGE_SHAPES = [(400, 34 * MIB), (66_000, None), (400, 49 * MIB)]
 HUGE_INTERVAL = 20_000
 
 LEASE_TTLS = [86_400, 7 * 86_400, limits.MAX_TTL, limits.MAX_TTL + 1, 9_000_000_000]

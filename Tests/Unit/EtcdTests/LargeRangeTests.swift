@@ -9,6 +9,8 @@ import Testing
 /// Tests responses that span many pages, as an ordinary user.
 @Suite struct LargeRangeTests {
   private static let range = field(1, text: "k") + field(2, text: "l")
+  private static let keysByDescendingValue =
+    field(5, integer: 2) + field(6, integer: 4) + field(8, integer: 1)
   private var client = GRPCClient()
 
   init() { client.logInAsUser() }
@@ -90,12 +92,28 @@ import Testing
     #expect(client.maxHeldByteCount < (limit == 0 ? 3 << 20 : 400_000))
   }
 
-  @Test mutating func sortByValueIsBoundedUnlessLimited() {
-    _ = fill(33, valueByteCount: CommandLimits.valueByteCount)
-    let request = Self.range + field(5, integer: 2) + field(6, integer: 4) + field(8, integer: 1)
-    #expect(client.call(.range, request).trailers.last?.contains("48 MiB") == true)
-    let limited = client.call(.range, request + field(3, integer: 2))
-    #expect(limited.messages.first?.keys() == ["k1032", "k1031"])
+  @Test(arguments: [0, 2, 23]) mutating func sortsRangeLargerThanSortWindow(limit: Int) {
+    let keys = fill(25, valueByteCount: CommandLimits.valueByteCount)
+    let request = Self.range + Self.keysByDescendingValue + field(3, integer: limit)
+    let expected = Array(keys.reversed().prefix(limit == 0 ? 25 : limit))
+    let response = client.call(.range, request).messages.first
+    #expect(response?.keys() == expected && response?.integers[4] == 25)
+    #expect(response?.integers[3] == (limit == 0 ? nil : 1))
+    let pages = client.call(.rangeStream, request).messages.flatMap { $0[1] }
+    #expect(pages.flatMap { $0.keys() } == expected)
+    #expect(client.maxHeldByteCount < 34 << 20)
+  }
+
+  /// Regression test: the write was applied, but the response failed for lack of memory to sort.
+  @Test mutating func writingTransactionReturnsSortedRangesOfAnySize() throws {
+    let keys = fill(13, valueByteCount: CommandLimits.valueByteCount)
+    let range = field(2, field(1, Self.range + Self.keysByDescendingValue))
+    let put = field(2, field(2, field(1, text: "k")))
+    let request = range + range + put + range
+    let results = try #require(client.call(.transaction, request).messages.first)[3]
+    let sorted = Array(keys.reversed())
+    #expect(results.compactMap { $0[1].first?.keys() } == [sorted, sorted, sorted + ["k"]])
+    #expect(client.maxHeldByteCount < 34 << 20)
   }
 
   @Test mutating func streamsRangesInNestedTransaction() throws {

@@ -15,7 +15,7 @@ import Testing
       KeyValue(key: [$0], value: value, revisions: (Revision(1), Revision(1)), version: 1)
     }
     var budget = WorkBudget.unlimited
-    try sorter.add(entries, &budget)
+    sorter.add(entries, &budget)
     var stepCount = 0
     while !sorter.isSorted {
       budget = WorkBudget(limit: 100_000)
@@ -23,5 +23,25 @@ import Testing
       stepCount += 1
     }
     #expect((10...30).contains(stepCount))
+  }
+
+  @Test(arguments: [0, 1, 9, 10, 57, 199, 200, 201])
+  func measuresResultThatSpansWindows(limit: Int) throws {
+    let encoded = field(1, text: "k") + field(3, integer: limit) + field(6, integer: 4)
+    var input = encoded.span
+    var sorter = RangeSorter(try RangeRequest(decoding: &input), windowByteLimit: 2000)
+    let entries = (0..<200 as Range<UInt8>).map { index in
+      let value = [UInt8](repeating: index &* 37 % 11, count: Int(index &* 91))
+      return KeyValue(key: [index], value: value, revisions: (Revision(1), Revision(1)), version: 1)
+    }
+    var budget = WorkBudget.unlimited
+    repeat {
+      sorter.add(entries, &budget)
+      #expect(sorter.heldByteCount <= 2000)
+    } while !sorter.finishMeasuringPass()
+    let sizes = entries.sorted { $0.value.lexicographicallyPrecedes($1.value) }
+      .map { ProtobufSize.ofBytes($0.etcdByteCount(withValue: true)) }
+    #expect(sorter.encodedByteCount == sizes.prefix(limit == 0 ? 200 : limit).reduce(0, +))
+    #expect(sorter.hasMore == (1..<200).contains(limit))
   }
 }

@@ -16,7 +16,7 @@ struct RangeReader: Sendable {
   private var sorter: RangeSorter?
   /// The encoded entries that are ready to be sent.
   private var buffer: [UInt8] = []
-  /// The scan for the second pass, which starts after the buffered entries.
+  /// The scan for the second pass, which starts after the buffered entries or fills a sort window.
   private var remainder: RangeScan?
   /// The size of all encoded entries, which is final once ``isMeasured`` is `true`.
   private(set) var entryByteCount = 0
@@ -56,7 +56,7 @@ struct RangeReader: Sendable {
 
   // MARK: Measuring
 
-  var isMeasured: Bool { scan.isFinished && uncountedRange == nil && sorter?.isSorted != false }
+  var isMeasured: Bool { scan.isFinished && uncountedRange == nil }
 
   /// The number of keys in the range, which is final once ``isMeasured`` is `true`.
   var totalCount: UInt64 {
@@ -79,14 +79,12 @@ struct RangeReader: Sendable {
     uncountedRange = start == range.start ? nil : KeyRange(from: start, to: range.start)
   }
 
-  /// Submits the next read of the first pass, or sorts some entries and yields.
-  mutating func continueMeasuring(_ turn: inout EtcdTurn) {
+  /// Submits the next read of the first pass.
+  func continueMeasuring(_ turn: inout EtcdTurn) {
     if let countOffset, case .range(let query)? = nextOperation {
       return turn.submit(.keyCount(query, offset: countOffset), .serializable)
     }
-    if let nextOperation { return scan.submit(nextOperation, &turn) }
-    sorter?.sortSome(&turn.context.budget)
-    turn.yield()
+    if let nextOperation { scan.submit(nextOperation, &turn) } else { turn.yield() }
   }
 
   /// Handles the encoded reply to ``nextOperation``.
@@ -115,7 +113,7 @@ struct RangeReader: Sendable {
     if scan.totalCount != nil { uncountedRange = nil }
     // A transaction can have many sorted ranges, which together must fit in memory.
     if scan.changeCount != nil, bufferLimit == 0 { sorter?.keepsValues = false }
-    guard sorter == nil else { return try sort(entries, isFirstPage: isFirstPage, &turn) }
+    guard sorter == nil else { return sort(entries, isFirstPage: isFirstPage, &turn) }
     let withValue = !scan.request.keysOnly
     for entry in entries {
       entryByteCount += ProtobufSize.ofBytes(entry.etcdByteCount(withValue: withValue))
@@ -123,14 +121,12 @@ struct RangeReader: Sendable {
     if remainder == nil { encode(entries) }
   }
 
-  private mutating func sort(
-    _ entries: [KeyValue],
-    isFirstPage: Bool,
-    _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
-    try sorter?.add(entries, &turn.context.budget)
+  private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ turn: inout EtcdTurn) {
+    sorter?.add(entries, &turn.context.budget)
+    guard scan.isFinished else { return }
+    guard sorter?.finishMeasuringPass() == true else { return scan = scan.restarted() }
     entryByteCount = sorter?.encodedByteCount ?? 0
-    guard isFirstPage, scan.isFinished else { return }
+    guard isFirstPage else { return }
     // A single page is small enough to finish now, and the sorter has kept its values.
     while sorter?.isSorted == false { sorter?.sortSome(&turn.context.budget) }
     while sorter?.isEmpty == false, let batch = sorter?.nextBatch(at: scan.revision, &turn) {
@@ -152,6 +148,11 @@ struct RangeReader: Sendable {
     uncountedRange = page.next.map { KeyRange(from: $0, to: range.end) }
   }
 
+  /// Frees the entries that a measured reader holds for sorting. It reads them again for output.
+  mutating func discardSortWindow() {
+    if sorter?.isEmpty == false { sorter?.rewind() }
+  }
+
   // MARK: Writing
 
   /// Whether the buffer holds all entries that haven't been taken.
@@ -170,9 +171,18 @@ struct RangeReader: Sendable {
     buffer = []
   }
 
-  /// Refills the buffer and returns `true`, or submits the reads for that and returns `false`.
+  /// Refills the buffer and returns `true`, or returns `false` after reading or yielding.
   mutating func readMore(_ turn: inout EtcdTurn) -> Bool {
-    remainder?.requestNextPage(&turn)
+    if sorter?.needsScan == true {
+      sorter?.beginNextWindow()
+      remainder = scan.restarted()
+    }
+    if remainder?.requestNextPage(&turn) == true { return false }
+    guard sorter?.isSorted != false else {
+      sorter?.sortSome(&turn.context.budget)
+      turn.yield()
+      return false
+    }
     let (revision, changeCount) = (scan.revision, scan.changeCount)
     guard let batch = sorter?.nextBatch(at: revision, changeCount: changeCount, &turn) else {
       return false
@@ -187,14 +197,15 @@ struct RangeReader: Sendable {
     step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> Bool {
-    let entries: [KeyValue]?
-    if sorter == nil {
-      entries = try remainder?.handle(reply, &turn.context.budget)
-    } else {
-      entries = try sorter?.handleFetch(reply, step: step)
+    if remainder?.isFinished == false, let page = try remainder?.handle(reply, &turn.context.budget)
+    {
+      if sorter == nil { encode(page) } else { sorter?.add(page, &turn.context.budget) }
+      return true
     }
-    if let entries { encode(entries) }
-    return entries != nil
+    guard sorter != nil else { throw .unexpectedReply }
+    guard let batch = try sorter?.handleFetch(reply, step: step) else { return false }
+    encode(batch)
+    return true
   }
 
   private mutating func encode(_ entries: [KeyValue]) {

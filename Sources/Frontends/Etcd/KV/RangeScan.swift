@@ -93,6 +93,13 @@ struct RangeScan: Sendable {
     }
   }
 
+  /// Returns a scan that reads the same entries again.
+  func restarted() -> RangeScan {
+    var scan = self
+    (scan.unreadRange, scan.entryCount) = (keys.range, 0)
+    return scan
+  }
+
   mutating func pin(_ revision: Revision) {
     isRevisionPinned = true
     self.revision = revision

@@ -4,12 +4,18 @@ import RoostWire
 
 /// An incremental sorter for ranges that aren't ordered by key.
 ///
-/// Add the entries in key order, call ``sortSome(_:)`` until ``isSorted`` is `true`, and then read
-/// batches until ``isEmpty`` is `true`. The sorter keeps only as many entries as the request's
-/// limit. Beyond the first megabyte, it drops their values and fetches them again for output.
+/// The sorter works on one window at a time: the next entries in sort order that fit in memory.
+///
+/// 1. Add all entries in key order, and repeat that until ``finishMeasuringPass()`` returns `true`.
+/// 2. If ``needsScan`` is `true`, call ``beginNextWindow()`` and add all entries again.
+/// 3. Call ``sortSome(_:)`` until ``isSorted`` is `true`, and then read a batch.
+/// 4. Continue at step 2 until ``isEmpty`` is `true`.
+///
+/// The sorter keeps only as many entries as the request's limit. Beyond the first two megabytes, it
+/// drops their values and fetches them again for output.
 struct RangeSorter: Sendable {
-  /// The maximum total size of the keys, sort fields, and per-entry overhead.
-  static let byteLimit = 48 << 20
+  /// The maximum total size of a window's keys, sort fields, and per-entry overhead.
+  static let windowByteLimit = 32 << 20
   private static let entryOverhead = 96
   /// The size up to which entries keep their values, which covers any single page.
   private static let valueRetentionLimit = 2 << 20
@@ -68,45 +74,109 @@ struct RangeSorter: Sendable {
     }
   }
 
+  /// The result of one pass over the range.
+  private struct Window: Sendable {
+    var unsorted = Heap<Candidates>()
+    /// The sorted candidates, from last to first.
+    var sorted = Candidates()
+    /// The number of entries in the window, including those that have been read.
+    var count = 0
+    var heldByteCount = 0
+    var encodedByteCount = 0
+    /// The first entry in sort order that didn't fit in memory, or `nil` if all of them did.
+    var overflow: Candidate?
+    var scannedCount = 0
+    var scannedEncodedByteCount = 0
+  }
+
   private let request: RangeRequest
-  private var unsorted = Heap<Candidates>()
-  /// The sorted candidates, from last to first.
-  private var sorted = Candidates()
-  private var addedCount = 0
+  private let windowByteLimit: Int
+  private var window = Window()
+  /// The last entry that has been read or measured, which later windows start after.
+  private var lastConsumed: Candidate?
+  /// The number of entries in earlier windows.
+  private var consumedCount = 0
+  /// Whether the first window was discarded and must be collected again.
+  private var isRewound = false
   /// The batch whose values are being fetched.
   private var batch: [KeyValue] = []
   private var missingValueCount = 0
   /// Whether new entries may keep their values, up to the retention limit.
   var keepsValues = true
-  private(set) var heldByteCount = 0
-  /// The size of the retained entries in the response.
+  /// The size of the result's entries in the response, which is final after measuring.
   private(set) var encodedByteCount = 0
+  /// Whether the request's limit excluded any entries, which is known after measuring.
+  private(set) var hasMore = false
 
-  init(_ request: RangeRequest) { self.request = request }
+  init(_ request: RangeRequest, windowByteLimit: Int = windowByteLimit) {
+    self.request = request
+    self.windowByteLimit = windowByteLimit
+  }
 
-  var isSorted: Bool { unsorted.isEmpty }
-  var isEmpty: Bool { isSorted && sorted.count == 0 && batch.isEmpty }
-  /// Whether the request's limit excluded any entries.
-  var hasMore: Bool { request.limit > 0 && addedCount > request.limit }
+  var heldByteCount: Int { window.heldByteCount }
+  var isSorted: Bool { window.unsorted.isEmpty }
+  var isEmpty: Bool { isWindowDrained && isLastWindow }
+  var needsScan: Bool { isWindowDrained && !isLastWindow }
 
-  mutating func add(_ entries: [KeyValue], _ budget: inout WorkBudget) throws(EtcdError) {
+  private var isWindowDrained: Bool { isSorted && window.sorted.count == 0 && batch.isEmpty }
+  private var isLastWindow: Bool { !isRewound && (window.overflow == nil || isAtLimit) }
+  private var isAtLimit: Bool { request.limit > 0 && consumedCount + window.count == request.limit }
+
+  mutating func add(_ entries: [KeyValue], _ budget: inout WorkBudget) {
     budget.charge(requests: entries.count)
     for entry in entries {
       let candidate = makeCandidate(entry)
-      addedCount += 1
+      window.scannedCount += 1
+      window.scannedEncodedByteCount += Int(candidate.encodedByteCount)
       if candidate.valueOrder != 0 { chargeForHeapUpdate(candidate, &budget) }
-      if request.limit > 0, unsorted.count == request.limit, let last = unsorted.first {
+      if let lastConsumed, !(candidate < lastConsumed) { continue }
+      if let overflow = window.overflow, candidate < overflow { continue }
+      if isAtLimit, let last = window.unsorted.first {
         guard last < candidate else { continue }
-        unsorted.replaceFirst(with: candidate)
-        heldByteCount -= last.byteCount
-        encodedByteCount -= Int(last.encodedByteCount)
+        window.unsorted.replaceFirst(with: candidate)
+        account(for: last, count: -1)
       } else {
-        unsorted.insert(candidate)
+        window.unsorted.insert(candidate)
       }
-      heldByteCount += candidate.byteCount
-      encodedByteCount += Int(candidate.encodedByteCount)
+      account(for: candidate, count: 1)
+      while heldByteCount > windowByteLimit, window.count > 1, let last = window.unsorted.popFirst()
+      {
+        window.overflow = last
+        account(for: last, count: -1)
+        chargeForHeapUpdate(last, &budget)
+      }
     }
-    guard heldByteCount <= Self.byteLimit else { throw .sortTooLarge }
+  }
+
+  private mutating func account(for candidate: Candidate, count: Int) {
+    window.count += count
+    window.heldByteCount += count * candidate.byteCount
+    window.encodedByteCount += count * Int(candidate.encodedByteCount)
+  }
+
+  /// Ends a pass over the range, and returns whether ``encodedByteCount`` is now final.
+  ///
+  /// One pass is enough unless the limit falls beyond the first window.
+  mutating func finishMeasuringPass() -> Bool {
+    hasMore = request.limit > 0 && window.scannedCount > request.limit
+    encodedByteCount += hasMore ? window.encodedByteCount : window.scannedEncodedByteCount
+    guard !hasMore || isLastWindow else {
+      lastConsumed = window.unsorted.first
+      beginNextWindow()
+      return false
+    }
+    if consumedCount > 0 { rewind() }
+    return true
+  }
+
+  /// Frees the entries of a sorter that has been measured but not read.
+  mutating func rewind() {
+    (window, lastConsumed, consumedCount, isRewound) = (Window(), nil, 0, true)
+  }
+
+  mutating func beginNextWindow() {
+    consumedCount += window.count
+    (window, isRewound) = (Window(), false)
   }
 
   private func makeCandidate(_ entry: KeyValue) -> Candidate {
@@ -126,7 +196,7 @@ struct RangeSorter: Sendable {
       entry: dropsValue
         ? KeyValue(key: entry.key, value: [], revisions: revisions, version: entry.version) : entry,
       rank: request.isDescending ? ~rank : rank,
-      ordinal: UInt32(truncatingIfNeeded: addedCount),
+      ordinal: UInt32(truncatingIfNeeded: window.scannedCount),
       encodedByteCount: UInt32(
         ProtobufSize.ofBytes(entry.etcdByteCount(withValue: !request.keysOnly))
       ),
@@ -137,8 +207,8 @@ struct RangeSorter: Sendable {
 
   /// Sorts at least one entry, and more while the budget lasts.
   mutating func sortSome(_ budget: inout WorkBudget) {
-    while let candidate = unsorted.popFirst() {
-      sorted.append(candidate)
+    while let candidate = window.unsorted.popFirst() {
+      window.sorted.append(candidate)
       chargeForHeapUpdate(candidate, &budget)
       if budget.isExhausted { return }
     }
@@ -146,7 +216,7 @@ struct RangeSorter: Sendable {
 
   /// Charges for up to two comparisons per level of the heap, each of which may read a whole value.
   private func chargeForHeapUpdate(_ candidate: Candidate, _ budget: inout WorkBudget) {
-    let comparisonCount = 2 * (Int.bitWidth - unsorted.count.leadingZeroBitCount)
+    let comparisonCount = 2 * (Int.bitWidth - window.unsorted.count.leadingZeroBitCount)
     budget.charge(keys: comparisonCount)
     if candidate.valueOrder != 0 {
       budget.charge(bytes: comparisonCount * candidate.entry.value.count / 4)
@@ -160,10 +230,11 @@ struct RangeSorter: Sendable {
     _ turn: inout EtcdTurn
   ) -> [KeyValue]? {
     var byteCount = 0
-    while sorted.count > 0, batch.count < Self.stepEntryCount,
+    while window.sorted.count > 0, batch.count < Self.stepEntryCount,
       byteCount < RangeScan.pageByteLimit, missingValueCount < Self.maxFetchesPerBatch
     {
-      let candidate = sorted.removeLast()
+      let candidate = window.sorted.removeLast()
+      lastConsumed = candidate
       if candidate.needsFetch {
         let query = Self.query(for: candidate.entry.key, at: revision, changeCount: changeCount)
         turn.submit(query, .serializable, step: batch.count)
@@ -172,7 +243,7 @@ struct RangeSorter: Sendable {
       }
       batch.append(candidate.entry)
       byteCount += Int(candidate.encodedByteCount)
-      heldByteCount -= candidate.byteCount
+      window.heldByteCount -= candidate.byteCount
     }
     turn.context.budget.charge(keys: batch.count)
     return takeBatchIfComplete()

@@ -65,7 +65,6 @@ struct ResponseWriter: Sendable {
       try update(measuredCount) { (reader) throws(EtcdError) in
         try reader.measure(reply, bufferLimit: limit, &turn)
       }
-      guard heldByteCount <= RangeSorter.byteLimit + (4 << 20) else { throw .sortTooLarge }
     } else {
       guard case .entries(let index)? = parts.last else { throw .unexpectedReply }
       let isRefilled = try update(index) { (reader) throws(EtcdError) in
@@ -85,6 +84,10 @@ struct ResponseWriter: Sendable {
         if readers[measuredCount].slot == .collect { turn.release(.scan) }
         guard turn.acquire(readers[measuredCount].slot) else { return }
         return try update(measuredCount) { $0.continueMeasuring(&turn) }
+      }
+      // The ranges of a transaction share memory, so most of them must be sorted one at a time.
+      if readers.count > 1, heldByteCount > RangeSorter.windowByteLimit / 2 {
+        try update(measuredCount) { $0.discardSortWindow() }
       }
       measuredByteCount = byteCount
       measuredCount += 1
