@@ -70,6 +70,25 @@ import Testing
     #expect(try driver.applyOneShot(.revokeLease(lease), as: bert).code == .permissionDenied)
   }
 
+  @Test mutating func importedLeaseBelongsToUsersWhoMayWriteItsKeys() throws {
+    let lease = try driver.grantLease(as: anna)
+    try attach(["a1"], to: lease)
+    let slot = try #require(driver.state.leases.slot(of: lease))
+    driver.state.leases.update(slot) {
+      $0 = LeaseRecord(id: lease, ttl: $0.ttl, owner: 0, isImplicit: false, user: 0, deadline: .max)
+      $0.isImported = true
+    }
+    driver.state.rebuildQuotas()
+    try driver.reload()
+    let attachment = put("b1", WriteOptions(lifetime: .lease(lease)))
+    for command in [Command.renewLeases([lease]), attachment, .revokeLease(lease)] {
+      #expect(try driver.applyOneShot(command, as: bert).code == .permissionDenied)
+    }
+    #expect(try driver.applyOneShot(.renewLeases([lease]), as: anna) == .renewed([true]))
+    try attach(["b1"], to: lease)
+    #expect(try driver.applyOneShot(.revokeLease(lease), as: anna) == .done)
+  }
+
   @Test mutating func foreignLeaseDoesNotFailBatchRenewal() throws {
     let ids = [try driver.grantLease(as: anna), try driver.grantLease(as: bert)]
     #expect(try driver.applyOneShot(.renewLeases(ids), as: anna) == .renewed([true, false]))

@@ -84,11 +84,14 @@ extension ReplicatedState {
 
   /// Returns whether the user owns the lease or session, or `id` doesn't exist.
   ///
-  /// An implicit lease counts toward a user's quota, but belongs to its key.
+  /// An implicit lease counts toward a user's quota, but belongs to its key. An imported lease has
+  /// no owner, so etcd's rule applies: it belongs to every user who may write all of its keys.
   private func owns(_ id: UInt64, _ userIndex: Int) -> Bool {
     let user = users.users[userIndex].id
     if let slot = leases.slot(of: id) {
-      return leases.withElement(slot) { $0.user == user && !$0.isImplicit }
+      return leases.withElement(slot) { $0.isImported }
+        ? areAllKeys(on: id, in: \.writable, of: userIndex)
+        : leases.withElement(slot) { $0.user == user && !$0.isImplicit }
     }
     guard let slot = sessions.slot(of: id) else { return true }
     return sessions.withElement(slot) { $0.user == user }

@@ -16,4 +16,6 @@ struct LeaseRecord: SlotElement {
   var deadline: UInt64
   /// Whether the lease has expired or been revoked and its keys are being deleted incrementally.
   var isTerminating = false
+  /// Whether the lease came from an etcd snapshot, which doesn't record who created it.
+  var isImported = false
 }

@@ -103,7 +103,7 @@ extension ReplicatedState {
         continue
       }
       let (user, isImplicit) = leases.withElement(slot) { ($0.user, $0.isImplicit) }
-      let isForeign = user != requiredUser ?? user
+      let isForeign = user != requiredUser ?? user && !mayRenewImported(slot, by: caller)
       if isForeign { foreignCount += 1 }
       // Nobody inherits a removed user's leases, not even an admin.
       let isRenewed = !isForeign && !isImplicit && !quotas.isRemoved(user)
@@ -114,6 +114,12 @@ extension ReplicatedState {
     }
     guard foreignCount < max(ids.count, 1) else { throw Failure(.permissionDenied) }
     output.reply(.renewed(results))
+  }
+
+  private mutating func mayRenewImported(_ slot: UInt32, by caller: Caller) -> Bool {
+    guard let lease = leases[slot], lease.isImported else { return false }
+    commandWork.charge(keys: 8)
+    return permits(.lease(lease.id), caller.principal)
   }
 
   /// Removes a lease and deletes all of its keys in one revision.

@@ -183,6 +183,7 @@ extension LeaseRecord: SnapshotElement {
     deadline = try input.read()
     isTerminating = try input.readFlag("closing flag")
     user = input.isEmpty ? 0 : try input.read()
+    isImported = input.isEmpty ? false : try input.readFlag("imported lease flag")
   }
 
   func encode(into output: inout [UInt8]) {
@@ -192,7 +193,8 @@ extension LeaseRecord: SnapshotElement {
     output.append(isImplicit ? 1 : 0)
     output.append(littleEndian: deadline)
     output.append(isTerminating ? 1 : 0)
-    if user != 0 { output.append(littleEndian: user) }
+    if user != 0 || isImported { output.append(littleEndian: user) }
+    if isImported { output.append(1) }
   }
 }
 

@@ -46,6 +46,7 @@ package struct StateImporter {
     let slot = state.leases.insert(customID: id, seed: 0) { id in
       LeaseRecord(id: id, ttl: ttl, owner: 0, isImplicit: false, user: 0, deadline: deadline)
     }
+    state.leases.update(slot) { $0.isImported = true }
     let timer = Timer(time: deadline, kind: .leaseExpiry, id: state.leases.slots.id(ofSlot: slot))
     state.timers.insert(timer)
     // Members compare state hashes at bootstrap, and those wouldn't otherwise cover the leases.
