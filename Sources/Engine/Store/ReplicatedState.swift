@@ -179,8 +179,8 @@ package struct ReplicatedState: Sendable {
   /// received them yet.
   mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
-    let (byteLimit, retention) = (historyByteLimit, historyRetention)
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
+    let (byteLimit, retention) = (raisedHistoryByteLimit, historyRetention)
     for _ in 0..<steps {
       guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
       if keyspace.historyBytes <= byteLimit {

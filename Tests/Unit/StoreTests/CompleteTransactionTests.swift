@@ -184,6 +184,26 @@ extension Driver {
     #expect(throws: Failure.self) { try Self.previousCount(reply, in: driver) }
   }
 
+  /// Watchers receive a large revision over many turns, and later writes used to evict it.
+  @Test(arguments: [false, true])
+  func largeRevisionOutlastsHistorySizeButNotCompaction(isCompacted: Bool) throws {
+    var driver = Driver()
+    driver.state.limits.historyBytes = 100_000
+    for index in 0..<4 { _ = try driver.transact(Self.puts(index..<index + 1, byteCount: 500_000)) }
+    let revision = driver.state.revision
+    _ = try driver.applyOneShot(.operation(.deleteRange(DeleteRange(.all))), as: .none)
+    for _ in 0..<20 { _ = try driver.transact(Self.puts(0..<1)) }
+    try driver.reload()
+    #expect(driver.state.oldestRevision <= revision && !driver.state.isHistoryOverLimit)
+    if isCompacted {
+      _ = try driver.applyOneShot(.compact(driver.state.revision), as: .none)
+    } else {
+      driver.time = try #require(driver.state.keyspace.holds.nextDeadline)
+    }
+    for _ in 0..<20 { _ = try driver.apply([Request]()) }
+    #expect(driver.state.status.historyBytes <= 100_000)
+  }
+
   @Test func rejectedTransactionChangesNothingAndHoldsNothing() throws {
     var driver = try Self.smallStore()
     let hash = driver.state.keyspace.hash

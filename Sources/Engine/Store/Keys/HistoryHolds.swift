@@ -6,7 +6,14 @@ import RoostWire
 /// A hold outlasts explicit compaction and the retention time. It also raises the history's size
 /// limit by what its transaction added, so that a deletion of any size can return its entries. It
 /// ends early if later writes exceed even that limit.
+///
+/// Watchers also read a large revision from the history. Its hold only raises the size limit, so an
+/// explicit compaction can still free a full disk immediately.
 struct HistoryHolds: Sendable {
+  /// The revision of a hold that only raises the size limit.
+  static let noRevision = UInt64.max
+  /// The growth of the history from which a revision is held for watchers.
+  static let minLargeRevisionByteCount: UInt64 = 1 << 20
   private static let second: UInt64 = 1_000_000_000
 
   private struct Hold: Sendable {
@@ -27,6 +34,10 @@ struct HistoryHolds: Sendable {
   var oldestRevision: UInt64? { holds.lazy.map(\.revision).min() }
   /// The number of bytes by which the history may exceed its limit.
   var extraByteCount: UInt64 { holds.reduce(0) { max($0, $1.byteCount) } }
+  /// The size of the largest held revision, or 0 if all of them are small.
+  var largeRevisionByteCount: UInt64 {
+    extraByteCount >= Self.minLargeRevisionByteCount ? extraByteCount : 0
+  }
 
   /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
   mutating func add(revision: UInt64, byteCount: UInt64, now: UInt64) {

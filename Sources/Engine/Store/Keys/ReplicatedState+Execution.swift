@@ -163,11 +163,13 @@ extension ReplicatedState {
     return false
   }
 
-  /// Commits a command's changes, and holds the history that its deferred results need.
+  /// Commits a command's changes, and holds the history that deferred results and watchers need.
   private mutating func commit(_ execution: Execution) {
     keyspace.commit()
-    guard let revision = execution.context.results?.oldestRevision else { return }
-    let byteCount = keyspace.historyBytes - execution.historyBytes
+    let revision = execution.context.results?.oldestRevision ?? HistoryHolds.noRevision
+    let byteCount = keyspace.historyBytes - min(keyspace.historyBytes, execution.historyBytes)
+    let isLarge = byteCount >= HistoryHolds.minLargeRevisionByteCount
+    guard revision != HistoryHolds.noRevision || isLarge else { return }
     keyspace.holds.removeExpired(now: time.rawValue)
     keyspace.holds.add(revision: revision, byteCount: byteCount, now: time.rawValue)
   }

@@ -86,23 +86,31 @@ extension ReplicatedState {
   ///
   /// History gives way to live data as the store fills up. A small part remains even in a full
   /// store, because watches and paged reads depend on it.
-  package var historyByteLimit: UInt64 {
+  package var historyByteLimit: UInt64 { historyByteLimit(raisedBy: 0) }
+
+  /// The size limit including the allowance for recent large revisions, as far as the quotas permit.
+  var raisedHistoryByteLimit: UInt64 {
+    historyByteLimit(raisedBy: keyspace.holds.isEmpty ? 0 : keyspace.holds.largeRevisionByteCount)
+  }
+
+  private func historyByteLimit(raisedBy extra: UInt64) -> UInt64 {
     let quota = settings.quota
     let smallerQuota = min(quota.memory, quota.disk)
     guard smallerQuota < .max else {
-      return settings.value(of: .historySize) ?? limits.historyBytes
+      return (settings.value(of: .historySize) ?? limits.historyBytes).addingSaturating(extra)
     }
     let usage = storageUsage
     let free = min(
       quota.memory - min(quota.memory, usage.memory),
       quota.disk - min(quota.disk, usage.disk)
     )
-    return min(settings.value(of: .historySize) ?? smallerQuota / 4, max(free, smallerQuota / 32))
+    let size = settings.value(of: .historySize) ?? smallerQuota / 4
+    return min(size.addingSaturating(extra), max(free, smallerQuota / 32))
   }
 
   /// Whether the history exceeds its size limit, in which case every entry compacts part of it.
   package var isHistoryOverLimit: Bool {
-    keyspace.historyBytes > historyByteLimit && !isOldestChangeHeld
+    keyspace.historyBytes > raisedHistoryByteLimit && !isOldestChangeHeld
   }
 
   /// The time to retain history in nanoseconds, and the number of revisions that outlive that time.
