@@ -15,7 +15,7 @@ import Testing
     #expect(elapsed < .seconds(5), "kvctl waited for its default timeout")
     #expect(get.standardError.contains("no server responded (2 tried)"))
     #expect(get.standardError.contains("unix:/tmp/roost-nobody-1  no such file or directory"))
-    #expect(get.standardError.contains("hint: ./cluster.sh start"))
+    #expect(get.standardError.contains("hint: check the addresses and that kvd is running"))
   }
 
   /// A service can inherit root's `HOME` without having permission to read that directory.
@@ -69,11 +69,11 @@ import Testing
 
   @Test func kvdRejectsInvalidArguments() throws {
     let testCases: [([String], Int32, String)] = [
-      ([], 64, "--id is missing"),
+      ([], 64, "usage: kvd --dev"),
       (["--id", "1", "--id", "2"], 64, "--id is given twice"),
       (["--id", "0"], 64, "expected an integer from 1"),
       (kvdArguments(id: "4"), 78, "not among the peers"),
-      (kvdArguments(peers: "1=nowhere"), 78, "invalid address"),
+      (kvdArguments(peers: "1=no/where"), 78, "invalid address"),
       (kvdArguments(peers: "1=0.0.0.0:1"), 78, "can be reached from other machines"),
       (kvdArguments(data: "/proc/roost"), 65, "cannot"),
     ]

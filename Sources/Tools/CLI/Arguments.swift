@@ -1,4 +1,4 @@
-/// An invalid command line or config file.
+/// An invalid command line, environment variable, or config file.
 package struct UsageError: Error {
   package let message: String
   /// A command that the user could run next.
@@ -24,14 +24,19 @@ package struct Arguments {
     var alias: Option.Alias?
     var value: [UInt8]?
     var file: String?
+    var variable: String?
 
-    var label: String { "--\(alias?.name ?? name)" + (file.map { " in \($0)" } ?? "") }
+    var label: String {
+      variable ?? "--\(alias?.name ?? name)" + (file.map { " in \($0)" } ?? "")
+    }
   }
 
   private let table: [Option]
   private let hint: String?
   private var file: String?
   private var occurrences: [Occurrence] = []
+  /// The flags that an environment variable sets to false, which `addDefaults` must not turn on.
+  private var disabledFlags: Set<String> = []
   private var namesRead: Set<String> = []
   private var syntaxErrors: [String] = []
   private var positionals: [[UInt8]] = []
@@ -80,6 +85,29 @@ package struct Arguments {
     }
   }
 
+  /// Parses the environment variables that are named after options, ignoring empty ones.
+  ///
+  /// The value of a flag must be `true`, `false`, `1`, or `0`.
+  package init(environment: [String: String], prefix: String, options: [Option]) {
+    self.init([], options: options)
+    for option in options {
+      let variable = option.variable(prefix: prefix)
+      guard let text = environment[variable], !text.isEmpty else { continue }
+      var occurrence = Occurrence(name: option.name, variable: variable)
+      if option.requiresValue {
+        occurrence.value = Array(text.utf8)
+        occurrences.append(occurrence)
+      } else if ["true", "1"].contains(text.lowercased()) {
+        occurrences.append(occurrence)
+      } else if ["false", "0"].contains(text.lowercased()) {
+        disabledFlags.insert(option.name)
+      } else {
+        let error = ArgumentValue(text, for: variable).invalid(expected: "true, false, 1, or 0")
+        syntaxErrors.append(error.message)
+      }
+    }
+  }
+
   private static func trimmed(_ text: Substring) -> String {
     var text = text.drop(while: \.isWhitespace)
     while text.last?.isWhitespace == true { text.removeLast() }
@@ -123,8 +151,15 @@ package struct Arguments {
   }
 
   /// Copies the options of `other`, except those already given by name or by alias.
-  package mutating func addDefaults(from other: Arguments) {
-    occurrences = other.occurrences.filter { !has($0.name) } + occurrences
+  ///
+  /// If an option in one of the groups in `alternatives` is given, none of that group is copied.
+  package mutating func addDefaults(from other: Arguments, alternatives: [[String]] = []) {
+    let overridden = disabledFlags.union(
+      alternatives.filter { group in group.contains { has($0) } }.joined()
+    )
+    let defaults = other.occurrences.filter { !has($0.name) && !overridden.contains($0.name) }
+    occurrences = defaults + occurrences
+    disabledFlags.formUnion(other.disabledFlags)
   }
 
   // MARK: Validation
@@ -243,6 +278,15 @@ package struct Arguments {
   package mutating func string(_ name: String) throws(UsageError) -> String {
     if let text = try value(of: name), !text.isEmpty { return text }
     throw try require(name).value.invalid(expected: "a nonempty value")
+  }
+
+  /// Returns a path, resolving it against the config file's directory if it came from that file.
+  package mutating func path(_ name: String) throws(UsageError) -> String {
+    let path = try string(name)
+    guard !path.hasPrefix("/"), let file = read(name).occurrence.file,
+      let slash = file.lastIndex(of: "/")
+    else { return path }
+    return String(file[...slash]) + path
   }
 
   package mutating func unsigned(_ name: String) throws(UsageError) -> UInt64 {

@@ -71,6 +71,11 @@ package struct Option: Sendable {
     }
   }
 
+  /// Returns the name of the option's environment variable, such as `KVD_DATA_DIR`.
+  package func variable(prefix: String) -> String {
+    prefix + String(name.uppercased().map { $0 == "-" ? "_" : $0 })
+  }
+
   var requiresValue: Bool {
     switch kind {
     case .flag, .optionalChoice: false

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostCodec
 import RoostEtcd
@@ -7,24 +8,18 @@ import RoostNode
 import RoostPlatform
 import Synchronization
 
-/// Parses the command line and config file of `kvd`.
+/// Converts the merged options of `kvd` to a node configuration.
 enum ServerArguments {
   /// Returns the node's configuration, or `nil` after handling `--check-config`.
-  static func parse(_ commandLine: Arguments) throws(NodeError) -> NodeConfiguration? {
-    var arguments = commandLine
-    let path = try mapUsageError { () throws(UsageError) in
-      try arguments.validate(allowingRepeats: false)
-      try arguments.rejectExtraArguments()
-      guard !arguments.has("yes") else { throw UsageError("--yes requires --force-new-cluster") }
-      return try arguments.value(of: "config")
+  static func parse(_ options: Arguments) throws(NodeError) -> NodeConfiguration? {
+    var arguments = options
+    guard !arguments.has("yes") else { throw .usage("--yes requires --force-new-cluster") }
+    var configuration = try mapUsageError { () throws(UsageError) in
+      if arguments.flag("dev") { try addDevelopmentDefaults(to: &arguments) }
+      return try readNode(&arguments)
     }
-    if let path { arguments.addDefaults(from: try readFile(path)) }
-    var configuration = try mapUsageError { () throws(UsageError) in try readNode(&arguments) }
     configuration.startMode = try readStartMode(&arguments)
-    if configuration.startMode != .join || arguments.has("peers") {
-      let peers = try mapUsageError { () throws(UsageError) in try arguments.string("peers") }
-      configuration.peers = try NodeConfiguration.parsePeers(peers)
-    }
+    try readMembers(&arguments, into: &configuration)
     guard arguments.flag("check-config") else { return configuration }
     try configuration.check()
     print("the configuration is valid")
@@ -33,12 +28,10 @@ enum ServerArguments {
 
   /// Reads the options of `--force-new-cluster`, ignoring those that configure a running node.
   static func parseRecovery(
-    _ commandLine: Arguments
+    _ options: Arguments
   ) throws(NodeError) -> QuorumRecoveryCommand.RecoveryArguments {
-    var arguments = commandLine
+    var arguments = options
     return try mapUsageError { () throws(UsageError) in
-      try arguments.validate(allowingRepeats: false)
-      try arguments.rejectExtraArguments()
       guard !arguments.has("restore") else {
         throw UsageError("--force-new-cluster and --restore are mutually exclusive")
       }
@@ -56,35 +49,75 @@ enum ServerArguments {
     }
   }
 
-  private static func readFile(_ path: String) throws(NodeError) -> Arguments {
-    let bytes: [UInt8]
-    do throws(SystemError) {
-      bytes = try File.contents(of: path, limit: 1 << 20)
-    } catch {
-      throw .configuration("cannot read the config file: \(error)")
+  private static func addDevelopmentDefaults(to arguments: inout Arguments) throws(UsageError) {
+    if let option = ["peers", "join"].first(where: { arguments.has($0) }) {
+      throw UsageError("--dev runs a single node, so it conflicts with --\(option)")
     }
-    guard let text = String(validating: bytes, as: UTF8.self) else {
-      throw .configuration("\(path) is not valid UTF-8")
-    }
-    let file = Arguments(configuration: text, path: path, options: ServerOptions.all)
-    try mapUsageError { () throws(UsageError) in try file.validate(allowingRepeats: false) }
-    if let option = ServerOptions.commandLineOnly.first(where: { file.has($0.name) }) {
-      throw .usage("--\(option.name) in \(path) is only allowed on the command line")
-    }
-    return file
+    var address = try arguments.value(of: "listen") ?? "127.0.0.1"
+    if let listen = HostAddress(address), listen.isWildcard { address = "127.0.0.1:\(listen.port)" }
+    let id = try arguments.number(of: "id") ?? 1
+    let defaults = [
+      "--id=1", "--peers=\(id)=\(address)", "--cluster=dev", "--bootstrap",
+      "--data-dir=\(ServerOptions.developmentDirectory)",
+    ]
+    arguments.addDefaults(
+      from: Arguments(defaults, options: ServerOptions.all),
+      alternatives: [["cluster", "cluster-id"]]
+    )
   }
 
-  /// Reads everything except the start mode and the peers.
+  /// Reads the peers, and derives the member ID and listen address if they aren't given.
+  private static func readMembers(
+    _ arguments: inout Arguments,
+    into configuration: inout NodeConfiguration
+  ) throws(NodeError) {
+    if configuration.startMode == .join, !arguments.has("peers") {
+      guard arguments.has("id") else { throw .usage("--join requires --id or --peers") }
+      return
+    }
+    let (list, hostName) = try mapUsageError { () throws(UsageError) in
+      (try arguments.string("peers"), try arguments.value(of: "host-name") ?? Process.hostName)
+    }
+    configuration.peers = try parsePeers(list)
+    var address = configuration.peers[configuration.id].flatMap { HostAddress($0) }
+    if !arguments.has("id") {
+      let match = try MemberLookup(peers: configuration.peers, hostName: hostName)
+        .find(listeningOn: configuration.listen.flatMap { HostAddress($0) })
+      (configuration.id, address) = (match.id, match.address)
+      // A host beyond the initial members shares their options, but must wait to be added.
+      if configuration.peers[match.id] == nil, configuration.startMode != .existing {
+        configuration.startMode = .join
+      }
+    }
+    if configuration.listen == nil, let address, !address.isIPAddress {
+      configuration.listen = address.wildcard
+    }
+  }
+
+  /// Parses a peer list in which IDs and ports are optional.
+  private static func parsePeers(_ list: String) throws(NodeError) -> [MemberID: String] {
+    var entries = list.split(separator: ",").map { $0.split(separator: " ").joined(separator: " ") }
+    if !list.contains("=") { entries = entries.enumerated().map { "\($0 + 1)=\($1)" } }
+    let peers = try NodeConfiguration.parsePeers(entries.joined(separator: ","))
+      .mapValues { HostAddress.addingDefaultPort(to: $0) }
+    let invalid = peers.values.sorted().first { HostAddress($0) == nil && !$0.hasPrefix("unix:") }
+    guard let invalid else { return peers }
+    throw .configuration(
+      "invalid address '\(invalid)' in --peers: expected HOST[:PORT], [IPV6]:PORT, or unix:/path"
+    )
+  }
+
+  /// Reads everything except the start mode and the peers, leaving the ID 0 if it isn't given.
   private static func readNode(_ arguments: inout Arguments) throws(UsageError) -> NodeConfiguration
   {
     ServerLog.isJSON.store(try arguments.string("log-format") == "json", ordering: .relaxed)
     var configuration = NodeConfiguration(
-      id: MemberID(try arguments.unsigned("id")),
+      id: MemberID(try arguments.number(of: "id") ?? 0),
       cluster: try readClusterID(&arguments),
       peers: [:],
       dataDirectory: try arguments.string("data-dir")
     )
-    configuration.listen = try arguments.value(of: "listen")
+    configuration.listen = try arguments.value(of: "listen").map(HostAddress.addingDefaultPort)
     configuration.frontends = try readFrontends(&arguments)
     configuration.tls = try readTLS(&arguments)
     configuration.allowsRemote = arguments.flag("allow-remote")
@@ -94,6 +127,7 @@ enum ServerArguments {
     configuration.allowsMovedData = arguments.flag("allow-moved-data")
     configuration.logRetention = try arguments.time(of: "log-retention")
     configuration.limits = try readLimits(&arguments)
+    configuration.replacesMembersAutomatically = arguments.flag("auto-replace")
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
     configuration.faultFile = try arguments.value(of: "fault-file")
     configuration.log = { ServerLog.write($0, $1) }
@@ -151,11 +185,11 @@ enum ServerArguments {
   private static func readTLS(_ arguments: inout Arguments) throws(UsageError) -> NodeTLS? {
     guard ServerOptions.tls.contains(where: { arguments.has($0.name) }) else { return nil }
     var tls = NodeTLS(
-      certificate: try arguments.string("tls-certificate"),
-      key: try arguments.string("tls-key"),
-      authority: try arguments.string("tls-ca")
+      certificate: try arguments.path("tls-certificate"),
+      key: try arguments.path("tls-key"),
+      authority: try arguments.path("tls-ca")
     )
-    tls.memberAuthority = try arguments.value(of: "tls-peer-ca")
+    if arguments.has("tls-peer-ca") { tls.memberAuthority = try arguments.path("tls-peer-ca") }
     tls.requiresClientCertificate = try arguments.value(of: "tls-clients") != nil
     tls.acceptsPlaintext = try arguments.string("tls") == "accept"
     return tls
@@ -182,12 +216,34 @@ enum ServerArguments {
   }
 
   private static func readClusterID(_ arguments: inout Arguments) throws(UsageError) -> UInt64 {
-    try arguments.parse("cluster-id", expected: "a nonzero ID of up to 16 hexadecimal digits") {
+    guard arguments.has("cluster-id") else {
+      let expected = "a name of letters, digits, '.', '_', or '-', other than 0"
+      return try arguments.parse("cluster", expected: expected) { clusterID(named: $0) }
+    }
+    guard !arguments.has("cluster") else {
+      throw UsageError("--cluster and --cluster-id are mutually exclusive")
+    }
+    let expected = "a nonzero ID of up to 16 hexadecimal digits; use --cluster for a name"
+    return try arguments.parse("cluster-id", expected: expected) {
       UInt64($0, radix: 16).flatMap { $0 > 0 ? $0 : nil }
     }
   }
 
-  private static func mapUsageError<Value>(
+  /// Returns the ID of a named cluster, or `nil` if the name is invalid.
+  ///
+  /// Data directories store the result, so it must never change. A name that is a hexadecimal
+  /// number is its own ID, because `--cluster` used to be the spelling of `--cluster-id`.
+  private static func clusterID(named name: String) -> UInt64? {
+    let isValid = name.allSatisfy {
+      $0.isASCII && ($0.isLetter || $0.isNumber || "._-".contains($0))
+    }
+    guard isValid, !name.isEmpty else { return nil }
+    let digest = SHA256.hash(Array(name.utf8)[...])
+    let id = UInt64(name, radix: 16) ?? digest.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
+    return id > 0 ? id : nil
+  }
+
+  static func mapUsageError<Value>(
     _ body: () throws(UsageError) -> Value
   ) throws(NodeError) -> Value {
     do throws(UsageError) {

@@ -5,19 +5,39 @@ import RoostNode
 /// The option table and help text of `kvd`.
 enum ServerOptions {
   static let protocols = ["native", "http", "etcd", "redis"]
-  static let all = [cluster, network, tls, storage, tuning, diagnostics, commandLineOnly].flatMap {
+  static let all = [cluster, network, tls, storage, tuning, diagnostics, notInConfigFile].flatMap {
     $0
   }
 
+  static let usage = """
+    usage: kvd --dev [OPTIONS]
+           kvd --config FILE [OPTIONS]
+           kvd --cluster NAME --data-dir DIR --peers LIST --bootstrap [OPTIONS]
+           kvd --cluster NAME --data-dir DIR --id N --join --listen ADDRESS
+           kvd --force-new-cluster --cluster NAME --data-dir DIR [OPTIONS]
+    """
+
+  /// The text to print if there are no options.
+  static let introduction = """
+    \(usage)
+
+    To try Roost, run 'kvd --dev'. To generate the certificates and config files of
+    a production cluster, run 'kvctl setup HOST...'. 'kvd --help' lists all options.
+    """
+
+  /// The data directory of `--dev`.
+  static let developmentDirectory = "roost-dev"
+
   static var help: String {
     """
-    usage: kvd --id N --cluster-id HEX --data-dir DIR --peers LIST [OPTIONS]
-           kvd --id N --cluster-id HEX --data-dir DIR --join --listen ADDRESS
-           kvd --config FILE [OPTIONS]
-           kvd --force-new-cluster --cluster-id HEX --data-dir DIR [OPTIONS]
+    \(usage)
 
     Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
     shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.
+
+    Each option can also be set with an environment variable, such as KVD_DATA_DIR
+    for --data-dir. Flags take true or false. The command line takes precedence over
+    the environment, which takes precedence over the config file.
 
     \(Help.section("Cluster", options: cluster))
 
@@ -31,7 +51,7 @@ enum ServerOptions {
 
     \(Help.section("Diagnostics", options: diagnostics))
 
-    \(Help.section("Command line only", options: commandLineOnly))
+    \(Help.section("Not allowed in a config file", options: notInConfigFile))
 
     Exit codes:
       0   clean shutdown
@@ -45,20 +65,42 @@ enum ServerOptions {
   }
 
   private static let cluster = [
-    Option("id", .integer(1...UInt64.max), help: "This member's ID, starting at 1"),
     Option(
-      "cluster-id",
-      .text("HEX"),
-      aliases: ["cluster"],
-      help: "Unique ID of the cluster, the same on every member"
+      "dev",
+      help: """
+        Run a single-node cluster for development, by default on \
+        127.0.0.1:\(HostAddress.defaultPort) with its data in ./\(developmentDirectory)
+        """
     ),
+    Option(
+      "cluster",
+      .text("NAME"),
+      help: """
+        Unique name of the cluster, the same on every member. The cluster ID is derived from it
+        """
+    ),
+    Option("cluster-id", .text("HEX"), help: "Unique ID of the cluster, instead of --cluster"),
     Option(
       "peers",
       .text("LIST"),
       help: """
-        All initial members, including this one, as 1=HOST:PORT,2=HOST:PORT,... Must be the \
-        same on every member
+        All initial members, including this one, as HOST[:PORT],... with IDs counting from 1, or \
+        as 1=HOST[:PORT],... Must be the same on every member. The default port is \
+        \(HostAddress.defaultPort)
         """
+    ),
+    Option(
+      "id",
+      .integer(1...UInt64.max),
+      help: """
+        This member's ID, starting at 1 (default: that of the peer that matches --listen, the \
+        host name, or a local address)
+        """
+    ),
+    Option(
+      "host-name",
+      .text("NAME"),
+      help: "Name to look for in --peers (default: this machine's host name)"
     ),
     Option(
       "bootstrap",
@@ -67,9 +109,13 @@ enum ServerOptions {
     ),
     Option(
       "join",
+      help: "With an empty data directory, wait for 'kvctl member add' or 'kvctl member replace'"
+    ),
+    Option(
+      "auto-replace",
       help: """
-        Wait to be added to a running cluster with 'kvctl member add'. The ID must not be in \
-        use
+        As leader, replace members that restart with an empty data directory. Requires TLS, \
+        unless all members are on loopback
         """
     ),
   ]
@@ -80,7 +126,7 @@ enum ServerOptions {
       .text("ADDRESS"),
       help: """
         Address to listen on; 0.0.0.0:PORT means all interfaces (default: this member's \
-        address in --peers)
+        IP address in --peers, or all interfaces if it has a host name there)
         """
     ),
     Option(
@@ -100,8 +146,8 @@ enum ServerOptions {
       "http-host",
       .text("NAMES"),
       help: """
-        Comma-separated host names that HTTP/1.1 clients may use. Numeric addresses and \
-        localhost are always allowed
+        Comma-separated host names that HTTP/1.1 clients may use. Numeric addresses, \
+        localhost, and the node's own names are always allowed
         """
     ),
   ]
@@ -287,13 +333,13 @@ enum ServerOptions {
     ),
   ]
 
-  static let commandLineOnly = [
+  static let notInConfigFile = [
     Option(
       "config",
       .text("FILE"),
       help: """
         Read options from FILE, one per line, such as 'id = 1' or 'bootstrap'; # starts a \
-        comment. The command line takes precedence
+        comment. Paths of TLS files are relative to FILE
         """
     ),
     Option(

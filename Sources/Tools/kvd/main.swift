@@ -9,14 +9,28 @@ import RoostPlatform
 
 Memory.retainFreedMemory()
 Signals.ignoreBrokenPipes()
+// `systemctl reload` sends SIGHUP, which must not kill a node that is starting or has no TLS.
+Signals.ignoreHangUps()
 Process.raiseDescriptorLimit()
 let commandLine = Arguments(Array(CommandLine.arguments.dropFirst()), options: ServerOptions.all)
 if commandLine.has("help") || commandLine.has("version") {
   print(commandLine.has("help") ? ServerOptions.help : "kvd \(ClusterNode.version)")
   Process.exit(0)
 }
+let environment = Process.environmentVariables
+if CommandLine.arguments.count == 1, !OptionSources.hasOptions(in: environment) {
+  Process.printError(ServerOptions.introduction)
+  Process.exit(NodeExitCode.usage)
+}
+let options: Arguments
+do throws(NodeError) {
+  options = try OptionSources.merge(commandLine, environment: environment)
+} catch {
+  Process.printError("error: \(error)")
+  Process.exit(ServerArguments.exitCode(for: error))
+}
 // Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
-if commandLine.has("force-new-cluster") { Process.exit(QuorumRecoveryCommand.run(commandLine)) }
+if options.has("force-new-cluster") { Process.exit(QuorumRecoveryCommand.run(options)) }
 do throws(SystemError) {
   try Signals.installHandlers()
 } catch {
@@ -26,8 +40,10 @@ do throws(SystemError) {
 
 var hasStarted = false
 do throws(NodeError) {
-  guard let configuration = try ServerArguments.parse(commandLine)
-  else { Process.exit(0) }
+  let parsed = Result { () throws(NodeError) in try ServerArguments.parse(options) }
+  // Parsing selects the log format, and a misspelled variable may be the reason that it failed.
+  for warning in OptionSources.warnings(about: environment) { ServerLog.write(.warning, warning) }
+  guard let configuration = try parsed.get() else { Process.exit(0) }
   // Startup can wait up to a minute for the data directory lock. If a signal arrives during
   // startup, exit immediately.
   Task {

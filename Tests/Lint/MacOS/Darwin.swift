@@ -9,6 +9,10 @@ public var errno: Int32 {
   set { unsafe __error().pointee = newValue }
 }
 
+public var environ: UnsafeMutablePointer<UnsafeMutablePointer<CChar>?> {
+  unsafe .allocate(capacity: 1)
+}
+
 public var S_IFMT: mode_t { 0o170000 }
 public var S_IFREG: mode_t { 0o100000 }
 public var S_IFSOCK: mode_t { 0o140000 }

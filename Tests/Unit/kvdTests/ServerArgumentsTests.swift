@@ -16,13 +16,16 @@ import Testing
     defer { try? FileManager.default.removeItem(atPath: path) }
     let provided = Arguments((options + [file]).map { "--\($0)" }, options: ServerOptions.all)
     let required = ["id", "cluster-id", "data-dir", "tls-ca", "tls-certificate", "tls-key"]
-    let missing = required.filter { !provided.has($0) }.map { "\($0)=1" }
+    let missing = required.filter { !provided.has($0) }
+      .filter { $0 != "cluster-id" || !provided.has("cluster") }.map { "\($0)=1" }
     let startMode =
       provided.has("restore-until")
       ? ["bootstrap", "restore=r", "peers=1=a:1"]
       : provided.has("bootstrap") && !provided.has("join") ? ["peers=1=a:1"] : ["join"]
     let argv = (options + missing + startMode + ["config=\(path)"]).map { "--\($0)" }
-    return try #require(try ServerArguments.parse(Arguments(argv, options: ServerOptions.all)))
+    let commandLine = Arguments(argv, options: ServerOptions.all)
+    let merged = try OptionSources.merge(commandLine, environment: [:])
+    return try #require(try ServerArguments.parse(merged))
   }
 
   private func describe(_ options: String..., file: String = "") throws -> String {
@@ -53,8 +56,8 @@ import Testing
     "connections=7": "max-connections=7",
     "watches=7": "max-watches=7",
     "no-spin": "no-busy-poll",
-    "tls-authority=a": "tls-ca=a",
-    "tls-member-authority=a": "tls-peer-ca=a",
+    "tls-authority=/a": "tls-ca=/a",
+    "tls-member-authority=/a": "tls-peer-ca=/a",
   ])
   func legacyFlagBehavesLikeItsReplacement(old: String, new: String) throws {
     let expected = try describe(new)
@@ -100,6 +103,8 @@ import Testing
   }
 
   @Test func helpFitsEightyColumns() {
-    #expect(ServerOptions.help.split(separator: "\n").allSatisfy { $0.count <= 80 })
+    for text in [ServerOptions.help, ServerOptions.introduction] {
+      #expect(text.split(separator: "\n").allSatisfy { $0.count <= 80 })
+    }
   }
 }

@@ -1,0 +1,77 @@
+import RoostCLI
+import RoostNode
+import RoostPlatform
+
+/// Merges the options of `kvd` from the command line, the environment, and the config file.
+enum OptionSources {
+  /// The prefix of environment variables.
+  ///
+  /// It isn't `ROOST_`, because Kubernetes defines variables such as `ROOST_PORT` for a Service
+  /// named `roost`, and clients use others.
+  static let variablePrefix = "KVD_"
+
+  /// Groups of options in which one overrides the others from sources with lower precedence.
+  private static let alternatives = [["cluster", "cluster-id"], ["bootstrap", "join"]]
+
+  /// Returns the merged options, in decreasing precedence: command line, environment, config file.
+  static func merge(
+    _ commandLine: Arguments,
+    environment: [String: String]
+  ) throws(NodeError) -> Arguments {
+    var arguments = commandLine
+    let path = try ServerArguments.mapUsageError { () throws(UsageError) in
+      try arguments.validate(allowingRepeats: false)
+      try arguments.rejectExtraArguments()
+      let variables = Arguments(
+        environment: environment,
+        prefix: variablePrefix,
+        options: ServerOptions.all.filter { $0.name != "help" && $0.name != "version" }
+      )
+      try variables.validate()
+      arguments.addDefaults(from: variables, alternatives: alternatives)
+      return try arguments.value(of: "config")
+    }
+    if let path { arguments.addDefaults(from: try readFile(path), alternatives: alternatives) }
+    return arguments
+  }
+
+  /// Returns whether any variable sets an option.
+  static func hasOptions(in environment: [String: String]) -> Bool {
+    ServerOptions.all.contains { option in
+      option.name != "version" && environment[option.variable(prefix: variablePrefix)] != nil
+    }
+  }
+
+  /// Returns a warning for each variable that has the prefix but isn't an option.
+  static func warnings(about environment: [String: String]) -> [String] {
+    let known = ServerOptions.all.map { $0.variable(prefix: variablePrefix) }
+    return environment.keys.sorted().compactMap { name in
+      // Kubernetes defines KVD_PORT, KVD_SERVICE_HOST, and so on for a Service named `kvd`.
+      let isServiceLink = name.split(separator: "_").contains { $0 == "PORT" || $0 == "SERVICE" }
+      guard name.hasPrefix(variablePrefix), !known.contains(name), !isServiceLink else {
+        return nil
+      }
+      return "ignoring unknown variable \(name)\(Spelling.suggestion(for: name, among: known))"
+    }
+  }
+
+  private static func readFile(_ path: String) throws(NodeError) -> Arguments {
+    let bytes: [UInt8]
+    do throws(SystemError) {
+      bytes = try File.contents(of: path, limit: 1 << 20)
+    } catch {
+      throw .configuration("cannot read the config file: \(error)")
+    }
+    guard let text = String(validating: bytes, as: UTF8.self) else {
+      throw .configuration("\(path) is not valid UTF-8")
+    }
+    let file = Arguments(configuration: text, path: path, options: ServerOptions.all)
+    try ServerArguments.mapUsageError { () throws(UsageError) in
+      try file.validate(allowingRepeats: false)
+    }
+    if let option = ServerOptions.notInConfigFile.first(where: { file.has($0.name) }) {
+      throw .usage("--\(option.name) in \(path) is not allowed in a config file")
+    }
+    return file
+  }
+}
