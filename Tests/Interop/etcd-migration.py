@@ -240,7 +240,7 @@ def test_auth():
     log = roost.log.read_text()
     check("AUTHENTICATION IS OFF" in log and "1 etcd user" in log, f"auth warnings: {log}")
     check("1 etcd user" in run(BIN / "kvctl", "backup", "check", snapshot), "kvctl backup check")
-    output = run(BIN / "kvctl", "--endpoints", roost.address, "auth", "on")
+    output = run(BIN / "kvctl", "--endpoints", roost.address, "auth", "on", "--print-token")
     token = max(output.split(), key=len)
     snapshot = roost.save("roost-auth.db", f"--user=admin:{token}")
     roost.stop()

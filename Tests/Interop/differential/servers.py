@@ -123,6 +123,6 @@ class Servers:
         for user, rule in ("root", "admin"), ("app", f"write {PREFIX.decode()}"):
             self.kvctl("user", "set", user, rule)
             tokens[user] = self.kvctl("user", "token", user).strip()
-        self.kvctl("auth", "on")
+        self.kvctl("auth", "on", "--print-token")
         self.roost_admin, self.roost = (
             [Client(port, user, token) for port in self.ports] for user, token in tokens.items())

@@ -90,6 +90,7 @@ enum UserCommand {
         write [PREFIX]   read and modify keys
         lock [PREFIX]    acquire locks
         look             view status, sessions, leases, and locks
+        backup           create backups, which reveal all data; includes look
         admin            full access
         like USER        inherit another user's permissions
         limit KIND N     limit sessions, leases, locks, or replies (per cluster),
@@ -217,79 +218,6 @@ struct NewToken {
     case .json, .jsonl:
       Output.line(JSON.members(("label", .string(label)), ("token", .string(text))))
     default: Output.line(text)
-    }
-  }
-}
-
-/// Implements `kvctl auth`.
-enum AuthCommand {
-  static let command = CLICommand(
-    name: "auth",
-    summary: "Enable or disable access control",
-    argumentKinds: [.oneOf(["on", "off", "status"])],
-    help: """
-      usage: kvctl auth status   Show the current setting and user
-             kvctl auth on       Enable access control
-             kvctl auth off      Disable access control
-
-      If you aren't an admin yet, 'on' creates the user admin and prints its token
-      once. For a saved cluster, kvctl stores the token in tokens/NAME next to the
-      cluster list. Otherwise, save it to a file for --token-file or ROOST_TOKEN_FILE.
-
-      If you lose all tokens, use the admin socket in a node's data directory:
-
-        kvctl --endpoints unix:DIRECTORY/admin.socket auth on
-      """,
-    run: run
-  )
-
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    let action = try arguments.next("on, off or status")
-    try arguments.finish()
-    guard ["on", "off", "status"].contains(action) else {
-      throw UsageError("unknown subcommand 'auth \(action)'", hint: "kvctl help auth")
-    }
-    if action == "status" { return await printStatus(target) }
-    let token = NewToken()
-    return await target.run { (cluster) async throws in
-      let change = UserChange.setAuthEnabled(action == "on", initialAdmin: token.credential)
-      guard case .users(_, let admins) = try await cluster.applyUserChange(change),
-        let admin = admins.first
-      else { return ExitCode.success }
-      let label = String(decoding: admin.tokens.last?.label ?? [], as: UTF8.self)
-      token.printToken(label, target.format)
-      do {
-        guard let path = try target.saveToken(token.text) else { return ExitCode.success }
-        Diagnostic.note("Saved the admin token to \(path).")
-      } catch {
-        Diagnostic.note("Could not save the token (\(error)). Save it to a file for --token-file.")
-      }
-      return ExitCode.success
-    }
-  }
-
-  private static func printStatus(_ target: Target) async -> Int32 {
-    await target.run { (cluster) async throws in
-      guard case .users(let isAuthEnabled, let users) = try await cluster.inspect(.currentUser)
-      else {
-        throw ClientError(.incompatible, "unexpected response to access control query")
-      }
-      let user = users.first
-      guard target.format != .json, target.format != .jsonl else {
-        Output.line(
-          JSON.members(
-            ("rightsAreChecked", .bool(isAuthEnabled)),
-            ("user", user.map { JSON(bytes: $0.name) })
-          )
-        )
-        return ExitCode.success
-      }
-      let summary =
-        isAuthEnabled ? "Access control is enabled." : "Access control is disabled."
-      let name = user.map { Escaping.field($0.name) }
-      Output.line(summary + (name.map { " Authenticated as \($0)." } ?? " Not authenticated."))
-      return ExitCode.success
     }
   }
 }
