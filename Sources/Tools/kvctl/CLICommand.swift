@@ -50,6 +50,7 @@ struct CLICommand: Sendable {
     (
       "Cluster",
       [
+        SetupCommand.command,
         StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
         MembersCommand.command, MemberCommand.command, ClustersCommand.command,
         ClusterCommand.command, SettingsCommand.command, BackupCommand.command,
@@ -88,7 +89,9 @@ struct CLICommand: Sendable {
 
   /// Returns the listed command whose name is closest to a mistyped one.
   static func nearest(to word: String) -> String? {
-    Spelling.nearest(to: word, among: listed.map(\.name))
+    // Any word of two letters is within two edits of `rm` and `ls`, so require a shared letter.
+    let names = listed.map(\.name).filter { !Set($0).isDisjoint(with: word.lowercased()) }
+    return named(word.lowercased())?.name ?? Spelling.nearest(to: word.lowercased(), among: names)
   }
 }
 

@@ -1,0 +1,225 @@
+import RoostCLI
+import RoostClient
+import RoostPlatform
+
+/// Implements `kvctl setup`.
+enum SetupCommand {
+  static let command = CLICommand(
+    name: "setup",
+    summary: "Generate certificates and config files for a cluster",
+    argumentKinds: [.other],
+    help: """
+      usage: kvctl setup HOST[:PORT]... [OPTIONS]
+             kvctl setup --add HOST[:PORT]... [OPTIONS]
+             kvctl setup --renew [HOST[:PORT]...] [OPTIONS]
+             kvctl setup --client USER [OPTIONS]
+
+      Writes a CA, a certificate and config file for each host, and a client
+      certificate for the user admin. Then saves the cluster and makes it the current
+      one. Runs openssl, and doesn't connect to the hosts. The default port is \
+      \(HostAddress.defaultPort).
+
+      Copy the files in DIR/hosts/HOST to /etc/roost on each host, start the nodes,
+      and run 'kvctl auth on'. Keep DIR for later runs, and keep DIR/ca.key secret.
+      An existing CA is never replaced.
+      """,
+    options: [
+      Option("dir", .text("DIR"), default: defaultDirectory, help: "Where to keep the files"),
+      Option("name", .text("NAME"), default: "roost", help: "Name of the saved cluster"),
+      Option(
+        "shared",
+        help: """
+          Write one certificate and config file for all hosts to DIR/hosts/all. Each node derives \
+          its ID from its host name
+          """
+      ),
+      Option(
+        "san",
+        .text("NAMES"),
+        help: "Comma-separated additional names or IP addresses for the hosts' certificates"
+      ),
+      Option("days", .integer(1...3650), default: "365", help: "Lifetime of new certificates"),
+      Option("no-profile", help: "Don't save the cluster"),
+      Option("add", help: "Write the files for hosts that will join the running cluster"),
+      Option(
+        "renew",
+        help: "Replace the keys and certificates of the given hosts, or of all hosts and clients"
+      ),
+      Option("client", .text("USER"), help: "Write a client certificate for USER"),
+    ],
+    usesCluster: false,
+    run: run
+  )
+
+  private static let defaultDirectory = "roost-setup"
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    do {
+      let directory = try SetupDirectory(arguments.string("dir"), days: arguments.integer("days"))
+      let modes = ["add", "renew", "client"].filter { arguments.has($0) }
+      guard modes.count <= 1 else {
+        throw UsageError("--add, --renew, and --client are mutually exclusive")
+      }
+      switch modes.first {
+      case "add": try add(&arguments, in: directory)
+      case "renew": try renew(&arguments, in: directory)
+      case "client": try issueClient(&arguments, in: directory)
+      default: try create(&arguments, in: directory)
+      }
+      return ExitCode.success
+    } catch let error as UsageError {
+      throw error
+    } catch {
+      Diagnostic("\(error)").emit(asJSON: false)
+      return ExitCode.failed
+    }
+  }
+
+  private static func create(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+    let name = try readName("name", &arguments)
+    let hosts = try readRequiredHosts(&arguments)
+    var plan = ClusterPlan(name: name, hosts: hosts, isShared: arguments.flag("shared"))
+    try readExtraNames(&arguments, into: &plan)
+    let savesProfile = !arguments.flag("no-profile")
+    try arguments.finish()
+    if let existing = try directory.readPlan() {
+      throw UsageError(
+        """
+        \(directory.label) already contains the cluster '\(existing.name)'; use --add or --renew \
+        to change it, or --dir and --name for another cluster
+        """
+      )
+    }
+    if savesProfile { try checkProfile(name, directory) }
+    try CertificateAuthority.checkOpenSSL()
+    if try directory.authority.createIfMissing(name: name) {
+      directory.report("ca.{pem,key}")
+    } else {
+      Output.line("Using the existing CA in \(directory.label)")
+    }
+    try directory.writeHosts(hosts, of: plan, replacingConfig: true)
+    try directory.writeClient("admin")
+    if savesProfile {
+      var list = try ClusterList.read()
+      try list.add(name, hosts.map(\.description), directory.adminTLS)
+      try list.select(name)
+      Output.line("Saved '\(name)' as the current cluster.")
+      for variable in ["KVCTL_ENDPOINTS", "KVCTL_CLUSTER"] {
+        guard Process.environment(variable) != nil else { continue }
+        Diagnostic.note("warning: \(variable) overrides the current cluster; unset it")
+      }
+    }
+    try directory.write(plan)
+    Diagnostic.note(
+      "\nCopy each host's files to its /etc/roost, start the nodes, and run 'kvctl auth on'."
+    )
+  }
+
+  /// Throws if the profile can't be saved, or would replace that of another cluster.
+  private static func checkProfile(_ name: String, _ directory: SetupDirectory) throws {
+    let authority = directory.authority.certificatePath
+    guard !authority.contains(where: \.isWhitespace) else {
+      throw UsageError("cannot save a path with spaces (\(authority)); use another --dir")
+    }
+    guard ClusterList.configDirectory != nil else {
+      throw UsageError("cannot save the cluster: set HOME or ROOST_HOME, or pass --no-profile")
+    }
+    guard let saved = try ClusterList.read()[name], saved.tls?.authority != authority else {
+      return
+    }
+    throw UsageError(
+      "a saved cluster is already named '\(name)'; choose another --name, or remove it",
+      hint: "kvctl cluster remove \(name)"
+    )
+  }
+
+  private static func add(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+    _ = arguments.flag("add")
+    let hosts = try readRequiredHosts(&arguments)
+    var plan = try requirePlan(in: directory)
+    try readExtraNames(&arguments, into: &plan)
+    try arguments.finish()
+    try plan.add(hosts)
+    try CertificateAuthority.checkOpenSSL()
+    try directory.writeHosts(hosts, of: plan, replacingConfig: false)
+    try directory.write(plan)
+    var list = try ClusterList.read()
+    if let saved = list[plan.name], saved.tls?.authority == directory.authority.certificatePath {
+      let newEndpoints = hosts.map(\.description).filter { !saved.endpoints.contains($0) }
+      try list.add(plan.name, saved.endpoints + newEndpoints, nil)
+    }
+    Diagnostic.note("\nCopy each new host's files to its /etc/roost, start its node, and add it.")
+    if plan.isShared {
+      Diagnostic.note("Unless its name continues the others' numbering, pass --id and --join.")
+    }
+    for host in hosts { Diagnostic.hint("kvctl member add \(host)") }
+  }
+
+  private static func renew(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+    _ = arguments.flag("renew")
+    let hosts = try ClusterPlan.parseHosts(arguments.takeRemaining())
+    var plan = try requirePlan(in: directory)
+    try readExtraNames(&arguments, into: &plan)
+    try arguments.finish()
+    if let unknown = hosts.first(where: { !plan.hosts.contains($0) }) {
+      let known = plan.hosts.map(\.description).joined(separator: ", ")
+      throw UsageError("host \(unknown) not found; the hosts are \(known)")
+    }
+    try CertificateAuthority.checkOpenSSL()
+    try directory.writeHosts(hosts.isEmpty ? plan.hosts : hosts, of: plan, replacingConfig: false)
+    if hosts.isEmpty { for user in try directory.clients() { try directory.writeClient(user) } }
+    try directory.write(plan)
+    Diagnostic.note("\nCopy the new files over the old ones. Nodes reload them without a restart.")
+  }
+
+  private static func issueClient(
+    _ arguments: inout Arguments,
+    in directory: SetupDirectory
+  ) throws {
+    let user = try readName("client", &arguments)
+    try arguments.finish()
+    _ = try requirePlan(in: directory)
+    try CertificateAuthority.checkOpenSSL()
+    try directory.writeClient(user)
+  }
+
+  // MARK: Arguments
+
+  private static func requirePlan(in directory: SetupDirectory) throws -> ClusterPlan {
+    guard let plan = try directory.readPlan() else {
+      throw UsageError(
+        "\(directory.label)/setup.conf not found; set --dir to the directory of the first setup"
+      )
+    }
+    return plan
+  }
+
+  private static func readRequiredHosts(_ arguments: inout Arguments) throws -> [HostAddress] {
+    let hosts = try ClusterPlan.parseHosts(arguments.takeRemaining())
+    guard !hosts.isEmpty else {
+      throw UsageError("missing argument: HOST", hint: "kvctl help setup")
+    }
+    return hosts
+  }
+
+  private static func readExtraNames(
+    _ arguments: inout Arguments,
+    into plan: inout ClusterPlan
+  ) throws {
+    guard let list = try arguments.value(of: "san") else { return }
+    plan.extraNames = try ClusterPlan.parseNames(list)
+  }
+
+  /// Reads a name that is safe to use as a file name and fits in a certificate's common name.
+  private static func readName(_ option: String, _ arguments: inout Arguments) throws -> String {
+    let limit = 60
+    let expected = "1 to \(limit) letters, digits, or ._@-, starting with a letter or digit"
+    return try arguments.parse(option, expected: expected) { name in
+      let isValid = name.enumerated().allSatisfy { offset, character in
+        character.isASCII
+          && (character.isLetter || character.isNumber || offset > 0 && "._@-".contains(character))
+      }
+      return isValid && (1...limit).contains(name.count) ? name : nil
+    }
+  }
+}

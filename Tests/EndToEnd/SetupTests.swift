@@ -1,0 +1,163 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// Tests `kvctl setup`, `kvctl auth on`, and `kvd --dev` as an operator would run them.
+@Suite(.realTime, Security.skipInSecureMode)
+struct SetupTests {
+  /// A temporary working directory with its own saved clusters and loopback addresses.
+  private final class Workspace {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    private let subnet = "127.\(Int.random(in: 1...254)).\(Int.random(in: 0...255))"
+    private var processes: [TestProcess] = []
+
+    init() throws {
+      try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+    }
+
+    deinit {
+      for process in processes {
+        process.signal(SIGKILL)
+        process.waitForExit()
+      }
+      try? FileManager.default.removeItem(atPath: directory)
+    }
+
+    func host(_ number: Int) -> String { "\(subnet).\(number)" }
+
+    func run(_ line: String) throws -> ShellCommand {
+      let environment = ["ROOST_HOME": directory + "/home"]
+      return try ShellCommand("cd \(directory); \(line)", endpoints: [], environment: environment)
+    }
+
+    /// Runs a command and checks its exit code and that its output contains `text`.
+    func expect(
+      _ line: String,
+      code: Int32 = 0,
+      _ text: String = "",
+      sourceLocation: SourceLocation = #_sourceLocation
+    ) throws {
+      let result = try run(line)
+      let output = result.output + result.standardError
+      try #require(
+        result.code == code && (text.isEmpty || output.contains(text)),
+        "\(line): exit code \(result.code): \(output)",
+        sourceLocation: sourceLocation
+      )
+    }
+
+    @discardableResult
+    func startNode(_ options: String, variables: String = "") throws -> TestProcess {
+      let kvd = Servers.binaryDirectory + "/kvd --no-busy-poll --segment-size 16MiB"
+      let line = "cd \(directory); \(variables) exec \(kvd) \(options)"
+      let process = try TestProcess("/bin/bash", ["-c", line])
+      processes.append(process)
+      return process
+    }
+
+    func waitFor(_ line: String) async throws {
+      _ = try await eventually({ try run(line) }, satisfies: { $0.code == 0 })
+    }
+  }
+
+  private static let needsOpenSSL = ConditionTrait.enabled(
+    if: TestCertificateAuthority.skipReason == nil,
+    "\(TestCertificateAuthority.skipReason ?? "")"
+  )
+
+  @Test(needsOpenSSL, .timeLimit(.minutes(5)))
+  func setupSecuresClusterAddsHostAndRenewsCertificates() async throws {
+    let workspace = try Workspace()
+    let hosts = (1...3).map { "\(workspace.host($0)):17101" }
+    func start(_ node: Int) throws {
+      let config = "roost-setup/hosts/\(workspace.host(node))_17101/roost.conf"
+      try workspace.startNode("--config \(config) --data-dir d\(node) --election-timeout 1s")
+    }
+    try workspace.expect("kvctl setup \(hosts[0]) \(hosts[1])")
+    for node in 1...2 { try start(node) }
+    try await workspace.waitFor("kvctl put greeting hello")
+    try workspace.expect("kvctl auth on && rm home/tokens/roost && kvctl auth status", "as admin")
+
+    try workspace.expect("kvctl user set billing 'read greeting' && kvctl setup --client billing")
+    let billing = """
+      kvctl --tls-ca roost-setup/ca.pem --tls-certificate roost-setup/clients/billing.pem \
+      --tls-key roost-setup/clients/billing.key
+      """
+    try workspace.expect("\(billing) put greeting bye", code: 11)
+
+    try workspace.expect("kvctl setup --add \(hosts[2])")
+    try start(3)
+    try await workspace.waitFor("kvctl member add \(hosts[2]) || kvctl status | grep ^3.*follower")
+
+    try workspace.expect("cp -r roost-setup old && kvctl setup --renew --days 30")
+    try workspace.expect("diff -r -x 'node.*' -x clients old roost-setup")
+    try workspace.expect("cmp -s {old,roost-setup}/clients/billing.key", code: 1)
+    let node = "hosts/\(workspace.host(3))_17101/node.pem"
+    try workspace.expect("cmp -s {old,roost-setup}/\(node)", code: 1)
+    try workspace.expect("openssl verify -x509_strict -CAfile old/ca.pem roost-setup/\(node)")
+    try workspace.expect("\(billing) get greeting --timeout 60", "hello")
+  }
+
+  @Test(needsOpenSSL)
+  func setupNeverReplacesAuthorityOrAnotherProfile() throws {
+    let workspace = try Workspace()
+    try workspace.expect("kvctl setup a b c && cp -r roost-setup old")
+    try workspace.expect("find roost-setup -perm -g=r -o -perm -o=r | grep .", code: 1)
+    try workspace.expect("kvctl setup a b d", code: 2, "already contains")
+    try workspace.expect("kvctl setup --add c", code: 2, "already has files")
+    try workspace.expect("kvctl setup --renew d", code: 2, "not found")
+    try workspace.expect("kvctl setup --client ../ca", code: 2, "invalid value")
+    try workspace.expect("kvctl setup --dir other x", code: 2, "already named")
+    for hosts in ["a A:7401", "a:0", "0.0.0.0", "10.0.0.256", "a/b", "unix:s", "a --san '*.a'"] {
+      try workspace.expect("kvctl setup --dir other --name other \(hosts)", code: 2)
+    }
+    try workspace.expect("diff -r old roost-setup && test ! -e other")
+    // Half of a CA is neither completed nor replaced.
+    try workspace.expect("mkdir own && cp old/ca.pem own")
+    try workspace.expect("kvctl setup --dir own --name own a", code: 1, "ca.key not found")
+    try workspace.expect("cp old/ca.key own && kvctl setup --dir own --name own a", "existing CA")
+    try workspace.expect("cmp old/ca.key own/ca.key && cmp old/ca.pem own/hosts/a/ca.pem")
+  }
+
+  @Test(needsOpenSSL)
+  func sharedConfigServesEveryStatefulSetPod() throws {
+    let workspace = try Workspace()
+    try workspace.expect("kvctl setup --shared roost-{0,1,2}.roost.invalid")
+    let check = "kvd --config roost-setup/hosts/all/roost.conf --check-config"
+    for pod in 0...3 { try workspace.expect("KVD_HOST_NAME=roost-\(pod) \(check)", "is valid") }
+  }
+
+  @Test(.timeLimit(.minutes(5)))
+  func developmentNodeKeepsDataAcrossRestart() async throws {
+    let workspace = try Workspace()
+    let kvctl = "kvctl --endpoints unix:socket"
+    let node = try workspace.startNode("--dev --listen unix:socket")
+    try await workspace.waitFor("\(kvctl) put greeting hello")
+    node.signal(SIGTERM)
+    #expect(node.waitForExit() == 0)
+    try workspace.startNode("", variables: "KVD_DEV=true KVD_LISTEN=unix:socket")
+    try await workspace.waitFor("\(kvctl) get greeting | grep -x hello")
+  }
+
+  @Test(.timeLimit(.minutes(5)))
+  func authOnRefusesToLockCallerOut() async throws {
+    let workspace = try Workspace()
+    let address = "\(workspace.host(1)):17101"
+    let kvctl = "kvctl --endpoints \(address)"
+    try workspace.startNode("--dev --listen \(address)")
+    try await workspace.waitFor("\(kvctl) user set billing read")
+    try workspace.expect("\(kvctl) user token billing > billing")
+    try workspace.expect("\(kvctl) auth on", code: 4, "nowhere to store")
+    try workspace.expect("\(kvctl) auth on --token-file billing", code: 4, "isn't an admin's")
+    try workspace.expect("\(kvctl) auth on --token-file billing/token", code: 1)
+    try workspace.expect("\(kvctl) auth status", "disabled")
+
+    try workspace.expect("export ROOST_TOKEN_FILE=admin; \(kvctl) auth on && \(kvctl) users")
+    try workspace.expect("\(kvctl) auth on --token-file billing", code: 11)
+    try workspace.expect("\(kvctl) auth on --token-file other", code: 11)
+    try workspace.expect("test ! -e other -a ! -e other.new -a ! -e admin.new")
+    try workspace.expect("\(kvctl) auth off --token-file admin")
+
+    try workspace.expect("kvctl cluster add dev \(address) && \(kvctl) auth on && \(kvctl) users")
+  }
+}
