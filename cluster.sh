@@ -56,7 +56,8 @@ die() {
   exit "${3:-1}"
 }
 
-source "$root/Sources/Tools/cluster/tls.sh" || exit
+source "$root/Sources/Tools/cluster/build.sh" || exit
+source "$root/Sources/Tools/cluster/security.sh" || exit
 source "$root/Sources/Tools/cluster/faults.sh" || exit
 source "$root/Sources/Tools/cluster/demo.sh" || exit
 source "$root/Sources/Tools/cluster/chaos.sh" || exit
@@ -171,8 +172,8 @@ launch() {
     [ -n "$backup" ] && flags+=(--restore "$backup")
   fi
   if [ -d "$state/tls" ]; then
-    create_node_certificate "$n"
-    flags+=(--tls-certificate "$state/tls/node-$n.pem" --tls-key "$state/tls/node-$n.key" --tls-ca "$state/tls/ca.pem")
+    create_certificates
+    flags+=(--tls-certificate "$state/tls/hosts/all/node.pem" --tls-key "$state/tls/hosts/all/node.key" --tls-ca "$state/tls/ca.pem")
   fi
   : >"$state/n$n/founded"
   : >"$state/n$n/faults"
@@ -184,6 +185,8 @@ launch() {
       descriptor=${descriptor##*/}
       ((descriptor > 2)) && eval "exec $descriptor>&-"
     done
+    # Options that are meant for another kvd would apply to every node.
+    unset "${!KVD_@}"
     exec "$bin/kvd" --id "$n" --cluster-id "$cluster" --data-dir "$state/n$n/data" --fault-file "$state/n$n/faults" \
       "${flags[@]}" >>"$state/n$n/log" 2>&1 </dev/null
   ) &
@@ -223,89 +226,24 @@ check_node() {
 
 # Prints the node ID for $1, which is either an ID or "leader".
 resolve_node() {
-  local id role
+  local id role output
   if [ "$1" != leader ]; then
     check_node "$1"
     printf '%s' "$1"
     return
   fi
+  output=$(kvctl status 2>/dev/null)
+  exit_if_denied $?
   while read -r id _ role _; do
     if [ "$role" = leader ]; then
       printf '%s' "$id"
       return
     fi
-  done < <(kvctl status 2>/dev/null)
+  done <<<"$output"
   die "the cluster has no leader" "$program status"
 }
 
 # --- Commands ---
-
-# Succeeds if each named program exists and is newer than the sources.
-is_built() {
-  local target
-  for target in "$@"; do
-    [ -x "$bin/$target" ] || return 1
-    [ -z "$(find "$root/Sources" "$root/Package.swift" -type d -name cluster -prune -o \
-      -newer "$bin/$target" -print -quit)" ] || return 1
-  done
-}
-
-# Builds kvd, kvctl, and any other named programs, unless they are up to date.
-build() {
-  set -- kvd kvctl "$@"
-  local flags=(--package-path "$root") build_pid line started=$SECONDS percent=0 now target log
-  for target in "$@"; do
-    case $target in
-      kvd | kvctl | kvsim | kvbench) ;;
-      *) die "unknown program '$target'" "$program build kvsim kvbench" 2 ;;
-    esac
-  done
-  is_built "$@" && return
-  command -v swift >/dev/null || die "swift is not on the PATH" "install Swift 6.3 or newer from swift.org"
-  # Debug builds use the default flags so that they share object files with `swift test`.
-  if [ "$mode" = release ]; then
-    flags+=(-c release -debug-info-format none)
-    # macOS ships the Swift runtime.
-    has_proc && flags+=(--static-swift-stdlib)
-  fi
-  log=$(mktemp) || die "can't create a temporary file"
-  [ -t 1 ] || printf 'building Roost\n'
-  # --product accepts only one name. ROOST_ONLY lets the programs compile in parallel.
-  ROOST_ONLY=$(IFS=,; echo "$*") swift build "${flags[@]}" >"$log" 2>&1 &
-  build_pid=$!
-  while kill -0 "$build_pid" 2>/dev/null; do
-    if [ -t 1 ]; then
-      line=$(<"$log")
-      line=${line##*$'\n['}
-      # The total grows during the build, so keep the progress bar from moving backward.
-      if [[ $line =~ ^([0-9]+)/([1-9][0-9]*)\] ]]; then
-        now=$((BASH_REMATCH[1] * 100 / BASH_REMATCH[2]))
-        # Build planning has its own counter, which reaches 100% before compilation starts.
-        ((now > percent && now < 100)) && percent=$now
-      fi
-      progress_bar "$percent" "building Roost" "$(format_elapsed $((SECONDS - started)))"
-    fi
-    sleep 0.5
-  done
-  [ -t 1 ] && printf '\r\033[K'
-  if ! wait "$build_pid"; then
-    cat "$log" >&2
-    rm -f "$log"
-    die "build failed; see the compiler output above"
-  fi
-  rm -f "$log"
-  for target in "$@"; do touch -c "$bin/$target"; done
-}
-
-# progress_bar PERCENT PREFIX SUFFIX: redraws the progress bar on the current line.
-progress_bar() {
-  local done=$(($1 / 5)) full='━━━━━━━━━━━━━━━━━━━━' empty='────────────────────'
-  case ${LC_ALL:-${LC_CTYPE:-${LANG:-}}} in
-    *[uU][tT][fF]*) ;;
-    *) full='====================' empty='--------------------' ;;
-  esac
-  printf '\r\033[K%s  %s%s  %s %%  %s' "$2" "${full:0:done}" "${empty:done}" "$1" "$3"
-}
 
 format_elapsed() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 
@@ -345,10 +283,12 @@ start() {
     ((running == count)) && printf 'cluster %s is already running\n' "'$name'"
   else
     choose_ports "${port:-7401}"
+    if [ -n "$tls" ]; then create_certificates; else rm -rf -- "$state/tls"; tls_flags=(); fi
+    # Discard the TLS settings of an earlier cluster with this name.
+    "$bin/kvctl" cluster remove "$name" 2>/dev/null
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
-    [ -n "$tls" ] && create_ca
   fi
   for n in $(nodes); do
     if pid=$(pid_of "$n"); then
@@ -357,8 +297,8 @@ start() {
       launch "$n"
     fi
   done
-  wait_until_ready
   "$bin/kvctl" cluster add "$name" "$(endpoints)" "${tls_flags[@]}"
+  wait_until_ready
   printf 'Dashboard: %s\n' "$(dashboard_url)"
   print_summary
   print_hints
@@ -404,7 +344,7 @@ wait_until_ready() {
 
 is_ready() {
   local output id role pid
-  output=$(kvctl status 2>/dev/null) || return 1
+  output=$(kvctl status 2>/dev/null) || { exit_if_denied $?; return 1; }
   while IFS=$'\t' read -r id _ role _; do
     if [ "$role" = down ] && pid=$(pid_of "$id") && ! is_paused "$pid"; then return 1; fi
   done <<<"$output"
@@ -420,6 +360,7 @@ status() {
   local n pid code
   kvctl status
   code=$?
+  exit_if_denied "$code"
   for n in $(nodes); do
     if ! pid=$(pid_of "$n"); then
       printf 'node %s is not running: %s restart %s%s\n' "$n" "$program" "$n" "$(cluster_flags)" >&2
@@ -496,6 +437,7 @@ clean() {
     local n
     for n in $(nodes); do stop_node "$n"; done
     [ -x "$bin/kvctl" ] && "$bin/kvctl" cluster remove "$name" 2>/dev/null
+    rm -f -- "$(token_path)"
   fi
   # Delete only files that this script created.
   [ -d "$state" ] && rm -rf -- "$state"
@@ -509,6 +451,7 @@ add() {
   require_cluster
   lock_cluster
   local n=0 attempts=100
+  kvctl status >/dev/null 2>&1 || exit_if_denied $?
   # Never reuse a node ID, because the removed node's votes could still be counted.
   [ -f "$state/highest" ] && read -r n <"$state/highest"
   ((n >= size)) || n=$size
@@ -568,8 +511,8 @@ upgrade() {
 
 # Waits until every node is reachable and caught up.
 wait_until_healthy() {
-  local attempts=600
-  until [[ $(kvctl status -o json 2>/dev/null) == '{"state":"ok"'* ]]; do
+  local attempts=600 output
+  until output=$(kvctl status -o json 2>/dev/null) || exit_if_denied $?; [[ $output == '{"state":"ok"'* ]]; do
     ((attempts-- > 0)) || die "timed out after 60 s waiting for the cluster to become healthy" "$program status$(cluster_flags)"
     sleep 0.1
   done
@@ -603,16 +546,14 @@ while (($# > 0)); do
 done
 case $name in '' | *[!a-zA-Z0-9_-]*) die "invalid cluster name '$name'" "use only letters, digits, -, and _" 2 ;; esac
 # kvctl uses these file names in the same directory.
-case $name in clusters | history) die "cluster name '$name' is reserved" "choose a different name" 2 ;; esac
+case $name in clusters | history | tokens) die "cluster name '$name' is reserved" "choose a different name" 2 ;; esac
 case $seed in *[!0-9]*) die "invalid seed '$seed': expected a number" "$program chaos --seed 7741" 2 ;; esac
 case $port in *[!0-9]*) die "invalid port '$port'" "use a number, such as --port 8001" 2 ;; esac
 [ -z "$port" ] || ((10#$port >= 1024 && 10#$port <= 65500)) || die "port $port is out of range" "use a port from 1024 to 65500" 2
 
 state=${ROOST_HOME:-$root/.roost}/$name
 bin=$root/.build/$mode
-# Ignore TLS settings that `env` exported for another cluster.
-unset KVCTL_TLS_AUTHORITY KVCTL_TLS_CA KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
-load_tls_flags
+load_credentials
 
 case ${args[0]:-help} in
   start) start "${args[1]:-}" ;;
@@ -626,8 +567,8 @@ case ${args[0]:-help} in
   logs) logs "${args[@]:1}" ;;
   env)
     require_cluster
-    printf 'export PATH=%q:"$PATH"\nexport KVCTL_ENDPOINTS=%s\n' "$bin" "$(endpoints)"
-    if [ -d "$state/tls" ]; then printf 'export KVCTL_TLS_CA=%q\n' "$state/tls/ca.pem"; fi
+    printf 'export PATH=%q:"$PATH"\nexport KVCTL_ENDPOINTS=%s KVCTL_CLUSTER=%s\n' "$bin" "$(endpoints)" "$name"
+    if [ -d "$state/tls" ]; then printf 'export KVCTL_TLS_CA=%q\n' "$state/tls/ca.pem"; else echo 'unset KVCTL_TLS_CA'; fi
     ;;
   partition) partition "${args[1]:-}" ;;
   slow-disk) slow_disk "${args[1]:-}" "${args[2]:-}" ;;

@@ -23,6 +23,23 @@ eventually() {
   passed=$((passed + 1))
 }
 
+# After a change to Raft, `build` discards the objects of its direct and indirect dependents only.
+remaining_objects() (
+  # shellcheck source=/dev/null
+  source "$root/Sources/Tools/cluster/build.sh"
+  mkdir "$ROOST_HOME/tree" && cp -R "$root/Package.swift" "$root/Sources" "$ROOST_HOME/tree" || exit
+  root=$ROOST_HOME/tree bin=$ROOST_HOME/tree
+  find "$root" -exec touch -t 202001010000 {} +
+  for module in RoostBase RoostHTTP RoostJournal RoostServer kvd; do
+    mkdir "$bin/$module.build" && touch -t 202101010000 "$bin/$module.build/a.o"
+  done
+  touch "$root/Sources/Consensus/Raft/Consensus.swift"
+  discard_stale_objects
+  cd "$bin" && echo ./*.build/*.o
+)
+expect_code 0 './RoostBase.build/a.o ./RoostHTTP.build/a.o' remaining_objects
+expect 0 "" test -z "$(cluster help | awk 'length > 80')"
+
 expect 1 "cluster 'e2e' not found" cluster status
 expect 2 "unknown command" cluster bogus
 expect 2 "invalid node count 99" cluster start 99
@@ -97,6 +114,22 @@ restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $build; }
 expect 0 "nodes agree" restored_cluster restore "$ROOST_HOME/backup"
 expect 0 "again" kvctl get greeting -c copy
 expect 0 "deleted cluster" restored_cluster clean
+# The client treats 0.0.0.0 as a remote host, to which it can't send a token without TLS.
+[ -n "$tls" ] || expect 4 "would lock you out" kvctl --endpoints "0.0.0.0:$port" auth on --print-token
+# With auth on, kvctl and cluster.sh find the admin token, even if the shell selects another one.
+expect 0 "Saved the admin token" kvctl auth on
+expect 0 "" kvctl user set billing 'write orders/'
+kvctl user token billing >"$ROOST_HOME/billing.token"
+ROOST_TOKEN_FILE=$ROOST_HOME/billing.token expect 0 "killed" cluster kill leader
+expect 0 "puts kvctl on your PATH" cluster start
+eventually cluster status
+expect 0 "Node 6 has joined as a voter." cluster add
+expect 0 "removed node 6" cluster remove 6
+# Without the token, cluster.sh reports a denial instead of an outage, and its hint restores access.
+rm "$ROOST_HOME/tokens/e2e"
+for command in status 'kill leader' start add; do expect 11 "permission denied: cluster" cluster $command; done
+expect 0 "Saved the admin token" eval "$(cluster status 2>&1 | sed -n 's/.*create a token: //p')"
+eventually cluster status
 # Running `clean` during `start` must not leave processes or files behind.
 cluster stop >/dev/null
 cluster start >/dev/null 2>&1 &
@@ -105,5 +138,5 @@ expect 0 "deleted cluster" cluster clean
 wait
 [[ -z $(ps -eo args | grep -F "$ROOST_HOME" | grep -v grep) ]] || { echo "FAILED: a node is still running after clean"; exit 1; }
 expect 1 "cluster 'e2e' not found" cluster status
-[ -e "$ROOST_HOME/e2e" ] && { echo "FAILED: clean left files behind"; exit 1; }
+[ -e "$ROOST_HOME/e2e" ] || [ -e "$ROOST_HOME/tokens/e2e" ] && { echo "FAILED: clean left files behind"; exit 1; }
 printf 'cluster.sh: %s passed, 0 failed\n' "$passed"

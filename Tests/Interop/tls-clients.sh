@@ -15,7 +15,7 @@ if is_installed curl; then
   expect hello curl -sS --cacert "$ca" "https://localhost:$port/v1/keys/greeting"
   expect '*200*<title>*' curl -sSi --cacert "$ca" -H 'Accept: text/html' "https://$endpoint/"
   expect '*certificate*' curl -sS "https://$endpoint/"
-  expect 'this node requires TLS: use https://' curl -sS "http://$endpoint/livez"
+  expect '*this node requires TLS: use https://*tlsRequired*' curl -sS "http://$endpoint/livez"
 fi
 if is_installed openssl; then
   handshake() { openssl s_client -connect "$endpoint" -CAfile "$ca" -verify_return_error -alpn "$1" "${@:2}"; }
@@ -41,7 +41,7 @@ if is_installed redis-cli && redis-cli --help 2>&1 | grep -q -- --tls; then
 fi
 if is_installed curl && is_installed python3; then
   id=$(curl -sS --cacert "$ca" "https://$endpoint/v1/status" | grep -o '"cluster":"[0-9a-f]*"' | cut -d '"' -f 4)
-  member=${ca%/*}/node-2
+  member=${ca%/*}/hosts/all/node
   hello() { python3 "$root/Tests/Interop/member-hello.py" "$port" "$id" "$ca" "$member.pem" "$member.key" "$1"; }
   expect accepted hello TLSv1_3
   expect 'wrong certificate' hello TLSv1_2
