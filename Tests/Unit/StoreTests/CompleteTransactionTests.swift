@@ -189,9 +189,11 @@ extension Driver {
   func largeRevisionOutlastsHistorySizeButNotCompaction(isCompacted: Bool) throws {
     var driver = Driver()
     driver.state.limits.historyBytes = 100_000
-    for index in 0..<4 { _ = try driver.transact(Self.puts(index..<index + 1, byteCount: 500_000)) }
+    for key in 0..<10 { _ = try driver.transact(Self.puts(key..<key + 1, byteCount: 500_000)) }
     let revision = driver.state.revision
-    _ = try driver.applyOneShot(.operation(.deleteRange(DeleteRange(.all))), as: .none)
+    for range in [KeyRange(from: [], to: Array("k1005".utf8)), .all] {
+      _ = try driver.applyOneShot(.operation(.deleteRange(DeleteRange(range))), as: .none)
+    }
     for _ in 0..<20 { _ = try driver.transact(Self.puts(0..<1)) }
     try driver.reload()
     #expect(driver.state.oldestRevision <= revision && !driver.state.isHistoryOverLimit)

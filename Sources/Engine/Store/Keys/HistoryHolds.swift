@@ -13,12 +13,15 @@ struct HistoryHolds: Sendable {
   /// The revision of a hold that only raises the size limit.
   static let noRevision = UInt64.max
   /// The growth of the history from which a revision is held for watchers.
-  static let minLargeRevisionByteCount: UInt64 = 1 << 20
+  static let minLargeRevisionByteCount: UInt64 = 2 << 20
   private static let second: UInt64 = 1_000_000_000
 
   private struct Hold: Sendable {
     var revision: UInt64
+    /// The size of the largest revision in the hold.
     var byteCount: UInt64
+    /// The total size of its large revisions.
+    var largeByteCount: UInt64
     /// The cluster time at which the hold ends, rounded up to a second so that holds can be merged.
     let deadline: UInt64
   }
@@ -34,19 +37,23 @@ struct HistoryHolds: Sendable {
   var oldestRevision: UInt64? { holds.lazy.map(\.revision).min() }
   /// The number of bytes by which the history may exceed its limit.
   var extraByteCount: UInt64 { holds.reduce(0) { max($0, $1.byteCount) } }
-  /// The size of the largest held revision, or 0 if all of them are small.
-  var largeRevisionByteCount: UInt64 {
-    extraByteCount >= Self.minLargeRevisionByteCount ? extraByteCount : 0
-  }
+  /// The total size of the large revisions that are held.
+  var largeRevisionByteCount: UInt64 { holds.reduce(0) { $0.addingSaturating($1.largeByteCount) } }
 
   /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
   mutating func add(revision: UInt64, byteCount: UInt64, now: UInt64) {
     let duration = (StateLimits.historyHoldSeconds + 1) * Self.second
     let deadline = (now - now % Self.second).addingSaturating(duration)
-    var hold = Hold(revision: revision, byteCount: byteCount, deadline: deadline)
+    var hold = Hold(
+      revision: revision,
+      byteCount: byteCount,
+      largeByteCount: byteCount >= Self.minLargeRevisionByteCount ? byteCount : 0,
+      deadline: deadline
+    )
     if let last = holds.last, last.deadline == deadline {
       hold.revision = min(revision, last.revision)
       hold.byteCount = max(byteCount, last.byteCount)
+      hold.largeByteCount = hold.largeByteCount.addingSaturating(last.largeByteCount)
       holds.removeLast()
     }
     holds.append(hold)
@@ -58,7 +65,7 @@ struct HistoryHolds: Sendable {
   mutating func release(before revision: UInt64) { holds.removeAll { $0.revision < revision } }
 }
 
-/// The snapshot format: a 1-byte count, and each hold's revision, size, and deadline (8 each).
+/// The snapshot format: a 1-byte count, and each hold's revision, sizes, and deadline (8 each).
 extension HistoryHolds: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     self.init()
@@ -66,7 +73,12 @@ extension HistoryHolds: WireCodable {
     guard count <= 2 * StateLimits.historyHoldSeconds else { throw .invalid("history hold count") }
     for _ in 0..<count {
       holds.append(
-        Hold(revision: try input.read(), byteCount: try input.read(), deadline: try input.read())
+        Hold(
+          revision: try input.read(),
+          byteCount: try input.read(),
+          largeByteCount: try input.read(),
+          deadline: try input.read()
+        )
       )
     }
   }
@@ -76,6 +88,7 @@ extension HistoryHolds: WireCodable {
     for hold in holds {
       output.append(littleEndian: hold.revision)
       output.append(littleEndian: hold.byteCount)
+      output.append(littleEndian: hold.largeByteCount)
       output.append(littleEndian: hold.deadline)
     }
   }
