@@ -15,6 +15,8 @@ package struct CodecTestServer {
   package var cluster = ClusterStatus(responder: .zero, nodes: [])
   /// If set, every command, query, and watch request fails with this error.
   package var failure: ErrorCode?
+  /// The error for each kind of command that fails without being applied.
+  package var failures: [CommandKind: ErrorCode] = [:]
   /// Whether to drop all requests without replying.
   package var dropsRequests = false
   /// A write that another client performs just before this connection's next command.
@@ -26,7 +28,10 @@ package struct CodecTestServer {
   package var commandAfterNextRead: Command?
   /// Whether to simulate a node that hasn't yet applied a revision that clients have already seen.
   package var isLagging = false
+  package var spareByteCount = 1 << 30
   package var maxWatches = Int.max
+  /// The amount by which the codec's estimate of the cluster time is too low.
+  package var clusterTimeLag = Duration.zero
   /// The consistency level of each read received so far.
   package private(set) var readLevels: [ReadLevel] = []
   package private(set) var isClosed = false
@@ -50,6 +55,9 @@ package struct CodecTestServer {
     self.codec = codec
     watches = WatchTable(state: state)
   }
+
+  /// The Unix time in milliseconds.
+  package var wallTime: Int64 { 1_800_000_000_000 + Int64(now.nanoseconds / 1_000_000) }
 
   // MARK: Client actions
 
@@ -122,7 +130,7 @@ package struct CodecTestServer {
   private var context: CodecContext {
     var context = CodecContext(
       now: now,
-      clusterTime: ClusterTime(now.nanoseconds),
+      clusterTime: ClusterTime(now.nanoseconds - clusterTimeLag.wholeNanoseconds),
       random: random
     )
     context.shared = shared
@@ -130,7 +138,8 @@ package struct CodecTestServer {
     context.budget = WorkBudget(limit: 1 << 18)
     context.gate.connection = gate
     context.gate.isValid = state.credentialValidator
-    context.wallTime = 1_800_000_000_000 + Int64(now.nanoseconds / 1_000_000)
+    context.wallTime = wallTime
+    context.spareByteCount = spareByteCount
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision
     context.node.alarms = state.alarms
@@ -223,6 +232,11 @@ package struct CodecTestServer {
     }
     switch request.kind {
     case .request:
+      if let offset = Request.commandOffset(in: body.span),
+        let code = CommandKind(rawValue: body[offset]).flatMap({ failures[$0] })
+      {
+        return Failure(code).encoded()
+      }
       requestCount += 1
       let body = assigningIdentity(to: body)
       if let write = concurrentWrite.take() { put(write.key, write.value) }

@@ -3,6 +3,17 @@ package import RoostWire
 
 /// Node and cluster metadata for protocols that include it in their responses.
 package struct NodeInfo: Equatable, Sendable {
+  /// A member's ID and advertised address.
+  package struct Member: Equatable, Sendable {
+    package let id: NodeID
+    package let address: String
+
+    package init(id: NodeID, address: String) {
+      self.id = id
+      self.address = address
+    }
+  }
+
   package var cluster = ClusterID.zero
   package var node = NodeID.zero
   package var term = Term.zero
@@ -17,6 +28,12 @@ package struct NodeInfo: Equatable, Sendable {
   package var isEncrypted = false
   /// The active alarms as of the last applied entry.
   package var alarms: [Alarm] = []
+  /// The members in this node's latest membership.
+  package var members: [Member] = []
+  /// The lowercase names of this node's machine and of its member and listen addresses.
+  package var hostNames: [String] = []
+  /// The lowercase names that this node's certificate covers, including `*.` wildcards.
+  package var certificateHosts: [String] = []
 
   package init() {}
 }
@@ -41,6 +58,11 @@ package struct CodecContext: Sendable {
   /// The server charges for the bytes that a codec consumes and produces. The codec charges for any
   /// work that isn't proportional to those bytes.
   package var budget = WorkBudget.unlimited
+  /// The client memory that is free for buffers that only make a request faster, in bytes.
+  ///
+  /// This excludes part of the pool, so that such buffers don't make other clients wait. It is
+  /// negative if they should shrink.
+  package var spareByteCount = Int.max / 2
 
   package init(now: Instant, clusterTime: ClusterTime, random: SplitMix64) {
     self.now = now
@@ -165,6 +187,8 @@ package enum RejectionReason: Sendable {
   case tooManyConnections
   /// The node accepts only TLS connections.
   case tlsRequired
+  /// The node requires a client certificate, and the client didn't present one.
+  case clientCertificateRequired
 }
 
 /// The per-connection state machine for a frontend protocol.
@@ -205,6 +229,11 @@ package protocol ConnectionCodec: Sendable {
 
   /// Returns the error response to send before closing a rejected connection.
   static func rejectionResponse(_ reason: RejectionReason) -> [UInt8]
+
+  /// Whether the codec accepts a client that lacks a required certificate, to serve health probes.
+  ///
+  /// See ``AuthenticationGate/ConnectionState/isMissingCertificate``.
+  static var servesProbes: Bool { get }
 
   /// The number of bytes buffered outside the outbox, which count toward the server's memory limit.
   var heldByteCount: Int { get }
@@ -255,6 +284,7 @@ package protocol ConnectionCodec: Sendable {
 }
 
 extension ConnectionCodec {
+  package static var servesProbes: Bool { false }
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
 

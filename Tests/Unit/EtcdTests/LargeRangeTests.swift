@@ -104,6 +104,16 @@ import Testing
     #expect(client.maxHeldByteCount < 34 << 20)
   }
 
+  /// Regression test: the sort windows of a few slow readers used up the memory for all clients.
+  @Test(arguments: [0, 35]) mutating func sortsInSmallWindowsWithoutSpareMemory(limit: Int) {
+    let keys = fill(40, valueByteCount: 100_000)
+    client.server.spareByteCount = -1 << 20
+    let request = Self.range + Self.keysByDescendingValue + field(3, integer: limit)
+    let response = client.call(.range, request).messages.first
+    #expect(response?.keys() == Array(keys.reversed().prefix(limit == 0 ? 40 : limit)))
+    #expect(client.maxHeldByteCount < 600_000)
+  }
+
   /// Regression test: the write was applied, but the response failed for lack of memory to sort.
   @Test mutating func writingTransactionReturnsSortedRangesOfAnySize() throws {
     let keys = fill(13, valueByteCount: CommandLimits.valueByteCount)

@@ -15,7 +15,7 @@ import Testing
       KeyValue(key: [$0], value: value, revisions: (Revision(1), Revision(1)), version: 1)
     }
     var budget = WorkBudget.unlimited
-    sorter.add(entries, &budget)
+    sorter.add(entries, byteLimit: .max, &budget)
     var stepCount = 0
     while !sorter.isSorted {
       budget = WorkBudget(limit: 100_000)
@@ -29,14 +29,14 @@ import Testing
   func measuresResultThatSpansWindows(limit: Int) throws {
     let encoded = field(1, text: "k") + field(3, integer: limit) + field(6, integer: 4)
     var input = encoded.span
-    var sorter = RangeSorter(try RangeRequest(decoding: &input), windowByteLimit: 2000)
+    var sorter = RangeSorter(try RangeRequest(decoding: &input))
     let entries = (0..<200 as Range<UInt8>).map { index in
       let value = [UInt8](repeating: index &* 37 % 11, count: Int(index &* 91))
       return KeyValue(key: [index], value: value, revisions: (Revision(1), Revision(1)), version: 1)
     }
     var budget = WorkBudget.unlimited
     repeat {
-      sorter.add(entries, &budget)
+      sorter.add(entries, byteLimit: 2000, &budget)
       #expect(sorter.heldByteCount <= 2000)
     } while !sorter.finishMeasuringPass()
     let sizes = entries.sorted { $0.value.lexicographicallyPrecedes($1.value) }

@@ -16,11 +16,18 @@ extension Server {
 
   /// Admits a frontend client, or rejects it if it lacks required TLS or the server is full.
   mutating func admitFrontendClient(_ id: ConnectionID) {
-    connections[id].phase = .open
+    // A probe without a certificate stays subject to the handshake's timeout and eviction, so it
+    // can't keep a slot from an authorized client.
+    let isMissingCertificate = connections[id].gate.isMissingCertificate
+    if !isMissingCertificate { connections[id].phase = .open }
     connections[id].peer = .client
     if isMissingRequiredTLS(id) {
       metrics.increment(\.rejectedHandshakes)
       reject(id, .tlsRequired)
+    } else if isMissingCertificate, !connections[id].codec.servesProbes {
+      metrics.increment(\.rejectedHandshakes)
+      logThrottled(.info, Self.missingCertificateMessage)
+      reject(id, .clientCertificateRequired)
     } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
       reject(id, .tooManyConnections)
@@ -45,6 +52,7 @@ extension Server {
       connections[id].authenticationDeadline == nil
       ? .max : AuthenticationGate.maxUnauthenticatedBytes
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
+    context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
     connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
     connections[id].flow.needsInput = false
     var output = CodecOutput()

@@ -122,7 +122,8 @@ struct RangeReader: Sendable {
   }
 
   private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ turn: inout EtcdTurn) {
-    sorter?.add(entries, &turn.context.budget)
+    // A transaction's inline result can't be read again, so the first page must fit in the window.
+    add(entries, spareByteCount: isFirstPage ? .max / 2 : turn.context.spareByteCount, &turn)
     guard scan.isFinished else { return }
     guard sorter?.finishMeasuringPass() == true else { return scan = scan.restarted() }
     entryByteCount = sorter?.encodedByteCount ?? 0
@@ -199,13 +200,21 @@ struct RangeReader: Sendable {
   ) throws(EtcdError) -> Bool {
     if remainder?.isFinished == false, let page = try remainder?.handle(reply, &turn.context.budget)
     {
-      if sorter == nil { encode(page) } else { sorter?.add(page, &turn.context.budget) }
+      add(page, spareByteCount: turn.context.spareByteCount, &turn)
       return true
     }
     guard sorter != nil else { throw .unexpectedReply }
     guard let batch = try sorter?.handleFetch(reply, step: step) else { return false }
     encode(batch)
     return true
+  }
+
+  /// Adds a page to the sort window, or to the buffer if the range isn't sorted.
+  private mutating func add(_ entries: [KeyValue], spareByteCount: Int, _ turn: inout EtcdTurn) {
+    guard let byteLimit = sorter?.windowByteLimit(spareByteCount: spareByteCount) else {
+      return encode(entries)
+    }
+    sorter?.add(entries, byteLimit: byteLimit, &turn.context.budget)
   }
 
   private mutating func encode(_ entries: [KeyValue]) {

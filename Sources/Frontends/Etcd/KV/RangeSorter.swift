@@ -15,7 +15,9 @@ import RoostWire
 /// drops their values and fetches them again for output.
 struct RangeSorter: Sendable {
   /// The maximum total size of a window's keys, sort fields, and per-entry overhead.
-  static let windowByteLimit = 32 << 20
+  static let maxWindowByteCount = 32 << 20
+  /// The size that a window may reach even if the node has no spare memory.
+  private static let minWindowByteCount = 256 << 10
   private static let entryOverhead = 96
   /// The size up to which entries keep their values, which covers any single page.
   private static let valueRetentionLimit = 2 << 20
@@ -90,7 +92,6 @@ struct RangeSorter: Sendable {
   }
 
   private let request: RangeRequest
-  private let windowByteLimit: Int
   private var window = Window()
   /// The last entry that has been read or measured, which later windows start after.
   private var lastConsumed: Candidate?
@@ -108,10 +109,7 @@ struct RangeSorter: Sendable {
   /// Whether the request's limit excluded any entries, which is known after measuring.
   private(set) var hasMore = false
 
-  init(_ request: RangeRequest, windowByteLimit: Int = windowByteLimit) {
-    self.request = request
-    self.windowByteLimit = windowByteLimit
-  }
+  init(_ request: RangeRequest) { self.request = request }
 
   var heldByteCount: Int { window.heldByteCount }
   var isSorted: Bool { window.unsorted.isEmpty }
@@ -122,7 +120,15 @@ struct RangeSorter: Sendable {
   private var isLastWindow: Bool { !isRewound && (window.overflow == nil || isAtLimit) }
   private var isAtLimit: Bool { request.limit > 0 && consumedCount + window.count == request.limit }
 
-  mutating func add(_ entries: [KeyValue], _ budget: inout WorkBudget) {
+  /// Returns the size limit for the current window, which leaves half of the spare memory free.
+  func windowByteLimit(spareByteCount: Int) -> Int {
+    min(max((spareByteCount + heldByteCount) / 2, Self.minWindowByteCount), Self.maxWindowByteCount)
+  }
+
+  /// Adds the next entries of a pass, and stops the window from growing beyond `byteLimit`.
+  mutating func add(_ entries: [KeyValue], byteLimit: Int, _ budget: inout WorkBudget) {
+    // Shrinking a window would take time that isn't proportional to the number of new entries.
+    let byteLimit = max(byteLimit, heldByteCount)
     budget.charge(requests: entries.count)
     for entry in entries {
       let candidate = makeCandidate(entry)
@@ -139,8 +145,7 @@ struct RangeSorter: Sendable {
         window.unsorted.insert(candidate)
       }
       account(for: candidate, count: 1)
-      while heldByteCount > windowByteLimit, window.count > 1, let last = window.unsorted.popFirst()
-      {
+      while heldByteCount > byteLimit, window.count > 1, let last = window.unsorted.popFirst() {
         window.overflow = last
         account(for: last, count: -1)
         chargeForHeapUpdate(last, &budget)

@@ -11,6 +11,8 @@ struct ResponseWriter: Sendable {
   private static let maxMessageSize = Int(Int32.max)
   /// The size at which a chunk is sent without reading more, so that small responses aren't split.
   private static let minChunkByteCount = 16 << 10
+  /// The memory up to which sorted ranges keep their entries while others are measured or sent.
+  private static let maxRetainedByteCount = 2 << 20
 
   private enum Part: Sendable {
     case bytes([UInt8])
@@ -86,7 +88,7 @@ struct ResponseWriter: Sendable {
         return try update(measuredCount) { $0.continueMeasuring(&turn) }
       }
       // The ranges of a transaction share memory, so most of them must be sorted one at a time.
-      if readers.count > 1, heldByteCount > RangeSorter.windowByteLimit / 2 {
+      if readers.count > 1, heldByteCount > Self.maxRetainedByteCount {
         try update(measuredCount) { $0.discardSortWindow() }
       }
       measuredByteCount = byteCount
