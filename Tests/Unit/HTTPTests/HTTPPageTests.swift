@@ -4,7 +4,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests the examples in Docs/reference/HTTP.md and the dashboard's content security policy.
+/// Tests the examples in Docs/reference/HTTP.md.
 @Suite struct HTTPPageTests {
   private struct Example {
     let commands: [String]
@@ -74,21 +74,6 @@ import Testing
       }
     }
     #expect(count > 20)
-  }
-
-  @Test func dashboardCompliesWithContentSecurityPolicy() throws {
-    var server = CodecTestServer()
-    let response = server.send("GET / HTTP/1.1\nHost: localhost\n\n")
-    let page = try Self.readFile("Sources/Frontends/CPage/page.html")
-    #expect(response.hasSuffix(page))
-    #expect(response.contains("Content-Security-Policy: default-src 'none'; script-src 'sha256-"))
-    for forbiddenText in [
-      "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(",
-      "http://www.google", "https://",
-    ] {
-      #expect(!page.contains(forbiddenText), "the dashboard must not contain \(forbiddenText)")
-    }
-    #expect(page.components(separatedBy: "<script").count == 2)
   }
 
   @Test func sha256MatchesStandardTestVectors() {

@@ -1,42 +1,43 @@
-import RoostBase
 import RoostCPage
 
-/// The single-file dashboard served at `/`, which fetches all of its data from this node.
+/// The dashboard's static files, which fetch all of their data from this node.
 enum DashboardPage {
-  /// The contents of `Sources/Frontends/CPage/page.html`.
-  private static let html: [UInt8] = {
-    // SAFETY: The pointer refers to a static constant array of `roost_page_byte_count()` bytes.
-    unsafe [UInt8](
-      UnsafeBufferPointer(start: roost_page_start(), count: roost_page_byte_count())
-    )
+  /// The Content Security Policy, which allows only this node's scripts, styles, and API.
+  ///
+  /// Keys and values are untrusted. Trusted Types make the browser refuse to parse a string as
+  /// HTML, and `nosniff` keeps it from running a stored value, which is never served as a script.
+  private static let contentSecurityPolicy = [
+    "default-src 'none'", "script-src 'self'", "style-src 'self'", "img-src 'self'",
+    "connect-src 'self'", "base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'",
+    "require-trusted-types-for 'script'", "trusted-types 'none'",
+  ].joined(separator: "; ")
+
+  private static let contentTypes: [Substring: String] = [
+    "html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml",
+  ]
+
+  /// The response for each file in `Sources/Frontends/CPage/Assets`, by request path.
+  static let responses: [[UInt8]: HTTPResponse] = {
+    var responses: [[UInt8]: HTTPResponse] = [:]
+    for index in 0..<roost_page_asset_count() {
+      // SAFETY: For a valid index, both functions return a static NUL-terminated string.
+      let name = unsafe String(cString: roost_page_asset_name(index))
+      let text = unsafe String(cString: roost_page_asset_text(index))
+      let path = name == "index.html" ? "/" : "/dashboard/" + name
+      responses[Array(path.utf8)] = makeResponse(name: name, text: text)
+    }
+    return responses
   }()
 
-  static let response: HTTPResponse = {
-    var response = HTTPResponse(type: "text/html; charset=utf-8", body: html)
+  private static func makeResponse(name: String, text: String) -> HTTPResponse {
+    guard let type = name.split(separator: ".").last.flatMap({ contentTypes[$0] }) else {
+      preconditionFailure("dashboard file \(name) has an unknown extension")
+    }
+    var response = HTTPResponse(type: type + "; charset=utf-8", body: Array(text.utf8))
     response.headers += [
       .init("Content-Security-Policy", contentSecurityPolicy),
       .init("Referrer-Policy", "no-referrer"),
     ]
     return response
-  }()
-
-  /// The Content Security Policy, which allows only the page's own script and same-origin requests.
-  ///
-  /// Keys and values are untrusted. The script is pinned by its hash, so injected code can't run
-  /// even if the page accidentally renders a value as HTML.
-  private static var contentSecurityPolicy: String {
-    let scriptHash = SHA256.hash(html[scriptRange])
-    return [
-      "default-src 'none'", "script-src 'sha256-\(Base64.encode(scriptHash))'",
-      "style-src 'unsafe-inline'", "connect-src 'self'", "img-src data:", "base-uri 'none'",
-      "form-action 'none'", "frame-ancestors 'none'",
-    ].joined(separator: "; ")
-  }
-
-  private static var scriptRange: Range<Int> {
-    guard let start = html.firstRange(of: Array("<script>".utf8))?.upperBound,
-      let end = html[start...].firstRange(of: Array("</script>".utf8))?.lowerBound
-    else { preconditionFailure("page.html is missing its <script> element") }
-    return start..<end
   }
 }

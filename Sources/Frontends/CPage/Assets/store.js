@@ -1,0 +1,108 @@
+// Operations on keys and leases. An entry has the API's fields, with `key` and `value` as bytes.
+
+import {APIError, authorization, events, get, ignoring, parseJSON, request, url} from './api.js'
+import {fromJSON, toArray} from './bytes.js'
+import {readablePrefixes, readsLocally} from './user.js'
+
+export const MAX_VALUE_BYTES = 3 << 19
+
+const decodeEntry = entry =>
+  ({...entry, key: fromJSON(entry.key), value: entry.value == null ? null : fromJSON(entry.value)})
+
+/** Returns a key's entry, or null if it doesn't exist. Returns `cached` if it is still current. */
+export async function readKey(key, {at, cached, signal} = {}) {
+  const path = url('keys', key, {json: true, at, local: readsLocally()})
+  const headers = cached ? {'If-None-Match': `"${cached.revision}"`} : {}
+  try {
+    return decodeEntry(await get(path, {headers, signal}))
+  } catch (error) {
+    return error.status === 304 ? cached : ignoring(404)(error)
+  }
+}
+
+/** Writes a key, or throws status 412 unless it is still at `base`, where null means absent. */
+export function writeKey(key, value, base, expiration) {
+  const headers = base ? {'If-Match': `"${base.revision}"`} : {'If-None-Match': '*'}
+  return request('PUT', url('keys', key, expiration), {headers, body: toArray(value)})
+}
+
+/** Deletes a key, or throws status 412 if it has changed since `entry` was read. */
+export const deleteKey = entry =>
+  request('DELETE', url('keys', entry.key), {headers: {'If-Match': `"${entry.revision}"`}})
+
+/** Yields the folders (`{prefix, count}`) and entries directly under a prefix, in key order. */
+export async function* listFolder(prefix, signal) {
+  const roots = readablePrefixes(prefix)
+  if (roots[0] !== prefix) return yield* roots.map(root => ({prefix: root}))
+  let after
+  do {
+    const parameters = {list: true, delimiter: '/', after, local: readsLocally()}
+    const page = await get(url('keys', prefix, parameters), {signal})
+    const folders = page.prefixes.map(folder => ({...folder, prefix: fromJSON(folder.prefix)}))
+    yield* [...folders, ...page.keys.map(decodeEntry)]
+      .sort((left, right) => (left.prefix ?? left.key) < (right.prefix ?? right.key) ? -1 : 1)
+    after = page.next && fromJSON(page.next)
+  } while (after)
+}
+
+/**
+ * Yields the readable entries under a prefix that match a filter of /v1/search, without values.
+ *
+ * `onProgress` receives the number of keys that each request examined.
+ */
+export async function* scanKeys(prefix, filter, signal, onProgress) {
+  for (const root of readablePrefixes(prefix)) {
+    let from
+    do {
+      const parameters = {...filter, from, limit: 500, local: readsLocally()}
+      const page = await get(url('search', root, parameters), {signal})
+      onProgress?.(page.scanned)
+      yield* page.keys.map(decodeEntry)
+      from = page.next && fromJSON(page.next)
+    } while (from)
+  }
+}
+
+/** Yields the entries whose keys contain `text`. Those that start with it need no scan. */
+export async function* searchKeys(text, signal, onProgress) {
+  yield* scanKeys(text, {}, signal)
+  for await (const entry of scanKeys('', {contains: text}, signal, onProgress)) {
+    if (!entry.key.startsWith(text)) yield entry
+  }
+}
+
+/** Returns a lease with up to `limit` of its keys, or null if it has expired. */
+export const readLease = (id, {limit = 0, signal} = {}) =>
+  get(url('leases', id, {limit, local: readsLocally()}), {signal}).catch(ignoring(404))
+
+/**
+ * Returns the last deletion of a key before a revision as `{revision, previous}`, or null if the
+ * retained history has none. The default is to search up to the present.
+ */
+export async function findDeletion(key, before, signal) {
+  const now = (await get(url('search', key, {limit: 1, local: readsLocally()}), {signal})).revision
+  const last = before ? BigInt(before) - 1n : BigInt(now)
+  for (let from = 1n; from <= last;) {
+    const path = url('watch', key, {exact: true, previous: true, from})
+    const response = await fetch(path, {headers: authorization(), signal})
+    const result = response.ok ? await replay(response, last) : parseJSON(await response.text())
+    if (!result?.error) return result
+    if (!result.oldestRevision) throw new APIError(response.status, result)
+    from = BigInt(result.oldestRevision) > from ? BigInt(result.oldestRevision) : from + 1n
+  }
+  return null
+}
+
+/** Reads a watch through revision `last`, and returns its last deletion, null, or an error. */
+async function replay(response, last) {
+  let deletion = null
+  for await (const {event, id, data} of events(response)) {
+    const change = data && parseJSON(data)
+    if (event === 'end') return change
+    if (change?.change === 'delete' && change.previous && BigInt(change.revision) <= last) {
+      deletion = {revision: change.revision, previous: decodeEntry(change.previous)}
+    }
+    if (id && BigInt(id) >= last) return deletion
+  }
+  return {error: 'the node closed the connection'}
+}
