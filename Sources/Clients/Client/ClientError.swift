@@ -182,8 +182,15 @@ extension ClientError {
     self.loss = loss
   }
 
-  /// Returns an error indicating that no endpoint responded.
+  /// Returns the error for a status request that no endpoint served.
+  ///
+  /// A node that rejected the caller is running, so its error takes precedence.
   package static func unreachable(_ endpoints: [EndpointFailure]) -> ClientError {
+    for code in [ErrorCode.permissionDenied, .notAuthenticated] {
+      if let reason = endpoints.compactMap(\.failure).first(where: { $0.hasPrefix(code.message) }) {
+        return ClientError(.permissionDenied, reason, number: code.rawValue)
+      }
+    }
     let message = "no server responded (\(endpoints.count) tried)"
     return ClientError(.unreachable, message, mayHaveHappened: false, endpoints: endpoints)
   }
@@ -268,7 +275,7 @@ extension ClientError {
 
   init(_ failure: Failure) {
     let serverMessage = String(decoding: failure.bytes, as: UTF8.self)
-    var description = failure.code.message
+    var description = failure.message
     switch failure.code {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
@@ -295,7 +302,7 @@ extension ClientError.Code {
   init(_ code: ErrorCode) {
     switch code {
     case .tooLarge, .replyTooLarge, .tooManyOperations, .nestedTooDeep: self = .tooLarge
-    case .invalidTTL, .sessionRequired: self = .invalid
+    case .invalidTTL, .sessionRequired, .idempotencyKeyReused: self = .invalid
     case .permissionDenied, .notAuthenticated: self = .permissionDenied
     case .conditionFailed, .leaseExists: self = .conditionFailed
     case .notANumber: self = .notANumber

@@ -205,6 +205,7 @@ extension CallKind {
     case .admin(.transferLeadership): "transfer_leadership"
     case .admin(.holdLevel): "pin_feature_level"
     case .admin(.skipCommand): "skip_command"
+    case .admin(.replaceMember): "replace_member"
     }
   }
 }
@@ -224,12 +225,12 @@ extension Command {
       case .unlock: "release"
       }
     case .openSession: "open_session"
-    case .keepAlive: "keep_alive"
+    case .keepAlive, .renewGrant: "keep_alive"
     case .closeSession: "close_session"
     case .outcome: "outcome"
     case .grantLease, .grantNamedLease, .renewLeases, .revokeLease: "lease"
     case .acquire, .cancelAcquire: "acquire"
-    case .release: "release"
+    case .release, .releaseGrant: "release"
     case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce, .configure, .setAlarm:
       "admin"
     case .machine: "apply"
@@ -246,7 +247,7 @@ extension Query {
     case .transaction: "transaction"
     case .status, .sessions, .leases, .lease, .leaseKeys, .locks, .lock: "inspect"
     case .machine: "query"
-    case .currentUser, .users, .permission: "get_users"
+    case .currentUser, .currentRoles, .users, .permission: "get_users"
     }
   }
 }

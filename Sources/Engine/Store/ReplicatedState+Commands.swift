@@ -121,6 +121,8 @@ extension ReplicatedState {
     case .release(let release): try self.release(release, by: caller, into: &output)
     case .cancelAcquire(let sequence):
       try cancelAcquire(sequence, by: caller, into: &output)
+    case .renewGrant(let fence): try keepAlive(holder(of: fence, for: caller), into: &output)
+    case .releaseGrant(let fence): try closeSession(holder(of: fence, for: caller), into: &output)
     case .forceRelease(let name): try forceRelease(name, into: &output)
     case .bindPrefix(let bind):
       try requireStorageSpace()

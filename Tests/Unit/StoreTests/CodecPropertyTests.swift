@@ -34,6 +34,18 @@ import Testing
     #expect(try Request(decodingAll: Request(oneShot, command).encoded()).command == command)
   }
 
+  @Test func credentialFollowsRequestFingerprint() throws {
+    let id = OneShotID(high: 1, low: 2, fingerprint: 96)
+    let request = Request(.oneShot(id, expiry: ClusterTime(3)), .keepAlive)
+    try check(request, Request.self)
+    var logged: [UInt8] = []
+    Request.append(request.encoded().span, of: Credential(token: "anna"), to: &logged)
+    let (credential, offset) = (
+      Request.credential(in: logged.span), Request.commandOffset(in: logged.span)
+    )
+    #expect(credential == Credential(token: "anna") && offset == logged.count - 1)
+  }
+
   @Test(arguments: CommandExamples.queries.map { $0.query })
   func queryEncodingIsCanonical(_ query: Query) throws { try check(query, Query.self) }
 
@@ -70,7 +82,7 @@ import Testing
 
   @Test func errorCodesAreStable() {
     let stateMachineCodes = ErrorCode.allCases.filter { $0.rawValue < 100 }.map { $0.rawValue }
-    #expect(stateMachineCodes == Array(1...41))
+    #expect(stateMachineCodes == Array(1...42))
     #expect(ErrorCode.timedOut.rawValue == 102 && ErrorCode.fenced.rawValue == 14)
     let unknown = ErrorCode.allCases.filter { $0.execution == .unknown }
     #expect(unknown == [.alreadyAcknowledged, .timedOut, .leadershipLost])

@@ -88,6 +88,8 @@ enum CommandExamples {
     ("force release", .forceRelease(bytes("deploy"))),
     ("bind prefix", .bindPrefix(BindPrefix(prefix: bytes("jobs/"), lock: bytes("deploy")))),
     ("unbind prefix", .unbindPrefix(bytes("jobs/"))),
+    ("renew grant", .renewGrant(fence)),
+    ("release grant", .releaseGrant(fence)),
     ("compact", .compact(Revision(1000))),
     ("machine", .machine(MachineCommand(version: 2, fence: fence, bytes("deposit")))),
     ("compact once", .compactOnce(Revision(1000))),
@@ -138,6 +140,7 @@ enum CommandExamples {
     ("current user", .currentUser),
     ("users", .users(after: [], limit: 100)),
     ("permission", .permission(bytes("billing"), .write(bytes("orders/17")))),
+    ("current roles", .currentRoles),
   ]
 
   static let replies: [(name: String, reply: Reply)] = [

@@ -156,6 +156,8 @@ import Testing
       .storageQuotaExceeded,
       // `MachineSafetyTests` covers this one.
       .commandSkipped,
+      // `ReplyCacheScopeTests` covers this one.
+      .idempotencyKeyReused,
     ]
     #expect(missed.allSatisfy { coveredElsewhere.contains($0) }, "\(missed)")
     #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")

@@ -125,6 +125,7 @@ private struct PermissionModel {
       return owns(name, id) && keyRanges(of: id).allSatisfy { canWrite(name, $0) }
     case .closeSession: return keyRanges(of: session).allSatisfy { canWrite(name, $0) }
     case .acquire(let acquire): return acquire.targets.allSatisfy { canLock(name, $0.name) }
+    case .renewGrant(let fence), .releaseGrant(let fence): return canLock(name, fence.lock)
     case .compact, .compactOnce: return canWrite(name, .all)
     case .forceRelease, .bindPrefix, .unbindPrefix, .user, .configure, .setAlarm:
       return isAdmin(name)
@@ -179,7 +180,7 @@ private struct PermissionModel {
     case .lease(let id, _), .leaseKeys(let id, _, _):
       owns(name, id) && keyRanges(of: id).allSatisfy { canRead(name, $0) }
     case .lock(let lock, _): canLock(name, lock) || hasRule(name) { $0 == .monitor }
-    case .status, .currentUser: true
+    case .status, .currentUser, .currentRoles: true
     case .machine: canWrite(name, .all)
     case .users: isAdmin(name)
     case .permission(let other, _): other == name || isAdmin(name)

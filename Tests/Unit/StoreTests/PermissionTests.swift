@@ -91,6 +91,8 @@ extension Reply {
     "force release": ["admin"],
     "bind prefix": ["admin"],
     "unbind prefix": ["admin"],
+    "renew grant": ["lock deploy"],
+    "release grant": ["lock deploy"],
     "compact": ["write"],
     "compact once": ["write"],
     "configure": ["admin"],
@@ -120,6 +122,7 @@ extension Reply {
     "lock": ["look"],
     "machine query": ["write"],
     "current user": [],
+    "current roles": [],
     "users": ["admin"],
     "permission": ["admin"],
   ]

@@ -34,6 +34,18 @@ import Testing
     #expect(try driver.applyOneShot(.user(change), as: .admin).code == nil)
   }
 
+  @Test mutating func snapshotPreservesRequestFingerprints() throws {
+    let id = OneShotID(high: 1, low: 2, fingerprint: 7).standalone
+    let first = try send(id, as: anna)
+    driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
+    for fingerprint in [0, 8] as [UInt64] {
+      let reused = OneShotID(high: 1, low: 2, fingerprint: fingerprint).standalone
+      #expect(try send(reused, as: anna).code == .idempotencyKeyReused)
+    }
+    #expect(try send(id, as: anna) == first)
+    #expect(try send(OneShotID(high: 1, low: 2, fingerprint: 8).standalone, as: bert).code == nil)
+  }
+
   @Test(
     arguments: ids,
     [

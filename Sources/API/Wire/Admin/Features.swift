@@ -76,7 +76,7 @@ extension Command {
   /// Renewing or closing a session, renewing leases, and releasing a lock are exempt.
   package static func isExemptFromRateLimit(kind: UInt8) -> Bool {
     switch CommandKind(rawValue: kind) {
-    case .keepAlive, .closeSession, .renewLeases, .release: true
+    case .keepAlive, .closeSession, .renewLeases, .release, .renewGrant, .releaseGrant: true
     default: false
     }
   }

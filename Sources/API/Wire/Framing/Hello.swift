@@ -105,7 +105,8 @@ package enum HandshakeResult: UInt8, Sendable {
   case busy = 5
   /// The node requires TLS.
   case notEncrypted = 6
-  /// The sender didn't present a valid certificate for the member ID that it claims.
+  /// A member didn't present a valid certificate for the ID that it claims, or a client presented
+  /// none to a node that requires one.
   case wrongCertificate = 7
 }
 
@@ -124,6 +125,9 @@ package enum HandshakeResult: UInt8, Sendable {
 ///     32      8     leader        the leader's ID, or 0 if unknown
 ///     40      8     cluster time  timestamp of the last applied entry
 ///     48      4     checksum      CRC-32C of bytes 0..<48
+///
+/// If an empty node can't match a member certificate to a known address, it rejects the handshake
+/// and sends its own incarnation in place of the leader.
 package struct HelloReply: Equatable, Sendable {
   package static let byteCount = 52
 

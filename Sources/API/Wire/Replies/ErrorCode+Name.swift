@@ -45,6 +45,7 @@ extension ErrorCode: CustomStringConvertible {
     case .quotaExceeded: "quotaExceeded"
     case .storageQuotaExceeded: "storageQuotaExceeded"
     case .commandSkipped: "commandSkipped"
+    case .idempotencyKeyReused: "idempotencyKeyReused"
     case .notLeader: "notLeader"
     case .noQuorum: "noQuorum"
     case .timedOut: "timedOut"

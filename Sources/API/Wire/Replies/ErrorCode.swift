@@ -47,6 +47,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case quotaExceeded = 39
   case storageQuotaExceeded = 40
   case commandSkipped = 41
+  case idempotencyKeyReused = 42
 
   case notLeader = 100
   case noQuorum = 101
@@ -138,6 +139,7 @@ extension ErrorCode {
     case .quotaExceeded: "user quota exceeded"
     case .storageQuotaExceeded: "storage quota exceeded; delete keys or raise the quota"
     case .commandSkipped: "an operator skipped the command, so it was not applied"
+    case .idempotencyKeyReused: "idempotency key was already used for a different request"
     case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
     case .noQuorum: "no quorum: cannot reach a majority of the cluster"
@@ -174,7 +176,7 @@ extension ErrorCode {
 ///     offset  size  field
 ///     0       2     code     see `ErrorCode`
 ///     2       8     detail   a revision, limit, or node ID, depending on the code; otherwise 0
-///     10      4+n   bytes    an address, lock name, or deadlock cycle; otherwise empty
+///     10      4+n   bytes    an address, lock name, deadlock cycle, or explanation; otherwise empty
 package struct Failure: Hashable, Sendable {
   package let code: ErrorCode
   package let detail: UInt64
@@ -187,7 +189,47 @@ package struct Failure: Hashable, Sendable {
   }
 }
 
-extension Failure: Error {}
+extension Failure: Error {
+  /// The code's message, followed for a permission error by the user and the missing permission.
+  package var message: String {
+    guard code == .permissionDenied, !bytes.isEmpty else { return code.message }
+    return "\(code.message): \(String(decoding: bytes, as: UTF8.self))"
+  }
+
+  /// Creates a permission error with an explanation.
+  package static func permissionDenied(_ reason: String) -> Failure {
+    Failure(.permissionDenied, bytes: Array(reason.utf8))
+  }
+
+  /// Returns a key or name in quotes, escaped and truncated so that it fits in a one-line message.
+  package static func quoted(_ name: [UInt8]) -> String {
+    let maxByteCount = 256
+    let shown = name.prefix(maxByteCount)
+    func escaped(_ byte: UInt8) -> String { "\\x" + String(Int(byte) + 256, radix: 16).dropFirst() }
+    var text = ""
+    if let valid = String(validating: shown, as: UTF8.self) {
+      for scalar in valid.unicodeScalars {
+        let isControl = scalar.value < 32 || (127..<160).contains(scalar.value)
+        text += isControl ? scalar.utf8.map(escaped).joined() : String(scalar)
+      }
+    } else {
+      text = shown.map { (32..<127).contains($0) ? String(Unicode.Scalar($0)) : escaped($0) }
+        .joined()
+    }
+    return "'\(text)\(name.count > maxByteCount ? "..." : "")'"
+  }
+}
+
+extension KeyRange {
+  /// A description of the range for error messages, such as `key 'a'` or `prefix 'orders/'`.
+  package var displayName: String {
+    if self == .all { return "all keys" }
+    if end == start + [0] { return "key \(Failure.quoted(start))" }
+    if self == KeyRange(prefix: start) { return "prefix \(Failure.quoted(start))" }
+    return "the keys from \(Failure.quoted(start))"
+      + (end.map { " to \(Failure.quoted($0))" } ?? "")
+  }
+}
 
 extension Failure: WireCodable {
   /// The maximum length of `bytes`.

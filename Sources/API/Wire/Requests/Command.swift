@@ -45,6 +45,12 @@ package enum Command: Hashable, Sendable {
   case bindPrefix(BindPrefix)
   /// Removes the fencing token requirement from a prefix (kind 53).
   case unbindPrefix([UInt8])
+  /// Restarts the TTL of a grant's dedicated session (kind 54).
+  ///
+  /// See ``Acquire/dedicatedSessionOwner``. This command may use sequence number 0.
+  case renewGrant(Fence)
+  /// Releases a grant by closing its dedicated session (kind 55).
+  case releaseGrant(Fence)
   /// Discards the history before the given 8-byte revision (kind 64).
   case compact(Revision)
   /// Runs a command on the application's state machine (kind 80).
@@ -139,6 +145,11 @@ package struct Acquire: Hashable, Sendable {
       self.mode = mode
     }
   }
+
+  /// The owner ID that declares a session to exist only for its first request, which is an acquire.
+  ///
+  /// The session's user can renew and release such a grant with only its fencing token.
+  package static let dedicatedSessionOwner: UInt64 = 0x4854_5450
 
   package let targets: [Target]
   package let owner: UInt64

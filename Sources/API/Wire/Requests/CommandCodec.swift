@@ -25,6 +25,8 @@ extension Command: WireCodable {
     case .forceRelease: self = .forceRelease(try input.readLockName())
     case .bindPrefix: self = .bindPrefix(try BindPrefix(decoding: &input))
     case .unbindPrefix: self = .unbindPrefix(try input.readKey())
+    case .renewGrant: self = .renewGrant(try Fence(decoding: &input))
+    case .releaseGrant: self = .releaseGrant(try Fence(decoding: &input))
     case .compact: self = .compact(try Revision(decoding: &input))
     case .compactOnce: self = .compactOnce(try Revision(decoding: &input))
     case .configure:
@@ -68,6 +70,7 @@ extension Command: WireCodable {
     case .release(let release): release.encode(into: &output)
     case .cancelAcquire(let sequence): sequence.encode(into: &output)
     case .forceRelease(let bytes), .unbindPrefix(let bytes): output.append(short: bytes)
+    case .renewGrant(let fence), .releaseGrant(let fence): fence.encode(into: &output)
     case .bindPrefix(let command): command.encode(into: &output)
     case .compact(let revision), .compactOnce(let revision): revision.encode(into: &output)
     case .configure(let setting, let value):
@@ -98,6 +101,8 @@ extension Command: WireCodable {
     case .forceRelease: .forceRelease
     case .bindPrefix: .bindPrefix
     case .unbindPrefix: .unbindPrefix
+    case .renewGrant: .renewGrant
+    case .releaseGrant: .releaseGrant
     case .compact: .compact
     case .compactOnce: .compactOnce
     case .configure: .configure

@@ -27,6 +27,8 @@ package enum CommandKind: UInt8, Sendable {
   case forceRelease = 51
   case bindPrefix = 52
   case unbindPrefix = 53
+  case renewGrant = 54
+  case releaseGrant = 55
 
   case compact = 64
   case compactOnce = 65
@@ -40,4 +42,7 @@ package enum CommandKind: UInt8, Sendable {
   case addToken = 99
   case removeToken = 100
   case setAuthEnabled = 101
+
+  /// Whether the command extends a TTL, which is safe to repeat and so needs no cached reply.
+  package var isRenewal: Bool { self == .keepAlive || self == .renewLeases || self == .renewGrant }
 }

@@ -25,10 +25,15 @@ package enum RequestIdentity: Hashable, Sendable {
 package struct OneShotID: Hashable, Sendable {
   package let high: UInt64
   package let low: UInt64
+  /// A hash of the request that a client chose this ID for, or 0 if there is none.
+  ///
+  /// The cluster rejects a request that has the ID of an earlier one but not its fingerprint.
+  package let fingerprint: UInt64
 
-  package init(high: UInt64, low: UInt64) {
+  package init(high: UInt64, low: UInt64, fingerprint: UInt64 = 0) {
     self.high = high
     self.low = low
+    self.fingerprint = fingerprint
   }
 
   /// Creates a random ID for a request whose retries all use the same expiry.
@@ -37,7 +42,9 @@ package struct OneShotID: Hashable, Sendable {
   }
 
   /// A copy of this ID that identifies a request regardless of its expiry.
-  package var standalone: OneShotID { OneShotID(high: high | 1 << 63, low: low) }
+  package var standalone: OneShotID {
+    OneShotID(high: high | 1 << 63, low: low, fingerprint: fingerprint)
+  }
 
   package var isStandalone: Bool { high >> 63 == 1 }
 }
@@ -59,7 +66,14 @@ extension RequestIdentity: WireCodable {
       return
     }
     let expiry = try input.read(UInt64.self)
-    self = .oneShot(OneShotID(high: first, low: second), expiry: ClusterTime(expiry))
+    var fingerprint: UInt64 = 0
+    if !input.isEmpty, input[0] == Request.fingerprintTag {
+      input = input.extracting(droppingFirst: 1)
+      fingerprint = try input.read()
+      guard fingerprint != 0 else { throw .invalid("request fingerprint") }
+    }
+    let id = OneShotID(high: first, low: second, fingerprint: fingerprint)
+    self = .oneShot(id, expiry: ClusterTime(expiry))
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -73,6 +87,9 @@ extension RequestIdentity: WireCodable {
       output.append(littleEndian: id.high)
       output.append(littleEndian: id.low)
       expiry.encode(into: &output)
+      guard id.fingerprint != 0 else { return }
+      output.append(Request.fingerprintTag)
+      output.append(littleEndian: id.fingerprint)
     }
   }
 }
@@ -94,7 +111,8 @@ extension RequestIdentity: WireCodable {
 ///     0       8     0
 ///     8       16    id                random
 ///     24      8     expiry            cluster time in nanoseconds
-///     32      ...   command
+///     32      0, 9  fingerprint       optional: the tag byte 95 and a nonzero 8-byte hash
+///     32, 41  ...   command
 ///
 /// If the connection is authenticated, the receiving node inserts the tag byte 96 and a
 /// ``Credential`` before the command, so that the log records the sender. Nodes reject client
@@ -102,6 +120,8 @@ extension RequestIdentity: WireCodable {
 package struct Request: Hashable, Sendable {
   /// The maximum request size in bytes: the largest value plus 64 KiB for other fields.
   package static let byteLimit = CommandLimits.valueByteCount + 64 << 10
+  /// The tag byte that appears in place of the command kind when a fingerprint follows.
+  @inlinable package static var fingerprintTag: UInt8 { 95 }
   /// The tag byte that appears in place of the command kind when a ``Credential`` follows.
   package static let credentialTag: UInt8 = 96
   /// The combined size of the tag byte and the credential.
@@ -138,7 +158,9 @@ extension Request {
   package static func identityByteCount(in request: borrowing Span<UInt8>) -> Int? {
     guard request.count > 24 else { return nil }
     for offset in 0..<8 where request[offset] != 0 { return 24 }
-    return request.count > 32 ? 32 : nil
+    guard request.count > 32 else { return nil }
+    guard request[32] == fingerprintTag else { return 32 }
+    return request.count > 41 ? 41 : nil
   }
 
   /// Appends a client request with its credential inserted, ready to be forwarded or proposed.
@@ -168,8 +190,7 @@ extension Request {
   /// Returns whether an encoded request renews a session or a few leases.
   package static func isRenewal(_ request: borrowing Span<UInt8>) -> Bool {
     guard request.count <= 16 << 10, let offset = commandOffset(in: request) else { return false }
-    return request[offset] == CommandKind.keepAlive.rawValue
-      || request[offset] == CommandKind.renewLeases.rawValue
+    return CommandKind(rawValue: request[offset])?.isRenewal == true
   }
 
   /// Returns an upper bound on the work to apply an encoded request, beyond copying its bytes.
@@ -194,7 +215,7 @@ extension Request {
     // The lowest flag asks for the previous value.
     case .put, .delete, .update: return request[offset + 1] & 1 != 0
     case .openSession, .keepAlive, .grantLease, .grantNamedLease, .renewLeases, .acquire, .release,
-      .cancelAcquire:
+      .cancelAcquire, .renewGrant:
       return false
     default: return true
     }

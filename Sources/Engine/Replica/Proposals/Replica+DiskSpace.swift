@@ -56,7 +56,7 @@ extension Replica {
     guard level < .low, let offset = Request.commandOffset(in: request) else { return nil }
     // Clients repeat these indefinitely, which would leave no space to delete keys.
     switch CommandKind(rawValue: request[offset]) {
-    case .keepAlive, .renewLeases, .acquire: return Failure(.diskFull)
+    case .keepAlive, .renewLeases, .renewGrant, .acquire: return Failure(.diskFull)
     default: return nil
     }
   }

@@ -44,6 +44,7 @@ extension Server {
     status.cluster = settings.cluster
     status.journal = settings.journalBackend
     if bootstrap?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
+    if replica.admission.isBootstrapping { status[.isBootstrapping] = 1 }
     if acceptsPlaintextPeersDespiteAuth { status[.acceptsPlaintextPeers] = 1 }
     status[.watches] = UInt64(replica.watchCount)
     connections.report(into: &status)
@@ -113,9 +114,10 @@ extension OperationKind {
       self = .read
       return
     }
-    // The command follows the request ID, which is longer for one-shot requests.
-    let isOneShot = body.count >= 8 && (0..<8).allSatisfy { body[$0] == 0 }
-    let commandOffset = isOneShot ? 32 : 24
-    self = body.count > commandOffset && (48...50).contains(body[commandOffset]) ? .lock : .write
+    guard let offset = Request.commandOffset(in: body) else {
+      self = .write
+      return
+    }
+    self = (48...50).contains(body[offset]) ? .lock : .write
   }
 }

@@ -30,11 +30,24 @@ package enum Access: Hashable, Sendable {
   case machine
   /// Reads the cluster's status or lists all sessions, leases, or locks.
   case monitor
+  /// Downloads a copy of the entire state.
+  case backup
   /// Force-releases locks or manages prefix bindings, users, or members.
   case administer
 }
 
 extension Access {
+  /// The rank of the access among those that a request lacks, of which an error names the highest.
+  ///
+  /// Granting a lower one wouldn't help: `admin` includes all others, and `write` includes `read`.
+  var precedence: Int {
+    switch self {
+    case .administer: 2
+    case .write: 1
+    default: 0
+    }
+  }
+
   private static func key(_ key: [UInt8]) -> KeyRange { KeyRange(from: key, to: key + [0]) }
 
   /// Calls `body` for every access that a command makes, including those for nested transactions,
@@ -81,6 +94,8 @@ extension Access {
         body(.lock(target.name))
         if target.mode == .claim { body(.read(KeyRange(prefix: target.name))) }
       }
+    // Ownership is checked on execution, as it is for a request in the grant's session.
+    case .renewGrant(let fence), .releaseGrant(let fence): body(.lock(fence.lock))
     case .forceRelease(let name):
       body(.lock(name))
       body(.administer)
@@ -171,6 +186,7 @@ extension Access {
     case .lock(let name, _): body(.inspectLock(name))
     case .machine: body(.machine)
     case .currentUser: body(.anyone)
+    case .currentRoles: body(.authenticated)
     case .users: body(.administer)
     case .permission(let name, _): body(.user(name))
     }

@@ -191,6 +191,23 @@ extension ReplicatedState {
     output.reply(.released(depth: depth))
   }
 
+  /// Returns the caller as if it had sent its request in the dedicated session of a grant.
+  func holder(of fence: Fence, for caller: Caller) throws(Failure) -> Caller {
+    guard isFenceValid(fence), let slot = locks.findRequest(withToken: fence.token),
+      let request = locks.lockRequests[slot]
+    else { throw Failure(.lockNotHeld, bytes: fence.lock) }
+    if let code = authorizationError(for: caller.principal, sessionSlot: request.sessionSlot) {
+      throw Failure(code)
+    }
+    // Any other session may hold more locks, and its client is responsible for renewing it.
+    guard request.owner == Acquire.dedicatedSessionOwner, request.sequence == 1 else {
+      throw Failure(.sessionRequired)
+    }
+    var holder = caller
+    (holder.slot, holder.session) = (request.sessionSlot, SessionID(request.session))
+    return holder
+  }
+
   mutating func cancelAcquire(
     _ sequence: SequenceNumber,
     by caller: Caller,

@@ -85,14 +85,11 @@ extension CommandKind {
     self.init(rawValue: command[0])
   }
 
-  /// Whether the command extends a TTL, which is safe to repeat and so needs no cached reply.
-  var isRenewal: Bool { self == .keepAlive || self == .renewLeases }
-
   /// Whether clients need the command to free resources or to recover from a full reply cache.
   var isEssential: Bool {
     switch self {
     case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease,
-      .configure:
+      .releaseGrant, .configure:
       true
     default: UserChange.kinds.contains(rawValue)
     }

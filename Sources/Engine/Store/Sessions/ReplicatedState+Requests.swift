@@ -161,8 +161,8 @@ extension ReplicatedState {
   /// Executes a one-shot request unless it is a duplicate or has expired.
   ///
   /// The reply is cached until cluster time passes the request's expiry, after which the request is
-  /// rejected. There is no window in which a duplicate could execute. Renewals are safe to repeat,
-  /// so they bypass the cache.
+  /// rejected. There is no window in which a duplicate could execute. Renewals always execute,
+  /// because they are safe to repeat and an old reply would overstate the remaining TTL.
   private mutating func applyOneShot(
     _ command: Span<UInt8>,
     credential: Credential,
@@ -181,12 +181,24 @@ extension ReplicatedState {
       return output.fail(.notAuthenticated)
     }
     let kind = CommandKind(of: command)
-    guard kind?.isRenewal != true else { return execute(command, by: caller, into: &output) }
-    let key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
+    let (isRenewal, hasFingerprint) = (kind?.isRenewal == true, id.fingerprint != 0)
+    guard !isRenewal || hasFingerprint else { return execute(command, by: caller, into: &output) }
+    var key = OneShotKey(id: id, expiry: expiry, user: userID(of: credential))
+    // A node with an outdated cluster time chooses an early expiry, which must not shorten the
+    // period in which its client can retry.
+    if hasFingerprint, id.isStandalone {
+      key.expiry = ClusterTime(time.rawValue.addingSaturating(limits.maxOneShotTTL))
+    }
     if let cachedReply = replyCache.reply(for: key, at: time) {
+      guard cachedReply.requestFingerprint == id.fingerprint else {
+        return output.fail(.idempotencyKeyReused)
+      }
+      if isRenewal { return execute(command, by: caller, into: &output) }
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    if !users.isUnused, let cachedReply = replyCache.ambiguousReply(for: key, at: time) {
+    if !users.isUnused, !isRenewal, let cachedReply = replyCache.ambiguousReply(for: key, at: time),
+      cachedReply.requestFingerprint == id.fingerprint
+    {
       // The cached reply may or may not belong to this caller. Executing could apply the request
       // twice, and returning the reply could leak another caller's data. Return the reply only if
       // no user owns it and the caller may read anything. Otherwise, report an unknown outcome.

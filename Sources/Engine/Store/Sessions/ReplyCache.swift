@@ -38,8 +38,16 @@ struct ReplyCache: Sendable {
   }
 
   mutating func insert(_ reply: borrowing Span<UInt8>, for key: OneShotKey) {
-    let bytes = key.bytes
-    let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    insert(reply, at: key.bytes, fingerprint: key.id.fingerprint)
+  }
+
+  private mutating func insert(
+    _ reply: borrowing Span<UInt8>,
+    at bytes: [UInt8],
+    fingerprint: UInt64
+  ) {
+    var metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
+    metadata.created = fingerprint
     replies.set(bytes.span, reply, metadata)
     indexExpiry(ofKey: bytes.span)
   }
@@ -57,7 +65,8 @@ struct ReplyCache: Sendable {
     earlierKey.expiry = ClusterTime(indexedExpiry)
     guard let record = replies.find(earlierKey.bytes.span) else { return nil }
     guard key.expiry > earlierKey.expiry else { return record }
-    record.withValue { reply in insert(reply, for: key) }
+    let fingerprint = record.requestFingerprint
+    record.withValue { reply in insert(reply, at: key.bytes, fingerprint: fingerprint) }
     remove(earlierKey.bytes)
     return replies.find(key.bytes.span)
   }
@@ -137,4 +146,9 @@ struct ReplyCache: Sendable {
       quotas.chargeOneShot(-1, byteCount: remove(key), to: Self.user(inKey: key.span))
     }
   }
+}
+
+extension KeyRecord {
+  /// The ``OneShotID/fingerprint`` of the request that a record in the reply cache belongs to.
+  var requestFingerprint: UInt64 { created }
 }
