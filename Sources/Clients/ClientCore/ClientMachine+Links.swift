@@ -148,9 +148,12 @@ extension ClientMachine {
     guard reply.result == .accepted else {
       if let link = endpoints[index].link { effects.closes.append(link) }
       let reason =
-        reply.result == .notEncrypted
-        ? "server requires TLS; specify its CA certificate (--tls-ca)"
-        : "server rejected the handshake: \(reply.result)"
+        switch reply.result {
+        case .notEncrypted: "server requires TLS; specify its CA certificate (--tls-ca)"
+        case .wrongCertificate:
+          "peer requires a client certificate; pass --tls-certificate and --tls-key"
+        default: "server rejected the handshake: \(reply.result)"
+        }
       return failEndpoint(index, because: reason, now: now, into: &effects)
     }
     endpoints[index].state = .open

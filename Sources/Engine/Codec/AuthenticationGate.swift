@@ -25,6 +25,10 @@ package struct AuthenticationGate: Sendable {
     package var credential = Credential.none
     /// Whether the connection is encrypted or local, so that it can carry a token.
     package var isPrivate = true
+    /// Whether the node requires a client certificate and this TLS client didn't present one.
+    ///
+    /// Such a client may only probe the node's health, whatever token it has.
+    package var isMissingCertificate = false
     /// Whether the client has sent a token over an unencrypted network connection.
     package var sentTokenInPlaintext = false
     /// The last credential that was accepted while auth was enabled.

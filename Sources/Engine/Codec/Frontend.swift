@@ -31,7 +31,11 @@ package enum ProtocolSignature: String, Sendable {
       ([UInt8(truncatingIfNeeded: Hello.magic)], .native),
       ([22], .tls),  // The content type of a handshake record.
       (Array("PRI ".utf8), .etcd),  // The HTTP/2 connection preface.
-    ] + ["GET ", "HEAD", "POST", "PUT ", "DELE", "OPTI"].map { (Array($0.utf8), .http) }
+    ] + httpMethodPrefixes.map { (Array($0.utf8), .http) }
+
+  private static let httpMethodPrefixes = [
+    "GET ", "HEAD", "POST", "PUT ", "DELE", "OPTI", "PATC", "TRAC", "CONN", "QUER",
+  ]
 
   /// Detects the protocol, or returns `nil` if more bytes are needed.
   package init?(detecting input: borrowing Span<UInt8>) {

@@ -61,7 +61,7 @@ package struct Server: Sendable {
   var backups = Backups()
 
   // Lifecycle and monitoring.
-  /// The bootstrap state, or `nil` if the node isn't bootstrapping.
+  /// The bootstrap state, or `nil` once the node has a membership.
   var bootstrap: BootstrapState?
   var shutdownPhase: ShutdownPhase?
   /// The number of corrupt or missing files that are waiting for repair.
@@ -92,6 +92,7 @@ package struct Server: Sendable {
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
     self.replica.auditLevel = settings.auditsWrites ? .writes : .admin
+    self.replica.autoReplaceDelay = settings.autoReplaceDelay
     recordEvent(.started, number: replica.consensus.lastIndex.rawValue)
     refreshGate()
     beginBootstrap()
@@ -103,6 +104,11 @@ package struct Server: Sendable {
 
   /// Sets the Unix time in milliseconds, which is used for requests with absolute timestamps.
   package mutating func setWallTime(_ milliseconds: Int64) { context.wallTime = milliseconds }
+
+  /// Sets the names that the node's current certificate covers.
+  package mutating func setCertificateHosts(_ hosts: [String]) {
+    context.node.certificateHosts = hosts
+  }
 
   /// The start time of the current turn.
   package var now: Instant { context.now }

@@ -20,6 +20,9 @@ package struct ServerSettings: Sendable {
   package var peers: [Peer] = []
   /// Whether a node with an empty log may bootstrap a new cluster.
   package var allowsBootstrap = false
+  /// The time for which an empty node waits before a leader replaces its member automatically, or
+  /// `nil` if only an admin can replace members.
+  package var autoReplaceDelay: Duration?
 
   /// The timeout for connecting to a member and completing the handshake.
   package var dialTimeout = Duration.milliseconds(500)
@@ -53,6 +56,10 @@ package struct ServerSettings: Sendable {
   package var journalBackend = ""
   /// The TLS policy for incoming connections.
   package var encryption = Encryption.off
+  /// Whether TLS clients need a certificate for everything but health probes.
+  package var requiresClientCertificate = false
+  /// The names of this node in addition to the host of its member address.
+  package var hostNames: [String] = []
   /// Returns an address's host as it appears in certificates, or `nil` if the address is invalid.
   ///
   /// This must be a pure function.

@@ -64,6 +64,7 @@ package struct RedisCodec: ConnectionCodec {
     switch reason {
     case .tooManyConnections: Array("-ERR max number of clients reached\r\n".utf8)
     case .tlsRequired: Array("-ERR TLS required: use rediss://\r\n".utf8)
+    case .clientCertificateRequired: Array("-ERR client certificate required\r\n".utf8)
     }
   }
 

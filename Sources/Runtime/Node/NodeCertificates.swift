@@ -32,7 +32,7 @@ struct NodeCertificates {
           memberAuthority: tls.memberAuthority,
           identity: (tls.certificate, tls.key)
         ),
-        accepting: .accepting(clientsNeedCertificate: tls.requiresClientCertificate)
+        accepting: .accepting
       )
     } catch {
       throw .configuration("\(error)")

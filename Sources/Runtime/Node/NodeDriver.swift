@@ -220,6 +220,7 @@ final class NodeDriver {
       let wallTime = seconds * 1000 + milliseconds
       archive.recordClockSample(server.clusterTime, at: wallTime, applied: applied, now: start)
     }
+    archive?.copyRecentLog(through: storage.stableLogEnd, now: start)
     if faults != nil { applyFaults(now: start) }
     handshakeBudget = (Self.handshakeLimit, Self.handshakeLimit)
     for id in deferredHandshakes { server.markReadable(id) }
@@ -272,6 +273,7 @@ final class NodeDriver {
 
   private func pollCertificates(now: UInt64) {
     certificates?.poll(now: now)
+    server.setCertificateHosts(certificates?.serverContext?.localCertificate?.hosts ?? [])
     server.didMeasure(.certificateExpiry, UInt64(max(0, certificates?.expiry ?? 0)))
     server.didMeasure(.certificateFault, certificates?.reloadError == nil ? 0 : 1)
   }

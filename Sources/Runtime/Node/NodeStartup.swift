@@ -194,7 +194,7 @@ enum NodeStartup {
       .storage(
         """
         \(path) contains no log. To create a new cluster, pass --bootstrap. If this member lost \
-        its data, replace it with a new member: with its old ID, it could vote twice in one term
+        its data, pass --join, and then replace it with kvctl member replace ID
         """
       )
     case .copiedDirectory:
@@ -202,7 +202,7 @@ enum NodeStartup {
         """
         \(path) is a copy of a data directory. Starting from a stale copy can lose acknowledged \
         writes and votes. If the member was stopped before the copy and has not run since, pass \
-        --allow-moved-data. Otherwise, or if you are unsure, replace it with a new member
+        --allow-moved-data. Otherwise, or if you are unsure, empty it and replace the member
         """
       )
     case .unusableState(let reason): .configuration("\(path): \(reason)")
@@ -260,9 +260,13 @@ enum NodeStartup {
     settings.isLoopback = { SocketAddress($0)?.isLoopback ?? false }
     settings.listenAddress = "\(validated.listen)"
     settings.allowsBootstrap = configuration.allowsBootstrap
+    if configuration.replacesMembersAutomatically { settings.autoReplaceDelay = .seconds(5) }
     settings.frontends = configuration.frontends
     settings.encryption =
       configuration.tls.map { $0.acceptsPlaintext ? .accepted : .required } ?? .off
+    settings.requiresClientCertificate = configuration.tls?.requiresClientCertificate ?? false
+    let listenHost = configuration.listen.flatMap { NodeConfiguration.host(of: $0) }
+    settings.hostNames = [Process.hostName, listenHost].compactMap(\.self)
     settings.auditsWrites = configuration.auditsWrites
     let maxElectionTimeout = configuration.timing.election * 2
     settings.probeTimeout = maxElectionTimeout

@@ -19,7 +19,7 @@ public struct NodeTLS: Sendable, Equatable {
   public var memberAuthority: String?
   /// Whether clients must present a certificate.
   ///
-  /// Members must always present one.
+  /// Members must always present one. The HTTP probes `/livez` and `/readyz` never need one.
   public var requiresClientCertificate = false
   /// Whether to also accept plaintext connections from members and clients while migrating a
   /// running cluster to TLS.

@@ -102,7 +102,7 @@ struct TLSSessionTests {
     }
   }
 
-  private static let optionalClientAuth = TLSContext.Side.accepting(clientsNeedCertificate: false)
+  private static let optionalClientAuth = TLSContext.Side.accepting
 
   @Test func reassemblesRecordsSplitAtAnyOffset() throws {
     let authority = try TestCertificateAuthority()
@@ -222,7 +222,7 @@ struct TLSSessionTests {
     )
     let node = try authority.issueCertificate("node")
     let server = try Self.context(
-      .accepting(clientsNeedCertificate: true),
+      .accepting,
       trusting: authority,
       presenting: node
     )
@@ -235,10 +235,7 @@ struct TLSSessionTests {
       )
     }
     var errors = try failures(nil)
-    #expect(
-      errors.client == "peer requires a client certificate; pass --tls-certificate and --tls-key"
-    )
-    #expect(errors.server == "peer sent no certificate, but --tls-clients is set to require")
+    #expect(errors.client == nil && errors.server == nil)
     errors = try failures(try authority.issueCertificate("old", days: -1))
     #expect(errors.client == "peer rejected the local certificate as expired")
     #expect(errors.server?.hasPrefix("certificate expired on 20") == true)

@@ -100,7 +100,7 @@ import Testing
     node.turn()
     let response = String(decoding: node.sent[id] ?? [], as: UTF8.self)
     #expect(response.hasPrefix("HTTP/1.1 400 Bad Request\r\n"))
-    #expect(response.hasSuffix("\r\n\r\nthis node requires TLS: use https://\n"))
+    #expect(response.contains(#""this node requires TLS: use https://","code":"tlsRequired""#))
     #expect(node.closed == [id])
   }
 

@@ -9,6 +9,9 @@ import RoostWire
 /// The server attaches a credential to each request. The replicated state maps that credential to a
 /// user and a set of permissions.
 extension Server {
+  static let missingCertificateMessage =
+    "rejected client: peer sent no certificate, but --tls-clients is set to require"
+
   /// Returns the request's own credential, falling back to the connection's.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {
     request.credential ?? connections[id].gate.credential
@@ -22,6 +25,10 @@ extension Server {
     _ client: ClientTicket,
     on id: ConnectionID
   ) -> Failure? {
+    // Health probes run as the owner. The codec should have rejected every other request.
+    if connections[id].gate.isMissingCertificate, request.credential != .owner {
+      return Failure(.notAuthenticated)
+    }
     // An eavesdropper could use a plaintext token to impersonate the user.
     let hasToken = request.credential.map { $0 != .owner } ?? false
     if hasToken, !connections[id].isPrivate { connections[id].gate.sentTokenInPlaintext = true }

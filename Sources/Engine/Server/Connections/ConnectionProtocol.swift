@@ -66,6 +66,7 @@ enum ConnectionProtocol: Sendable {
     if case .translated(let codec) = self { codec } else { nil }
   }
 
+  var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isPaused: Bool { codec?.isPaused ?? false }
   var hasPendingWork: Bool { codec?.hasPendingWork ?? false }
   var heldByteCount: Int { codec?.heldByteCount ?? 0 }

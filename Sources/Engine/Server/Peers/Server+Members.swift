@@ -2,6 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostRaft
 import RoostReplica
+import RoostStore
 import RoostWire
 
 /// Handshake validation and link updates after membership changes.
@@ -22,7 +23,7 @@ extension Server {
       result: result,
       cluster: settings.cluster,
       node: settings.id,
-      leader: replica.leader,
+      leader: offeredIncarnation(after: result, on: id) ?? replica.leader,
       clusterTime: context.clusterTime
     )
     if result == .accepted {
@@ -41,11 +42,27 @@ extension Server {
     if hello.role == .member, result == .accepted { peers.didAccept(id, from: hello.sender) }
   }
 
+  /// Returns this node's incarnation if a rejected peer may use it for another attempt.
+  ///
+  /// A node that lost its disk may not know the members' addresses, and they don't know its new
+  /// incarnation. Without the offer, neither side could detect the loss. The offer discloses
+  /// nothing new, because a node without users shows its incarnation to any client.
+  private func offeredIncarnation(after result: HandshakeResult, on id: ConnectionID) -> NodeID? {
+    guard result == .wrongCertificate, connections[id].certificate?.canBeMember == true,
+      !replica.state.isAuthEnabled
+    else { return nil }
+    return bootstrap.map { NodeID($0.incarnation.rawValue) }
+  }
+
   private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {
     guard (hello.minVersion...hello.maxVersion).contains(Hello.version) else {
       return .unknownVersion
     }
     guard !isMissingRequiredTLS(id) else { return .notEncrypted }
+    if hello.role == .client, connections[id].gate.isMissingCertificate {
+      logThrottled(.info, Self.missingCertificateMessage)
+      return .wrongCertificate
+    }
     let isAnyCluster = hello.role == .client && hello.cluster == .zero
     guard isAnyCluster || hello.cluster == settings.cluster else { return .otherCluster }
     // Over TLS, a member sends the incarnation that it expects in place of the ID. The two differ
@@ -124,7 +141,7 @@ extension Server {
   /// links.
   mutating func reconcileLinks() {
     var desiredLinks: [(id: NodeID, addresses: [String])] = []
-    if bootstrap != nil {
+    if isWaitingInitialMember {
       desiredLinks = settings.peers.map { ($0.id, [$0.address]) }
     } else if !replica.isNonMember {
       desiredLinks = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
@@ -134,8 +151,20 @@ extension Server {
       log(.error, "member \(member) has no valid address to dial")
     }
     peers.setMembers(desiredLinks, now: now)
+    publishAddresses()
     recheckPeers()
     timers.scheduleHousekeeping(at: now)
+  }
+
+  /// Updates the members and host names that codecs see.
+  private mutating func publishAddresses() {
+    context.node.members = replica.consensus.membership.members.map {
+      NodeInfo.Member(id: $0.id, address: String(decoding: $0.contact, as: UTF8.self))
+    }
+    let advertised = context.node.members.first { $0.id == settings.id }?.address
+    let configured = settings.peers.first { $0.id == settings.id }?.address
+    let hosts = [advertised, configured].compactMap { $0.flatMap(settings.host) }
+    context.node.hostNames = (hosts + settings.hostNames).map { $0.lowercased() }
   }
 
   func addresses(of member: Member) -> [String] {

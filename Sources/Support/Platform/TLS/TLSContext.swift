@@ -6,8 +6,10 @@ package final class TLSContext: @unchecked Sendable {
   package enum Side: Equatable, Sendable {
     /// A TLS client, which trusts only cluster member certificates.
     case dialing
-    /// A TLS server, which accepts members and clients and can require client certificates.
-    case accepting(clientsNeedCertificate: Bool)
+    /// A TLS server, which verifies a peer's certificate but also accepts a peer without one.
+    ///
+    /// The caller decides what such a peer may do.
+    case accepting
   }
 
   let library: TLSLibrary
@@ -79,7 +81,6 @@ package final class TLSContext: @unchecked Sendable {
     static let noCompression: UInt64 = 1 << 17
     static let noRenegotiation: UInt64 = 1 << 30
     static let verifyPeer: Int32 = 1
-    static let failWithoutCertificate: Int32 = 2
   }
 
   private func configure() {
@@ -103,11 +104,7 @@ package final class TLSContext: @unchecked Sendable {
     // Without a session ticket, clients that use Nagle's algorithm wait 40 ms for their first
     // response.
     _ = library.SSL_CTX_set_num_tickets(context, 1)
-    var verification = Setting.verifyPeer
-    if side == .accepting(clientsNeedCertificate: true) {
-      verification |= Setting.failWithoutCertificate
-    }
-    library.SSL_CTX_set_verify(context, verification, nil)
+    library.SSL_CTX_set_verify(context, Setting.verifyPeer, nil)
     guard side != .dialing else { return }
     unsafe library.SSL_CTX_set_alpn_select_cb(
       context,

@@ -300,7 +300,6 @@ package final class TLSSession {
     case 1116: "peer requires a client certificate; pass --tls-certificate and --tls-key"
     case 1070, 258: "peer does not support TLS \(host == nil ? "1.2 or " : "")1.3"
     case 193: "no shared cipher; TLS 1.2 requires ECDHE with AES-GCM or ChaCha20-Poly1305"
-    case 199: "peer sent no certificate, but --tls-clients is set to require"
     default: nil
     }
   }
