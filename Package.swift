@@ -106,8 +106,9 @@ let package = Package(
     library("Engine/Codec", "Wire"),
     library("Engine/Server", "Codec", "Storage"),
 
-    cLibrary("Frontends/CPage", exclude: ["page.html"]),
-    library("Frontends/HTTP", "Codec", "Reports", "CPage"),
+    cLibrary("Frontends/COpenAPI", exclude: ["openapi.json"]),
+    cLibrary("Frontends/CPage", exclude: ["Assets"]),
+    library("Frontends/HTTP", "Codec", "Reports", "COpenAPI", "CPage"),
     library("Frontends/Etcd", "HTTP"),
     library("Frontends/Redis", "Codec"),
 

@@ -14,6 +14,19 @@ import Testing
       table += "| \(code.rawValue) | `\(code.name)` | \(mayHaveTakenEffect) | \(code.message) |"
       table += " \(code.httpStatusCode) |\n"
     }
+    table += """
+
+      The HTTP API adds the following codes, which have no number:
+
+      | Name | May have taken effect | Description | HTTP status |
+      | --- | --- | --- | --: |
+
+      """
+    for code in HTTPErrorCode.allCases {
+      let (status, summary) = code.definition
+      table += "| `\(code.rawValue)` | \(code.isOutcomeUnknown ? "**yes**" : "no") | \(summary) |"
+      table += " \(status.rawValue) |\n"
+    }
     try ReferencePage(name: "reference/ERRORS.md").expect(table)
   }
 }

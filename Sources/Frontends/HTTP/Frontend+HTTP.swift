@@ -5,8 +5,9 @@ extension Frontend {
   /// Returns a frontend that serves the HTTP API, the dashboard, metrics, and health checks.
   ///
   /// - Parameters:
-  ///   - hosts: The `Host` header values to accept in addition to IP addresses and `localhost`.
-  ///     Health checks, metrics, and the routes also accept other names if there is no `Origin`.
+  ///   - hosts: The `Host` header values to accept in addition to IP addresses, `localhost`, and
+  ///     the node's own names. Health checks, metrics, and the routes also accept other names if
+  ///     there is no `Origin`.
   ///   - routes: Additional routes, such as `.etcdGateway` from `RoostEtcd`.
   /// - Returns: A frontend to add to a node's configuration.
   public static func http(hosts: [String] = [], routes: [HTTPRoute] = []) -> Frontend {

@@ -2,7 +2,7 @@ import RoostWire
 
 /// The settings and request limits of the HTTP frontend.
 package struct HTTPConfiguration: Sendable {
-  /// The host names to accept in addition to IP addresses and `localhost`.
+  /// The host names to accept in addition to IP addresses, `localhost`, and the node's own names.
   ///
   /// ``HostValidator`` restricts requests for other hosts to prevent DNS rebinding attacks.
   package var hosts: [String]

@@ -9,6 +9,14 @@ enum HTTPRouter {
   /// Returns whether a path is a health probe or one of its individual checks.
   private static func isProbe(_ path: [UInt8]) -> Bool { probePaths.contains(path) }
 
+  /// Returns whether a request is a liveness or readiness probe, which needs no client certificate.
+  ///
+  /// Kubernetes and most load balancers can't present one.
+  static func isServedWithoutCertificate(_ head: HTTPHead) -> Bool {
+    (head.method == .get || head.method == .head) && !head.hasBody && isProbe(head.target.path)
+      && !head.target.path.elementsEqual("/health".utf8)
+  }
+
   /// Returns whether programs may request a path under a host name that isn't configured.
   static func acceptsAnyHost(_ path: [UInt8], routes: [HTTPRoute]) -> Bool {
     isProbe(path) || path.elementsEqual("/metrics".utf8)
@@ -17,7 +25,9 @@ enum HTTPRouter {
 
   /// Returns the authentication that a request needs, which is a valid credential by default.
   static func access(for head: HTTPHead, routes: [HTTPRoute]) -> HTTPAccess {
-    if head.target.path.elementsEqual("/".utf8) || isProbe(head.target.path) { return .anonymous }
+    if DashboardPage.responses[head.target.path] != nil { return .anonymous }
+    if isProbe(head.target.path) { return .anonymous }
+    if head.target.path.elementsEqual("/v1/openapi.json".utf8) { return .anonymous }
     for route in routes {
       if let access = route.access(head.target.path) { return access }
     }
@@ -30,10 +40,17 @@ enum HTTPRouter {
     routes: [HTTPRoute]
   ) throws(HTTPError) -> any HTTPExchange {
     var call = HTTPCall(request)
-    if request.head.method == .options { return StaticResponse(response: call.optionsResponse) }
-    let exchange = try route(&call, routes)
-    try call.target.rejectUnknownParameters()
-    return exchange
+    do throws(HTTPError) {
+      let exchange = try route(&call, routes)
+      try call.target.rejectUnknownParameters()
+      return exchange
+    } catch {
+      // No endpoint accepts OPTIONS, so each one rejects it with the list of its methods.
+      guard call.method == .options, let methods = error.allowedMethods else { throw error }
+      var response = HTTPResponse(.noContent)
+      response.headers.append(.init("Allow", methods))
+      return StaticResponse(response: response)
+    }
   }
 
   private static func route(
@@ -42,6 +59,9 @@ enum HTTPRouter {
   ) throws(HTTPError) -> any HTTPExchange {
     if let key = call.target.path(after: "/v1/keys/") {
       return try KeyEndpoint.exchange(for: &call, key: key)
+    }
+    if let prefix = call.target.path(after: "/v1/search/") {
+      return try KeySearch(&call, prefix: prefix)
     }
     if let prefix = call.target.path(after: "/v1/watch/") {
       return try WatchStream(&call, prefix: prefix)
@@ -60,8 +80,8 @@ enum HTTPRouter {
       try call.requireMethod(.post)
       return try TransactionEndpoint.exchange(for: call)
     case "/v1/leases":
-      try call.requireMethod(.post)
-      return try LeaseEndpoint.grant(&call)
+      try call.requireMethod(.get, .post)
+      return try call.method == .get ? LeaseList.exchange(&call) : LeaseEndpoint.grant(&call)
     case let path:
       // Resolve the path first, so that an unknown path gets a 404 with any method.
       let exchange = try routeReadOnly(path, &call)
@@ -76,8 +96,11 @@ enum HTTPRouter {
     _ call: inout HTTPCall
   ) throws(HTTPError) -> any HTTPExchange {
     if let check = HealthCheck(path: path, &call.target) { return check }
+    if let file = DashboardPage.responses[call.target.path] {
+      return StaticResponse(response: file)
+    }
     switch path {
-    case "/": return StaticResponse(response: DashboardPage.response)
+    case "/v1/openapi.json": return StaticResponse(response: OpenAPIDocument.response)
     case "/metrics": return MetricsExchange()
     case "/v1/status":
       return StatusExchange(clusterStatus: { HTTPResponse(json: ClusterReport($0).json) })
@@ -86,9 +109,11 @@ enum HTTPRouter {
     case "/v1/live": return LiveStream()
     case "/v1/locks": return try LockList(&call)
     case "/v1/sessions": return try SessionList.exchange(&call)
+    case "/v1/users": return try UserList.exchange(&call)
+    case "/v1/whoami": return try WhoAmIExchange(&call)
     default:
       throw HTTPError(
-        .notFound,
+        .pathNotFound,
         "path not found: \(path)",
         hint: "see Docs/reference/HTTP.md for the available endpoints"
       )
@@ -130,15 +155,12 @@ package struct HTTPCall: Sendable {
     }
   }
 
-  var optionsResponse: HTTPResponse {
-    var response = HTTPResponse(.noContent)
-    response.headers.append(.init("Allow", "GET, HEAD, POST, PUT, DELETE, OPTIONS"))
-    return response
-  }
-
   package func requireMethod(_ methods: HTTPMethod...) throws(HTTPError) {
     guard !methods.contains(method) else { return }
     let names = methods.map(\.rawValue).joined(separator: " or ")
-    throw HTTPError(.methodNotAllowed, "method not allowed: expected \(names)")
+    var error = HTTPError(.methodNotAllowed, "method not allowed: expected \(names)")
+    let implied: [HTTPMethod] = methods.contains(.get) ? [.head, .options] : [.options]
+    error.allowedMethods = (methods + implied).map(\.rawValue).joined(separator: ", ")
+    throw error
   }
 }

@@ -54,7 +54,7 @@ struct EtcdGateway: HTTPExchange {
   private init(_ call: HTTPCall, path: String) throws(HTTPError) {
     guard let method = EtcdMethod(jsonPath: path) else {
       throw HTTPError(
-        .notFound,
+        .pathNotFound,
         "path not found: \(path)",
         hint: "see Docs/reference/COMPATIBILITY.md for the supported etcd methods"
       )

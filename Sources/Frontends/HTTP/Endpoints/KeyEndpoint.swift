@@ -8,6 +8,7 @@ enum KeyEndpoint {
     for call: inout HTTPCall,
     key: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
+    try call.requireMethod(.get, .put, .delete)
     if call.method == .get, try call.target.takeFlag("list") {
       try HTTPError.checkLength(ofPrefix: key)
       guard let delimiter = try call.target.take("delimiter") else {
@@ -23,11 +24,9 @@ enum KeyEndpoint {
       )
     }
     switch call.method {
-    case .get: return try read(&call, key)
     case .put: return try write(&call, key)
     case .delete: return try remove(&call, key)
-    case .head, .post, .options:
-      throw HTTPError(.methodNotAllowed, "method not allowed: expected GET, PUT, or DELETE")
+    default: return try read(&call, key)
     }
   }
 
@@ -46,7 +45,7 @@ enum KeyEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .value(let revision, let entry) = reply else { throw .unexpectedReply }
       guard let entry else {
-        var error = HTTPError(.notFound, "key not found")
+        var error = HTTPError(.keyNotFound, "key not found")
         error.details = [.init("revision", .number(revision.rawValue))]
         throw error
       }
@@ -66,7 +65,7 @@ enum KeyEndpoint {
   ) throws(HTTPError) -> any HTTPExchange {
     guard call.body.count <= CommandLimits.valueByteCount else {
       throw HTTPError(
-        .contentTooLarge,
+        sharing: .tooLarge,
         "value is too large: \(call.body.count) bytes (limit \(CommandLimits.valueByteCount))"
       )
     }
@@ -154,11 +153,12 @@ enum KeyEndpoint {
   private static func lifetime(_ call: inout HTTPCall) throws(HTTPError) -> KeyLifetime {
     let lease = try call.target.takeNumber("lease")
     let ttl = try call.target.takeMilliseconds("ttl")
-    switch (lease, ttl) {
-    case (nil, nil): return .unbounded
-    case (let lease?, nil): return .lease(lease)
-    case (nil, let ttl?): return .milliseconds(ttl)
-    case (_?, _?): throw HTTPError(.badRequest, "'ttl' and 'lease' are mutually exclusive")
+    switch (lease, ttl, try call.target.takeFlag("keep-ttl")) {
+    case (nil, nil, false): return .unbounded
+    case (nil, nil, true): return .keepExisting
+    case (let lease?, nil, false): return .lease(lease)
+    case (nil, let ttl?, false): return .milliseconds(ttl)
+    default: throw HTTPError(.badRequest, "'ttl', 'lease', and 'keep-ttl' are mutually exclusive")
     }
   }
 }

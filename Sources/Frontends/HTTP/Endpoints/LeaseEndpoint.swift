@@ -22,14 +22,14 @@ enum LeaseEndpoint {
     for call: inout HTTPCall,
     id text: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
-    guard let id = UInt64(digits: text) else {
-      throw HTTPError(.notFound, "invalid lease ID: expected a decimal number")
-    }
     try call.requireMethod(.get, .put, .delete)
+    guard let id = UInt64(digits: text) else {
+      throw HTTPError(sharing: .leaseNotFound, "invalid lease ID: expected a decimal number")
+    }
     switch call.method {
     case .put: return renew(id)
     case .delete: return revoke(id)
-    default: return inspect(id)
+    default: return try inspect(&call, id)
     }
   }
 
@@ -52,9 +52,17 @@ enum LeaseEndpoint {
     }
   }
 
-  private static func inspect(_ id: UInt64) -> any HTTPExchange {
-    UnaryExchange { turn in
-      turn.submit(.lease(id, limit: 100))
+  /// Returns an exchange that reads a lease.
+  ///
+  /// Listing none of its keys needs fewer permissions.
+  private static func inspect(
+    _ call: inout HTTPCall,
+    _ id: UInt64
+  ) throws(HTTPError) -> any HTTPExchange {
+    let limit = UInt32(clamping: try call.target.takeNumber("limit") ?? 100)
+    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    return UnaryExchange { turn in
+      turn.submit(.lease(id, limit: limit), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lease(let lease, let keys)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(lease, keys))

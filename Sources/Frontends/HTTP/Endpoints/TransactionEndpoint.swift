@@ -17,7 +17,7 @@ enum TransactionEndpoint {
     if let violation = size.violation { throw HTTPError(.badRequest, violation) }
     // The wire encoding can be larger than the JSON body, so check the size again.
     guard Operation.transaction(transaction).encoded().count < Request.byteLimit - 64 else {
-      throw HTTPError(.contentTooLarge, "transaction exceeds the 1.5 MiB size limit")
+      throw HTTPError(sharing: .tooLarge, "transaction exceeds the 1.5 MiB size limit")
     }
     return TransactionExchange(transaction, stepCount: size.stepCount)
   }

@@ -19,9 +19,10 @@ struct WatchStream: HTTPExchange {
   var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
 
   init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
-    try call.requireMethod(.get)
     guard call.head.method == .get else {
-      throw HTTPError(.methodNotAllowed, "method not allowed: watches require GET")
+      var error = HTTPError(.methodNotAllowed, "method not allowed: watches require GET")
+      error.allowedMethods = "GET, OPTIONS"
+      throw error
     }
     try HTTPError.checkLength(ofPrefix: prefix)
     let isExact = try call.target.takeFlag("exact")
@@ -118,11 +119,11 @@ struct WatchStream: HTTPExchange {
   private static func finish(_ event: WatchEvent, _ turn: inout HTTPTurn) {
     if let oldest = event.compactedBelow {
       let isPermissionDenied = oldest == .zero
-      let reason =
-        isPermissionDenied
-        ? ErrorCode.permissionDenied.message : "required revision has been compacted"
+      let code: ErrorCode = isPermissionDenied ? .permissionDenied : .compacted
+      let reason = isPermissionDenied ? code.message : "required revision has been compacted"
       let error = JSON.members(
         ("error", .string(reason)),
+        ("code", .string(code.name)),
         ("oldestRevision", isPermissionDenied ? nil : .number(oldest.rawValue))
       )
       turn.send(HTTPBody(prefix: "event: end\ndata: ", error, suffix: "\n\n"))

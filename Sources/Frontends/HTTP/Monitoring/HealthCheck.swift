@@ -123,7 +123,7 @@ struct HealthCheck: HTTPExchange {
     let limit = HumanFormat.time(Self.readTimeout.wholeNanoseconds)
     readResult =
       readResult ?? CheckResult(name: "read", reason: "timed out after \(limit)", hasFailed: true)
-    guard let status else { throw HTTPError(.unavailable, "timed out waiting for node status") }
+    guard let status else { throw HTTPError(sharing: .busy, "timed out waiting for node status") }
     respond(status, &turn)
   }
 
@@ -192,7 +192,7 @@ struct HealthCheck: HTTPExchange {
       let unavailable = voters.filter { !$0.isAvailable }
       let suffix = unavailable.isEmpty ? "" : "; unavailable: \(formatIDs(unavailable))"
       // Readiness covers reads, which need only a quorum that responds to heartbeats.
-      let respondingCount = voters.count { $0.fault != .notReplicating }
+      let respondingCount = voters.count { $0.fault?.isResponsive ?? true }
       return [
         CheckResult(name: "leader", reason: "this node, in term \(status.term)"),
         CheckResult(
@@ -203,15 +203,7 @@ struct HealthCheck: HTTPExchange {
         ),
       ]
     case .nonMember:
-      return [
-        CheckResult(
-          name: "member",
-          reason:
-            status.fault.map { "this node \($0.summary)" }
-            ?? "this node is waiting to bootstrap or join, was removed, or lost its data",
-          hasFailed: true
-        )
-      ]
+      return [CheckResult(name: "member", reason: nonMemberReason(status), hasFailed: true)]
     case .follower, .candidate, .learner:
       guard status.leader == .zero else {
         return [
@@ -230,6 +222,23 @@ struct HealthCheck: HTTPExchange {
         )
       ]
     }
+  }
+
+  /// Returns the reason why a node isn't a member, and the fix if there is one.
+  private static func nonMemberReason(_ status: NodeStatus) -> String {
+    if let fault = status.fault {
+      let fix =
+        switch fault {
+        case .lostData: "; run kvctl member replace \(status.node)"
+        case .replacedData: "; restart it with the directory that replaced it, or an empty one"
+        default: ""
+        }
+      return "this node \(fault.summary)\(fix)"
+    }
+    if status[.isBootstrapping] != 0 { return "this node is waiting for the other initial members" }
+    return status.members.isEmpty
+      ? "this node is waiting to be added; run kvctl member add ADDRESS"
+      : "this node was removed or replaced, or is still catching up after being added"
   }
 
   private static func formatIDs(_ members: [MemberSummary]) -> String {

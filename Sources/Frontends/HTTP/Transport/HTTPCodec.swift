@@ -8,6 +8,7 @@ import RoostWire
 /// execute in order.
 package struct HTTPCodec: ConnectionCodec {
   private let configuration: HTTPConfiguration
+  private let hostValidator: HostValidator
   private var parser: HTTPParser
   private var exchange: (any HTTPExchange)?
   private var head = HTTPHead()
@@ -30,6 +31,7 @@ package struct HTTPCodec: ConnectionCodec {
 
   package init(_ configuration: HTTPConfiguration) {
     self.configuration = configuration
+    hostValidator = HostValidator(configuration)
     parser = HTTPParser(configuration)
   }
 
@@ -39,16 +41,14 @@ package struct HTTPCodec: ConnectionCodec {
 
   package var hasPendingWork: Bool { !unsentBody.isEmpty || exchange?.hasPendingWork == true }
 
+  package static var servesProbes: Bool { true }
+
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
-    let (head, text) =
-      switch reason {
-      case .tooManyConnections: ("503 Service Unavailable\r\nRetry-After: 1", "")
-      case .tlsRequired: ("400 Bad Request", "this node requires TLS: use https://\n")
-      }
-    let length = text.utf8.count
-    return Array(
-      "HTTP/1.1 \(head)\r\nContent-Length: \(length)\r\nConnection: close\r\n\r\n\(text)".utf8
-    )
+    let response = HTTPResponse(HTTPError(reason))
+    var bytes: [UInt8] = []
+    response.encodeFixedLength(into: &bytes, isPersistent: false)
+    // The body is too short to have fragments that still need escaping.
+    return bytes + response.body.fragments.flatMap(\.bytes)
   }
 
   package var isPaused: Bool {
@@ -76,6 +76,8 @@ package struct HTTPCodec: ConnectionCodec {
         switch event {
         case .head(let parsedHead):
           head = parsedHead
+          if context.gate.connection.isMissingCertificate { try restrictToProbe() }
+          try hostValidator.validate(head, on: context.node)
           credential = head.token.map { Credential(token: $0) }
           admit(&context, &outbox, &output)
         case .request(let request): begin(request, &context, &outbox, &output)
@@ -96,6 +98,14 @@ package struct HTTPCodec: ConnectionCodec {
     let hasPartialRequest = parser.hasPartialRequest || offset < input.count
     updateReadDeadline(hasPartialRequest: hasPartialRequest, now: context.now)
     return offset
+  }
+
+  /// Limits a client that lacks a required certificate to one liveness or readiness probe.
+  private mutating func restrictToProbe() throws(HTTPError) {
+    guard HTTPRouter.isServedWithoutCertificate(head) else {
+      throw HTTPError(RejectionReason.clientCertificateRequired)
+    }
+    head.isPersistent = false
   }
 
   /// Passes the current request's head through the authentication gate.
@@ -205,6 +215,10 @@ package struct HTTPCodec: ConnectionCodec {
       handler = try HTTPRouter.exchange(for: request, routes: configuration.routes)
     } catch {
       handler = StaticResponse(response: HTTPResponse(error))
+    }
+    if head.idempotencyKey != nil {
+      head.fingerprint = request.fingerprint
+      context.budget.charge(bytes: request.body.count)
     }
     // Only POST bodies are parsed.
     if head.method == .post { context.budget.charge(jsonBytes: request.body.count) }
@@ -353,6 +367,22 @@ package struct HTTPCodec: ConnectionCodec {
     case .streaming: turn.endEventStream()
     case .chunking: turn.endJSONStream()
     case .complete: break
+    }
+  }
+}
+
+extension HTTPError {
+  fileprivate init(_ reason: RejectionReason) {
+    switch reason {
+    case .tooManyConnections:
+      self.init(.tooManyConnections, "too many connections", hint: "retry on another node")
+    case .tlsRequired: self.init(.tlsRequired, "this node requires TLS: use https://")
+    case .clientCertificateRequired:
+      self.init(
+        .clientCertificateRequired,
+        "client certificate required",
+        hint: "only /livez and /readyz are served without one"
+      )
     }
   }
 }

@@ -17,6 +17,7 @@ package enum HTTPStatus: Int, Sendable {
   case preconditionFailed = 412
   case contentTooLarge = 413
   case expectationFailed = 417
+  case unprocessableContent = 422
   case tooManyRequests = 429
   case headTooLarge = 431
   case internalError = 500
@@ -42,6 +43,7 @@ package enum HTTPStatus: Int, Sendable {
     case .preconditionFailed: "Precondition Failed"
     case .contentTooLarge: "Content Too Large"
     case .expectationFailed: "Expectation Failed"
+    case .unprocessableContent: "Unprocessable Content"
     case .tooManyRequests: "Too Many Requests"
     case .headTooLarge: "Request Header Fields Too Large"
     case .internalError: "Internal Server Error"
@@ -61,26 +63,38 @@ package struct HTTPError: Error, Equatable, Sendable {
   let message: String
   /// A suggested fix.
   var hint: String?
-  /// The stable error code name, if the error came from the cluster.
-  var code: String?
+  /// The stable name of an ``HTTPErrorCode`` or an `ErrorCode`.
+  let code: String
   /// Whether the request may have had an effect.
-  var isOutcomeUnknown = false
+  var isOutcomeUnknown: Bool
   /// Additional JSON fields, such as the revision or lock name.
   var details: [JSON.Member] = []
+  /// The value of the `Allow` header, if the request's method was rejected.
+  var allowedMethods: String?
 
-  package init(_ status: HTTPStatus, _ message: String, hint: String? = nil) {
-    self.status = status
+  package init(_ code: HTTPErrorCode, _ message: String, hint: String? = nil) {
+    status = code.definition.status
     self.message = message
     self.hint = hint
+    self.code = code.rawValue
+    isOutcomeUnknown = code.isOutcomeUnknown
+  }
+
+  /// Creates an error that the frontend detected but that the cluster also has a code for.
+  init(sharing code: ErrorCode, _ message: String, hint: String? = nil) {
+    status = code.httpStatus
+    self.message = message
+    self.hint = hint
+    self.code = code.name
+    // The server retries with the same request ID. If that ID has expired, an earlier attempt may
+    // still have committed.
+    isOutcomeUnknown = code.execution == .unknown || code == .oneShotExpired
   }
 
   /// Creates an error from a failure that the cluster returned.
   init(_ failure: Failure) {
-    self.init(failure.code.httpStatus, failure.code.message)
-    code = failure.code.name
-    // The server retries with the same request ID. If that ID has expired, an earlier attempt may
-    // still have committed.
-    isOutcomeUnknown = failure.code.execution == .unknown || failure.code == .oneShotExpired
+    self.init(sharing: failure.code, failure.code.message)
+    if failure.code == .idempotencyKeyReused { hint = "use a new UUID for each write" }
     details = Self.details(of: failure)
   }
 
@@ -93,7 +107,7 @@ package struct HTTPError: Error, Equatable, Sendable {
       .lockModeMismatch:
       [.init("lock", JSON(bytes: failure.bytes))]
     case .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded, .tooManySessions,
-      .limitReached, .overloaded:
+      .limitReached, .overloaded, .permissionDenied:
       failure.bytes.isEmpty ? [] : [.init("reason", JSON(bytes: failure.bytes))]
     default: []
     }
@@ -103,7 +117,7 @@ package struct HTTPError: Error, Equatable, Sendable {
   var json: JSON {
     var members = [JSON.Member("error", .string(message))]
     if let hint { members.append(.init("hint", .string(hint))) }
-    if let code { members.append(.init("code", .string(code))) }
+    members.append(.init("code", .string(code)))
     members.append(.init("done", .string(isOutcomeUnknown ? "maybe" : "no")))
     return .object(members + details)
   }
@@ -116,6 +130,7 @@ extension ErrorCode {
     case .tooLarge, .replyTooLarge: .contentTooLarge
     case .conditionFailed: .preconditionFailed
     case .compacted: .gone
+    case .idempotencyKeyReused: .unprocessableContent
     case .leaseNotFound, .sessionExpired, .futureRevision: .notFound
     case .permissionDenied: .forbidden
     case .notAuthenticated: .unauthorized

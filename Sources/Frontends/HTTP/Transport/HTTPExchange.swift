@@ -239,9 +239,7 @@ extension Reply {
   /// Decodes a reply, throwing an `HTTPError` if it is malformed or reports a failure.
   init(_ bytes: borrowing Span<UInt8>) throws(HTTPError) {
     guard let reply = try? Reply(decodingAll: bytes) else {
-      var error = HTTPError(.internalError, "failed to decode the node's reply")
-      error.isOutcomeUnknown = true
-      throw error
+      throw HTTPError(.internalError, "failed to decode the node's reply")
     }
     if case .failure(let failure) = reply { throw HTTPError(failure) }
     self = reply
@@ -250,16 +248,12 @@ extension Reply {
 
 extension HTTPError {
   package static var responseTimedOut: HTTPError {
-    var error = HTTPError(.timedOut, "request timed out but may still take effect")
-    error.isOutcomeUnknown = true
-    return error
+    HTTPError(sharing: .timedOut, "request timed out but may still take effect")
   }
 
   /// The error for a reply whose type doesn't match the request.
   static var unexpectedReply: HTTPError {
-    var error = HTTPError(.internalError, "unexpected reply type from the node")
-    error.isOutcomeUnknown = true
-    return error
+    HTTPError(.internalError, "unexpected reply type from the node")
   }
 }
 

@@ -1,6 +1,7 @@
 import RoostBase
+import RoostWire
 
-/// A supported HTTP request method.
+/// A recognized HTTP request method.
 package enum HTTPMethod: String, Sendable {
   case get = "GET"
   case head = "HEAD"
@@ -8,6 +9,9 @@ package enum HTTPMethod: String, Sendable {
   case put = "PUT"
   case delete = "DELETE"
   case options = "OPTIONS"
+  case patch = "PATCH"
+  case query = "QUERY"
+  case trace = "TRACE"
 }
 
 /// The request line and the headers that the server uses.
@@ -34,6 +38,8 @@ struct HTTPHead: Equatable, Sendable {
   var ifMatch: String?
   var ifNoneMatch: String?
   var idempotencyKey: String?
+  /// The hash of the complete request, or 0 if it has no `Idempotency-Key`.
+  var fingerprint: UInt64 = 0
   var lastEventID: String?
   var userAgent: String?
   /// The token from the `Authorization` header.
@@ -63,7 +69,7 @@ struct HTTPHead: Equatable, Sendable {
     switch String(decoding: parts[2], as: UTF8.self) {
     case "HTTP/1.1": break
     case "HTTP/1.0": isHTTP10 = true
-    default: throw HTTPError(.versionNotSupported, "unsupported HTTP version: use HTTP/1.1")
+    default: throw HTTPError(.httpVersionNotSupported, "unsupported HTTP version: use HTTP/1.1")
     }
     isPersistent = !isHTTP10
     guard let method = HTTPMethod(rawValue: String(decoding: parts[0], as: UTF8.self)) else {
@@ -107,7 +113,7 @@ struct HTTPHead: Equatable, Sendable {
     case 2 where parts[0].lowercased() == "bearer": return String(parts[1])
     default:
       throw HTTPError(
-        .unauthorized,
+        sharing: .notAuthenticated,
         "invalid Authorization header: expected a bearer token",
         hint: "send Authorization: Bearer TOKEN"
       )
@@ -134,7 +140,7 @@ struct HTTPHead: Equatable, Sendable {
 
 extension HTTPError {
   /// Returns a 400 error for invalid or ambiguous HTTP syntax, after which parsing can't continue.
-  static func malformed(_ message: String) -> HTTPError { HTTPError(.badRequest, message) }
+  static func malformed(_ message: String) -> HTTPError { HTTPError(sharing: .malformed, message) }
 }
 
 /// A reader that splits a request head into CRLF-separated lines.

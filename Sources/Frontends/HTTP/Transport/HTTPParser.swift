@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// A request with its fully buffered body.
 struct HTTPRequest: Equatable, Sendable {
@@ -34,14 +35,12 @@ struct HTTPParser: Sendable {
   private var request = HTTPRequest(head: HTTPHead())
   private let headByteLimit: Int
   private var bodyByteLimit = 0
-  private let hostValidator: HostValidator
 
   /// Whether the client is waiting for a `100 Continue` response.
   private(set) var needsContinue = false
 
   init(_ configuration: HTTPConfiguration) {
     headByteLimit = configuration.headByteLimit
-    hostValidator = HostValidator(configuration)
   }
 
   var heldByteCount: Int { request.body.count }
@@ -118,7 +117,10 @@ struct HTTPParser: Sendable {
     while end + 4 <= limit, !Self.isHeadEnd(input, end) { end += 1 }
     guard end + 4 <= limit else {
       guard input.count - offset < headByteLimit else {
-        throw HTTPError(.headTooLarge, "request headers exceed the limit of \(headByteLimit) bytes")
+        throw HTTPError(
+          .headersTooLarge,
+          "request headers exceed the limit of \(headByteLimit) bytes"
+        )
       }
       searchedByteCount = input.count - offset
       return false
@@ -126,7 +128,6 @@ struct HTTPParser: Sendable {
     searchedByteCount = 0
     let head = try HTTPHead(input.extracting(offset..<end).copied())
     offset = end + 4
-    try hostValidator.validate(head)
     request.head = head
     state = .admission
     return true
@@ -138,7 +139,7 @@ struct HTTPParser: Sendable {
   }
 
   private var bodyTooLarge: HTTPError {
-    HTTPError(.contentTooLarge, "request body exceeds the limit of \(bodyByteLimit) bytes")
+    HTTPError(sharing: .tooLarge, "request body exceeds the limit of \(bodyByteLimit) bytes")
   }
 
   private mutating func readBodyBytes(

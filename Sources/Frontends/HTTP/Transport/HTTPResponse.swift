@@ -39,6 +39,7 @@ package struct HTTPResponse: Equatable, Sendable {
   init(_ error: HTTPError) {
     self.init(error.status, json: error.json)
     if error.status == .unauthorized { headers.append(Header("WWW-Authenticate", "Bearer")) }
+    if let methods = error.allowedMethods { headers.append(Header("Allow", methods)) }
     if error.status == .unavailable { headers.append(Header("Retry-After", "1")) }
   }
 

@@ -79,13 +79,15 @@ package struct HTTPTarget: Equatable, Sendable {
     return parameters
   }
 
-  /// Removes a valueless parameter and returns whether it was present.
+  /// Removes a Boolean parameter and returns whether it is set, which it is if it has no value.
   mutating func takeFlag(_ name: String) throws(HTTPError) -> Bool {
     guard let value = try take(name) else { return false }
-    guard value.isEmpty else {
-      throw HTTPError(.badRequest, "parameter '\(name)' does not accept a value")
+    switch String(decoding: value, as: UTF8.self) {
+    case "", "true": return true
+    case "false": return false
+    default:
+      throw HTTPError(.badRequest, "invalid value for '\(name)': expected true, false, or no value")
     }
-    return true
   }
 
   mutating func takeNumber(_ name: String) throws(HTTPError) -> UInt64? {

@@ -4,35 +4,68 @@ import RoostWire
 
 /// Request IDs, which ensure that a retried write applies at most once.
 extension HTTPTurn {
-  /// The retention period for replies to requests that have an `Idempotency-Key`, in nanoseconds.
-  ///
-  /// The state machine allows at most one minute. This value leaves a margin because the node's
-  /// estimate of cluster time may be a few seconds ahead.
-  private static let replyRetention: UInt64 = 45_000_000_000
+  /// The period in which a client may retry with the same `Idempotency-Key`, in milliseconds.
+  private static let retryWindow: Int64 = 45_000
+  /// The difference between two wall clocks that a UUIDv7 tolerates, in milliseconds.
+  private static let clockTolerance: Int64 = 5000
 
   /// Returns a request ID derived from the `Idempotency-Key` header.
   ///
   /// Without the header, the server assigns the ID.
+  func identity() throws(HTTPError) -> RequestIdentity {
+    guard let text = head.idempotencyKey else { return .node }
+    guard let key = IdempotencyKey(text) else {
+      throw HTTPError(
+        .invalidIdempotencyKey,
+        "Idempotency-Key is not a UUID",
+        hint: "create one with uuidgen"
+      )
+    }
+    let lifetime = UInt64(try attemptLifetime(of: key)) * 1_000_000
+    // A UUID's variant sets the top bit of its second half, so `standalone` loses no information.
+    let id = OneShotID(high: key.low, low: key.high, fingerprint: head.fingerprint).standalone
+    return .oneShot(id, expiry: ClusterTime(context.clusterTime.rawValue &+ lifetime))
+  }
+
+  /// Returns the milliseconds after which this attempt may no longer take effect.
   ///
-  /// Requests with the same `Idempotency-Key` get different IDs if their `scope` differs.
-  func identity(scope: [UInt8] = []) throws(HTTPError) -> RequestIdentity {
-    guard let key = head.idempotencyKey else { return .node }
-    guard var id = OneShotID(uuid: key) else {
-      throw HTTPError(.badRequest, "Idempotency-Key is not a UUID", hint: "create one with uuidgen")
+  /// The store keeps a reply for 60 s. With a UUIDv7 created at time t, no attempt outlives it:
+  ///
+  /// 1. The first attempt is accepted at t - 5 s or later, so its reply is kept until t + 55 s.
+  /// 2. Every attempt expires by t + 50 s on the clock of the node that received it.
+  /// 3. The remaining 5 s cover the difference between the clocks of the two nodes.
+  private func attemptLifetime(of key: IdempotencyKey) throws(HTTPError) -> Int64 {
+    guard let creationTime = key.creationTime else { return Self.retryWindow }
+    let age = context.wallTime - creationTime
+    guard age <= Self.retryWindow else {
+      throw HTTPError(
+        .idempotencyKeyExpired,
+        "Idempotency-Key expired: it was created \(age) ms ago (limit \(Self.retryWindow) ms)",
+        hint: "check whether an earlier attempt took effect, and check the client's clock"
+      )
     }
-    if !scope.isEmpty {
-      let digest = SHA256.hash(scope[...]).prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
-      id = OneShotID(high: id.high, low: id.low ^ digest)
+    guard -age <= Self.clockTolerance else {
+      throw HTTPError(
+        .idempotencyKeyInFuture,
+        "Idempotency-Key is \(-age) ms in the future (limit \(Self.clockTolerance) ms)",
+        hint: "synchronize the clocks, or use a random UUID (version 4)"
+      )
     }
-    let expiry = ClusterTime(context.clusterTime.rawValue &+ Self.replyRetention)
-    return .oneShot(id.standalone, expiry: expiry)
+    return Self.retryWindow - age + Self.clockTolerance
   }
 }
 
-extension OneShotID {
-  /// Parses a UUID of 32 hexadecimal digits, with or without the standard hyphens.
-  init?(uuid text: String) {
+/// The UUID in an `Idempotency-Key` header (RFC 9562).
+private struct IdempotencyKey {
+  let high: UInt64
+  let low: UInt64
+
+  /// Parses 32 hexadecimal digits, with or without the standard hyphens and surrounding quotes.
+  init?(_ text: String) {
     var digits = Array(text.utf8)
+    if digits.first == UInt8(ascii: "\""), digits.last == UInt8(ascii: "\"") {
+      digits = Array(digits.dropFirst().dropLast())
+    }
     if digits.count == 36 {
       for index in [23, 18, 13, 8] {
         guard digits.remove(at: index) == UInt8(ascii: "-") else { return nil }
@@ -44,6 +77,41 @@ extension OneShotID {
       guard let value = UInt8(hexadecimalDigit: digit) else { return nil }
       halves[index / 16] = halves[index / 16] << 4 | UInt64(value)
     }
-    self.init(high: halves[0], low: halves[1])
+    (high, low) = (halves[0], halves[1])
+  }
+
+  /// The Unix time in milliseconds, or `nil` unless the UUID has version 7.
+  var creationTime: Int64? {
+    let (version, variant) = (high >> 12 & 0xF, low >> 62)
+    return version == 7 && variant == 0b10 ? Int64(high >> 16) : nil
+  }
+}
+
+extension HTTPRequest {
+  /// A nonzero hash of the method, target, preconditions, and body.
+  ///
+  /// Parameter order and percent-encoding don't affect it. The cluster stores it, so it must not
+  /// change between releases. It needn't be cryptographic, because only requests from the same user
+  /// are compared, and hashing a large body must not stall the event loop.
+  var fingerprint: UInt64 {
+    var fields = [head.method.rawValue, head.ifMatch ?? "", head.ifNoneMatch ?? ""].map {
+      Array($0.utf8)
+    }
+    fields += [head.target.path, body]
+    for parameter in head.target.parameters.sorted(by: { $0.name < $1.name }) {
+      fields += [Array(parameter.name.utf8), parameter.value]
+    }
+    var hash: UInt64 = 0
+    func mix(_ word: UInt64) {
+      var generator = SplitMix64(seed: hash ^ word)
+      hash = generator.next()
+    }
+    for field in fields {
+      mix(UInt64(field.count))
+      var input = field.span
+      while input.count >= 8, let word = try? input.read(UInt64.self) { mix(word) }
+      for byte in field.suffix(field.count % 8) { mix(UInt64(byte)) }
+    }
+    return max(hash, 1)
   }
 }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 
 /// A validator that rejects cross-site browser requests.
 ///
@@ -17,15 +18,15 @@ struct HostValidator: Sendable {
     routes = configuration.routes
   }
 
-  func validate(_ head: HTTPHead) throws(HTTPError) {
+  func validate(_ head: HTTPHead, on node: NodeInfo) throws(HTTPError) {
     if let host = head.host {
       guard let name = Self.hostname(from: host) else { throw .malformed("invalid Host header") }
       guard
-        allowedHosts.contains(name) || Self.isIPAddress(name)
+        allowedHosts.contains(name) || Self.isIPAddress(name) || Self.isName(name, of: node)
           || head.origin == nil && HTTPRouter.acceptsAnyHost(head.target.path, routes: routes)
       else {
         throw HTTPError(
-          .forbidden,
+          .hostNotAllowed,
           "host '\(name)' is not allowed",
           hint: "use the node's IP address, or start it with --http-host \(name)"
         )
@@ -34,8 +35,16 @@ struct HostValidator: Sendable {
     guard let origin = head.origin else { return }
     let host = (head.host ?? "").lowercased()
     guard !host.isEmpty, ["http://" + host, "https://" + host].contains(origin.lowercased()) else {
-      throw HTTPError(.forbidden, "cross-origin requests are not allowed")
+      throw HTTPError(.crossOriginRequest, "cross-origin requests are not allowed")
     }
+  }
+
+  /// Returns whether the node's configuration or certificate contains a host name.
+  private static func isName(_ host: String, of node: NodeInfo) -> Bool {
+    let name = host.hasSuffix(".") ? String(host.dropLast()) : host
+    return node.hostNames.contains(name) || node.hostNames.contains(name + ".")
+      || node.certificateHosts.contains(name)
+      || node.certificateHosts.contains("*" + String(name.drop { $0 != "." }))
   }
 
   /// Returns the lowercase host name without its port, or `nil` if the header is malformed.

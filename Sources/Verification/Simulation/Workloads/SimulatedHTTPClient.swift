@@ -49,9 +49,10 @@ final class SimulatedHTTPClient {
 
   /// Returns a random idempotency key as 32 hex digits, along with its request ID.
   func newUUID() -> (text: String, id: OneShotID) {
-    let halves = [random.next(), random.next()]
+    let version: UInt64 = 0x4000
+    let halves = [random.next() & ~0xF000 | version, random.next()]
     let text = halves.map { String(hexadecimal: $0) }.joined()
-    return (text, OneShotID(high: halves[0], low: halves[1]).standalone)
+    return (text, OneShotID(high: halves[1], low: halves[0]).standalone)
   }
 
   /// Returns a random single-key call that maps to an HTTP endpoint.

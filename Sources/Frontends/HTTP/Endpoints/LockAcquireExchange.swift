@@ -1,0 +1,226 @@
+import RoostBase
+import RoostCodec
+import RoostWire
+
+/// The handler for `POST /v1/locks/NAME`, which acquires a lock and returns its fencing token.
+///
+/// Locks belong to sessions, so each request opens its own session. A client with the token can
+/// renew the session with `PUT` or close it with `DELETE`. If neither arrives within the TTL, the
+/// session expires and the lock is released.
+///
+/// All attempts with the same `Idempotency-Key` get the same session, so they share one grant and
+/// one place in the queue.
+struct LockAcquireExchange: HTTPExchange {
+  private enum Step: Int {
+    case open, acquire, keepAlive, renew, close, inspect
+  }
+
+  private enum State {
+    case acquiring
+    /// The grant is being renewed, because it may be old or already lost.
+    case renewing(token: UInt64)
+    /// The lock's holders are being looked up for the error response.
+    case listingHolders(error: HTTPError, errorIfFree: HTTPError)
+  }
+
+  private static let sequence = SequenceNumber(1)
+  /// The errors that the session stores as the acquire's result, so that no attempt can succeed.
+  private static let finalErrors: [ErrorCode] = [
+    .lockBusy, .lockTimedOut, .lockModeMismatch, .permissionDenied,
+  ]
+
+  private let name: [UInt8]
+  private let ttl: UInt64
+  private let waitMilliseconds: UInt64
+  private let mode: Acquire.Mode
+  private let label: [UInt8]
+  private let hasIdempotencyKey: Bool
+  private var session: SessionID?
+  private var deadline = Instant.distantFuture
+  private var state = State.acquiring
+  private var didWait = false
+
+  init(_ call: inout HTTPCall, name: [UInt8]) throws(HTTPError) {
+    self.name = name
+    ttl = try call.target.takeMilliseconds("ttl") ?? 15_000
+    waitMilliseconds = try call.target.takeMilliseconds("wait") ?? 0
+    mode = try Self.parseMode(&call.target)
+    let label = try call.target.take("label") ?? Array((call.head.userAgent ?? "").utf8)
+    self.label = Array(label.prefix(CommandLimits.labelByteCount))
+    hasIdempotencyKey = call.head.idempotencyKey != nil
+    guard waitMilliseconds <= 3_600_000 else {
+      throw HTTPError(.badRequest, "'wait' must not exceed 1h")
+    }
+  }
+
+  private static func parseMode(_ target: inout HTTPTarget) throws(HTTPError) -> Acquire.Mode {
+    let isShared = try target.takeFlag("shared")
+    guard let permits = try target.take("permits") else { return isShared ? .shared : .exclusive }
+    guard !isShared else {
+      throw HTTPError(.badRequest, "'shared' and 'permits' are mutually exclusive")
+    }
+    let counts = permits.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
+      .map { UInt64(digits: $0).flatMap { UInt32(exactly: $0) } ?? 0 }
+    guard counts.count == 2, counts[0] >= 1, counts[0] <= counts[1] else {
+      throw HTTPError(
+        .badRequest,
+        "invalid value for 'permits': expected K/N with 1 <= K <= N <= \(UInt32.max)",
+        hint: "permits=1/5 allows five holders"
+      )
+    }
+    return .permits(counts[0], of: counts[1])
+  }
+
+  /// The interval between session renewals while waiting for the lock.
+  ///
+  /// Each renewal also resends the acquire request, in case the grant event was lost.
+  private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
+
+  func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
+    let command = Command.openSession(OpenSession(ttl: ttl, label: label))
+    turn.submit(command, as: try turn.identity(), step: Step.open.rawValue)
+  }
+
+  mutating func handleReply(
+    _ reply: borrowing Span<UInt8>,
+    to step: Int,
+    _ turn: inout HTTPTurn
+  ) throws(HTTPError) {
+    guard let decoded = try? Reply(decodingAll: reply) else { throw .unexpectedReply }
+    switch (Step(rawValue: step), state) {
+    case (.open, _):
+      // The fingerprint ensures that a cached reply has the same TTL. The store has validated it.
+      guard case .sessionOpened(let opened) = try Reply(reply), opened.ttl == ttl else {
+        throw .unexpectedReply
+      }
+      session = opened.session
+      let timeout =
+        Duration.milliseconds(waitMilliseconds) + turn.configuration.retryTimeout + .seconds(5)
+      deadline = turn.context.now.advanced(by: timeout)
+      acquire(in: opened.session, &turn)
+    case (.acquire, .acquiring): try handleOutcome(decoded, &turn)
+    case (.renew, .renewing(let token)):
+      guard case .failure(let failure) = decoded else { return respond(token: token, &turn) }
+      var error = HTTPError(failure)
+      error.isOutcomeUnknown = failure.code != .lockNotHeld
+      throw failure.code == .lockNotHeld ? requestEnded : error
+    case (.inspect, .listingHolders(var error, let errorIfFree)):
+      guard case .inspection(.lock(let lock)) = decoded else {
+        if case .failure(let failure) = decoded, failure.code == .permissionDenied {
+          throw HTTPError(failure)
+        }
+        throw errorIfFree
+      }
+      if lock.holders.isEmpty { error = errorIfFree }
+      error.details.append(.init("holders", .array(lock.holders.map { JSON(bytes: $0.label) })))
+      throw error
+    default: break
+    }
+  }
+
+  mutating func handle(
+    event: borrowing Span<UInt8>,
+    forSession session: UInt64,
+    _ turn: inout HTTPTurn
+  ) throws(HTTPError) {
+    guard session == self.session?.rawValue, case .acquiring = state,
+      case .lockResolved(Self.sequence, let reply)? = try? Event(decodingAll: event)
+    else { return }
+    try handleOutcome(reply, &turn)
+  }
+
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+    if case .listingHolders(_, let errorIfFree) = state { throw errorIfFree }
+    guard let session, case .acquiring = state, turn.context.now < deadline else {
+      throw HTTPError(
+        sharing: .timedOut,
+        "request timed out; the lock may still be acquired",
+        hint: "if acquired, the lock is released when its TTL expires"
+      )
+    }
+    let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
+    turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
+    acquire(in: session, &turn)
+    turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
+  }
+
+  private func acquire(in session: SessionID, _ turn: inout HTTPTurn) {
+    let target = Acquire.Target(name, mode)
+    let request = Acquire([target], owner: Acquire.dedicatedSessionOwner, wait: waitMilliseconds)
+    let identity = RequestIdentity.session(session, Self.sequence, firstIncomplete: Self.sequence)
+    turn.submit(.acquire(request), as: identity, step: Step.acquire.rawValue)
+  }
+
+  /// Handles the result of the acquire request, which arrives as either a reply or an event.
+  private mutating func handleOutcome(_ reply: Reply, _ turn: inout HTTPTurn) throws(HTTPError) {
+    switch reply {
+    case .lock(.granted(let token)):
+      guard hasIdempotencyKey || didWait else { return respond(token: token, &turn) }
+      state = .renewing(token: token)
+      turn.submit(
+        .renewGrant(Fence(lock: name, token: token)),
+        as: .node,
+        step: Step.renew.rawValue
+      )
+      turn.timerDeadline = turn.context.now.advanced(by: turn.configuration.retryTimeout * 2)
+    case .lock(.waiting):
+      // A retry may arrive just before its session expires, so renew that session immediately.
+      let delay = hasIdempotencyKey && !didWait ? .zero : renewalInterval
+      turn.timerDeadline = turn.context.now.advanced(by: delay)
+      didWait = true
+    case .failure(let failure): try handleFailure(failure, &turn)
+    default: throw .unexpectedReply
+    }
+  }
+
+  private func respond(token: UInt64, _ turn: inout HTTPTurn) {
+    let json = JSON.members(
+      ("lock", JSON(bytes: name)),
+      ("token", .string("\(token)")),
+      ("ttl", .seconds(ttl * 1_000_000)),
+      ("session", session.map { .string("\($0)") })
+    )
+    turn.respond(HTTPResponse(json: json))
+  }
+
+  /// The error for a request whose session or grant no longer exists.
+  private var requestEnded: HTTPError {
+    HTTPError(
+      sharing: .lockNotHeld,
+      "lock is not held: this request has already failed, expired, or been released",
+      hint: "send a new request, with a new Idempotency-Key"
+    )
+  }
+
+  private mutating func handleFailure(_ failure: Failure, _ turn: inout HTTPTurn) throws(HTTPError)
+  {
+    guard let session, failure.code != .sessionExpired else {
+      guard hasIdempotencyKey, !didWait else { throw requestEnded }
+      // A failed attempt closes its session. While the lock is held, repeat that attempt's error.
+      let repeated = Failure(waitMilliseconds == 0 ? .lockBusy : .lockTimedOut, bytes: name)
+      return listHolders(for: HTTPError(repeated), ifFree: requestEnded, &turn)
+    }
+    var error = HTTPError(failure)
+    guard !error.isOutcomeUnknown else { throw error }
+    // After a transient error, another attempt may hold or await the lock in the same session.
+    guard !hasIdempotencyKey || Self.finalErrors.contains(failure.code) else {
+      error.isOutcomeUnknown = didWait
+      throw error
+    }
+    let next = SequenceNumber(Self.sequence.rawValue + 1)
+    let identity = RequestIdentity.session(session, next, firstIncomplete: next)
+    turn.submit(.closeSession, as: identity, step: Step.close.rawValue)
+    guard failure.code == .lockBusy || failure.code == .lockTimedOut else { throw error }
+    listHolders(for: error, ifFree: error, &turn)
+  }
+
+  private mutating func listHolders(
+    for error: HTTPError,
+    ifFree errorIfFree: HTTPError,
+    _ turn: inout HTTPTurn
+  ) {
+    state = .listingHolders(error: error, errorIfFree: errorIfFree)
+    turn.submit(.lock(name, limit: 3), .linearizable, step: Step.inspect.rawValue)
+    turn.timerDeadline = turn.context.now.advanced(by: .seconds(1))
+  }
+}
