@@ -1,0 +1,375 @@
+"""A Roost client for Python 3.9 and later that needs only the standard library.
+
+Copy this file into your project:
+
+    import roost
+
+    with roost.Client(["10.0.4.11:7401", "10.0.4.12:7401", "10.0.4.13:7401"]) as client:
+        client.add("visits", 1)
+        with client.lock("report", ttl=15, wait=60) as lock:
+            client.put("reports/latest", build_report(), lock=lock)
+
+The client fails over between nodes and retries each write with the same Idempotency-Key, so a write
+is applied at most once. Threads may share a client. All times are in seconds.
+"""
+
+import base64
+import collections
+import http.client
+import ipaddress
+import json
+import logging
+import os
+import random
+import socket
+import ssl
+import struct
+import threading
+import time
+import urllib.parse
+import uuid
+
+Entry = collections.namedtuple("Entry", "value revision version")
+_Response = collections.namedtuple("_Response", "body sent_at")
+
+
+class Error(Exception):
+    """A failed request.
+
+    `code` is a name from Docs/reference/ERRORS.md, `unreachable`, or `lockLost`. If
+    `may_have_happened` is true, the outcome of the write is unknown. `details` is the response.
+    """
+
+    def __init__(self, code, message, may_have_happened=False, details=None):
+        super().__init__(f"{message} ({code})")
+        self.code = code
+        self.may_have_happened = may_have_happened
+        self.details = details or {}
+
+
+class LockLost(Error):
+    """The lock expired or was revoked, so another client may hold it."""
+
+    def __init__(self, name):
+        super().__init__("lockLost", f"lock {name!r} was lost")
+
+
+class Client:
+    """A client for one cluster.
+
+    Endpoints are `HOST:PORT` or URLs. `ca` is the path of the cluster's CA certificate and enables
+    TLS. `certificate` and `key` are the paths for a client certificate. A call gives up after
+    `timeout`, which should be under the cluster's retry window of 45 s, and tries the next node if
+    one is silent for `attempt_timeout`.
+    """
+
+    def __init__(self, endpoints, *, token=None, ca=None, certificate=None, key=None, timeout=30,
+                 attempt_timeout=3):
+        scheme = "https" if ca or certificate else "http"
+        endpoints = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+        self._nodes = [urllib.parse.urlsplit(endpoint if "://" in endpoint
+                                             else f"{scheme}://{endpoint}")
+                       for endpoint in endpoints]
+        if not self._nodes:
+            raise ValueError("at least one endpoint is required")
+        for node in self._nodes:
+            if node.scheme not in (scheme, "https") or not node.hostname:
+                raise ValueError(f"invalid endpoint {node.geturl()}: expected {scheme}://HOST:PORT")
+            if token and node.scheme == "http" and not _is_loopback(node.hostname):
+                raise ValueError(f"refusing to send a token to {node.netloc} without TLS; pass ca")
+        self._tls = None
+        if any(node.scheme == "https" for node in self._nodes):
+            self._tls = ssl.create_default_context(cafile=ca)
+            if certificate:
+                self._tls.load_cert_chain(certificate, key)
+        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
+        self._idle = [collections.deque() for _ in self._nodes]
+        self._preferred = random.randrange(len(self._nodes))
+        self.timeout = timeout
+        self.attempt_timeout = attempt_timeout
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *exception):
+        self.close()
+
+    def close(self):
+        """Closes the idle connections."""
+        for connections in self._idle:
+            while connections:
+                connections.pop().close()
+
+    def get(self, key):
+        """Returns the key's `Entry`, whose value is bytes, or None if the key doesn't exist."""
+        try:
+            entry = self._request("GET", _path("keys", key, json="")).body
+        except Error as error:
+            if error.code == "keyNotFound":
+                return None
+            raise
+        return Entry(decode(entry["value"]), entry["revision"], entry["version"])
+
+    def put(self, key, value, *, ttl=None, if_revision=None, lock=None):
+        """Sets a key to a string or bytes, and returns the new revision.
+
+        With `if_revision`, the write fails with `conditionFailed` unless the key has that revision,
+        where 0 means that it doesn't exist. With `lock`, it fails with `fenced` once that is lost.
+        """
+        path = _path("keys", key, ttl=_duration(ttl), **_fence(lock))
+        body = value.encode() if isinstance(value, str) else value
+        return self._write("PUT", path, body, _condition(if_revision))["revision"]
+
+    def delete(self, key, *, if_revision=None, lock=None):
+        """Deletes a key and returns whether it existed. The options are those of `put`."""
+        path = _path("keys", key, **_fence(lock))
+        return self._write("DELETE", path, None, _condition(if_revision))["deleted"] > 0
+
+    def add(self, key, amount):
+        """Adds to a counter and returns its new value."""
+        return self.transaction(then=[["add", key, amount]])["results"][0]["number"]
+
+    def transaction(self, *, conditions=(), then=(), otherwise=()):
+        """Runs steps such as `["put", key, value]` atomically, and returns the JSON response."""
+        steps = {"if": conditions, "then": then, "else": otherwise}
+        body = json.dumps(steps, default=lambda data: {"base64": base64.b64encode(data).decode()})
+        return self._write("POST", "/v1/txn", body.encode(), {"Content-Type": "application/json"})
+
+    def lock(self, name, *, ttl=15, wait=None, shared=False, permits=None, label=None):
+        """Returns a `Lock` to use in a `with` statement.
+
+        Entering it fails with `lockTimedOut` after `wait`, or with `lockBusy` if `wait` is 0. None
+        waits indefinitely. `permits=(1, 5)` acquires one of the five permits of a semaphore.
+        """
+        options = {
+            "shared": "" if shared else None,
+            "permits": permits and "{}/{}".format(*permits),
+            "label": label or f"{socket.gethostname()} pid {os.getpid()}",
+        }
+        return Lock(self, name, ttl, wait, options)
+
+    def _write(self, method, path, body=None, headers=None, **timeouts):
+        # The cluster rejects an old UUIDv7, so even a suspended process can't repeat a write.
+        headers = {**(headers or {}), "Idempotency-Key": _uuid7()}
+        return self._request(method, path, body, headers, **timeouts).body
+
+    def _request(self, method, path, body=None, headers=None, timeout=None, attempt_timeout=None):
+        """Sends a request that is safe to repeat to each node in turn, until one completes it."""
+        deadline = _now() + (self.timeout if timeout is None else timeout)
+        index, delay, may_have_happened, untrusted = self._preferred, 0.02, False, set()
+        while True:
+            sent_at = _now()
+            limit = max(min(attempt_timeout or self.attempt_timeout, deadline - sent_at), 0.05)
+            try:
+                status, data = self._send(index, (method, path, body, headers or {}), limit)
+            except (OSError, ValueError, http.client.HTTPException) as cause:
+                error = Error("unreachable", f"{self._nodes[index].netloc}: {cause}")
+                if isinstance(cause, ssl.SSLCertVerificationError):
+                    untrusted.add(index)
+                elif not isinstance(cause, (ConnectionRefusedError, socket.gaierror)):
+                    may_have_happened = True
+                is_transient = len(untrusted) < len(self._nodes)
+            else:
+                if status == 200:
+                    self._preferred = index
+                    return _Response(data, sent_at)
+                error = Error(data.get("code"), data.get("error"), details=data)
+                # Every attempt at a write gets these statuses if one does.
+                if status in (404, 409, 412):
+                    may_have_happened = False
+                may_have_happened |= data.get("done") != "no"
+                is_transient = status in (408, 502, 503, 504) or error.code == "rateLimited"
+            if not is_transient or _now() + delay >= deadline:
+                error.may_have_happened = may_have_happened and method != "GET"
+                raise error
+            index = self._preferred = (index + 1) % len(self._nodes)
+            time.sleep(random.uniform(0, delay))
+            delay = min(2 * delay, 0.25)
+
+    def _send(self, index, request, timeout):
+        """Makes one attempt, and returns the status and the decoded body."""
+        method, path, body, headers = request
+        connection = self._connect(index, timeout)
+        try:
+            connection.request(method, path, body, {**headers, **self._headers})
+            response = connection.getresponse()
+            data = json.loads(response.read())
+        except BaseException:
+            if connection.sock:
+                # A reset tells the node to stop waiting for a lock. A normal close doesn't.
+                linger = struct.pack("ii", 1, 0)
+                connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+            connection.close()
+            raise
+        if connection.sock:
+            self._idle[index].append(connection)
+        return response.status, data
+
+    def _connect(self, index, timeout):
+        try:
+            connection = self._idle[index].pop()
+        except IndexError:
+            node = self._nodes[index]
+            address = (node.hostname, node.port or 7401)
+            if node.scheme == "https":
+                return http.client.HTTPSConnection(*address, timeout=timeout, context=self._tls)
+            return http.client.HTTPConnection(*address, timeout=timeout)
+        connection.sock.settimeout(timeout)
+        return connection
+
+
+class Lock:
+    """A lock that a background thread renews for the duration of a `with` block.
+
+    `token` is the fencing token, an int that increases with every grant. Pass the lock to writes,
+    and the token to external systems, because a process can pause after any check of `held`.
+    `lost` is an event that is set if renewal fails. Leaving the block raises `LockLost` if the lock
+    was lost inside it.
+    """
+
+    def __init__(self, client, name, ttl, wait, options):
+        self.name = name
+        self.token = None
+        self.lost = threading.Event()
+        self._client, self._ttl, self._wait, self._options = client, ttl, wait, options
+        self._deadline = 0
+        self._stop = threading.Event()
+
+    @property
+    def remaining(self):
+        """The time for which the lock is held without another renewal, unless it is revoked."""
+        return 0 if self.lost.is_set() else max(self._deadline - _now(), 0)
+
+    @property
+    def held(self):
+        return self.remaining > 0
+
+    def check(self):
+        """Raises `LockLost` unless the lock is held."""
+        if not self.held:
+            raise LockLost(self.name)
+
+    def __enter__(self):
+        if self.token is not None:
+            raise RuntimeError("a Lock can be entered only once; call Client.lock again")
+        deadline = _now() + (float("inf") if self._wait is None else self._wait)
+        while True:
+            try:
+                self._acquire(min(max(deadline - _now(), 0), 3600))
+                break
+            except Error as error:
+                # A request or its grant can expire during a failover, which deserves another try.
+                grace = self._client.timeout if error.code == "lockNotHeld" else 0
+                if (error.code not in ("lockBusy", "lockTimedOut", "lockNotHeld")
+                        or _now() >= deadline + grace):
+                    raise
+        self._renewer = threading.Thread(target=self._keep_renewing, daemon=True)
+        self._renewer.start()
+        return self
+
+    def __exit__(self, exception_type, *exception):
+        was_held = self.held
+        self._stop.set()
+        try:
+            timeout = min(max(self.remaining, 1), self._client.timeout)
+            deadline, self._deadline = self._deadline, 0
+            self._client._write("DELETE", self._grant_path, timeout=timeout)
+        except Error as error:
+            if error.code != "lockNotHeld":
+                logging.getLogger(__name__).warning(
+                    "lock %r will expire instead of being released: %s", self.name, error)
+            elif _now() < deadline:
+                was_held = False  # An operator revoked it.
+        self._renewer.join()
+        self._deadline = 0
+        if not was_held:
+            self.lost.set()
+            if exception_type is None:
+                raise LockLost(self.name)
+
+    def _acquire(self, wait):
+        client = self._client
+        path = _path("locks", self.name, ttl=_duration(self._ttl), wait=_duration(wait),
+                     **self._options)
+        # Each attempt keeps a random key alive, and with it the place in the queue. A UUIDv7 would
+        # expire during a long wait.
+        response = client._request(
+            "POST", path, headers={"Idempotency-Key": str(uuid.uuid4())},
+            timeout=wait + client.timeout, attempt_timeout=min(wait, 10) + client.attempt_timeout)
+        token = int(response.body["token"])
+        self._grant_path = _path("locks", self.name, token=token)
+        # After a wait, only a renewal shows how much of the TTL remains.
+        if _now() - response.sent_at > self._ttl / 3:
+            response = self._renew(client.timeout)
+        self.token = token
+        self._extend(response)
+
+    def _renew(self, timeout):
+        attempt_timeout = min(self._client.attempt_timeout, self._ttl / 4)
+        return self._client._request("PUT", self._grant_path, timeout=timeout,
+                                     attempt_timeout=attempt_timeout)
+
+    def _extend(self, response):
+        # The TTL restarted after the request was sent. The margin allows for clock drift.
+        self._deadline = response.sent_at + 0.98 * self._ttl
+
+    def _keep_renewing(self):
+        while not self._stop.wait(max(self.remaining - self._ttl * 2 / 3, 0)):
+            try:
+                response = self._renew(self.remaining)
+                # Callers may have seen the lock expire, so a late renewal doesn't count.
+                self.check()
+            except Error:
+                if not self._stop.is_set():
+                    self.lost.set()
+                return
+            if not self._stop.is_set():
+                self._extend(response)
+
+
+def decode(value):
+    """Returns the bytes of a key or value in a JSON response."""
+    return value.encode() if isinstance(value, str) else base64.b64decode(value["base64"])
+
+
+def _now():
+    """Returns a monotonic time that, on Linux, includes the time spent suspended."""
+    if hasattr(time, "CLOCK_BOOTTIME"):
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.monotonic()
+
+
+def _uuid7():
+    milliseconds, bits = time.time_ns() // 1_000_000, int.from_bytes(os.urandom(10), "big")
+    number = milliseconds << 80 | 7 << 76 | (bits >> 68) << 64 | 2 << 62 | bits & (2**62 - 1)
+    return str(uuid.UUID(int=number))
+
+
+def _path(collection, name, **parameters):
+    query = urllib.parse.urlencode({k: v for k, v in parameters.items() if v is not None})
+    return f"/v1/{collection}/{urllib.parse.quote(name)}?{query}"
+
+
+def _duration(seconds):
+    return None if seconds is None else f"{round(seconds * 1000)}ms"
+
+
+def _fence(lock):
+    if lock is None:
+        return {}
+    if lock.token is None:
+        raise ValueError(f"lock {lock.name!r} hasn't been acquired; use it in a with statement")
+    return {"lock": lock.name, "token": lock.token}
+
+
+def _condition(revision):
+    if revision is None:
+        return {}
+    return {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
+
+
+def _is_loopback(host):
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,0 +1,102 @@
+"""Tests a node against the OpenAPI document that it serves, using schemathesis.
+
+Run it with a Python that has schemathesis. Without --examples, it runs a short, seeded test.
+
+usage: python3 Tests/Interop/openapi.py [--bin DIRECTORY] [--examples COUNT]
+"""
+
+import argparse
+import json
+import subprocess
+import sys
+import urllib.request
+
+import jsonschema_rs
+
+from node_processes import ROOT, Nodes
+
+CONFIG = """
+[checks]
+negative_data_rejection.expected-statuses = [400, 401, 404, 405, 413, 422, 431]
+# A schema can't express every rule, such as parameters that exclude each other.
+positive_data_acceptance.enabled = false
+# Auth is off, so the server accepts any token.
+ignored_auth.enabled = false
+# A released lock can still be inspected and acquired, and deleting a missing key succeeds.
+use_after_free.enabled = false
+# A short lease may expire before the next request.
+ensure_resource_availability.enabled = false
+
+# Event streams don't end.
+[[operations]]
+include-path-regex = "^/v1/(watch/|live$)"
+enabled = false
+
+# Without a key, PUT and DELETE fail with 400 instead of 405.
+[[operations]]
+include-path = "/v1/keys/"
+checks.unsupported_method.enabled = false
+checks.allow_header_conformance.enabled = false
+
+# Like etcd's probes, these ignore unknown parameters.
+[[operations]]
+include-path-regex = "^/(livez|readyz|health)"
+checks.negative_data_rejection.enabled = false
+
+# A request for a lock that is held would wait.
+[[operations]]
+include-operation-id = "acquireLock"
+parameters = { "query.wait" = "0", "query.ttl" = "30s" }
+
+[[operations]]
+include-operation-id = "grantLease"
+parameters = { "query.ttl" = "30s" }
+"""
+
+
+def check_populated_responses(url):
+    """Validates the responses that generated requests rarely reach, including a watch event."""
+    document = json.load(urllib.request.urlopen(f"{url}/v1/openapi.json"))
+
+    def validate(value, schema):
+        jsonschema_rs.validate({**schema, "components": document["components"]}, value)
+
+    def call(method, template, path, body=None):
+        request = urllib.request.Request(url + path, body, method=method)
+        value = json.load(urllib.request.urlopen(request))
+        content = document["paths"][template][method.lower()]["responses"]["200"]["content"]
+        validate(value, content["application/json"]["schema"])
+        return value
+
+    lease = call("POST", "/v1/leases", "/v1/leases?ttl=1h")["lease"]
+    revision = call("PUT", "/v1/keys/{key}", f"/v1/keys/a/%FF?lease={lease}", b"\xff")["revision"]
+    for query in ("a/%FF?json", "a/?list&values", "a?list&delimiter=/"):
+        call("GET", "/v1/keys/{key}", f"/v1/keys/{query}")
+    for method in ("GET", "PUT"):
+        call(method, "/v1/leases/{id}", f"/v1/leases/{lease}")
+    token = call("POST", "/v1/locks/{name}", "/v1/locks/a?permits=1/2&ttl=1h")["token"]
+    call("GET", "/v1/locks", "/v1/locks")
+    for method in ("PUT", "DELETE"):
+        call(method, "/v1/locks/{name}", f"/v1/locks/a?token={token}")
+    with urllib.request.urlopen(f"{url}/v1/watch/a/?from={revision}", timeout=120) as stream:
+        event = next(line for line in stream if line.startswith(b"data: "))
+    validate(json.loads(event[6:]), {"$ref": "#/components/schemas/Change"})
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--bin", default=ROOT / ".build/release")
+    parser.add_argument("--examples", type=int)
+    arguments = parser.parse_args()
+    options = ["--phases", "examples,fuzzing", "--max-examples", "5", "--seed", "1"]
+    if arguments.examples:
+        options = ["--max-examples", str(arguments.examples)]
+    with Nodes(arguments.bin, 1) as nodes:
+        url = f"http://{nodes.endpoints[0]}"
+        check_populated_responses(url)
+        (nodes.home / "schemathesis.toml").write_text(CONFIG)
+        subprocess.run(
+            [sys.executable, "-m", "schemathesis.cli", "run", f"{url}/v1/openapi.json", *options,
+             "--suppress-health-check", "all", "--request-timeout", "120"],
+            cwd=nodes.home, check=True)
+        assert nodes.processes[0].poll() is None, "the node exited"

@@ -1,0 +1,253 @@
+"""Tests Docs/Examples/roost.py and HTTP retries against a cluster whose nodes are killed.
+
+Runs once without security, and once as an ordinary user with auth and mutual TLS.
+
+usage: python3 Tests/Interop/python-client.py [--bin DIRECTORY] [--faults COUNT]
+"""
+
+import argparse
+import concurrent.futures
+import http.client
+import json
+import random
+import signal
+import socket
+import ssl
+import sys
+import threading
+import uuid
+
+from node_processes import ROOT, Nodes, wait_until
+
+sys.path.insert(0, str(ROOT / "Docs/Examples"))
+import roost
+
+
+class LossyClient(roost.Client):
+    """A client that loses some responses, so that applied writes are retried on another node."""
+
+    lost_count = 0
+
+    def _send(self, index, request, timeout):
+        response = super()._send(index, request, timeout)
+        if random.random() < 0.1:
+            LossyClient.lost_count += 1
+            raise ConnectionResetError("the test dropped the response")
+        return response
+
+
+def expect_error(code, action):
+    try:
+        action()
+    except roost.Error as error:
+        assert error.code == code, f"expected {code}, got {error}"
+        return error
+    raise AssertionError(f"expected {code}")
+
+
+def leader(nodes):
+    """Returns the index of the leader."""
+    def find():
+        try:
+            return json.loads(nodes.kvctl("status", "--json")).get("leader")
+        except AssertionError:
+            return None
+    return wait_until(find, "a leader") - 1
+
+
+def check_keys(client):
+    key, value = b"app/\xff?&# %", bytes(range(256))
+    revision = client.put(key, value, if_revision=0)
+    assert client.get(key) == (value, revision, 1)
+    error = expect_error("conditionFailed", lambda: client.put(key, "other", if_revision=0))
+    assert not error.may_have_happened
+    result = client.transaction(conditions=[["value", key, "=", value]], then=[["get", key]])
+    assert roost.decode(result["results"][0]["value"]) == value
+    assert client.delete(key, if_revision=revision) and client.get(key) is None
+
+
+def check_lock_modes(client, nodes):
+    def try_lock(**options):
+        return client.lock("app/modes", **{"ttl": 60, "wait": 0, **options})
+
+    for mode in ({"shared": True}, {"permits": (1, 2)}):
+        with try_lock(**mode) as first, try_lock(**mode) as second:
+            assert first.token < second.token
+            third = mode if "permits" in mode else {}
+            expect_error("lockBusy", try_lock(**third).__enter__)
+            expect_error("lockTimedOut", try_lock(**third, wait=0.2).__enter__)
+
+    def hold_while_revoked():
+        with try_lock(ttl=3) as lock:
+            nodes.kvctl("unlock", "app/modes", "--yes")
+            expect_error("fenced", lambda: client.put("app/late", "1", lock=lock))
+            assert lock.lost.wait(120) and not lock.held
+
+    expect_error("lockLost", hold_while_revoked)
+
+
+def check_keys_survive_failover(nodes, options):
+    """Repeats and reuses idempotency keys on the other nodes after the leader is killed."""
+    def send(index, key, method, path, body=None):
+        with roost.Client([nodes.endpoints[index]], **options) as client:
+            return client._request(method, path, body, {"Idempotency-Key": key}).body
+
+    first = leader(nodes)
+    token = send(first, str(uuid.uuid4()), "POST", "/v1/locks/app/retry?ttl=5m")["token"]
+    writes = [(str(uuid.uuid4()), "POST", "/v1/txn", '{"then":["add app/once 1"]}'),
+              (str(uuid.uuid4()), "DELETE", f"/v1/locks/app/retry?token={token}")]
+    responses = [send(first, *write) for write in writes]
+    nodes.kill(first)
+    for other in ((first + 1) % 3, (first + 2) % 3):
+        assert [send(other, *write) for write in writes] == responses
+        for key, *_ in writes:
+            expect_error("idempotencyKeyReused", lambda: send(other, key, "PUT", "/v1/keys/app/b"))
+        old_key = "01700000-0000-7000-8000-000000000000"
+        expect_error("idempotencyKeyExpired", lambda: send(other, old_key, *writes[0][1:]))
+    nodes.start(first)
+
+
+class Workload:
+    """Threads that increment one counter atomically, and another with a read and a write."""
+
+    def __init__(self, client):
+        self.client = client
+        self.stop = threading.Event()
+        self.sums, self.tokens, self.holders = [], [], []
+
+    def count(self):
+        while not self.stop.wait(0.01):
+            self.sums.append(self.client.add("app/count", 1))
+
+    def count_under_lock(self):
+        while not self.stop.is_set():
+            with self.client.lock("app/mutex", ttl=20) as lock:
+                self.holders.append(lock)
+                assert self.holders == [lock], "two threads hold the lock"
+                entry = self.client.get("app/locked")
+                self.client.put("app/locked", str(int(entry.value) + 1 if entry else 1), lock=lock)
+                self.tokens.append(lock.token)
+                self.holders.remove(lock)
+
+    def await_progress(self, tasks):
+        sums, tokens = len(self.sums) + 5, len(self.tokens) + 5
+
+        def has_progressed():
+            for task in tasks:
+                if task.done():
+                    task.result()
+            return len(self.sums) >= sums and len(self.tokens) >= tokens
+        wait_until(has_progressed, "the workload to make progress")
+
+
+def check_faults(client, nodes, fault_count):
+    workload = Workload(client)
+    with concurrent.futures.ThreadPoolExecutor(6) as pool, client.lock("app/long", ttl=20) as lock:
+        tasks = [pool.submit(task) for task in [workload.count, workload.count_under_lock] * 3]
+        try:
+            for fault in range(fault_count):
+                workload.await_progress(tasks)
+                victim = (leader(nodes) + (fault % 4 == 3)) % 3
+                # A stopped node keeps its connections open, like a machine that lost power.
+                if fault % 4 == 1:
+                    nodes.processes[victim].send_signal(signal.SIGSTOP)
+                else:
+                    nodes.kill(victim)
+                workload.await_progress(tasks)
+                if victim in nodes.processes:
+                    nodes.processes[victim].send_signal(signal.SIGCONT)
+                else:
+                    nodes.start(victim)
+                expect_error("lockBusy", client.lock("app/long", wait=0).__enter__)
+        finally:
+            workload.stop.set()
+        for task in tasks:
+            task.result()
+        client.put("app/long", "still held", lock=lock)
+    sums, tokens = workload.sums, workload.tokens
+    assert sorted(sums) == list(range(1, len(sums) + 1)), "an increment was lost or repeated"
+    assert int(client.get("app/count").value) == len(sums)
+    assert tokens == sorted(set(tokens)), "fencing tokens must increase"
+    assert int(client.get("app/locked").value) == len(tokens)
+    return f"{len(sums)} increments and {len(tokens)} grants across {fault_count} faults"
+
+
+def check_renewal_and_deadline(client, nodes):
+    """Checks that a lock is renewed, and that its holder gives up when every node is silent."""
+    stopped = []
+
+    def hold():
+        with client.lock("app/deadline", ttl=4) as lock:
+            first_deadline = lock._deadline
+            wait_until(lambda: lock._deadline > first_deadline or not lock.held, "a renewal")
+            lock.check()
+            for process in nodes.processes.values():
+                process.send_signal(signal.SIGSTOP)
+                stopped.append(process)
+            wait_until(lambda: not lock.held, "the deadline")
+
+    expect_error("lockLost", hold)
+    assert stopped, "the lock was lost before its first renewal"
+    with roost.Client(nodes.endpoints, timeout=0.3) as impatient:
+        assert expect_error("unreachable", lambda: impatient.add("app/count", 1)).may_have_happened
+
+
+def check_probes(nodes, options):
+    """Checks that a client without a certificate reaches only the probes, even with a token."""
+    context = ssl.create_default_context(cafile=options["ca"])
+    host, port = nodes.endpoints[0].split(":")
+
+    def status(path, name):
+        connection = http.client.HTTPSConnection(host, port, context=context, timeout=60)
+        headers = {"Host": name, "Authorization": f"Bearer {options['token']}"}
+        connection.request("GET", path, headers=headers)
+        return connection.getresponse().status
+
+    assert status("/livez", "any.example") == 200
+    wait_until(lambda: status("/readyz", "any.example") == 200, "readiness")
+    for path in ("/", "/health", "/metrics", "/v1/keys/app/count", "/v3/kv/range"):
+        assert status(path, host) == 403, path
+    with context.wrap_socket(socket.create_connection((host, port)), server_hostname=host) as redis:
+        redis.sendall(b"PING\r\n")
+        assert redis.recv(100) == b"-ERR client certificate required\r\n"
+    context.load_cert_chain(options["certificate"], options["key"])
+    for name, expected in (("roost.example", 404), (socket.gethostname(), 404), ("evil.test", 403)):
+        assert status("/v1/keys/app/missing", name) == expected, name
+
+
+def user_options(nodes):
+    """Creates an ordinary user, and a certificate that doesn't belong to any user."""
+    nodes.kvctl("user", "set", "app", "write app/", "lock app/")
+    nodes.kvctl("setup", "--client", "nobody")
+    return {
+        "token": nodes.kvctl("user", "token", "app", "--label", "test").strip(),
+        "ca": nodes.setup / "ca.pem",
+        "certificate": nodes.setup / "clients/nobody.pem",
+        "key": nodes.setup / "clients/nobody.key",
+    }
+
+
+def run(arguments, is_secure):
+    with Nodes(arguments.bin, 3, is_secure) as nodes:
+        options = user_options(nodes) if is_secure else {}
+        with LossyClient(nodes.endpoints, **options, attempt_timeout=1) as client:
+            check_keys(client)
+            check_lock_modes(client, nodes)
+            if is_secure:
+                check_probes(nodes, options)
+                expect_error("permissionDenied", lambda: client.put("other", "1"))
+            check_keys_survive_failover(nodes, options)
+            summary = check_faults(client, nodes, arguments.faults)
+            if not is_secure:
+                check_renewal_and_deadline(client, nodes)
+    return f"python-client ({'auth and TLS' if is_secure else 'plain'}): {summary}"
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--bin", default=ROOT / ".build/release")
+    parser.add_argument("--faults", type=int, default=3)
+    arguments = parser.parse_args()
+    with concurrent.futures.ThreadPoolExecutor(2) as runs:
+        print(*runs.map(run, [arguments] * 2, [False, True]), sep="\n")
+    assert LossyClient.lost_count > 0, "no response was dropped"
