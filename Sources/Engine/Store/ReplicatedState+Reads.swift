@@ -101,6 +101,7 @@ extension ReplicatedState {
     case .lock(let name, let limit): describe(lock: name, limit, for: principal, into: &output)
     case .machine(let machineQuery): try queryMachine(machineQuery, into: &output)
     case .currentUser: reportUser(of: credential, into: &output)
+    case .currentRoles: reportRoles(of: credential, into: &output)
     case .users(let name, let limit): listUsers(after: name, limit, into: &output)
     case .permission(let name, let rule): try reportPermission(rule, of: name, into: &output)
     }

@@ -62,6 +62,8 @@ package enum Query: Hashable, Sendable {
   ///
   /// The body is the user name (2+n bytes) and a rule that describes the permission.
   case permission([UInt8], UserRule)
+  /// Returns the authenticated user, followed by the users it inherits from (kind 147, empty body).
+  case currentRoles
 }
 
 extension Query: WireCodable {
@@ -97,6 +99,7 @@ extension Query: WireCodable {
       let name = try input.readShortBytes("name", limit: CommandLimits.labelByteCount)
       self = .users(after: name, limit: try input.read())
     case 146: self = .permission(try input.readUserName(), try UserRule(decoding: &input))
+    case 147: self = .currentRoles
     default: throw .invalid("query kind")
     }
   }
@@ -144,6 +147,7 @@ extension Query: WireCodable {
       query.encode(into: &output)
       output.append(littleEndian: offset)
     case .currentUser: output.append(144)
+    case .currentRoles: output.append(147)
     case .users(let name, let limit):
       output.append(145)
       output.append(short: name)

@@ -135,6 +135,22 @@ extension ReplicatedState {
     Reply.inspection(.users(isAuthEnabled: users.isAuthEnabled, list)).encode(into: &output)
   }
 
+  /// Appends a reply that lists the caller's user and then its roles, up to the size of a page.
+  ///
+  /// Tokens are omitted, because a role can be a user with tokens of its own.
+  func reportRoles(of credential: Credential, into output: inout [UInt8]) {
+    var (list, byteCount): ([UserInfo], Int) = ([], 0)
+    if let caller = users.userIndex(of: credential, at: time.rawValue) {
+      for index in [caller] + users.users[caller].inheritedRoles
+      where byteCount < limits.pageBytes {
+        let info = UserInfo(name: users.users[index].name, rules: users.users[index].rules)
+        byteCount += info.encoded().count
+        list.append(info)
+      }
+    }
+    Reply.inspection(.users(isAuthEnabled: users.isAuthEnabled, list)).encode(into: &output)
+  }
+
   func listUsers(after name: [UInt8], _ limit: UInt32, into output: inout [UInt8]) {
     var (list, byteCount): ([UserInfo], Int) = ([], 0)
     for index in users.indexes(after: name).prefix(min(Int(limit), limits.maxListItems))

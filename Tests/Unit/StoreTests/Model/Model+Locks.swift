@@ -458,7 +458,7 @@ extension Model {
         var copy = self
         return try copy.execute(Operation.transaction(transaction), 0)
       case .status: return .done
-      case .machine, .currentUser, .users, .permission, .changes, .keyCount:
+      case .machine, .currentUser, .currentRoles, .users, .permission, .changes, .keyCount:
         throw Failure(.unsupported)
       }
     } catch {
