@@ -117,7 +117,7 @@ import Testing
   @Test mutating func servesDashboardWithoutAuthentication() throws {
     let id = try node.open(sending: "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
     node.settle()
-    #expect(node.takeText(on: id).contains("</script>") && node.driver.closed.isEmpty)
+    #expect(node.takeText(on: id).contains("</html>") && node.driver.closed.isEmpty)
   }
 
   @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {
