@@ -1,3 +1,4 @@
+import RoostBase
 import RoostClient
 import RoostWire
 import Foundation
@@ -25,20 +26,70 @@ import Testing
     try await waitForStatus(containing: "2 of 3 voters available; node 3 lost its data")
     #expect(try kvctl("status").output.contains("\tlost its data"))
     let doctor = try kvctl("doctor")
-    #expect(doctor.code == 4 && doctor.output.contains("member remove 3"))
+    #expect(doctor.code == 4 && doctor.output.contains("member replace 3"))
     try await eventually {
       try (1...2).map { try WireClient(to: servers.endpoint($0)).status() }
     } satisfies: {
       $0.contains { $0.role == .leader && !$0.members[2].isAvailable }
     }
 
-    #expect(try kvctl("member", "remove", "3", "--timeout", "60s").code == 0)
-    #expect(try kvctl("member", "add", servers.endpoint(3), "--timeout", "60s").code == 0)
+    let waiting = try WireClient(to: servers.endpoint(3)).status()
+    #expect(waiting.term == .zero && waiting[.vote] == 0 && waiting.lastIndex == .zero)
+
+    servers.crash(3)
+    try servers.start(3, ["--bootstrap"])
+    let replacement = try kvctl("member", "replace", "3", "--yes")
+    #expect(replacement.code == 0, "\(replacement)")
+    let repetition = try kvctl("member", "replace", "3", "--yes", "-o", "table")
+    #expect(repetition.code == 0 && repetition.output.contains("doesn't need"), "\(repetition)")
+    #expect(try kvctl("member", "replace", "9", "--yes").code == 3)
+    #expect(try kvctl("member", "list").output.contains(servers.endpoint(3)))
     for node in 1...3 {
       try await waitForStatus(containing: "The cluster can lose one of them.")
       servers.crash(node)
       try await servers.client().put("key", node)
       try servers.start(node)
     }
+  }
+
+  @Test(.timeLimit(.minutes(3)))
+  func replacesAutomaticallyAndRejectsOldDisk() async throws {
+    let servers = try Servers(3, ["--auto-replace"])
+    defer { servers.shutDown() }
+    for node in 1...3 { try await servers.client(of: [node]).put("key", node) }
+    let (path, files) = (servers.directory + "/d3", FileManager.default)
+    servers.crash(3)
+    try files.moveItem(atPath: path, toPath: path + "-old")
+    try servers.join(3)
+    try await servers.waitForStatus(of: 3) { $0.role == .follower && $0[.membershipVersion] > 1 }
+
+    servers.crash(3)
+    try files.removeItem(atPath: path)
+    try files.moveItem(atPath: path + "-old", toPath: path)
+    try servers.start(3, ["--bootstrap"])
+    try await servers.waitForStatus(of: 3) { $0.role == .nonMember }
+    let arguments = ["member", "replace", "3", servers.endpoint(3), "--yes"]
+    let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
+    #expect(refusal.code == 4 && refusal.standardError.contains("was replaced"), "\(refusal)")
+    #expect(try await servers.client().get("key", as: Int.self)?.value == 3)
+  }
+
+  @Test(.timeLimit(.minutes(3)))
+  func replacesRunningMemberWithNodeAtNewAddress() async throws {
+    let servers = try Servers(3, Servers.stableLeader)
+    defer { servers.shutDown() }
+    let node = try await servers.leader() % 3 + 1
+    try await servers.client(of: [node]).put("key", 1)
+    let address = servers.alternateEndpoint(node)
+    let successor = try servers.startTwin(of: node, at: address)
+    defer { successor.signal(SIGKILL) }
+    try await eventually { (try? WireClient(to: address)) != nil }
+    let result = try Kvctl(
+      ["member", "replace", "\(node)", address, "--yes"],
+      endpoints: servers.endpoints
+    )
+    #expect(result.code == 0, "\(result)")
+    try await servers.waitForStatus(of: node) { $0.role == .nonMember }
+    try await WireClient(to: address).waitForStatus { $0.role == .follower && $0[.keys] == 1 }
   }
 }

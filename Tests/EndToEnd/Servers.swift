@@ -224,6 +224,19 @@ final class Servers {
   /// Starts a node on a different address from the one in the peer list.
   func start(_ node: Int, at address: String) throws { try start(node, ["--listen", address]) }
 
+  /// Starts a second process with a node's ID and an empty directory, which the caller must stop.
+  func startTwin(of node: Int, at address: String) throws -> TestProcess {
+    let arguments = [
+      "--id", "\(node)", "--cluster-id", clusterID, "--data-dir", "\(directory)/twin\(node)",
+      "--join", "--listen", address,
+    ]
+    return try TestProcess(
+      Self.binaryDirectory + "/kvd",
+      arguments + options + certificateOptions(node),
+      standardError: .file("\(directory)/twin\(node).log")
+    )
+  }
+
   private func run(_ node: Int, _ extraArguments: [String]) throws {
     var program = Self.binaryDirectory + "/kvd"
     var arguments = [

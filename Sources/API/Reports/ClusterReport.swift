@@ -76,7 +76,8 @@ package struct ClusterReport {
     let status = cluster[member.id]
     // A new leader doesn't know the match index of an unreachable member.
     let isLagKnown =
-      leader != nil && cluster.fault(of: member) != .lostData && (status != nil || matched > 0)
+      leader != nil && ![.lostData, .replacedData].contains(cluster.fault(of: member))
+      && (status != nil || matched > 0)
     let syncLatency = status.flatMap { recentLatencies(.diskSync, of: $0).quantile(permille: 500) }
     return .members(
       ("id", .number(member.id.rawValue)),
@@ -208,7 +209,7 @@ package struct ClusterReport {
       let names = HumanFormat.list(divergent.map { "\($0)" })
       return Check(name: "Replicas", finding: "nodes \(names) have diverged", level: .failed)
     }
-    let dataFaults: [MemberFault] = [.lostData, .incompleteLog, .diverged]
+    let dataFaults: [MemberFault] = [.lostData, .replacedData, .incompleteLog, .diverged]
     if let (id, fault) = cluster.faultyVoters.first(where: { dataFaults.contains($0.fault) }) {
       return Check(name: "Replicas", finding: "node \(id) \(fault.summary)", level: .attention)
     }

@@ -49,8 +49,17 @@ package struct ClusterVerdict: Equatable, Sendable {
         Self.describe(faulty),
         spareVoters < 0 && faulty.allSatisfy { $0.fault == .diskFull }
           ? "Writes are rejected until keys are deleted or disk space is freed."
-          : Self.outlook(spare: spareVoters)
+          : Self.outlook(spare: spareVoters) + (spareVoters < 0 ? "" : Self.fix(for: faulty))
       )
+      return
+    }
+    // This includes a replacement that failed again before it was promoted.
+    for member in cluster.members where !member.isVoter {
+      guard let fault = cluster.fault(of: member), [.lostData, .replacedData].contains(fault) else {
+        continue
+      }
+      let outlook = Self.outlook(spare: spareVoters) + Self.fix(for: [(member.id, fault)])
+      self.init(.attention, Self.describe([(member.id, fault)]), outlook)
       return
     }
     let laggingVoters = leader.members.filter { $0.isVoter && Self.lag(of: $0, behind: leader) > 0 }
@@ -88,12 +97,13 @@ package struct ClusterVerdict: Equatable, Sendable {
   private static func withoutLeader(_ cluster: ClusterStatus, voterCount: Int) -> ClusterVerdict {
     guard voterCount > 0 else {
       let fault = cluster[cluster.responder]?.fault
+      let fix = fault.map { Self.fix(for: [(cluster.responder, $0)]) } ?? ""
       return ClusterVerdict(
         .failed,
         "Node \(cluster.responder) \(fault?.summary ?? "is not a member of a cluster yet").",
         fault == .incompleteLog
           ? "If no leader repairs it, restore its missing files and restart it."
-          : "Ask another node for the cluster's status."
+          : "Ask another node for the cluster's status." + fix
       )
     }
     let timeSinceContact = cluster.nodes.map(\.nanosecondsSinceContact).min() ?? 0
@@ -119,6 +129,11 @@ package struct ClusterVerdict: Equatable, Sendable {
       return faulty.map { "Node \($0.id) \($0.fault.summary)." }.joined(separator: " ")
     }
     return "Nodes \(HumanFormat.list(faulty.map { "\($0.id)" })) are unreachable."
+  }
+
+  /// Returns a sentence, with a leading space, for each member that is waiting to be replaced.
+  private static func fix(for faulty: [(id: NodeID, fault: MemberFault)]) -> String {
+    faulty.filter { $0.fault == .lostData }.map { " Run kvctl member replace \($0.id)." }.joined()
   }
 
   private static func outlook(spare: Int) -> String {

@@ -239,8 +239,12 @@ extension Consensus {
 
   /// Returns `false` for a reply from a non-member or from a different incarnation of a member.
   ///
-  /// Requests always pass, because a lagging node may not know about newer members (thesis §4.1).
+  /// Requests pass, because a lagging node may not know about newer members (thesis §4.1). The
+  /// exception is a replaced incarnation's read request, since a leader knows all members.
   private func hasExpectedIncarnation(_ message: Message, from sender: NodeID) -> Bool {
+    if case .readRequest = message.body, isLeader, let member = membership[sender] {
+      return member.incarnation == message.incarnation
+    }
     guard message.isReply else { return true }
     if let slot = leaderState?.slot(of: sender) {
       return leaderState?.progress[slot].incarnation == message.incarnation

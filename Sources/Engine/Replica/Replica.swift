@@ -67,6 +67,7 @@ package struct Replica: Sendable {
   /// The backoff for incoming snapshots after one is rejected.
   var snapshotBackoff = SnapshotBackoff()
   var pendingAdminRequests: [PendingAdminRequest] = []
+  var replacement = ReplacementState()
   /// The watches of this node's clients, which aren't replicated.
   var watches: WatchTable
   /// The time of the last turn that advanced the watches.
@@ -214,6 +215,7 @@ package struct Replica: Sendable {
     coordinateSnapshots(now: now)
     updateFeatureLevel(now: now, into: &effects)
     reviewQuotas(now: now, into: &effects)
+    reviewClaims(now: now)
     effects.warnings += divergenceDetector.warnings + pendingWarnings
     divergenceDetector.warnings = []
     pendingWarnings = []
@@ -445,6 +447,11 @@ package struct Replica: Sendable {
   ) {
     let waiters = proposals.takeWaiters(applier.output.replyCount, at: entry.position)
     for (index, waiter) in waiters.enumerated() {
+      if let request = applier.output.deniedRequests[index] {
+        let requests = entry.requests
+        respond(waiter, state.denial(of: requests.span.extracting(request)), into: &effects)
+        continue
+      }
       let bytes = applier.output.replyBytes.span.extracting(applier.output.replyRange(index))
       respond(waiter, bytes, into: &effects)
     }
@@ -575,6 +582,7 @@ package struct Replica: Sendable {
   private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
   private func localFault(now: Instant) -> MemberFault? {
+    if isReplaced { return .replacedData }
     if isHalted { return .halted }
     if !admitsRequests { return .diskFull }
     if !consensus.isLogComplete { return .incompleteLog }
@@ -586,11 +594,14 @@ package struct Replica: Sendable {
   ///
   /// Only Raft responses from the member's current incarnation count. A node that lost its disk
   /// still responds to probes and status requests.
-  private func fault(of member: NodeID, now: Instant) -> MemberFault? {
+  func fault(of member: NodeID, now: Instant) -> MemberFault? {
     guard member != id else { return localFault(now: now) }
     guard consensus.isAlive(member, now),
       let progress = consensus.memberStatus.first(where: { $0.id == member })
-    else { return .notReplicating }
+    else {
+      guard let claim = activeClaim(to: member, now: now) else { return .notReplicating }
+      return claim.isEmpty ? .lostData : .replacedData
+    }
     if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
       if report.diskSpace != .available { return .diskFull }
       if report.minRepairIndex != nil { return .diverged }

@@ -6,6 +6,7 @@ import RoostStorage
 extension Server {
   mutating func runPeriodicTasks() {
     advanceBootstrap()
+    announceIfDisplaced()
     updatePeerPolicy()
     recordSuppressedRejections()
     maintainLinks()

@@ -83,7 +83,7 @@ extension Server {
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
     case .backup:
-      if !rejectIfDenied(.administer, to: ticket) { try handleBackup(body, from: ticket) }
+      if !rejectIfDenied(.backup, to: ticket) { try handleBackup(body, from: ticket) }
     case .authenticate: sendReply(Reply.done.encoded().span, to: ticket)
     default: throw .invalid("frame kind on this connection")
     }
@@ -124,7 +124,7 @@ extension Server {
       var input = body.extracting(...)
       let message = try Message(decoding: &input)
       try input.expectEnd()
-      guard bootstrap?.accepts(message, from: member) ?? true else { return }
+      guard admit(message, from: member, on: id) else { return }
       replica.receive(message, from: member, now: now)
     case .forward: replica.receiveForward(body, from: ticket, now: now, into: &effects)
     case .forwardAdmin: replica.receiveForwardAdmin(body, from: ticket, now: now, into: &effects)
@@ -272,9 +272,14 @@ extension Server {
   /// The server checks this because the replica can't parse addresses.
   func validationError(forAdminRequest body: borrowing Span<UInt8>) -> Failure? {
     var input = body.extracting(...)
-    guard case .change(let change)? = try? AdminRequest(decoding: &input) else { return nil }
-    for update in change.updates where !update.address.isEmpty {
-      let address = String(decoding: update.address, as: UTF8.self)
+    let addresses: [[UInt8]] =
+      switch try? AdminRequest(decoding: &input) {
+      case .change(let change)?: change.updates.map(\.address)
+      case .replaceMember(let replacement)?: [replacement.address]
+      default: []
+      }
+    for bytes in addresses where !bytes.isEmpty {
+      let address = String(decoding: bytes, as: UTF8.self)
       guard settings.host(address) != nil else {
         return Failure(.invalidMembership, bytes: Array("invalid address '\(address)'".utf8))
       }

@@ -49,6 +49,11 @@ public struct NodeConfiguration: Sendable {
   /// Whether the audit log, `audit.jsonl` in the data directory, records key changes and lock
   /// requests in addition to admin operations.
   public var auditsWrites = false
+  /// Whether this node, while it leads, replaces members that restart with an empty data directory.
+  ///
+  /// A member is replaced after its new node has waited for five seconds while a quorum was
+  /// healthy. This requires TLS, unless all members are on loopback.
+  public var replacesMembersAutomatically = false
   /// The name of the admin socket, a Unix socket in the data directory.
   ///
   /// Clients that connect through this socket bypass access control.

@@ -27,7 +27,7 @@ extension InputGenerator {
     case 3, 4:
       let id = UInt64(below(3))
       let request: BackupRequest = pick([
-        .begin, .part(of: id, from: oneIn(2) ? 0 : number()), .end(id),
+        .begin, .beginLocal, .part(of: id, from: oneIn(2) ? 0 : number()), .end(id),
       ])
       return (.backup, request.encoded())
     case 5, 6:
@@ -36,7 +36,7 @@ extension InputGenerator {
       let update = MemberUpdate(member, pick([.learner, .voter, .gone]), address: address)
       let request: AdminRequest = pick([
         .change(MembershipChange([update])), .transferLeadership(member), .holdLevel(oneIn(2)),
-        .skipCommand(LogIndex(member.rawValue)),
+        .skipCommand(LogIndex(member.rawValue)), .replaceMember(MemberReplacement(member)),
       ])
       return (.admin, request.encoded())
     default:
@@ -148,7 +148,7 @@ extension InputGenerator {
         )
     case 10: .range(pointQuery())
     case 11: .transaction(readOnlyTransaction())
-    case 12: pick([.status, .currentUser])
+    case 12: pick([.status, .currentUser, .currentRoles])
     case 13:
       pick([.sessions(after: number(), limit: limit()), .leases(after: number(), limit: limit())])
     case 14: .lease(id(.lease), limit: limit())

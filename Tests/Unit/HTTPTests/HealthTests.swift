@@ -104,6 +104,17 @@ import Testing
     )
   }
 
+  @Test func waitingNodeNamesItselfAndTheFix() {
+    var node = NodeStatus()
+    (node.node, node.role) = (NodeID(3), .nonMember)
+    node[.fault] = UInt64(MemberFault.lostData.rawValue)
+    var server = CodecTestServer()
+    server.cluster = ClusterStatus(responder: node.node, nodes: [node])
+    let metrics = server.sendRequest("GET /metrics").body
+    #expect(metrics.contains("\nroost_member_awaiting_replacement{member=\"3\"} 1\n"))
+    #expect(server.sendRequest("GET /readyz").body.contains("run kvctl member replace 3"))
+  }
+
   private static let promtool = ["/usr/bin/promtool", "/usr/local/bin/promtool"].first {
     FileManager.default.isExecutableFile(atPath: $0)
   }

@@ -116,14 +116,26 @@ import Testing
     let encoded = ClusterStatus(responder: NodeID(1), nodes: nodes).encoded()
     let verdict = ClusterVerdict(try ClusterStatus(decodingAll: encoded))
     #expect(verdict.level == .attention && verdict.finding == "Node 3 \(fault.summary).")
-    #expect(verdict.outlook == "If another node fails, writes stop.")
+    let fix = fault == .lostData ? " Run kvctl member replace 3." : ""
+    #expect(verdict.outlook == "If another node fails, writes stop." + fix)
     nodes[0][.fault] = UInt64(fault.rawValue)
     #expect(ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).level == .failed)
+  }
+
+  @Test func verdictNamesWipedLearner() {
+    var nodes = Self.cluster([1, 2, 3]).nodes
+    let learner = MemberSummary(id: NodeID(3), isVoter: false, address: "c", matchIndex: .zero)
+    for index in 0..<2 { nodes[index].members[2] = learner }
+    nodes[2][.incarnation] = 9
+    nodes[2].members = []
+    let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
+    #expect(verdict.level == .attention && verdict.outlook.hasSuffix("kvctl member replace 3."))
   }
 
   @Test func verdictIdentifiesWipedVoterWhenClusterHasNoLeader() {
     var nodes = Self.cluster([1, 3], leader: nil).nodes
     nodes[1][.incarnation] = 9
+    nodes[1].members = []
     let outlook = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes)).outlook
     #expect(outlook.hasPrefix("Node 2 is unreachable. Node 3 lost its data and must be replaced."))
   }

@@ -70,6 +70,32 @@ import Testing
     #expect(wrong.result == .wrongCertificate && right.result == .accepted)
   }
 
+  @Test(arguments: [[], [1, 2, 3]] as [[UInt64]])
+  func onlyEmptyNodeOffersItsIncarnationToRejectedPeer(voters: [UInt64]) throws {
+    var node = ServerDriver(voters: voters, incarnation: Self.incarnation) {
+      $0.encryption = .required
+    }
+    let accepted = node.server.didAccept()
+    let id = try #require(accepted)
+    let certificate = PeerCertificate(commonName: "m9", canBeMember: true, hosts: ["m9"])
+    node.server.didCompleteTLSHandshake(id, certificate)
+    let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(9), receiver: NodeID(5))
+    node.receive(hello.encoded(), on: id)
+    node.turn()
+    let reply = try HelloReply(decodingAll: node.takeSent(on: id))
+    #expect(reply.result == .wrongCertificate)
+    #expect(reply.leader.rawValue == (voters.isEmpty ? Self.incarnation : 0))
+  }
+
+  @Test func automaticReplacementRequiresTLSForRemoteMembers() {
+    let node = ServerDriver(voters: [1, 2, 3]) {
+      $0.autoReplaceDelay = .seconds(5)
+      $0.isLoopback = { _ in false }
+    }
+    let error = node.server.peerConfigurationError
+    #expect(error?.hasPrefix("--auto-replace is enabled") == true)
+  }
+
   @Test func sendsIncarnationOnlyOverTLS() throws {
     for isEncrypted in [false, true] {
       var node = ServerDriver(voters: [1, 2], incarnation: Self.incarnation)

@@ -4,7 +4,7 @@ package import RoostBase
 ///
 ///     offset  size  field
 ///     0       1     kind   1 membership change, 2 leadership transfer, 3 feature level hold,
-///                          4 command skip
+///                          4 command skip, 5 member replacement
 ///     1       ...   body
 ///
 /// Each request describes a desired state, so it is idempotent and safe to retry.
@@ -23,6 +23,27 @@ package enum AdminRequest: Hashable, Sendable {
   ///
   /// The body is the 8-byte index of the command's log entry.
   case skipCommand(LogIndex)
+  /// Replaces a member with an empty node that has the same ID (kind 5).
+  case replaceMember(MemberReplacement)
+}
+
+/// A request to give a member's place to a new data directory (admin request kind 5).
+///
+///     size  field
+///     8     id
+///     8     incarnation  the new data directory's ID, or 0 for the node that the leader has found
+///                        waiting under this ID
+///     2+n   address      the address that peers connect to, or empty for unchanged
+package struct MemberReplacement: Hashable, Sendable {
+  package let id: NodeID
+  package let incarnation: UInt64
+  package let address: [UInt8]
+
+  package init(_ id: NodeID, incarnation: UInt64 = 0, address: [UInt8] = []) {
+    self.id = id
+    self.incarnation = incarnation
+    self.address = address
+  }
 }
 
 /// The role that a member will have after a membership change.
@@ -101,6 +122,7 @@ extension AdminRequest: WireCodable {
     case 2: self = .transferLeadership(try NodeID(decoding: &input))
     case 3: self = .holdLevel(try input.readFlag("feature level hold flag"))
     case 4: self = .skipCommand(try LogIndex(decoding: &input))
+    case 5: self = .replaceMember(try MemberReplacement(decoding: &input))
     default: throw .invalid("admin request kind")
     }
   }
@@ -119,7 +141,25 @@ extension AdminRequest: WireCodable {
     case .skipCommand(let index):
       output.append(4)
       index.encode(into: &output)
+    case .replaceMember(let replacement):
+      output.append(5)
+      replacement.encode(into: &output)
     }
+  }
+}
+
+extension MemberReplacement: WireCodable {
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    id = try NodeID(decoding: &input)
+    guard id > .zero else { throw .invalid("member id") }
+    incarnation = try input.read()
+    address = try input.readShortBytes("address", limit: MemberUpdate.maxAddressLength)
+  }
+
+  package func encode(into output: inout [UInt8]) {
+    id.encode(into: &output)
+    output.append(littleEndian: incarnation)
+    output.append(short: address)
   }
 }
 

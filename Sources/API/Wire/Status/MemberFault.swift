@@ -6,7 +6,7 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   case unreachable = 1
   /// The leader has had no valid Raft response from the member for an election timeout.
   case notReplicating = 2
-  /// The node's incarnation doesn't match the one recorded in the membership.
+  /// The node has an empty data directory and is waiting to replace the member.
   case lostData = 3
   /// The member's log is missing entries that it previously acknowledged.
   case incompleteLog = 4
@@ -17,6 +17,8 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   case lagging = 7
   /// The member stopped applying the log before an application command that may crash it.
   case halted = 8
+  /// The node runs on a data directory whose incarnation has been replaced.
+  case replacedData = 9
 
   /// A phrase to append to a node's name, as in "Node 3 is unreachable".
   package var summary: String {
@@ -29,7 +31,13 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
     case .diverged: "has diverged"
     case .lagging: "is lagging"
     case .halted: "is halted before a command that may crash it"
+    case .replacedData: "is running on a data directory that was replaced"
     }
+  }
+
+  /// Whether a member with this fault still responds to the leader's heartbeats.
+  package var isResponsive: Bool {
+    ![.unreachable, .notReplicating, .lostData, .replacedData].contains(self)
   }
 }
 
@@ -62,7 +70,9 @@ extension ClusterStatus {
     guard let node = self[member.id] else {
       return unresponsiveMembers.contains { $0.id == member.id } ? .unreachable : observed
     }
-    if node[.incarnation] != member.incarnation { return .lostData }
+    if node[.incarnation] != member.incarnation {
+      return node.members.isEmpty ? .lostData : .replacedData
+    }
     if let selfReported = node.fault { return selfReported }
     return leader?[.leaderNanoseconds] ?? 0 < Self.newLeaderGracePeriod ? nil : observed
   }

@@ -42,6 +42,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case leaderNanoseconds = 12
   /// The ``MemberFault`` that the node has detected in itself, or 0.
   case fault = 13
+  /// 1 if the node is waiting for the other initial members in order to bootstrap the cluster.
+  case isBootstrapping = 14
 
   /// The number of open client and peer connections.
   case connections = 16

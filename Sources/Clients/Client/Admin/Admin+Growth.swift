@@ -1,6 +1,7 @@
 import RoostBase
+import RoostClientCore
 public import RoostValues
-import RoostWire
+package import RoostWire
 
 extension Admin {
   /// Adds a node that is waiting to join, and returns once it has caught up.
@@ -52,6 +53,11 @@ extension Admin {
   public func removeMember(_ id: MemberID, within timeout: Duration = .seconds(60)) async throws {
     guard id > 0 else { throw ClientError(.invalid, "member ID must not be 0") }
     try await change([MembershipUpdate(id, .removed)], within: timeout)
+  }
+
+  /// Replaces a member with an empty node that has the same ID, and returns once it has caught up.
+  package func replaceMember(_ member: MemberReplacement, within timeout: Duration) async throws {
+    _ = try await cluster.send(.admin(.replaceMember(member)), within: timeout)
   }
 
   /// Queries a node that may not be among this client's endpoints.

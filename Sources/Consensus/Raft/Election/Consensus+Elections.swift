@@ -31,8 +31,11 @@ extension Consensus {
   /// Departing and future voters are eligible because, when nodes disagree on the membership, they
   /// may hold entries that no other node has. They would then reject every other candidate. A
   /// candidate counts its own vote only if the candidate is a voter.
+  ///
+  /// A replaced incarnation is never eligible, because its vote and its copy of the log would count
+  /// for its successor.
   var canCampaign: Bool {
-    guard isLogComplete, report.minRepairIndex == nil else { return false }
+    guard isLogComplete, report.minRepairIndex == nil, !isDisplaced else { return false }
     return possibleMemberships.contains { indexed in
       guard let member = indexed.membership[id], member.incarnation == incarnation else {
         return false

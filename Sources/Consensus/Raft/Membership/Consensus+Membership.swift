@@ -42,7 +42,7 @@ package enum MembershipChangeError: Error, Equatable {
   case wouldLoseQuorum
   /// The ID belongs to a member with a different incarnation.
   ///
-  /// Remove that member first, or use a new ID.
+  /// Replace that member, or use a new ID.
   case idInUse(NodeID)
   /// The requested membership is invalid for the given reason.
   case invalidMembership(String)
@@ -92,13 +92,7 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) throws(MembershipChangeError) -> LogPosition {
-    guard let leaderState else { throw .notLeader(hint: leader) }
-    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
-    // The leader must first commit an entry in its own term (thesis §4.1 and its 2015 erratum).
-    guard isEstablished else { throw .notEstablished }
-    guard isMembershipCommitted, membership.phase != .joint else {
-      throw .changeInProgress
-    }
+    try checkCanChangeMembership()
     guard membership.version == version else { throw .versionMismatch(current: membership.version) }
     let next = try planChange(members)
     guard next.hasFutureQuorum(where: { isAlive($0, now) || membership[$0] == nil }) else {
@@ -106,6 +100,17 @@ extension Consensus {
     }
     defer { endInput(now: now, into: &effects) }
     return propose(next, now: now, into: &effects)
+  }
+
+  /// Throws unless this node is a leader that may append a new membership.
+  func checkCanChangeMembership() throws(MembershipChangeError) {
+    guard let leaderState else { throw .notLeader(hint: leader) }
+    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
+    // The leader must first commit an entry in its own term (thesis §4.1 and its 2015 erratum).
+    guard isEstablished else { throw .notEstablished }
+    guard isMembershipCommitted, membership.phase != .joint else {
+      throw .changeInProgress
+    }
   }
 
   /// Validates `members` and returns the membership for the first phase of the change.
@@ -161,7 +166,7 @@ extension Consensus {
   }
 
   @discardableResult
-  private mutating func propose(
+  mutating func propose(
     _ next: Membership,
     now: Instant,
     into effects: inout Effects

@@ -4,7 +4,7 @@ package import RoostBase
 ///
 /// A node that loses its journal restarts with a new incarnation. Because it has lost its votes and
 /// acknowledged entries, its replies don't count for the original member, and it can rejoin only
-/// through a membership change.
+/// through a membership change. See `Consensus+Replacement.swift`.
 package struct Incarnation: WireNumber {
   package let rawValue: UInt64
 

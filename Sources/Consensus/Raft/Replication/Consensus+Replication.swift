@@ -234,7 +234,8 @@ extension Consensus {
     guard let progress = leaderState?.progress[slot], progress.id != id else { return }
     switch progress.mode {
     case .probe:
-      if progress.probeRound == nil { sendAppend(to: slot, now: now, into: &effects) }
+      guard progress.probeRound == nil, !isReplacementPending(progress) else { return }
+      sendAppend(to: slot, now: now, into: &effects)
     case .replicate:
       while let progress = leaderState?.progress[slot], progress.mode == .replicate,
         progress.pendingReadIndex == nil, progress.next <= log.lastIndex,

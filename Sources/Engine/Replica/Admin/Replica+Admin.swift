@@ -57,8 +57,10 @@ extension Replica {
   /// Only a membership change gets longer than a write, because a new member has to catch up.
   private func forwardTimeout(forAdminRequest bytes: borrowing Span<UInt8>) -> Duration {
     var input = bytes.extracting(...)
-    guard case .change? = try? AdminRequest(decoding: &input) else { return forwardTimeout }
-    return .seconds(120)
+    switch try? AdminRequest(decoding: &input) {
+    case .change?, .replaceMember?: return .seconds(120)
+    default: return forwardTimeout
+    }
   }
 
   /// Handles a forwarded admin request, which is prefixed with the caller's credential.
@@ -119,6 +121,11 @@ extension Replica {
       case .skipCommand(let index):
         guard try !beginSkip(inEntry: index, for: waiter, now: now) else { return }
         replySuccess(waiter, into: &effects)
+      case .replaceMember(let request):
+        let goal = try beginReplacement(request, now: now)
+        pendingAdminRequests.append(
+          PendingAdminRequest(waiter: waiter, operation: .members([goal]))
+        )
       }
     } catch {
       respond(waiter, error, into: &effects)
@@ -138,9 +145,7 @@ extension Replica {
   ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
-    // A member that joined now could receive a command without having voted on skipping it.
-    guard halt.attempt == nil else { throw Failure(.busy) }
-    guard hasSpaceToCommit else { throw noSpaceFailure }
+    try checkCanAddMember()
     var members = membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
     let version = change.version == 0 ? membership.version : change.version
@@ -149,6 +154,13 @@ extension Replica {
     } catch {
       throw Self.failure(for: error)
     }
+  }
+
+  /// Throws if the replica can't start a change that may add a member.
+  func checkCanAddMember() throws(Failure) {
+    // A member that joined now could receive a command without having voted on skipping it.
+    guard halt.attempt == nil else { throw Failure(.busy) }
+    guard hasSpaceToCommit else { throw noSpaceFailure }
   }
 
   private static func applyUpdate(
@@ -184,7 +196,7 @@ extension Replica {
     if let index { members[index] = member } else { members.append(member) }
   }
 
-  private static func failure(for error: MembershipChangeError) -> Failure {
+  static func failure(for error: MembershipChangeError) -> Failure {
     switch error {
     case .notLeader(let hint): Failure(.notLeader, detail: hint.rawValue)
     case .transferring(let target): Failure(.notLeader, detail: target.rawValue)
@@ -251,8 +263,11 @@ extension Replica {
     }
   }
 
-  /// Whether the committed membership excludes this node, because it is joining or was removed.
-  package var isNonMember: Bool { !consensus.isMember && consensus.isMembershipCommitted }
+  /// Whether the committed membership excludes this node, because it is joining or was removed or
+  /// replaced.
+  package var isNonMember: Bool {
+    !consensus.isMember && consensus.isMembershipCommitted || isReplaced
+  }
 
   /// Returns whether this node is the leader or has heard from one within the election timeout.
   package func hasActiveLeader(now: Instant) -> Bool {

@@ -38,6 +38,7 @@ extension Replica {
       if member != .zero { subjects = ["\(member)"] }
     case .holdLevel(let isHeld): action = isHeld ? "hold level" : "release level"
     case .skipCommand(let index): (action, subjects) = ("skip command", ["\(index)"])
+    case .replaceMember(let member): (action, subjects) = ("replace member", ["\(member.id)"])
     }
     let actor = state.auditActor(for: credential)
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })

@@ -1,13 +1,14 @@
 package import RoostBase
 
-/// The message that the initial members exchange while bootstrapping a cluster.
+/// The message with which nodes compare incarnations, to bootstrap a cluster or detect a lost disk.
 ///
 ///     offset  size  field
 ///     0       8     incarnation           the incarnation of the sender's journal
 ///     8       1     knows membership      1 if the sender's log has a membership, otherwise 0
 ///     9       8     receiver incarnation  from that membership or the last notice; 0 if unknown
 ///     17      2     member count          at most 64, followed by 8-byte IDs in ascending order
-///     ...     8     initial state hash    the hash of the restored state, or 0 if starting empty
+///     ...     8     state ID              with a membership, its committed version; otherwise the
+///                                         hash of the restored state, or 0 if starting empty
 package struct BootstrapNotice: Equatable, Sendable {
   package static let maxInitialMembers = 64
 
@@ -15,21 +16,21 @@ package struct BootstrapNotice: Equatable, Sendable {
   package var knowsMembership: Bool
   package var receiverIncarnation: UInt64
   package var initialMembers: [NodeID]
-  package var initialStateHash: UInt64
+  package var stateID: UInt64
 
   package init(
     incarnation: UInt64,
     knowsMembership: Bool,
     receiverIncarnation: UInt64,
     initialMembers: [NodeID],
-    initialStateHash: UInt64 = 0
+    stateID: UInt64 = 0
   ) {
     precondition(initialMembers.count <= Self.maxInitialMembers, "too many initial members")
     self.incarnation = incarnation
     self.knowsMembership = knowsMembership
     self.receiverIncarnation = receiverIncarnation
     self.initialMembers = initialMembers
-    self.initialStateHash = initialStateHash
+    self.stateID = stateID
   }
 }
 
@@ -46,7 +47,7 @@ extension BootstrapNotice: WireCodable {
       guard id > initialMembers.last ?? .zero else { throw .invalid("initial member order") }
       initialMembers.append(id)
     }
-    initialStateHash = try input.read()
+    stateID = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -55,6 +56,6 @@ extension BootstrapNotice: WireCodable {
     output.append(littleEndian: receiverIncarnation)
     output.append(littleEndian: UInt16(initialMembers.count))
     for id in initialMembers { id.encode(into: &output) }
-    output.append(littleEndian: initialStateHash)
+    output.append(littleEndian: stateID)
   }
 }

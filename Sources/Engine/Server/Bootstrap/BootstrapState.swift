@@ -4,62 +4,84 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
-/// An initial member's view of the cluster bootstrap protocol.
+/// The state of a node that has no membership and is waiting to bootstrap, join, or be replaced.
 ///
 /// A node with an empty disk can't tell whether it is new or has lost its data, regardless of its
 /// command-line flags, so it checks with its peers:
 ///
-/// 1. Each initial member starts with an empty log, no membership, and a unique incarnation.
-/// 2. The members periodically exchange incarnations. A member acknowledges each peer's incarnation
-///    and then ignores messages from that peer's earlier incarnations.
+/// 1. Each node starts with an empty log, no membership, and a unique incarnation, which it sends
+///    to its peers periodically.
+/// 2. An initial member acknowledges the incarnations of the other initial members.
 /// 3. Once every peer has acknowledged the member with the lowest ID and none has a membership,
 ///    that member writes the first entry and campaigns. The entry lists every initial member with
 ///    its incarnation.
 /// 4. A peer that already has a membership replies with the incarnation recorded for the sender. A
-///    mismatch means that the sender lost its disk and must not participate until an operator
-///    replaces it.
+///    mismatch means that the sender lost its disk and must wait to be replaced.
+/// 5. The node ignores a peer's Raft messages until that peer reports the node's own incarnation.
 ///
 /// When restoring a backup, all initial members must start from the same restored state.
 ///
-/// As a result, a node that lost its disk never bootstraps the cluster again, and its votes and
-/// acknowledgments never count for its previous incarnation.
+/// As a result, a node that lost its disk doesn't vote, acknowledge entries, or bootstrap the
+/// cluster again. Its log stays empty until its replacement is committed.
 struct BootstrapState: Sendable {
   /// The interval between bootstrap notices.
   static let interval = Duration.milliseconds(50)
 
-  /// The most recently reported state of another initial member.
+  /// The most recently reported state of a peer.
   struct Peer {
-    var incarnation: Incarnation
-    /// Whether the peer has no membership and has acknowledged this node's current incarnation.
-    var isReady: Bool
+    let incarnation: Incarnation
+    let knowsMembership: Bool
+    /// The incarnation that the peer expects this node to have, or 0 if there is none.
+    let expectedIncarnation: Incarnation
   }
 
+  /// This node's incarnation.
+  let incarnation: Incarnation
+  /// The initial member with the lowest ID, or `nil` if none are configured.
+  let firstMember: NodeID?
+  /// Whether this node is an initial member and hasn't found a cluster that excludes it.
+  var canBootstrap = false
   var peers: [NodeID: Peer] = [:]
   var nextNoticeAt = Instant(nanoseconds: 0)
-  /// Whether this node has lost its data.
-  ///
-  /// The loss is detected when a peer has a membership that doesn't list this node's current
-  /// incarnation.
-  var hasLostDisk = false
 
-  /// Returns `false` if a message doesn't match the sender's last announced incarnation.
+  /// Whether the peers' memberships list only other incarnations under this node's ID.
+  var hasLostDisk: Bool {
+    let listed = peers.values.filter(\.knowsMembership).map(\.expectedIncarnation)
+    return listed.contains { $0 != .zero } && !listed.contains(incarnation)
+  }
+
+  /// Returns whether a peer has no membership and has acknowledged this node's incarnation.
+  func isReady(_ member: NodeID) -> Bool {
+    peers[member].map { !$0.knowsMembership && $0.expectedIncarnation == incarnation } ?? false
+  }
+
+  /// Returns whether a message comes from a peer that expects this node's incarnation.
   ///
-  /// A node that lost its disk accepts all messages, so that an operator can add it back to the
-  /// cluster.
+  /// The first member's acknowledgment is enough, because it writes the initial membership.
   func accepts(_ message: Message, from member: NodeID) -> Bool {
-    guard !hasLostDisk, let peer = peers[member] else { return true }
-    return peer.incarnation == message.incarnation
+    guard let peer = peers[member], peer.knowsMembership || member == firstMember else {
+      return false
+    }
+    return peer.incarnation == message.incarnation && peer.expectedIncarnation == incarnation
   }
 }
 
 extension Server {
-  /// Starts the bootstrap protocol if the log is empty and the configuration allows it.
+  /// Whether this node has no membership and is configured as one of the initial members.
+  var isWaitingInitialMember: Bool {
+    bootstrap != nil && settings.allowsBootstrap && settings.peers.contains { $0.id == settings.id }
+  }
+
+  /// Starts the bootstrap protocol if the log is empty.
   mutating func beginBootstrap() {
     let consensus = replica.consensus
-    guard settings.allowsBootstrap, consensus.incarnation != .zero, consensus.isNewCluster,
-      settings.peers.contains(where: { $0.id == settings.id })
-    else { return }
-    bootstrap = BootstrapState()
+    guard consensus.incarnation != .zero, consensus.isNewCluster else { return }
+    bootstrap = BootstrapState(
+      incarnation: consensus.incarnation,
+      firstMember: settings.peers.first?.id
+    )
+    guard isWaitingInitialMember else { return }
+    bootstrap?.canBootstrap = true
     replica.admission.isBootstrapping = true
     log(.info, "waiting for all initial members (\(settings.peers.count)) before bootstrapping")
   }
@@ -72,18 +94,14 @@ extension Server {
       replica.admission.isBootstrapping = false
       return reconcileLinks()
     }
-    guard !bootstrap.hasLostDisk else { return }
-    let otherPeers = settings.peers.filter { $0.id != settings.id }
     if now >= bootstrap.nextNoticeAt {
       let next = now.advanced(by: BootstrapState.interval)
       self.bootstrap?.nextNoticeAt = next
-      for peer in otherPeers {
-        if let id = peers.connection(to: peer.id, .consensus) { sendBootstrapNotice(on: id) }
-      }
+      broadcastBootstrapNotice()
     }
-    guard settings.peers.allSatisfy({ $0.id >= settings.id }),
-      otherPeers.allSatisfy({
-        bootstrap.peers[$0.id]?.isReady == true && peers.connection(to: $0.id, .consensus) != nil
+    guard bootstrap.canBootstrap, settings.peers.allSatisfy({ $0.id >= settings.id }),
+      settings.peers.filter({ $0.id != settings.id }).allSatisfy({
+        bootstrap.isReady($0.id) && peers.connection(to: $0.id, .consensus) != nil
       })
     else { return }
     bootstrapCluster(bootstrap)
@@ -117,19 +135,25 @@ extension Server {
     reconcileLinks()
   }
 
+  /// Sends this node's bootstrap state to every connected peer.
+  mutating func broadcastBootstrapNotice() {
+    for id in peers.consensusConnections { sendBootstrapNotice(on: id) }
+  }
+
   /// Sends this node's bootstrap state to a peer.
   mutating func sendBootstrapNotice(on id: ConnectionID) {
     guard case .member(let member) = connections[id].peer else { return }
-    let membership = replica.consensus.membership
-    let receiver =
-      membership.members.isEmpty
-      ? bootstrap?.peers[member]?.incarnation : membership[member]?.incarnation
+    let knowsMembership = !replica.consensus.membership.members.isEmpty
+    var receiver = replica.consensus.admittedIncarnation(of: member)
+    if !knowsMembership, let bootstrap, bootstrap.canBootstrap {
+      receiver = bootstrap.peers[member]?.incarnation
+    }
     let notice = BootstrapNotice(
       incarnation: replica.consensus.incarnation.rawValue,
-      knowsMembership: !membership.members.isEmpty,
+      knowsMembership: knowsMembership,
       receiverIncarnation: receiver?.rawValue ?? 0,
       initialMembers: settings.peers.map(\.id),
-      initialStateHash: initialStateHash
+      stateID: knowsMembership ? replica.consensus.committedMembership.version : initialStateHash
     )
     append(to: id) { output in
       output.appendFrame(.bootstrap, correlationID: 0) { notice.encode(into: &$0) }
@@ -143,24 +167,14 @@ extension Server {
     on id: ConnectionID
   ) throws(WireError) {
     let notice = try BootstrapNotice(decodingAll: body)
-    let matchesIncarnation = notice.receiverIncarnation == replica.consensus.incarnation.rawValue
-    guard let bootstrap else {
-      // Reply only to peers that have no membership yet, to avoid an endless exchange.
-      if !notice.knowsMembership {
-        sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
-      }
-      return
-    }
-    if notice.knowsMembership {
-      guard !matchesIncarnation else {
-        // The peer may have changed incarnation between its last notice and the bootstrap.
-        let peer = BootstrapState.Peer(incarnation: Incarnation(notice.incarnation), isReady: false)
-        self.bootstrap?.peers[member] = peer
-        return
-      }
-      if !bootstrap.hasLostDisk { handleLostDisk(reportedBy: member) }
-      return
-    }
+    guard let bootstrap else { return compareIncarnations(in: notice, from: member, on: id) }
+    let peer = BootstrapState.Peer(
+      incarnation: Incarnation(notice.incarnation),
+      knowsMembership: notice.knowsMembership,
+      expectedIncarnation: Incarnation(notice.receiverIncarnation)
+    )
+    if notice.knowsMembership { return recordExistingCluster(reportedBy: member, peer) }
+    guard bootstrap.canBootstrap else { return }
     guard notice.initialMembers == settings.peers.map(\.id) else {
       return logThrottled(
         .error,
@@ -170,7 +184,7 @@ extension Server {
         """
       )
     }
-    guard notice.initialStateHash == initialStateHash else {
+    guard notice.stateID == initialStateHash else {
       return logThrottled(
         .error,
         """
@@ -180,10 +194,6 @@ extension Server {
         """
       )
     }
-    let peer = BootstrapState.Peer(
-      incarnation: Incarnation(notice.incarnation),
-      isReady: matchesIncarnation
-    )
     self.bootstrap?.peers[member] = peer
     if bootstrap.peers[member]?.incarnation != peer.incarnation {
       sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
@@ -191,15 +201,26 @@ extension Server {
     advanceBootstrap()
   }
 
-  private mutating func handleLostDisk(reportedBy member: NodeID) {
-    bootstrap?.hasLostDisk = true
+  /// Records the state of a peer that has a membership.
+  private mutating func recordExistingCluster(
+    reportedBy member: NodeID,
+    _ peer: BootstrapState.Peer
+  ) {
+    let hadLostDisk = bootstrap?.hasLostDisk
+    bootstrap?.peers[member] = peer
+    guard peer.expectedIncarnation != replica.consensus.incarnation else { return }
+    if bootstrap?.canBootstrap == true, peer.expectedIncarnation == .zero {
+      log(.warning, "the cluster already exists without this node; run kvctl member add ADDRESS")
+    }
+    bootstrap?.canBootstrap = false
     replica.admission.isBootstrapping = false
+    guard hadLostDisk == false, bootstrap?.hasLostDisk == true else { return }
     log(
       .error,
       """
       this node's log is empty, but member \(member) reports that the cluster already exists. \
       The disk was lost or replaced, so this node can't vote or replicate. To rejoin, run \
-      kvctl member remove \(settings.id), then kvctl member add ADDRESS
+      kvctl member replace \(settings.id)
       """
     )
   }

@@ -25,6 +25,8 @@ struct Link: Sendable {
   /// The connection, backoff, and probe state of one lane.
   struct LaneState: Sendable {
     var connection: ConnectionID?
+    /// The address that `connection` was dialed to.
+    var address = ""
     var isOpen = false
     var nextAttempt = Instant(nanoseconds: 0)
     var failures = 0
@@ -58,6 +60,8 @@ struct Link: Sendable {
   var lastFailureReason: String?
   /// Whether the peer runs a version that doesn't accept an incarnation in the handshake.
   var rejectsIncarnation = false
+  /// The incarnation that the peer offered when it last rejected a handshake, if any.
+  var offeredIncarnation: Incarnation?
   /// The failures and round-trip times of the consensus lane.
   var statistics = LinkStatistics()
 
@@ -121,7 +125,8 @@ extension Server {
     // so it is sent only after the peer's certificate has been verified.
     var receiver = member
     if connections[id].isEncrypted, !peers.rejectsIncarnation(member),
-      let incarnation = replica.consensus.membership[member]?.incarnation, incarnation != .zero
+      let listed = replica.consensus.membership[member]?.incarnation,
+      case let incarnation = peers.offeredIncarnation(of: member) ?? listed, incarnation != .zero
     {
       receiver = NodeID(incarnation.rawValue)
     }
@@ -138,7 +143,7 @@ extension Server {
   mutating func handleHelloReply(_ reply: HelloReply, on id: ConnectionID) {
     guard let member = peers.member(dialedOn: id) else { return }
     guard reply.result == .accepted else {
-      peers.didReceiveRejection(reply.result, from: member)
+      peers.didReceiveRejection(reply, from: member)
       return close(id, because: reason(for: reply.result))
     }
     guard reply.cluster == settings.cluster, reply.node == member else {

@@ -61,12 +61,13 @@ extension Server {
 
   /// The reason why this node must not start, or `nil` if it can authenticate its peers.
   package var peerConfigurationError: String? {
-    guard isAuthEnabledForPeers, settings.encryption == .off,
+    guard isAuthEnabledForPeers || settings.autoReplaceDelay != nil, settings.encryption == .off,
       let address = peerPolicy.remoteAddress
     else { return nil }
+    let feature = isAuthEnabledForPeers ? "auth" : "--auto-replace"
     return """
-      auth is enabled and member address \(address) isn't on loopback, so members must use TLS; \
-      pass --tls-certificate, --tls-key, and --tls-ca
+      \(feature) is enabled and member address \(address) isn't on loopback, so members must use \
+      TLS; pass --tls-certificate, --tls-key, and --tls-ca
       """
   }
 
@@ -113,9 +114,13 @@ extension Server {
     if connections[id].isMember, !replica.consensus.isMember, settings.isAuthEnabledInLog != true {
       return nil
     }
-    let isLocal = connections[id].source != .network || peers.isLink(id)
-    guard !isLocal || peerPolicy.remoteAddress != nil else { return nil }
+    guard !isLoopbackPeer(id) else { return nil }
     return PeerRejection(result: .notEncrypted, reason: "TLS is required because auth is enabled")
+  }
+
+  /// Returns whether a connection is local and all members are on loopback.
+  func isLoopbackPeer(_ id: ConnectionID) -> Bool {
+    (connections[id].source != .network || peers.isLink(id)) && peerPolicy.remoteAddress == nil
   }
 
   /// Compares an inbound connection's certificate with the current membership.

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostRaft
 import RoostWire
 
 /// Tracks the connections to other members and decides when to dial, probe, and drop them.
@@ -80,6 +81,11 @@ struct PeerTransport: Sendable {
     return inbound[member]
   }
 
+  /// The consensus connection of each connected peer, in order of ID.
+  var consensusConnections: [ConnectionID] {
+    Set(links.map(\.member) + inbound.keys).sorted().compactMap { connection(to: $0, .consensus) }
+  }
+
   // MARK: Membership
 
   /// Adds or updates a link for each member with an address.
@@ -131,8 +137,29 @@ struct PeerTransport: Sendable {
     guard let index = linkIndex(to: member) else {
       preconditionFailure("no link to member \(member)")
     }
+    let address = links[index].address(for: lane)
     links[index][lane].connection = id
-    return links[index].address(for: lane)
+    links[index][lane].address = address
+    return address
+  }
+
+  /// Returns the open outbound connections that don't lead to the member's first address.
+  func connectionsToOtherAddresses(of member: NodeID) -> [ConnectionID] {
+    guard let link = links.first(where: { $0.member == member }) else { return [] }
+    return [link.consensus, link.bulk]
+      .filter { $0.isOpen && $0.address != link.addresses[0] }
+      .compactMap(\.connection)
+  }
+
+  /// Makes the next attempt on each lane use the member's first address.
+  mutating func restartAddressRotation(of member: NodeID) {
+    guard let index = linkIndex(to: member) else { return }
+    links[index].consensus.failures = 0
+    links[index].bulk.failures = 0
+  }
+
+  func offeredIncarnation(of member: NodeID) -> Incarnation? {
+    linkIndex(to: member).flatMap { links[$0].offeredIncarnation }
   }
 
   func rejectsIncarnation(_ member: NodeID) -> Bool {
@@ -140,9 +167,15 @@ struct PeerTransport: Sendable {
   }
 
   /// Records a failed handshake, which determines the form of the next one.
-  mutating func didReceiveRejection(_ result: HandshakeResult, from member: NodeID) {
+  mutating func didReceiveRejection(_ reply: HelloReply, from member: NodeID) {
     guard let index = linkIndex(to: member) else { return }
-    links[index].rejectsIncarnation = result == .otherMember
+    links[index].rejectsIncarnation = reply.result == .otherMember
+    // A node with a membership sends its leader in the same field. If that is mistaken for an
+    // offer, the next attempt fails too, so never use offers twice in a row.
+    let isOffer =
+      reply.result == .wrongCertificate && reply.leader != .zero
+      && links[index].offeredIncarnation == nil
+    links[index].offeredIncarnation = isOffer ? Incarnation(reply.leader.rawValue) : nil
   }
 
   /// Records a completed handshake and returns its lane, or `nil` if `id` isn't part of a link.

@@ -141,10 +141,26 @@ package struct MetricsPage {
     )
   }
 
+  private mutating func appendReplacementMetrics() {
+    var faults = status.role == .leader ? status.members.map { ($0.id, $0.fault) } : []
+    if status.fault == .lostData { faults = [(status.node, .lostData)] }
+    guard !faults.isEmpty else { return }
+    let name = "roost_member_awaiting_replacement"
+    appendFamily(
+      name,
+      .gauge,
+      "1 if the member lost its data and is waiting to be replaced. Reported by it and the leader."
+    )
+    for (member, fault) in faults {
+      appendSample(name, "member=\"\(member)\"", fault == .lostData ? "1" : "0")
+    }
+  }
+
   private mutating func appendMemberMetrics() {
     let voters = status.members.filter(\.isVoter)
     appendFamily("roost_voters", .gauge, "Number of voting members.")
     appendSample("roost_voters", "\(voters.count)")
+    appendReplacementMetrics()
     guard status.role == .leader else { return }
     appendFamily(
       "roost_voters_heard",

@@ -1,6 +1,7 @@
 import RoostCLI
 import RoostBase
 import RoostClient
+import RoostPlatform
 import RoostReports
 import RoostWire
 
@@ -148,8 +149,11 @@ private struct HealthChecks {
       detail: reason.map { "\(unresponsive?.address ?? ""): \($0). Check the node's log." },
       hint: unresponsive.flatMap { member in
         let host = member.address.prefix { $0 != ":" }
-        return ["127.0.0.1", "unix", "localhost"].contains(host)
-          ? "./cluster.sh restart \(member.id)" : "ssh \(host) journalctl -u roost -n 20"
+        guard ["127.0.0.1", "unix", "localhost"].contains(host) else {
+          return "ssh \(host) journalctl -u roost -n 20"
+        }
+        return WholeFile.exists("cluster.sh")
+          ? "./cluster.sh restart \(member.id)" : "journalctl -u roost -n 20"
       }
     )
   }
@@ -160,10 +164,19 @@ private struct HealthChecks {
     var finding = Finding(title: "Node \(member.id) at \(member.address) \(fault.summary).")
     switch fault {
     case .unreachable, .diverged: return nil
+    case .lostData where status.leader == nil:
+      finding.detail = """
+        Replacing it requires a quorum of the other members. If they can't be restarted, run kvd \
+        --force-new-cluster on a survivor or restore a backup.
+        """
     case .lostData:
-      finding.detail = "It can't vote or replicate. Remove it, then add it as a new member."
-      finding.hint = ["member remove \(member.id)", "member add \(member.address)"]
-        .map { target.hint($0) }.joined(separator: " && ")
+      finding.detail = "It is waiting, and can't vote or replicate until it is replaced."
+      finding.hint = target.hint("member replace \(member.id)")
+    case .replacedData:
+      finding.detail = """
+        Restart it with the directory that replaced it. If that is gone, restart it with an empty \
+        one and replace the member again.
+        """
     case .notReplicating: finding.detail = "Check its log and its connection to the leader."
     case .incompleteLog:
       finding.detail = """

@@ -22,7 +22,11 @@ enum MembersCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    return await target.run(reportsDelay: false) { (cluster) async throws in
+    return await list(target)
+  }
+
+  static func list(_ target: Target) async -> Int32 {
+    await target.run(reportsDelay: false) { (cluster) async throws in
       let response = await cluster.status()
       guard let status = response.status else {
         return target.report(.unreachable(response.failures))
@@ -54,7 +58,7 @@ enum MembersCommand {
 /// Implements `kvctl member`.
 enum MemberCommand {
   private static let actions = [
-    "add", "remove", "replace", "promote", "demote", "move", "priority", "lead",
+    "list", "add", "remove", "replace", "promote", "demote", "move", "priority", "lead",
   ]
 
   static let command = CLICommand(
@@ -62,9 +66,11 @@ enum MemberCommand {
     summary: "Change membership or transfer leadership",
     argumentKinds: [.oneOf(actions), .member, .other],
     help: """
-      usage: kvctl member add ADDRESS          Add a node started with 'kvd --join'
+      usage: kvctl member list                 Same as 'kvctl members'
+             kvctl member add ADDRESS          Add a node started with 'kvd --join'
              kvctl member remove ID            Remove a member
-             kvctl member replace ID ADDRESS   Replace a member in one step
+             kvctl member replace ID           Replace a member that lost its data
+             kvctl member replace ID ADDRESS   Replace a member with another machine
              kvctl member promote ID           Make a learner a voter
              kvctl member demote ID            Make a voter a learner
              kvctl member move ID ADDRESS      Update a restarted member's address
@@ -73,7 +79,10 @@ enum MemberCommand {
 
       Waits up to --timeout (default: 60s) for the change to complete. A change
       continues if kvctl exits, and the command is safe to repeat. Exits with 3 if the
-      member doesn't exist, or 4 if the change was rejected to preserve quorum.
+      member doesn't exist, or 4 if the change was rejected.
+
+      A node that lost its data waits when it restarts with its usual configuration.
+      'member replace ID' then brings it back, and its old data is no longer accepted.
       """,
     options: [
       Option("learner", help: "Add a nonvoting member that replicates the log and serves reads"),
@@ -92,10 +101,14 @@ enum MemberCommand {
     guard actions.contains(action) else {
       throw UsageError("unknown subcommand 'member \(action)'", hint: "kvctl help member")
     }
+    if action == "list" {
+      try arguments.finish()
+      return await MembersCommand.list(target)
+    }
     if action == "lead" { return try await transferLeadership(&arguments, target) }
     let id = action == "add" ? nil : MemberID(try arguments.nextNumber("ID"))
     let address =
-      ["add", "replace", "move"].contains(action)
+      ["add", "move"].contains(action) || action == "replace" && arguments.hasPositional
       ? try arguments.next("ADDRESS") : nil
     let priority = action == "priority" ? try arguments.nextNumber("N") : nil
     try arguments.finish()
@@ -140,6 +153,9 @@ enum MemberCommand {
 
 /// Performs a membership change and waits for it to complete.
 private struct MemberChange {
+  /// The time that the leader has to find a node that is waiting to be replaced.
+  private static let detectionTimeout = Duration.seconds(10)
+
   let cluster: Cluster
   let timeout: Duration
   let format: Format
@@ -163,7 +179,7 @@ private struct MemberChange {
       guard let status = response.status else { throw ClientError.unreachable(response.failures) }
       existing = status.members.first { $0.id.rawValue == id.rawValue }
       // When a replacement is retried, the old member may already have been removed.
-      guard existing != nil || action == "replace" else {
+      guard existing != nil || action == "replace" && address != nil else {
         Diagnostic.note("member \(id) not found")
         return ExitCode.notFound
       }
@@ -177,10 +193,8 @@ private struct MemberChange {
         member.id,
         "Node \(member.id) has joined as a \(role == .voter ? "voter" : "learner")."
       )
-    case ("replace", let id?, let address?):
-      let member = try await resolveMember(at: address, .voter)
-      try await apply([member.update, MembershipUpdate(id, .removed)], member.id)
-      printResult(member.id, "Node \(member.id) has replaced node \(id).")
+    case ("replace", let id?, let address?): try await replace(id, withNodeAt: address, existing)
+    case ("replace", _, nil): if let existing { try await replace(existing) }
     case ("move", let id?, let address?):
       let member = try await resolveMember(at: address, currentRole)
       guard member.id == id else {
@@ -198,6 +212,72 @@ private struct MemberChange {
     return ExitCode.success
   }
 
+  /// Replaces a member with the node at `address`, which may have the same ID or a new one.
+  private func replace(
+    _ id: MemberID,
+    withNodeAt address: String,
+    _ existing: MemberSummary?
+  ) async throws {
+    let node = try await cluster.admin.state(ofNodeAt: address)
+    guard node.id == id, let existing else {
+      let update = MembershipUpdate(
+        node.id,
+        .voter,
+        address: address,
+        incarnation: node.incarnation
+      )
+      try await apply(node.id == id ? [update] : [update, MembershipUpdate(id, .removed)], node.id)
+      return printResult(node.id, "Node \(node.id) has replaced node \(id).")
+    }
+    guard node.members.isEmpty || node.incarnation == existing.incarnation else {
+      throw ClientError(
+        .membershipRefused,
+        "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
+      )
+    }
+    let request = MemberReplacement(
+      existing.id,
+      incarnation: node.incarnation,
+      address: Array(address.utf8.prefix(MemberUpdate.maxAddressLength))
+    )
+    try await showingProgress(of: existing.id) {
+      try await cluster.admin.replaceMember(request, within: timeout)
+    }
+    printResult(id, "Node \(id) has been replaced.")
+  }
+
+  /// Replaces a member with the empty node that is waiting under its ID.
+  ///
+  /// The leader needs a moment to notice a restarted node, and until then either refuses or has
+  /// nothing to do. The request is therefore repeated until the status confirms the result.
+  private func replace(_ original: MemberSummary) async throws {
+    let id = MemberID(original.id.rawValue)
+    let wasJoining = original.isVoter != (original.targetRole == .voter)
+    let deadline = ContinuousClock.now + min(timeout, Self.detectionTimeout)
+    while true {
+      var refusal = ClientError(.membershipRefused, "node \(id) is not responding")
+      do {
+        try await showingProgress(of: original.id) {
+          try await cluster.admin.replaceMember(MemberReplacement(original.id), within: timeout)
+        }
+        if let status = await cluster.status().status,
+          let member = status.members.first(where: { $0.id == original.id })
+        {
+          if wasJoining || member.incarnation != original.incarnation {
+            return printResult(id, "Node \(id) has been replaced.")
+          }
+          if status[member.id]?[.incarnation] == member.incarnation {
+            return printResult(id, "Node \(id) doesn't need to be replaced.")
+          }
+        }
+      } catch let error as ClientError where error.code == .membershipRefused {
+        refusal = error
+      }
+      guard ContinuousClock.now < deadline else { throw refusal }
+      try await Task.sleep(for: .seconds(1))
+    }
+  }
+
   private func printResult(_ id: MemberID, _ text: String) {
     switch format {
     case .table: Output.line(text)
@@ -206,12 +286,17 @@ private struct MemberChange {
     }
   }
 
-  /// Applies the updates, showing the node's catch-up progress if standard error is a terminal.
   private func apply(_ updates: [MembershipUpdate], _ id: MemberID) async throws {
-    let progressTask =
-      Process.errorIsTerminal ? Task { await reportProgress(of: NodeID(id.rawValue)) } : nil
+    try await showingProgress(of: NodeID(id.rawValue)) {
+      try await cluster.admin.change(updates, within: timeout)
+    }
+  }
+
+  /// Runs a change, showing the node's catch-up progress if standard error is a terminal.
+  private func showingProgress(of id: NodeID, _ change: () async throws -> Void) async throws {
+    let progressTask = Process.errorIsTerminal ? Task { await reportProgress(of: id) } : nil
     defer { progressTask?.cancel() }
-    try await cluster.admin.change(updates, within: timeout)
+    try await change()
   }
 
   private func reportProgress(of id: NodeID) async {
