@@ -14,6 +14,9 @@ extension SimulatedCluster {
     if let problem = node.durability.willWrite(write, in: term, endingAt: end) {
       reportViolation("durable state reverted", "node \(node.id) \(problem)")
     }
+    for membership in write.entries.compactMap(\.membership) {
+      listedIncarnations.formUnion(membership.members.map(\.incarnation))
+    }
     guard let first = write.entries.first?.index else { return }
     let previousIndex = LogIndex(first.rawValue - 1)
     let previousTerm = process.withReplica { $0.consensus.term(at: previousIndex) }

@@ -208,6 +208,7 @@ extension SimulatedCluster {
       }
     }
     let maxElectionTimeout = plan.settings.electionTimeout.upperBound
+    if plan.lifecycle.replacementMode == .automatic { settings.autoReplaceDelay = autoReplaceDelay }
     settings.probeTimeout = maxElectionTimeout
     settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
     settings.shutdownGracePeriod = maxElectionTimeout

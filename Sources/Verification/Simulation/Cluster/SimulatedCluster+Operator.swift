@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostServer
+import RoostWire
 
 /// The simulated operator, which requests membership changes and leadership transfers.
 extension SimulatedCluster {
@@ -51,6 +52,12 @@ extension SimulatedCluster {
       let (membership, isCommitted) = process.withReplica {
         ($0.consensus.membership, $0.consensus.isMembershipCommitted)
       }
+      if let member = memberToReplace(in: membership) {
+        guard plan.lifecycle.replacementMode == .manual else { continue }
+        process.pendingEvents.append(.replacement(member))
+        wake(node)
+        continue
+      }
       let members = desiredMembers(current: membership)
       if membership.phase == .settled, membership.hasSameMembers(members) {
         if isCommitted { checkImpairedNodeRecovery(membership) }
@@ -58,6 +65,26 @@ extension SimulatedCluster {
       }
       process.pendingEvents.append(.membershipChange(members))
       wake(node)
+    }
+  }
+
+  /// Returns a member that lost its disk and should be replaced rather than removed.
+  private func memberToReplace(in membership: Membership) -> NodeID? {
+    guard plan.lifecycle.replacementMode != .removeAndAdd else { return nil }
+    return nodes.first { node in
+      guard let member = membership[node.id], targetRoles[node.index] != nil else { return false }
+      return member.incarnation != node.incarnation && member.targetRole != .removed
+    }?.id
+  }
+
+  /// Asks a leader to replace a member with the node that is waiting under its ID.
+  func beginReplacement(of member: NodeID, on node: SimulatedNode, _ process: NodeProcess) {
+    let now = process.server.now
+    do throws(Failure) {
+      try process.server.replica.beginReplacement(MemberReplacement(member), now: now)
+      trace("node \(node.id)", "accepted the request to replace member \(member)")
+    } catch {
+      trace("node \(node.id)", "rejected the replacement of member \(member): \(error.message)")
     }
   }
 

@@ -98,6 +98,7 @@ extension SimulatedCluster {
       if connection.upstream.hasForwardedRequests { hit(.forwardedAndLost) }
       if let id = id(connection) { process.server.didDisconnect(id, because: "connection reset") }
     case .membershipChange(let members): beginMembershipChange(members, on: node, process)
+    case .replacement(let member): beginReplacement(of: member, on: node, process)
     case .leadershipTransfer:
       let didStart = process.server.replica.transferLeadership(now: process.server.now)
       if didStart { trace("node \(node.id)", "started leadership transfer") }
@@ -262,6 +263,9 @@ extension SimulatedCluster {
     let recipient = connection.peer(of: node.index)
     if let violation = node.durability.willSend(message, to: recipient) {
       reportViolation("not durable", "node \(node.id) \(violation)")
+    }
+    if node.hasNewDisk, !listedIncarnations.contains(message.incarnation) {
+      reportViolation("waiting node spoke", "node \(node.id) sent \(message.traceDescription)")
     }
     trace("node \(node.id)", "to \(recipient): \(message.traceDescription)")
     record("send", node, "\"to\":\(recipient),\(message.jsonFields)")

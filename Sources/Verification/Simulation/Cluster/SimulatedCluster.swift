@@ -68,6 +68,8 @@ package final class SimulatedCluster {
   let protocolTraceHandler: ((String) -> Void)?
   /// The target role of each node, or `nil` if the node shouldn't be a member.
   var targetRoles: [TargetRole?] = []
+  /// The incarnations in all memberships that any node has written to its log.
+  var listedIncarnations: Set<Incarnation> = []
   /// Whether the operator moves the membership toward `targetRoles`.
   var isReconcilingMembership = true
   /// The random number generator for operator procedures.

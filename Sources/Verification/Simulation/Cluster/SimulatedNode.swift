@@ -16,6 +16,13 @@ final class SimulatedNode {
     case injected
   }
 
+  /// A disk that was taken out of the host, with the checker state that belongs to it.
+  struct RemovedDisk {
+    fileprivate let disk: SimulatedDisk
+    fileprivate let durability: DurabilityChecker
+    let incarnation: Incarnation
+  }
+
   let index: Int
   private(set) var disk: SimulatedDisk
   /// The incarnation of the node's current journal.
@@ -73,6 +80,17 @@ final class SimulatedNode {
     disk = SimulatedDisk(random: random.split(), latency: baselineLatency)
   }
 
+  /// Installs a disk that was removed earlier, or an empty one, and returns the previous disk.
+  func swapDisk(for other: RemovedDisk?) -> RemovedDisk {
+    let removed = RemovedDisk(disk: disk, durability: durability, incarnation: incarnation)
+    if let other {
+      (disk, durability, incarnation) = (other.disk, other.durability, other.incarnation)
+    } else {
+      replaceDisk()
+    }
+    return removed
+  }
+
   var id: NodeID { NodeID(UInt64(index + 1)) }
 
   func isRunning(_ generation: UInt64) -> Bool { self.process?.generation == generation }
@@ -89,6 +107,7 @@ final class NodeProcess {
     case closed(SimulatedConnection)
     /// A membership change requested by the operator.
     case membershipChange([Member])
+    case replacement(NodeID)
     case leadershipTransfer
   }
 

@@ -18,6 +18,34 @@ package struct LifecyclePlan: Equatable, Sendable {
     case fillQuota(ClusterSetting)
     /// Damages a file on every node, waits for the scrubber, and cuts power to all nodes.
     case damageFiles
+    /// Takes disks away from members, replaces the members, and brings old disks back.
+    case swapDisks(DiskScenario)
+  }
+
+  /// The way in which a member that lost its disk rejoins the cluster.
+  package enum ReplacementMode: CaseIterable, Sendable {
+    /// The operator removes the member and then adds the empty node.
+    case removeAndAdd
+    /// The operator requests a replacement.
+    case manual
+    /// The leader replaces the member by itself.
+    case automatic
+  }
+
+  /// A sequence of disk losses and returns.
+  package enum DiskScenario: CaseIterable, Sendable {
+    /// The empty node restarts while it waits, and again while it catches up.
+    case waitingNodeRestarts
+    /// The leader crashes whenever it appends a membership.
+    case leaderChanges
+    case oldDiskReturnsBeforeReplacement
+    case oldDiskReturnsAfterReplacement
+    /// The old disk returns and can reach only members that have missed the replacement.
+    case oldDiskMeetsLaggingMembers
+    /// The node alternates between its old disk and several new ones.
+    case flappingDisks
+    /// Two members lose their disks at once, and one disk returns if they were needed for a quorum.
+    case twoDisksLost
   }
 
   /// A condition that the health report must take into account.
@@ -31,6 +59,7 @@ package struct LifecyclePlan: Equatable, Sendable {
   }
 
   package var procedures: [Procedure] = []
+  package var replacementMode = ReplacementMode.removeAndAdd
   /// The restores to perform, each from the cluster that the previous one created.
   package var restores: [RestoreSource] = []
   /// The largest memory quota that each node can support, or an empty array if it is unknown.
@@ -72,6 +101,22 @@ extension SimulationPlan {
       let position = procedureRandom.below(UInt64(lifecycle.procedures.count + 1))
       lifecycle.procedures.insert(procedure, at: Int(position))
     }
+    var replacementRandom = random.split()
+    randomizeReplacement(&replacementRandom)
+  }
+
+  private mutating func randomizeReplacement(_ random: inout SplitMix64) {
+    // The health probe requires that the membership doesn't change by itself.
+    let probesDataLoss = [LifecyclePlan.Impairment.lostData, .corruptLog].contains {
+      lifecycle.procedures.contains(.probeHealth($0))
+    }
+    let modes = LifecyclePlan.ReplacementMode.allCases.filter {
+      $0 != .automatic || !probesDataLoss
+    }
+    lifecycle.replacementMode = modes[Int(random.below(UInt64(modes.count)))]
+    guard lifecycle.replacementMode != .removeAndAdd, random.chance(1, in: 3) else { return }
+    let scenarios = LifecyclePlan.DiskScenario.allCases
+    lifecycle.procedures.append(.swapDisks(scenarios[Int(random.below(UInt64(scenarios.count)))]))
   }
 
   /// Makes clients write some values that are just below or just above an internal threshold.

@@ -22,6 +22,7 @@ extension SimulatedCluster {
       case .probeHealth(let impairment): probeHealth(with: impairment)
       case .fillQuota(let setting): fillQuota(setting)
       case .damageFiles: damageFiles()
+      case .swapDisks(let scenario): swapDisks(scenario)
       }
     }
     guard let source = plan.lifecycle.restores.first, waitUntilStable() else { return nil }
