@@ -193,7 +193,7 @@ import Testing
     try await eventually {
       (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
     } satisfies: {
-      $0.contains { $0.hasSuffix(".log") }
+      $0.contains { $0.hasSuffix(".log") && !$0.hasPrefix("recent-") }
     }
     servers.crash(1)
     let path = "\(servers.directory)/d1"

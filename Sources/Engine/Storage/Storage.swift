@@ -46,6 +46,9 @@ package final class Storage {
   /// Whether there are no outstanding log writes or undelivered results.
   package var isIdle: Bool { journal.isIdle && results.isEmpty }
 
+  /// The end of the log, or `nil` if the log can't be copied consistently right now.
+  package var stableLogEnd: Archive.LogEnd? { journal.stableLogEnd }
+
   /// Starts a request, whose result is returned by a later call to ``takeResults()``.
   package func perform(_ request: StorageRequest) {
     switch request {

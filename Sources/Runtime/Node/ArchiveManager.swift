@@ -3,8 +3,8 @@ import RoostDisk
 import RoostJournal
 import RoostPlatform
 
-/// Maintains the log archive on a background thread by recording clock samples and pruning expired
-/// files.
+/// Maintains the log archive on a background thread by recording clock samples, copying the recent
+/// log, and pruning expired files.
 final class ArchiveManager {
   /// The maximum interval between clock samples, in nanoseconds.
   static let interval: UInt64 = 60_000_000_000
@@ -22,9 +22,11 @@ final class ArchiveManager {
   /// paused.
   private static let driftTolerance: UInt64 = 200_000_000
   /// The free disk space below which archived files are deleted before they expire.
-  private static let minFreeBytes: UInt64 = 1 << 30
+  static let minFreeBytes: UInt64 = 1 << 30
 
   private let worker: Worker
+  private let copier: RecentLogCopier
+  private var nextCopyAt: UInt64 = 0
   private let path: String
   private let retentionSeconds: Int
   private let log: (@Sendable (NodeLogLevel, String) -> Void)?
@@ -44,6 +46,7 @@ final class ArchiveManager {
     path = "\(dataDirectory)/\(Archive.directoryName)"
     retentionSeconds = Int(duration.components.seconds)
     self.log = log
+    copier = RecentLogCopier(in: dataDirectory, log: log)
     worker = try Worker(named: "archive", drainsOnShutdown: true)
   }
 
@@ -102,6 +105,16 @@ final class ArchiveManager {
         log?(.warning, "archive maintenance failed: \(error)")
       }
     }
+  }
+
+  /// Copies the files in use to the archive in the background, unless no copy is due yet.
+  ///
+  /// The interval grows from 5 to 60 seconds with the size of the newest segment, which is copied
+  /// again after every change.
+  func copyRecentLog(through end: Archive.LogEnd?, now: UInt64) {
+    guard now >= nextCopyAt, let end else { return }
+    nextCopyAt = now + min(Self.interval, UInt64(5 + end.byteCount >> 20) * 1_000_000_000)
+    worker.queue.perform { [copier] in copier.copy(through: end) }
   }
 
   /// Deletes the oldest files in the background until the disk has `byteCount` bytes free.
@@ -227,9 +240,12 @@ final class ArchiveDisk: Disk {
     }
   }
 
-  private func directory(of name: String) throws(DiskError) -> DataFiles {
-    for directory in directories where try Self.names(in: directory).contains(name) {
-      return directory
+  /// Returns the location of a file, or of its copy if the file isn't in the archive yet.
+  private func locate(_ name: String) throws(DiskError) -> (directory: DataFiles, name: String) {
+    for storedName in [name, Archive.copyPrefix + name] {
+      for directory in directories where try Self.names(in: directory).contains(storedName) {
+        return (directory, storedName)
+      }
     }
     throw DiskError(operation: "read", file: name, reason: .notFound, code: 0)
   }
@@ -247,11 +263,14 @@ final class ArchiveDisk: Disk {
   func list() throws(DiskError) -> [String] {
     var names: Set<String> = []
     for directory in directories { names.formUnion(try Self.names(in: directory)) }
-    return names.sorted()
+    // A data directory has the original files, so any other copies in its archive are obsolete.
+    guard directories.count == 1 else { return names.sorted() }
+    let copies = names.filter { $0.hasPrefix(Archive.copyPrefix) }
+    return names.union(copies.map { String($0.dropFirst(Archive.copyPrefix.count)) }).sorted()
   }
 
   func byteCount(of name: String) throws(DiskError) -> Int {
-    let directory = try directory(of: name)
+    let (directory, name) = try locate(name)
     do throws(SystemError) {
       return try directory.open(name, for: .reading).byteCount()
     } catch {
@@ -260,15 +279,18 @@ final class ArchiveDisk: Disk {
   }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
-    try directory(of: name).read(name, at: offset, byteCount: byteCount)
+    let (directory, name) = try locate(name)
+    return try directory.read(name, at: offset, byteCount: byteCount)
   }
 
   func open(_ name: String) throws(DiskError) -> any OpenFile {
-    try directory(of: name).open(name)
+    let (directory, name) = try locate(name)
+    return try directory.open(name)
   }
 
   func identity(of name: String) throws(DiskError) -> FileIdentity {
-    try directory(of: name).identity(of: name)
+    let (directory, name) = try locate(name)
+    return try directory.identity(of: name)
   }
 
   func waitForEarlierWrites(to names: [String]) throws(DiskError) {}

@@ -122,6 +122,24 @@ import Testing
     try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
   }
 
+  @Test(arguments: [false, true])
+  func restoresQuietNodeFromArchiveAlone(withSnapshot: Bool) async throws {
+    let contents = try await populate(withSnapshot: withSnapshot)
+    // The node copies its log at startup, and finishes the copy before it stops.
+    let archive = root + "/original/archive"
+    try FileManager.default.removeItem(atPath: archive)
+    try await expectContents(contents, configuration())
+    try await eventually {
+      (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
+    } satisfies: {
+      $0.contains { $0.hasSuffix(".log") }
+    }
+    try FileManager.default.copyItem(atPath: archive, toPath: root + "/copy")
+    var restored = configuration(directory: "restored", cluster: 2)
+    restored.startMode = .restore(from: root + "/copy")
+    try await expectContents(contents, restored)
+  }
+
   @Test func pointInTimeRestoreFailsAfterEndOfArchiveAndCanBeRetried() async throws {
     let contents = try await populate(withSnapshot: true)
     var restored = configuration(directory: "restored", cluster: 2)

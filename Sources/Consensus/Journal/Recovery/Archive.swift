@@ -3,14 +3,40 @@ import RoostRaft
 
 /// The subdirectory that retains old segments and snapshots for point-in-time recovery.
 ///
-/// The journal moves files here instead of deleting them. They are immutable, so external tools can
-/// copy them safely. The `clock` file maps wall-clock time to cluster time.
+/// The journal moves files here instead of deleting them. The node also keeps copies of the files
+/// that are still in use, so that the archive of a quiet cluster is current. Files are never
+/// modified in place, so external tools can copy them safely. The `clock` file maps wall-clock time
+/// to cluster time.
 package enum Archive {
   package static let directoryName = "archive"
   /// The name of the file that stores ``ClockSamples``.
   package static let clockFileName = "clock"
   /// The name of the file that holds only the most recent sample and is overwritten in place.
   package static let latestSampleFileName = "clock-latest"
+
+  /// The prefix of the copies of segments and snapshots that haven't been moved here yet.
+  package static let copyPrefix = "recent-"
+
+  /// The end of the log in its newest segment.
+  package struct LogEnd: Sendable {
+    let segment: UInt64
+    /// The number of bytes at the start of the segment that no longer change.
+    package let byteCount: Int
+
+    package var fileName: String { FileName.segment(segment) }
+  }
+
+  /// Returns a data directory's snapshots and its segments through `end`, each in ascending order.
+  package static func filesInUse(
+    among names: [String],
+    through end: LogEnd
+  ) -> (snapshots: [String], segments: [String]) {
+    let names = names.sorted()
+    return (
+      names.filter { FileName.snapshotIndex($0) != nil },
+      names.filter { FileName.segmentNumber($0).map { $0 <= end.segment } ?? false }
+    )
+  }
 
   /// Returns the cluster times from which the log can be replayed, in ascending order.
   package static func startTimes(on disk: any Disk) throws(DiskError) -> [ClusterTime] {
@@ -60,6 +86,14 @@ package enum Archive {
       let copy = bytes.span.extracting(offset..<offset + SegmentHeader.byteCount)
       return try? SegmentHeader(decoding: copy)
     }.first
+  }
+}
+
+extension Journal {
+  /// The end of the log, or `nil` while writes are in flight or the log is waiting for repair.
+  package var stableLogEnd: Archive.LogEnd? {
+    guard isIdle, !isRepairing, failure == nil else { return nil }
+    return Archive.LogEnd(segment: active.number, byteCount: active.offset)
   }
 }
 
