@@ -83,6 +83,8 @@ import Testing
     )
     defer { process.signal(SIGTERM) }
     try notifySocket.wait(for: "READY=1")
+    // `systemctl reload` must not stop a node that has no certificates to reload.
+    process.signal(SIGHUP)
     process.signal(SIGTERM)
     try notifySocket.wait(for: "STOPPING=1")
     #expect(process.waitForExit() == 0)

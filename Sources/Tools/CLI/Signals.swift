@@ -18,6 +18,9 @@ package enum Signals {
   /// Ignores SIGPIPE, so that writes to a closed pipe or socket fail with `EPIPE`.
   package static func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
 
+  /// Ignores SIGHUP until `hangUps()` is called.
+  package static func ignoreHangUps() { signal(SIGHUP, SIG_IGN) }
+
   /// Ignores SIGINT, SIGTERM, and SIGHUP, leaving them to other processes in the group.
   package static func ignoreTerminationSignals() {
     for signalNumber in [SIGINT, SIGTERM, SIGHUP] { signal(signalNumber, SIG_IGN) }
