@@ -1,43 +1,99 @@
 #!/usr/bin/env bash
-# Builds a Debian package containing kvd, kvctl, the systemd unit, and a sample configuration.
+# Builds the Debian package and prints its path.
 # usage: Docs/deploy/package-deb.sh [OUTPUT_DIR]
-# Requires swift and dpkg-deb. OUTPUT_DIR defaults to .build.
+# Requires swift and dpkg-dev. OUTPUT_DIR defaults to .build. To package existing binaries instead
+# of building them, set ROOST_BIN_DIR to the directory that contains kvd and kvctl.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+umask 022
 
-output_dir=${1:-.build}
-command -v dpkg-deb >/dev/null || { echo "error: dpkg-deb is missing; this script needs Debian or Ubuntu" >&2; exit 1; }
-for product in kvd kvctl; do swift build -c release --static-swift-stdlib --product "$product"; done
-bin_dir=$(swift build -c release --show-bin-path)
-version=$("$bin_dir/kvctl" version)
+source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+deploy_dir=$source_dir/Docs/deploy
+output_dir=$(realpath -m "${1:-$source_dir/.build}")
+if ! command -v dpkg-shlibdeps >/dev/null; then
+  echo "error: dpkg-shlibdeps not found; on Debian or Ubuntu, run apt-get install dpkg-dev" >&2
+  exit 1
+fi
+
+bin_dir=${ROOST_BIN_DIR:-}
+if [[ -z $bin_dir ]]; then
+  build=(swift build --package-path "$source_dir" --scratch-path "$source_dir/.build/package"
+    -c release --static-swift-stdlib)
+  for product in kvd kvctl; do "${build[@]}" --product "$product" >&2; done
+  bin_dir=$("${build[@]}" --show-bin-path)
+fi
+
+work_dir=$(mktemp -d)
+trap 'rm -rf "$work_dir"' EXIT
+root=$work_dir/debian/roost
+install -D -s -t "$root/usr/bin" "$bin_dir/kvd" "$bin_dir/kvctl"
+cd "$root"
+PATH=$root/usr/bin:$PATH
+version=$(kvctl version)
 version=${version##* }
-architecture=$(dpkg --print-architecture)
+if [[ $(ldd usr/bin/*) == *libswiftCore* ]]; then
+  echo "warning: the binaries were built without --static-swift-stdlib, so the package works only" \
+    "on machines with the same Swift toolchain" >&2
+fi
 
-root=$(mktemp -d)
-trap 'rm -rf "$root"' EXIT
-chmod 0755 "$root"
-install -D -s -m 0755 -t "$root/usr/bin" "$bin_dir/kvd" "$bin_dir/kvctl"
-install -D -m 0644 -t "$root/lib/systemd/system" Docs/deploy/roost.service
-install -D -m 0644 -t "$root/etc/roost" Docs/deploy/roost.conf
-install -D -m 0644 LICENSE "$root/usr/share/doc/roost/copyright"
-install -d -m 0755 "$root/DEBIAN"
-echo /etc/roost/roost.conf >"$root/DEBIAN/conffiles"
-cat >"$root/DEBIAN/control" <<TXT
+# write PATH: creates a file in the package from standard input.
+write() { install -D -m 0644 /dev/stdin "$1"; }
+
+# write_manual NAME SECTION SUMMARY: creates a manual page from help text on standard input.
+write_manual() {
+  {
+    printf '.TH %s %s "" "Roost %s"\n.SH NAME\n%s \\- %s\n.SH DESCRIPTION\n' \
+      "${1^^}" "$2" "$version" "$1" "$3"
+    awk -f "$deploy_dir/debian/manual.awk"
+  } | gzip -9n | write "usr/share/man/man$2/$1.$2.gz"
+}
+
+print_kvctl_help() {
+  local name
+  kvctl help
+  for name in $(kvctl help | sed -n '/^Options/,$d; s/^  \([a-z][a-z-]*\)  .*/\1/p'); do
+    echo "## kvctl $name"
+    kvctl help "$name"
+  done
+}
+
+kvd --help | write_manual kvd 8 "run a node of a Roost cluster"
+print_kvctl_help | write_manual kvctl 1 "command-line client for Roost"
+kvctl completion bash | write usr/share/bash-completion/completions/kvctl
+# zsh runs this file as the completion function, so it must end by calling the real one.
+printf '#compdef kvctl\n%s\n_kvctl "$@"\n' "$(kvctl completion zsh)" |
+  write usr/share/zsh/vendor-completions/_kvctl
+kvctl completion fish | write usr/share/fish/vendor_completions.d/kvctl.fish
+write usr/lib/systemd/system/roost.service <"$deploy_dir/roost.service"
+write usr/lib/tmpfiles.d/roost.conf <"$deploy_dir/debian/tmpfiles.conf"
+install -D -m 0644 -t usr/share/roost "$deploy_dir"/{alerts.yml,grafana.json,roost.conf}
+write usr/share/doc/roost/copyright <"$source_dir/LICENSE"
+gzip -9n <"$source_dir/CHANGELOG.md" | write usr/share/doc/roost/changelog.gz
+install -d etc/roost
+install -D -t DEBIAN "$deploy_dir"/debian/{postinst,prerm,postrm}
+find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
+
+# dpkg-shlibdeps needs a source tree. It can't see libssl, which the programs load with dlopen.
+touch "$work_dir/debian/control"
+libraries=$(cd "$work_dir" &&
+  dpkg-shlibdeps -O --ignore-missing-info --warnings=0 "$root"/usr/bin/*)
+architecture=$(dpkg --print-architecture)
+# In a Debian version, a tilde sorts a prerelease before its release.
+cat >DEBIAN/control <<TEXT
 Package: roost
-Version: $version
+Version: ${version/-/\~}
 Architecture: $architecture
 Maintainer: Roost
 Section: database
 Priority: optional
-Depends: libc6, libstdc++6
-Installed-Size: $(du -sk "$root/usr" | cut -f 1)
+Depends: ${libraries#shlibs:Depends=}, libssl3, openssl (>= 3), passwd
+Installed-Size: $(du -sk usr | cut -f 1)
 Description: key-value store and lock service replicated by Raft
  Roost replicates configuration, locks, and leases across three or five nodes.
- Writes are safe to retry, and locks provide fencing tokens.
  .
- The service is disabled by default. Edit /etc/roost/roost.conf, then run
- systemctl enable --now roost.
-TXT
+ The service is disabled by default. Copy a host's files from 'kvctl setup' to
+ /etc/roost, and then run 'systemctl enable --now roost'.
+TEXT
 package=$output_dir/roost_${version}_$architecture.deb
+mkdir -p "$output_dir"
 dpkg-deb --root-owner-group --build "$root" "$package" >/dev/null
 echo "$package"
