@@ -1,33 +1,50 @@
 #!/usr/bin/env bash
-# Builds release artifacts from HEAD: source and binary archives, a Debian package, and checksums.
-# usage: Docs/deploy/release.sh [OUTPUT_DIR]
-# Requires git, swift, and dpkg-deb. OUTPUT_DIR (default: .build/release-VERSION) must not exist.
+# Builds a release from a tag: source and binary archives, the Debian package, and checksums.
+# usage: Docs/deploy/release.sh TAG [OUTPUT_DIR]
+# TAG must be v followed by the version, such as v1.2.3. Only the tag's files are used, regardless
+# of the working tree. OUTPUT_DIR (default: .build/release-TAG) must not exist. Requires git and
+# the tools of package-deb.sh, and accepts its ROOST_BIN_DIR.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+umask 022
 
-if [ -n "$(git status --porcelain)" ]; then
-  echo "error: the working tree has uncommitted changes; commit or stash them first" >&2
-  exit 1
-fi
-commit=$(git rev-parse HEAD)
-staging_dir=$(mktemp -d)
-trap 'rm -rf "$staging_dir"' EXIT
-git archive --prefix=roost/ "$commit" | tar -x -C "$staging_dir"
+die() {
+  echo "error: $1" >&2
+  exit "${2:-1}"
+}
 
-deb=$("$staging_dir/roost/Docs/deploy/package-deb.sh" "$staging_dir" | tail -n 1)
-bin_dir=$(swift build --package-path "$staging_dir/roost" -c release --static-swift-stdlib --show-bin-path)
-version=$("$bin_dir/kvctl" version)
-version=${version##* }
-output_dir=${1:-.build/release-$version}
-mkdir -p "$(dirname "$output_dir")"
-mkdir "$output_dir"
+(($# == 1 || $# == 2)) || die "usage: Docs/deploy/release.sh TAG [OUTPUT_DIR]" 2
+tag=$1
+source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+output_dir=$(realpath -m "${2:-$source_dir/.build/release-$tag}")
+git=(git -C "$source_dir")
+[[ ! -e $output_dir ]] || die "$output_dir already exists"
+commit=$("${git[@]}" rev-parse --quiet --verify "refs/tags/$tag^{commit}") ||
+  die "tag '$tag' not found"
+version=$("${git[@]}" show "$commit:Sources/Support/Base/Program.swift" |
+  sed -n 's/.* let version = "\(.*\)"/\1/p')
+[[ $tag == "v$version" ]] || die "tag '$tag' contains version $version; expected tag 'v$version'"
+SOURCE_DATE_EPOCH=$("${git[@]}" log -1 --format=%ct "$commit")
+export SOURCE_DATE_EPOCH
 
+work_dir=$(mktemp -d)
+trap 'rm -rf "$work_dir"' EXIT
+artifacts=$work_dir/artifacts
+mkdir "$artifacts"
 name=roost-$version
-git archive --prefix="$name/" --output "$output_dir/$name.tar.gz" "$commit"
+"${git[@]}" archive --prefix="$name/" --output "$artifacts/$name.tar.gz" "$commit"
+tar -C "$work_dir" -xf "$artifacts/$name.tar.gz"
+package=$("$work_dir/$name/Docs/deploy/package-deb.sh" "$artifacts")
+[[ $package == */roost_"$version"_*.deb ]] ||
+  die "the binaries in ${package##*/} aren't version $version"
+
+# The binary archive is the package's /usr directory.
 binary_name=$name-linux-$(uname -m)
-install -D -s -m 0755 -t "$staging_dir/$binary_name" "$bin_dir/kvd" "$bin_dir/kvctl"
-install -m 0644 -t "$staging_dir/$binary_name" README.md LICENSE CHANGELOG.md Docs/deploy/roost.service Docs/deploy/roost.conf
-tar -C "$staging_dir" --owner=0 --group=0 --sort=name --mtime="@$(git log -1 --format=%ct)" -czf "$output_dir/$binary_name.tar.gz" "$binary_name"
-mv "$deb" "$output_dir/"
-(cd "$output_dir" && sha256sum -- * >SHA256SUMS)
+dpkg-deb --extract "$package" "$work_dir/package"
+mv "$work_dir/package/usr" "$work_dir/$binary_name"
+tar -C "$work_dir" --owner=0 --group=0 --numeric-owner --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
+  -czf "$artifacts/$binary_name.tar.gz" "$binary_name"
+
+(cd "$artifacts" && sha256sum -- * >SHA256SUMS)
+mkdir -p "$(dirname "$output_dir")"
+mv "$artifacts" "$output_dir"
 printf '%s\n' "$output_dir"/*

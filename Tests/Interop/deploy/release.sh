@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Tags a copy of the release scripts, runs them with prebuilt binaries, and checks the artifacts.
+# usage: Tests/Interop/deploy/release.sh BIN_DIR
+set -euo pipefail
+ROOST_BIN_DIR=$(realpath "$1")
+export ROOST_BIN_DIR
+cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
+
+work_dir=$(mktemp -d)
+trap 'rm -rf "$work_dir"' EXIT
+cp -R --parents Docs/deploy Sources/Support/Base/Program.swift LICENSE CHANGELOG.md "$work_dir"
+cd "$work_dir"
+version=$("$ROOST_BIN_DIR/kvctl" version)
+version=${version##* }
+git init --quiet
+git add .
+git -c user.name=Test -c user.email=test@example.com commit --quiet --message Release
+git tag "v$version"
+git tag v99.0.0
+
+fail() {
+  echo "FAIL: $1" >&2
+  exit 1
+}
+
+# expect_error TEXT ARGUMENT...
+expect_error() {
+  local output
+  ! output=$(Docs/deploy/release.sh "${@:2}" 2>&1) || fail "release.sh ${*:2} succeeded"
+  [[ $output == *"$1"* ]] || fail "release.sh ${*:2} printed: $output"
+}
+
+expect_error "tag 'v98.0.0' not found" v98.0.0
+expect_error "expected tag 'v$version'" v99.0.0
+echo uncommitted >>Docs/deploy/alerts.yml
+Docs/deploy/release.sh "v$version" out
+expect_error "already exists" "v$version" out
+
+cd out
+sha256sum --check --strict SHA256SUMS
+[[ $(wc -l <SHA256SUMS) == 3 ]] || fail "expected checksums of two archives and a package"
+[[ $(dpkg-deb --field roost_*.deb Version) == "$version" ]] || fail "wrong package version"
+for archive in *.tar.gz; do tar -xf "$archive"; done
+for program in kvd kvctl; do
+  binary=roost-$version-linux-$(uname -m)/bin/$program
+  [[ $("$binary" --version) == "$program $version" ]] || fail "$binary has the wrong version"
+  [[ $(readelf --sections "$binary") != *.symtab* ]] || fail "$binary isn't stripped"
+done
+[[ -f roost-$version/LICENSE ]] || fail "the source archive is incomplete"
+! grep -r uncommitted --include=alerts.yml . || fail "the release has uncommitted changes"
+echo "release artifacts are valid"
