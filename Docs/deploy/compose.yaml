@@ -1,29 +1,31 @@
-# Runs a local three-node cluster: docker compose -f Docs/deploy/compose.yaml up
-# Nodes connect to each other by service name. Ports are published only on loopback.
+# Runs a local three-node cluster without TLS: docker compose -f Docs/deploy/compose.yaml up
+# Each node derives its ID from its host name. Ports are published only on loopback.
 x-node: &node
   build:
     context: ../..
     dockerfile: Docs/deploy/Dockerfile
   image: roost
+  command: --cluster compose --bootstrap --allow-remote --peers roost-1,roost-2,roost-3
   restart: unless-stopped
+  stop_grace_period: 30s
   healthcheck:
-    test: ["CMD", "kvctl", "--endpoints", "127.0.0.1:7401", "status"]
+    test: ["CMD", "kvctl", "get", "-r", "health/", "--count"]
     interval: 10s
 
 services:
   roost-1:
     <<: *node
-    command: --id 1 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    hostname: roost-1
     ports: ["127.0.0.1:7401:7401"]
     volumes: ["data-1:/data"]
   roost-2:
     <<: *node
-    command: --id 2 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    hostname: roost-2
     ports: ["127.0.0.1:7402:7401"]
     volumes: ["data-2:/data"]
   roost-3:
     <<: *node
-    command: --id 3 --cluster-id 5e1f --bootstrap --allow-remote --listen 0.0.0.0:7401 --peers 1=roost-1:7401,2=roost-2:7401,3=roost-3:7401
+    hostname: roost-3
     ports: ["127.0.0.1:7403:7401"]
     volumes: ["data-3:/data"]
 
