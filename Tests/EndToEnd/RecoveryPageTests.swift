@@ -3,12 +3,12 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Runs the commands in Docs/operations/OPERATING.md and compares their output with the guide.
+/// Runs the commands in Docs/operations/RECOVERY.md and compares their output with the guide.
 ///
 /// Each section gets its own three-node cluster. The addresses `10.0.4.11` through `10.0.4.13` map
 /// to Unix sockets in the cluster's directory.
 @Suite(.realTime, Security.skipInSecureMode)
-struct OperatingPageTests {
+struct RecoveryPageTests {
   private struct Block {
     /// The last digit of the host's address, or 0 if the commands can run on any host.
     let host: Int
@@ -19,7 +19,7 @@ struct OperatingPageTests {
   private static func blocks(of section: String) throws -> [Block] {
     let root = repositoryRoot
     let page = try String(
-      contentsOf: root.appendingPathComponent("Docs/operations/OPERATING.md"),
+      contentsOf: root.appendingPathComponent("Docs/operations/RECOVERY.md"),
       encoding: .utf8
     )
     let text = try #require(page.components(separatedBy: "\n## ").first { $0.hasPrefix(section) })
@@ -203,17 +203,6 @@ struct OperatingPageTests {
         try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
       }
       try await Self.run("Recover from quorum loss", on: terminal)
-    }
-  }
-
-  // Invariants: K13.
-  @Test(.timeLimit(.minutes(2))) func upgradeProcedureMatchesGuide() async throws {
-    try await Self.withCluster { _, terminal in
-      _ = try await terminal.execute(
-        "export KVCTL_ENDPOINTS=10.0.4.11:7401,10.0.4.12:7401,10.0.4.13:7401",
-        on: 0
-      )
-      try await Self.run("Upgrade", on: terminal)
     }
   }
 }
