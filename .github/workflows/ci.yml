@@ -52,9 +52,13 @@ jobs:
     timeout-minutes: 300
     container:
       image: swift:6.3-bookworm
-      options: --init --security-opt seccomp=unconfined
+      # The deploy stage runs containers of its own.
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run nightly
       - if: always()
         uses: actions/upload-artifact@v4
