@@ -120,11 +120,16 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     from client: ClientTicket
   ) throws(WireError) {
-    switch try BackupRequest(decodingAll: body) {
-    case .begin:
+    let request = try BackupRequest(decodingAll: body)
+    switch request {
+    case .begin, .beginLocal:
       discardAbandonedBackups()
       guard backups.hasCapacity else { return effects.reply(Failure(.busy), to: client) }
-      replica.requestCopy(for: client, into: &effects)
+      if request == .beginLocal {
+        replica.requestLocalCopy(for: client, into: &effects)
+      } else {
+        replica.requestCopy(for: client, into: &effects)
+      }
     case .part(let id, let offset):
       let corruptValues = backups.corruptValues(of: id)
       // The backup may have expired or been lost in a restart.

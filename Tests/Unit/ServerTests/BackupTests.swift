@@ -165,7 +165,7 @@ import Testing
   }
 
   @Test func backupMessagesRoundTrip() {
-    for request in [BackupRequest.begin, .part(of: 3, from: 4), .end(5)] {
+    for request in [BackupRequest.begin, .beginLocal, .part(of: 3, from: 4), .end(5)] {
       EncodingChecks.expectRoundTrip(request)
     }
     let start = BackupStart(id: 1, revision: Revision(2), contentByteCount: 3)

@@ -132,7 +132,7 @@ import Testing
     .progress: (.authenticated, []),
     .authenticate: (.anonymous, bytes("token")),
     .admin: (.rule("admin"), AdminRequest.transferLeadership(NodeID(1)).encoded()),
-    .backup: (.rule("admin"), BackupRequest.begin.encoded()),
+    .backup: (.rule("backup"), BackupRequest.begin.encoded()),
     .clusterStatus: (.rule("look"), []),
     .reply: (.member, []), .event: (.member, []), .consensus: (.member, []),
     .forward: (.member, []), .forwardReply: (.member, []), .forwardAdmin: (.member, []),
@@ -157,14 +157,38 @@ import Testing
       guard case .rule(let rule) = access else { continue }
       try fixture.setRules(["write other/", "lock", "limit watches 5"])
       let userClient = try fixture.connect(token: "token")
+      let denial = try Failure(decodingAll: fixture.send(kind, body, on: userClient))
+      let permission = rule.prefix { $0 != " " }
       #expect(
-        try errorCode(fixture.send(kind, body, on: userClient)) == .permissionDenied,
-        "\(kind)"
+        denial.message.hasPrefix("permission denied: user 'anna' lacks the '\(permission)' "),
+        "\(kind): \(denial.message)"
       )
       try fixture.setRules([rule])
       let reply = try fixture.send(kind, body, on: userClient)
       #expect(!reply.isEmpty && errorCode(reply) == nil, "\(kind): \(reply)")
     }
+  }
+
+  @Test func backupRuleGrantsOnlyBackupsAndStatus() throws {
+    for (kind, (access, body)) in Self.frames {
+      guard case .rule(let rule) = access else { continue }
+      var fixture = try Fixture()
+      try fixture.setRules(["backup"])
+      let client = try fixture.connect(token: "token")
+      let code = try errorCode(fixture.send(kind, body, on: client))
+      #expect(code == (["backup", "look"].contains(rule) ? nil : .permissionDenied), "\(kind)")
+    }
+  }
+
+  /// A backup reveals more than these rules do, such as the other users and their token hashes.
+  @Test(arguments: [BackupRequest.begin, .beginLocal])
+  func backupIsDeniedDespiteAllOtherRules(request: BackupRequest) throws {
+    var fixture = try Fixture()
+    try fixture.setRules(["write", "lock", "look"])
+    let client = try fixture.connect(token: "token")
+    #expect(
+      try errorCode(fixture.send(.backup, request.encoded(), on: client)) == .permissionDenied
+    )
   }
 
   @Test func scriptLoadCountsTowardUserRateLimit() throws {
@@ -260,7 +284,7 @@ import Testing
     .defragment: (.authenticated, "maintenance/defragment", "{}"),
     .hash: (.rule("read"), "maintenance/hash", "{}"),
     .hashKV: (.rule("read"), "maintenance/hashkv", "{}"),
-    .snapshot: (.rule("admin"), "maintenance/snapshot", "{}"),
+    .snapshot: (.rule("backup"), "maintenance/snapshot", "{}"),
     .moveLeader: (.rule("admin"), "maintenance/transfer-leadership", #"{"targetID":1}"#),
     .authenticationStatus: (.authenticated, "auth/status", "{}"),
     .authenticate: (.anonymous, "auth/authenticate", #"{"name":"a","password":"b"}"#),

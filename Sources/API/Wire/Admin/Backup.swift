@@ -3,7 +3,7 @@ package import RoostBase
 /// A request to start, continue, or finish a backup, sent as the body of a backup frame.
 ///
 ///     offset  size  field
-///     0       1     kind     1 begin, 2 next part, 3 end
+///     0       1     kind     1 begin, 2 next part, 3 end, 4 begin locally
 ///     1       8     backup   the ID assigned by the node (kinds 2 and 3)
 ///     9       8     offset   number of bytes that the client has received (kind 2 only)
 ///
@@ -11,6 +11,8 @@ package import RoostBase
 /// A request for a part can be retried.
 package enum BackupRequest: Hashable, Sendable {
   case begin
+  /// Begins a backup of the entries that the node has applied, without contacting a quorum.
+  case beginLocal
   case part(of: UInt64, from: UInt64)
   case end(UInt64)
 }
@@ -19,7 +21,7 @@ package enum BackupRequest: Hashable, Sendable {
 ///
 ///     offset  size  field
 ///     0       2     code     0 on success; otherwise the reply is a `Failure`
-///     2       1     kind     same as in the request
+///     2       1     kind     same as in the request, or 1 for request kind 4
 ///     3       ...   body     kind 1: `BackupStart`
 ///                            kind 2: offset (8), last-part flag (1), data (4+n)
 package enum BackupReply: Hashable, Sendable {
@@ -53,6 +55,7 @@ extension BackupRequest: WireCodable {
     case 1: self = .begin
     case 2: self = .part(of: try input.read(), from: try input.read())
     case 3: self = .end(try input.read())
+    case 4: self = .beginLocal
     default: throw .invalid("backup request kind")
     }
   }
@@ -60,6 +63,7 @@ extension BackupRequest: WireCodable {
   package func encode(into output: inout [UInt8]) {
     switch self {
     case .begin: output.append(1)
+    case .beginLocal: output.append(4)
     case .part(let id, let offset):
       output.append(2)
       output.append(littleEndian: id)

@@ -65,7 +65,7 @@ extension Credential: WireCodable {
 /// Access is denied unless a rule allows it.
 ///
 ///     size  field
-///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit
+///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit, 8 backup
 ///     2+n   text     key prefix (1, 2), lock prefix (3), or user name (6); otherwise empty
 ///     9     limit    kind 7 only: resource (1 byte: 0 sessions, 1 watches, 2 requests, 3 bytes,
 ///                    4 leases, 5 locks, 6 replies) and maximum (8 bytes)
@@ -101,6 +101,8 @@ package enum UserRule: Hashable, Sendable {
   /// Inherits the permissions of the named user (the `like` rule).
   case inherit([UInt8])
   case limit(Limit, UInt64)
+  /// Allows downloading backups, which contain all data, and everything that ``monitor`` allows.
+  case backup
 }
 
 extension UserRule: WireCodable {
@@ -117,6 +119,7 @@ extension UserRule: WireCodable {
     case 7 where text.isEmpty:
       guard let limit = Limit(rawValue: try input.read()) else { throw .invalid("rule") }
       self = .limit(limit, try input.read())
+    case 8 where text.isEmpty: self = .backup
     default: throw .invalid("rule")
     }
   }
@@ -131,6 +134,7 @@ extension UserRule: WireCodable {
       case .admin: (5, [])
       case .inherit(let name): (6, name)
       case .limit: (7, [])
+      case .backup: (8, [])
       }
     output.append(kind)
     output.append(short: text)
@@ -153,6 +157,7 @@ extension UserRule: CustomStringConvertible {
     case "write": self = .write(argument)
     case "lock": self = .lock(argument)
     case "look" where argument.isEmpty: self = .monitor
+    case "backup" where argument.isEmpty: self = .backup
     case "admin" where argument.isEmpty: self = .admin
     case "like" where !argument.isEmpty: self = .inherit(argument)
     case "limit":
@@ -171,6 +176,7 @@ extension UserRule: CustomStringConvertible {
     case .write(let prefix): Self.format("write", prefix)
     case .lock(let prefix): Self.format("lock", prefix)
     case .monitor: "look"
+    case .backup: "backup"
     case .admin: "admin"
     case .inherit(let name): Self.format("like", name)
     case .limit(let limit, let maximum): "limit \(limit) \(maximum)"

@@ -8,8 +8,8 @@ import RoostWire
 ///     var backup = try await cluster.admin.beginBackup()
 ///     while let chunk = try await backup.next() { write(chunk) }
 ///
-/// The backup is a point-in-time snapshot that includes every write acknowledged before it began.
-/// The file is complete and valid once ``next()`` returns `nil`.
+/// The backup is a point-in-time snapshot. Unless it is local, it includes every write acknowledged
+/// before it began. The file is complete and valid once ``next()`` returns `nil`.
 public struct BackupStream: Sendable {
   /// The address of the node that serves the backup.
   public let address: String
@@ -19,12 +19,15 @@ public struct BackupStream: Sendable {
   public let contentBytes: Int
   /// The number of bytes received so far.
   public private(set) var byteCount = 0
+  /// The status of the node shortly before the backup began, if it reported one.
+  package let source: MemberState?
   private let cluster: Cluster
   private let endpoint: Int
   private let id: UInt64
   private var isFinished = false
 
-  init(_ start: BackupStart, of cluster: Cluster, at endpoint: Int) {
+  init(_ start: BackupStart, of cluster: Cluster, at endpoint: Int, source: MemberState?) {
+    self.source = source
     address = cluster.configuration.endpoints[endpoint]
     revision = StoreRevision(start.revision.rawValue)
     contentBytes = Int(clamping: start.contentByteCount)
@@ -61,37 +64,49 @@ extension Admin {
   /// - Returns: A stream of the backup file's contents.
   /// - Throws: ``ClientError`` if no member can serve a backup.
   public func beginBackup() async throws -> BackupStream {
-    var lastError: (any Error)?
-    for endpoint in await backupEndpoints() {
+    try await beginBackup(.begin) { $0.role == .leader ? 0 : $0.applied + 1 }
+  }
+
+  /// Starts a backup of one node's state, which works without a quorum.
+  ///
+  /// The backup is taken from the reachable member that has applied the most entries. It may lack
+  /// acknowledged writes.
+  ///
+  /// - Returns: A stream of the backup file's contents.
+  /// - Throws: ``ClientError`` if no member can serve a backup.
+  public func beginLocalBackup() async throws -> BackupStream {
+    try await beginBackup(.beginLocal) { $0.applied }
+  }
+
+  /// Sends the request to each member in descending order of `rank` until one starts a backup.
+  private func beginBackup(
+    _ request: BackupRequest,
+    rank: (MemberState) -> UInt64
+  ) async throws -> BackupStream {
+    let reports = await status()
+    // A node that withholds its status is tried too, so that its error names the right permission.
+    let candidates = reports.enumerated().filter { _, report in
+      report.status.map { $0.role != .outsider }
+        ?? report.failure?.hasPrefix(ErrorCode.permissionDenied.message) ?? false
+    }
+    var firstError: (any Error)?
+    let ordered = candidates.sorted {
+      ($0.element.status.map(rank) ?? 0) > ($1.element.status.map(rank) ?? 0)
+    }
+    for (endpoint, report) in ordered {
       do {
-        guard case .started(let start) = try await cluster.send(.begin, at: endpoint) else {
+        guard case .started(let start) = try await cluster.send(request, at: endpoint) else {
           throw ClientError.unexpectedReply
         }
-        return BackupStream(start, of: cluster, at: endpoint)
+        return BackupStream(start, of: cluster, at: endpoint, source: report.status)
       } catch {
-        lastError = error
+        firstError = firstError ?? error
       }
     }
-    if let lastError { throw lastError }
+    if let firstError { throw firstError }
     // No member reported its status. Send a regular query to surface the underlying error.
     _ = try await cluster.send(.query(.linearizable, .status))
     throw ClientError(.unreachable, "no member is available to serve a backup; retry later")
-  }
-
-  /// Returns the indexes of the endpoints to request a backup from, in order of preference.
-  ///
-  /// Followers come first, starting with the highest applied index. The leader comes last.
-  private func backupEndpoints() async -> [Int] {
-    let states = await status().enumerated().compactMap { index, report in
-      report.status.map { (index: index, state: $0) }
-    }
-    let members = states.filter { $0.state.role != .outsider }
-    let ordered = members.sorted { left, right in
-      let (isLeftLeader, isRightLeader) = (left.state.role == .leader, right.state.role == .leader)
-      return isLeftLeader == isRightLeader
-        ? left.state.applied > right.state.applied : isRightLeader
-    }
-    return ordered.map(\.index)
   }
 }
 

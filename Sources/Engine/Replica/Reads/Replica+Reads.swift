@@ -247,8 +247,24 @@ extension Replica {
     reads.addCopy(for: client)
   }
 
+  /// Requests a copy of the state as of the last applied entry, which needs no quorum.
+  package mutating func requestLocalCopy(
+    for client: ClientTicket,
+    into effects: inout ReplicaEffects
+  ) {
+    if let rejection { return effects.reply(Failure(rejection), to: client) }
+    guard !applier.isAwaitingSnapshot else { return effects.reply(Failure(.busy), to: client) }
+    // A node that restarts with a short log and no snapshot applies nothing until it has a leader.
+    guard applied > .zero else {
+      let reason = "it has had no leader since it started; stop it and copy its data directory"
+      return effects.reply(Failure(.unsupported, bytes: Array(reason.utf8)), to: client)
+    }
+    guard applier.currentEntry == nil else { return reads.pendingCopies.append(client) }
+    copyState(for: client, into: &effects)
+  }
+
   private func copyState(for client: ClientTicket, into effects: inout ReplicaEffects) {
-    if let failure = state.authorizationError(of: .administer, by: client.credential) {
+    if let failure = state.authorizationError(of: .backup, by: client.credential) {
       return effects.reply(failure, to: client)
     }
     guard let mark = consensus.snapshotMetadata(at: applied) else {

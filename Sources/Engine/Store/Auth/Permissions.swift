@@ -59,6 +59,7 @@ struct PrefixSet: Sendable {
 struct Permissions: Sendable {
   private(set) var isAdmin = false
   private(set) var canMonitor = false
+  private(set) var canBackUp = false
   private(set) var readable = PrefixSet()
   private(set) var writable = PrefixSet()
   private(set) var lockable = PrefixSet()
@@ -73,6 +74,8 @@ struct Permissions: Sendable {
       case .write(let prefix): writes.append(prefix)
       case .lock(let prefix): locks.append(prefix)
       case .monitor: canMonitor = true
+      // A client needs the status to choose a node, and a backup reveals more than that anyway.
+      case .backup: (canBackUp, canMonitor) = (true, true)
       case .admin: isAdmin = true
       case .limit(let kind, let value): limits[kind] = min(limits[kind] ?? value, value)
       case .inherit: break
@@ -87,6 +90,7 @@ struct Permissions: Sendable {
   init(merging parts: [Permissions]) {
     isAdmin = parts.contains { $0.isAdmin }
     canMonitor = parts.contains { $0.canMonitor }
+    canBackUp = parts.contains { $0.canBackUp }
     readable = PrefixSet(merging: parts.map(\.readable))
     writable = PrefixSet(merging: parts.map(\.writable))
     lockable = PrefixSet(merging: parts.map(\.lockable))
@@ -99,7 +103,7 @@ extension UserRule {
   /// Returns whether this rule grants everything that `other` grants.
   func allows(_ other: UserRule) -> Bool {
     switch (self, other) {
-    case (.admin, _), (.monitor, .monitor): true
+    case (.admin, _), (.monitor, .monitor), (.backup, .backup), (.backup, .monitor): true
     case (.read(let prefix), .read(let requested)), (.write(let prefix), .read(let requested)),
       (.write(let prefix), .write(let requested)), (.lock(let prefix), .lock(let requested)):
       requested.starts(with: prefix)

@@ -42,7 +42,7 @@ struct UserTable: Sendable {
         switch rule {
         case .read(let argument), .write(let argument), .lock(let argument), .inherit(let argument):
           count += argument.count
-        case .monitor, .admin, .limit: break
+        case .monitor, .backup, .admin, .limit: break
         }
       }
       return count

@@ -21,6 +21,12 @@ enum BackupCommand {
       loading it, as a restore would. Standard output is not verified; run 'check' on
       the result.
 
+      Requires the 'backup' permission. A backup contains every key and value, and all
+      users with the hashes of their tokens.
+
+      --local works without a majority. It copies the reachable node that has applied
+      the most writes, so the backup may lack writes that were acknowledged.
+
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
       is corrupt. It also accepts the output of 'etcdctl snapshot save'. To restore a
       backup, use 'kvd --restore FILE'.
@@ -32,7 +38,8 @@ enum BackupCommand {
         .size((1 << 20)...(1 << 40), defaultUnit: "MiB"),
         default: "50MiB",
         help: "Maximum amount to read per second"
-      )
+      ),
+      Option("local", help: "Copy one node's state without a leader; may be stale"),
     ],
     run: run
   )
@@ -43,6 +50,7 @@ enum BackupCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     let rate = try arguments.size("rate")
+    let isLocal = arguments.flag("local")
     let path = try arguments.next("FILE, - or check")
     if path == "check" {
       let path = try arguments.next("FILE")
@@ -61,7 +69,10 @@ enum BackupCommand {
     }
     return await target.run(reportsDelay: false) { (cluster) async throws in
       do {
-        return try await createBackup(from: cluster, to: path, bytesPerSecond: rate)
+        return try await createBackup(from: cluster, to: path, isLocal: isLocal, rate: rate)
+      } catch let error as ClientError {
+        let local = target.hint("backup --local \(Output.shellQuoted(Array(path.utf8)))")
+        return target.report(error, quorumHint: isLocal ? nil : local)
       } catch let error as SystemError {
         Process.printError(
           "error: cannot write to \(path == "-" ? "standard output" : path): \(error.reason)"
@@ -82,15 +93,21 @@ enum BackupCommand {
   private static func createBackup(
     from cluster: Cluster,
     to path: String,
-    bytesPerSecond: Int
+    isLocal: Bool,
+    rate bytesPerSecond: Int
   ) async throws -> Int32 {
     let startTimeText = LocalTime.text(nanosecondsAgo: 0)
     let start = ContinuousClock.now
     var attempt = 1
     while true {
       let output = path == "-" ? nil : try StagedFile(at: path)
+      var hasStarted = false
       do {
-        let backup = try await copy(from: cluster, to: output, bytesPerSecond: bytesPerSecond)
+        var backup =
+          isLocal
+          ? try await cluster.admin.beginLocalBackup() : try await cluster.admin.beginBackup()
+        hasStarted = true
+        try await copy(&backup, to: output, bytesPerSecond: bytesPerSecond)
         if let output {
           try output.sync()
           _ = try verify(output.temporaryPath)
@@ -104,16 +121,20 @@ enum BackupCommand {
           output == nil
           ? "Transfer complete. Not verified; run 'kvctl backup check' on the file."
           : "Backup verified."
-        let text =
-          "\(size) in \(time), with all writes acknowledged before \(startTimeText). \(outcome)"
+        let content =
+          isLocal
+          ? "from \(backup.address) at revision \(HumanFormat.count(backup.revision.rawValue))"
+          : "with all writes acknowledged before \(startTimeText)"
+        let text = "\(size) in \(time), \(content). \(outcome)"
         if output == nil { Process.printError(text) } else { Output.line(text) }
+        if isLocal { warnAboutMissingWrites(of: backup) }
         return ExitCode.success
       } catch let error as ClientError
         where error.isTransient && output != nil && attempt < maxAttempts
       {
         attempt += 1
         output?.discard()
-        Process.printError("restarting the backup from another node: \(error)")
+        if hasStarted { Process.printError("restarting the backup from another node: \(error)") }
       } catch {
         output?.discard()
         throw error
@@ -121,12 +142,23 @@ enum BackupCommand {
     }
   }
 
+  private static func warnAboutMissingWrites(of backup: BackupStream) {
+    Diagnostic.note("warning: a local backup may lack writes that were acknowledged")
+    guard let node = backup.source, node.lastIndex > node.applied else { return }
+    let count = node.lastIndex - node.applied
+    Diagnostic.note(
+      """
+      warning: the backup omits the last \(count == 1 ? "entry" : "\(count) entries") in the log \
+      of node \(node.id), which may have been committed; keep its data directory
+      """
+    )
+  }
+
   private static func copy(
-    from cluster: Cluster,
+    _ backup: inout BackupStream,
     to output: StagedFile?,
     bytesPerSecond: Int
-  ) async throws -> BackupStream {
-    var backup = try await cluster.admin.beginBackup()
+  ) async throws {
     var progress = ByteProgress("copying")
     let start = ContinuousClock.now
     while let bytes = try await backup.next() {
@@ -137,7 +169,6 @@ enum BackupCommand {
       if throttleDelay > .milliseconds(2) { try await Task.sleep(for: throttleDelay) }
     }
     progress.clear()
-    return backup
   }
 
   private static func verify(_ path: String) throws(BackupFile.ReadError) -> BackupFile.Content {
