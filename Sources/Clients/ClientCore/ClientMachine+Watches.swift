@@ -209,9 +209,11 @@ extension ClientMachine {
     let id = watches[slot].id
     if let oldest = event.compactedBelow {
       endpoints[index].listenerCount -= 1
+      let keys = watches[slot].originalRequest.range.displayName
+      let reason = "the user's token or its 'read' permission for \(keys) is no longer valid"
       watches.remove(at: slot)
       let finalUpdate: ClientWatchUpdate =
-        oldest == .zero ? .refused(Failure(.permissionDenied)) : .compacted(oldest: oldest)
+        oldest == .zero ? .refused(.permissionDenied(reason)) : .compacted(oldest: oldest)
       return effects.notices.append(.watch(id, finalUpdate))
     }
     newestRevision = max(newestRevision, event.revision)

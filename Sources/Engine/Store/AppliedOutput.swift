@@ -17,6 +17,8 @@ package struct AppliedOutput: Sendable {
   package internal(set) var replyBytes: [UInt8] = []
   /// The end offset of each reply in ``replyBytes``, which is also the start of the next reply.
   package internal(set) var replyEnds: [Int] = []
+  /// The location in the entry of each request that lacked a permission, by the index of its reply.
+  package internal(set) var deniedRequests: [Int: Range<Int>] = [:]
   package internal(set) var eventBytes: [UInt8] = []
   package internal(set) var events: [PushedEvent] = []
   /// The changes to describe in ``auditRecords``, which doesn't affect the state or the replies.
@@ -39,6 +41,7 @@ package struct AppliedOutput: Sendable {
     eventBytes.removeAll(keepingCapacity: true)
     events.removeAll(keepingCapacity: true)
     if !auditRecords.isEmpty { auditRecords = [] }
+    if !deniedRequests.isEmpty { deniedRequests = [:] }
   }
 
   /// A position in the reply and event buffers.
@@ -50,6 +53,13 @@ package struct AppliedOutput: Sendable {
   var replyStart: Int { replyEnds.last ?? 0 }
 
   mutating func endReply() { replyEnds.append(replyBytes.count) }
+
+  /// Records the request's location if its reply, which begins at `start`, is a permission error.
+  mutating func recordIfDenied(_ request: Range<Int>, replyStart start: Int) {
+    var reply = replyBytes.span.extracting(droppingFirst: start)
+    guard (try? reply.read(UInt16.self)) == ErrorCode.permissionDenied.rawValue else { return }
+    deniedRequests[replyCount - 1] = request
+  }
 
   mutating func push(_ event: Event, to session: SessionID, sequence: SequenceNumber) {
     let start = eventBytes.count

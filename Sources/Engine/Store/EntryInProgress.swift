@@ -147,6 +147,7 @@ extension ReplicatedState {
         entry.offset = requestOffset
         return .blocked
       }
+      output.recordIfDenied(request, replyStart: replyStart)
       budget.charge(requests: 1)
       budget.charge(bytes: request.count + output.replyBytes.count - replyStart + commandWork.spent)
     }

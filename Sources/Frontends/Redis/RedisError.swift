@@ -99,7 +99,7 @@ struct RedisError: Error, Hashable, Sendable {
             : "NOAUTH \(String(decoding: failure.bytes, as: UTF8.self))"
         )
       case .permissionDenied, .fenced, .fencingTokenRequired:
-        RedisError("NOPERM \(failure.code.message)")
+        RedisError("NOPERM \(failure.message)")
       case .quotaExceeded where !failure.bytes.isEmpty:
         RedisError("ERR \(failure.code.message): \(String(decoding: failure.bytes, as: UTF8.self))")
       default: RedisError("ERR \(failure.code.message)")

@@ -26,6 +26,19 @@ import Testing
     client.expectTranscript("AUTH app -> +OK")
   }
 
+  /// Sends commands and returns the replies without the explanations of permission errors.
+  private mutating func sendIgnoringReasons(_ commands: String) -> String {
+    client.send(commands).replacing(
+      #/: user 'app' lacks the '\w+' permission for \w+ '[^']*'/#,
+      with: ""
+    )
+  }
+
+  @Test mutating func permissionErrorNamesUserAndKeyOnOneLine() {
+    let reason = #"user 'app' lacks the 'read' permission for key 'redis/0/a\x0d\x0ab'"#
+    #expect(client.call("GET", "a\r\nb") == "\(permissionError): \(reason)")
+  }
+
   /// Connects to a node with the same replicated state and an empty script cache.
   private mutating func switchNode() {
     let state = client.server.state
@@ -65,10 +78,15 @@ import Testing
       Issue.record("lock not found")
       return
     }
-    let failure = Reply.failure(Failure(.permissionDenied))
-    #expect(try read(.lease(entry.lease, limit: 0), as: "app") != failure)
-    #expect(try read(.lease(entry.lease, limit: 1), as: "app") == failure)
-    #expect(try read(.lease(entry.lease, limit: 0), as: "other") == failure)
+    func isDenied(limit: UInt32, as token: String) throws -> Bool {
+      let reply = try read(.lease(entry.lease, limit: limit), as: token)
+      return if case .failure(let failure) = reply { failure.code == .permissionDenied } else {
+        false
+      }
+    }
+    #expect(try !isDenied(limit: 0, as: "app"))
+    #expect(try isDenied(limit: 1, as: "app"))
+    #expect(try isDenied(limit: 0, as: "other"))
   }
 
   @Test mutating func scriptsRequireAuthentication() {
@@ -171,7 +189,7 @@ import Testing
   /// SCRIPT FLUSH commits with the node's credential, which no other write may inherit.
   @Test mutating func rolledBackScriptFlushGrantsNoPermissions() {
     let key = String(repeating: "k", count: RedisLimits.maxNameBytes + 1)
-    let reply = client.send("MULTI\nSCRIPT FLUSH\nGET \(key)\nEXEC\nSET secret 1")
+    let reply = sendIgnoringReasons("MULTI\nSCRIPT FLUSH\nGET \(key)\nEXEC\nSET secret 1")
     #expect(reply.contains("-ERR request too large") && reply.hasSuffix(permissionError))
     #expect(client.server.state.status.keys == 0)
   }
@@ -212,14 +230,14 @@ import Testing
 
   @Test(arguments: forbiddenCommands + ["KEYS *", "FLUSHALL", "WATCH secret", "SUBSCRIBE app:c c"])
   mutating func deniedCommandDoesNotAffectRestOfPipeline(command: String) {
-    let reply = client.send("SCRIPT LOAD 'return 1'\nINCR app:n\n\(command)\nGET app:n")
+    let reply = sendIgnoringReasons("SCRIPT LOAD 'return 1'\nINCR app:n\n\(command)\nGET app:n")
     #expect(reply == "$40 \(digest) :1 \(permissionError) $1 1")
   }
 
   @Test(arguments: forbiddenCommands) mutating func deniedCommandDiscardsTransaction(
     command: String
   ) {
-    let reply = client.send("INCR app:n\nMULTI\nINCR app:n\n\(command)\nEXEC\nGET app:n")
+    let reply = sendIgnoringReasons("INCR app:n\nMULTI\nINCR app:n\n\(command)\nEXEC\nGET app:n")
     #expect(reply == ":1 +OK +QUEUED +QUEUED \(permissionError) $1 1")
   }
 
@@ -231,8 +249,7 @@ import Testing
   @Test mutating func deniedSubscribeReleasesItsWatches() {
     let rules: [UserRule] = [.read(Array("redis/channels/a".utf8)), .limit(.watches, 1)]
     client.server.run(.user(.set(Array("app".utf8), rules)))
-    #expect(
-      client.send("SUBSCRIBE a b\nSUBSCRIBE a") == "\(permissionError) *3 $9 subscribe $1 a :1"
-    )
+    let reply = sendIgnoringReasons("SUBSCRIBE a b\nSUBSCRIBE a")
+    #expect(reply == "\(permissionError) *3 $9 subscribe $1 a :1")
   }
 }

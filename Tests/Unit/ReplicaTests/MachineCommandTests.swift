@@ -109,9 +109,13 @@ import Testing
     _ = submit(.user(.addToken(user: [117], label: [116], ttl: 0, user)), id: 3, as: admin)
     cluster.run(for: .milliseconds(200))
     #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
-    #expect(
-      apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(Failure(.permissionDenied))
+    let denial = Failure.permissionDenied(
+      """
+      user 'u' lacks the 'write' permission for all keys, which the application's state machine \
+      requires
+      """
     )
+    #expect(apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(denial))
 
     // The leader returns a retryable error while the permission change is pending.
     _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)

@@ -176,7 +176,7 @@ extension ErrorCode {
 ///     offset  size  field
 ///     0       2     code     see `ErrorCode`
 ///     2       8     detail   a revision, limit, or node ID, depending on the code; otherwise 0
-///     10      4+n   bytes    an address, lock name, deadlock cycle, or explanation; otherwise empty
+///     10      4+n   bytes    an address, lock name, deadlock cycle, or message; otherwise empty
 package struct Failure: Hashable, Sendable {
   package let code: ErrorCode
   package let detail: UInt64

@@ -141,6 +141,6 @@ extension CallResult {
     guard case .replied(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
       case .failure(let failure) = reply
     else { return "invalid response; check that the client and server versions match" }
-    return failure.code.message
+    return ClientError(failure).description
   }
 }

@@ -14,36 +14,48 @@ extension ReplicatedState {
   }
 
   /// Throws unless the principal has permission for every access that the command makes.
+  ///
+  /// The error is part of the replicated state, so it has no message. See ``denial(of:)``.
   func authorize(_ command: Command, for principal: Principal) throws(Failure) {
     guard !isAdmin(principal) else { return }
     guard let userIndex = principal.userIndex else { throw Failure(.notAuthenticated) }
-    var (isPermitted, checkCount) = (true, 0)
-    var merged: Permissions?
-    Access.forEach(in: command) { access in
-      guard isPermitted else { return }
-      checkCount += 1
-      if checkCount == Self.checksBeforeMerging { merged = users.mergedPermissions(of: userIndex) }
-      isPermitted = allows(access, userIndex, merged: merged)
+    guard deniedAccess(of: userIndex, among: { Access.forEach(in: command, $0) }) == nil else {
+      throw Failure(.permissionDenied)
     }
-    guard isPermitted else { throw Failure(.permissionDenied) }
   }
 
   func authorize(_ query: Query, for principal: Principal) throws(Failure) {
-    guard !principal.isUnrestricted else { return }
-    if case .transaction(let transaction) = query {
-      return try authorize(Command.operation(.transaction(transaction)), for: principal)
+    guard !isAdmin(principal) else { return }
+    guard let userIndex = principal.userIndex else {
+      var isPublic = true
+      Access.forEach(in: query) { isPublic = isPublic && $0 == .anyone }
+      guard isPublic else { throw Failure(.notAuthenticated) }
+      return
     }
-    var isPermitted = true
-    Access.forEach(in: query) { isPermitted = isPermitted && permits($0, principal) }
-    guard !isPermitted else { return }
-    throw Failure(principal.userIndex == nil ? .notAuthenticated : .permissionDenied)
+    if let access = deniedAccess(of: userIndex, among: { Access.forEach(in: query, $0) }) {
+      throw denial(of: access, to: userIndex, action: Self.action(of: query))
+    }
   }
 
   /// Authorizes an access that doesn't go through the log, returning `nil` if it is permitted.
   package func authorizationError(of access: Access, by credential: Credential) -> Failure? {
     let principal = users.principal(with: credential, at: time.rawValue)
     guard !permits(access, principal) else { return nil }
-    return Failure(principal.userIndex == nil ? .notAuthenticated : .permissionDenied)
+    return principal.userIndex.map { denial(of: access, to: $0) } ?? Failure(.notAuthenticated)
+  }
+
+  /// Returns the access with the highest precedence that a user who isn't an admin may not make.
+  func deniedAccess(of userIndex: Int, among forEach: ((Access) -> Void) -> Void) -> Access? {
+    var denied: Access?
+    var merged: Permissions?
+    var checkCount = 0
+    forEach { access in
+      if let denied, access.precedence <= denied.precedence { return }
+      checkCount += 1
+      if checkCount == Self.checksBeforeMerging { merged = users.mergedPermissions(of: userIndex) }
+      if !allows(access, userIndex, merged: merged) { denied = access }
+    }
+    return denied
   }
 
   func permits(_ access: Access, _ principal: Principal) -> Bool {
@@ -78,6 +90,7 @@ extension ReplicatedState {
     case .machine: hasRule { $0.writable.covers(.all) }
     case .user(let name): users.users[userIndex].name == name
     case .monitor: hasRule { $0.canMonitor }
+    case .backup: hasRule { $0.canBackUp }
     case .administer: false
     }
   }

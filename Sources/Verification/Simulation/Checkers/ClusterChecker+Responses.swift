@@ -36,6 +36,10 @@ extension ClusterChecker {
       return Finding(kind: "acknowledged write lost", text: "\(call) is not in the log")
     }
     if execution.reply == bytes || isRejection && Self.isFailure(execution.reply) { return nil }
+    // The node adds the message of a permission error after the request has been applied.
+    if failure?.code == .permissionDenied, execution.reply == Failure(.permissionDenied).encoded() {
+      return nil
+    }
     // An HTTP response doesn't include the details of a quota error.
     if failure?.code == .storageQuotaExceeded,
       (try? Failure(decodingAll: execution.reply))?.code == .storageQuotaExceeded
