@@ -3,13 +3,20 @@ import RoostWire
 
 /// A directory-style listing of the keys under a prefix, using `/` as the separator.
 ///
-/// Keys that contain another slash after the prefix are grouped into directories. The listing
-/// counts each directory's keys with one request, regardless of their number, and then skips past
-/// them. Because the requests are separate, the counts may come from different revisions.
+/// Keys that contain another slash after the prefix are grouped into directories. Small directories
+/// are counted from the pages of one scan. A large one is counted with a single request and then
+/// skipped. Because the requests are separate, the counts may come from different revisions.
 struct PrefixListing {
   enum Item {
     case key(Entry<[UInt8]>)
     case directory(prefix: [UInt8], count: Int)
+
+    var name: [UInt8] {
+      switch self {
+      case .key(let entry): entry.key.bytes
+      case .directory(let prefix, _): prefix
+      }
+    }
 
     var count: Int {
       switch self {
@@ -19,47 +26,75 @@ struct PrefixListing {
     }
   }
 
-  private static let slash = UInt8(ascii: "/")
-  private static let pageLimit = 100
-
   /// The highest revision of any page that was read.
-  private(set) var revision: UInt64 = 0
-  private(set) var items: [Item] = []
+  let revision: UInt64
+  let items: [Item]
 
   init(
     below prefix: [UInt8],
     in cluster: Cluster,
     _ consistency: ReadConsistency = .linearizable
   ) async throws {
+    var query = PageQuery()
+    query.consistency = consistency
+    var items: [Item] = []
+    revision = try await Self.scan(below: prefix, depth: 1, in: cluster, query) { items.append($0) }
+    self.items = items
+  }
+
+  /// Calls `body` in key order with each directory that is `depth` levels below the prefix, and
+  /// with each key that isn't in such a directory.
+  ///
+  /// - Returns: The highest revision of any page that was read.
+  @discardableResult
+  static func scan(
+    below prefix: [UInt8],
+    depth: Int,
+    in cluster: Cluster,
+    _ query: PageQuery,
+    _ body: (Item) -> Void
+  ) async throws -> UInt64 {
     let range = KeyRange(prefix: prefix)
     let end = range.end.map { Key(bytes: $0) }
     var start: [UInt8]? = range.start
-    var query = PageQuery()
-    query.consistency = consistency
-    query.limit = Self.pageLimit
+    var revision: UInt64 = 0
+    var current: (prefix: [UInt8], count: Int)?
     while let from = start {
       let page = try await cluster.page(.range(from: Key(bytes: from), to: end), query)
       revision = max(revision, page.revision.rawValue)
       start = page.next?.bytes
       for entry in page.values {
-        guard let directory = Self.directory(of: entry.key.bytes, below: prefix.count) else {
-          items.append(.key(entry))
-          continue
+        let key = entry.key.bytes
+        if let (name, count) = current {
+          if key.starts(with: name) {
+            current = (name, count + 1)
+            continue
+          }
+          body(.directory(prefix: name, count: count))
         }
-        let count = try await cluster.count(
-          .prefix(Key(bytes: directory)),
-          consistency: consistency
-        )
-        items.append(.directory(prefix: directory, count: count))
-        start = KeyRange(prefix: directory).end
-        break
+        current = directory(of: key, below: prefix.count, depth: depth).map { ($0, 1) }
+        if current == nil { body(.key(entry)) }
       }
+      // A directory that fills half of a page probably fills the next one too.
+      guard let (name, count) = current, start?.starts(with: name) == true,
+        2 * count >= page.values.count
+      else { continue }
+      let keys = Keys.prefix(Key(bytes: name))
+      current = (name, try await cluster.count(keys, consistency: query.consistency))
+      start = KeyRange(prefix: name).end
     }
+    if let (name, count) = current { body(.directory(prefix: name, count: count)) }
+    return revision
   }
 
-  /// Returns the start of `key` up to and including the first slash after the prefix, or `nil` if
-  /// there is no such slash.
-  private static func directory(of key: [UInt8], below prefixLength: Int) -> [UInt8]? {
-    key[prefixLength...].firstIndex(of: slash).map { Array(key[...$0]) }
+  /// Returns the start of `key` up to and including the slash that ends the given level below the
+  /// prefix, or `nil` if there is no such slash.
+  static func directory(of key: [UInt8], below prefixLength: Int, depth: Int) -> [UInt8]? {
+    var end = prefixLength
+    for _ in 0..<depth {
+      guard let slash = key[end...].firstIndex(of: UInt8(ascii: "/")) else { return nil }
+      end = slash + 1
+    }
+    return Array(key[..<end])
   }
 }

@@ -16,7 +16,9 @@ extension Cluster {
   /// Runs a transaction as a query if it only reads, and as a command otherwise.
   ///
   /// An empty transaction is a command, because it is used to check that the cluster can commit.
-  func transactOrQuery(_ transaction: TransactionOperation) async throws -> TransactionReply {
+  package func transactOrQuery(
+    _ transaction: RoostWire.TransactionOperation
+  ) async throws -> TransactionReply {
     let isEmpty = transaction.compares.isEmpty && transaction.then.isEmpty
     guard transaction.isReadOnly, !isEmpty else { return try await transact(transaction) }
     do {

@@ -99,7 +99,18 @@ enum TreeCommand {
   private struct Line {
     let depth: Int
     let prefix: [UInt8]
-    let count: Int
+    var count: Int
+    /// The largest entries one level down, in descending order.
+    var children: [Line] = []
+
+    /// Counts a child's keys, and keeps the child if it is among the largest so far.
+    mutating func add(_ child: Line) {
+      count += child.count
+      let index = children.firstIndex { $0.count < child.count } ?? children.count
+      guard index < maxChildren else { return }
+      children.insert(child, at: index)
+      if children.count > maxChildren { children.removeLast() }
+    }
   }
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
@@ -107,8 +118,7 @@ enum TreeCommand {
     let prefix = arguments.nextIfAny() ?? []
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      var lines: [Line] = []
-      try await add(below: prefix, 0, to: &lines, cluster)
+      let lines = try await summarize(below: prefix, in: cluster)
       let maxCount = lines.map(\.count).max() ?? 1
       let names = lines.map { line in
         String(repeating: "  ", count: line.depth) + Escaping.field(line.prefix)
@@ -142,30 +152,29 @@ enum TreeCommand {
     }
   }
 
-  private static func add(
-    below prefix: [UInt8],
-    _ depth: Int,
-    to lines: inout [Line],
-    _ cluster: Cluster
-  ) async throws {
-    let listing = try await PrefixListing(below: prefix, in: cluster)
-    let items = listing.items.map { item in
-      switch item {
-      case .key(let entry): Line(depth: depth, prefix: entry.key.bytes, count: 1)
-      case .directory(let prefix, let count): Line(depth: depth, prefix: prefix, count: count)
+  /// Returns the lines to print, using one scan and a constant amount of memory.
+  private static func summarize(below prefix: [UInt8], in cluster: Cluster) async throws -> [Line] {
+    var query = PageQuery()
+    query.keysOnly = true
+    var root = Line(depth: -1, prefix: prefix, count: 0)
+    var parent: Line?
+    var parentCount = 0
+    try await PrefixListing.scan(below: prefix, depth: 2, in: cluster, query) { item in
+      let name = item.name
+      let parentName = PrefixListing.directory(of: name, below: prefix.count, depth: 1) ?? name
+      if parent?.prefix != parentName {
+        if let parent { root.add(parent) }
+        parent = Line(depth: 0, prefix: parentName, count: 0)
+        parentCount += 1
       }
+      parent?.add(Line(depth: 1, prefix: name, count: item.count))
     }
-    let largestFirst = items.enumerated().sorted {
-      ($1.element.count, $0.offset) < ($0.element.count, $1.offset)
-    }
-    for (_, line) in largestFirst.prefix(maxChildren) {
-      lines.append(line)
-      if depth == 0, line.count > 1 { try await add(below: line.prefix, 1, to: &lines, cluster) }
-    }
-    if largestFirst.count > maxChildren, depth == 0 {
+    if let parent { root.add(parent) }
+    if parentCount > maxChildren {
       Diagnostic.note(
-        "and \(HumanFormat.count(UInt64(largestFirst.count - maxChildren))) more; see kvctl ls"
+        "and \(HumanFormat.count(UInt64(parentCount - maxChildren))) more; see kvctl ls"
       )
     }
+    return root.children.flatMap { [$0] + ($0.count > 1 ? $0.children : []) }
   }
 }

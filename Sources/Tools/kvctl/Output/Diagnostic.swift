@@ -13,6 +13,8 @@ struct Diagnostic {
   var code: String?
   /// Whether the operation may have taken effect despite the error.
   var isOutcomeUnknown = false
+  /// Lines that describe what a command with several steps changed before it failed.
+  var partialOutcome: [String] = []
 
   init(_ error: String, details: [String] = [], hint: String? = nil) {
     self.error = error
@@ -27,12 +29,14 @@ struct Diagnostic {
         ("error", .string(error)),
         ("hint", hint.map { .string($0) }),
         ("code", code.map { .string($0) }),
-        ("done", .string(isOutcomeUnknown ? "maybe" : "no"))
+        ("done", .string(isOutcomeUnknown || !partialOutcome.isEmpty ? "maybe" : "no")),
+        ("outcome", partialOutcome.isEmpty ? nil : .string(partialOutcome.joined(separator: "\n")))
       )
       return Process.printError(String(decoding: json.encoded(), as: UTF8.self))
     }
     let style = Style.standardError
-    Process.printError(([style(.red, "error:") + " " + error] + details).joined(separator: "\n"))
+    let lines = [style(.red, "error:") + " " + error] + details + partialOutcome
+    Process.printError(lines.joined(separator: "\n"))
     if let hint { Self.hint(hint) }
   }
 

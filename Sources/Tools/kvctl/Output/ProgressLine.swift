@@ -15,6 +15,8 @@ struct ProgressLine {
 }
 
 /// A progress display with percentage, count, rate, and remaining time, updated once per second.
+///
+/// Without a terminal, it prints a line every ten seconds.
 struct ProgressMeter {
   private let line = ProgressLine()
   private let start = ContinuousClock.now
@@ -28,6 +30,7 @@ struct ProgressMeter {
   init(_ unit: String, of total: Int?) {
     self.unit = unit
     self.total = total
+    if !line.isVisible { nextUpdate = start + .seconds(10) }
   }
 
   var elapsed: Duration { ContinuousClock.now - start }
@@ -37,8 +40,9 @@ struct ProgressMeter {
     byteCount += bytes
     let now = ContinuousClock.now
     guard now >= nextUpdate else { return }
-    nextUpdate = now + .seconds(1)
-    line.show(text(after: now - start))
+    nextUpdate = now + .seconds(line.isVisible ? 1 : 10)
+    let text = text(after: now - start)
+    if line.isVisible { line.show(text) } else { Process.printError(text) }
   }
 
   private func text(after elapsed: Duration) -> String {
