@@ -114,7 +114,7 @@ import Testing
     let fencedArguments = ["put", "k", "old", "--lock", "l", "--token", "1"]
     let stalePut = try Kvctl(fencedArguments, endpoints: servers.endpoints)
     #expect(
-      stalePut.code == 1 && stalePut.standardError.contains("stale fencing token"),
+      stalePut.code == 12 && stalePut.standardError.contains("stale fencing token"),
       "\(stalePut.standardError)"
     )
     let validPut = try Kvctl(

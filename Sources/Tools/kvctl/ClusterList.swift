@@ -23,8 +23,14 @@ struct ClusterList {
 
   var current: Item? { items.first(where: \.isCurrent) }
 
-  static func parseEndpoints(_ text: String) -> [String] {
-    text.split(separator: ",").map { String($0.drop { $0 == " " }) }.filter { !$0.isEmpty }
+  /// Returns the cluster that has all of the given addresses.
+  ///
+  /// If several do, prefers the one that `KVCTL_CLUSTER` names, and then the current one.
+  func cluster(containing addresses: [String]) -> Item? {
+    let wanted = Set(addresses.map { $0.lowercased() })
+    let matches = items.filter { wanted.isSubset(of: $0.endpoints.map { $0.lowercased() }) }
+    return matches.first { $0.name == Process.environment("KVCTL_CLUSTER") }
+      ?? matches.first(where: \.isCurrent) ?? matches.first
   }
 
   // MARK: Persistence
@@ -77,7 +83,7 @@ struct ClusterList {
       list.items.append(
         Item(
           name: String(fields[0]),
-          endpoints: parseEndpoints(String(fields[1])),
+          endpoints: EndpointList(String(fields[1])).addresses,
           tls: tls,
           isCurrent: isCurrent
         )

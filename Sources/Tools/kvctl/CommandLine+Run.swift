@@ -16,6 +16,8 @@ enum ExitCode {
   static let corrupted: Int32 = 9
   static let compacted: Int32 = 10
   static let permissionDenied: Int32 = 11
+  /// A write was rejected because its fencing token is stale or missing.
+  static let fenced: Int32 = 12
   static let lockLost: Int32 = 120
   static let lockBusy: Int32 = 121
   static let notLocked: Int32 = 122
@@ -42,7 +44,8 @@ extension CommandLine {
       }
       let name = try arguments.next("COMMAND")
       guard let command = CLICommand.named(name) else {
-        throw UsageError("unknown command '\(name)'", hint: suggestion(for: name, in: rawArguments))
+        let hint = CommandSuggestion.correction(of: name, in: rawArguments)
+        throw UsageError("unknown command '\(name)'", hint: hint)
       }
       if wantsHelp {
         Output.line(command.helpPage)
@@ -58,20 +61,10 @@ extension CommandLine {
       }
       return try await command.run(&arguments)
     } catch {
-      Diagnostic(error.message, hint: error.hint).emit(asJSON: requestsJSON(rawArguments))
+      let hint = CommandSuggestion.equivalent(of: rawArguments) ?? error.hint
+      Diagnostic(error.message, hint: hint).emit(asJSON: requestsJSON(rawArguments))
       return ExitCode.usage
     }
-  }
-
-  /// Returns the command line with the mistyped command corrected, or `kvctl help` if nothing is
-  /// close.
-  private static func suggestion(for name: String, in rawArguments: [[UInt8]]) -> String {
-    guard let correction = CLICommand.nearest(to: name) else { return "kvctl help" }
-    var rawArguments = rawArguments
-    if let index = rawArguments.firstIndex(of: Array(name.utf8)) {
-      rawArguments[index] = Array(correction.utf8)
-    }
-    return "kvctl " + rawArguments.map { Output.shellQuoted($0) }.joined(separator: " ")
   }
 
   /// Returns whether the arguments select JSON output, which also applies to errors.

@@ -11,7 +11,7 @@ struct Target {
 
   private static let connectionOptions = [
     Option("cluster", .text("NAME"), short: "c", help: "A saved cluster (see 'kvctl clusters')"),
-    Option("endpoints", .text("A,B,C"), help: "Node addresses, instead of a saved cluster"),
+    Option("endpoints", .text("A,B,C"), help: "Node addresses: HOST:PORT, HOST, or a URL"),
     Option("token-file", .text("FILE"), help: "File that contains your access token"),
     Option(
       "timeout",
@@ -42,7 +42,7 @@ struct Target {
   ]
 
   let configuration: ClientConfiguration
-  /// The name of the saved cluster, or `nil` if the endpoints came from elsewhere.
+  /// The name of the saved cluster, or `nil` if the endpoints don't belong to one.
   let name: String?
   /// Whether no cluster was specified, so the default local endpoints are used.
   let usesDefaultEndpoints: Bool
@@ -56,35 +56,33 @@ struct Target {
     let endpoints = try arguments.value(of: "endpoints")
     var configuration = ClientConfiguration()
     let tls = try Self.tls(&arguments)
-    if let endpoints = endpoints
-      ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
-    {
+    let saved: ClusterList.Item?
+    let addressText =
+      endpoints ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
+    if let addressText {
       guard clusterOption == nil else { throw UsageError("--cluster conflicts with --endpoints") }
-      configuration.endpoints = ClusterList.parseEndpoints(endpoints)
-      guard !configuration.endpoints.isEmpty else {
+      let list = EndpointList(addressText)
+      guard !list.addresses.isEmpty else {
         throw UsageError("endpoint list is empty", hint: "kvctl clusters")
       }
-      configuration.tls = tls ?? .fromEnvironment()
-      (name, usesDefaultEndpoints) = (nil, false)
-    } else if let clusterName = clusterOption ?? Process.environment("KVCTL_CLUSTER") {
-      guard let saved = try ClusterList.read()[clusterName] else {
-        throw UsageError("saved cluster not found: \(clusterName)", hint: "kvctl clusters")
-      }
-      configuration.endpoints = saved.endpoints
-      configuration.tls = tls ?? saved.tls
-      (name, usesDefaultEndpoints) = (clusterName, false)
-    } else if let current = try ClusterList.read().current {
-      configuration.endpoints = current.endpoints
-      configuration.tls = tls ?? current.tls
-      (name, usesDefaultEndpoints) = (current.name, false)
+      // Explicit addresses must work even if the saved clusters are unreadable.
+      saved = (try? ClusterList.read())?.cluster(containing: list.addresses)
+      configuration.endpoints = list.addresses
+      configuration.tls = tls ?? .fromEnvironment() ?? saved?.tls
+      try list.validate(usesTLS: configuration.tls != nil)
     } else {
-      configuration.tls = tls ?? .fromEnvironment()
-      (name, usesDefaultEndpoints) = (nil, true)
+      saved = try Self.savedCluster(named: clusterOption ?? Process.environment("KVCTL_CLUSTER"))
+      configuration.endpoints = saved?.endpoints ?? configuration.endpoints
+      configuration.tls = tls ?? (saved == nil ? .fromEnvironment() : saved?.tls)
     }
+    (name, usesDefaultEndpoints) = (saved?.name, saved == nil && addressText == nil)
     hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
+    // A token overrides a certificate, so the saved token would replace the chosen identity.
+    let certificate = configuration.tls?.certificate
+    let usesSavedToken = certificate == nil || certificate == saved?.tls?.certificate
     configuration.tokenFile =
       try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
-      ?? name.flatMap { ClusterList.tokenFile(of: $0) }
+      ?? saved.flatMap { usesSavedToken ? ClusterList.tokenFile(of: $0.name) : nil }
     configuration.failsFast = true
     if let timeout = try arguments.time(of: "timeout") {
       // With an explicit timeout, keep retrying, since the servers may still be starting.
@@ -102,6 +100,16 @@ struct Target {
     (name, usesDefaultEndpoints, format, hintSuffix) = (
       other.name, other.usesDefaultEndpoints, other.format, other.hintSuffix
     )
+  }
+
+  /// Returns the saved cluster with the given name, or the current one if `name` is `nil`.
+  private static func savedCluster(named name: String?) throws(UsageError) -> ClusterList.Item? {
+    let list = try ClusterList.read()
+    guard let name else { return list.current }
+    guard let saved = list[name] else {
+      throw UsageError("saved cluster not found: \(name)", hint: "kvctl clusters")
+    }
+    return saved
   }
 
   /// Returns a copy with a modified client configuration.
@@ -131,14 +139,6 @@ struct Target {
     return format ?? (Process.outputIsTerminal ? .table : .tsv)
   }
 
-  /// Saves a token for later commands and returns its path, or `nil` if this isn't a saved cluster.
-  func saveToken(_ token: String) throws -> String? {
-    guard let name, let directory = ClusterList.tokenDirectory else { return nil }
-    try WholeFile.makeDirectory(directory)
-    try WholeFile.write(Array("\(token)\n".utf8), to: "\(directory)/\(name)")
-    return "\(directory)/\(name)"
-  }
-
   /// The name or endpoints that identify the cluster in confirmation prompts.
   var displayName: String { name ?? configuration.endpoints.joined(separator: ",") }
 
@@ -152,9 +152,15 @@ struct Target {
   /// - Parameters:
   ///   - reportsDelay: Whether to explain delays on the terminal. Pass `false` for long-running
   ///     commands.
+  ///   - permission: The permission that the command needs, if `body` only prepares for it with
+  ///     requests that need less.
   ///   - body: The operation to run.
   /// - Returns: The exit code.
-  func run(reportsDelay: Bool = true, _ body: (Cluster) async throws -> Int32) async -> Int32 {
+  func run(
+    reportsDelay: Bool = true,
+    requiring permission: String? = nil,
+    _ body: (Cluster) async throws -> Int32
+  ) async -> Int32 {
     do {
       let cluster = try Cluster(configuration)
       let progressTask =
@@ -162,7 +168,11 @@ struct Target {
       defer { progressTask?.cancel() }
       return try await body(cluster)
     } catch let error as ClientError {
-      return report(error)
+      guard let permission, error.number == ErrorCode.permissionDenied.rawValue else {
+        return report(error)
+      }
+      let message = "\(error); this command requires '\(permission)'"
+      return report(ClientError(error.code, message, number: error.number))
     } catch let error as SystemError {
       Diagnostic("\(error)").emit(asJSON: format.isJSON)
       return ExitCode.failed
@@ -192,7 +202,18 @@ struct Target {
 
   // MARK: Error reporting
 
-  func report(_ error: ClientError) -> Int32 {
+  /// Prints an error and returns its exit code.
+  ///
+  /// - Parameters:
+  ///   - error: The error to print.
+  ///   - partialOutcome: Lines that describe what the command's earlier requests changed.
+  ///   - quorumHint: The command to suggest if the cluster is running but has no leader.
+  /// - Returns: The exit code.
+  func report(
+    _ error: ClientError,
+    partialOutcome: [String]? = nil,
+    quorumHint: String? = nil
+  ) -> Int32 {
     var diagnostic = Diagnostic(error.description)
     diagnostic.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
     diagnostic.isOutcomeUnknown = error.mayHaveHappened
@@ -208,19 +229,24 @@ struct Target {
           "No cluster is selected, so the default local endpoints were used."
         )
       }
-      diagnostic.hint = isLocal ? "./cluster.sh start" : hint("status")
-    case .noQuorum where error.number == nil:
+      diagnostic.hint = unreachableHint(error)
+    case .noQuorum:
       code = ExitCode.noQuorum
       diagnostic.details = Self.describeEndpoints(error)
-      diagnostic.hint = hint("doctor")
-    case .timedOut where error.number == nil: diagnostic.details = Self.describeEndpoints(error)
+      diagnostic.hint = quorumHint ?? hint("doctor")
+    case .timedOut where error.number == nil:
+      diagnostic.details = Self.describeEndpoints(error)
+      diagnostic.hint = quorumHint
     case .invalid where error.number == nil, .tooLarge where error.number == nil:
       code = ExitCode.usage
     case .permissionDenied: code = ExitCode.permissionDenied
+    case .fenced: code = ExitCode.fenced
     case .compacted: code = ExitCode.compacted
     default: break
     }
-    if code != ExitCode.usage, code != ExitCode.compacted {
+    if let partialOutcome {
+      diagnostic.partialOutcome = partialOutcome
+    } else if code != ExitCode.usage, code != ExitCode.compacted {
       diagnostic.details.append(
         error.mayHaveHappened
           ? "the request may have been applied, or may be applied later; check before retrying"
@@ -231,8 +257,24 @@ struct Target {
     return error.mayHaveHappened ? ExitCode.unknownOutcome : code
   }
 
-  private var isLocal: Bool {
-    configuration.endpoints.allSatisfy { $0.hasPrefix("127.") || $0.hasPrefix("unix:") }
+  /// Whether the cluster may be one that the `cluster.sh` in the working directory manages.
+  private var isScriptManaged: Bool {
+    (name != nil || usesDefaultEndpoints) && WholeFile.exists("cluster.sh")
+      && configuration.endpoints.allSatisfy { $0.hasPrefix("127.") }
+  }
+
+  /// Returns the next step after no server responded, which is never another cluster command.
+  private func unreachableHint(_ error: ClientError) -> String {
+    let reasons = error.endpoints.compactMap { $0.failure?.lowercased() }
+    let words = reasons.flatMap { $0.split { !$0.isLetter } }
+    if words.contains("tls") || words.contains("certificate") {
+      return "check --tls-ca, --tls-certificate, and --tls-key, or the files saved for the cluster"
+    }
+    if isScriptManaged { return "./cluster.sh start" }
+    if usesDefaultEndpoints {
+      return "select a cluster with --endpoints HOST:PORT, or start a node with 'kvd --dev'"
+    }
+    return "check the addresses and that kvd is running there ('systemctl status roost')"
   }
 
   private static func isClusterUnreachable(_ error: ClientError) -> Bool {

@@ -27,7 +27,7 @@ enum ClustersCommand {
     guard !list.items.isEmpty else {
       if format == .json { Output.line(JSON.members(("clusters", .array([])))) }
       Diagnostic.note("no saved clusters")
-      Diagnostic.hint("./cluster.sh start")
+      Diagnostic.hint("kvctl cluster add NAME ADDRESS,ADDRESS")
       return ExitCode.success
     }
     let states = await withTaskGroup(of: (Int, String).self) { group in
@@ -69,9 +69,11 @@ enum ClustersCommand {
     } catch {
       return "\(error)"
     }
-    let status = await cluster.status(within: .seconds(1)).status
+    let response = await cluster.status(within: .seconds(1))
     await cluster.close()
-    return status.map { ClusterVerdict($0).finding } ?? "Unreachable."
+    if let status = response.status { return ClusterVerdict(status).finding }
+    let isDenied = ClientError.unreachable(response.failures).code == .permissionDenied
+    return isDenied ? "Permission denied." : "Unreachable."
   }
 }
 
@@ -95,18 +97,18 @@ enum ClusterCommand {
       var list = try ClusterList.read()
       let action = try arguments.next("use, add or remove")
       let name = try arguments.next("NAME")
-      let endpoints =
-        action == "add"
-        ? ClusterList.parseEndpoints(try arguments.next("ADDRESS")) : []
+      let endpoints = EndpointList(action == "add" ? try arguments.next("ADDRESS") : "")
       let tls = action == "add" ? try Target.tls(&arguments) : nil
       try arguments.finish()
       if action == "add" {
-        guard !endpoints.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" }) else {
+        guard !endpoints.addresses.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" })
+        else {
           throw UsageError(
             "cannot add '\(name)': expected an address and a name without spaces or *"
           )
         }
-        try list.add(name, endpoints, tls)
+        try endpoints.validate(usesTLS: (tls ?? list[name]?.tls) != nil)
+        try list.add(name, endpoints.addresses, tls)
         return ExitCode.success
       }
       guard ["use", "remove"].contains(action) else {

@@ -34,7 +34,9 @@ enum HelpCommand {
       }
       let name = try arguments.next("COMMAND")
       guard let command = CLICommand.named(name) else {
-        let suggestion = CLICommand.nearest(to: name).map { "kvctl help \($0)" }
+        let suggestion =
+          CommandSuggestion.equivalent(of: [Array(name.utf8)])
+          ?? CLICommand.nearest(to: name).map { "kvctl help \($0)" }
         throw UsageError("unknown command '\(name)'", hint: suggestion ?? "kvctl help")
       }
       Output.line(command.helpPage)
@@ -77,12 +79,13 @@ enum HelpCommand {
       Durations are in seconds unless they have a unit, as in 300ms, 5m, 2h, or 7d.
 
       Exit codes (see also 'kvctl help lock'):
-        0  success                       6   no leader; nothing was changed
-        1  failure                       7   outcome unknown
-        2  usage error                   8   journal has a torn tail
-        3  not found                     9   corrupt file
-        4  condition or check failed     10  revision compacted
-        5  cluster unreachable           11  permission denied
+        0  success                       7   outcome unknown
+        1  failure                       8   journal has a torn tail
+        2  usage error                   9   corrupt file
+        3  not found                     10  revision compacted
+        4  condition or check failed     11  permission denied
+        5  cluster unreachable           12  stale or missing fencing token
+        6  no leader; nothing was changed
       """
   }
 }

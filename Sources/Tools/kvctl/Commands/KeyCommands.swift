@@ -216,7 +216,7 @@ enum RemoveCommand {
     guard flags.options.condition == nil, !flags.options.wantsPrevious else {
       throw UsageError("conditions and --previous cannot be used with -r", hint: "kvctl help txn")
     }
-    let count = await CountResult.count(.prefix(Key(bytes: key)), target)
+    let count = await CountResult.count(.prefix(Key(bytes: key)), target, requiring: "write")
     guard case .count(let count) = count else { return count.exitCode }
     guard count > 0 else {
       Diagnostic.note("no keys with prefix \(Escaping.field(key))")
@@ -323,9 +323,13 @@ enum CountResult {
     if case .failed(let code) = self { code } else { ExitCode.success }
   }
 
-  static func count(_ keys: Keys, _ target: Target) async -> CountResult {
+  static func count(
+    _ keys: Keys,
+    _ target: Target,
+    requiring permission: String? = nil
+  ) async -> CountResult {
     var count = 0
-    let code = await target.run { (cluster) async throws in
+    let code = await target.run(requiring: permission) { (cluster) async throws in
       count = try await cluster.count(keys)
       return ExitCode.success
     }

@@ -192,7 +192,7 @@ enum UnlockCommand {
     let name = try arguments.nextBytes("NAME")
     try arguments.finish()
     var lock: LockInfo?
-    let code = await target.run { (cluster) async throws in
+    let code = await target.run(requiring: "admin") { (cluster) async throws in
       lock = try await LocksCommand.fetchLock(name, cluster)
       return ExitCode.success
     }

@@ -37,8 +37,8 @@ enum SettingsCommand {
     try arguments.finish()
     return await target.run { (cluster) async throws in
       if let change { try await cluster.configure(change.setting, to: change.value) }
-      // A read reports missing permissions or a missing quorum with the usual errors.
-      _ = try await cluster.inspect(.locks(from: [], limit: 1))
+      // A read reports a missing quorum with the usual error.
+      _ = try await cluster.inspect(.status)
       let response = await cluster.status()
       guard let status = response.status, let node = status.newestNode else {
         return target.report(.unreachable(response.failures))

@@ -20,7 +20,8 @@ enum StatusCommand {
       node that can't replicate has an extra column with the cause.
 
       Exits with 0 if a leader is serving, 1 if nodes have diverged, 5 if no node
-      responds, or 6 if there is no leader or too few voters are available.
+      responds, 6 if there is no leader or too few voters are available, or 11 if you
+      lack the 'look' permission.
       """,
     run: run
   )
@@ -50,7 +51,7 @@ enum StatusCommand {
   private static func reportUnreachable(_ response: ClusterStatusResult, _ target: Target) -> Int32
   {
     let error = ClientError.unreachable(response.failures)
-    if target.format == .tsv {
+    if target.format == .tsv, error.code == .unreachable {
       var rows = Rows([], target.format)
       for failure in response.failures {
         let reason = failure.failure ?? "no response"

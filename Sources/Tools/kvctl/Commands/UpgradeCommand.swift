@@ -35,7 +35,9 @@ enum UpgradeCommand {
       guard let lines = summaryLines(about: reports) else {
         // Send a regular request so that its error explains why the cluster is unreachable.
         _ = try await cluster.revision()
-        return ExitCode.unreachable
+        throw ClientError.unreachable(
+          reports.map { .init(address: $0.address, failure: $0.failure) }
+        )
       }
       for line in lines { Output.line(line) }
       return ExitCode.success

@@ -52,7 +52,10 @@ struct TopCommand {
     try arguments.finish()
     do {
       var top = try TopCommand(target.configuration)
-      return try top.run()
+      let code = try top.run()
+      guard code == ExitCode.permissionDenied else { return code }
+      // The native protocol explains the rejection.
+      return await target.run { target.report(.unreachable(await $0.status().failures)) }
     } catch {
       Process.printError("error: \(error)")
       return ExitCode.failed
@@ -84,14 +87,16 @@ struct TopCommand {
   }
 
   private func reportFailure() -> Int32 {
+    let isDenied = reader.failures.values.contains {
+      $0.hasPrefix("HTTP/1.1 401") || $0.hasPrefix("HTTP/1.1 403")
+    }
+    if isDenied { return ExitCode.permissionDenied }
     Process.printError("error: no node responded (\(reader.addresses.count) tried)")
     for address in reader.addresses {
       Process.printError("  \(address)  \(reader.failures[address] ?? "")")
     }
     Process.printError("kvctl top requires a node that serves HTTP (see kvd --protocols)")
-    Process.printError(
-      "hint: start a local cluster with ./cluster.sh start, or specify nodes with --endpoints"
-    )
+    Diagnostic.hint("check that kvd is running, or select other nodes with --endpoints")
     return ExitCode.unreachable
   }
 

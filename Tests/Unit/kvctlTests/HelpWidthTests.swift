@@ -1,0 +1,14 @@
+import RoostBase
+import RoostCLI
+import Testing
+
+@testable import kvctl
+
+@Suite struct HelpWidthTests {
+  @Test func allHelpFitsEightyColumns() {
+    let pages = [HelpCommand.overview, HelpCommand.fullHelp] + CLICommand.all.map(\.helpPage)
+    let lines = pages.flatMap { $0.split(separator: "\n") }
+    #expect(lines.count > 300)
+    #expect(lines.filter { $0.count > 80 } == [])
+  }
+}
