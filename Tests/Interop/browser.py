@@ -282,7 +282,7 @@ def check_authentication(cluster, browser):
     admin_file.write_text(admin_token)
     browser.open(address(cluster, follower) + "#key/users/margaret")
     sign_in(browser, "wrong")
-    browser.expect(".sign-in .notice")
+    browser.expect(".sign-in .notice", "token is invalid")
     browser.check_layout("sign-in")
     sign_in(browser, token)
     browser.expect("#account", "billing")

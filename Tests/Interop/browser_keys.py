@@ -151,12 +151,12 @@ def check_conflicts_and_history(cluster, browser):
 
 
 def check_compacted_history(cluster, browser):
-    for value in ("first", "second", "third"):
+    for value in ("first", "second", "third", "fourth"):
         revision = call(cluster, "PUT", "/v1/keys/compacted", value)["revision"]
     call(cluster, "DELETE", "/v1/keys/compacted")
     call(cluster, "POST", "/v3/kv/compaction", json.dumps({"revision": revision - 1}))
     show(browser, "compacted")
-    browser.expect(".history .added", "third")
+    browser.expect(".history .added", "fourth")
     browser.expect(".history li:last-child", "Earlier versions have been compacted")
 
 

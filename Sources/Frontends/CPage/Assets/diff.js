@@ -71,7 +71,8 @@ function renderRow({sign, text}, counterpart) {
   const style = {'-': '.removed', '+': '.added', ' ': '.same'}[sign]
   const characters = counterpart ? [...text] : []
   const [prefix, suffix] = commonEnds(characters, [...counterpart?.text ?? ''])
-  if (prefix + suffix < characters.length / 3 || !counterpart) return h(style, visible(head(text)))
+  const isSimilar = counterpart && prefix + suffix >= (text.length + counterpart.text.length) / 6
+  if (!isSimilar) return h(style, visible(head(text)))
   const part = (start, end) => characters.slice(start, end).join('')
   const start = Math.max(0, prefix - 200), end = characters.length - suffix
   return h(style, start > 0 && '…', visible(part(start, prefix)),

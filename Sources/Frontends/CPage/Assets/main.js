@@ -84,9 +84,11 @@ function showSignIn(error) {
   for (const id of ['nav', 'account', 'name']) setChildren($(id))
   setChildren($('main'), h('form.card.sign-in', {onsubmit}, h('h1', 'Sign in'),
     !isSecureContext ? h('p', 'Signing in requires HTTPS or a localhost connection.') : [
-      wasRejected && errorNotice(error),
+      wasRejected && (error.body.reason ? errorNotice(error)
+        : notice('failed', 'The token is invalid, has expired, or was revoked.')),
       h('label.field', h('span', 'Token'), field), h('button.button.primary', 'Sign in')],
-    h('p.cli', 'An admin can create a token with ', h('code', 'kvctl user token NAME'))))
+    h('p.cli', 'An admin can create a token with:', h('br'),
+      h('code', 'kvctl user token NAME --label browser'))))
   field.focus()
 }
 
