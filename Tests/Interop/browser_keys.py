@@ -238,6 +238,15 @@ def check_edits_preserve_expiration(cluster, browser):
     browser.fill("select", "never")
     save(browser)
     assert "lease" not in describe(cluster, "leased")
+    # Neither must a deleted key that is restored.
+    call(cluster, "DELETE", "/v1/keys/ttl")
+    show(browser, "ttl")
+    browser.expect(".history li.deleted")
+    browser.click(".history button", "Restore")
+    browser.expect("[name=ttl]:invalid")
+    browser.fill("[name=ttl]", "5m")
+    save(browser, "Create")
+    assert "lease" in describe(cluster, "ttl")
 
 
 def check_search(cluster, browser):

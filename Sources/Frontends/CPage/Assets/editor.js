@@ -147,7 +147,7 @@ class Editor {
   #expiration = new ExpirationField()
   #submit = h('button.button.primary', {type: 'submit'})
 
-  constructor({key, prefix = '', entry = null, value = entry?.value ?? '', onSave}) {
+  constructor({key, prefix = '', entry = null, value = entry?.value ?? '', hadLease, onSave}) {
     Object.assign(this, {key, onSave, base: entry, initialValue: value})
     this.value = new ValueField(value, action => this.#attempt(action))
     this.name = key == null && h('input.mono', {
@@ -155,6 +155,7 @@ class Editor {
       spellcheck: 'false', oninput: () => this.#rebase(null, 'Create'),
     })
     this.#rebase(entry, entry ? 'Save' : 'Create')
+    if (hadLease) this.#expiration.rebase(entry, true)
     const form = h('form', {
       onsubmit: event => {
         event.preventDefault()
@@ -253,6 +254,7 @@ class Editor {
  *
  * To edit a key, pass `key` and its current `entry`, which is null if the key doesn't exist. To let
  * the user choose a name, pass its initial text as `prefix`. `value` overrides the initial value.
+ * Set `hadLease` if that value comes from a version of the key that had an expiration.
  */
 export function openEditor(options) {
   new Editor(options)

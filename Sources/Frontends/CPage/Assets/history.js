@@ -46,7 +46,7 @@ function renderChange({deletedAt, entry, previous, isCompacted}, current, onRest
     h('header', h('b', 'Revision ' + entry.revision),
       h('span', `${summary} · ${formatSize(entry.size)}`),
       isCurrent ? h('span.tag', 'current')
-        : onRestore && button('Restore', () => onRestore(entry.value), '.small')),
+        : onRestore && button('Restore', () => onRestore(entry), '.small')),
     entry.size || previous ? renderDiff(previous?.value ?? '', entry.value) : h('p.none', 'Empty'),
     isCompacted && h('p.none', 'Earlier versions have been compacted.'))
 }

@@ -52,7 +52,9 @@ function confirmDelete(entry, onChange) {
 }
 
 function renderEntry({key, parameters, onChange}, entry, expiry, signal) {
-  const edit = canWrite(key) && (value => openEditor({key, entry, value, onSave: onChange}))
+  const edit = canWrite(key) && (version => openEditor({
+    key, entry, value: version?.value, hadLease: Boolean(version?.lease), onSave: onChange,
+  }))
   const showsHistory = parameters.tab === 'history'
   const tab = (label, name, isCurrent) => h('a', label,
     {href: link('key', key, {q: parameters.q, tab: name}), 'aria-current': isCurrent && 'page'})

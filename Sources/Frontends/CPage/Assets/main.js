@@ -73,6 +73,7 @@ function showSignIn(error) {
   current = null
   restartView()
   setIdentity(null)
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close()
   const field = h('input', {
     type: 'password', name: 'token', required: true, pattern: '\\s*[!-~]+\\s*', autocomplete: 'off',
   })
