@@ -10,17 +10,19 @@ Copy this file into your project:
             client.put("reports/latest", build_report(), lock=lock)
 
 The client fails over between nodes and retries each write with the same Idempotency-Key, so a write
-is applied at most once. Threads may share a client. All times are in seconds.
+is applied at most once. Threads and forked processes may share a client. Times are in seconds.
 """
 
 import base64
 import collections
+import contextlib
 import http.client
 import ipaddress
 import json
 import logging
 import os
 import random
+import re
 import socket
 import ssl
 import struct
@@ -40,6 +42,8 @@ class Error(Exception):
     `may_have_happened` is true, the outcome of the write is unknown. `details` is the response.
     """
 
+    _is_transient = False
+
     def __init__(self, code, message, may_have_happened=False, details=None):
         super().__init__(f"{message} ({code})")
         self.code = code
@@ -52,6 +56,14 @@ class LockLost(Error):
 
     def __init__(self, name):
         super().__init__("lockLost", f"lock {name!r} was lost")
+
+
+class _NotSent(Exception):
+    """An attempt that failed before the node could receive the complete request."""
+
+
+class _CertificateRejected(_NotSent):
+    """A TLS handshake in which either side rejected the other's certificate."""
 
 
 class Client:
@@ -84,6 +96,7 @@ class Client:
                 self._tls.load_cert_chain(certificate, key)
         self._headers = {"Authorization": f"Bearer {token.strip()}"} if token else {}
         self._idle = [collections.deque() for _ in self._nodes]
+        self._pid = os.getpid()
         self._preferred = random.randrange(len(self._nodes))
         self.timeout = timeout
         self.attempt_timeout = attempt_timeout
@@ -96,9 +109,11 @@ class Client:
 
     def close(self):
         """Closes the idle connections."""
-        for connections in self._idle:
-            while connections:
-                connections.pop().close()
+        idle, self._idle = self._idle, [collections.deque() for _ in self._nodes]
+        for connections in idle:
+            with contextlib.suppress(IndexError):
+                while True:
+                    connections.pop().close()
 
     def get(self, key):
         """Returns the key's `Entry`, whose value is bytes, or None if the key doesn't exist."""
@@ -118,12 +133,12 @@ class Client:
         """
         path = _path("keys", key, ttl=_duration(ttl), **_fence(lock))
         body = value.encode() if isinstance(value, str) else value
-        return self._write("PUT", path, body, _condition(if_revision))["revision"]
+        return self._write("PUT", path, body, _condition(if_revision), lock)["revision"]
 
     def delete(self, key, *, if_revision=None, lock=None):
         """Deletes a key and returns whether it existed. The options are those of `put`."""
         path = _path("keys", key, **_fence(lock))
-        return self._write("DELETE", path, None, _condition(if_revision))["deleted"] > 0
+        return self._write("DELETE", path, None, _condition(if_revision), lock)["deleted"] > 0
 
     def add(self, key, amount):
         """Adds to a counter and returns its new value."""
@@ -139,7 +154,10 @@ class Client:
         """Returns a `Lock` to use in a `with` statement.
 
         Entering it fails with `lockTimedOut` after `wait`, or with `lockBusy` if `wait` is 0. None
-        waits indefinitely. `permits=(1, 5)` acquires one of the five permits of a semaphore.
+        waits indefinitely, even through an outage. Otherwise, an outage ends the wait after one
+        last attempt on each node. `permits=(1, 5)` acquires one of the five permits of a semaphore.
+
+        If the process dies while it waits, its request remains for up to `ttl` and can be granted.
         """
         options = {
             "shared": "" if shared else None,
@@ -148,64 +166,98 @@ class Client:
         }
         return Lock(self, name, ttl, wait, options)
 
-    def _write(self, method, path, body=None, headers=None, **timeouts):
+    def _write(self, method, path, body=None, headers=None, lock=None, timeout=None):
         # The cluster rejects an old UUIDv7, so even a suspended process can't repeat a write.
         headers = {**(headers or {}), "Idempotency-Key": _uuid7()}
-        return self._request(method, path, body, headers, **timeouts).body
+        try:
+            return self._request(method, path, body, headers, timeout).body
+        except Error as error:
+            if lock and error.code == "fenced":
+                lock.lost.set()
+            raise
 
-    def _request(self, method, path, body=None, headers=None, timeout=None, attempt_timeout=None):
-        """Sends a request that is safe to repeat to each node in turn, until one completes it."""
+    def _request(self, method, path, body=None, headers=None, timeout=None, attempt_timeout=None,
+                 late_attempts=0):
+        """Sends a request that is safe to repeat to each node in turn, until one completes it.
+
+        If `late_attempts` is set, that many attempts may run to their end after the timeout.
+        """
         deadline = _now() + (self.timeout if timeout is None else timeout)
-        index, delay, may_have_happened, untrusted = self._preferred, 0.02, False, set()
+        index, delay, may_have_happened = self._preferred, 0.02, False
+        tried, untrusted = set(), set()
         while True:
-            sent_at = _now()
-            limit = max(min(attempt_timeout or self.attempt_timeout, deadline - sent_at), 0.05)
+            sent_at, limit = _now(), attempt_timeout or self.attempt_timeout
+            if not late_attempts:
+                limit = max(min(limit, deadline - sent_at), 0.05)
+            tried.add(index)
             try:
                 status, data = self._send(index, (method, path, body, headers or {}), limit)
-            except (OSError, ValueError, http.client.HTTPException) as cause:
+            except (_NotSent, OSError, ValueError, http.client.HTTPException) as cause:
                 error = Error("unreachable", f"{self._nodes[index].netloc}: {cause}")
-                if isinstance(cause, ssl.SSLCertVerificationError):
+                may_have_happened |= not isinstance(cause, _NotSent)
+                is_transient = True
+                if isinstance(cause, _CertificateRejected):
                     untrusted.add(index)
-                elif not isinstance(cause, (ConnectionRefusedError, socket.gaierror)):
-                    may_have_happened = True
-                is_transient = len(untrusted) < len(self._nodes)
+                    is_transient = len(tried) < len(self._nodes) or 2 * len(untrusted) <= len(tried)
             else:
-                if status == 200:
+                is_transient = status in (408, 502, 503, 504) or data.get("code") == "rateLimited"
+                if not is_transient:
                     self._preferred = index
+                if status == 200:
                     return _Response(data, sent_at)
                 error = Error(data.get("code"), data.get("error"), details=data)
                 # Every attempt at a write gets these statuses if one does.
-                if status in (404, 409, 412):
+                if status in (404, 409, 412, 413):
                     may_have_happened = False
                 may_have_happened |= data.get("done") != "no"
-                is_transient = status in (408, 502, 503, 504) or error.code == "rateLimited"
-            if not is_transient or _now() + delay >= deadline:
+            is_late = _now() + delay >= deadline
+            if not is_transient or is_late and late_attempts <= 1:
                 error.may_have_happened = may_have_happened and method != "GET"
+                error._is_transient = is_transient
+                if is_transient:
+                    self._preferred = (index + 1) % len(self._nodes)
                 raise error
-            index = self._preferred = (index + 1) % len(self._nodes)
+            if is_late:
+                late_attempts -= 1
+            index = (index + 1) % len(self._nodes)
             time.sleep(random.uniform(0, delay))
             delay = min(2 * delay, 0.25)
 
     def _send(self, index, request, timeout):
         """Makes one attempt, and returns the status and the decoded body."""
         method, path, body, headers = request
-        connection = self._connect(index, timeout)
+        connection, is_sent = self._connection(index, timeout), False
         try:
-            connection.request(method, path, body, {**headers, **self._headers})
+            if not connection.sock:
+                connection.connect()
+            # A reset makes the node stop waiting for a lock, also if this process is killed.
+            _set_reset_on_close(connection.sock, True)
+            # A node can reject a request before it has read all of it, so look for the reason.
+            with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
+                connection.request(method, path, body, {**headers, **self._headers})
+                is_sent = True
             response = connection.getresponse()
             data = json.loads(response.read())
-        except BaseException:
-            if connection.sock:
-                # A reset tells the node to stop waiting for a lock. A normal close doesn't.
-                linger = struct.pack("ii", 1, 0)
-                connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        except BaseException as cause:
             connection.close()
+            if _is_certificate_error(cause):
+                raise _CertificateRejected(cause) from cause
+            if not is_sent and isinstance(cause, (OSError, http.client.HTTPException)):
+                raise _NotSent(cause) from cause
             raise
-        if connection.sock:
+        if is_sent and connection.sock:
+            _set_reset_on_close(connection.sock, False)
             self._idle[index].append(connection)
+        else:
+            connection.close()
         return response.status, data
 
-    def _connect(self, index, timeout):
+    def _connection(self, index, timeout):
+        """Returns an idle connection, or a new one that isn't connected yet."""
+        if self._pid != os.getpid():
+            # A forked process shares its parent's sockets, and would read the parent's responses.
+            self.close()
+            self._pid = os.getpid()
         try:
             connection = self._idle[index].pop()
         except IndexError:
@@ -223,8 +275,8 @@ class Lock:
 
     `token` is the fencing token, an int that increases with every grant. Pass the lock to writes,
     and the token to external systems, because a process can pause after any check of `held`.
-    `lost` is an event that is set if renewal fails. Leaving the block raises `LockLost` if the lock
-    was lost inside it.
+    `lost` is an event that is set if renewal fails or a write is fenced. Leaving the block raises
+    `LockLost` if the lock was lost inside it.
     """
 
     def __init__(self, client, name, ttl, wait, options):
@@ -260,8 +312,8 @@ class Lock:
             except Error as error:
                 # A request or its grant can expire during a failover, which deserves another try.
                 grace = self._client.timeout if error.code == "lockNotHeld" else 0
-                if (error.code not in ("lockBusy", "lockTimedOut", "lockNotHeld")
-                        or _now() >= deadline + grace):
+                is_contended = error.code in ("lockBusy", "lockTimedOut", "lockNotHeld")
+                if not (is_contended or error._is_transient) or _now() >= deadline + grace:
                     raise
         self._renewer = threading.Thread(target=self._keep_renewing, daemon=True)
         self._renewer.start()
@@ -291,11 +343,11 @@ class Lock:
         client = self._client
         path = _path("locks", self.name, ttl=_duration(self._ttl), wait=_duration(wait),
                      **self._options)
-        # Each attempt keeps a random key alive, and with it the place in the queue. A UUIDv7 would
-        # expire during a long wait.
+        # A silent node looks the same as a held lock, so attempts stay short. They share a key, and
+        # with it the place in the queue. The extra second lets the cluster's timeout come first.
         response = client._request(
             "POST", path, headers={"Idempotency-Key": str(uuid.uuid4())},
-            timeout=wait + client.timeout, attempt_timeout=min(wait, 10) + client.attempt_timeout)
+            timeout=wait + 1, late_attempts=len(client._nodes))
         token = int(response.body["token"])
         self._grant_path = _path("locks", self.name, token=token)
         # After a wait, only a renewal shows how much of the TTL remains.
@@ -330,6 +382,16 @@ class Lock:
 def decode(value):
     """Returns the bytes of a key or value in a JSON response."""
     return value.encode() if isinstance(value, str) else base64.b64decode(value["base64"])
+
+
+def _set_reset_on_close(sock, is_enabled):
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_enabled, 0))
+
+
+def _is_certificate_error(error):
+    # In TLS 1.3, the node's verdict arrives as an alert after the client has sent its request.
+    pattern = "CERTIFICATE|ALERT_(UNKNOWN_CA|DECRYPT_ERROR)"
+    return isinstance(error, ssl.SSLError) and bool(re.search(pattern, str(error)))
 
 
 def _now():
