@@ -80,8 +80,9 @@ struct LockWaitReporter {
   private func describeHolder() async -> (summary: String, detail: String)? {
     for name in names {
       guard let lock = try? await cluster.admin.lock(name) else { return nil }
-      guard let holder = lock.holders.first else { continue }
       let session = await cluster.session()
+      // This client can be the holder already if the reply to its request is slow.
+      guard let holder = lock.holders.first(where: { $0.session != session }) else { continue }
       let waitersAhead = lock.waiters.prefix { $0.request.session != session }.count
       let queuePosition =
         waitersAhead == 0
