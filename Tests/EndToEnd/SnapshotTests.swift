@@ -132,7 +132,7 @@ import Testing
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(wipedNode)")
     try servers.start(wipedNode)
     #expect(servers.waitForExit(of: wipedNode) == 65)
-    #expect(servers.log(wipedNode).contains("could vote twice"))
+    #expect(servers.log(wipedNode).contains("kvctl member replace"))
   }
 
   /// Regression test: a member was allowed to start from a stale copy of its data directory.

@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Tests the dashboard in headless Chromium against a local cluster, including node failures.
 
 usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited]

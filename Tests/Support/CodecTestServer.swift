@@ -30,6 +30,9 @@ package struct CodecTestServer {
   package var isLagging = false
   package var spareByteCount = 1 << 30
   package var maxWatches = Int.max
+  package var isEncrypted = false
+  /// Whether the client has closed its side of the connection.
+  package var hasInputEnded = false
   /// The amount by which the codec's estimate of the cluster time is too low.
   package var clusterTimeLag = Duration.zero
   /// The consistency level of each read received so far.
@@ -80,6 +83,15 @@ package struct CodecTestServer {
     gate.rejection = nil
     parse()
     return takeOutputBytes()
+  }
+
+  /// Notifies the codec that its connection was reset.
+  package mutating func resetConnection() {
+    var output = CodecOutput()
+    var context = context
+    codec.handleDisconnect(context: &context, into: &output)
+    saveContext(context)
+    perform(output)
   }
 
   /// Replaces the connection, preserving the state machine.
@@ -140,6 +152,8 @@ package struct CodecTestServer {
     context.gate.isValid = state.credentialValidator
     context.wallTime = wallTime
     context.spareByteCount = spareByteCount
+    context.isEncrypted = isEncrypted
+    context.hasInputEnded = hasInputEnded
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision
     context.node.alarms = state.alarms
@@ -209,6 +223,21 @@ package struct CodecTestServer {
     }
   }
 
+  private mutating func execute(_ request: CodecRequest, _ body: [UInt8]) -> [UInt8]? {
+    if let offset = Request.commandOffset(in: body.span),
+      let code = CommandKind(rawValue: body[offset]).flatMap({ failures[$0] })
+    {
+      return Failure(code).encoded()
+    }
+    requestCount += 1
+    let body = assigningIdentity(to: body)
+    if let write = concurrentWrite.take() { put(write.key, write.value) }
+    if let command = nextCommandOverride.take(), let original = try? Request(decodingAll: body) {
+      apply(Request(original.identity, command).encoded(), of: request.credential ?? .none)
+    }
+    return apply(body, of: request.runsAsOwner ? .owner : request.credential ?? .none)
+  }
+
   private mutating func makeReply(_ request: CodecRequest, _ body: [UInt8]) -> [UInt8]? {
     switch request.kind {
     case .status:
@@ -231,19 +260,7 @@ package struct CodecTestServer {
     default: return Reply.failure(Failure(.unsupported)).encoded()
     }
     switch request.kind {
-    case .request:
-      if let offset = Request.commandOffset(in: body.span),
-        let code = CommandKind(rawValue: body[offset]).flatMap({ failures[$0] })
-      {
-        return Failure(code).encoded()
-      }
-      requestCount += 1
-      let body = assigningIdentity(to: body)
-      if let write = concurrentWrite.take() { put(write.key, write.value) }
-      if let command = nextCommandOverride.take(), let original = try? Request(decodingAll: body) {
-        apply(Request(original.identity, command).encoded(), of: request.credential ?? .none)
-      }
-      return apply(body, of: request.runsAsOwner ? .owner : request.credential ?? .none)
+    case .request: return execute(request, body)
     case .query:
       readLevels += [ReadLevel(rawValue: body[0])].compactMap(\.self)
       var reply: [UInt8] = []
