@@ -1,0 +1,226 @@
+#!/usr/bin/python3
+"""Times large lists and watches on three-member clusters of Roost and etcd, using etcd's API.
+
+Requires Debian's python3-grpcio and python3-protobuf packages. Each result is a median, in seconds.
+Responses are decoded only where a workload must inspect them, so that the client stays cheap.
+"""
+import argparse
+import contextlib
+import json
+import queue
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(ROOT / "Tests/Interop"))
+
+from differential.api import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
+
+MEMBERS = (1, 2, 3)
+
+
+def member_command(system, options, directory, member):
+    data, port = f"{directory}/{member}", options.port
+    if system == "roost":
+        return [options.kvd, "--id", str(member), "--cluster-id", "1", "--data-dir", data,
+                "--peers", ",".join(f"{n}=127.0.0.1:{port + n}" for n in MEMBERS), "--bootstrap"]
+    peers = {n: f"http://127.0.0.1:{port + 10 + n}" for n in MEMBERS}
+    url = f"http://127.0.0.1:{port + member}"
+    return [options.etcd, f"--name=m{member}", f"--data-dir={data}",
+            "--initial-cluster=" + ",".join(f"m{n}={peer}" for n, peer in peers.items()),
+            f"--listen-peer-urls={peers[member]}", f"--initial-advertise-peer-urls={peers[member]}",
+            f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+
+
+def find_leader(options):
+    """Returns the leader's client port."""
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        for member in MEMBERS:
+            url = f"http://127.0.0.1:{options.port + member}/v3/maintenance/status"
+            with contextlib.suppress(OSError):
+                status = json.load(urllib.request.urlopen(url, b"{}", timeout=5))
+                if status.get("leader") == status["header"]["member_id"]:
+                    return options.port + member
+        time.sleep(0.2)
+    raise TimeoutError("no leader was elected")
+
+
+@contextlib.contextmanager
+def cluster(system, options):
+    """Starts a cluster and yields its leader's port."""
+    with tempfile.TemporaryDirectory() as directory:
+        processes = [
+            subprocess.Popen(member_command(system, options, directory, member),
+                             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            for member in MEMBERS]
+        try:
+            yield find_leader(options)
+        finally:
+            for process in processes:
+                process.kill()
+                process.wait()
+
+
+def call(client, method, request):
+    """Returns the encoded response to a KV request."""
+    stub = client.channel.unary_unary(f"/etcdserverpb.KV/{method}")
+    return stub(request.SerializeToString(), timeout=TIMEOUT)
+
+
+def concurrently(function, items, threads=16):
+    with ThreadPoolExecutor(threads) as pool:
+        return list(pool.map(function, items))
+
+
+def fill(client, prefix, count, value_size):
+    def write(start):
+        puts = [pb.PutRequest(key=b"%s/%07d" % (prefix, index), value=bytes(value_size))
+                for index in range(start, min(start + 125, count))]
+        call(client, "Txn", pb.TxnRequest(success=[pb.RequestOp(put=put) for put in puts]))
+    concurrently(write, range(0, count, 125), threads=4)
+
+
+def timed(function, rounds=5):
+    def once():
+        start = time.monotonic()
+        function()
+        return time.monotonic() - start
+    return statistics.median(once() for _ in range(rounds))
+
+
+def listing(prefix, **fields):
+    return pb.RangeRequest(key=prefix + b"/", range_end=prefix + b"0", **fields)
+
+
+def time_lists(client, request, count=1, rounds=5):
+    return timed(lambda: concurrently(lambda _: call(client, "Range", request), range(count)), rounds)
+
+
+def read_pages(client, prefix, stop=None):
+    """Lists a prefix in pages of 500 keys at one revision, as Kubernetes does."""
+    request = listing(prefix, limit=500)
+    while not (stop and stop.is_set()):
+        page = pb.RangeResponse.FromString(call(client, "Range", request))
+        if not page.more:
+            return
+        request.key = page.kvs[-1].key + b"\0"
+        request.revision = request.revision or page.header.revision
+
+
+def time_get_during(port, load, threads):
+    """Returns the latency of a small get while other connections repeat `load`."""
+    stop, client = threading.Event(), Client(port)
+
+    def repeat(other):
+        while not stop.is_set():
+            load(other, stop)
+    with ThreadPoolExecutor(threads) as pool:
+        loads = [pool.submit(repeat, Client(port)) for _ in range(threads)]
+        time.sleep(0.5)
+        latency = timed(lambda: call(client, "Range", pb.RangeRequest(key=b"small")), rounds=1000)
+        stop.set()
+        for future in loads:
+            future.result()
+    return latency
+
+
+def watch(client, requests):
+    """Creates watches on one stream, and returns its iterator of encoded responses."""
+    pending = queue.Queue()
+    for request in requests:
+        pending.put(pb.WatchRequest(create=request).SerializeToString())
+    stream = client.channel.stream_stream("/etcdserverpb.Watch/Watch")
+    responses = stream(iter(pending.get, None), timeout=TIMEOUT)
+    responses.add_callback(lambda: pending.put(None))
+    return responses
+
+
+def time_fan_out(port, writer):
+    clients = [Client(port) for _ in range(500)]
+    streams = [watch(client, [pb.WatchCreateRequest(key=b"shared")]) for client in clients]
+    for stream in streams:
+        next(stream)
+
+    def deliver():
+        for _ in range(4):
+            call(writer, "Put", pb.PutRequest(key=b"shared", value=bytes(300_000)))
+        for stream in streams:
+            received = 0
+            while received < 4 * 300_000:
+                received += len(next(stream))
+    seconds = timed(deliver, rounds=3)
+    for client in clients:
+        client.channel.close()
+    return seconds
+
+
+def time_returning_watchers(client):
+    def put(key):
+        response = call(client, "Put", pb.PutRequest(key=key, value=b"x"))
+        return pb.PutResponse.FromString(response).header.revision
+    revision = put(b"marker")
+    fill(client, b"missed", 50_000, 64)
+    put(b"w5000")
+
+    def catch_up():
+        responses = watch(client, [pb.WatchCreateRequest(key=b"w%d" % index, start_revision=revision)
+                                   for index in range(1, 5001)])
+        next(data for data in responses if b"w5000" in data)
+        responses.cancel()
+    return timed(catch_up, rounds=3)
+
+
+def run_workloads(port):
+    client = Client(port)
+    call(client, "Put", pb.PutRequest(key=b"small", value=b"x"))
+    get = pb.TxnRequest(success=[pb.RequestOp(range=pb.RangeRequest(key=b"small"))])
+    yield "Read-only transaction", timed(lambda: call(client, "Txn", get), rounds=2000)
+    yield "5,000 watchers, 50,000 changes behind", time_returning_watchers(client)
+    yield "500 watchers, 4 puts of 300 KB", time_fan_out(port, client)
+    fill(client, b"large", 11_000, 4096)
+    yield "One list of 45 MB", time_lists(client, listing(b"large"))
+    newest = listing(b"large", limit=10, sort_order=DESCEND,
+                     sort_target=SORT_FIELDS.index("mod_revision"))
+    yield "Its newest 10 keys", time_lists(client, newest)
+    yield "3 lists of 25 MB on one connection", time_lists(client, listing(b"large", limit=6000), 3)
+    medium = listing(b"large", limit=1500)
+    yield "16 lists of 6 MB on one connection", time_lists(client, medium, 16)
+    yield "Small get during 4 lists of 6 MB", time_get_during(
+        port, lambda other, _: call(other, "Range", medium), threads=4)
+    fill(client, b"keys/a", 300_000, 64)
+    yield "300,000 keys in pages of 500", timed(lambda: read_pages(client, b"keys/a"), rounds=1)
+    yield "Small get during that paging", time_get_during(
+        port, lambda other, stop: read_pages(other, b"keys/a", stop), threads=1)
+    fill(client, b"keys/b", 700_000, 64)
+    yield "One page of 1,000,000 keys", time_lists(client, listing(b"keys", limit=500))
+    yield "Names of 1,000,000 keys", time_lists(client, listing(b"keys", keys_only=True), rounds=3)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--kvd", type=Path, default=ROOT / ".build/release/kvd")
+    parser.add_argument("--etcd", default="etcd", help="path of the etcd server")
+    parser.add_argument("--port", type=int, default=17600, help="first of 14 ports to use")
+    options = parser.parse_args()
+    results = {}
+    for system in ("roost", "etcd"):
+        with cluster(system, options) as port:
+            for name, seconds in run_workloads(port):
+                print(f"{system}: {name}: {seconds:.4g} s", file=sys.stderr)
+                results.setdefault(name, []).append(seconds)
+    print("| Workload | Roost | etcd | Speedup |\n| --- | --: | --: | --: |")
+    for name, (roost, etcd) in results.items():
+        print(f"| {name} | {roost * 1000:.4g} ms | {etcd * 1000:.4g} ms | {etcd / roost:.2f} |")
+
+
+if __name__ == "__main__":
+    main()
