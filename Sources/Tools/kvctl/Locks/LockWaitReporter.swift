@@ -82,7 +82,9 @@ struct LockWaitReporter {
       guard let lock = try? await cluster.admin.lock(name) else { return nil }
       let session = await cluster.session()
       // This client can be the holder already if the reply to its request is slow.
-      guard let holder = lock.holders.first(where: { $0.session != session }) else { continue }
+      guard let holder = lock.holders.first(where: { $0.request.session != session }) else {
+        continue
+      }
       let waitersAhead = lock.waiters.prefix { $0.request.session != session }.count
       let queuePosition =
         waitersAhead == 0
