@@ -31,8 +31,6 @@ package struct CodecTestServer {
   package var spareByteCount = 1 << 30
   package var maxWatches = Int.max
   package var isEncrypted = false
-  /// Whether the client has closed its side of the connection.
-  package var hasInputEnded = false
   /// The amount by which the codec's estimate of the cluster time is too low.
   package var clusterTimeLag = Duration.zero
   /// The consistency level of each read received so far.
@@ -153,7 +151,6 @@ package struct CodecTestServer {
     context.wallTime = wallTime
     context.spareByteCount = spareByteCount
     context.isEncrypted = isEncrypted
-    context.hasInputEnded = hasInputEnded
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision
     context.node.alarms = state.alarms

@@ -63,6 +63,8 @@ package struct CodecContext: Sendable {
   /// This excludes part of the pool, so that such buffers don't make other clients wait. It is
   /// negative if they should shrink.
   package var spareByteCount = Int.max / 2
+  /// Whether the current connection uses TLS.
+  package var isEncrypted = false
 
   package init(now: Instant, clusterTime: ClusterTime, random: SplitMix64) {
     self.now = now

@@ -203,6 +203,14 @@ import Testing
   }
 
   // Invariants: I11.
+  @Test(arguments: [false, true], ["http", "https"])
+  func rejectsPlaintextOriginOverTLS(isEncrypted: Bool, scheme: String) {
+    var server = CodecTestServer()
+    server.isEncrypted = isEncrypted
+    let status = server.sendRequest("PUT /v1/keys/a", "Origin: \(scheme)://localhost").status
+    #expect(status == (isEncrypted && scheme == "http" ? "403 Forbidden" : "200 OK"))
+  }
+
   @Test func rejectsCrossOriginRequests() {
     for origin in ["http://evil.example", "null", "http://localhost:1"] {
       var server = CodecTestServer()

@@ -47,6 +47,7 @@ extension Server {
   /// Every such call must be followed by ``endCodecCall(_:on:)``, which meters it.
   mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
     context.gate.connection = connections[id].gate
+    context.isEncrypted = connections[id].isEncrypted
     // A small budget keeps an unauthenticated client from filling its outbox in one call.
     let limit =
       connections[id].authenticationDeadline == nil

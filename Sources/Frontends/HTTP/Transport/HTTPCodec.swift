@@ -77,7 +77,7 @@ package struct HTTPCodec: ConnectionCodec {
         case .head(let parsedHead):
           head = parsedHead
           if context.gate.connection.isMissingCertificate { try restrictToProbe() }
-          try hostValidator.validate(head, on: context.node)
+          try hostValidator.validate(head, on: context.node, isEncrypted: context.isEncrypted)
           credential = head.token.map { Credential(token: $0) }
           admit(&context, &outbox, &output)
         case .request(let request): begin(request, &context, &outbox, &output)

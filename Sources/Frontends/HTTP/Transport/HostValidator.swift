@@ -18,7 +18,7 @@ struct HostValidator: Sendable {
     routes = configuration.routes
   }
 
-  func validate(_ head: HTTPHead, on node: NodeInfo) throws(HTTPError) {
+  func validate(_ head: HTTPHead, on node: NodeInfo, isEncrypted: Bool) throws(HTTPError) {
     if let host = head.host {
       guard let name = Self.hostname(from: host) else { throw .malformed("invalid Host header") }
       guard
@@ -34,7 +34,10 @@ struct HostValidator: Sendable {
     }
     guard let origin = head.origin else { return }
     let host = (head.host ?? "").lowercased()
-    guard !host.isEmpty, ["http://" + host, "https://" + host].contains(origin.lowercased()) else {
+    // An attacker on the network can forge a plaintext page, which must not get to use the user's
+    // client certificate. A plaintext connection may come from a proxy that terminates TLS.
+    let schemes = isEncrypted ? ["https://"] : ["http://", "https://"]
+    guard !host.isEmpty, schemes.map({ $0 + host }).contains(origin.lowercased()) else {
       throw HTTPError(.crossOriginRequest, "cross-origin requests are not allowed")
     }
   }
