@@ -132,6 +132,15 @@ import Testing
     #expect(server.sendRequest("GET /v1/keys/count").body == "2")
   }
 
+  @Test func retriedLeaseGrantRepeatsResponseButRenewalFailsAfterRevocation() throws {
+    var server = CodecTestServer()
+    let first = server.sendRequest("POST /v1/leases?ttl=1m", Self.key)
+    let lease = try #require(first.body.split(separator: "\"").dropFirst(3).first)
+    #expect(server.sendRequest("DELETE /v1/leases/\(lease)").status == "200 OK")
+    #expect(server.sendRequest("POST /v1/leases?ttl=1m", Self.key) == first)
+    #expect(server.sendRequest("PUT /v1/leases/\(lease)").status == "404 Not Found")
+  }
+
   @Test func deduplicatesLargestValue() {
     var server = CodecTestServer()
     let value = String(repeating: "v", count: CommandLimits.valueByteCount - 1)

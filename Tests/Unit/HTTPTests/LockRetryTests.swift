@@ -64,6 +64,69 @@ import Testing
     #expect(server.sendRequest("GET /v1/locks/a").body.contains(#""waiting":1"#))
   }
 
+  /// A header with a UUIDv7 that was created just now.
+  private var timedKey: String {
+    let high = UInt64(server.wallTime) << 16 | 0x7000
+    return "Idempotency-Key: " + String(hexadecimal: high) + "8000000000000001"
+  }
+
+  @Test(arguments: [false, true], [0, 44])
+  mutating func retryAfterLongWaitReturnsSameGrant(isTimed: Bool, delay: Int) {
+    let (request, key) = ("POST /v1/locks/a?ttl=60s&wait=200s", isTimed ? timedKey : Self.key)
+    #expect(code("POST /v1/locks/a?ttl=129s") == "ok")
+    #expect(code(request, key) == "no response")
+    let response = server.wait(.seconds(131))
+    #expect(response.contains(#""token":"2""#))
+    server.reconnect()
+    server.advanceTime(.seconds(delay))
+    let retry = server.sendRequest(request, key)
+    #expect(retry.status == "200 OK" && response.hasSuffix(retry.body))
+  }
+
+  @Test(arguments: [false, true])
+  mutating func retryDuringLongWaitKeepsQueuePosition(isTimed: Bool) {
+    let (request, key) = ("POST /v1/locks/a?ttl=60s&wait=200s", isTimed ? timedKey : Self.key)
+    #expect(code("POST /v1/locks/a?ttl=100s") == "ok")
+    #expect(code(request, key) == "no response")
+    server.advanceTime(.seconds(90))
+    server.resetConnection()
+    server.reconnect()
+    #expect(code(request, key) == "no response")
+    #expect(server.wait(.seconds(12)).contains(#""token":"2""#))
+    #expect(server.sendRequest("GET /v1/locks/a").body.contains(#""waiting":0"#))
+  }
+
+  @Test mutating func forgottenUUIDv7NeverAcquiresAgain() {
+    let (request, key) = ("POST /v1/locks/a?wait=200s", timedKey)
+    #expect(code(request, key) == "ok")
+    for delay in [61, 0, 50, 200] {
+      server.reconnect()
+      server.advanceTime(.seconds(delay))
+      #expect(code(request, key) == "idempotencyKeyExpired")
+      #expect(server.sendRequest("GET /v1/locks").body == "{\"locks\":[]}\n")
+    }
+  }
+
+  @Test(arguments: [false, true])
+  mutating func disconnectLeavesQueueUnlessRequestHasKey(hasKey: Bool) {
+    server.enableAuth(rules: ["lock a"])
+    let (root, app) = ("Authorization: Bearer root", "Authorization: Bearer app")
+    #expect(code("POST /v1/locks/a?ttl=1h", root) == "ok")
+    let headers = hasKey ? [app, Self.key] : [app]
+    #expect(server.sendRequest("POST /v1/locks/a?ttl=10s&wait=1h", headers).status.isEmpty)
+    server.resetConnection()
+    server.reconnect()
+    #expect(server.sendRequest("GET /v1/locks/a", root).body.contains(#""waiting":1"#) == hasKey)
+    server.advanceTime(.seconds(11))
+    #expect(server.sendRequest("GET /v1/locks/a", root).body.contains(#""waiting":0"#))
+  }
+
+  @Test mutating func forceReleaseReportsFreeLock() {
+    let (status, body) = server.sendRequest("DELETE /v1/locks/a?force")
+    #expect(status == "409 Conflict")
+    #expect(body.contains(#""lock is not held by anyone","code":"lockNotHeld""#))
+  }
+
   @Test mutating func everySharedHolderCanRenewAndRelease() {
     for _ in 1...300 { #expect(code("POST /v1/locks/a?shared") == "ok") }
     #expect(code("POST /v1/locks/a") == "lockBusy")

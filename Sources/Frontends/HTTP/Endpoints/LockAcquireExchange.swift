@@ -12,7 +12,7 @@ import RoostWire
 /// one place in the queue.
 struct LockAcquireExchange: HTTPExchange {
   private enum Step: Int {
-    case open, acquire, keepAlive, renew, close, inspect
+    case open, acquire, keepAlive, refreshKey, renew, close, inspect
   }
 
   private enum State {
@@ -24,6 +24,10 @@ struct LockAcquireExchange: HTTPExchange {
   }
 
   private static let sequence = SequenceNumber(1)
+  /// The interval at which a waiting request extends the retention of its `Idempotency-Key`.
+  ///
+  /// The store keeps a key for 60 s, so a full retry window remains when the wait ends.
+  private static let keyRefreshInterval = Duration.seconds(10)
   /// The errors that the session stores as the acquire's result, so that no attempt can succeed.
   private static let finalErrors: [ErrorCode] = [
     .lockBusy, .lockTimedOut, .lockModeMismatch, .permissionDenied,
@@ -37,6 +41,7 @@ struct LockAcquireExchange: HTTPExchange {
   private let hasIdempotencyKey: Bool
   private var session: SessionID?
   private var deadline = Instant.distantFuture
+  private var keyRefreshDeadline = Instant.distantFuture
   private var state = State.acquiring
   private var didWait = false
 
@@ -76,9 +81,19 @@ struct LockAcquireExchange: HTTPExchange {
   /// Each renewal also resends the acquire request, in case the grant event was lost.
   private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
 
-  func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
-    let command = Command.openSession(OpenSession(ttl: ttl, label: label))
-    turn.submit(command, as: try turn.identity(), step: Step.open.rawValue)
+  mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
+    try openSession(step: .open, &turn)
+  }
+
+  /// Opens the session, or extends the key's retention if an earlier attempt opened it.
+  private mutating func openSession(step: Step, _ turn: inout HTTPTurn) throws(HTTPError) {
+    let identity = try turn.identity(extraWindow: Int64(waitMilliseconds))
+    turn.submit(
+      .openSession(OpenSession(ttl: ttl, label: label)),
+      as: identity,
+      step: step.rawValue
+    )
+    keyRefreshDeadline = turn.context.now.advanced(by: Self.keyRefreshInterval)
   }
 
   mutating func handleReply(
@@ -93,6 +108,7 @@ struct LockAcquireExchange: HTTPExchange {
       guard case .sessionOpened(let opened) = try Reply(reply), opened.ttl == ttl else {
         throw .unexpectedReply
       }
+      try turn.validateFirstAttempt(at: opened.time)
       session = opened.session
       let timeout =
         Duration.milliseconds(waitMilliseconds) + turn.configuration.retryTimeout + .seconds(5)
@@ -140,8 +156,26 @@ struct LockAcquireExchange: HTTPExchange {
     }
     let identity = RequestIdentity.session(session, .zero, firstIncomplete: .zero)
     turn.submit(.keepAlive, as: identity, step: Step.keepAlive.rawValue)
+    if hasIdempotencyKey, turn.context.now >= keyRefreshDeadline {
+      // This fails only for a UUIDv7 that is too old for any retry, which needs no retention.
+      try? openSession(step: .refreshKey, &turn)
+    }
     acquire(in: session, &turn)
     turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
+  }
+
+  /// Leaves the queue, or releases a grant whose token the client never received.
+  ///
+  /// With a key, an attempt on another connection may share the session, so it is left to expire.
+  func cancel(_ turn: inout HTTPTurn) {
+    if case .listingHolders = state { return }
+    if let session, !hasIdempotencyKey { close(session, &turn) }
+  }
+
+  private func close(_ session: SessionID, _ turn: inout HTTPTurn) {
+    let next = SequenceNumber(Self.sequence.rawValue + 1)
+    let identity = RequestIdentity.session(session, next, firstIncomplete: next)
+    turn.submit(.closeSession, as: identity, step: Step.close.rawValue)
   }
 
   private func acquire(in session: SessionID, _ turn: inout HTTPTurn) {
@@ -207,9 +241,7 @@ struct LockAcquireExchange: HTTPExchange {
       error.isOutcomeUnknown = didWait
       throw error
     }
-    let next = SequenceNumber(Self.sequence.rawValue + 1)
-    let identity = RequestIdentity.session(session, next, firstIncomplete: next)
-    turn.submit(.closeSession, as: identity, step: Step.close.rawValue)
+    close(session, &turn)
     guard failure.code == .lockBusy || failure.code == .lockTimedOut else { throw error }
     listHolders(for: error, ifFree: error, &turn)
   }

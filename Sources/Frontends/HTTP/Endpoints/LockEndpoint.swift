@@ -55,12 +55,8 @@ enum LockEndpoint {
   }
 
   private static func forceRelease(_ name: [UInt8]) -> any HTTPExchange {
-    UnaryExchange { (turn) throws(HTTPError) in
-      turn.submit(.forceRelease(name), as: try turn.identity())
-    } makeResponse: { (reply) throws(HTTPError) in
-      guard case .done = reply else { throw .unexpectedReply }
-      return HTTPResponse(json: .members(("released", .bool(true))))
-    }
+    let response = HTTPResponse(json: .members(("released", .bool(true))))
+    return GrantExchange(command: .forceRelease(name), response: response)
   }
 
   private static func inspect(
@@ -77,7 +73,7 @@ enum LockEndpoint {
   }
 }
 
-/// The handler for `PUT` and `DELETE /v1/locks/NAME?token=N`, which renew and release a grant.
+/// The handler for `PUT` and `DELETE /v1/locks/NAME`, which renew, release, and revoke grants.
 private struct GrantExchange: HTTPExchange {
   let command: Command
   let response: HTTPResponse
@@ -91,7 +87,13 @@ private struct GrantExchange: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    if (try? Failure(decodingAll: reply))?.code == .sessionRequired {
+    let code = (try? Failure(decodingAll: reply))?.code
+    if code == .lockNotHeld, case .forceRelease(let name) = command {
+      var error = HTTPError(sharing: .lockNotHeld, "lock is not held by anyone")
+      error.details = [.init("lock", JSON(bytes: name))]
+      throw error
+    }
+    if code == .sessionRequired {
       throw HTTPError(
         .lockHeldByNativeClient,
         "lock is held by a native client, so it can't be renewed or released by token",

@@ -12,7 +12,11 @@ extension HTTPTurn {
   /// Returns a request ID derived from the `Idempotency-Key` header.
   ///
   /// Without the header, the server assigns the ID.
-  func identity() throws(HTTPError) -> RequestIdentity {
+  ///
+  /// A UUIDv7 is accepted for `extraWindow` milliseconds after its retry window. Such an attempt
+  /// executes again if the cached reply is gone, so that must be harmless, and the caller must
+  /// check the reply with ``validateFirstAttempt(at:)``.
+  func identity(extraWindow: Int64 = 0) throws(HTTPError) -> RequestIdentity {
     guard let text = head.idempotencyKey else { return .node }
     guard let key = IdempotencyKey(text) else {
       throw HTTPError(
@@ -21,10 +25,32 @@ extension HTTPTurn {
         hint: "create one with uuidgen"
       )
     }
-    let lifetime = UInt64(try attemptLifetime(of: key)) * 1_000_000
+    let lifetime = UInt64(try attemptLifetime(of: key, extraWindow: extraWindow)) * 1_000_000
     // A UUID's variant sets the top bit of its second half, so `standalone` loses no information.
     let id = OneShotID(high: key.low, low: key.high, fingerprint: head.fingerprint).standalone
     return .oneShot(id, expiry: ClusterTime(context.clusterTime.rawValue &+ lifetime))
+  }
+
+  /// Throws unless a reply that was produced at `time` falls within a UUIDv7's retry window.
+  ///
+  /// A later reply means that the cluster had no record of the key, so an earlier attempt may have
+  /// run and been forgotten.
+  func validateFirstAttempt(at time: ClusterTime) throws(HTTPError) {
+    guard let creationTime = head.idempotencyKey.flatMap({ IdempotencyKey($0) })?.creationTime
+    else { return }
+    let age = context.wallTime - creationTime
+    let replyAge = Int64((max(context.clusterTime, time).rawValue - time.rawValue) / 1_000_000)
+    guard age - replyAge <= Self.retryWindow + Self.clockTolerance else {
+      throw Self.keyExpired(age: age, limit: Self.retryWindow)
+    }
+  }
+
+  private static func keyExpired(age: Int64, limit: Int64) -> HTTPError {
+    HTTPError(
+      .idempotencyKeyExpired,
+      "Idempotency-Key expired: it was created \(age) ms ago (limit \(limit) ms)",
+      hint: "check whether an earlier attempt took effect, and check the client's clock"
+    )
   }
 
   /// Returns the milliseconds after which this attempt may no longer take effect.
@@ -34,15 +60,16 @@ extension HTTPTurn {
   /// 1. The first attempt is accepted at t - 5 s or later, so its reply is kept until t + 55 s.
   /// 2. Every attempt expires by t + 50 s on the clock of the node that received it.
   /// 3. The remaining 5 s cover the difference between the clocks of the two nodes.
-  private func attemptLifetime(of key: IdempotencyKey) throws(HTTPError) -> Int64 {
+  private func attemptLifetime(
+    of key: IdempotencyKey,
+    extraWindow: Int64
+  ) throws(HTTPError) -> Int64 {
     guard let creationTime = key.creationTime else { return Self.retryWindow }
     let age = context.wallTime - creationTime
     guard age <= Self.retryWindow else {
-      throw HTTPError(
-        .idempotencyKeyExpired,
-        "Idempotency-Key expired: it was created \(age) ms ago (limit \(Self.retryWindow) ms)",
-        hint: "check whether an earlier attempt took effect, and check the client's clock"
-      )
+      let limit = Self.retryWindow + extraWindow
+      guard age <= limit else { throw Self.keyExpired(age: age, limit: limit) }
+      return Self.retryWindow
     }
     guard -age <= Self.clockTolerance else {
       throw HTTPError(
