@@ -230,7 +230,7 @@ class Client:
         try:
             if not connection.sock:
                 connection.connect()
-            # A reset makes the node stop waiting for a lock, also if this process is killed.
+            # A reset ends a lock wait immediately, also if this process is killed.
             _set_reset_on_close(connection.sock, True)
             # A node can reject a request before it has read all of it, so look for the reason.
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):

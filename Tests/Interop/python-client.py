@@ -7,15 +7,19 @@ usage: python3 Tests/Interop/python-client.py [--bin DIRECTORY] [--faults COUNT]
 
 import argparse
 import concurrent.futures
+import contextlib
 import http.client
 import json
+import multiprocessing
 import random
 import signal
 import socket
 import ssl
+import subprocess
 import sys
 import threading
 import uuid
+from unittest import mock
 
 from node_processes import ROOT, Nodes, wait_until
 
@@ -80,10 +84,95 @@ def check_lock_modes(client, nodes):
     def hold_while_revoked():
         with try_lock(ttl=3) as lock:
             nodes.kvctl("unlock", "app/modes", "--yes")
-            expect_error("fenced", lambda: client.put("app/late", "1", lock=lock))
             assert lock.lost.wait(120) and not lock.held
 
+    def write_while_revoked():
+        with try_lock(ttl=3600) as lock:
+            nodes.kvctl("unlock", "app/modes", "--yes")
+            expect_error("fenced", lambda: client.put("app/late", "1", lock=lock))
+            assert lock.lost.is_set() and not lock.held
+
     expect_error("lockLost", hold_while_revoked)
+    expect_error("lockLost", write_while_revoked)
+
+
+def check_closed_waiter(client, nodes):
+    """Checks that a waiter leaves the queue when it closes its socket or only its sending side."""
+    def await_waiters(count):
+        wait_until(lambda: client._request("GET", "/v1/locks/app/eof").body["waiting"] == count,
+                   f"{count} waiters")
+
+    with client.lock("app/eof", ttl=600):
+        waiters = [socket.create_connection(nodes.endpoints[0].split(":"), 120) for _ in range(2)]
+        for waiter in waiters:
+            waiter.sendall(b"POST /v1/locks/app/eof?ttl=1h&wait=1h HTTP/1.1\r\n"
+                           b"Host: localhost\r\n\r\n")
+        await_waiters(2)
+        waiters[0].close()
+        await_waiters(1)
+        with waiters[1]:
+            waiters[1].shutdown(socket.SHUT_WR)
+            await_waiters(0)
+
+
+def check_rejections(nodes, options):
+    """Checks that a rejected certificate or body is final, and is known to have had no effect."""
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                    "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=app", "-keyout", "bad.key",
+                    "-out", "bad.pem"], cwd=nodes.home, check=True, capture_output=True)
+    untrusted = {"certificate": nodes.home / "bad.pem", "key": nodes.home / "bad.key"}
+    for changes, size, code in ((untrusted, 1, "unreachable"), (untrusted, 1 << 20, "unreachable"),
+                                ({}, 8 << 20, "tooLarge")):
+        with roost.Client(nodes.endpoints, **{**options, **changes}) as client:
+            error = expect_error(code, lambda: client.put("app/rejected", b"x" * size))
+            assert not error.may_have_happened and not error._is_transient, error
+
+
+def check_lock_timeouts():
+    """Checks when an acquisition gives up on silent nodes, using a simulated clock."""
+    clock, recovery = 0, float("inf")
+
+    def send(index, request, timeout):
+        nonlocal clock
+        if clock >= recovery:
+            return 200, {"token": "1"}
+        clock += timeout
+        raise socket.timeout()
+
+    client = roost.Client("a:1,b:1,c:1")
+    client._send = send
+    with mock.patch("roost._now", lambda: clock), mock.patch("time.sleep"):
+        expect_error("unreachable", client.lock("a", wait=1).__enter__)
+        assert clock == 9, "expected one attempt per node"
+        for outage in (3, 7500):
+            clock, recovery = 0, outage
+            with client.lock("a"):
+                assert clock == outage
+
+
+def check_process_lifecycle():
+    """Checks that a forked child has its own connection, and that killing it resets that."""
+    def respond(connection):
+        connection.recv(4096)
+        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(120)
+        client = roost.Client(f"127.0.0.1:{listener.getsockname()[1]}", attempt_timeout=120)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            first = pool.submit(client._request, "GET", "/")
+            respond(parent := listener.accept()[0])
+            first.result()
+        child = multiprocessing.get_context("fork").Process(target=client.lock("a").__enter__)
+        child.start()
+        try:
+            waiter = listener.accept()[0]
+            assert waiter.recv(4096).startswith(b"POST /v1/locks/a")
+        finally:
+            child.kill()
+            child.join()
+        with parent, waiter, client, contextlib.suppress(ConnectionResetError):
+            raise AssertionError(f"expected a reset, got {waiter.recv(1)}")
 
 
 def check_keys_survive_failover(nodes, options):
@@ -236,6 +325,9 @@ def run(arguments, is_secure):
             if is_secure:
                 check_probes(nodes, options)
                 expect_error("permissionDenied", lambda: client.put("other", "1"))
+                check_rejections(nodes, options)
+            else:
+                check_closed_waiter(client, nodes)
             check_keys_survive_failover(nodes, options)
             summary = check_faults(client, nodes, arguments.faults)
             if not is_secure:
@@ -248,6 +340,8 @@ if __name__ == "__main__":
     parser.add_argument("--bin", default=ROOT / ".build/release")
     parser.add_argument("--faults", type=int, default=3)
     arguments = parser.parse_args()
+    check_lock_timeouts()
+    check_process_lifecycle()
     with concurrent.futures.ThreadPoolExecutor(2) as runs:
         print(*runs.map(run, [arguments] * 2, [False, True]), sep="\n")
     assert LossyClient.lost_count > 0, "no response was dropped"
