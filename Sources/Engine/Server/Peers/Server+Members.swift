@@ -133,6 +133,16 @@ extension Server {
     steps.append(.notify(.members(membership.members.map(\.id))))
     if membership.version > 1 { recordEvent(.membershipChanged, number: membership.version) }
     steps.append(.log(line))
+    guard settings.allowsBootstrap, settings.peers.map(\.id) == [settings.id],
+      membership.members.count > 1
+    else { return }
+    log(
+      .warning,
+      """
+      this node has --bootstrap and no other peers, so it will create a second cluster if it loses \
+      its data; replace --bootstrap with --join in its configuration
+      """
+    )
   }
 
   /// Updates the links to match the current membership, or the initial members during bootstrap.

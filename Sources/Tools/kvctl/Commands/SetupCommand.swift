@@ -142,6 +142,16 @@ enum SetupCommand {
     try plan.add(hosts)
     try CertificateAuthority.checkOpenSSL()
     try directory.writeHosts(hosts, of: plan, replacingConfig: false)
+    if let founder = plan.soleFounder, try directory.disableBootstrap(of: founder, in: plan) {
+      Diagnostic.note(
+        """
+
+        warning: copy the new roost.conf to \(founder.host), where it says 'join' instead of
+        'bootstrap'. With the old one, that node creates a second cluster if it loses its disk.
+        If it has never run, start it with --bootstrap the first time.
+        """
+      )
+    }
     try directory.write(plan)
     var list = try ClusterList.read()
     if let saved = list[plan.name], saved.tls?.authority == directory.authority.certificatePath {

@@ -24,6 +24,13 @@ struct ClusterPlan {
   /// All hosts, in order of member ID starting at 1.
   var hosts: [HostAddress] { initialHosts + addedHosts }
 
+  /// The only initial host of a cluster that has grown, or `nil` if there is no such host.
+  ///
+  /// It has no peers to consult, so it would bootstrap a second cluster after losing its disk.
+  var soleFounder: HostAddress? {
+    initialHosts.count == 1 && !addedHosts.isEmpty ? initialHosts[0] : nil
+  }
+
   /// Creates the plan of a new cluster with a random cluster ID.
   init(name: String, hosts: [HostAddress], isShared: Bool) {
     self.name = name
@@ -128,7 +135,9 @@ struct ClusterPlan {
     lines.append("cluster-id = \(clusterID)")
     if isShared || initialHosts.contains(host) {
       let peers = initialHosts.enumerated().map { "\($0.offset + 1)=\($0.element)" }
-      lines += ["peers = \(peers.joined(separator: ","))", "bootstrap"]
+      lines += [
+        "peers = \(peers.joined(separator: ","))", soleFounder == nil ? "bootstrap" : "join",
+      ]
     } else {
       lines.append("join")
     }

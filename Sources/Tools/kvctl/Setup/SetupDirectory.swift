@@ -60,6 +60,23 @@ struct SetupDirectory {
     }
   }
 
+  /// Changes `bootstrap` to `join` in a host's config file, and returns whether the file changed.
+  func disableBootstrap(of host: HostAddress, in plan: ClusterPlan) throws -> Bool {
+    let name = plan.directory(of: host) + "/roost.conf"
+    guard WholeFile.exists("\(path)/\(name)") else { return false }
+    let bytes = try File.contents(of: "\(path)/\(name)", limit: 1 << 20)
+    let lines = String(decoding: bytes, as: UTF8.self)
+      .split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
+    let updated = lines.map { line -> Substring in
+      let option = line.drop(while: \.isWhitespace).prefix { $0.isLetter || $0 == "-" }
+      return option == "bootstrap" || option == "found" ? "join" : line
+    }
+    guard updated != lines else { return false }
+    try WholeFile.write(Array(updated.joined(separator: "\n").utf8), to: "\(path)/\(name)")
+    report(name)
+    return true
+  }
+
   func writeClient(_ user: String) throws {
     try authority.issueClient("\(path)/clients/\(user)", user: user, days: days)
     report("clients/\(user).{pem,key}")
