@@ -11,6 +11,8 @@ package struct ClusterStatusResult: Sendable {
   package let status: ClusterStatus?
   /// The error for each endpoint that didn't return a status.
   package let failures: [ClientError.EndpointFailure]
+  /// A sentence that describes how the responses come from separate clusters, if they do.
+  package let conflict: String?
 }
 
 extension Cluster {
@@ -35,9 +37,6 @@ extension Cluster {
   }
 
   /// Queries every endpoint for its node and cluster status, and merges the responses.
-  ///
-  /// The client may be able to reach a node that its peers can't. A node's own report takes
-  /// precedence because it is more recent than one relayed by a peer.
   package func status(within timeout: Duration = .seconds(2)) async -> ClusterStatusResult {
     let responses = await withTaskGroup(of: (Int, CallResult, CallResult).self) { group in
       for index in configuration.endpoints.indices {
@@ -52,8 +51,7 @@ extension Cluster {
       for await response in group { responses.append(response) }
       return responses.sorted { $0.0 < $1.0 }
     }
-    var nodes: [NodeID: NodeStatus] = [:]
-    var firstResponder: NodeID?
+    var merger = StatusMerger()
     var failures: [ClientError.EndpointFailure] = []
     for (index, nodeResult, clusterResult) in responses {
       let address = configuration.endpoints[index]
@@ -67,15 +65,13 @@ extension Cluster {
         failures.append(.init(address: address, failure: nodeResult.failureMessage))
         continue
       }
-      nodes[node.node] = node
-      firstResponder = firstResponder ?? node.node
+      merger.add(node, from: address)
       guard case .replied(let bytes) = clusterResult,
         let cluster = try? ClusterStatus(decodingAll: bytes)
       else { continue }
-      for peer in cluster.nodes where nodes[peer.node] == nil { nodes[peer.node] = peer }
+      for peer in cluster.nodes where peer.node != node.node { merger.add(peer, from: nil) }
     }
-    let status = firstResponder.map { ClusterStatus(responder: $0, nodes: Array(nodes.values)) }
-    return ClusterStatusResult(status: status, failures: failures)
+    return ClusterStatusResult(status: merger.status, failures: failures, conflict: merger.conflict)
   }
 
   /// Returns all changes to `keys` that haven't been compacted, oldest first.

@@ -44,6 +44,17 @@ enum DoctorCommand {
       guard let status = response.status else {
         return target.report(.unreachable(response.failures))
       }
+      // The other checks assume a single cluster, so their advice could destroy data.
+      if let conflict = response.conflict {
+        let detail = """
+          Check the endpoints. If a node bootstrapped again after losing its disk, stop it now and \
+          keep its directory, which may hold writes that the original cluster lacks. See \
+          Docs/operations/MEMBERS.md.
+          """
+        let finding = Finding(level: .failed, title: conflict, detail: detail)
+        printFindings([finding], of: 1, target.format)
+        return ExitCode.checkFailed
+      }
       let checks = HealthChecks(status, response.failures, target)
       var findings = checks.findings
       var checkCount = checks.checkCount
@@ -174,8 +185,9 @@ private struct HealthChecks {
       finding.hint = target.hint("member replace \(member.id)")
     case .replacedData:
       finding.detail = """
-        Restart it with the directory that replaced it. If that is gone, restart it with an empty \
-        one and replace the member again.
+        Keep this directory: if the cluster was bootstrapped again, it may hold the only copy of \
+        your data. If the other members have the right data, restart the node with the directory \
+        that replaced it, or move this one aside and replace the member again.
         """
     case .notReplicating: finding.detail = "Check its log and its connection to the leader."
     case .incompleteLog:

@@ -19,9 +19,9 @@ enum StatusCommand {
       sync, memory, disk free, up. A node that is down shows the reason instead, and a
       node that can't replicate has an extra column with the cause.
 
-      Exits with 0 if a leader is serving, 1 if nodes have diverged, 5 if no node
-      responds, 6 if there is no leader or too few voters are available, or 11 if you
-      lack the 'look' permission.
+      Exits with 0 if a leader is serving, 1 if nodes have diverged or belong to
+      separate clusters, 5 if no node responds, 6 if there is no leader or too few
+      voters are available, or 11 if you lack the 'look' permission.
       """,
     run: run
   )
@@ -32,6 +32,12 @@ enum StatusCommand {
     return await target.run(reportsDelay: false) { (cluster) async throws in
       let response = await cluster.status()
       guard let status = response.status else { return reportUnreachable(response, target) }
+      if let conflict = response.conflict {
+        var diagnostic = Diagnostic(conflict)
+        diagnostic.hint = target.hint("doctor")
+        diagnostic.emit(asJSON: target.format.isJSON)
+        return ExitCode.failed
+      }
       let verdict = ClusterVerdict(status)
       if target.format == .json {
         Output.line(ClusterReport(status).json)
@@ -41,6 +47,8 @@ enum StatusCommand {
         if target.format == .table {
           printTotals(status)
           if verdict.level != .healthy { Diagnostic.hint(target.hint("doctor")) }
+        } else if status.members.isEmpty {
+          Diagnostic.note("\(verdict.finding) \(verdict.outlook)")
         }
       }
       if !status.divergentNodes.isEmpty { return ExitCode.failed }
