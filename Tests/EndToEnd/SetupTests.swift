@@ -98,6 +98,74 @@ struct SetupTests {
     try workspace.expect("\(billing) get greeting --timeout 60", "hello")
   }
 
+  @Test(needsOpenSSL, .timeLimit(.minutes(5)))
+  func grownSingleHostClusterDoesNotSplitUnnoticed() async throws {
+    let workspace = try Workspace()
+    func start(_ node: Int, from setup: String = "roost-setup") throws -> TestProcess {
+      let config = "\(setup)/hosts/\(workspace.host(node))/roost.conf"
+      return try workspace.startNode(
+        "--config \(config) --data-dir d\(node) --election-timeout 1s 2> log\(node)"
+      )
+    }
+    func wipe(_ founder: TestProcess) throws {
+      founder.signal(SIGKILL)
+      founder.waitForExit()
+      try workspace.expect("rm -r d1")
+    }
+    try workspace.expect("kvctl setup \(workspace.host(1)) && cp -r roost-setup old")
+    let original = try start(1, from: "old")
+    try await workspace.waitFor("kvctl put greeting hello")
+    let hosts = [2, 3].map(workspace.host)
+    try workspace.expect("kvctl setup --add \(hosts[0]) \(hosts[1])", "copy the new roost.conf")
+    for node in 2...3 { _ = try start(node) }
+    for host in hosts { try await workspace.waitFor("kvctl member add \(host)") }
+    try await workspace.waitFor("grep 'will create a second cluster' log1")
+
+    try wipe(original)
+    let impostor = try start(1, from: "old")
+    try await workspace.waitFor("kvctl status 2> error; test $? = 1 && grep 'Two separate' error")
+    try await workspace.waitFor("kvctl doctor | grep 'Two separate'")
+
+    try wipe(impostor)
+    _ = try start(1)
+    try await workspace.waitFor("kvctl status | grep '^1.*lost its data'")
+    try await workspace.waitFor("kvctl member replace 1 --yes")
+    try await workspace.waitFor("kvctl get greeting --endpoints unix:d1/admin.socket | grep hello")
+  }
+
+  @Test(needsOpenSSL)
+  func addingHostDisablesBootstrapOnlyForSoleInitialHost() throws {
+    let workspace = try Workspace()
+    let config = "roost-setup/hosts/all/roost.conf"
+    try workspace.expect("kvctl setup --shared kv-0 && echo '# edited' >> \(config)")
+    try workspace.expect("kvctl setup --add kv-1 && grep -x join \(config)")
+    try workspace.expect("grep edited \(config) && ! grep bootstrap \(config)")
+    try workspace.expect("rm \(config) && kvctl setup --renew && grep -x join \(config)")
+    try workspace.expect("kvctl setup --dir two --name two a b && kvctl setup --dir two --add c")
+    try workspace.expect("grep -x bootstrap two/hosts/a/roost.conf")
+  }
+
+  @Test(arguments: [
+    ("kv-0,KV-0:7401,kv-1", "duplicate address"), ("kv-0,,kv-1", "empty entry"),
+    ("kv-0,kv-1,", "empty entry"), ("kv-0,kv-1 --auto-replace", "must use TLS"),
+  ])
+  func checkConfigRejectsInvalidPeers(peers: String, message: String) throws {
+    let check = "kvd --check-config --cluster c --data-dir d --id 1 --allow-remote"
+    try Workspace().expect("\(check) --peers \(peers)", code: 78, message)
+  }
+
+  @Test(.timeLimit(.minutes(5)))
+  func statusFailsForEndpointsOfDifferentClusters() async throws {
+    let workspace = try Workspace()
+    for name in ["a", "b"] {
+      try workspace.startNode("--dev --cluster \(name) --data-dir d\(name) --listen unix:\(name)")
+      try await workspace.waitFor("kvctl --endpoints unix:\(name) status")
+    }
+    try await workspace.waitFor(
+      "kvctl --endpoints unix:a,unix:b status 2> error; test $? = 1 && grep 'different clu' error"
+    )
+  }
+
   @Test(needsOpenSSL)
   func setupNeverReplacesAuthorityOrAnotherProfile() throws {
     let workspace = try Workspace()

@@ -280,10 +280,12 @@ extension NodeConfiguration {
 
   private func members() throws(NodeError) -> [(id: UInt64, address: String)] {
     var members: [(id: UInt64, address: String)] = []
+    var seen: Set<String> = []
     for (id, text) in peers.sorted(by: { $0.key < $1.key }) {
       guard Self.isValidAddress(text) else { throw .invalidAddress(text) }
       let address = SocketAddress(text)?.description ?? text
-      guard !members.contains(where: { $0.address == address }) else {
+      // Host names are case-insensitive, but socket paths aren't.
+      guard seen.insert(SocketAddress(text) == nil ? address.lowercased() : address).inserted else {
         throw .configuration("duplicate address \(text) in the peer list")
       }
       guard tls == nil || SocketAddress(text)?.isUnixSocket != true else {
@@ -341,8 +343,18 @@ extension NodeConfiguration {
   ///
   /// - Throws: ``NodeError`` if a setting or TLS file is invalid.
   public func check() throws(NodeError) {
-    _ = try validated()
+    let members = try validated().members
     _ = try loadCertificates()
+    // A starting node makes this check against the addresses in its membership instead.
+    guard replacesMembersAutomatically, tls == nil,
+      let remote = members.first(where: { SocketAddress($0.address)?.isLoopback != true })
+    else { return }
+    throw .configuration(
+      """
+      --auto-replace is enabled and member address \(remote.address) isn't on loopback, so members \
+      must use TLS; pass --tls-certificate, --tls-key, and --tls-ca
+      """
+    )
   }
 
   /// Loads the certificates specified by ``tls``, or returns `nil` if TLS is disabled.

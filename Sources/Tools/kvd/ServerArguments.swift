@@ -97,6 +97,8 @@ enum ServerArguments {
   /// Parses a peer list in which IDs and ports are optional.
   private static func parsePeers(_ list: String) throws(NodeError) -> [MemberID: String] {
     var entries = list.split(separator: ",").map { $0.split(separator: " ").joined(separator: " ") }
+    guard list.isEmpty || entries.count(where: { !$0.isEmpty }) > list.count(where: { $0 == "," })
+    else { throw .configuration("empty entry in --peers '\(list)'") }
     if !list.contains("=") { entries = entries.enumerated().map { "\($0 + 1)=\($1)" } }
     let peers = try NodeConfiguration.parsePeers(entries.joined(separator: ","))
       .mapValues { HostAddress.addingDefaultPort(to: $0) }
