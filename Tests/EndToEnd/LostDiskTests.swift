@@ -71,7 +71,45 @@ import Testing
     let arguments = ["member", "replace", "3", servers.endpoint(3), "--yes"]
     let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
     #expect(refusal.code == 4 && refusal.standardError.contains("was replaced"), "\(refusal)")
+    let doctor = try Kvctl(["doctor"], endpoints: servers.endpoints)
+    #expect(doctor.output.contains("Keep this directory"), "\(doctor)")
+
+    let survivors = (1...2).map(servers.endpoint)
+    #expect(try Kvctl(["member", "remove", "3"], endpoints: survivors).code == 0)
+    for arguments in [["member", "add", servers.endpoint(3)], arguments] {
+      let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
+      #expect(refusal.code == 4 && refusal.standardError.contains("was replaced"), "\(refusal)")
+    }
+    await #expect(throws: ClientError.self) {
+      try await servers.client(of: [1, 2]).admin.addMember(at: servers.endpoint(3))
+    }
     #expect(try await servers.client().get("key", as: Int.self)?.value == 3)
+  }
+
+  @Test(.timeLimit(.minutes(3)))
+  func replaceExplainsWrongNodeWrongEndpointAndLostQuorum() async throws {
+    let servers = try Servers(3)
+    defer { servers.shutDown() }
+    for node in 1...3 { try await servers.client(of: [node]).put("key", node) }
+    func replace(_ arguments: String..., on nodes: [Int]) throws -> Kvctl {
+      try Kvctl(["member", "replace", "--yes"] + arguments, endpoints: nodes.map(servers.endpoint))
+    }
+    let member = try replace("1", servers.endpoint(2), on: [1, 2, 3])
+    #expect(member.code == 4 && member.standardError.contains("already member 2"), "\(member)")
+
+    servers.crash(3)
+    try FileManager.default.removeItem(atPath: servers.directory + "/d3")
+    try servers.start(3, ["--bootstrap"])
+    try await servers.waitForStatus(of: 3) { $0.fault == .lostData }
+    let waiting = try replace("3", on: [3])
+    #expect(waiting.code == 6 && waiting.standardError.contains("another member"), "\(waiting)")
+    let status = try Kvctl(["status"], endpoints: [servers.endpoint(3)])
+    #expect(status.code == 6 && status.standardError.contains("lost its data"), "\(status)")
+
+    servers.crash(2)
+    try await servers.waitForStatus(of: 1) { $0.leader == .zero }
+    let noQuorum = try replace("3", "--timeout", "2s", on: [1, 3])
+    #expect(noQuorum.code == 6 && noQuorum.standardError.contains("doctor"), "\(noQuorum)")
   }
 
   @Test(.timeLimit(.minutes(3)))
@@ -91,5 +129,12 @@ import Testing
     #expect(result.code == 0, "\(result)")
     try await servers.waitForStatus(of: node) { $0.role == .nonMember }
     try await WireClient(to: address).waitForStatus { $0.role == .follower && $0[.keys] == 1 }
+    // The old node still responds under the same ID, and must not be taken for its successor.
+    func status() throws -> String {
+      try Kvctl(["status", "-o", "json"], endpoints: servers.endpoints).output
+    }
+    try await eventually(status) { $0.contains("All three nodes agree.") }
+    successor.signal(SIGKILL)
+    try await eventually(status) { $0.contains("Node \(node) is unreachable.") }
   }
 }

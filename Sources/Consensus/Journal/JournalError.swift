@@ -68,17 +68,17 @@ extension JournalError: CustomStringConvertible {
     case .corruptIdentity(let file):
       """
       \(file) is corrupt, so the owner of the data directory is unknown; \
-      remove this node from the cluster and add a new one with an empty directory
+      \(Self.replacementAdvice)
       """
     case .copiedDirectory:
       """
       the data directory is a copy and may lack later votes and acknowledged writes, which could \
-      cause cluster-wide data loss; remove the member and add a new one with an empty directory
+      cause cluster-wide data loss; \(Self.replacementAdvice)
       """
     case .identityMissing:
       """
       the data directory has a log but no 'identity' file; restore it from the original \
-      directory, or remove this node from the cluster and add a new one with an empty directory
+      directory, or, \(Self.replacementAdvice)
       """
     case .replacementInterrupted:
       "a restore or quorum recovery was interrupted; run the same command again to resume it"
@@ -92,17 +92,21 @@ extension JournalError: CustomStringConvertible {
     case .inconsistentData(let corruption):
       """
       \(corruption); the checksums are valid, so this is a bug in Roost. Please report it. \
-      Remove this node from the cluster and add a new one with an empty directory
+      Then, \(Self.replacementAdvice)
       """
     case .unrecoverableCorruption(let corruption):
       """
       \(corruption); the only record of a vote or an acknowledged write may be lost. \
       Nothing was changed. If you have the original file, put it back and restart. Otherwise \
-      this node must not vote again: remove it from the cluster, then add a new one with an \
-      empty directory, which will catch up from the leader
+      this node must not vote again: \(Self.replacementAdvice)
       """
     }
   }
+
+  private static let replacementAdvice = """
+    if the other members have a quorum, move the directory aside, restart the node, and run kvctl \
+    member replace ID
+    """
 }
 
 /// A nonfatal problem detected during recovery.

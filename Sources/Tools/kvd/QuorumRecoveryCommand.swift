@@ -87,7 +87,7 @@ enum QuorumRecoveryCommand {
     printMessage(
       """
       Restart the node with --cluster-id \(hex(cluster)). A single-node cluster has no fault
-      tolerance, so add two members with new IDs and empty data directories:
+      tolerance, so add two members with empty data directories (old IDs can be reused):
         kvd --id ID --cluster-id \(hex(cluster)) --join --listen ADDRESS --data-dir DIRECTORY
         kvctl member add ADDRESS
       """

@@ -292,7 +292,7 @@ import Testing
       try harness.reopen()
     } throws: { error in
       guard case .unrecoverableCorruption? = error as? JournalError else { return false }
-      return "\(error)".contains("remove it from the cluster")
+      return "\(error)".contains("kvctl member replace")
     }
   }
 

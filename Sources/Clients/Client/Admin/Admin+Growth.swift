@@ -15,7 +15,7 @@ extension Admin {
   ///   - timeout: The maximum time to wait for the node to catch up.
   /// - Returns: The new member's ID.
   /// - Throws: ``ClientError`` if the node is unreachable or belongs to another cluster, if its ID
-  ///   is in use, or if the request fails.
+  ///   is in use, if it has the data of a former member, or if the request fails.
   @discardableResult
   public func addMember(
     at address: String,
@@ -39,9 +39,32 @@ extension Admin {
         "a new member couldn't connect to member \(member.id), whose address is \(member.address)"
       )
     }
+    try await checkCanJoin(node, at: address)
     let update = MembershipUpdate(node.id, role, address: address, incarnation: node.incarnation)
     try await change([update], within: timeout)
     return node.id
+  }
+
+  /// Throws unless a node is empty or its ID is in use, in which case the leader checks it.
+  ///
+  /// The membership doesn't record former incarnations, so a replaced data directory can't be told
+  /// apart from a removed one, or from that of another cluster with the same ID.
+  package func checkCanJoin(_ node: MemberState, at address: String) async throws {
+    guard !node.members.isEmpty else { return }
+    let response = await cluster.status()
+    guard let status = response.status else { throw ClientError.unreachable(response.failures) }
+    let isMember = status.members.contains {
+      $0.id.rawValue == node.id.rawValue && $0.targetRole != .gone
+    }
+    guard !isMember else { return }
+    throw ClientError(
+      .membershipRefused,
+      """
+      the node at \(address) has a data directory that was replaced, was removed, or belongs to \
+      another cluster; move the directory aside and restart the node, but keep the directory until \
+      you have verified the cluster's data
+      """
+    )
   }
 
   /// Removes a member from the cluster, or does nothing if there is no such member.

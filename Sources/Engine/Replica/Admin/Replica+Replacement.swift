@@ -111,7 +111,7 @@ extension Replica {
       requested == 0 ? !isAlive : requested == claim.incarnation.rawValue
     {
       throw Self.refusal(
-        "node \(member.id) \(MemberFault.replacedData.summary); restart it with an empty one"
+        "node \(member.id) \(MemberFault.replacedData.summary); keep it, and run kvctl doctor"
       )
     }
     guard requested == 0 else { return Incarnation(requested) }

@@ -220,7 +220,7 @@ extension Server {
       """
       this node's log is empty, but member \(member) reports that the cluster already exists. \
       The disk was lost or replaced, so this node can't vote or replicate. To rejoin, run \
-      kvctl member replace \(settings.id)
+      kvctl member replace \(settings.id) against another member
       """
     )
   }

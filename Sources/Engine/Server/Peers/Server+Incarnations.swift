@@ -59,7 +59,8 @@ extension Server {
       .error,
       """
       member \(member) reports that this data directory was replaced, so this node can't vote or \
-      serve requests. Restart it with the directory that replaced it, or with an empty one
+      serve requests. Keep the directory: if the cluster was bootstrapped again, it may hold the \
+      only copy of your data. Run kvctl doctor for the next steps
       """
     )
     reconcileLinks()

@@ -230,7 +230,7 @@ struct HealthCheck: HTTPExchange {
       let fix =
         switch fault {
         case .lostData: "; run kvctl member replace \(status.node)"
-        case .replacedData: "; restart it with the directory that replaced it, or an empty one"
+        case .replacedData: "; keep the directory, and run kvctl doctor"
         default: ""
         }
       return "this node \(fault.summary)\(fix)"

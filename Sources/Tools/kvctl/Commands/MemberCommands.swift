@@ -109,7 +109,7 @@ enum MemberCommand {
     let id = action == "add" ? nil : MemberID(try arguments.nextNumber("ID"))
     let address =
       ["add", "move"].contains(action) || action == "replace" && arguments.hasPositional
-      ? try arguments.next("ADDRESS") : nil
+      ? HostAddress.addingDefaultPort(to: try arguments.next("ADDRESS")) : nil
     let priority = action == "priority" ? try arguments.nextNumber("N") : nil
     try arguments.finish()
     if let priority, priority > 254 { throw UsageError("priority \(priority) must be 0 to 254") }
@@ -132,8 +132,21 @@ enum MemberCommand {
       } catch let error as ClientError where error.code == .membershipRefused {
         Diagnostic.note("\(error); nothing was changed")
         return ExitCode.checkFailed
+      } catch let error as ClientError where error.code == .timedOut && !error.mayHaveHappened {
+        throw await explainTimeout(error, cluster)
       }
     }
+  }
+
+  /// Returns a quorum error if the cluster has no leader, and otherwise the original error.
+  private static func explainTimeout(_ error: ClientError, _ cluster: Cluster) async -> ClientError
+  {
+    guard let status = await cluster.status().status, status.leader == nil else { return error }
+    let verdict = ClusterVerdict(status)
+    return ClientError(
+      .noQuorum,
+      "a membership change requires a quorum. \(verdict.finding) \(verdict.outlook)"
+    )
   }
 
   private static func transferLeadership(
@@ -173,11 +186,11 @@ private struct MemberChange {
     priority: UInt8?,
     role: MembershipRole
   ) async throws -> Int32 {
+    var members: [MemberSummary] = []
     var existing: MemberSummary?
     if let id {
-      let response = await cluster.status()
-      guard let status = response.status else { throw ClientError.unreachable(response.failures) }
-      existing = status.members.first { $0.id.rawValue == id.rawValue }
+      members = try await currentMembers()
+      existing = members.first { $0.id.rawValue == id.rawValue }
       // When a replacement is retried, the old member may already have been removed.
       guard existing != nil || action == "replace" && address != nil else {
         Diagnostic.note("member \(id) not found")
@@ -186,14 +199,8 @@ private struct MemberChange {
     }
     let currentRole: MembershipRole = existing?.targetRole == .learner ? .learner : .voter
     switch (action, id, address) {
-    case ("add", _, let address?):
-      let member = try await resolveMember(at: address, role)
-      try await apply([member.update], member.id)
-      printResult(
-        member.id,
-        "Node \(member.id) has joined as a \(role == .voter ? "voter" : "learner")."
-      )
-    case ("replace", let id?, let address?): try await replace(id, withNodeAt: address, existing)
+    case ("add", _, let address?): try await add(nodeAt: address, as: role)
+    case ("replace", let id?, let address?): try await replace(id, withNodeAt: address, in: members)
     case ("replace", _, nil): if let existing { try await replace(existing) }
     case ("move", let id?, let address?):
       let member = try await resolveMember(at: address, currentRole)
@@ -212,13 +219,46 @@ private struct MemberChange {
     return ExitCode.success
   }
 
+  private func currentMembers() async throws -> [MemberSummary] {
+    let response = await cluster.status()
+    guard let status = response.status else { throw ClientError.unreachable(response.failures) }
+    guard status.members.isEmpty else { return status.members }
+    throw ClientError(
+      .noQuorum,
+      """
+      node \(status.responder) is waiting to join and doesn't know the membership; run this \
+      command against another member with --endpoints
+      """
+    )
+  }
+
+  private func add(nodeAt address: String, as role: MembershipRole) async throws {
+    let member = try await resolveMember(at: address, role)
+    try await apply([member.update], member.id)
+    printResult(
+      member.id,
+      "Node \(member.id) has joined as a \(role == .voter ? "voter" : "learner")."
+    )
+  }
+
   /// Replaces a member with the node at `address`, which may have the same ID or a new one.
   private func replace(
     _ id: MemberID,
     withNodeAt address: String,
-    _ existing: MemberSummary?
+    in members: [MemberSummary]
   ) async throws {
     let node = try await cluster.admin.state(ofNodeAt: address)
+    let existing = members.first { $0.id.rawValue == id.rawValue }
+    if node.id != id, let other = members.first(where: { $0.id.rawValue == node.id.rawValue }) {
+      // A retry finds the new node listed and the old member on its way out or gone.
+      guard existing == nil || existing?.targetRole == .gone, other.targetRole == .voter else {
+        throw ClientError(
+          .membershipRefused,
+          "the node at \(address) is already member \(other.id), so it can't replace member \(id)"
+        )
+      }
+    }
+    try await cluster.admin.checkCanJoin(node, at: address)
     guard node.id == id, let existing else {
       let update = MembershipUpdate(
         node.id,
@@ -227,12 +267,17 @@ private struct MemberChange {
         incarnation: node.incarnation
       )
       try await apply(node.id == id ? [update] : [update, MembershipUpdate(id, .removed)], node.id)
-      return printResult(node.id, "Node \(node.id) has replaced node \(id).")
+      return printResult(
+        node.id,
+        existing == nil && node.id != id
+          ? "Node \(node.id) is a member, and node \(id) is not."
+          : "Node \(node.id) has replaced node \(id)."
+      )
     }
     guard node.members.isEmpty || node.incarnation == existing.incarnation else {
       throw ClientError(
         .membershipRefused,
-        "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
+        "the node at \(address) \(MemberFault.replacedData.summary); keep it, and run kvctl doctor"
       )
     }
     let request = MemberReplacement(
@@ -322,6 +367,7 @@ private struct MemberChange {
     _ role: MembershipRole
   ) async throws -> (id: MemberID, update: MembershipUpdate) {
     let state = try await cluster.admin.state(ofNodeAt: address)
+    try await cluster.admin.checkCanJoin(state, at: address)
     let update = MembershipUpdate(state.id, role, address: address, incarnation: state.incarnation)
     return (state.id, update)
   }
