@@ -82,6 +82,8 @@ package struct Replica: Sendable {
   var coldQueries = ColdQueries()
   var valueRepair = ValueRepair()
   var leaderTracker: LeaderTracker
+  /// The last entry that could change permissions and was still unapplied at startup, if any.
+  var lastRecoveredAuthChange: LogPosition?
   #if INJECTED_BUGS
   var injectedBug: ReplicaBug?
   #endif
@@ -116,6 +118,7 @@ package struct Replica: Sendable {
     leaderTracker = LeaderTracker(now: now)
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
     noteSkipEntries(in: initialState.entries)
+    noteAuthChanges(in: initialState.entries)
   }
 
   package var id: NodeID { consensus.id }

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostRaft
 import RoostStore
-import RoostWire
+package import RoostWire
 
 /// Changes to the auth setting that haven't been applied yet.
 extension Replica {
@@ -13,6 +13,41 @@ extension Replica {
   /// Whether this leader has a request or entry in flight that may enable auth.
   package var hasPendingAuthChange: Bool {
     consensus.isLeader && proposals.hasAuthChange(after: applied)
+  }
+
+  /// Records the last of the recovered entries that could change who may read the state.
+  mutating func noteAuthChanges(in entries: [LogEntry]) {
+    let unapplied = entries.drop { $0.index <= applied }
+    guard let last = unapplied.last(where: { ReplicatedState.changesUsers($0.requests) }),
+      state.isAuthEnabled
+        || unapplied.contains(where: { ReplicatedState.changesAuthSetting($0.requests) })
+    else { return }
+    lastRecoveredAuthChange = last.position
+  }
+
+  /// Returns whether the state may grant a client access that was revoked before the restart.
+  ///
+  /// The commit index on disk lags behind the log, so a restart can undo an auth change that this
+  /// node had already applied. Only a leader can tell whether the change was committed.
+  func hasStalePermissions(for credential: Credential) -> Bool {
+    guard let change = lastRecoveredAuthChange, applied < change.index, credential != .owner else {
+      return false
+    }
+    // If an earlier index was committed in a later term, the change was overwritten.
+    return consensus.snapshotMetadata(at: applied).map { $0.term <= change.term } ?? true
+  }
+
+  /// Returns the error for a status request or local backup that can't be authorized yet, if any.
+  ///
+  /// A node that has applied nothing has no data to protect, so it can report its status.
+  package func stalePermissionsError(for credential: Credential) -> Failure? {
+    guard applied > .zero, hasStalePermissions(for: credential) else { return nil }
+    return .permissionDenied(
+      """
+      the node restarted with an auth change that it can't apply without a leader; retry later, \
+      or use the admin socket in its data directory
+      """
+    )
   }
 
   /// Returns whether auth will be enabled once the entries in the log have been applied.

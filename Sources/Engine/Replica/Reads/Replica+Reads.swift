@@ -259,6 +259,9 @@ extension Replica {
       let reason = "it has had no leader since it started; stop it and copy its data directory"
       return effects.reply(Failure(.unsupported, bytes: Array(reason.utf8)), to: client)
     }
+    if let failure = stalePermissionsError(for: client.credential) {
+      return effects.reply(failure, to: client)
+    }
     guard applier.currentEntry == nil else { return reads.pendingCopies.append(client) }
     copyState(for: client, into: &effects)
   }
@@ -281,6 +284,10 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
+    guard !hasStalePermissions(for: client.credential) else {
+      effects.reply(Failure(.noQuorum, detail: nanosecondsSinceLeaderContact(now: now)), to: client)
+      return 0
+    }
     valueRepair.queue.now = now
     var input = bytes.extracting(droppingFirst: 1)
     guard bytes[0] == ReadLevel.bounded.rawValue else {

@@ -7,7 +7,7 @@ extension Replica {
   /// Handles a request to create a watch.
   ///
   /// A watch without a start revision first obtains a read index, so it never reports changes that
-  /// committed before the request.
+  /// committed before the request. So does any watch while the permissions may be stale.
   package mutating func handleWatchRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
@@ -18,7 +18,7 @@ extension Replica {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    if request.start == .zero {
+    if request.start == .zero || hasStalePermissions(for: client.credential) {
       reads.add(request, from: client)
     } else {
       startWatch(request, of: client, into: &effects)
@@ -94,7 +94,9 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    guard let revision = watches.deliveredRevision(of: client.connection, on: state) else {
+    guard !hasStalePermissions(for: client.credential),
+      let revision = watches.deliveredRevision(of: client.connection, on: state)
+    else {
       return respond(.client(client), Failure(.busy), into: &effects)
     }
     let next = Reply.watching(from: Revision(revision.rawValue + 1))

@@ -59,18 +59,23 @@ extension Server {
   ///
   /// Use this for operations that bypass the log.
   mutating func rejectIfDenied(_ access: Access, to client: ClientTicket) -> Bool {
-    guard let failure = replica.state.authorizationError(of: access, by: client.credential) else {
-      return false
-    }
+    guard let failure = authorizationError(of: access, by: client.credential) else { return false }
     sendReply(failure.encoded().span, to: client)
     return true
+  }
+
+  private func authorizationError(of access: Access, by credential: Credential) -> Failure? {
+    if let failure = replica.state.authorizationError(of: access, by: credential) { return failure }
+    // The replica authorizes a backup again when it copies the state, which may be more recent.
+    if case .backup = access { return nil }
+    return replica.stalePermissionsError(for: credential)
   }
 
   /// Replies with the node's status.
   ///
   /// A client without monitoring permission receives only handshake and liveness information.
   mutating func sendStatus(to client: ClientTicket) {
-    guard let failure = replica.state.authorizationError(of: .monitor, by: client.credential) else {
+    guard let failure = authorizationError(of: .monitor, by: client.credential) else {
       return sendReply(status(for: client.credential).encoded().span, to: client)
     }
     // Native clients use correlation ID 0 for liveness checks, which must always succeed.
