@@ -29,7 +29,9 @@ public struct BackupFile: Sendable {
     case damaged(path: String, byte: Int)
     /// The file is an etcd snapshot that is corrupt or truncated.
     case damagedSnapshot(path: String, reason: String)
-    /// The file can't be read or isn't a backup, as explained by the associated message.
+    /// The file doesn't start with the header of a backup or an etcd snapshot.
+    case unrecognized(path: String)
+    /// The file can't be read or isn't supported, as explained by the associated message.
     case unreadable(String)
 
     /// A human-readable description of the error.
@@ -39,6 +41,11 @@ public struct BackupFile: Sendable {
         "\(path) is corrupt at byte \(byte) and cannot be restored"
       case .damagedSnapshot(let path, let reason):
         "etcd snapshot \(path) is corrupt and cannot be restored: \(reason)"
+      case .unrecognized(let path):
+        """
+        \(path) is not a Roost backup or an etcd snapshot, or its header is corrupt or truncated: \
+        expected a file written by 'kvctl backup' or 'etcdctl snapshot save'
+        """
       case .unreadable(let reason): reason
       }
     }
@@ -120,12 +127,7 @@ public struct BackupFile: Sendable {
     if let header = file.read(at: 0, byteCount: min(magic.count, file.byteCount), blocking: true),
       header != magic, checksMagic
     {
-      throw .unreadable(
-        """
-        \(path) is not a Roost backup or an etcd snapshot, or its header is corrupt or truncated: \
-        expected a file written by 'kvctl backup' or 'etcdctl snapshot save'
-        """
-      )
+      throw .unrecognized(path: path)
     }
     var reader = RoostJournal.SnapshotFileReader(path, on: file, of: nil)
     _ = try? reader.nextChunk()

@@ -21,6 +21,9 @@ enum BackupCommand {
       loading it, as a restore would. Standard output is not verified; run 'check' on
       the result.
 
+      If FILE is a backup of the same cluster at a higher revision, it is kept and the
+      exit code is 4. To replace it anyway, move or delete it first.
+
       Requires the 'backup' permission. A backup contains every key and value, and all
       users with the hashes of their tokens.
 
@@ -73,6 +76,9 @@ enum BackupCommand {
       } catch let error as ClientError {
         let local = target.hint("backup --local \(Output.shellQuoted(Array(path.utf8)))")
         return target.report(error, quorumHint: isLocal ? nil : local)
+      } catch let error as NewerBackupError {
+        error.diagnostic.emit(asJSON: target.format.isJSON)
+        return ExitCode.checkFailed
       } catch let error as SystemError {
         Process.printError(
           "error: cannot write to \(path == "-" ? "standard output" : path): \(error.reason)"
@@ -110,7 +116,7 @@ enum BackupCommand {
         try await copy(&backup, to: output, bytesPerSecond: bytesPerSecond)
         if let output {
           try output.sync()
-          _ = try verify(output.temporaryPath)
+          try requireNoNewerBackup(at: path, than: try verify(output.temporaryPath))
           try output.commit()
         }
         let (size, time) = (
@@ -140,6 +146,26 @@ enum BackupCommand {
         throw error
       }
     }
+  }
+
+  /// Throws if the file at `path` has writes that `new` lacks.
+  ///
+  /// A cluster's revision never decreases, unless it lost all disks and bootstrapped again. A
+  /// restored cluster has another ID, or a higher revision than the backup that it started from.
+  private static func requireNoNewerBackup(
+    at path: String,
+    than new: BackupFile.Content
+  ) throws(NewerBackupError) {
+    guard WholeFile.exists(path) else { return }
+    let old: BackupFile.Content
+    do throws(BackupFile.ReadError) {
+      old = try verify(path)
+    } catch {
+      if case .unrecognized = error { return }
+      return Diagnostic.note("warning: replacing a file that failed verification: \(error)")
+    }
+    guard old.cluster == new.cluster, old.revision > new.revision else { return }
+    throw NewerBackupError(path: path, oldRevision: old.revision, newRevision: new.revision)
   }
 
   private static func warnAboutMissingWrites(of backup: BackupStream) {
@@ -199,6 +225,26 @@ enum BackupCommand {
       if case .unreadable = error { return ExitCode.failed }
       return ExitCode.corrupted
     }
+  }
+}
+
+/// A refusal to replace a backup with one of the same cluster at a lower revision.
+private struct NewerBackupError: Error {
+  let path: String
+  let oldRevision: UInt64
+  let newRevision: UInt64
+
+  var diagnostic: Diagnostic {
+    Diagnostic(
+      """
+      refusing to replace \(path): it has revision \(HumanFormat.count(oldRevision)) of this \
+      cluster, but the new backup has only revision \(HumanFormat.count(newRevision))
+      """,
+      details: [
+        "The cluster may have lost its data, or a --local backup came from a stale node.",
+        "No backup was created. Choose another name, or move or delete the file first.",
+      ]
+    )
   }
 }
 
