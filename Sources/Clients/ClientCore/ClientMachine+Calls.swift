@@ -211,7 +211,9 @@ extension ClientMachine {
       endpoints[index].failure = failure.code.message
     } else {
       calls[id]?.noQuorumSince = nil
-      if failure.code == .halted { endpoints[index].failure = failure.code.message }
+      if failure.code == .halted || failure.code == .notMember {
+        endpoints[index].failure = failure.code.message
+      }
     }
     scheduleRetry(id, now: now)
     // Every member forwards writes to the same halted leader. Switching endpoints would only steer

@@ -104,6 +104,9 @@ extension Admin {
       }
     }
     if let firstError { throw firstError }
+    if request == .beginLocal, reports.allSatisfy({ $0.status?.role == .outsider }) {
+      throw ClientError(Failure(.notMember))
+    }
     // No member reported its status. Send a regular query to surface the underlying error.
     _ = try await cluster.send(.query(.linearizable, .status))
     throw ClientError(.unreachable, "no member is available to serve a backup; retry later")
