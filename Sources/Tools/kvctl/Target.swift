@@ -55,7 +55,6 @@ struct Target {
     let clusterOption = try arguments.value(of: "cluster")
     let endpoints = try arguments.value(of: "endpoints")
     var configuration = ClientConfiguration()
-    let tls = try Self.tls(&arguments)
     let saved: ClusterList.Item?
     let addressText =
       endpoints ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
@@ -68,12 +67,13 @@ struct Target {
       // Explicit addresses must work even if the saved clusters are unreadable.
       saved = (try? ClusterList.read())?.cluster(containing: list.addresses)
       configuration.endpoints = list.addresses
-      configuration.tls = tls ?? .fromEnvironment() ?? saved?.tls
+      configuration.tls = try Self.tls(&arguments, default: .fromEnvironment() ?? saved?.tls)
       try list.validate(usesTLS: configuration.tls != nil)
     } else {
       saved = try Self.savedCluster(named: clusterOption ?? Process.environment("KVCTL_CLUSTER"))
       configuration.endpoints = saved?.endpoints ?? configuration.endpoints
-      configuration.tls = tls ?? (saved == nil ? .fromEnvironment() : saved?.tls)
+      let defaultTLS: ClientTLS? = saved == nil ? .fromEnvironment() : saved?.tls
+      configuration.tls = try Self.tls(&arguments, default: defaultTLS)
     }
     (name, usesDefaultEndpoints) = (saved?.name, saved == nil && addressText == nil)
     hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
@@ -119,16 +119,19 @@ struct Target {
     return Target(self, configuration)
   }
 
-  /// Parses the TLS options, or returns `nil` if none were given.
-  static func tls(_ arguments: inout Arguments) throws(UsageError) -> ClientTLS? {
+  /// Parses the TLS options, or returns `defaultTLS` if none were given.
+  ///
+  /// A client certificate without `--tls-ca` uses the CA of `defaultTLS`.
+  static func tls(
+    _ arguments: inout Arguments,
+    default defaultTLS: ClientTLS? = nil
+  ) throws(UsageError) -> ClientTLS? {
     let authority = try arguments.value(of: "tls-ca")
     let certificate = try arguments.value(of: "tls-certificate")
     let key = try arguments.value(of: "tls-key")
-    guard let authority else {
-      guard certificate == nil, key == nil else {
-        throw UsageError("--tls-certificate and --tls-key require --tls-ca")
-      }
-      return nil
+    if authority == nil, certificate == nil, key == nil { return defaultTLS }
+    guard let authority = authority ?? defaultTLS?.authority else {
+      throw UsageError("--tls-certificate and --tls-key require --tls-ca")
     }
     return ClientTLS(authority: authority, certificate: certificate, key: key)
   }

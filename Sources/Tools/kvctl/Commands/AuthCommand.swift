@@ -73,6 +73,9 @@ enum AuthCommand {
           return ExitCode.checkFailed
         }
       }
+      if printsOnly, !isAdmin, !isEnabled || usesAdminSocket(target) {
+        return try await printTokenAndSubmit(to: cluster, target.format)
+      }
       try await submit(to: cluster, savingTokenTo: isAdmin ? nil : destination, target.format)
       return ExitCode.success
     }
@@ -148,6 +151,36 @@ enum AuthCommand {
     {
       return "Tokens require TLS, a Unix socket, or loopback."
     }
+  }
+
+  /// Prints a new admin token, and enables auth only if that succeeded.
+  private static func printTokenAndSubmit(
+    to cluster: Cluster,
+    _ format: Format
+  ) async throws -> Int32 {
+    let token = NewToken()
+    let line =
+      format.isJSON
+      ? JSON.members(("token", .string(token.text))).encoded() : Array(token.text.utf8)
+    do throws(SystemError) {
+      // `Output` would treat a closed pipe as success.
+      try Process.write(line + [UInt8(ascii: "\n")])
+    } catch {
+      Diagnostic("cannot print the admin token: \(error.reason)", details: ["nothing was changed"])
+        .emit(asJSON: format.isJSON)
+      return ExitCode.failed
+    }
+    do {
+      _ = try await cluster.applyUserChange(.setAuthEnabled(true, initialAdmin: token.credential))
+    } catch let error as ClientError {
+      Diagnostic.note(
+        error.mayHaveHappened
+          ? "Keep the printed token, because auth may have been enabled."
+          : "The printed token is not valid."
+      )
+      throw error
+    }
+    return ExitCode.success
   }
 
   /// Enables auth, then prints and saves the token if the cluster created one.

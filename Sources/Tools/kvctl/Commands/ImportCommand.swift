@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostClient
 import RoostPlatform
@@ -70,6 +71,15 @@ enum ImportCommand {
     let failure = importer.failures.first(where: \.isOutcomeUnknown) ?? importer.failures.first
     guard let error = failure?.error ?? importer.inputError else {
       Diagnostic.note("\(keys) in \(importer.elapsed.displayText): \(summary)")
+      if target.format.isJSON {
+        Output.line(
+          JSON.members(
+            ("new", .number(counts.new)),
+            ("changed", .number(counts.changed)),
+            ("unchanged", .number(counts.unchanged))
+          )
+        )
+      }
       return ExitCode.success
     }
     let outcome = ["import stopped after \(keys): \(summary)"] + describeLines(of: importer)
