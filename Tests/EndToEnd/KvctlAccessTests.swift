@@ -71,6 +71,113 @@ import Testing
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
   }
 
+  @Test(arguments: [false, true])
+  func restartedNodeServesNoDataBeforeApplyingAuthChange(removesUser: Bool) async throws {
+    let source = try Servers(1)
+    defer { source.shutDown() }
+    let sourceSession = KvctlSession(servers: source)
+    _ = try await source.leader()
+    try sourceSession.require("kvctl put k secret --timeout 30 && kvctl backup seed --timeout 30")
+    // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
+    let options = ["--restore", source.directory + "/seed"] + Servers.stableLeader
+    let servers = try Servers(3, options, clusterID: "e2e1")
+    defer { servers.shutDown() }
+    let node = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    if removesUser {
+      try session.enableAuth(addingUser: "app", rules: "backup 'read k'")
+      try session.require("kvctl user remove app --timeout 30")
+    } else {
+      try session.require("kvctl auth on --token-file admin --timeout 30")
+    }
+    for member in 1...3 { servers.crash(member) }
+    try servers.start(node, ["--bootstrap"])
+    let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
+    #expect(
+      try session.require("kvctl get k --local --timeout 30", through: socket).output == "secret"
+    )
+    try session.require("kvctl backup --local owner", through: socket)
+
+    let kvctl = removesUser ? "kvctl --token-file app" : "kvctl"
+    let cases: [(String, Int32)] = [
+      ("get k --local", 6), ("backup --local file", 11), ("status", 11),
+    ]
+    for (command, code) in cases {
+      let result = try session.run("\(kvctl) \(command)", through: [servers.endpoint(node)])
+      #expect(result.code == code && result.output.isEmpty, "\(command): \(result)")
+      #expect(code != 11 || result.standardError.contains("admin socket"), "\(command): \(result)")
+    }
+
+    try servers.start(node % 3 + 1, ["--bootstrap"])
+    let admin = removesUser ? "kvctl" : "kvctl --token-file admin"
+    let read = "\(admin) get k --local --timeout 30"
+    _ = try await eventually({ try session.run(read, through: [servers.endpoint(node)]) }) {
+      $0.output == "secret"
+    }
+    #expect(
+      try session.run("\(kvctl) get k --local --timeout 30", through: [servers.endpoint(node)]).code
+        == 11
+    )
+  }
+
+  @Test func backupKeepsFileWithHigherRevisionOfSameCluster() async throws {
+    let (full, empty, other) = (try Servers(1), try Servers(1), try Servers(1, clusterID: "e2e1"))
+    defer { for servers in [full, empty, other] { servers.shutDown() } }
+    for servers in [full, empty, other] { _ = try await servers.leader() }
+    let session = KvctlSession(servers: full)
+    try session.require("kvctl put k v --timeout 30 && kvctl backup file && kvctl backup file")
+    for command in ["kvctl backup file", "kvctl backup --local file"] {
+      let result = try session.run(command, through: empty.endpoints)
+      #expect(result.code == 4 && result.standardError.contains("refusing to replace"), "\(result)")
+    }
+    #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
+    #expect(try !session.require("ls").output.contains("partial"))
+    try session.require("kvctl backup file", through: other.endpoints)
+
+    try session.require("echo 'not a backup' > file")
+    #expect(try session.run("kvctl backup check file").code == 9)
+    #expect(try session.run("kvctl backup check missing").code == 1)
+    try session.require("kvctl backup file")
+  }
+
+  @Test func authStaysOffIfTokenCannotBePrinted() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    #expect(try session.run("kvctl auth on --print-token --timeout 30 > /dev/full").code == 1)
+    #expect(try session.require("kvctl auth status").output.contains("disabled"))
+    try session.require("kvctl auth on --print-token --timeout 30 > token")
+    #expect(try session.require("kvctl auth status --token-file token").output.contains("as admin"))
+  }
+
+  @Test func importPrintsCountsAsJSON() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    try session.write([("a", "1"), ("b", "2")], to: "keys")
+    let output = try session.require("kvctl import keys -o json").output
+    #expect(output.hasPrefix(#"{"new":2,"changed":0,"unchanged":0}"#))
+  }
+
+  @Test func nodeAwaitingReplacementIsReportedAsNonMember() async throws {
+    let servers = try Servers(3)
+    defer { servers.shutDown() }
+    let session = KvctlSession(servers: servers)
+    let node = try await servers.leader() % 3 + 1
+    let endpoint = [servers.endpoint(node)]
+    try session.require("kvctl put k v --timeout 30 && kvctl get k --timeout 30", through: endpoint)
+    servers.crash(node)
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
+    try servers.start(node, ["--bootstrap"])
+    for command in ["kvctl backup --local file", "kvctl get k --timeout 1"] {
+      _ = try await eventually({ try session.run(command, through: endpoint) }) {
+        $0.code != 0 && $0.standardError.contains("not a cluster member")
+      }
+    }
+  }
+
   @Test func addressOfSavedClusterSelectsItsTLSFilesAndToken() async throws {
     let authority = try TestCertificateAuthority()
     let servers = try Servers(1, authority: authority, tlsMode: "accept")
@@ -81,6 +188,12 @@ import Testing
     try session.require("kvctl cluster add other unix:/tmp/roost-nobody")
     try session.require("kvctl cluster add test \(address) --tls-ca \(authority.certificate)")
     try session.require("kvctl auth on --timeout 30")
+    // The saved CA is used, so the command gets as far as loading the client certificate.
+    let missing = try session.run("kvctl get k --tls-certificate no.pem --tls-key no.key")
+    #expect(
+      missing.standardError.contains("no.pem") || missing.standardError.contains("no.key"),
+      "\(missing)"
+    )
     // An HTTPS URL is rejected unless a CA is found.
     try session.require("kvctl put k v --timeout 30", through: ["https://\(address)/"])
     #expect(try session.require("kvctl get k --endpoints \(address)", through: []).output == "v")
