@@ -245,7 +245,7 @@ import Testing
     ("return {1 <= 1, 1 <= 2, 2 <= 1, 'a' >= 'a', 'a' >= 'b'}", "*5 :1 :1 $-1 :1 $-1"),
     ("return (not nil) == true and 1 < 2 and 'b' > 'a'", ":1"),
     ("local ok, text = pcall(function() error('x y') end); return {ok, text}", "*2 $-1 $3 x y"),
-    ("return redis.pcall('incr')['err']", "$48 ERR wrong number of arguments for 'incr' command"),
+    ("return redis.pcall('incr')['err']", "$58 ERR Wrong number of args calling Redis command from script"),
     ("return ('abc'):upper():sub(-2)", "$2 BC"),
     ("return string.format('%s=%d', 'a', 7)", "$3 a=7"),
     ("local a = 1; do local a = a + 1; a = a + 1 end; local b = a; return b", ":1"),
@@ -285,7 +285,7 @@ import Testing
     ("local t = {}; t[1] = t; return t", "nested too deeply"),
     ("return string.rep('x', 9e18)", "too large"),
     ("return os.time()", "nonexistent global variable 'os'"),
-    ("return cjson.encode({})", "nonexistent global variable 'cjson'"),
+    ("return string.dump(type)", "string.dump is not supported"),
     ("return redis.call('subscribe', 'x')", "not allowed from script"),
     ("return redis.call('incr', 'text')", "not an integer or out of range script: "),
   ])

@@ -11,7 +11,8 @@ enum ScriptCommands {
     "EVALSHA": .control(-3, runsImmediately: false, evaluate),
     "EVAL_RO": .control(-3, runsImmediately: false, evaluate),
     "EVALSHA_RO": .control(-3, runsImmediately: false, evaluate),
-    "SCRIPT": .control(-2, runsImmediately: false, runSubcommand),
+    "SCRIPT": .control(-2, runsImmediately: false, runSubcommand)
+      .with(subcommands: ["LOAD": 3, "EXISTS": -3, "FLUSH": -2]),
   ]
 
   private static let digestByteCount = 40
@@ -105,10 +106,14 @@ enum ScriptCommands {
     try turn.transaction.prefetch(.user(turn.session.credential))
     try turn.transaction.fetch(try turn.keys(keys))
     let (script, digest) = try script(command, &turn)
+    let isReadOnlyCommand = command.name.hasSuffix("_RO")
+    if isReadOnlyCommand, script.header?.isReadOnly == false {
+      throw .failure("ERR Can not execute a script with write flag using *_ro command.")
+    }
     let previousCanDefer = turn.transaction.canDefer
     turn.transaction.canDefer = false
     turn.isInScript = true
-    turn.isInReadOnlyScript = command.name.hasSuffix("_RO")
+    turn.isInReadOnlyScript = isReadOnlyCommand || script.header?.isReadOnly == true
     // Move the turn, because the script's first write to a copy would copy the whole buffer.
     var interpreter = LuaInterpreter(consume turn)
     let result = interpreter.run(script, keys: keys, arguments: command.arguments[keys.endIndex...])
@@ -138,19 +143,16 @@ enum ScriptCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     let user = try turn.user()
-    switch (command.keyword(1), command.count) {
-    case ("LOAD", 3): return try load(command[2], for: user, &turn)
-    case ("EXISTS", 3...): return try exists(command.arguments.dropFirst(2), for: user, &turn)
-    case ("FLUSH", 2...3):
+    switch command.keyword(1) {
+    case "LOAD": return try load(command[2], for: user, &turn)
+    case "EXISTS": return try exists(command.arguments.dropFirst(2), for: user, &turn)
+    default:
+      let mode = command.count > 2 ? command.keyword(2) : "SYNC"
+      guard command.count <= 3, ["SYNC", "ASYNC"].contains(mode) else {
+        throw .failure("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+      }
       try turn.transaction.removeScripts(of: user)
       return .ok
-    default:
-      throw .failure(
-        """
-        ERR unknown subcommand or wrong number of arguments for '\(command.keyword(1))'. Try \
-        SCRIPT HELP.
-        """
-      )
     }
   }
 

@@ -17,17 +17,22 @@ extension LuaInterpreter {
   mutating func string(_ value: LuaValue) throws(ExecutionError) -> [UInt8]? {
     switch value {
     case .text(let text): return text
-    case .number(let number):
-      try charge(bytes: LuaValue.formattingCost(of: number))
-      return Array(LuaValue.format(number).utf8)
+    case .number(let number): return try string(number, precision: 14)
     default: return nil
     }
+  }
+
+  /// Formats a number with at most `precision` significant digits.
+  mutating func string(_ number: Double, precision: Int) throws(ExecutionError) -> [UInt8] {
+    let format = NumberFormat.general(precision: precision)
+    try charge(bytes: format.cost(of: number))
+    return format.format(number)
   }
 
   // MARK: Indexing
 
   /// Returns the value as a table key, or `nil` if its type isn't supported.
-  private mutating func key(_ value: LuaValue) throws(ExecutionError) -> LuaTable.Key? {
+  mutating func key(_ value: LuaValue) throws(ExecutionError) -> LuaTable.Key? {
     switch value {
     case .number(let number) where !number.isNaN: return .number(number)
     case .boolean(let flag): return .boolean(flag)
@@ -113,7 +118,7 @@ extension LuaInterpreter {
       return .text(text)
     default:
       let first = try operand(left, line)
-      return .number(try evaluateArithmetic(symbol, first, try operand(right, line), line))
+      return .number(try evaluateArithmetic(symbol, first, try operand(right, line)))
     }
   }
 
@@ -142,8 +147,7 @@ extension LuaInterpreter {
   private mutating func evaluateArithmetic(
     _ symbol: LuaSymbol,
     _ left: Double,
-    _ right: Double,
-    _ line: Int
+    _ right: Double
   ) throws(ExecutionError) -> Double {
     switch symbol {
     case .plus: return left + right
@@ -151,16 +155,7 @@ extension LuaInterpreter {
     case .star: return left * right
     case .slash: return left / right
     case .percent: return left - (left / right).rounded(.down) * right
-    default:
-      // This module doesn't depend on a math library, so only integer exponents are supported.
-      guard let exponent = Int(exactly: right), (0...1024).contains(exponent) else {
-        throw Self.runtimeError(
-          "unsupported exponent \(right): expected an integer from 0 to 1024",
-          line
-        )
-      }
-      try charge(bytes: 8 * exponent)
-      return (0..<exponent).reduce(1) { power, _ in power * left }
+    default: return try power(left, right)
     }
   }
 }

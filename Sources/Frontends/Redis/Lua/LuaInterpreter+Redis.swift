@@ -49,7 +49,8 @@ extension LuaInterpreter {
     case .number(let number):
       // Keep full precision, unlike the 14 digits of `tostring`, because the value may be stored.
       try charge(keys: 1)
-      return Array((Int64(exactly: number).map { String($0) } ?? "\(number)").utf8)
+      if let integer = Int64(exactly: number) { return Array(String(integer).utf8) }
+      return try string(number, precision: 17)
     default:
       throw Self.runtimeError("Lua redis lib command arguments must be strings or integers", line)
     }
@@ -62,7 +63,7 @@ extension LuaInterpreter {
     case .status(let text): return try makeTable(.ok, Array(text.utf8))
     case .failure(let failure): return try makeTable(.error, Array(failure.message.utf8))
     case .integer(let number): return .number(Double(number))
-    case .bytes(let text): return .text(Array(text))
+    case .bytes(let text), .double(let text): return .text(Array(text))
     case .null, .nullArray: return .boolean(false)
     case .aggregate(_, let elements, _):
       var list: [LuaValue] = []
@@ -87,7 +88,8 @@ extension LuaInterpreter {
     try charge(steps: 1)
     guard depth < Self.maxReplyDepth else { throw Self.replyLimitError }
     switch value {
-    case .nilValue, .boolean(false), .function, .builtIn, .library: return .null
+    case .nilValue, .boolean(false), .function, .builtIn, .library, .matchIterator, .jsonNull:
+      return .null
     case .boolean(true): return .integer(1)
     case .number(let number): return .integer(Int64(exactly: number.rounded(.towardZero)) ?? .min)
     case .text(let text): return .bulk(text)

@@ -1,3 +1,5 @@
+import RoostBase
+
 /// A tree-walking interpreter for one execution of a Lua script.
 ///
 /// Like any other command, a script operates on its turn's transaction buffer, which makes it
@@ -35,6 +37,8 @@ struct LuaInterpreter {
   private static let valueCost = 24
 
   var turn: RedisTurn
+  /// The generator for `math.random`, which is seeded on first use.
+  var generator: SplitMix64?
   /// Every variable that the script has declared.
   private var variables: [LuaValue] = []
   /// The index in `variables` of each variable in scope.
@@ -250,17 +254,37 @@ struct LuaInterpreter {
     return .next
   }
 
-  /// Runs a generic `for` loop, which supports only `ipairs` and `pairs`.
   private mutating func runGenericFor(
     _ variableCount: Int,
     _ expressions: [Expression],
     _ body: [Statement],
     _ line: Int
   ) throws(ExecutionError) -> ControlFlow {
-    let values = try evaluate(expressions)
-    guard values.count >= 2, case .builtIn(let kind) = values[0],
-      case .table(let table) = values[1], kind == .ipairs || kind == .pairs
-    else { throw Self.runtimeError("unsupported 'for' iterator: use ipairs or pairs", line) }
+    let values = try evaluate(expressions) + [.nilValue, .nilValue, .nilValue]
+    if case .builtIn(let kind) = values[0], case .table(let table) = values[1],
+      kind == .ipairs || kind == .pairs
+    {
+      return try iterate(over: table, with: kind, variableCount, body)
+    }
+    var control = values[2]
+    while true {
+      try countStep()
+      let results = try call(values[0], [values[1], control], line)
+      control = results.first ?? .nilValue
+      if control.isNil { return .next }
+      if let result = try run(body, declaring: results, count: variableCount).loopExit {
+        return result
+      }
+    }
+  }
+
+  /// Runs a loop over `ipairs` or `pairs` without calling an iterator function.
+  private mutating func iterate(
+    over table: LuaTable,
+    with kind: LibraryFunction,
+    _ variableCount: Int,
+    _ body: [Statement]
+  ) throws(ExecutionError) -> ControlFlow {
     var (listIndex, fieldIndex) = (0, 0)
     while true {
       let pair: [LuaValue]
@@ -370,6 +394,7 @@ struct LuaInterpreter {
       try charge(values: values.count)
       table.list += values
     }
+    while case .nilValue? = table.list.last { table.list.removeLast() }
     return .table(table)
   }
 
@@ -395,7 +420,8 @@ struct LuaInterpreter {
       // without evaluating an expression.
       defer { depth -= 1 }
       try incrementDepth()
-      return try callLibrary(function, arguments, line)
+      return try callLibrary(LibraryCall(function: function, arguments: arguments, line: line))
+    case .matchIterator(let iterator): return try advance(iterator, line)
     case .function(let function):
       try charge(steps: 2, bytes: function.slots.count)
       let (body, callerSlots, callerVarargs) = (function.body, slots, varargs)

@@ -8,6 +8,9 @@ enum LuaValue {
   case function(LuaFunction)
   case builtIn(LibraryFunction)
   case library(LibraryTable)
+  case matchIterator(MatchIterator)
+  /// The value of `cjson.null`, which unlike nil can be stored in a table.
+  case jsonNull
 
   static func text(_ text: String) -> LuaValue { .text(Array(text.utf8)) }
 
@@ -25,7 +28,8 @@ enum LuaValue {
     case .number: "number"
     case .text: "string"
     case .table, .library: "table"
-    case .function, .builtIn: "function"
+    case .function, .builtIn, .matchIterator: "function"
+    case .jsonNull: "userdata"
     }
   }
 
@@ -33,19 +37,20 @@ enum LuaValue {
 
   func equals(_ other: LuaValue) -> Bool {
     switch (self, other) {
-    case (.nilValue, .nilValue): true
+    case (.nilValue, .nilValue), (.jsonNull, .jsonNull): true
     case (.boolean(let left), .boolean(let right)): left == right
     case (.number(let left), .number(let right)): left == right
     case (.text(let left), .text(let right)): left == right
     case (.table(let left), .table(let right)): left === right
     case (.function(let left), .function(let right)): left === right
+    case (.matchIterator(let left), .matchIterator(let right)): left === right
     case (.builtIn(let left), .builtIn(let right)): left == right
     case (.library(let left), .library(let right)): left == right
     default: false
     }
   }
 
-  // MARK: Number parsing and formatting
+  // MARK: Number parsing
 
   /// The maximum length of a numeric string, including whitespace.
   static let maxNumberBytes = 128
@@ -62,47 +67,9 @@ enum LuaValue {
     if digits.starts(with: "0x".utf8) {
       return UInt64(String(decoding: digits[2...], as: UTF8.self), radix: 16).map { Double($0) }
     }
-    // Reject spellings such as "infinity" that `Double.init` would accept.
-    guard digits.allSatisfy({ isDigit($0) || "+-.e".utf8.contains($0) }) else { return nil }
+    // Accept "inf", which is a valid score, but not everything that `Double.init` accepts.
+    guard digits.allSatisfy({ isDigit($0) || "+-.einf".utf8.contains($0) }) else { return nil }
     return Double(String(decoding: digits, as: UTF8.self))
-  }
-
-  /// Returns the cost of formatting a number.
-  static func formattingCost(of number: Double) -> Int {
-    abs(number) < 1e14 && number == number.rounded() ? 128 : 4096
-  }
-
-  /// Formats a number with 14 significant digits, like Lua's `%.14g`.
-  static func format(_ number: Double) -> String {
-    if number.isNaN { return "nan" }
-    if number.isInfinite { return number < 0 ? "-inf" : "inf" }
-    if let integer = Int64(exactly: number), integer.magnitude < 100_000_000_000_000 {
-      return String(integer)
-    }
-    var (significand, exponent) = (abs(number), 0)
-    while significand >= 1e14 { (significand, exponent) = (significand / 10, exponent + 1) }
-    while significand < 1e13 { (significand, exponent) = (significand * 10, exponent - 1) }
-    var significantDigits = String(Int64(significand.rounded(.toNearestOrEven)))
-    if significantDigits.utf8.count > 14 { exponent += significantDigits.utf8.count - 14 }
-    let power = exponent + 13
-    significantDigits = String(significantDigits.prefix(14))
-    while significantDigits.last == "0", significantDigits.utf8.count > 1 {
-      significantDigits.removeLast()
-    }
-    let sign = number < 0 ? "-" : ""
-    if power < -4 || power >= 14 {
-      let fraction = significantDigits.utf8.count > 1 ? "." + significantDigits.dropFirst() : ""
-      let exponentDigits = abs(power) < 10 ? "0\(abs(power))" : "\(abs(power))"
-      return
-        "\(sign)\(significantDigits.prefix(1))\(fraction)e\(power < 0 ? "-" : "+")\(exponentDigits)"
-    }
-    if power < 0 {
-      return sign + "0." + String(repeating: "0", count: -power - 1) + significantDigits
-    }
-    let integerPart = significantDigits.prefix(power + 1)
-    let zeros = String(repeating: "0", count: power + 1 - integerPart.utf8.count)
-    let fraction = significantDigits.dropFirst(power + 1)
-    return sign + integerPart + zeros + (fraction.isEmpty ? "" : "." + fraction)
   }
 }
 
@@ -157,6 +124,22 @@ final class LuaTable {
     return index - 1
   }
 
+  /// Returns the entry at a position in iteration order, whose value is nil if it was removed.
+  func entry(at position: Int) -> (key: LuaValue, value: LuaValue)? {
+    if position < list.count { return (.number(Double(position + 1)), list[position]) }
+    let index = position - list.count
+    return index < fields.count ? (fields[index].key.value, fields[index].value) : nil
+  }
+
+  /// Returns the position that follows `key` in iteration order, or `nil` if the key is unknown.
+  func position(after key: Key) -> Int? {
+    if let index = listIndex(of: key), index < list.count { return index + 1 }
+    if let index = fieldIndices[key] { return list.count + index + 1 }
+    // Removing the last elements shortens the list.
+    if case .number = key { return list.count }
+    return nil
+  }
+
   subscript(key: Key) -> LuaValue {
     get {
       if let index = listIndex(of: key), index < list.count { return list[index] }
@@ -169,15 +152,20 @@ final class LuaTable {
         while case .nilValue? = list.last { list.removeLast() }
         return
       }
-      setField(key, to: .nilValue)
+      guard !newValue.isNil else { return setField(key, to: newValue) }
+      _ = removeField(key)
       var next = newValue
       while !next.isNil {
         list.append(next)
-        guard let index = fieldIndices[.number(Double(list.count + 1))] else { break }
-        next = fields[index].value
-        fields[index].value = .nilValue
+        next = removeField(.number(Double(list.count + 1)))
       }
     }
+  }
+
+  private func removeField(_ key: Key) -> LuaValue {
+    guard let index = fieldIndices.removeValue(forKey: key) else { return .nilValue }
+    defer { fields[index].value = .nilValue }
+    return fields[index].value
   }
 
   private func setField(_ key: Key, to value: LuaValue) {

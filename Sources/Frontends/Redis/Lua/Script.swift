@@ -11,6 +11,7 @@ struct Script: Sendable {
   /// The approximate size of the syntax tree for each token.
   private static let tokenByteCount = 64
 
+  let header: ScriptHeader?
   let body: [Statement]
   /// The approximate memory footprint.
   let byteCount: Int
@@ -18,7 +19,9 @@ struct Script: Sendable {
   init(_ source: [UInt8], _ meter: inout WorkMeter) throws(CommandInterruption) {
     try meter.charge(keys: 8, bytes: Self.sourceByteCost * source.count)
     let maxTokenCount = meter.remaining / WorkBudget.keyCost
-    var parser = ScriptParser(source, maxTokenCount: maxTokenCount)
+    header = try ScriptHeader(source)
+    let code = Array(source.dropFirst(header?.byteCount ?? 0))
+    var parser = ScriptParser(code, maxTokenCount: maxTokenCount)
     let result = Result { () throws(ScriptError) in try parser.parseScript() }
     // If the parser stopped at its token limit, this charge fails.
     try meter.charge(keys: parser.tokenCount)

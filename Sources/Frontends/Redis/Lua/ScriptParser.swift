@@ -174,9 +174,7 @@ struct ScriptParser {
     try advance()
     switch symbol {
     case .local: return try parseLocal()
-    case .function:
-      let target = try parseVariable()
-      return .assign([target], [.function(try parseFunctionBody())], line: line)
+    case .function: return try parseFunctionStatement()
     case .if: return try parseIfStatement()
     case .while:
       let condition = try parseExpression()
@@ -208,6 +206,18 @@ struct ScriptParser {
     let values = try consumeIfPresent(.assign) ? try parseExpressionList() : []
     declare(names)
     return .local(count: names.count, values)
+  }
+
+  private mutating func parseFunctionStatement() throws(ScriptError) -> Statement {
+    var target = try parseVariable()
+    var isMethod = false
+    while !isMethod, isAt(.dot) || isAt(.colon) {
+      isMethod = isAt(.colon)
+      try advance()
+      target = .index(target, .string(Array(try parseName().utf8)), line: line)
+      try extendChain()
+    }
+    return .assign([target], [.function(try parseFunctionBody(isMethod: isMethod))], line: line)
   }
 
   private mutating func parseIfStatement() throws(ScriptError) -> Statement {
@@ -405,9 +415,11 @@ struct ScriptParser {
     return lookahead == .symbol(.assign)
   }
 
-  private mutating func parseFunctionBody() throws(ScriptError) -> Script.FunctionBody {
+  private mutating func parseFunctionBody(
+    isMethod: Bool = false
+  ) throws(ScriptError) -> Script.FunctionBody {
     try expect(.openParen)
-    var parameters: [String] = []
+    var parameters = isMethod ? ["self"] : []
     var isVariadic = false
     while !isAt(.closeParen) {
       if try consumeIfPresent(.ellipsis) {
