@@ -4,8 +4,8 @@ import RoostWire
 struct TimeToLive: Sendable {
   let nanoseconds: UInt64
 
-  init(milliseconds: UInt64) throws(Failure) {
-    guard (StateLimits.minTTL...StateLimits.maxTTL).contains(milliseconds) else {
+  init(milliseconds: UInt64, limit: UInt64 = StateLimits.maxTTL) throws(Failure) {
+    guard (StateLimits.minTTL...limit).contains(milliseconds) else {
       throw Failure(.invalidTTL, detail: milliseconds)
     }
     nanoseconds = milliseconds * 1_000_000

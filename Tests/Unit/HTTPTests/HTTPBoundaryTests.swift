@@ -100,7 +100,7 @@ extension CodecTestServer {
     let durations = large.flatMap { number in ["", "ms", "m", "h", "d"].map { number + $0 } }
     // A duration that parses is first compared with that of the key's earlier request.
     let expected = request.hasSuffix(Self.key) ? [400, 422] : [400]
-    for duration in durations + ["367d", "999999d"] {
+    for duration in durations + ["36526d", "999999d"] {
       #expect(expected.contains(status(request, duration, server)), "\(duration)")
     }
   }

@@ -233,7 +233,7 @@ import Testing
   }
 
   // Invariants: F20.
-  @Test(arguments: [0, 99, 366 * 86_400_000 + 1, UInt64(Int64.max), .max])
+  @Test(arguments: [0, 99, CommandLimits.maxKeyTTL + 1, UInt64(Int64.max), .max])
   func rejectsOutOfRangeTTL(ttl: UInt64) throws {
     var driver = Driver()
     let session = try driver.openSession()

@@ -160,7 +160,7 @@ private struct PermissionModel {
       return transaction.compares.allSatisfy { compare in
         switch compare.subject {
         case .created(let key, _), .modified(let key, _), .version(let key, _),
-          .lease(let key, _), .value(let key, _), .exists(let key, _):
+          .lease(let key, _), .value(let key, _), .exists(let key, _), .changed(let key, _):
           canRead(name, singleKeyRange(key))
         case .count(let range, _), .allKeys(let range, _): canRead(name, range)
         case .lockHeld(let fence): canLock(name, fence.lock)

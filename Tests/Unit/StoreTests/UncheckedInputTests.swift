@@ -58,15 +58,22 @@ import Testing
   }
 
   @Test(arguments: [0, 99, 100, StateLimits.maxTTL, StateLimits.maxTTL + 1, .max] as [UInt64])
-  func validatesTTLOfSessionsLeasesAndKeys(ttl: UInt64) throws {
+  func validatesTTLOfSessionsAndLeases(ttl: UInt64) throws {
     var driver = Driver()
     let isValid = ttl == 100 || ttl == StateLimits.maxTTL
     for command in [
       .openSession(OpenSession(ttl: ttl)), .grantLease(ttl: ttl), .grantNamedLease(id: 1, ttl: ttl),
-      put("a", WriteOptions(lifetime: .milliseconds(ttl))),
-    ] {
+    ] as [Command] {
       #expect(try driver.applyOneShot(command, as: .none).code == (isValid ? nil : .invalidTTL))
     }
+  }
+
+  @Test(arguments: [0, 99, 100, CommandLimits.maxKeyTTL, CommandLimits.maxKeyTTL + 1] as [UInt64])
+  func validatesTTLOfKeys(ttl: UInt64) throws {
+    var driver = Driver()
+    let isValid = ttl == 100 || ttl == CommandLimits.maxKeyTTL
+    let command = put("a", WriteOptions(lifetime: .milliseconds(ttl)))
+    #expect(try driver.applyOneShot(command, as: .none).code == (isValid ? nil : .invalidTTL))
   }
 
   @Test(arguments: [

@@ -114,7 +114,7 @@ extension ErrorCode {
     case .fencingTokenRequired:
       "writes under this prefix require a fencing token; acquire the lock first"
     case .leaseNotFound: "lease expired or not found"
-    case .invalidTTL: "invalid TTL: must be between 100 ms and 366 days"
+    case .invalidTTL: "invalid TTL: must be between 100 ms and 366 days (100 years for a key)"
     case .notANumber: "value is not a decimal integer"
     case .numberOverflow: "result overflows a 64-bit integer"
     case .compacted: "requested revision has been compacted"

@@ -17,6 +17,8 @@ package enum CommandLimits {
   package static let maxTransactionSize = 10_000
   package static let maxLeasesPerRenewal = 4096
   package static let maxLocksPerAcquire = 64
+  /// The maximum TTL of a key, in milliseconds, which is 100 years.
+  package static let maxKeyTTL: UInt64 = 36_525 * 86_400_000
   /// The maximum lock delay, in milliseconds.
   package static let maxLockDelay: UInt64 = 60_000
   /// The maximum number of keys that a claim examines to find one that is available.
@@ -382,12 +384,13 @@ extension Operation {
 ///
 ///     size  field
 ///     1     subject    1 creation revision, 2 modification revision, 3 version, 4 lease, 5 value,
-///                      6 existence, 7 key count, 8 lock held, 9 all keys in a range
+///                      6 existence, 7 key count, 8 lock held, 9 all keys in a range,
+///                      10 revision of the last change
 ///     1     relation   0 =, 1 !=, 2 <, 3 <=, 4 >, 5 >=
-///     ...   target     key (subjects 1 to 6), range (7 and 9), or fence (8)
+///     ...   target     key (subjects 1 to 6 and 10), range (7 and 9), or fence (8)
 ///     1     attribute  subject 9 only: the subject (1 to 5) to apply to each key, which also
 ///                      determines the operand that follows
-///     8     number     operand for subjects 1 to 4 and 7; for subject 6, 1 present or 0 absent
+///     8     number     operand for subjects 1 to 4, 7, and 10; for 6, 1 present or 0 absent
 ///     4+n   value      operand for subject 5
 package struct Compare: Hashable, Sendable {
   /// The comparison operator, with the stored value on the left and the operand on the right.
@@ -412,6 +415,11 @@ package struct Compare: Hashable, Sendable {
     case exists(key: [UInt8], Bool)
     case count(KeyRange, UInt64)
     case lockHeld(Fence)
+    /// The revision of the key's last change, which may be its deletion.
+    ///
+    /// For a missing key, this is at least the oldest readable revision, because compaction may
+    /// have discarded a deletion.
+    case changed(key: [UInt8], UInt64)
     /// Compares every key in the range, treating an empty range as a single missing key.
     case allKeys(KeyRange, Attribute)
   }

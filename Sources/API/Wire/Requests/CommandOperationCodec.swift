@@ -342,6 +342,7 @@ extension Compare: WireCodable {
     case 9:
       let range = try KeyRange(decoding: &input)
       self.subject = .allKeys(range, try Attribute(decoding: &input))
+    case 10: self.subject = .changed(key: try input.readKey(), try input.read())
     default: throw .invalid("compare subject")
     }
   }
@@ -351,7 +352,7 @@ extension Compare: WireCodable {
     output.append(relation.rawValue)
     switch subject {
     case .created(let key, let operand), .modified(let key, let operand),
-      .version(let key, let operand), .lease(let key, let operand):
+      .version(let key, let operand), .lease(let key, let operand), .changed(let key, let operand):
       output.append(short: key)
       output.append(littleEndian: operand)
     case .value(let key, let value):
@@ -415,6 +416,7 @@ extension Compare.Subject {
     case .count: 7
     case .lockHeld: 8
     case .allKeys: 9
+    case .changed: 10
     }
   }
 }

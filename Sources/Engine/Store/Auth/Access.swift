@@ -162,7 +162,7 @@ extension Access {
   private static func forEach(in compare: Compare, _ body: (Access) -> Void) {
     switch compare.subject {
     case .created(let key, _), .modified(let key, _), .version(let key, _), .lease(let key, _),
-      .value(let key, _), .exists(let key, _):
+      .value(let key, _), .exists(let key, _), .changed(let key, _):
       body(.read(Self.key(key)))
     case .count(let range, _), .allKeys(let range, _): body(.read(range))
     case .lockHeld(let fence): body(.lock(fence.lock))

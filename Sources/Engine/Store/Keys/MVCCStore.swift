@@ -105,6 +105,14 @@ struct MVCCStore: Sendable {
     return record
   }
 
+  /// Returns the revision of a key's last change, or an upper bound if that may be compacted.
+  ///
+  /// The result doesn't depend on whether compacted tombstones have been freed yet.
+  func lastChange(of key: borrowing Span<UInt8>) -> UInt64 {
+    guard let record = tree.find(key) else { return minReadableRevision }
+    return record.isTombstone ? max(record.modified, minReadableRevision) : record.modified
+  }
+
   struct PutResult {
     let modified: UInt64
     let version: UInt64

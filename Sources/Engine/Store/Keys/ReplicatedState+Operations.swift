@@ -67,7 +67,7 @@ extension ReplicatedState {
       guard isLive else { throw Failure(.leaseNotFound, detail: id) }
       return id
     case .milliseconds(let ttl):
-      let lifetime = try TimeToLive(milliseconds: ttl)
+      let lifetime = try TimeToLive(milliseconds: ttl, limit: CommandLimits.maxKeyTTL)
       let id = try makeImplicitLease(ttl: lifetime, for: key, by: context.caller)
       context.createdLeases.append(id)
       return id
@@ -298,6 +298,8 @@ extension ReplicatedState {
       return relation.evaluate(keyspace.find(key.span)?.created ?? 0, operand)
     case .modified(let key, let operand):
       return relation.evaluate(keyspace.find(key.span)?.modified ?? 0, operand)
+    case .changed(let key, let operand):
+      return relation.evaluate(keyspace.lastChange(of: key.span), operand)
     case .version(let key, let operand):
       return relation.evaluate(keyspace.find(key.span)?.version ?? 0, operand)
     case .lease(let key, let operand):

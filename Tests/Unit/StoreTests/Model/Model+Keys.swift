@@ -346,6 +346,10 @@ extension Model {
     switch compare.subject {
     case .created(let key, let operand): return test(current(key)?.created ?? 0, operand)
     case .modified(let key, let operand): return test(current(key)?.modified ?? 0, operand)
+    case .changed(let key, let operand):
+      let deleted = log.last { $0.key == key }?.revision ?? 0
+      let bound = max(deleted, oldestRevision, compactedRevision)
+      return test(current(key)?.modified ?? bound, operand)
     case .version(let key, let operand): return test(current(key)?.version ?? 0, operand)
     case .lease(let key, let operand): return test(current(key)?.lease ?? 0, operand)
     case .value(let key, let value):

@@ -411,7 +411,7 @@ struct Model {
     isImplicit: Bool,
     replacing oldLease: UInt64? = nil
   ) throws(Failure) -> UInt64 {
-    guard (100...366 * 86_400_000).contains(ttl) else {
+    guard (100...(isImplicit ? 36_525 : 366) * 86_400_000).contains(ttl) else {
       throw Failure(.invalidTTL, detail: ttl)
     }
     let replacesTTL = leases.contains { $0.id == oldLease && $0.isImplicit }
