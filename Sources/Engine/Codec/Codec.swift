@@ -24,6 +24,8 @@ package struct NodeInfo: Equatable, Sendable {
   /// This can exceed ``revision``, because a write completes as soon as the leader applies it.
   package var reportedRevision = Revision.zero
   package var hasLeader = true
+  /// The leader's ID, or zero if this node doesn't know of one.
+  package var leader = NodeID.zero
   /// Whether clients have to use TLS.
   package var isEncrypted = false
   /// The active alarms as of the last applied entry.
@@ -50,6 +52,10 @@ package struct CodecContext: Sendable {
   ///
   /// Use it only for client commands that involve absolute timestamps.
   package var wallTime: Int64 = 0
+  /// The address at which the current codec receives a ``CodecMessage``.
+  package var address: UInt64 = 0
+  /// The first keys under ``Frontend/mirroredPrefix`` in this node's state, without their values.
+  package var mirroredKeys: [KeyValue] = []
   package var shared = SharedCodecState()
   package var callStatistics = CallStatistics()
   package var gate = AuthenticationGate()
@@ -95,6 +101,9 @@ package struct CodecRequest: Equatable, Sendable {
   package var runsAsOwner = false
   /// Whether the backup that this request begins is in etcd's snapshot format.
   package var exportsSnapshot = false
+  /// The number of client requests that this one combines, each of which counts toward the user's
+  /// rate limit.
+  package var combinedCount = 1
 
   package init(
     _ kind: FrameKind,
@@ -131,6 +140,7 @@ package struct CodecOutput: Sendable {
   package var credential: Credential?
   /// Whether to stop reading and close the connection after flushing its output.
   package var shouldClose = false
+  package var messages: [CodecMessage] = []
 
   package init() {}
 
@@ -180,6 +190,7 @@ package struct CodecOutput: Sendable {
     failure = nil
     credential = nil
     shouldClose = false
+    if !messages.isEmpty { messages = [] }
   }
 }
 
@@ -277,6 +288,12 @@ package protocol ConnectionCodec: Sendable {
     into output: inout CodecOutput
   )
 
+  /// Whether a client's request is waiting for a message from a worker.
+  var isAwaitingWorker: Bool { get }
+
+  /// Stores the payload of a ``CodecMessage``, after which the server resumes the codec.
+  mutating func handleMessage(_ payload: any Sendable)
+
   /// Handles expired timers, at or after ``nextDeadline``.
   mutating func tick(
     context: inout CodecContext,
@@ -289,7 +306,9 @@ extension ConnectionCodec {
   package static var servesProbes: Bool { false }
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
+  package var isAwaitingWorker: Bool { false }
 
+  package mutating func handleMessage(_ payload: any Sendable) {}
   package mutating func resume(
     context: inout CodecContext,
     outbox: inout Outbox,

@@ -7,13 +7,19 @@ import RoostWire
 /// configuration. All protocols share the node's port.
 public struct Frontend: Sendable {
   package let signature: ProtocolSignature
+  /// The prefix of the few keys that the frontend's codecs consult too often to query them.
+  ///
+  /// See ``CodecContext/mirroredKeys``. Only one of a node's frontends can have such a prefix.
+  package let mirroredPrefix: [UInt8]?
   package let makeCodec: @Sendable () -> any ConnectionCodec
 
   package init(
     _ signature: ProtocolSignature,
+    mirroredPrefix: [UInt8]? = nil,
     makeCodec: @escaping @Sendable () -> any ConnectionCodec
   ) {
     self.signature = signature
+    self.mirroredPrefix = mirroredPrefix
     self.makeCodec = makeCodec
   }
 }

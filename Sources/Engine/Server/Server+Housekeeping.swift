@@ -49,7 +49,7 @@ extension Server {
       {
         metrics.increment(\.timedOutConnections)
         close(id, because: "timed out waiting for the rest of a frame")
-      } else if connections[id].peer == .client {
+      } else if connections[id].peer == .client, !isWorker(id) {
         checkAuthentication(of: id)
       }
     }

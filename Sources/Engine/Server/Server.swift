@@ -52,6 +52,10 @@ package struct Server: Sendable {
   // Client requests.
   var retries = RetryQueue()
   var nodeSessions = NodeSessions()
+  /// The running workers, keyed by name.
+  var workers: [UInt64: ConnectionID] = [:]
+  /// The revision at which the context's mirrored keys were read.
+  var mirroredRevision = Revision.zero
   /// The user table that the gate has seen, and the time of the next token expiration.
   var gateVersion = (users: UserVersion.initial, until: ClusterTime.zero)
   var statusCollector = ClusterStatusCollector()
@@ -128,6 +132,7 @@ package struct Server: Sendable {
     context.clusterTime = replica.clusterTime(now: self.now)
     context.node.term = replica.consensus.term
     context.node.revision = replica.state.revision
+    context.node.leader = replica.consensus.leader
     context.node.hasLeader = replica.consensus.leader != .zero
     refreshGate()
     rebalanceMemory()
@@ -159,7 +164,12 @@ package struct Server: Sendable {
   /// Returns the next step for the driver, or `nil` if the turn is finished.
   package mutating func next() -> Step? {
     while true {
-      if let step = steps.popFirst() { return step }
+      if let step = steps.popFirst() {
+        guard case .send(let id) = step, isWorker(id) else { return step }
+        // A worker has no output, but flushing also reschedules or closes a connection.
+        send(on: id) { _, _ in 0 }
+        continue
+      }
       switch stage {
       case .reading:
         if let id = nextToRead() { return .receive(id, byteLimit: readByteLimit(of: id)) }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostReplica
 import RoostStore
 import RoostWire
@@ -14,7 +15,12 @@ struct RateLimiter: Sendable {
   private var bytesReplenishedAt: UInt64 = 0
 
   /// Charges a request against the limits, or returns `false` if the allowance is exhausted.
-  mutating func admit(_ byteCount: Int, _ limits: RateLimits, now: Instant) -> Bool {
+  mutating func admit(
+    _ byteCount: Int,
+    requestCount: Int = 1,
+    _ limits: RateLimits,
+    now: Instant
+  ) -> Bool {
     let now = now.nanoseconds
     guard max(requestsReplenishedAt, bytesReplenishedAt) <= now + Self.burst, limits.requests != 0,
       limits.bytes != 0
@@ -22,7 +28,8 @@ struct RateLimiter: Sendable {
       return false
     }
     if let limit = limits.requests {
-      requestsReplenishedAt = max(requestsReplenishedAt, now) + 1_000_000_000 / limit
+      requestsReplenishedAt =
+        max(requestsReplenishedAt, now) + 1_000_000_000 * UInt64(requestCount) / limit
     }
     if let limit = limits.bytes {
       bytesReplenishedAt = max(bytesReplenishedAt, now) + 1_000_000_000 * UInt64(byteCount) / limit
@@ -41,16 +48,17 @@ extension Server {
   ///
   /// Commands that maintain sessions, leases, and locks are exempt.
   mutating func exceedsRateLimit(
+    _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
-    _ kind: FrameKind,
     _ client: ClientTicket
   ) -> Bool {
     guard let limits = replica.state.rateLimits(of: client.credential) else { return false }
-    if kind == .request, let offset = Request.commandOffset(in: body),
+    if request.kind == .request, let offset = Request.commandOffset(in: body),
       Command.isExemptFromRateLimit(kind: body[offset])
     {
       return false
     }
-    return !rateLimiters[limits.user, default: RateLimiter()].admit(body.count, limits, now: now)
+    return !rateLimiters[limits.user, default: RateLimiter()]
+      .admit(body.count, requestCount: request.combinedCount, limits, now: now)
   }
 }

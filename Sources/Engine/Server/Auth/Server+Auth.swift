@@ -45,7 +45,7 @@ extension Server {
       )
       return Failure(.notAuthenticated)
     }
-    return exceedsRateLimit(body, request.kind, client) ? Failure(.rateLimited) : nil
+    return exceedsRateLimit(request, body, client) ? Failure(.rateLimited) : nil
   }
 
   /// Sets the token used for subsequent requests on the connection.

@@ -74,6 +74,8 @@ package struct Connection: Sendable {
   var lastSessionCredential = Credential.none
   /// Whether the client has ever requested a watch on this connection.
   var hasWatches = false
+  /// The name of the worker that this connection hosts, or `nil` if it has a socket.
+  var workerName: UInt64?
 
   /// Whether the socket may have unread data.
   var isReadable = false

@@ -69,6 +69,7 @@ enum ConnectionProtocol: Sendable {
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isPaused: Bool { codec?.isPaused ?? false }
   var hasPendingWork: Bool { codec?.hasPendingWork ?? false }
+  var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
   var heldByteCount: Int { codec?.heldByteCount ?? 0 }
   var unsentByteCount: Int { codec?.unsentByteCount ?? 0 }
   var nextDeadline: Instant { codec?.nextDeadline ?? .distantFuture }
@@ -135,6 +136,10 @@ extension Connection {
 
   mutating func resume(_ context: inout CodecContext, _ output: inout CodecOutput) {
     withCodec { codec, outbox in codec.resume(context: &context, outbox: &outbox, into: &output) }
+  }
+
+  mutating func handleMessage(_ payload: any Sendable) {
+    withCodec { codec, _ in codec.handleMessage(payload) }
   }
 
   mutating func beginGracefulShutdown() {

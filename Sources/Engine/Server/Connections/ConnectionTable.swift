@@ -162,7 +162,7 @@ struct ConnectionTable: Sendable {
     slots.contains {
       $0.peer == .client
         && ($0.outbox.pendingByteCount > 0 || !$0.flow.inbox.isEmpty
-          || !$0.flow.deferredQueries.isEmpty)
+          || !$0.flow.deferredQueries.isEmpty || $0.flow.needsResume)
     }
   }
 
@@ -255,7 +255,7 @@ struct ConnectionTable: Sendable {
   func report(into status: inout NodeStatus) {
     var (clientCount, pendingBytes) = (UInt64(0), UInt64(0))
     for slot in slots.indices where slots[slot].exists {
-      if slots[slot].peer == .client { clientCount += 1 }
+      if slots[slot].peer == .client, slots[slot].workerName == nil { clientCount += 1 }
       pendingBytes += UInt64(slots[slot].outbox.pendingByteCount)
     }
     status[.connections] = UInt64(count)

@@ -164,8 +164,12 @@ extension Server {
     memory.update(from: connections[id].flow.chargedByteCount, to: 0)
     memory.requestByteCount -= connections[id].flow.reservedByteCount
     if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
+    if let name = connections[id].workerName {
+      workers[name] = nil
+    } else {
+      steps.append(.close(id))
+    }
     connections.remove(id)
-    steps.append(.close(id))
     if let loss = peers.didLose(id, because: reason, now: now) {
       handleLinkLoss(loss)
     } else if let reason {

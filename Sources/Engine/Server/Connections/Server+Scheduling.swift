@@ -105,6 +105,7 @@ extension Server {
     connections[id].flow.requestCount == 0 && connections[id].outbox.pendingByteCount == 0
       && connections[id].flow.inbox.isEmpty && retries.byteCount(on: id) == 0
       && !connections[id].gate.isPending && !canParse(id) && !canResume(id)
+      && !connections[id].codec.isAwaitingWorker
   }
 
   private func priority(of id: ConnectionID) -> ConnectionScheduler.Priority {

@@ -48,6 +48,8 @@ extension Server {
   mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
     context.gate.connection = connections[id].gate
     context.isEncrypted = connections[id].isEncrypted
+    context.address = id.token
+    refreshMirroredKeys()
     // A small budget keeps an unauthenticated client from filling its outbox in one call.
     let limit =
       connections[id].authenticationDeadline == nil
@@ -65,7 +67,7 @@ extension Server {
   /// Charges for a codec call, submits its requests, records its deadline, and schedules a flush.
   mutating func endCodecCall(_ output: inout CodecOutput, on id: ConnectionID) {
     defer { if output.requestBodies.capacity <= 1 << 16 { swap(&output, &scratchOutput) } }
-    context.budget.charge(requests: 1 + output.requests.count)
+    context.budget.charge(requests: 1 + output.requests.count + output.messages.count)
     context.budget.charge(
       bytes: connections[id].outbox.pendingByteCount - connections[id].flow.outputBeforeCall
         + output.requestBodies.count
@@ -79,6 +81,7 @@ extension Server {
       retries.track(request, body, on: id, now: now)
       dispatch(request, body, from: id)
     }
+    for message in output.messages { route(message) }
     if output.shouldClose { connections[id].isClosing = true }
     scheduleTimer(of: id)
     updateMemoryUsage(of: id)
