@@ -24,7 +24,7 @@ expect OK redis set short x px 150
 sleep 0.5
 expect '' redis get short
 expect 1 redis wait 1 0
-expect 'ERR unknown command*' redis lpush list x
+expect 'ERR unknown command*' redis xadd stream x
 printf 'multi\nincr visits\nexpire visits 60\nexec\nttl visits\n' | redis >"$ROOST_HOME/replies"
 expect $'OK\nQUEUED\nQUEUED\n1\n1\n60' cat "$ROOST_HOME/replies"
 redis subscribe news >"$ROOST_HOME/messages" 2>&1 &
@@ -34,7 +34,8 @@ for ((attempt = 0; attempt < 50; attempt++)); do
   sleep 0.1
 done
 node=1
-expect 1 redis publish news hello
+# The count covers only the publisher's node.
+expect 0 redis publish news hello
 sleep 0.3
 kill "$subscriber_pid" 2>/dev/null
 expect '*message*news*hello*' cat "$ROOST_HOME/messages"

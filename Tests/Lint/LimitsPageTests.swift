@@ -47,8 +47,9 @@ import Testing
       ("Value size", formatBytes(CommandLimits.valueByteCount)),
       ("Lock name size", formatBytes(CommandLimits.lockNameByteCount)),
       ("Session label size", formatBytes(CommandLimits.labelByteCount)),
+      ("Key TTL", "\(StateLimits.minTTL) ms to \(CommandLimits.maxKeyTTL / 31_557_600_000) years"),
       (
-        "TTL",
+        "Session or lease TTL",
         "\(StateLimits.minTTL) ms to \(formatDuration(.milliseconds(StateLimits.maxTTL)))"
       ),
       (
@@ -134,6 +135,9 @@ import Testing
       ("Data read per reply", formatBytes(RedisLimits.maxReadBytes)),
       ("Commands queued between `MULTI` and `EXEC`", formatBytes(RedisLimits.maxQueuedBytes)),
       ("Watched keys per connection", formatCount(RedisLimits.maxWatchedKeys)),
+      ("Size of a hash, list, set, or sorted set", formatBytes(CommandLimits.valueByteCount)),
+      ("Elements per list, set, or sorted set", formatCount(RedisLimits.maxCollectionElements)),
+      ("Keys per blocking pop", formatCount(RedisLimits.maxBlockingPopKeys)),
       ("Channels per connection", formatCount(RedisLimits.maxSubscriptions)),
       (
         "Total size of watched keys, and of channels", formatBytes(RedisLimits.maxRetainedNameBytes)

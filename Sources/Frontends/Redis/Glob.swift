@@ -67,6 +67,19 @@ struct Glob: Hashable, Sendable {
     }
   }
 
+  /// Returns whether `name` matches, after charging for the worst case because it may be long.
+  func matches(
+    _ name: ArraySlice<UInt8>,
+    metering meter: inout WorkMeter
+  ) throws(CommandInterruption) -> Bool {
+    let segmentByteCount = min(text.bytes.count, RedisLimits.maxGlobSegmentBytes)
+    try meter.charge(
+      bytes: Self.comparisonCost * (text.bytes.count + name.count * segmentByteCount)
+    )
+    var budget = WorkBudget.unlimited
+    return matches(name, &budget)
+  }
+
   /// Matches one byte against the pattern element at `index` and returns the next element's index.
   @inline(__always)
   private static func match(

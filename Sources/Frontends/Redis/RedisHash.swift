@@ -4,6 +4,7 @@ import RoostWire
 /// A hash that is read and edited in its ``StoredValue`` encoding.
 ///
 /// Each operation makes one pass over the fields and allocates only for the fields that it names.
+/// Sets and sorted sets use the same layout with their own headers.
 struct RedisHash: Sendable {
   /// The positions of a field's name and value, each of which follows a 4-byte length.
   struct Field {
@@ -17,16 +18,16 @@ struct RedisHash: Sendable {
   /// The cost of skipping one field.
   static let fieldCost = 8
 
-  private(set) var encoded = StoredValue.hashHeader
+  private(set) var encoded: [UInt8]
   private(set) var count = 0
 
-  init() {}
+  init(header: [UInt8] = StoredValue.hashHeader) { encoded = header }
 
-  /// Creates a hash from bytes that start with the hash header, or returns `nil` if they are
+  /// Creates a hash from bytes that start with a header, or returns `nil` if they are
   /// malformed.
   init?(encoded: [UInt8]) {
     self.encoded = encoded
-    var end = StoredValue.hashHeader.count
+    var end = StoredValue.headerByteCount
     while let field = field(at: end) {
       count += 1
       end = field.end
@@ -36,7 +37,29 @@ struct RedisHash: Sendable {
 
   /// Returns the field that follows `previous`, or the first field if `previous` is `nil`.
   func field(after previous: Field?) -> Field? {
-    field(at: previous?.end ?? StoredValue.hashHeader.count)
+    field(at: previous?.end ?? StoredValue.headerByteCount)
+  }
+
+  /// All fields, in stored order.
+  var fields: [Field] {
+    var fields: [Field] = []
+    fields.reserveCapacity(count)
+    while let field = field(after: fields.last) { fields.append(field) }
+    return fields
+  }
+
+  /// Appends a field whose name isn't in the hash.
+  mutating func append(name: [UInt8], value: [UInt8]) {
+    encoded.append(prefixed: name)
+    encoded.append(prefixed: value)
+    count += 1
+  }
+
+  /// Appends consecutive fields of another hash, whose names aren't in this one.
+  mutating func append(_ fields: ArraySlice<Field>, of other: RedisHash) {
+    guard let first = fields.first, let last = fields.last else { return }
+    encoded += other.encoded[first.start..<last.end]
+    count += fields.count
   }
 
   /// Returns the value of each named field, or `nil` for a field that doesn't exist.
@@ -123,17 +146,22 @@ struct RedisHash: Sendable {
   }
 
   private func field(at offset: Int) -> Field? {
-    guard let name = prefixedRange(at: offset), let value = prefixedRange(at: name.upperBound)
+    guard let name = encoded.prefixedRange(at: offset),
+      let value = encoded.prefixedRange(at: name.upperBound)
     else { return nil }
     return Field(name: name, value: value)
   }
+}
 
-  private func prefixedRange(at offset: Int) -> Range<Int>? {
+extension [UInt8] {
+  /// Returns the position of the bytes whose 4-byte length is at `offset`, or `nil` if they are
+  /// incomplete.
+  func prefixedRange(at offset: Int) -> Range<Int>? {
     let start = offset + 4
-    guard start <= encoded.count else { return nil }
-    let low = Int(encoded[offset]) | Int(encoded[offset + 1]) << 8
-    let high = Int(encoded[offset + 2]) | Int(encoded[offset + 3]) << 8
+    guard start <= count else { return nil }
+    let low = Int(self[offset]) | Int(self[offset + 1]) << 8
+    let high = Int(self[offset + 2]) | Int(self[offset + 3]) << 8
     let end = start + (low | high << 16)
-    return end <= encoded.count ? start..<end : nil
+    return end <= count ? start..<end : nil
   }
 }

@@ -1,35 +1,56 @@
-/// A Redis string or hash and its encoding in the store.
+/// A Redis value and its encoding in the store.
 ///
-/// Strings are normally stored verbatim so that clients of other protocols can read them. Hashes,
-/// and strings that happen to start with the magic bytes, use this layout:
+/// Strings are normally stored verbatim so that clients of other protocols can read them. Other
+/// types, and strings that happen to start with the magic bytes, use this layout:
 ///
 ///     size  field
 ///     2     magic    0x00 0x52
-///     1     type     0x53 for a string, 0x48 for a hash
-///     ...   payload  the string, or each field's name and value with 4-byte length prefixes
+///     1     type     "S" string, "H" hash, "L" list, "U" set, or "Z" sorted set
+///     ...   payload  the string, or a sequence of items with 4-byte length prefixes
+///
+/// A list has one item per element. The other collections alternate between names and values. A
+/// set's values are empty, and a sorted set's are little-endian doubles.
 enum StoredValue: Sendable {
   case string([UInt8])
   case hash(RedisHash)
+  case list(RedisList)
+  case set(RedisHash)
+  case sortedSet(RedisSortedSet)
 
+  static let headerByteCount = 3
   private static let magic: [UInt8] = [0, UInt8(ascii: "R")]
   private static let stringHeader = magic + [UInt8(ascii: "S")]
   static let hashHeader = magic + [UInt8(ascii: "H")]
+  static let listHeader = magic + [UInt8(ascii: "L")]
+  static let setHeader = magic + [UInt8(ascii: "U")]
+  static let sortedSetHeader = magic + [UInt8(ascii: "Z")]
 
   /// Decodes a value and returns it with the cost of doing so.
   static func decode(_ bytes: [UInt8]) -> (value: StoredValue, cost: Int) {
+    guard bytes.starts(with: magic) else { return (.string(bytes), 0) }
     if bytes.starts(with: stringHeader) {
-      return (.string(Array(bytes.dropFirst(stringHeader.count))), bytes.count)
+      return (.string(Array(bytes.dropFirst(headerByteCount))), bytes.count)
+    } else if bytes.starts(with: hashHeader), let hash = RedisHash(encoded: bytes) {
+      return (.hash(hash), hash.count * RedisHash.fieldCost)
+    } else if bytes.starts(with: listHeader), let list = RedisList(encoded: bytes) {
+      return (.list(list), list.count * RedisList.elementCost)
+    } else if bytes.starts(with: setHeader), let set = RedisHash(encoded: bytes),
+      set.count <= RedisLimits.maxCollectionElements
+    {
+      return (.set(set), set.count * RedisHash.fieldCost)
+    } else if bytes.starts(with: sortedSetHeader), let set = RedisSortedSet(encoded: bytes) {
+      return (.sortedSet(set), set.count * RedisSortedSet.entryCost)
     }
-    guard bytes.starts(with: hashHeader) else { return (.string(bytes), 0) }
-    // Another protocol may have written a value that has the hash header but doesn't decode.
-    guard let hash = RedisHash(encoded: bytes) else { return (.string(bytes), bytes.count) }
-    return (.hash(hash), hash.count * RedisHash.fieldCost)
+    // Another protocol may have written a value that has a header but doesn't decode.
+    return (.string(bytes), bytes.count)
   }
 
   var encoded: [UInt8] {
     switch self {
     case .string(let text): text.starts(with: Self.magic) ? Self.stringHeader + text : text
-    case .hash(let hash): hash.encoded
+    case .hash(let hash), .set(let hash): hash.encoded
+    case .list(let list): list.encoded
+    case .sortedSet(let set): set.hash.encoded
     }
   }
 
@@ -37,6 +58,9 @@ enum StoredValue: Sendable {
     switch self {
     case .string: "string"
     case .hash: "hash"
+    case .list: "list"
+    case .set: "set"
+    case .sortedSet: "zset"
     }
   }
 }
@@ -44,5 +68,9 @@ enum StoredValue: Sendable {
 extension RedisError {
   static let wrongType = RedisError(
     "WRONGTYPE Operation against a key holding the wrong kind of value"
+  )
+  static let tooManyElements = RedisError(
+    "ERR list, set, or sorted set exceeds \(RedisLimits.maxCollectionElements) elements",
+    abortsTransaction: true
   )
 }

@@ -8,6 +8,7 @@ enum ChannelCommands {
     "PSUBSCRIBE": allowedWhileSubscribed(-2, subscribe),
     "UNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
     "PUNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
+    "PUBSUB": .readOnly(-2, inspect).with(subcommands: ["CHANNELS": -2, "NUMSUB": -2, "NUMPAT": 2]),
   ]
 
   /// The time that a message remains available to lagging nodes.
@@ -30,8 +31,63 @@ enum ChannelCommands {
     let suffix = try turn.nextRandomNumber()
     let key = try channel.messageKey(suffix: suffix, &turn.meter)
     try turn.transaction.put(command[2], at: key, .expiring(messageTTL))
-    // Redis returns the number of receivers, but subscribers aren't counted across the cluster.
-    return .integer(1)
+    // As in Redis Cluster, the count covers only this node's subscribers.
+    return .integer(Int64(try turn.subscribers.receiverCount(of: channel, &turn.meter)))
+  }
+
+  /// Reports on this node's subscribers.
+  @Sendable private static func inspect(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let subscribers = turn.subscribers
+    var replies = AggregateReplyBuilder()
+    switch (command.keyword(1), command.count) {
+    case ("NUMSUB", _):
+      var channels: [RedisChannel] = []
+      for name in command.arguments.dropFirst(2) {
+        channels.append(try RedisChannel(name, isPattern: false, &turn.meter))
+      }
+      try requirePermission(toRead: channels, &turn)
+      for channel in channels {
+        try replies.append(.bulk(channel.name.bytes), &turn.meter)
+        try replies.append(.integer(Int64(subscribers.channels[channel] ?? 0)), &turn.meter)
+      }
+    case ("CHANNELS", 2...3), ("NUMPAT", 2):
+      let text = command.count == 3 ? command[2] : [UInt8(ascii: "*")]
+      try requirePermission(toRead: [try RedisChannel(text, isPattern: true, &turn.meter)], &turn)
+      if command.keyword(1) == "NUMPAT" { return .integer(Int64(subscribers.patterns.count)) }
+      let pattern = try Glob(text, &turn.meter)
+      try turn.meter.charge(keys: subscribers.channels.count)
+      var names: [[UInt8]] = []
+      for channel in subscribers.channels.keys
+      where try pattern.matches(channel.name.bytes[...], metering: &turn.meter) {
+        try turn.meter.charge(keys: 1, bytes: 8 * channel.name.bytes.count)
+        names.append(channel.name.bytes)
+      }
+      names.sort { $0.lexicographicallyPrecedes($1) }
+      for name in names { try replies.append(.bulk(name), &turn.meter) }
+    default:
+      throw .failure(
+        """
+        ERR unknown subcommand or wrong number of arguments for '\(command.excerpt(1))'. Try \
+        PUBSUB HELP.
+        """
+      )
+    }
+    return replies.reply()
+  }
+
+  /// Fails unless the client may subscribe to the channels, which the store checks on any read.
+  private static func requirePermission(
+    toRead channels: [RedisChannel],
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) {
+    for channel in channels {
+      try turn.meter.charge(keys: 4, bytes: 64 * channel.name.bytes.count)
+      try turn.transaction.prefetch(.count(channel.range))
+    }
+    for channel in channels { _ = try turn.transaction.result(of: .count(channel.range)) }
   }
 
   /// Returns the channels that a command names, and charges for updating the subscriptions.
@@ -57,11 +113,15 @@ enum ChannelCommands {
     var subscriptions = turn.session.subscriptions
     let newChannels = channels.filter { !subscriptions.contains($0) }
     try checkLimits(adding: Set(newChannels), to: subscriptions)
-    for channel in newChannels { try turn.transaction.prefetch(.subscribe(channel)) }
+    for channel in newChannels where channel.sentinelWatchID == nil {
+      try turn.transaction.prefetch(.subscribe(channel))
+    }
     let kind = RedisReply.text(command.name.lowercased())
     var replies: [RedisReply] = []
     for channel in channels {
-      if !subscriptions.contains(channel),
+      if !subscriptions.contains(channel), let watchID = channel.sentinelWatchID {
+        subscriptions.insert(channel, watchID: watchID)
+      } else if !subscriptions.contains(channel),
         case .count(let watchID) = try turn.transaction.result(of: .subscribe(channel))
       {
         subscriptions.insert(channel, watchID: watchID)

@@ -1,3 +1,5 @@
+import RoostBase
+
 /// Hash commands, which lock libraries use for reentrant locks.
 ///
 /// Each hash is stored as a single value, so hashes should be small.
@@ -9,6 +11,8 @@ enum HashCommands {
     "HGETALL": .readOnly(2, list), "HKEYS": .readOnly(2, list), "HVALS": .readOnly(2, list),
     "HEXISTS": .readOnly(3, get), "HSTRLEN": .readOnly(3, get), "HLEN": .readOnly(2, list),
     "HDEL": CommandSpec(-3, delete), "HINCRBY": CommandSpec(4, increment),
+    "HINCRBYFLOAT": CommandSpec(4, incrementByFloat).costing(requests: 12),
+    "HSCAN": .readOnly(-3, scan), "HRANDFIELD": .readOnly(-2, randomFields),
   ]
 
   private static func hash(
@@ -41,7 +45,7 @@ enum HashCommands {
     let oldCount = hash.count
     let indices = stride(from: 2, to: command.count, by: 2)
     try hash.update(indices.map { (command[$0], command[$0 + 1]) }, &turn.meter)
-    try turn.transaction.put(hash.encoded, at: key, nil)
+    try turn.putCollection(hash.encoded, count: hash.count, at: key)
     return command.name == "HMSET" ? .ok : .integer(Int64(hash.count - oldCount))
   }
 
@@ -105,11 +109,7 @@ enum HashCommands {
     let oldCount = hash.count
     try hash.update(command.arguments.dropFirst(2).map { ($0, nil) }, &turn.meter)
     guard hash.count < oldCount else { return .integer(0) }
-    if hash.count == 0 {
-      _ = try turn.transaction.remove([key])
-    } else {
-      try turn.transaction.put(hash.encoded, at: key, nil)
-    }
+    try turn.putCollection(hash.encoded, count: hash.count, at: key)
     return .integer(Int64(oldCount - hash.count))
   }
 
@@ -120,9 +120,120 @@ enum HashCommands {
     let delta = try command.integer(3)
     let key = try turn.key(command[1])
     var hash = try hash(at: key, &turn)
-    let sum = try NumberCommands.sum(of: try value(for: command, in: hash, &turn), delta)
+    let text = try value(for: command, in: hash, &turn)
+    if let text, Int64(redis: text) == nil { throw .failure("ERR hash value is not an integer") }
+    let sum = try NumberCommands.sum(of: text, delta)
     try hash.update([(command[2], Array(String(sum).utf8))], &turn.meter)
-    try turn.transaction.put(hash.encoded, at: key, nil)
+    try turn.putCollection(hash.encoded, count: hash.count, at: key)
     return .integer(sum)
+  }
+
+  @Sendable private static func incrementByFloat(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    if try RedisDouble.parse(command[3][...], &turn.meter)?.isInfinite == true {
+      throw .failure("ERR value is NaN or Infinity")
+    }
+    guard let delta = DecimalNumber(command[3]) else { throw .failure(.notAFloat) }
+    let key = try turn.key(command[1])
+    var hash = try hash(at: key, &turn)
+    let text = try value(for: command, in: hash, &turn) ?? [UInt8(ascii: "0")]
+    try turn.meter.charge(bytes: text.count)
+    guard let number = DecimalNumber(Array(text)) else {
+      throw .failure("ERR hash value is not a float")
+    }
+    guard let sum = number.adding(delta) else {
+      throw .failure("ERR increment would produce NaN or Infinity")
+    }
+    let result = Array(sum.description.utf8)
+    try hash.update([(command[2], result)], &turn.meter)
+    try turn.putCollection(hash.encoded, count: hash.count, at: key)
+    return .bulk(result)
+  }
+
+  @Sendable private static func randomFields(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    let count = command.count > 2 ? Int(try command.integer(2)) : 1
+    guard count != .min else {
+      throw .failure("ERR value is out of range, value must between \(-Int.max) and \(Int.max)")
+    }
+    let includesValues = command.count == 4 && command.keyword(3) == "WITHVALUES"
+    guard command.count <= 3 || includesValues else { throw .failure(.syntax) }
+    guard count.magnitude <= Int.max / (includesValues ? 2 : 1) else {
+      throw .failure("ERR value is out of range")
+    }
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    guard hash.count > 0 else { return command.count == 2 ? .null : .array([]) }
+    try turn.meter.charge(bytes: 2 * RedisHash.fieldCost * hash.count)
+    var fields = hash.fields
+    var random = SplitMix64(seed: try turn.nextRandomNumber())
+    var replies = AggregateReplyBuilder()
+    // A negative count allows repeats. Otherwise, each field leaves the pool once it is drawn.
+    for _ in 0..<(count < 0 ? -count : min(count, hash.count)) {
+      fields.swapAt(Int(random.below(UInt64(fields.count))), fields.count - 1)
+      let field = count < 0 ? fields[fields.count - 1] : fields.removeLast()
+      let name = RedisReply.bytes(hash.encoded[field.name])
+      if command.count == 2 { return name }
+      if includesValues {
+        try replies.appendPair(name, .bytes(hash.encoded[field.value]), &turn)
+      } else {
+        try replies.append(name, &turn.meter)
+      }
+    }
+    return replies.reply()
+  }
+
+  // MARK: HSCAN
+
+  @Sendable private static func scan(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    try validateCursor(command[2])
+    let hash = try hash(at: try turn.key(command[1]), &turn)
+    var replies = AggregateReplyBuilder()
+    for field in try scannedFields(of: hash, command, &turn.meter) {
+      try replies.append(.bytes(hash.encoded[field.name]), &turn.meter)
+      try replies.append(.bytes(hash.encoded[field.value]), &turn.meter)
+    }
+    return .array([.text("0"), replies.reply()])
+  }
+
+  static func validateCursor(_ text: [UInt8]) throws(CommandInterruption) {
+    let cursor = String(decoding: text.prefix(32), as: UTF8.self)
+    guard text.isEmpty || UInt64(cursor) != nil || Int64(cursor) != nil else {
+      throw .failure("ERR invalid cursor")
+    }
+  }
+
+  /// Returns the fields that match the options of HSCAN or ZSCAN.
+  ///
+  /// The first page has all of them, as it does for a small collection in Redis.
+  static func scannedFields(
+    of hash: RedisHash,
+    _ command: RedisCommand,
+    _ meter: inout WorkMeter
+  ) throws(CommandInterruption) -> [RedisHash.Field] {
+    guard hash.count > 0 else { return [] }
+    var pattern: Glob?
+    var indices = try command.optionIndices(from: 3)
+    while let index = indices.popFirst() {
+      guard let value = indices.popFirst() else { throw .failure(.syntax) }
+      switch command.keyword(index) {
+      case "MATCH": pattern = try Glob(command[value], &meter)
+      case "COUNT": guard try command.integer(value) > 0 else { throw .failure(.syntax) }
+      default: throw .failure(.syntax)
+      }
+    }
+    try meter.charge(bytes: 2 * RedisHash.fieldCost * hash.count)
+    guard let pattern else { return hash.fields }
+    var fields: [RedisHash.Field] = []
+    for field in hash.fields where try pattern.matches(hash.encoded[field.name], metering: &meter) {
+      fields.append(field)
+    }
+    return fields
   }
 }

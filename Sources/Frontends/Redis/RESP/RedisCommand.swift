@@ -1,5 +1,14 @@
 /// A command received from a client, whose first argument is the command name.
 struct RedisCommand: Sendable {
+  /// The source of a command, which determines whether it can block.
+  enum Origin: Sendable {
+    case client
+    /// The MULTI queue.
+    case transaction
+    /// A ``PopWaiter`` that is retrying the command.
+    case waiter
+  }
+
   /// The approximate memory used by an argument in addition to its bytes.
   static let argumentOverhead = 32
   /// The length at which keywords are truncated, which exceeds that of any supported keyword.
@@ -11,6 +20,7 @@ struct RedisCommand: Sendable {
   let name: String
   /// The approximate memory footprint.
   let byteCount: Int
+  var origin = Origin.client
 
   init(_ arguments: [[UInt8]]) {
     self.arguments = arguments
@@ -26,6 +36,11 @@ struct RedisCommand: Sendable {
 
   /// Returns the argument at `index` in uppercase, for case-insensitive comparison.
   func keyword(_ index: Int) -> String { Self.keyword(arguments[index]) }
+
+  /// Returns the start of the argument at `index`, for quoting in an error message.
+  func excerpt(_ index: Int) -> String {
+    String(decoding: arguments[index].prefix(128), as: UTF8.self)
+  }
 
   /// Converts an argument to a short ASCII string, which is cheap to hash, compare, and quote.
   private static func keyword(_ argument: [UInt8]) -> String {

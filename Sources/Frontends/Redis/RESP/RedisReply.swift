@@ -4,6 +4,7 @@ enum RedisReply: Sendable {
     case array
     /// A map, stored as alternating keys and values.
     case map
+    case set
     /// A pub/sub message or subscription confirmation.
     case push
     /// Multiple top-level replies to one command, such as SUBSCRIBE with several channels.
@@ -15,6 +16,8 @@ enum RedisReply: Sendable {
   case integer(Int64)
   /// A bulk string, which shares its storage with the value that it came from.
   case bytes(ArraySlice<UInt8>)
+  /// A formatted floating-point number, which RESP2 encodes as a bulk string.
+  case double(ArraySlice<UInt8>)
   case null
   /// A null array, which RESP2 encodes differently from a null bulk string.
   case nullArray
@@ -23,6 +26,8 @@ enum RedisReply: Sendable {
   case deferredInteger(operations: [Int], base: Int64)
 
   static let ok = RedisReply.status("OK")
+  /// A placeholder that writes nothing to the client.
+  static let omitted = RedisReply.multiple([])
   private static let overhead = 16
 
   static func bulk(_ bytes: [UInt8]) -> RedisReply { .bytes(bytes[...]) }
@@ -44,7 +49,7 @@ enum RedisReply: Sendable {
     switch self {
     case .status(let text): Self.overhead + text.utf8.count
     case .failure(let failure): Self.overhead + failure.message.utf8.count
-    case .bytes(let bytes): Self.overhead + bytes.count
+    case .bytes(let bytes), .double(let bytes): Self.overhead + bytes.count
     case .integer, .null, .nullArray, .deferredInteger: Self.overhead
     case .aggregate(_, _, let byteCount): byteCount
     }
@@ -72,5 +77,19 @@ struct AggregateReplyBuilder {
     byteCount += element.byteCount
     guard byteCount <= RedisLimits.maxReadBytes else { throw .failure(.readLimitExceeded) }
     elements.append(element)
+  }
+
+  /// Appends two elements, which RESP3 nests in an array of their own.
+  mutating func appendPair(
+    _ first: RedisReply,
+    _ second: RedisReply,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) {
+    if turn.session.version == 3, !turn.isInScript {
+      try turn.meter.charge(steps: 2)
+      return try append(.array([first, second]), &turn.meter)
+    }
+    try append(first, &turn.meter)
+    try append(second, &turn.meter)
   }
 }

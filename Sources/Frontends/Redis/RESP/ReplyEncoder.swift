@@ -39,7 +39,10 @@ struct ReplyEncoder: Sendable {
     case .deferredInteger(let indices, let base):
       let number = indices.reduce(base) { $0 + (results[$1].redisInteger ?? 0) }
       output.append(line: ":", String(number))
-    case .bytes(let bytes):
+    case .double(let text) where version == 3:
+      output.append(UInt8(ascii: ","))
+      write(chunkOf: text, into: &output)
+    case .bytes(let bytes), .double(let bytes):
       output.append(line: "$", String(bytes.count))
       write(chunkOf: bytes, into: &output)
     case .null: output += (version == 3 ? "_\r\n" : "$-1\r\n").utf8
@@ -48,7 +51,8 @@ struct ReplyEncoder: Sendable {
       switch kind {
       case .map where version == 3: output.append(line: "%", String(elements.count / 2))
       case .push where version == 3: output.append(line: ">", String(elements.count))
-      case .array, .map, .push: output.append(line: "*", String(elements.count))
+      case .set where version == 3: output.append(line: "~", String(elements.count))
+      case .array, .map, .set, .push: output.append(line: "*", String(elements.count))
       case .multiple: break
       }
       if !elements.isEmpty { aggregates.append(elements[...]) }
