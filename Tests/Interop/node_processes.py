@@ -30,9 +30,10 @@ def free_ports(count):
 class Nodes:
     """A context manager for a cluster. A secure one has auth and requires client certificates."""
 
-    def __init__(self, bin_dir, count, is_secure=False):
+    def __init__(self, bin_dir, count, is_secure=False, flags=()):
         self.bin_dir, self.is_secure = Path(bin_dir).resolve(), is_secure
         self.endpoints = [f"127.0.0.1:{port}" for port in free_ports(count)]
+        self.flags = flags
         self.processes = {}
 
     def __enter__(self):
@@ -46,7 +47,7 @@ class Nodes:
                 self.kvctl("cluster", "add", "roost", ",".join(self.endpoints))
             for index in range(len(self.endpoints)):
                 self.start(index)
-            self.kvctl("put", "ready", "yes", "--timeout", "120s")
+            wait_until(self.accepts_writes, "the first election")
             if self.is_secure:
                 self.kvctl("auth", "on")
         except BaseException as error:
@@ -61,6 +62,16 @@ class Nodes:
             print(f"{log.name}:\n{log.read_text()[-2000:]}")
         self.temporary.cleanup()
 
+    def accepts_writes(self):
+        try:
+            self.kvctl("put", "ready", "yes", "--timeout", "120s")
+        except AssertionError as error:
+            # kvctl gives up early if every node reports that there is no leader.
+            if "no leader" not in str(error):
+                raise
+            return False
+        return True
+
     def start(self, index):
         endpoint = self.endpoints[index]
         if self.is_secure:
@@ -68,7 +79,7 @@ class Nodes:
         else:
             peers = ",".join(f"{id}={address}" for id, address in enumerate(self.endpoints, 1))
             options = ["--id", str(index + 1), "--cluster-id", "1", "--peers", peers, "--bootstrap"]
-        options += ["--listen", endpoint, "--data-dir", self.home / f"data-{index}"]
+        options += ["--listen", endpoint, "--data-dir", self.home / f"data-{index}", *self.flags]
         with open(self.home / f"node-{index + 1}.log", "a") as log:
             self.processes[index] = subprocess.Popen(
                 [self.bin_dir / "kvd", *options], stdin=subprocess.DEVNULL, stdout=log, stderr=log)

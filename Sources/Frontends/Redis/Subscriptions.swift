@@ -55,6 +55,8 @@ struct Subscriptions: Sendable {
   /// The channels, keyed by watch ID.
   private(set) var channels: [UInt64: RedisChannel] = [:]
   private(set) var nameByteCount = 0
+  /// The subscriptions that receive `+switch-master` messages.
+  private(set) var leaderChannels: [RedisChannel] = []
 
   var count: Int { channels.count }
   var isEmpty: Bool { channels.isEmpty }
@@ -66,6 +68,7 @@ struct Subscriptions: Sendable {
     watchIDs[channel] = watchID
     channels[watchID] = channel
     nameByteCount += channel.name.bytes.count
+    if channel.receivesLeaderChanges { leaderChannels.append(channel) }
   }
 
   /// Removes a channel and returns its watch ID, or `nil` if the connection wasn't subscribed.
@@ -73,6 +76,7 @@ struct Subscriptions: Sendable {
     guard let watchID = watchIDs.removeValue(forKey: channel) else { return nil }
     channels[watchID] = nil
     nameByteCount -= channel.name.bytes.count
+    leaderChannels.removeAll { $0 == channel }
     return watchID
   }
 }
