@@ -18,7 +18,7 @@ import Testing
       CLIENT SETINFO LIB-NAME redis-py -> +OK
       CLIENT SETNAME worker -> +OK
       CLIENT GETNAME -> $6 worker
-      CLIENT MAINT_NOTIFICATIONS ON -> -ERR unknown subcommand or wrong number of arguments for 'MAINT_NOTIFICATIONS'. Try CLIENT HELP.
+      CLIENT MAINT_NOTIFICATIONS ON -> -ERR unknown subcommand 'MAINT_NOTIFICATIONS'. Try CLIENT HELP.
       COMMAND DOCS -> *0
       CONFIG GET save -> *0
       AUTH default any -> +OK
@@ -26,7 +26,7 @@ import Testing
       SELECT 0 -> +OK
       TIME -> *2 $10 1800000001 $1 0
       ROLE -> *3 $6 master :0 *0
-      LPUSH list x -> -ERR unknown command 'LPUSH', with args beginning with: 'list' 'x' (Roost supports strings, hashes, expiration, transactions, scripts, and pub/sub)
+      XADD list x -> -ERR unknown command 'XADD', with args beginning with: 'list' 'x' (Roost supports the commands for locks, semaphores, and rate limiters)
       """
     )
     #expect(client.send("AUTH any").hasPrefix("-ERR AUTH <password> called without any password"))
@@ -233,7 +233,7 @@ import Testing
       """
       SUBSCRIBE news other -> *3 $9 subscribe $4 news :1 *3 $9 subscribe $5 other :2
       PSUBSCRIBE n*s -> *3 $10 psubscribe $3 n*s :3
-      GET a -> -ERR Can't execute 'get': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context
+      GET a -> -ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context
       """
     )
     #expect(client.send("PING") == "*2 $4 pong $0 ")

@@ -20,6 +20,8 @@ struct CommandSpec: Sendable {
   var isPublic = false
   /// The cost of the command's own work, if it is constant but unusually high.
   var extraCost = 0
+  /// The arity of each subcommand, keyed by uppercase name, or empty if there are none.
+  private var subcommands: [String: Int] = [:]
   let body: Body
 
   init(_ arity: Int, _ body: @escaping Body) {
@@ -53,24 +55,47 @@ struct CommandSpec: Sendable {
     return spec
   }
 
+  /// Returns a copy of the spec that accepts only the given subcommands, each with its arity.
+  func with(subcommands: [String: Int]) -> CommandSpec {
+    var spec = self
+    spec.subcommands = subcommands
+    return spec
+  }
+
+  /// Returns the error for a wrong number of arguments or an unknown subcommand, if any.
+  func usageError(in command: RedisCommand, isInScript: Bool) -> RedisError? {
+    var (name, arity) = (command.name, self.arity)
+    if !subcommands.isEmpty, command.count > 1 {
+      let subcommand = command.keyword(1)
+      guard let subcommandArity = subcommands[subcommand] else {
+        if isInScript { return .unknownCommandInScript }
+        return RedisError("ERR unknown subcommand '\(command.excerpt(1))'. Try \(name) HELP.")
+      }
+      (name, arity) = ("\(name)|\(subcommand)", subcommandArity)
+    }
+    if arity < 0 ? command.count >= -arity : command.count == arity { return nil }
+    return isInScript
+      ? RedisError("ERR Wrong number of args calling Redis command from script")
+      : .wrongNumberOfArguments(name)
+  }
+
   /// All supported commands, keyed by uppercase name.
   static let all: [String: CommandSpec] = [
     StringCommands.specs, NumberCommands.specs, HashCommands.specs, KeyCommands.specs,
+    ListCommands.specs, SetCommands.specs, SortedSetCommands.specs,
     ExpirationCommands.specs, TransactionCommands.specs, ScriptCommands.specs,
-    ConnectionCommands.specs, ServerCommands.specs, ChannelCommands.specs,
+    ConnectionCommands.specs, ServerCommands.specs, ChannelCommands.specs, SentinelCommands.specs,
   ].reduce(into: [:]) { all, specs in
     all.merge(specs) { _, _ in preconditionFailure("duplicate command spec") }
   }
 
   /// Returns the Redis "unknown command" error, followed by a list of the supported features.
   static func unknownCommandError(_ command: RedisCommand) -> RedisError {
-    func truncated(_ argument: [UInt8]) -> String {
-      String(decoding: argument.prefix(128), as: UTF8.self)
-    }
-    let arguments = command.arguments.dropFirst().prefix(8).map { "'\(truncated($0))' " }.joined()
+    let indices = command.arguments.indices.dropFirst().prefix(8)
+    let arguments = indices.map { "'\(command.excerpt($0))' " }.joined()
     return RedisError(
-      "ERR unknown command '\(truncated(command[0]))', with args beginning with: \(arguments)"
-        + "(Roost supports strings, hashes, expiration, transactions, scripts, and pub/sub)"
+      "ERR unknown command '\(command.excerpt(0))', with args beginning with: \(arguments)"
+        + "(Roost supports the commands for locks, semaphores, and rate limiters)"
     )
   }
 }

@@ -8,7 +8,12 @@ enum ConnectionCommands {
     "SELECT": .control(2, runsImmediately: false, select),
     "QUIT": allowedWhileSubscribed(login(-1, quit)),
     "RESET": allowedWhileSubscribed(login(1, reset)),
-    "CLIENT": .control(-2, runsImmediately: false, client).costing(requests: 2),
+    "CLIENT": .control(-2, runsImmediately: false, client).costing(requests: 2).with(
+      subcommands: [
+        "ID": 2, "GETNAME": 2, "SETNAME": 3, "SETINFO": 4, "NO-EVICT": 3, "NO-TOUCH": 3, "INFO": 2,
+        "LIST": -2, "REPLY": 3,
+      ]
+    ),
   ]
 
   private static func allowedWhileSubscribed(_ spec: CommandSpec) -> CommandSpec {
@@ -98,8 +103,10 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard let database = Int64(redis: command[1]) else { throw .failure("ERR invalid DB index") }
-    guard (0..<Int64(RedisKeys.databaseCount)).contains(database) else {
+    guard let database = Int32(exactly: try command.integer(1)) else {
+      throw .failure("ERR value is out of range, value must between \(Int32.min) and \(Int32.max)")
+    }
+    guard (0..<RedisKeys.databaseCount).contains(Int(database)) else {
       throw .failure("ERR DB index is out of range")
     }
     turn.session.database = Int(database)
@@ -137,15 +144,21 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let subcommand = command.keyword(1)
-    switch (subcommand, command.count) {
-    case ("ID", 2): return .integer(turn.session.id)
-    case ("GETNAME", 2): return turn.session.name.isEmpty ? .null : .bulk(turn.session.name)
-    case ("SETNAME", 3):
+    switch command.keyword(1) {
+    case "ID": return .integer(turn.session.id)
+    case "GETNAME": return turn.session.name.isEmpty ? .null : .bulk(turn.session.name)
+    case "SETNAME":
       try setName(command[2], &turn)
       return .ok
-    case ("SETINFO", 4), ("NO-EVICT", 3), ("NO-TOUCH", 3): return .ok
-    case ("INFO", 2), ("LIST", _):
+    case "REPLY":
+      switch command.keyword(2) {
+      case "ON": turn.session.replyMode = .on
+      case "OFF": turn.session.replyMode = .off
+      case "SKIP": if turn.session.replyMode != .off { turn.session.replyMode = .skipNext }
+      default: throw .failure(.syntax)
+      }
+      return .ok
+    case "INFO", "LIST":
       let name = String(decoding: turn.session.name, as: UTF8.self)
       return .text(
         """
@@ -153,10 +166,8 @@ enum ConnectionCommands {
         resp=\(turn.session.version)\n
         """
       )
-    default:
-      throw .failure(
-        "ERR unknown subcommand or wrong number of arguments for '\(subcommand)'. Try CLIENT HELP."
-      )
+    // Accept and ignore SETINFO, NO-EVICT, and NO-TOUCH.
+    default: return .ok
     }
   }
 }

@@ -62,7 +62,7 @@ struct HelloOptions: Sendable {
         indices.removeFirst(2)
       case "SETNAME" where !indices.isEmpty: name = command[indices.removeFirst()]
       default:
-        throw .failure("ERR Syntax error in HELLO option '\(command.keyword(index).lowercased())'")
+        throw .failure("ERR Syntax error in HELLO option '\(command.excerpt(index))'")
       }
     }
   }

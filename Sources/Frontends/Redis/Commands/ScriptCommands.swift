@@ -36,7 +36,10 @@ enum ScriptCommands {
       throw ScriptError(message, line: 1).interruption
     }
     try turn.meter.charge(bytes: Script.digestCost(of: source))
-    return HashedBytes(SHA1.hexDigest(of: source))
+    if let last = turn.lastScript, last.source == source { return last.digest }
+    let digest = HashedBytes(SHA1.hexDigest(of: source))
+    turn.lastScript = (source, digest)
+    return digest
   }
 
   /// Returns the parsed script, compiling and caching it if necessary.

@@ -5,9 +5,9 @@ import RoostWire
 /// Server introspection and administration commands.
 enum ServerCommands {
   static let specs: [String: CommandSpec] = [
-    "COMMAND": .readOnly(-1, command), "CONFIG": .readOnly(-2, configure),
-    "INFO": .readOnly(-1, info).costing(requests: 2), "ROLE": .readOnly(1, role),
-    "TIME": .readOnly(1, time),
+    "COMMAND": .readOnly(-1, command), "CONFIG": .control(-2, runsImmediately: false, configure),
+    "INFO": .readOnly(-1, info).costing(requests: 2),
+    "ROLE": .control(1, runsImmediately: false, role), "TIME": .readOnly(1, time),
     "WAIT": .control(3, runsImmediately: false, wait), "CLUSTER": .readOnly(-2, cluster),
     "MODULE": .readOnly(-2, modules),
   ]
@@ -94,9 +94,11 @@ enum ServerCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard try command.integer(1) >= 0, try command.integer(2) >= 0 else {
-      throw .failure("ERR timeout is negative")
+    _ = try command.integer(1)
+    guard let timeout = Int64(redis: command[2]) else {
+      throw .failure("ERR timeout is not an integer or out of range")
     }
+    guard timeout >= 0 else { throw .failure("ERR timeout is negative") }
     try turn.transaction.requireNoWrites()
     guard case .count(let voterCount) = try turn.transaction.result(of: .voterCount) else {
       return .integer(0)

@@ -24,35 +24,40 @@ enum StringCommands {
 
   // MARK: SET
 
+  /// The options of SET or GETEX, which may be repeated but must not conflict.
   private struct SetOptions {
     var mustExist: Bool?
     var returnsPreviousValue = false
-    /// The key's new lifetime, or `nil` to keep its current TTL.
-    var lifetime: RedisEntry.Lifetime? = .unbounded
-    /// Whether the requested expiration time is in the past.
-    var isExpired = false
+    /// The option that determines the TTL, and the index of its argument if it has one.
+    var expiration: (option: String, index: Int?)?
 
-    init(_ command: RedisCommand, _ turn: RedisTurn) throws(CommandInterruption) {
-      var hasLifetime = false
-      var indices = try command.optionIndices(from: 3)
+    init(_ command: RedisCommand) throws(CommandInterruption) {
+      let isSet = command.name == "SET"
+      var indices = try command.optionIndices(from: isSet ? 3 : 2)
       while let index = indices.popFirst() {
         let option = command.keyword(index)
+        let canSetExpiration = expiration == nil || expiration?.option == option
         switch option {
-        case "NX" where mustExist == nil: mustExist = false
-        case "XX" where mustExist == nil: mustExist = true
-        case "GET": returnsPreviousValue = true
-        case "KEEPTTL" where !hasLifetime:
-          hasLifetime = true
-          lifetime = nil
+        case "NX" where isSet && mustExist != true: mustExist = false
+        case "XX" where isSet && mustExist != false: mustExist = true
+        case "GET" where isSet: returnsPreviousValue = true
+        case "KEEPTTL" where isSet && canSetExpiration, "PERSIST" where !isSet && canSetExpiration:
+          expiration = (option, nil)
         case "EX", "PX", "EXAT", "PXAT":
-          guard let argument = indices.popFirst(), !hasLifetime else { throw .failure(.syntax) }
-          hasLifetime = true
-          let expiration = try ExpirationCommands.parseExpiration(option, command, argument, turn)
-          lifetime = expiration
-          isExpired = expiration == nil
+          guard let argument = indices.popFirst(), canSetExpiration else { throw .failure(.syntax) }
+          expiration = (option, argument)
         default: throw .failure(.syntax)
         }
       }
+    }
+
+    /// Returns the requested lifetime, or `nil` if the expiration time is in the past.
+    func lifetime(
+      _ command: RedisCommand,
+      _ turn: RedisTurn
+    ) throws(CommandInterruption) -> RedisEntry.Lifetime? {
+      guard let expiration, let index = expiration.index else { return .unbounded }
+      return try ExpirationCommands.parseExpiration(expiration.option, command, index, turn)
     }
   }
 
@@ -60,17 +65,18 @@ enum StringCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    let options = try SetOptions(command, turn)
+    let options = try SetOptions(command)
+    let lifetime = try options.lifetime(command, turn)
     try turn.meter.charge(keys: command.count - 3)
     let key = try turn.key(command[1])
     let previous = options.returnsPreviousValue ? try turn.string(at: key) : nil
     if let mustExist = options.mustExist, try turn.transaction.exists(key) != mustExist {
       return reply(previous)
     }
-    if options.isExpired {
-      _ = try turn.transaction.remove([key])
+    if let lifetime {
+      try turn.put(command[2], at: key, options.expiration?.option == "KEEPTTL" ? nil : lifetime)
     } else {
-      try turn.put(command[2], at: key, options.lifetime)
+      _ = try turn.transaction.remove([key])
     }
     return options.returnsPreviousValue ? reply(previous) : .ok
   }
@@ -119,16 +125,12 @@ enum StringCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
+    let options = try SetOptions(command)
+    try turn.meter.charge(keys: command.count - 2)
     let key = try turn.key(command[1])
     let text = try turn.string(at: key)
-    guard command.count > 2 else { return reply(text) }
-    let option = command.keyword(2)
-    let isPersist = option == "PERSIST"
-    guard command.count == (isPersist ? 3 : 4) else { throw .failure(.syntax) }
-    let lifetime =
-      isPersist ? .unbounded : try ExpirationCommands.parseExpiration(option, command, 3, turn)
-    guard text != nil else { return .null }
-    if let lifetime {
+    guard text != nil, options.expiration != nil else { return reply(text) }
+    if let lifetime = try options.lifetime(command, turn) {
       try turn.transaction.setLifetime(of: key, lifetime)
     } else {
       _ = try turn.transaction.remove([key])
@@ -213,8 +215,8 @@ enum StringCommands {
     // Negative offsets count from the end.
     let count = Int64(text.count)
     let start = max(first < 0 ? first + count : first, 0)
-    let end = min(last < 0 ? last + count : last, count - 1)
-    guard start <= end else { return .bulk([]) }
+    let end = min(max(last < 0 ? last + count : last, 0), count - 1)
+    guard start <= end, last >= 0 || first >= 0 || first <= last else { return .bulk([]) }
     return .bytes(text[Int(start)...Int(end)])
   }
 

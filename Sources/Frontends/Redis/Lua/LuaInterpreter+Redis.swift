@@ -11,7 +11,8 @@ extension LuaInterpreter {
     _ line: Int
   ) throws(ExecutionError) -> LuaValue {
     guard !arguments.isEmpty else {
-      throw Self.runtimeError("Please specify at least one argument for this redis lib call", line)
+      let message = "ERR Please specify at least one argument for this redis lib call"
+      return try failCall(RedisError(message), isProtected: isProtected, line)
     }
     guard arguments.count <= RedisLimits.maxArgumentsPerCommand else {
       throw Self.runtimeError(
@@ -21,29 +22,52 @@ extension LuaInterpreter {
     }
     try charge(keys: 1, values: arguments.count)
     var commandArguments: [[UInt8]] = []
-    for argument in arguments { commandArguments.append(try commandArgument(argument, line)) }
+    for argument in arguments {
+      guard let text = try commandArgument(argument) else {
+        let message = "ERR Lua redis lib command arguments must be strings or integers"
+        return try failCall(RedisError(message), isProtected: isProtected, line)
+      }
+      commandArguments.append(text)
+    }
     let command = RedisCommand(commandArguments)
     guard command.byteCount <= RedisLimits.maxCommandBytes else {
       throw Self.runtimeError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB", line)
     }
-    var reply: RedisReply
+    let reply: RedisReply
     do throws(CommandInterruption) {
       reply = try turn.run(command)
     } catch {
       guard case .failure(let failure) = error, !failure.abortsTransaction else {
         throw .interrupted(error)
       }
-      guard isProtected else { throw .raised(text: Array(failure.message.utf8), line: line) }
-      reply = .failure(failure)
+      return try failCall(failure, isProtected: isProtected, line)
     }
     try charge(bytes: reply.byteCount)
     return try value(for: reply)
   }
 
-  private mutating func commandArgument(
-    _ value: LuaValue,
+  /// Raises the error of a `redis.call`, or returns that of a `redis.pcall`.
+  private mutating func failCall(
+    _ failure: RedisError,
+    isProtected: Bool,
     _ line: Int
-  ) throws(ExecutionError) -> [UInt8] {
+  ) throws(ExecutionError) -> LuaValue {
+    guard isProtected else { throw .raised(text: Array(failure.message.utf8), line: line) }
+    try charge(bytes: RedisReply.failure(failure).byteCount)
+    return try value(for: .failure(failure))
+  }
+
+  /// Returns the table for `redis.error_reply`, which adds the code `ERR` to a single word.
+  mutating func errorTable(_ text: [UInt8]) throws(ExecutionError) -> LuaValue {
+    let message = text.dropFirst(text.first == UInt8(ascii: "-") ? 1 : 0)
+      .prefix(RedisLimits.maxScriptMessageBytes)
+    try charge(bytes: 2 * message.count)
+    let code = message.contains(UInt8(ascii: " ")) ? [] : Array("ERR ".utf8)
+    return try makeTable(.error, code + message)
+  }
+
+  /// Returns a command argument's bytes, or `nil` if the value is neither a string nor a number.
+  private mutating func commandArgument(_ value: LuaValue) throws(ExecutionError) -> [UInt8]? {
     switch value {
     case .text(let text): return text
     case .number(let number):
@@ -51,8 +75,7 @@ extension LuaInterpreter {
       try charge(keys: 1)
       if let integer = Int64(exactly: number) { return Array(String(integer).utf8) }
       return try string(number, precision: 17)
-    default:
-      throw Self.runtimeError("Lua redis lib command arguments must be strings or integers", line)
+    default: return nil
     }
   }
 
@@ -96,11 +119,7 @@ extension LuaInterpreter {
     case .table(let table):
       try charge(keys: 1)
       if let text = try string(table[.ok]) { return .status(try message(text)) }
-      if let text = try string(table[.error]) {
-        let message = try message(text)
-        let hasCode = message.utf8.contains(UInt8(ascii: " "))
-        return .failure(RedisError(hasCode ? message : "ERR " + message))
-      }
+      if let text = try string(table[.error]) { return .failure(RedisError(try message(text))) }
       var replies: [RedisReply] = []
       for element in table.list {
         if element.isNil { break }

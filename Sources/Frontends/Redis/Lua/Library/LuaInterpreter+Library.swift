@@ -9,7 +9,7 @@ extension LuaInterpreter {
     switch call.function {
     case .redisCall: return [try callRedis(call.arguments, isProtected: false, call.line)]
     case .redisProtectedCall: return [try callRedis(call.arguments, isProtected: true, call.line)]
-    case .errorReply: return [try makeTable(.error, try string(call[0]) ?? [])]
+    case .errorReply: return [try errorTable(try string(call[0]) ?? [])]
     case .statusReply: return [try makeTable(.ok, try string(call[0]) ?? [])]
     case .sha1Hex:
       let text = try string(call[0]) ?? []
