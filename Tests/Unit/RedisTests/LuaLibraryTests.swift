@@ -82,6 +82,7 @@ import Testing
       ":1"
     ),
     ("local a, b = math.random(), math.random() return a ~= b and a >= 0 and a < 1", ":1"),
+    ("return redis.call('incr', 'key:' .. math.random(1e9))", ":1"),
     ("return redis.call('echo', 0.1)", "$19 0.10000000000000001"),
   ])
   mutating func scriptReturnsExpectedReply(script: String, reply: String) {
