@@ -107,7 +107,9 @@ extension [UInt8] {
     }
   }
 
-  /// Appends a tag and an integer. Each tag after `firstTag` doubles the integer's size.
+  /// Appends a tag and an integer.
+  ///
+  /// Each tag after `firstTag` doubles the integer's size.
   fileprivate mutating func appendPacked(_ integer: Int64, firstTag: UInt8, minSize: Int = 1) {
     let bitCount =
       integer < 0 ? 65 - (~integer).leadingZeroBitCount : 64 - integer.leadingZeroBitCount

@@ -90,7 +90,9 @@ private struct FormatSpecifier {
   let precision: Int?
   let conversion: Unicode.Scalar
 
-  /// Parses the specifier that follows a `%`. As in Lua, its numbers have at most two digits.
+  /// Parses the specifier that follows a `%`.
+  ///
+  /// As in Lua, its numbers have at most two digits.
   init?(consuming text: inout ArraySlice<UInt8>) {
     flags = text.prefix(5).prefix { "-+ 0".utf8.contains($0) }
     text.removeFirst(flags.count)

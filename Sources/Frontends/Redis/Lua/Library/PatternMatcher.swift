@@ -33,7 +33,9 @@ struct PatternMatcher {
     self.budget = budget
   }
 
-  /// Returns the first match at or after `start`. A plain search gives no byte a special meaning.
+  /// Returns the first match at or after `start`.
+  ///
+  /// A plain search gives no byte a special meaning.
   mutating func firstMatch(from start: Int, isPlain: Bool) throws(Failure) -> Match? {
     let isAnchored = !isPlain && symbol(at: 0) == "^"
     for first in stride(from: start, through: isAnchored ? start : subject.count, by: 1) {
