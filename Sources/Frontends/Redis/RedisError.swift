@@ -20,7 +20,9 @@ struct RedisError: Error, Hashable, Sendable {
   static let syntax = RedisError("ERR syntax error")
   static let notAnInteger = RedisError("ERR value is not an integer or out of range")
   static let notAFloat = RedisError("ERR value is not a valid float")
+  static let nonFiniteIncrement = RedisError("ERR increment would produce NaN or Infinity")
   static let overflow = RedisError("ERR increment or decrement would overflow")
+  static let unknownCommandInScript = RedisError("ERR Unknown Redis command called from script")
   static let noScript = RedisError("NOSCRIPT No matching script. Please use EVAL.")
   static let unknownOutcome = RedisError(
     "ERR outcome unknown: the command may have been applied, so check the keys before retrying"
@@ -65,13 +67,6 @@ struct RedisError: Error, Hashable, Sendable {
 
   static func invalidExpireTime(_ name: String) -> RedisError {
     RedisError("ERR invalid expire time in '\(name.lowercased())' command")
-  }
-
-  static func expireTimeTooLarge(_ name: String) -> RedisError {
-    RedisError(
-      "ERR invalid expire time in '\(name.lowercased())' command: "
-        + "the maximum is 366 days (omit the TTL to keep the key indefinitely)"
-    )
   }
 
   /// Creates the Redis error that corresponds to a store failure.

@@ -40,7 +40,8 @@ struct RedisUser: Sendable {
   ///
   /// Escaping ensures that no user's directory is a prefix of another's.
   let directory: HashedBytes
-  /// Whether SCRIPT LOAD is durable, which is `false` for a user who must not grow the store.
+  /// Whether scripts and cursors are stored in the cluster, which is `false` for a user who must
+  /// not grow the store.
   let canStoreScripts: Bool
 
   /// Creates the owner for a user, or for all clients if `user` is `nil` because auth is disabled.

@@ -16,9 +16,15 @@ package enum RedisLimits {
   /// The maximum total size of the commands queued by MULTI.
   package static let maxQueuedBytes = 4 << 20
   package static let maxWatchedKeys = CommandLimits.maxTransactionSize
+  /// The maximum number of elements in a list, set, or sorted set.
+  package static let maxCollectionElements = 16_384
+  package static let maxBlockingPopKeys = 128
   package static let maxSubscriptions = 1024
   /// The maximum total length of a connection's watched keys, and of its subscriptions.
   package static let maxRetainedNameBytes = 256 << 10
+  /// The number of SCAN cursors that the cluster stores for a user. Others stay on their node.
+  static let maxStoredCursorsPerUser = 1024
+  static let cursorTTLMilliseconds: UInt64 = 600_000
 
   package static let maxScriptBytes = 64 << 10
   package static let maxStoredScriptsPerUser = 1024

@@ -8,17 +8,26 @@ enum RedisQuery: Hashable, Sendable {
   /// The remaining TTL of a key's lease.
   case remainingTTL(lease: UInt64)
   case count(KeyRange)
+  /// Whether the keys haven't changed since they were read, which is `false` if compaction makes
+  /// it impossible to tell.
+  case unchanged([TransactionBuffer.Read])
   indirect case names(KeyListing)
   /// A request to start watching a channel for messages.
   indirect case subscribe(RedisChannel)
   /// The number of voting members.
   case voterCount
+  /// Whether this node can reach a leader that has a quorum.
+  case quorum
   /// The user that a credential belongs to; `nil` stands for the connection's own credential.
   case user(Credential?)
   /// The stored script whose key is a user's script prefix and a SHA-1 digest.
   case script(RedisKey)
   /// An idempotent write that stores a script outside the client's transaction.
   indirect case storeScript(RedisKey, source: HashedBytes)
+  /// The position of the SCAN cursor whose key is a user's cursor prefix and a number.
+  case cursor(RedisKey)
+  /// An idempotent write that stores a SCAN cursor outside the client's transaction.
+  indirect case storeCursor(RedisKey, position: HashedBytes)
 
   /// The maximum total weight of a batch's concurrent queries.
   ///
@@ -37,11 +46,13 @@ enum RedisQuery: Hashable, Sendable {
   /// The size of the query's key, name, or source.
   var byteCount: Int {
     switch self {
-    case .key(let key), .script(let key): key.byteCount
+    case .key(let key), .script(let key), .cursor(let key): key.byteCount
+    case .unchanged(let reads): reads.reduce(0) { $0 + $1.key.byteCount + 16 }
     case .names(let listing): 2 * listing.range.start.count
     case .subscribe(let channel): channel.name.bytes.count
-    case .storeScript(let key, let source): key.byteCount + source.bytes.count
-    case .remainingTTL, .count, .voterCount, .user: 0
+    case .storeScript(let key, let value), .storeCursor(let key, let value):
+      key.byteCount + value.bytes.count
+    case .remainingTTL, .count, .voterCount, .quorum, .user: 0
     }
   }
 }
@@ -52,18 +63,22 @@ enum RedisQueryResult: Sendable {
   /// A lease's remaining TTL, which is at most `RedisTTL.maxMilliseconds`.
   case milliseconds(UInt64)
   case count(UInt64)
+  case hasQuorum(Bool)
   /// An array of the matching names, and the key at which to resume, if any.
   indirect case names(RedisReply, next: [UInt8]?)
   /// Whether auth is enabled, and the credential's user, if any.
   case user(isAuthEnabled: Bool, UserInfo?)
   /// The script's text, or `nil` if it is missing, doesn't match its digest, or couldn't be stored.
   case script([UInt8]?)
+  /// The cursor's position, or `nil` if it is missing or couldn't be stored.
+  case cursor([UInt8]?)
+  case isUnchanged(Bool)
 
   var byteCount: Int {
     switch self {
     case .key(_, let entry): 64 + (entry?.value.count ?? 0)
     case .names(let names, _): 64 + names.byteCount
-    case .script(let text): 64 + (text?.count ?? 0)
+    case .script(let bytes), .cursor(let bytes): 64 + (bytes?.count ?? 0)
     default: 64
     }
   }
@@ -116,6 +131,9 @@ struct PendingRedisQuery: Sendable {
     case failed(RedisError)
   }
 
+  /// The time to wait for an election before a Sentinel client is sent to another node.
+  private static let quorumTimeout = Duration.seconds(2)
+
   let query: RedisQuery
   /// The revision at which to read the key, or 0 for the latest.
   private let revision: Revision
@@ -149,16 +167,26 @@ struct PendingRedisQuery: Sendable {
     case .user(let credential):
       output.credential = credential
       storeQuery = .currentUser
-    case .script(let key):
+    case .unchanged(let reads):
+      let compares = reads.map(\.unchangedCompare)
+      storeQuery = .transaction(TransactionOperation(compares: compares, then: []))
+    case .script(let key), .cursor(let key):
       output.credential = .owner
       storeQuery = .get(Get(key: key.bytes))
-    case .storeScript(let key, let source):
+    case .storeScript(let key, let value), .storeCursor(let key, let value):
       return output.appendWrite(
-        Self.storeCommand(key, source.bytes),
+        storeCommand(key, value.bytes),
         correlationID: correlationID,
         retryTimeout: retryTimeout,
         runsAsOwner: true
       )
+    case .quorum:
+      // Any linearizable read proves that there is a quorum, and this one needs no permission.
+      return output.appendRequest(
+        .query,
+        correlationID: correlationID,
+        retryTimeout: Self.quorumTimeout
+      ) { $0 += [ReadLevel.linearizable.rawValue] + Query.currentUser.encoded() }
     case .voterCount:
       return output.appendRequest(.clusterStatus, correlationID: correlationID) { _ in }
     case .subscribe(let channel):
@@ -180,11 +208,16 @@ struct PendingRedisQuery: Sendable {
     }
   }
 
-  /// Returns the command that stores a script unless its user has reached the limit.
-  private static func storeCommand(_ key: RedisKey, _ source: [UInt8]) -> Command {
-    let limit = UInt64(RedisLimits.maxStoredScriptsPerUser)
-    let hasCapacity = Compare(.count(KeyRange(prefix: key.prefix), limit), .less)
-    let put = Operation.put(Put(key: key.bytes, value: source))
+  /// Returns the command that stores a script or cursor unless its user has reached the limit.
+  private func storeCommand(_ key: RedisKey, _ value: [UInt8]) -> Command {
+    var (limit, lifetime) = (RedisLimits.maxStoredScriptsPerUser, KeyLifetime.unbounded)
+    if case .storeCursor = query {
+      limit = RedisLimits.maxStoredCursorsPerUser
+      lifetime = .milliseconds(RedisLimits.cursorTTLMilliseconds)
+    }
+    let hasCapacity = Compare(.count(KeyRange(prefix: key.prefix), UInt64(limit)), .less)
+    let options = WriteOptions(lifetime: lifetime)
+    let put = Operation.put(Put(key: key.bytes, value: value, options: options))
     return .operation(.transaction(TransactionOperation(compares: [hasCapacity], then: [put])))
   }
 
@@ -199,10 +232,15 @@ struct PendingRedisQuery: Sendable {
       return .completed(.count(UInt64(members.count { $0.isVoter })))
     }
     switch (query, try? Reply(decodingAll: reply)) {
+    case (.quorum, .inspection?): return .completed(.hasQuorum(true))
+    case (.quorum, _): return .completed(.hasQuorum(false))
     case (.remainingTTL, .failure(let failure)?) where failure.code == .permissionDenied:
       // The user could read the lease's TTL only because a readable key was attached to it. That
       // key has been detached since it was read.
       return .stale
+    case (.storeCursor(_, let position), .transaction(let result)?) where result.succeeded:
+      return .completed(.cursor(position.bytes))
+    case (.storeCursor, _): return .completed(.cursor(nil))
     case (_, .failure(let failure)?):
       // A missing lease means that the key was deleted or attached to another lease after the read.
       let isStale = [.leaseNotFound, .compacted, .futureRevision].contains(failure.code)
@@ -219,6 +257,8 @@ struct PendingRedisQuery: Sendable {
       return .completed(.script(SHA1.hexDigest(of: text) == key.name.bytes ? text : nil))
     case (.storeScript(_, let source), .transaction(let result)?):
       return .completed(.script(result.succeeded ? source.bytes : nil))
+    case (.cursor, .value(_, let entry)?): return .completed(.cursor(entry?.value))
+    case (.unchanged, .transaction(let result)?): return .completed(.isUnchanged(result.succeeded))
     case (.subscribe, .watching?): return .completed(.count(correlationID))
     case (.user, .inspection(.users(let isAuthEnabled, let users))?):
       return .completed(.user(isAuthEnabled: isAuthEnabled, users.first))

@@ -5,6 +5,15 @@ import RoostWire
 ///
 /// Each attempt at running a batch modifies a copy of the session.
 struct RedisSession: Sendable {
+  /// The state that CLIENT REPLY controls.
+  enum ReplyMode: Sendable {
+    case on, off
+    /// The replies to the current command and the next one are omitted.
+    case skipNext
+    /// The reply to the current command is omitted.
+    case skip
+  }
+
   /// The number of commands per chunk of the MULTI queue.
   ///
   /// Appending to a copy of the session then copies one chunk instead of the whole queue.
@@ -25,6 +34,11 @@ struct RedisSession: Sendable {
   private(set) var hasQueueError = false
   var watches = WatchedKeys()
   var subscriptions = Subscriptions()
+  /// The leader that Sentinel discovery last reported to the client.
+  var reportedLeader: SentinelNode?
+  /// The pop that ended the last batch by blocking, until the codec passes it to its waiter.
+  var blockedPop: BlockedPop?
+  var replyMode = ReplyMode.on
   /// Whether the client has sent QUIT.
   var hasQuit = false
 
@@ -38,6 +52,17 @@ struct RedisSession: Sendable {
   /// The commands queued since MULTI.
   var queue: some Sequence<RedisCommand> { queueChunks.joined() }
 
+  /// Applies the reply mode to a command's reply, and must be called once for each command.
+  mutating func filter(_ reply: RedisReply) -> RedisReply {
+    guard replyMode != .on, blockedPop == nil else { return reply }
+    if replyMode != .off { replyMode = replyMode == .skipNext ? .skip : .on }
+    return switch reply {
+    // Subscription confirmations are messages, and the codec counts failed logins by their replies.
+    case .aggregate(.push, _, _), .aggregate(.multiple, _, _), .failure(.wrongPassword): reply
+    default: .omitted
+    }
+  }
+
   mutating func beginTransaction() { isInTransaction = true }
 
   mutating func enqueue(_ command: RedisCommand) throws(CommandInterruption) {
@@ -46,6 +71,8 @@ struct RedisSession: Sendable {
       throw .failure("ERR queued commands exceed \(RedisLimits.maxQueuedBytes >> 20) MiB")
     }
     if queueChunks.last?.count ?? .max >= Self.queueChunkSize { queueChunks.append([]) }
+    var command = command
+    command.origin = .transaction
     queueChunks[queueChunks.count - 1].append(command)
     queuedByteCount += command.byteCount
   }
@@ -66,9 +93,9 @@ struct RedisSession: Sendable {
   }
 }
 
-/// The keys named by WATCH and their modification revisions at that time.
+/// The keys named by WATCH and their state at that time.
 struct WatchedKeys: Sendable {
-  private(set) var entries: [(key: RedisKey, modified: Revision)] = []
+  private(set) var entries: [TransactionBuffer.Read] = []
   /// Whether a WATCH failed, so that the next transaction must be aborted.
   var isIncomplete = false
   private var keys: Set<RedisKey> = []
@@ -77,14 +104,15 @@ struct WatchedKeys: Sendable {
   func contains(_ key: RedisKey) -> Bool { keys.contains(key) }
 
   /// Adds a key that isn't watched yet.
-  mutating func insert(_ key: RedisKey, modified: Revision) throws(CommandInterruption) {
+  mutating func insert(_ read: TransactionBuffer.Read) throws(CommandInterruption) {
+    let key = read.key
     guard entries.count < RedisLimits.maxWatchedKeys else {
       throw .failure("ERR too many watched keys (limit is \(RedisLimits.maxWatchedKeys))")
     }
     guard nameByteCount + key.name.bytes.count <= RedisLimits.maxRetainedNameBytes else {
       throw .failure("ERR watched keys exceed \(RedisLimits.maxRetainedNameBytes >> 10) KiB")
     }
-    entries.append((key, modified))
+    entries.append(read)
     keys.insert(key)
     nameByteCount += key.name.bytes.count
   }

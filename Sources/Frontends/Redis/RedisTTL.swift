@@ -1,7 +1,9 @@
+import RoostWire
+
 /// A key's TTL, within the range that the cluster grants.
 struct RedisTTL: Hashable, Sendable {
   static let minMilliseconds: UInt64 = 100
-  static let maxMilliseconds: UInt64 = 366 * 86_400_000
+  static let maxMilliseconds = CommandLimits.maxKeyTTL
 
   let milliseconds: UInt64
 

@@ -1,4 +1,4 @@
-/// The SCAN cursors that a node keeps in its own memory because the store was full.
+/// The SCAN cursors that a node keeps in its own memory because they couldn't be stored.
 ///
 /// Clients need SCAN to find keys to delete, so it must work when no cursor can be written.
 struct ScanCursorCache: Sendable {

@@ -15,6 +15,8 @@ struct RedisEntry: Sendable {
   /// The value in its ``StoredValue`` encoding.
   var value: [UInt8]
   var lifetime: Lifetime
+  /// The index of the buffered operation that stores `value`, or `nil` if it is committed.
+  fileprivate var putIndex: Int?
 }
 
 /// The read set and buffered writes of an optimistic transaction.
@@ -23,6 +25,18 @@ struct RedisEntry: Sendable {
 /// rejects it if another client has modified any of those keys. Every access is charged to the
 /// buffer's meter.
 struct TransactionBuffer: Sendable {
+  /// A key that was read, with the revision of the read and the key's modification revision.
+  struct Read: Hashable, Sendable {
+    let key: RedisKey
+    let revision: Revision
+    let modified: Revision
+
+    /// The comparison that fails if the key changed after the read, even if it is missing again.
+    var unchangedCompare: Compare {
+      Compare(.changed(key: key.bytes, revision.rawValue), .lessOrEqual)
+    }
+  }
+
   private enum BufferedWrite: Sendable {
     case absent
     case present(RedisEntry)
@@ -44,9 +58,10 @@ struct TransactionBuffer: Sendable {
   var canDefer: Bool
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
-  /// Each key that was read, in order of first access, with the revision of the read and the key's
-  /// modification revision.
-  private var readSet: [(key: RedisKey, revision: Revision, modified: Revision)] = []
+  /// The keys that were read, in order of first access.
+  private var readSet: [Read] = []
+  /// The earliest read of each watched key that was missing and must not have been created since.
+  private var missingWatches: [RedisKey: Read] = [:]
   /// The total size of the keys in `readSet`.
   private var readByteCount = 0
   /// The total size of `pendingQueries`.
@@ -98,6 +113,10 @@ struct TransactionBuffer: Sendable {
     if !isSealed { flushedUser = nil }
     while undoLog.count > savepoint.undoLogCount, let (key, previous) = undoLog.popLast() {
       bufferedWrites[key] = previous
+      if case .present(let entry)? = previous, let index = entry.putIndex, index < operations.count
+      {
+        replaceValue(ofPutAt: index, with: entry.value)
+      }
     }
   }
 
@@ -171,10 +190,32 @@ struct TransactionBuffer: Sendable {
     guard case .key(let revision, let entry) = try result(of: .key(key)) else { return nil }
     try meter.charge(steps: 1)
     if readKeys.insert(key).inserted {
-      readSet.append((key, revision, entry?.modified ?? .zero))
+      readSet.append(Read(key: key, revision: revision, modified: entry?.modified ?? .zero))
       readByteCount += key.byteCount
     }
     return entry
+  }
+
+  /// Adds `key` to the read set and returns its committed state.
+  mutating func read(_ key: RedisKey) throws(CommandInterruption) -> Read {
+    let modified = try committedValue(of: key)?.modified ?? .zero
+    guard case .key(let revision, _)? = queryResults[.key(key)] else {
+      throw .failure(.unexpectedReply)
+    }
+    return Read(key: key, revision: revision, modified: modified)
+  }
+
+  /// Returns whether keys that are missing were never created since the earlier `reads`.
+  ///
+  /// If so, the commit requires the same. The keys must be in the read set.
+  mutating func requireNeverCreated(since reads: [Read]) throws(CommandInterruption) -> Bool {
+    guard !reads.isEmpty else { return true }
+    try meter.charge(steps: reads.count)
+    guard case .isUnchanged(true) = try result(of: .unchanged(reads)) else { return false }
+    for read in reads where missingWatches[read.key]?.revision ?? read.revision >= read.revision {
+      missingWatches[read.key] = read
+    }
+    return true
   }
 
   mutating func exists(_ key: RedisKey) throws(CommandInterruption) -> Bool {
@@ -220,8 +261,32 @@ struct TransactionBuffer: Sendable {
     let options = WriteOptions(lifetime: KeyLifetime(lifetime))
     let put = Put(key: key.bytes, value: value, options: options)
     try add(.put(put), byteCount: key.byteCount + value.count)
-    let entry = RedisEntry(value: value, lifetime: lifetime ?? currentLifetime ?? .unbounded)
+    var entry = RedisEntry(value: value, lifetime: lifetime ?? currentLifetime ?? .unbounded)
+    entry.putIndex = operations.count - 1
     bufferWrite(key, as: .present(entry))
+  }
+
+  /// Stores a value and keeps the TTL, reusing the key's buffered put if there is one.
+  ///
+  /// Otherwise, a script that changes a collection repeatedly would commit a copy for each change.
+  mutating func putCoalescing(_ value: [UInt8], at key: RedisKey) throws(CommandInterruption) {
+    guard case .present(var entry)? = bufferedWrites[key], let index = entry.putIndex else {
+      return try put(value, at: key, nil)
+    }
+    let byteCount = writtenByteCount + value.count - entry.value.count
+    guard value.count <= CommandLimits.valueByteCount, byteCount <= Self.maxWrittenBytes else {
+      throw .failure(.tooLarge)
+    }
+    try meter.charge(keys: 1)
+    writtenByteCount = byteCount
+    replaceValue(ofPutAt: index, with: value)
+    entry.value = value
+    bufferWrite(key, as: .present(entry))
+  }
+
+  private mutating func replaceValue(ofPutAt index: Int, with value: [UInt8]) {
+    guard case .put(let put) = operations[index] else { preconditionFailure("expected a put") }
+    operations[index] = .put(Put(key: put.key, value: value, options: put.options))
   }
 
   /// Changes the lifetime of an existing key.
@@ -312,8 +377,28 @@ struct TransactionBuffer: Sendable {
   var commitCommand: Command? {
     guard let first = operations.first else { return nil }
     if operations.count == 1, readSet.isEmpty { return .operation(first) }
-    let compares = readSet.map { Compare(.modified(key: $0.key.bytes, $0.modified.rawValue)) }
+    let compares = readSet.map { read in
+      missingWatches[read.key]?.unchangedCompare
+        ?? Compare(.modified(key: read.key.bytes, read.modified.rawValue))
+    }
     return .operation(.transaction(TransactionOperation(compares: compares, then: operations)))
+  }
+
+  var isReadyToCommit: Bool { pendingQueries.isEmpty && !operations.isEmpty }
+
+  var firstReads: [Read] { Array(readSet.prefix(KeyReservation.maxKeyCount)) }
+
+  /// The first few distinct keys that were read, requested, or written.
+  var firstKeys: [RedisKey] {
+    var keys = firstReads.map(\.key)
+    for case .key(let key) in pendingQueries.prefix(KeyReservation.maxKeyCount - keys.count) {
+      keys.append(key)
+    }
+    for (key, previous) in undoLog.prefix(KeyReservation.maxKeyCount - keys.count)
+    where previous == nil && !readKeys.contains(key) {
+      keys.append(key)
+    }
+    return keys
   }
 
   private var stepCount: Int { readSet.count + operations.count }

@@ -214,7 +214,7 @@ import Testing
   }
 
   @Test mutating func scanCursorBelongsToItsUser() {
-    let rules = ["read redis/0/", "write redis/cursors/app/"].compactMap { UserRule($0) }
+    let rules = ["read redis/0/"].compactMap { UserRule($0) }
     client.server.run(.user(.set(Array("app".utf8), rules)))
     for index in 0..<513 { client.server.put("redis/0/\(index)", "value") }
     let cursor = client.send("SCAN 0").split(separator: " ")[2]

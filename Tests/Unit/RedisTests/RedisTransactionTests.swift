@@ -157,6 +157,8 @@ import Testing
     let state = client.server.state
     client = RedisTestClient()
     client.server.state = state
+    // Both test servers generate the same request IDs, so let the earlier ones expire.
+    client.server.advanceTime(.seconds(2))
     #expect(client.call("EVALSHA", digest, "0") == ":1")
     #expect(client.call("SCRIPT", "FLUSH") == "+OK")
     #expect(client.call("EVALSHA", digest, "0") == "-NOSCRIPT No matching script. Please use EVAL.")

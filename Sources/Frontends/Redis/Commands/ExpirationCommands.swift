@@ -40,9 +40,7 @@ enum ExpirationCommands {
     let isAbsolute = unit.hasSuffix("AT")
     let (ttl, underflow) = time.subtractingReportingOverflow(isAbsolute ? turn.wallTime : 0)
     guard !underflow, ttl > 0 else { return nil }
-    guard ttl <= RedisTTL.maxMilliseconds else {
-      throw .failure(.expireTimeTooLarge(command.name))
-    }
+    guard ttl <= .max - turn.wallTime else { throw .failure(.invalidExpireTime(command.name)) }
     return .expiring(RedisTTL(clamping: UInt64(ttl)))
   }
 
@@ -50,18 +48,9 @@ enum ExpirationCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
+    let conditions = try parseConditions(of: command)
+    try turn.meter.charge(keys: command.count - 2)
     let lifetime = try lifetime(units[command.name] ?? "EX", command, 2, turn)
-    let indices = try command.optionIndices(from: 3)
-    try turn.meter.charge(keys: 1 + indices.count)
-    let conditions = Set(indices.map { command.keyword($0) })
-    guard conditions.isSubset(of: ["NX", "XX", "GT", "LT"]) else {
-      throw .failure("ERR Unsupported option \(conditions.sorted().joined(separator: " "))")
-    }
-    guard conditions.count <= 1 || conditions == ["XX", "GT"] || conditions == ["XX", "LT"] else {
-      throw .failure(
-        "ERR NX and XX, GT or LT options at the same time are not compatible"
-      )
-    }
     let key = try turn.key(command[1])
     guard try turn.transaction.exists(key) else { return .integer(0) }
     if !conditions.isEmpty, let entry = try turn.transaction.entry(at: key) {
@@ -74,6 +63,25 @@ enum ExpirationCommands {
       _ = try turn.transaction.remove([key])
     }
     return .integer(1)
+  }
+
+  private static func parseConditions(
+    of command: RedisCommand
+  ) throws(CommandInterruption) -> Set<String> {
+    var conditions: Set<String> = []
+    for index in try command.optionIndices(from: 3) {
+      guard ["NX", "XX", "GT", "LT"].contains(command.keyword(index)) else {
+        throw .failure("ERR Unsupported option \(command.excerpt(index))")
+      }
+      conditions.insert(command.keyword(index))
+    }
+    guard !conditions.contains("NX") || conditions.count == 1 else {
+      throw .failure("ERR NX and XX, GT or LT options at the same time are not compatible")
+    }
+    guard !conditions.isSuperset(of: ["GT", "LT"]) else {
+      throw .failure("ERR GT and LT options at the same time are not compatible")
+    }
+    return conditions
   }
 
   /// Returns whether the NX, XX, GT, and LT conditions allow the new lifetime.

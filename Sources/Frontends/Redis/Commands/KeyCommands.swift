@@ -9,6 +9,7 @@ enum KeyCommands {
     "TYPE": .readOnly(2, type), "RENAME": CommandSpec(3, rename),
     "RENAMENX": CommandSpec(3, rename), "KEYS": .readOnly(2, listKeys),
     "SCAN": .readOnly(-2, scan), "DBSIZE": .readOnly(1, databaseSize),
+    "COPY": CommandSpec(-3, copy),
     "FLUSHDB": CommandSpec(-1, flush), "FLUSHALL": CommandSpec(-1, flush),
   ]
 
@@ -51,12 +52,50 @@ enum KeyCommands {
     let requiresAbsent = command.name == "RENAMENX"
     if requiresAbsent, try turn.transaction.exists(destination) { return .integer(0) }
     if source != destination {
-      let ttl = try turn.transaction.remainingTTL(of: entry)
-      let lifetime = ttl.map { RedisEntry.Lifetime.expiring(RedisTTL(clamping: $0)) }
-      try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
+      try put(entry, at: destination, &turn)
       _ = try turn.transaction.remove([source])
     }
     return requiresAbsent ? .integer(1) : .ok
+  }
+
+  @Sendable private static func copy(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    var (database, replaces) = (turn.session.database, false)
+    var indices = try command.optionIndices(from: 3)
+    while let index = indices.popFirst() {
+      switch command.keyword(index) {
+      case "REPLACE": replaces = true
+      case "DB" where !indices.isEmpty:
+        database = Int(try command.integer(indices.removeFirst()))
+        guard (0..<RedisKeys.databaseCount).contains(database) else {
+          throw .failure("ERR DB index is out of range")
+        }
+      default: throw .failure(.syntax)
+      }
+    }
+    let source = try turn.key(command[1])
+    let destination = try turn.key(command[2], inDatabase: database)
+    guard source != destination else {
+      throw .failure("ERR source and destination objects are the same")
+    }
+    try turn.transaction.fetch([source, destination])
+    guard let entry = try turn.transaction.entry(at: source) else { return .integer(0) }
+    if !replaces, try turn.transaction.exists(destination) { return .integer(0) }
+    try put(entry, at: destination, &turn)
+    return .integer(1)
+  }
+
+  /// Stores another key's value and remaining TTL at `destination`.
+  private static func put(
+    _ entry: RedisEntry,
+    at destination: RedisKey,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) {
+    let ttl = try turn.transaction.remainingTTL(of: entry)
+    let lifetime = ttl.map { RedisEntry.Lifetime.expiring(RedisTTL(clamping: $0)) }
+    try turn.transaction.put(entry.value, at: destination, lifetime ?? .unbounded)
   }
 
   // MARK: Keyspace commands
@@ -126,7 +165,6 @@ enum KeyCommands {
   ///
   /// The count is high because each call costs a write to store its cursor.
   private static let defaultScanCount = 512
-  private static let scanCursorTTL = RedisTTL(clamping: 600_000)
 
   private struct ScanOptions {
     var pattern = [UInt8(ascii: "*")]
@@ -153,6 +191,7 @@ enum KeyCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
+    try HashCommands.validateCursor(command[1])
     let options = try ScanOptions(command)
     guard command[1].count <= 20, let cursor = UInt64(String(decoding: command[1], as: UTF8.self))
     else {
@@ -171,15 +210,31 @@ enum KeyCommands {
       guard !turn.isInReadOnlyScript else {
         throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
       }
-      // Limit cursors to 52 bits, because clients may parse them as signed integers or doubles.
-      newCursor = max(try turn.nextRandomNumber() >> 12, 1)
-      let key = try key(ofCursor: newCursor, &turn)
-      turn.newCursors.append((key.bytes, next))
-      if !turn.keepsCursorsLocally {
-        try turn.transaction.put(next, at: key, .expiring(scanCursorTTL))
-      }
+      newCursor = try saveCursor(at: next, &turn)
     }
     return .array([.text(String(newCursor)), names])
+  }
+
+  /// Saves a scan's position and returns its cursor.
+  ///
+  /// The node stores the cursor with its own credential, so the client needs no permission for it.
+  private static func saveCursor(
+    at position: [UInt8],
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> UInt64 {
+    // Deriving the cursor from the position makes every attempt store the same key. Limit it to 52
+    // bits, because clients may parse it as a signed integer or a double.
+    try turn.meter.charge(keys: 4, bytes: 16 * position.count)
+    let hash = SHA256.hash(position[...]).prefix(8).reduce(UInt64(0)) { $0 << 8 | UInt64($1) }
+    let cursor = max(hash >> 12, 1)
+    let key = try key(ofCursor: cursor, &turn)
+    let write = RedisQuery.storeCursor(key, position: HashedBytes(position))
+    if try turn.user().canStoreScripts, case .cursor(.some) = try turn.transaction.result(of: write)
+    {
+      return cursor
+    }
+    turn.newCursors.append((key.bytes, position))
+    return cursor
   }
 
   private static func key(
@@ -192,8 +247,8 @@ enum KeyCommands {
 
   /// Returns the part of `range` that remains to be scanned.
   ///
-  /// Cursors are stored in the cluster, so a scan can continue on any node, unless the store was
-  /// full.
+  /// Cursors are stored in the cluster, so a scan can continue on any node, unless storing
+  /// the cursor wasn't possible.
   private static func remainingRange(
     of range: KeyRange,
     after cursor: UInt64,
@@ -202,8 +257,8 @@ enum KeyCommands {
     let key = try key(ofCursor: cursor, &turn)
     try turn.meter.charge(steps: ScanCursorCache.maxCount / 16)
     var position = turn.localCursors[key.bytes]
-    if position == nil, case .key(_, let entry?) = try turn.transaction.result(of: .key(key)) {
-      position = entry.value
+    if position == nil, case .cursor(let stored) = try turn.transaction.result(of: .cursor(key)) {
+      position = stored
     }
     guard let position else {
       throw .failure("ERR cursor not found or expired after 10 minutes: restart at cursor 0")

@@ -51,8 +51,7 @@ enum TransactionCommands {
     var watches = turn.session.watches
     try turn.meter.charge(steps: keys.count + watches.entries.count)
     for key in keys where !watches.contains(key) {
-      let entry = try turn.transaction.committedValue(of: key)
-      try watches.insert(key, modified: entry?.modified ?? .zero)
+      try watches.insert(try turn.transaction.read(key))
     }
     turn.session.watches = watches
   }
@@ -88,7 +87,7 @@ enum TransactionCommands {
 
   private static func run(
     _ queue: some Sequence<RedisCommand>,
-    watching watches: [(key: RedisKey, modified: Revision)],
+    watching watches: [TransactionBuffer.Read],
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     // Earlier commands in the pipeline may have modified a watched key.
@@ -98,6 +97,7 @@ enum TransactionCommands {
       let modRevision = try turn.transaction.committedValue(of: watch.key)?.modified ?? .zero
       guard modRevision == watch.modified else { return .nullArray }
     }
+    let (savepoint, session) = (turn.transaction.savepoint, turn.session)
     var replies = AggregateReplyBuilder()
     var hasPendingQuery = false
     for queuedCommand in queue {
@@ -118,6 +118,13 @@ enum TransactionCommands {
       try replies.append(reply, &turn.meter)
     }
     if hasPendingQuery { throw .needsQuery }
+    // This check comes last, so that it covers the time of the reads even if nothing is committed.
+    let missingKeys = watches.filter { $0.modified == .zero }
+    guard try turn.transaction.requireNeverCreated(since: missingKeys) else {
+      turn.transaction.rollBack(to: savepoint)
+      turn.session = session
+      return .nullArray
+    }
     return replies.reply()
   }
 
