@@ -6,6 +6,9 @@ import RoostWire
 ///
 /// An attempt runs the commands against the data fetched so far. If they need more, the batch
 /// fetches it and makes another attempt. Otherwise, it commits their writes.
+///
+/// A client's batch that runs into contention hands its commands to a ``RedisWorker``, which runs
+/// those of many clients in a *shared* batch.
 struct RedisBatch: Sendable {
   /// The effects of an attempt, which apply only if it turns out to be the last.
   struct Outcome: Sendable {
@@ -16,6 +19,8 @@ struct RedisBatch: Sendable {
     let unusedWatches: [UInt64]
     /// The results of the committed operations.
     var results: [Reply] = []
+    /// In a shared batch, the sessions of the clients before the one that ran last.
+    var earlierSessions: [RedisSession] = []
   }
 
   private struct Commit: Sendable {
@@ -23,7 +28,6 @@ struct RedisBatch: Sendable {
     let operations: [Operation]
     /// The user whose scripts the commit deletes, if it is a SCRIPT FLUSH.
     let flushedUser: RedisUser?
-    let storesCursor: Bool
     let outcome: Outcome
   }
 
@@ -31,6 +35,10 @@ struct RedisBatch: Sendable {
     case ready
     case reading
     case backingOff(until: Instant)
+    /// A worker is running this client's commands.
+    case delegated(worker: UInt64)
+    /// This shared batch is waiting until other workers have released their reservations.
+    case waitingForTurn
     case committing(Commit)
     case completed(Outcome)
   }
@@ -43,14 +51,28 @@ struct RedisBatch: Sendable {
   private static let targetByteCount = 2 << 20
   /// The maximum cost of all attempts, which a script can multiply by reading one key at a time.
   private static let maxTotalCost = 64 * WorkBudget.maxAtomicCost
+  /// The number of conflicts after which a client's batch starts a worker.
+  private static let maxConflictCount = 2
 
   private var commands: [RedisCommand]
+  /// The clients of a shared batch, each with the index of its first command.
+  private var clients: [(start: Int, session: RedisSession)] = []
+  /// The number of commands that were in the batch before its reads began, or `nil` if all were.
+  private var earlyCommandCount: Int?
+  private var attemptCount = 0
+  private(set) var conflictCount = 0
+  /// The first reads of the last commit, which reveal the contended key after a conflict.
+  private var committedReads: [TransactionBuffer.Read] = []
+  /// The keys of a shared batch's last attempt.
+  private var sharedKeys: [RedisKey] = []
+  private var hasWaitedForTurn = false
   /// The time after which the commands fail instead of being retried.
   private let deadline: Instant
   private var phase = Phase.ready
   private var queries: QueryScheduler
   private var canDefer = true
-  private var isStoreFull = false
+  /// The generator that each attempt starts with, so that a script picks the same random keys.
+  private var random: OpaqueRandom?
   /// The error for commands that access the store in the next attempt.
   private var failure: RedisError?
   /// The number of commands that the last attempt ran.
@@ -67,6 +89,13 @@ struct RedisBatch: Sendable {
     queries = QueryScheduler(firstCorrelationID: firstCorrelationID)
   }
 
+  /// Creates an empty shared batch, which needs a client before it can advance.
+  init(sharedUntil deadline: Instant, firstCorrelationID: UInt64) {
+    self.init(commands: [], deadline: deadline, firstCorrelationID: firstCorrelationID)
+  }
+
+  private var isShared: Bool { !clients.isEmpty }
+  var hasFailed: Bool { failure != nil }
   var heldByteCount: Int { queries.heldByteCount + attemptByteCount }
   var nextCorrelationID: UInt64 { queries.nextCorrelationID }
 
@@ -74,28 +103,31 @@ struct RedisBatch: Sendable {
     if case .backingOff(let deadline) = phase { deadline } else { .distantFuture }
   }
 
-  /// Whether ``advance(from:_:_:)`` would make progress.
+  /// Whether ``advance(from:_:_:reservation:)`` would make progress.
   var isRunnable: Bool {
     switch phase {
     case .ready, .completed: true
     case .reading: queries.hasPageToFilter
-    case .backingOff, .committing: false
+    case .backingOff, .delegated, .waitingForTurn, .committing: false
     }
   }
 
   /// Takes one step and returns the outcome if the batch is complete.
+  ///
+  /// For a shared batch, `session` is that of the first client and `reservation` is the worker's.
   mutating func advance(
     from session: RedisSession,
     _ context: inout CodecContext,
-    _ output: inout CodecOutput
+    _ output: inout CodecOutput,
+    reservation: KeyReservation? = nil
   ) -> Outcome? {
     switch phase {
-    case .ready: attempt(from: session, &context, &output)
+    case .ready: attempt(from: session, reservation, &context, &output)
     case .reading:
       queries.filterPage(&context.budget, &output)
       finishReadingIfIdle(now: context.now)
     case .completed(let outcome): return outcome
-    case .backingOff, .committing: break
+    case .backingOff, .delegated, .waitingForTurn, .committing: break
     }
     return nil
   }
@@ -104,11 +136,12 @@ struct RedisBatch: Sendable {
 
   // MARK: Attempts
 
-  private mutating func attempt(
+  private mutating func makeTurn(
     from session: RedisSession,
-    _ context: inout CodecContext,
-    _ output: inout CodecOutput
-  ) {
+    _ context: inout CodecContext
+  ) -> RedisTurn {
+    let random = self.random ?? OpaqueRandom(&context.random)
+    self.random = random
     var turn = RedisTurn(
       session: session,
       transaction: TransactionBuffer(
@@ -117,12 +150,23 @@ struct RedisBatch: Sendable {
         canDefer: canDefer
       ),
       scripts: context.shared[ScriptCache.self] ?? ScriptCache(),
-      random: OpaqueRandom(&context.random),
+      random: random,
       node: context.node,
       wallTime: context.wallTime
     )
-    turn.keepsCursorsLocally = isStoreFull
     turn.localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
+    turn.subscribers = context.shared[SubscriberCounts.self] ?? SubscriberCounts()
+    return turn
+  }
+
+  private mutating func attempt(
+    from session: RedisSession,
+    _ reservation: KeyReservation?,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) {
+    var turn = makeTurn(from: session, &context)
+    attemptCount += 1
     let replies = run(on: &turn)
     let transaction = turn.transaction
     context.budget.charge(bytes: transaction.meter.spent)
@@ -134,13 +178,24 @@ struct RedisBatch: Sendable {
       guard commandCount == 1 else { return keepCommands(commandCount - 1) }
       return phase = .completed(makeOutcome(replies, turn))
     }
+    if failure == nil, context.now < deadline {
+      let isDeferred =
+        isShared
+        ? waitIfReserved(transaction, reservation, &context)
+        : delegateIfContended(transaction, session, &context, &output)
+      if isDeferred { return }
+    }
     if !transaction.pendingQueries.isEmpty {
       return read(transaction.pendingQueries, at: .zero, &context, &output)
+    }
+    if let count = earlyCommandCount, commandCount > count, transaction.operations.isEmpty {
+      // Without a commit, nothing verifies that the reads are current for the later commands.
+      return commands.removeLast(commands.count - count)
     }
     // Saving the cache any earlier would let the next attempt's first commands see scripts that its
     // later commands loaded.
     if turn.didCacheScript { context.shared[ScriptCache.self] = turn.scripts }
-    if isStoreFull {
+    if !turn.newCursors.isEmpty {
       turn.localCursors.insert(turn.newCursors)
       context.shared[ScanCursorCache.self] = turn.localCursors
     }
@@ -159,12 +214,21 @@ struct RedisBatch: Sendable {
   private mutating func run(on turn: inout RedisTurn) -> [(RedisReply, version: Int)] {
     var replies: [(RedisReply, version: Int)] = []
     var replyByteCount = 0
+    var nextClients = clients.dropFirst()
+    let targetCost = isShared ? 2 * Self.targetCost : Self.targetCost
     for command in commands {
-      guard replyByteCount < Self.targetByteCount, turn.transaction.meter.spent < Self.targetCost,
-        !turn.transaction.isFull
-      else {
+      let isFull =
+        replyByteCount >= Self.targetByteCount || turn.meter.spent >= targetCost
+        || turn.transaction.isFull
+      // After a failure, a command that was left to the next batch might take effect twice.
+      guard !isFull || failure != nil else {
         wasCutShort = true
         break
+      }
+      let isNextClient = nextClients.first?.start == replies.count
+      if isNextClient, let client = nextClients.popFirst() {
+        turn.earlierSessions.append(turn.session)
+        turn.session = client.session
       }
       let reply: RedisReply
       do throws(CommandInterruption) {
@@ -175,13 +239,16 @@ struct RedisBatch: Sendable {
         // Run the remaining commands to collect their queries into the same round trip.
         case .needsQuery: reply = .null
         case .needsOwnBatch:
+          if isNextClient { turn.session = turn.earlierSessions.removeLast() }
           guard replies.isEmpty else { return replies }
           reply = .failure(TransactionCommands.notAllowedInTransaction(command))
         }
       }
-      replies.append((reply, turn.session.version))
+      replies.append((turn.session.filter(reply), turn.session.version))
       replyByteCount += reply.byteCount
       turn.commandCount += 1
+      // A client that blocks on its last command doesn't hold up the clients after it.
+      if nextClients.first?.start == replies.count { turn.isComplete = false }
       if turn.isComplete || turn.session.hasQuit { break }
     }
     return replies
@@ -191,7 +258,12 @@ struct RedisBatch: Sendable {
     let unusedWatches = Set(queries.startedWatches + turn.endedWatches).filter {
       turn.session.subscriptions.channels[$0] == nil
     }
-    return Outcome(replies: replies, session: turn.session, unusedWatches: unusedWatches.sorted())
+    return Outcome(
+      replies: replies,
+      session: turn.session,
+      unusedWatches: unusedWatches.sorted(),
+      earlierSessions: turn.earlierSessions
+    )
   }
 
   /// Discards the query results in preparation for another attempt.
@@ -200,6 +272,7 @@ struct RedisBatch: Sendable {
   private mutating func restart(_ failure: RedisError? = nil) {
     queries.discardReads()
     self.failure = failure
+    earlyCommandCount = nil
     totalCost = 0
     phase = .ready
   }
@@ -269,7 +342,6 @@ struct RedisBatch: Sendable {
       correlationID: queries.allocateCorrelationID(),
       operations: turn.transaction.operations,
       flushedUser: turn.transaction.flushedUser,
-      storesCursor: !isStoreFull && !turn.newCursors.isEmpty,
       outcome: outcome
     )
     output.appendWrite(
@@ -278,6 +350,7 @@ struct RedisBatch: Sendable {
       retryTimeout: retryTimeout(at: now),
       runsAsOwner: commit.flushedUser != nil
     )
+    committedReads = turn.transaction.firstReads
     phase = .committing(commit)
   }
 
@@ -309,18 +382,18 @@ struct RedisBatch: Sendable {
       complete(commit, result.results, &context)
     case .transaction?:
       // Another client modified a key in the read set. Rerun the commands on the current values.
+      conflictCount += 1
       restart(context.now < deadline ? nil : .contentionTimeout)
     case .failure(let failure)?:
       if canDefer, [.notANumber, .numberOverflow].contains(failure.code) {
         // Retry, reading each counter before incrementing it, to find out which command failed.
         canDefer = false
         restart()
-      } else if commit.storesCursor, failure.code.isStorageError {
-        isStoreFull = true
-        restart()
       } else if failure.code.execution == .notExecuted, !failure.code.isClusterError {
         splitOrFail(RedisError(failure))
       } else {
+        // Only the commands in the commit share its fate.
+        commands.removeLast(commands.count - commandCount)
         restart(RedisError(failure))
       }
     case let result?: complete(commit, [result], &context)
@@ -352,11 +425,146 @@ struct RedisBatch: Sendable {
   }
 }
 
-extension ErrorCode {
-  fileprivate var isStorageError: Bool {
-    self == .storageQuotaExceeded || self == .diskFull || self == .outOfMemory
+// MARK: - A client's batch under contention
+
+extension RedisBatch {
+  /// The name of the worker that is running the commands, if any.
+  var worker: UInt64? { if case .delegated(let name) = phase { name } else { nil } }
+
+  mutating func handleResponse(_ response: RedisWorker.Response) {
+    precondition(worker != nil, "response from a worker that has no job")
+    switch response {
+    case .completed(let outcome):
+      attemptByteCount = outcome.replies.reduce(32 * outcome.results.count) { $0 + $1.0.byteCount }
+      phase = .completed(outcome)
+    case .stopped(let isOutcomeUnknown): restart(isOutcomeUnknown ? .unknownOutcome : nil)
+    }
   }
 
+  /// Hands the attempt's commands to a worker if they may write and one of their keys is hot.
+  private mutating func delegateIfContended(
+    _ transaction: TransactionBuffer,
+    _ session: RedisSession,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) -> Bool {
+    let credential = session.credential ?? context.gate.connection.credential
+    guard let key = hotKey(of: transaction, credential, &context) else { return false }
+    let jobCommands = Array(commands.prefix(commandCount))
+    let allCommands = jobCommands + session.queue
+    context.budget.charge(steps: 2 * allCommands.count)
+    guard jobCommands.contains(where: \.mayWrite),
+      !allCommands.contains(where: { RedisWorker.connectionCommands.contains($0.name) })
+    else { return false }
+    let job = RedisWorker.Job(
+      address: context.address,
+      commands: jobCommands,
+      session: session,
+      deadline: deadline
+    )
+    let queue = WorkerDirectory.Queue(credential: credential, key: key)
+    guard let name = WorkerDirectory.submit(job, to: queue, &context, &output) else { return false }
+    commands = jobCommands
+    restart()
+    attemptByteCount = 0
+    phase = .delegated(worker: name)
+    return true
+  }
+
+  /// Returns a key that has a worker, is reserved, or keeps causing conflicts.
+  private func hotKey(
+    of transaction: TransactionBuffer,
+    _ credential: Credential,
+    _ context: inout CodecContext
+  ) -> RedisKey? {
+    if let directory = context.shared[WorkerDirectory.self], !directory.isEmpty {
+      let keys = transaction.firstKeys
+      context.budget.charge(steps: 2 * keys.count)
+      let key = keys.first { directory[.init(credential: credential, key: $0)] != nil }
+      if let key { return key }
+    }
+    guard transaction.isReadyToCommit else { return nil }
+    if conflictCount >= Self.maxConflictCount {
+      let reads = transaction.firstReads
+      let changed = zip(reads, committedReads).first {
+        $0.key == $1.key && $0.modified != $1.modified
+      }
+      if let read = changed?.0 ?? reads.first { return read.key }
+    }
+    guard !context.mirroredKeys.isEmpty else { return nil }
+    return KeyReservation.firstReserved(of: transaction.firstKeys, aheadOf: nil, &context)
+  }
+}
+
+// MARK: - Shared batches
+
+extension RedisBatch {
+  /// Whether clients can be added, which they can before and right after the first reads.
+  ///
+  /// The second chance lets the clients of the previous batch rejoin without missing a commit. The
+  /// commit validates the keys that were read before they arrived, but not other query results.
+  var acceptsClients: Bool {
+    guard case .ready = phase, attemptCount <= 1, !wasCutShort, failure == nil else { return false }
+    return queries.results.keys.allSatisfy { query in
+      switch query {
+      case .key, .remainingTTL, .user: true
+      default: false
+      }
+    }
+  }
+
+  var isWaitingForTurn: Bool { if case .waitingForTurn = phase { true } else { false } }
+
+  /// The keys that the worker should reserve, or `nil` if the batch has had no competition.
+  var contendedKeys: [RedisKey]? { conflictCount > 0 || hasWaitedForTurn ? sharedKeys : nil }
+
+  mutating func addClient(_ clientCommands: [RedisCommand], session: RedisSession) {
+    if attemptCount > 0, earlyCommandCount == nil { earlyCommandCount = commands.count }
+    clients.append((commands.count, session))
+    commands += clientCommands
+  }
+
+  /// Keeps later attempts from popping an element for a client that has disconnected.
+  ///
+  /// Its commands from the first blocking pop on become no-ops, so that each still has a reply.
+  mutating func cancelBlockingPops(ofClient index: Int) {
+    let end = index + 1 < clients.count ? clients[index + 1].start : Int.max
+    let indices = (clients[index].start..<end).clamped(to: commands.indices)
+    for index in indices.drop(while: { !["BLPOP", "BRPOP"].contains(commands[$0].name) }) {
+      commands[index] = RedisCommand([Array("PING".utf8)])
+    }
+  }
+
+  /// Restarts a waiting batch if no reservation is ahead of its own, or if its time is up.
+  mutating func resumeIfTurnHasCome(_ reservation: KeyReservation, _ context: inout CodecContext) {
+    guard isWaitingForTurn else { return }
+    let key = KeyReservation.firstReserved(of: sharedKeys, aheadOf: reservation, &context)
+    if key == nil || context.now >= deadline { restart() }
+  }
+
+  private mutating func waitIfReserved(
+    _ transaction: TransactionBuffer,
+    _ reservation: KeyReservation?,
+    _ context: inout CodecContext
+  ) -> Bool {
+    guard transaction.isReadyToCommit else { return false }
+    sharedKeys = transaction.firstKeys
+    guard KeyReservation.firstReserved(of: sharedKeys, aheadOf: reservation, &context) != nil else {
+      return false
+    }
+    hasWaitedForTurn = true
+    phase = .waitingForTurn
+    return true
+  }
+}
+
+extension RedisCommand {
+  fileprivate var mayWrite: Bool {
+    CommandSpec.all[name]?.isReadOnly == false && name != "WATCH" && !name.hasSuffix("_RO")
+  }
+}
+
+extension ErrorCode {
   /// Whether the error is caused by the cluster's state rather than by a particular command.
   fileprivate var isClusterError: Bool {
     switch self {

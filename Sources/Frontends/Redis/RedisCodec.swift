@@ -11,7 +11,7 @@ import RoostWire
 package struct RedisCodec: ConnectionCodec {
   /// An action that the codec can take without waiting for the client or the node.
   private enum Step {
-    case admit, startBatch, continueBatch, reportProtocolError, write
+    case admit, startBatch, continueBatch, resumePop, reportProtocolError, write
   }
 
   /// The time limit for retrying a batch during a leader election or under write contention.
@@ -38,26 +38,35 @@ package struct RedisCodec: ConnectionCodec {
   /// The first correlation ID that no earlier batch has used.
   private var nextCorrelationID: UInt64 = 1
   private var stream = ReplyStream()
+  private var popWaiter = PopWaiter()
+  private var announcer = LeaderAnnouncer()
   /// Whether the connection closes once the queued replies are written.
   private var isClosing = false
 
   package init() {}
 
   package var nextDeadline: Instant {
-    isClosing ? .distantFuture : batch?.nextDeadline ?? .distantFuture
+    guard !isClosing else { return .distantFuture }
+    return min(
+      batch?.nextDeadline ?? .distantFuture,
+      announcer.nextDeadline,
+      popWaiter.nextDeadline
+    )
   }
   package var hasPendingWork: Bool { nextStep != nil }
 
   package var isPaused: Bool {
     !pendingCommands.isEmpty || unadmittedInput != nil || protocolError != nil
-      || stream.hasReplies || isClosing
+      || stream.hasReplies || popWaiter.isWaiting || isClosing
   }
 
   package var heldByteCount: Int {
     parser.heldByteCount + (unadmittedInput?.byteCount ?? 0) + pendingByteCount
       + session.queuedByteCount + (batch?.heldByteCount ?? 0) + stream.heldByteCount
+      + popWaiter.heldByteCount
   }
 
+  package var isAwaitingWorker: Bool { batch?.worker != nil }
   package var unsentByteCount: Int { stream.heldByteCount }
 
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
@@ -185,6 +194,8 @@ package struct RedisCodec: ConnectionCodec {
     if !isClosing, !stream.hasReplies {
       if let isRunnable = batch?.isRunnable {
         if isRunnable { return .continueBatch }
+      } else if popWaiter.isWaiting {
+        if popWaiter.isRunnable { return .resumePop }
       } else if !pendingCommands.isEmpty {
         return .startBatch
       } else if protocolError != nil {
@@ -216,6 +227,7 @@ package struct RedisCodec: ConnectionCodec {
         if let outcome = batch?.advance(from: session, &context, &output) {
           finishBatch(outcome, &context, &output)
         }
+      case .resumePop: resumePop(&context, &output)
       case .reportProtocolError:
         if let protocolError { reply(protocolError) }
         isClosing = true
@@ -223,6 +235,15 @@ package struct RedisCodec: ConnectionCodec {
       }
     }
     if isClosing, stream.isEmpty { output.shouldClose = true }
+  }
+
+  private mutating func resumePop(_ context: inout CodecContext, _ output: inout CodecOutput) {
+    switch popWaiter.resume(&context, &output) {
+    case .retry(let command):
+      pendingCommands.insert(command, at: 0)
+      pendingByteCount += command.byteCount
+    case .reply(let reply): stream.append([(session.filter(reply), session.version)])
+    }
   }
 
   /// Queues a batch's replies and removes the completed commands.
@@ -258,8 +279,15 @@ package struct RedisCodec: ConnectionCodec {
       } else {
         finished.wasCutShort ? count : min(2 * batchSize, Self.maxBatchCommands)
       }
+    SubscriberCounts.update(
+      from: session.subscriptions,
+      to: outcome.session.subscriptions,
+      &context
+    )
     session = outcome.session
+    announcer.update(for: &session, context)
     output.credential = session.credential
+    popWaiter.didFinishBatch(blocking: session.blockedPop.take(), &context, &output)
     if session.hasQuit { isClosing = true }
   }
 
@@ -285,6 +313,7 @@ package struct RedisCodec: ConnectionCodec {
     into output: inout CodecOutput
   ) {
     output.credential = session.credential
+    popWaiter.handleReply(reply, to: correlationID)
     batch?.handleReply(reply, to: correlationID, &context, &output)
     advance(&context, &outbox, &output)
   }
@@ -301,6 +330,7 @@ package struct RedisCodec: ConnectionCodec {
     }
     context.budget.charge(keys: watchEvent.watches.count + watchEvent.changes.count)
     context.budget.charge(bytes: event.count)
+    popWaiter.handleEvent(watchEvent)
     let channels = watchEvent.watches.sorted().compactMap { session.subscriptions.channels[$0] }
     stream.append(
       ChannelEvent(watchEvent.changes, for: channels, byteCount: event.count),
@@ -312,12 +342,33 @@ package struct RedisCodec: ConnectionCodec {
     advance(&context, &outbox, &output)
   }
 
+  package mutating func handleMessage(_ payload: any Sendable) {
+    guard let response = payload as? RedisWorker.Response else {
+      preconditionFailure("unexpected message for a Redis client")
+    }
+    batch?.handleResponse(response)
+  }
+
+  package mutating func handleDisconnect(
+    context: inout CodecContext,
+    into output: inout CodecOutput
+  ) {
+    SubscriberCounts.update(from: session.subscriptions, to: Subscriptions(), &context)
+    if let name = batch?.worker {
+      let request = RedisWorker.Request.cancel(address: context.address)
+      output.messages.append(CodecMessage(request, to: .worker(name)))
+    }
+  }
+
   package mutating func tick(
     context: inout CodecContext,
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
     batch?.tick(now: context.now)
+    popWaiter.tick(now: context.now)
+    let messages = announcer.poll(for: &session, canSend: !isPaused, context)
+    if !messages.isEmpty { stream.append([(.multiple(messages), session.version)]) }
     advance(&context, &outbox, &output)
   }
 }

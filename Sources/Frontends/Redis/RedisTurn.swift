@@ -25,10 +25,13 @@ struct RedisTurn: Sendable {
   var isInScript = false
   var isInReadOnlyScript = false
   var didCacheScript = false
-  /// Whether new SCAN cursors stay on this node, because the store has no room for them.
-  var keepsCursorsLocally = false
+  /// The last script that was hashed, because the clients of a hot key all send the same one.
+  var lastScript: (source: [UInt8], digest: HashedBytes)?
+  var subscribers = SubscriberCounts()
+  /// In a shared batch, the final sessions of the clients that ran before the current one.
+  var earlierSessions: [RedisSession] = []
   var localCursors = ScanCursorCache()
-  /// The key and the value of each cursor that commands have created.
+  /// The key and the value of each new cursor that the store couldn't hold.
   var newCursors: [(key: [UInt8], next: [UInt8])] = []
   /// The watch IDs of the subscriptions that commands have removed.
   var endedWatches: [UInt64] = []
@@ -69,18 +72,22 @@ struct RedisTurn: Sendable {
   ) throws(CommandInterruption) -> CommandSpec {
     guard let spec = CommandSpec.all[command.name] else {
       session.didReject(command)
-      throw .failure(CommandSpec.unknownCommandError(command))
+      throw .failure(
+        isInScript ? .unknownCommandInScript : CommandSpec.unknownCommandError(command)
+      )
     }
-    let hasValidArity = spec.arity < 0 ? command.count >= -spec.arity : command.count == spec.arity
-    guard hasValidArity else {
+    if let error = spec.usageError(in: command, isInScript: isInScript) {
       session.didReject(command)
-      throw .failure(.wrongNumberOfArguments(command.name))
+      guard command.name == "EXEC", !isInScript else { throw .failure(error) }
+      session.endTransaction()
+      let reason = error.message.dropFirst("ERR ".count)
+      throw .failure("EXECABORT Transaction discarded because of: \(reason)")
     }
     guard !session.isInSubscriberMode || spec.isAllowedWhileSubscribed else {
       throw .failure(
         """
-        ERR Can't execute '\(command.name.lowercased())': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / \
-        PING / QUIT / RESET are allowed in this context
+        ERR Can't execute '\(command.name.lowercased())': only (P|S)SUBSCRIBE / \
+        (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context
         """
       )
     }
@@ -111,10 +118,14 @@ struct RedisTurn: Sendable {
 
   // MARK: Keys
 
-  /// Returns the store key for `name` in the selected database.
-  mutating func key(_ name: [UInt8]) throws(CommandInterruption) -> RedisKey {
+  /// Returns the store key for `name` in `database`, which defaults to the selected one.
+  mutating func key(
+    _ name: [UInt8],
+    inDatabase database: Int? = nil
+  ) throws(CommandInterruption) -> RedisKey {
     guard name.count <= RedisLimits.maxNameBytes else { throw .failure(.tooLarge) }
-    return try RedisKey(prefix: RedisKeys.prefix(forDatabase: session.database), name: name, &meter)
+    let prefix = RedisKeys.prefix(forDatabase: database ?? session.database)
+    return try RedisKey(prefix: prefix, name: name, &meter)
   }
 
   mutating func keys(_ names: some Sequence<[UInt8]>) throws(CommandInterruption) -> [RedisKey] {
@@ -140,6 +151,16 @@ struct RedisTurn: Sendable {
     guard let value = try value(at: key) else { return nil }
     guard case .string(let text) = value else { throw .failure(.wrongType) }
     return text
+  }
+
+  /// Stores a collection of `count` elements, keeping its TTL, or deletes the key if it is empty.
+  mutating func putCollection(
+    _ encoded: [UInt8],
+    count: Int,
+    at key: RedisKey
+  ) throws(CommandInterruption) {
+    guard count == 0 else { return try transaction.putCoalescing(encoded, at: key) }
+    _ = try transaction.remove([key])
   }
 
   /// Stores a string at `key`, keeping the current TTL if `lifetime` is `nil`.

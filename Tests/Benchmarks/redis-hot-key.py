@@ -1,0 +1,87 @@
+#!/usr/bin/env python3
+"""Compares a rate limiter script on one key between three Roost nodes and one durable Redis.
+
+usage: redis-hot-key.py
+
+Prints the median rate of each system with 50 and 500 clients, and fails if Roost's leader is below
+the target ratio or a counter is wrong. It also loads all three nodes at once, to show each node's
+share.
+
+Needs redis-server, redis-benchmark, and release builds of kvd and kvctl. ROOST_BIN overrides their
+directory, and ROOST_REQUESTS sets the number of requests in each run (default: 100000).
+"""
+import csv
+import os
+import statistics
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+from node_processes import Nodes, free_ports, wait_until
+
+TARGET = 0.35
+REQUESTS = int(os.environ.get("ROOST_REQUESTS", 100_000))
+SCRIPT = """local n = redis.call('incr', KEYS[1]) \
+if n == 1 then redis.call('expire', KEYS[1], 600) end return n"""
+
+
+def call(port, *arguments):
+    command = ["redis-cli", "-p", str(port), *arguments]
+    return subprocess.run(command, capture_output=True, text=True).stdout.strip()
+
+
+def measure(ports, client_count):
+    """Runs the limiter on the ports concurrently, and returns each one's rate and p99 in ms."""
+    call(ports[0], "del", "limit")
+    options = ["-c", str(client_count), "-n", str(REQUESTS), "--csv", "eval", SCRIPT, "1", "limit"]
+    runs = [
+        subprocess.Popen(["redis-benchmark", "-p", str(port), *options], stdout=subprocess.PIPE,
+                         text=True)
+        for port in ports
+    ]
+    rows = [list(csv.DictReader(run.communicate()[0].splitlines(True)))[-1] for run in runs]
+    count = int(call(ports[0], "get", "limit"))
+    assert count == REQUESTS * len(ports), f"counted {count} of {REQUESTS * len(ports)} requests"
+    return [(float(row["rps"]), float(row["p99_latency_ms"])) for row in rows]
+
+
+def find_leader(port):
+    return int(call(port, "sentinel", "get-master-addr-by-name", "roost").split()[1])
+
+
+def compare(ports, redis_port):
+    """Prints the results and returns whether they meet the target."""
+    ratios = []
+    for client_count in (50, 500):
+        roost, redis = (
+            statistics.median(measure([port], client_count)[0][0] for _ in range(3))
+            for port in (find_leader(ports[0]), redis_port)
+        )
+        ratios.append(roost / redis)
+        print(f"{client_count} clients: Roost {roost:.0f}/s, Redis {redis:.0f}/s, "
+              f"ratio {ratios[-1]:.2f} (target {TARGET})", flush=True)
+    for port, (rate, latency) in zip(ports, measure(ports, 50)):
+        role = "leader" if port == find_leader(port) else "follower"
+        print(f"50 clients on each node, {role}: {rate:.0f}/s, p99 {latency:.1f} ms")
+    return min(ratios) >= TARGET
+
+
+def main():
+    with Nodes(os.environ.get("ROOST_BIN", ".build/release"), 3) as nodes:
+        [port] = free_ports(1)
+        redis = subprocess.Popen(
+            ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", nodes.home,
+             "--save", "", "--appendonly", "yes", "--appendfsync", "always"],
+            stdout=subprocess.DEVNULL)
+        try:
+            wait_until(lambda: call(port, "ping") == "PONG", "Redis to start")
+            ports = [int(endpoint.split(":")[1]) for endpoint in nodes.endpoints]
+            return 0 if compare(ports, port) else 1
+        finally:
+            redis.kill()
+            redis.wait()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
