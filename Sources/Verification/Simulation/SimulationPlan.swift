@@ -125,6 +125,9 @@ package struct SimulationPlan: Sendable {
     var lockRandom = random.split()
     if lockRandom.chance(1, in: 3) {
       httpClients += (0..<lockRandom.draw(from: 2...4)).map { _ in HTTPClientPlan(.locks) }
+      if lockRandom.chance(1, in: 3) {
+        httpClients += (0..<lockRandom.draw(from: 3...6)).map { _ in HTTPClientPlan(.counter) }
+      }
     }
     var userRandom = random.split()
     if userRandom.chance(1, in: 4), clients.count > 1 {

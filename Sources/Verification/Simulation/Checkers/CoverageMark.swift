@@ -93,6 +93,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case httpWatchResumed = "server-sent events resumed after a disconnect"
   case redisLockAcquired = "Redis lock acquired"
   case redisLockContended = "Redis lock held by another client"
+  case redisCounterContended = "Redis counter incremented concurrently"
   case etcdTransactionCompleted = "etcd transaction completed"
   case etcdLeaseRenewed = "etcd lease renewed"
   case etcdWatchResumed = "etcd watch resumed after a disconnect"

@@ -36,6 +36,9 @@ extension LockModel {
     case (.put(let put), .written):
       guard case .milliseconds(let ttl) = put.options.lifetime else { return }
       keyTTLs[put.key, default: []].append(ttl * 1_000_000)
+    case (.delete(let delete), .deleted) where delete.key.starts(with: "redis-turns/".utf8):
+      // A node releases its reservation of a hot Redis key before the reservation expires.
+      deletedKeys.insert(delete.key)
     case (.delete, _), (.deleteRange, _), (.transaction, .transaction): removesKeys = true
     default: break
     }

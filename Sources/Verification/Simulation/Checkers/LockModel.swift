@@ -60,7 +60,7 @@ struct LockModel {
   var allowsArbitraryRequests = false
   /// The ranges that the current entry's requests may delete, if requests are arbitrary.
   var deletedRanges: [KeyRange] = []
-  /// The individual keys that the current entry's requests may delete, if requests are arbitrary.
+  /// The individual keys that the current entry may delete even though they have a lease.
   var deletedKeys: Set<[UInt8]> = []
   /// Whether the current entry may set a TTL that `keyTTLs` doesn't list.
   var hasUnknownTTLs = false

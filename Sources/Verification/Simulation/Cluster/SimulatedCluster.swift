@@ -47,6 +47,7 @@ package final class SimulatedCluster {
   var clients: [SimulatedClient] { nativeDriver.clients }
   var checker: ClusterChecker
   var lockChecker = ExpiringLockChecker()
+  var counterChecker = CounterChecker()
   var history: [RecordedCall] = []
   var watches: [RecordedWatch] = []
   /// The highest revision returned to any client.
@@ -156,6 +157,7 @@ package final class SimulatedCluster {
       switch plan.behavior {
       case .requests, .watches, .malformedRequests: HTTPClientDriver(client, cluster: self)
       case .locks: RedisClientDriver(client, cluster: self)
+      case .counter: RedisCounterDriver(client, cluster: self)
       case .etcd: EtcdClientDriver(client, cluster: self)
       }
     textDrivers.append(driver)

@@ -19,7 +19,7 @@ private struct RedisLockAttempt {
 /// Drives a client that uses the standard Redis lock pattern: `SET NX PX` and a release script.
 final class RedisClientDriver: TextClientDriver {
   /// The response timeout, which exceeds the ten seconds that a node spends retrying a command.
-  private static let responseTimeout = 12 * SimulationPlan.second
+  static let responseTimeout = 12 * SimulationPlan.second
   private static let releaseScript =
     """
     if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end
@@ -61,10 +61,14 @@ final class RedisClientDriver: TextClientDriver {
     sendCommand(["SET", "lock\(attempt.lock)", attempt.token, "NX", "PX", "\(ttlMilliseconds)"])
   }
 
-  private func sendCommand(_ arguments: [String]) {
+  static func encode(_ arguments: [String]) -> [UInt8] {
     let text =
       "*\(arguments.count)\r\n" + arguments.map { "$\($0.utf8.count)\r\n\($0)\r\n" }.joined()
-    send(Array(text.utf8))
+    return Array(text.utf8)
+  }
+
+  private func sendCommand(_ arguments: [String]) {
+    send(Self.encode(arguments))
     schedule(.timeout, after: Self.responseTimeout)
   }
 
@@ -139,8 +143,7 @@ final class RedisClientDriver: TextClientDriver {
   func authenticated(_ request: [UInt8]) -> [UInt8] {
     guard client.connection == nil else { return request }
     isAwaitingAuth = true
-    return Array("*2\r\n$4\r\nAUTH\r\n$\(adminToken.utf8.count)\r\n\(adminToken)\r\n".utf8)
-      + request
+    return Self.encode(["AUTH", adminToken]) + request
   }
 
   func didDisconnect() {

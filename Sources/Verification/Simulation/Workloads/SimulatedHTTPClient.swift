@@ -15,6 +15,8 @@ package struct HTTPClientPlan: Equatable, Sendable {
     case locks
     /// Uses keys, transactions, leases, and a watch through the etcd API.
     case etcd
+    /// Increments one hot key with a Redis script.
+    case counter
   }
 
   package var behavior: Behavior
