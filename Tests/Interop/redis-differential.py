@@ -92,7 +92,7 @@ def run_rounds(comparison, servers, options):
             Round(comparison, servers, random.Random(f"{options.seed}/{number}")).run()
         except OSError as error:
             recent = "\n  ".join(str(command)[:200] for command in list(comparison.history)[-40:])
-            comparison.mismatches["connection"] = f"round {number}: {error!r} after\n  {recent}"
+            print(f"FAILED in round {number}: {error!r} after\n  {recent}")
             raise
         if number % 20 == 0:
             print(f"{comparison.counts.total()} commands, {len(comparison.mismatches)} mismatches",
@@ -114,12 +114,8 @@ def main():
     flags = f"--seed {options.seed}" + " --auth" * options.auth
     print(f"comparing with Redis: {flags}", flush=True)
     comparison = Comparison()
-    try:
-        with start_servers(options) as servers:
-            run_rounds(comparison, servers, options)
-    finally:
-        for mismatch in comparison.mismatches.values():
-            print(f"MISMATCH in {mismatch}")
+    with start_servers(options) as servers:
+        run_rounds(comparison, servers, options)
     tolerated = ", ".join(f"{name} {count}" for name, count in sorted(comparison.tolerated.items()))
     print(f"documented differences: {tolerated or 'none'}")
     if comparison.mismatches:

@@ -36,8 +36,8 @@ class Comparison:
         self.counts = collections.Counter()
         self.tolerated = collections.Counter()
         self.error_count = 0
-        # The first example of each kind of mismatch.
-        self.mismatches = {}
+        # The kinds of mismatch that have been reported.
+        self.mismatches = set()
         self.begin_round(0)
 
     def begin_round(self, number):
@@ -73,9 +73,10 @@ class Comparison:
                    if name_of(earlier) in ("WATCH", "SELECT") or set(earlier) & set(command[1:2])]
         lines = [f"round {self.round}: {command}", f"Redis: {redis}", f"Roost: {roost}"]
         lines += [f"sent:  {earlier}" for earlier in related[-6:]]
-        self.mismatches.setdefault(
-            (name_of(command), summary(redis), summary(roost)),
-            "\n  ".join(line[:300] for line in lines))
+        kind = name_of(command), summary(redis), summary(roost)
+        if kind not in self.mismatches:
+            self.mismatches.add(kind)
+            print("MISMATCH in " + "\n  ".join(line[:300] for line in lines), flush=True)
 
 
 class Pair:

@@ -98,6 +98,8 @@ def error_text(command, redis, roost, _):
         return False
     if redis.value.startswith(b"ERR unknown command"):
         return roost.value.startswith(redis.value)
+    if not roost.value.isascii():
+        return redis.value.split(b"'")[0] == roost.value.split(b"'")[0]
     code = redis.value.split()[0]
     has_own_text = code in (b"NOAUTH", b"NOPERM") or b"user_script:" in redis.value.split(
         b" script: ")[0]

@@ -14,6 +14,9 @@ import Testing
       TTL a -> :50
       EXPIRE a junk XX other -> -ERR Unsupported option other
       EXPIRE a 5 GT LT -> -ERR GT and LT options at the same time are not compatible
+      SCAN x y -> -ERR invalid cursor
+      SCAN 0 COUNT TYPE list -> -ERR value is not an integer or out of range
+      COPY a b DB 4294967296 -> -ERR value is out of range, value must between -2147483648 and 2147483647
       SELECT junk -> -ERR value is not an integer or out of range
       """
     )
@@ -47,7 +50,6 @@ import Testing
       MULTI -> +OK
       EXEC x -> -EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command
       EXEC -> -ERR EXEC without MULTI
-      SCAN x y -> -ERR invalid cursor
       """
     )
   }

@@ -103,13 +103,7 @@ enum ConnectionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard let database = Int32(exactly: try command.integer(1)) else {
-      throw .failure("ERR value is out of range, value must between \(Int32.min) and \(Int32.max)")
-    }
-    guard (0..<RedisKeys.databaseCount).contains(Int(database)) else {
-      throw .failure("ERR DB index is out of range")
-    }
-    turn.session.database = Int(database)
+    turn.session.database = try command.database(1)
     return .ok
   }
 

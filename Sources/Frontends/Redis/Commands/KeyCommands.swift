@@ -68,10 +68,7 @@ enum KeyCommands {
       switch command.keyword(index) {
       case "REPLACE": replaces = true
       case "DB" where !indices.isEmpty:
-        database = Int(try command.integer(indices.removeFirst()))
-        guard (0..<RedisKeys.databaseCount).contains(database) else {
-          throw .failure("ERR DB index is out of range")
-        }
+        database = try command.database(indices.removeFirst())
       default: throw .failure(.syntax)
       }
     }
@@ -172,8 +169,8 @@ enum KeyCommands {
     var type: String?
 
     init(_ command: RedisCommand) throws(CommandInterruption) {
-      guard command.count % 2 == 0 else { throw .failure(.syntax) }
       for index in try command.optionIndices(from: 2) where index % 2 == 0 {
+        guard index + 1 < command.count else { throw .failure(.syntax) }
         switch command.keyword(index) {
         case "MATCH": pattern = command[index + 1]
         case "COUNT":

@@ -55,6 +55,17 @@ struct RedisCommand: Sendable {
     return number
   }
 
+  /// Parses the argument at `index` as a database number.
+  func database(_ index: Int) throws(CommandInterruption) -> Int {
+    guard let number = Int32(exactly: try integer(index)) else {
+      throw .failure("ERR value is out of range, value must between \(Int32.min) and \(Int32.max)")
+    }
+    guard (0..<RedisKeys.databaseCount).contains(Int(number)) else {
+      throw .failure("ERR DB index is out of range")
+    }
+    return Int(number)
+  }
+
   /// Returns the indices of the options that start at `start`, rejecting an implausibly long list.
   func optionIndices(from start: Int) throws(CommandInterruption) -> Range<Int> {
     guard count <= Self.maxOptionCommandArguments else { throw .failure(.syntax) }
