@@ -211,4 +211,5 @@ class Round:
             self.log_in(self.client)
 
     def flush(self):
-        self.client.run(self.generate(FLUSH))
+        # Redis denies FLUSHALL by name, but Roost by its keys, and thus after checking the syntax.
+        self.client.run(self.generate(FLUSH, may_be_invalid=not self.servers.login))
