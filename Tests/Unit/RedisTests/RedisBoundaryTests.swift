@@ -4,7 +4,8 @@ import Testing
 
 /// Extreme arguments, stored values, and scripts must produce a reply instead of a crash.
 @Suite struct RedisBoundaryTests {
-  /// Valid calls of every command, given a string `k`, a hash `h`, and no key `new`.
+  /// Valid calls of every command, given a string `k`, a hash `h`, a list `l`, a set `s`, a
+  /// sorted set `z`, and no key `new`.
   static let calls: [[String]] = """
     GET k,SET k 1 EX 9,SET k 1 PX 9 GET,SET k 1 EXAT 9,SET k 1 PXAT 9,SETNX new 1,SETEX k 9 1
     PSETEX k 9 1,GETSET k 1,GETDEL k,GETEX k EX 9,GETEX k PXAT 9,MGET k,MSET k 1,MSETNX new 1
@@ -17,7 +18,13 @@ import Testing
     EVAL_RO return 0,EVALSHA 0 0,EVALSHA_RO 0 0,SCRIPT LOAD return,SCRIPT EXISTS 0,SCRIPT FLUSH
     PING 1,ECHO 1,HELLO 2 AUTH default 1 SETNAME 1,AUTH default 1,SELECT 0,QUIT,RESET
     CLIENT SETNAME 1,COMMAND COUNT,CONFIG GET 1,INFO 1,ROLE,TIME,WAIT 0 0,CLUSTER INFO,MODULE LIST
-    PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c
+    LPUSH l 1,RPUSH l 1,LPOP l 1,RPOP l 1,LLEN l,LINDEX l 0,LRANGE l 0 -1,LREM l 0 1,LTRIM l 0 0
+    BLPOP l l 1,BRPOP l l 1,SADD s 1,SREM s 1,SCARD s,SISMEMBER s 1,SMISMEMBER s 1,SMEMBERS s
+    ZADD z CH 1 1,ZINCRBY z 1 1,ZREM z 1,ZCARD z,ZCOUNT z 0 1,ZSCORE z 1,ZRANK z 1,ZSCAN z 0
+    ZRANGE z 0 1,ZREVRANGE z 0 1,ZRANGEBYSCORE z 0 1 LIMIT 0 1,ZREMRANGEBYSCORE z 0 1
+    ZREMRANGEBYRANK z 0 1,ZINTERSTORE new 1 z WEIGHTS 1,HSCAN h 0 MATCH f,HINCRBYFLOAT h f 1
+    HRANDFIELD h 1,COPY k new DB 1,PUBSUB CHANNELS c
+    PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c,SENTINEL MASTER roost
     """.split { $0 == "," || $0 == "\n" }.map { $0.split(separator: " ").map(String.init) }
 
   private static let values = scaled(
@@ -50,6 +57,9 @@ import Testing
     var client = RedisTestClient()
     client.server.put("redis/0/k", value)
     _ = client.call("HSET", "h", "f", value)
+    if arguments.contains("l") { _ = client.call("RPUSH", "l", "1", value) }
+    if arguments.contains("s") { _ = client.call("SADD", "s", "1", value) }
+    if arguments.contains("z") { _ = client.call("ZADD", "z", "1", "1", "1", value) }
     let reply = client.server.exchange(RedisTestClient.encode(arguments))
     #expect(reply.suffix(2) == [13, 10], "\(arguments.map { $0.prefix(30) })")
   }
