@@ -29,6 +29,7 @@ package struct CodecTestServer {
   /// Whether to simulate a node that hasn't yet applied a revision that clients have already seen.
   package var isLagging = false
   package var spareByteCount = 1 << 30
+  package var isInputBacklogged = false
   package var maxWatches = Int.max
   package var isEncrypted = false
   /// The amount by which the codec's estimate of the cluster time is too low.
@@ -150,6 +151,7 @@ package struct CodecTestServer {
     context.gate.isValid = state.credentialValidator
     context.wallTime = wallTime
     context.spareByteCount = spareByteCount
+    context.isInputBacklogged = isInputBacklogged
     context.isEncrypted = isEncrypted
     context.node.revision = isLagging ? .zero : state.revision
     context.node.reportedRevision = reportedRevision

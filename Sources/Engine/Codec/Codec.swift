@@ -69,6 +69,8 @@ package struct CodecContext: Sendable {
   /// This excludes part of the pool, so that such buffers don't make other clients wait. It is
   /// negative if they should shrink.
   package var spareByteCount = Int.max / 2
+  /// Whether the server has stopped reading ahead, and so wouldn't notice if the client left.
+  package var isInputBacklogged = false
   /// Whether the current connection uses TLS.
   package var isEncrypted = false
 

@@ -65,6 +65,8 @@ struct PopWaiter: Sendable {
 
   /// Ends the wait and returns what the codec must do next.
   mutating func resume(_ context: inout CodecContext, _ output: inout CodecOutput) -> Action {
+    // The client may have disconnected unnoticed, in which case the element would be lost.
+    if context.isInputBacklogged, !hasTimedOut { failure = failure ?? .blockedWithBacklog }
     if let pop, failure == nil, !hasTimedOut {
       (isWaiting, needsRetry) = (false, false)
       return .retry(pop.command)

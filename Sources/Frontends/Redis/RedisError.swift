@@ -54,6 +54,9 @@ struct RedisError: Error, Hashable, Sendable {
     version at the same time
     """
   )
+  static let blockedWithBacklog = RedisError(
+    "ERR too much input is pipelined behind a blocking pop: use a separate connection for it"
+  )
   static let unexpectedReply = RedisError("ERR unexpected reply from the node")
   static let tooLarge = RedisError(
     "ERR request too large: limits are \(RedisLimits.maxNameBytes) bytes per key, "

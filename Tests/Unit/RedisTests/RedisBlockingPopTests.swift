@@ -50,6 +50,15 @@ import Testing
     client.expectTranscript("EXISTS b -> :0")
   }
 
+  /// Regression test: a client that disconnected behind unread input still took an element.
+  @Test mutating func failsInsteadOfPoppingWhileInputIsBacklogged() {
+    #expect(client.send("BLPOP a 0") == "")
+    client.server.isInputBacklogged = true
+    client.server.put("redis/0/a", Self.list)
+    #expect(wait(milliseconds: 1).hasPrefix("-ERR too much input"))
+    client.expectTranscript("LLEN a -> :1")
+  }
+
   @Test mutating func seesPushBetweenReadAndWatch() {
     let put = Put(key: Array("redis/0/a".utf8), value: Array(Self.list.utf8))
     client.server.commandAfterNextRead = .operation(.put(put))

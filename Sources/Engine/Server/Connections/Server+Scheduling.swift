@@ -9,7 +9,7 @@ import RoostWire
 /// and memory. Anything that may unblock a connection must call ``reschedule(_:)`` or flush it.
 extension Server {
   /// The maximum number of bytes to read ahead for a codec that isn't consuming input.
-  private static let readAheadLimit = 1 << 18
+  static let readAheadLimit = 1 << 18
   /// The number of deferred queries at which a client that isn't reading can't add more.
   private static let maxDeferredQueries = 256
   /// The cost of one system call to read or write a socket.

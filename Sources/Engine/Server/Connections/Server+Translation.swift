@@ -55,6 +55,7 @@ extension Server {
       connections[id].authenticationDeadline == nil
       ? .max : AuthenticationGate.maxUnauthenticatedBytes
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
+    context.isInputBacklogged = connections[id].bufferedByteCount >= Self.readAheadLimit
     context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
     connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
     connections[id].flow.needsInput = false
