@@ -51,7 +51,7 @@ struct LeaderAnnouncer: Sendable {
 }
 
 extension RedisChannel {
-  /// The channels that Sentinel clients subscribe to. Only the first one has messages.
+  /// The channels that Sentinel clients subscribe to, of which only the first has messages.
   private static let sentinelNames = [
     LeaderAnnouncer.channelName, Array("+slave-reconf-done".utf8),
     Array("+replica-reconf-done".utf8),

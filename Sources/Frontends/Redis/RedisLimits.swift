@@ -22,7 +22,7 @@ package enum RedisLimits {
   package static let maxSubscriptions = 1024
   /// The maximum total length of a connection's watched keys, and of its subscriptions.
   package static let maxRetainedNameBytes = 256 << 10
-  /// The number of SCAN cursors that the cluster stores for a user. Others stay on their node.
+  /// The number of SCAN cursors that the cluster stores for a user, beyond which they stay local.
   static let maxStoredCursorsPerUser = 1024
   static let cursorTTLMilliseconds: UInt64 = 600_000
 

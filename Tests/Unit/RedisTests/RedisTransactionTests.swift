@@ -247,7 +247,10 @@ import Testing
     ("return {1 <= 1, 1 <= 2, 2 <= 1, 'a' >= 'a', 'a' >= 'b'}", "*5 :1 :1 $-1 :1 $-1"),
     ("return (not nil) == true and 1 < 2 and 'b' > 'a'", ":1"),
     ("local ok, text = pcall(function() error('x y') end); return {ok, text}", "*2 $-1 $3 x y"),
-    ("return redis.pcall('incr')['err']", "$58 ERR Wrong number of args calling Redis command from script"),
+    (
+      "return redis.pcall('incr')['err']",
+      "$58 ERR Wrong number of args calling Redis command from script"
+    ),
     ("return ('abc'):upper():sub(-2)", "$2 BC"),
     ("return string.format('%s=%d', 'a', 7)", "$3 a=7"),
     ("local a = 1; do local a = a + 1; a = a + 1 end; local b = a; return b", ":1"),

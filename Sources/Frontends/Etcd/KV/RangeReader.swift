@@ -149,7 +149,9 @@ struct RangeReader: Sendable {
     uncountedRange = page.next.map { KeyRange(from: $0, to: range.end) }
   }
 
-  /// Frees the entries that a measured reader holds for sorting. It reads them again for output.
+  /// Frees the entries that a measured reader holds for sorting.
+  ///
+  /// It reads them again for output.
   mutating func discardSortWindow() {
     if sorter?.isEmpty == false { sorter?.rewind() }
   }
