@@ -14,6 +14,18 @@ import Testing
 
   private var client = RedisTestClient()
 
+  @Test mutating func trimThatRemovesNothingAbortsWatch() {
+    client.expectTranscript(
+      """
+      RPUSH l a -> :1
+      WATCH l -> +OK
+      LTRIM l 0 5 -> +OK
+      MULTI -> +OK
+      EXEC -> *-1
+      """
+    )
+  }
+
   @Test mutating func listCommandsMatchRedis() {
     client.expectTranscript(
       """

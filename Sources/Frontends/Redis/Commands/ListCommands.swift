@@ -176,7 +176,12 @@ enum ListCommands {
     let range = try RankRange(command)
     let key = try turn.key(command[1])
     let list = try list(at: key, &turn)
-    try keep([range.indices(count: list.count)], of: list, at: key, &turn)
+    let indices = range.indices(count: list.count)
+    if list.count > 0, indices.count == list.count {
+      // Redis counts this as a write even though nothing is removed, which WATCH can observe.
+      try turn.putCollection(list.encoded, count: list.count, at: key)
+    }
+    try keep([indices], of: list, at: key, &turn)
     return .ok
   }
 }
