@@ -114,7 +114,7 @@ extension Grammar {
     redis = <data> | <data> | <data> | <data> | <script> | <script> | <session>
       | <?:WATCH<*: <key>><body>>MULTI<*:<body><:<data>|<data>|<script>>><body><:EXEC|EXEC|DISCARD>
       | SELECT <:1|2|3|<int>><body><:<data>|KEYS *|MGET<*: <user>/k0>><body>SELECT <database>
-    data = <string> | <string> | <hash> | <keyspace>
+    data = <string> | <string> | <hash> | <keyspace> | <:<redisList>|<redisSet>|<sortedSet>>
     string = <:GET|GET|GETDEL|STRLEN|INCR|DECR> <key> | <:GETSET|SETNX|APPEND> <key> <value>
       | SET <key> <value><?: <:NX|XX>><?: GET><?: <:KEEPTTL|<expiry>>> | MGET<*: <key>>
       | <:MSET|MSETNX><*: <key> <value>> | GETEX <key><?: <:PERSIST|<expiry>>>
@@ -126,8 +126,24 @@ extension Grammar {
     hash = <:HSET|HMSET> <hashKey><*: <key> <value>> | HSETNX <hashKey> <key> <value>
       | <:HGET|HEXISTS|HSTRLEN> <hashKey> <key> | <:HMGET|HDEL> <hashKey><*: <key>>
       | <:HGETALL|HKEYS|HVALS|HLEN> <hashKey> | HINCRBY <hashKey> <key> <int>
+      | HINCRBYFLOAT <hashKey> <key> <float> | HRANDFIELD <hashKey><?: <int><?: WITHVALUES>>
+      | HSCAN <hashKey> 0<?: MATCH <glob>>
     hashKey = h0 | h1 | h2 | <key>
-    keyspace = <:DEL|UNLINK|EXISTS|TOUCH><*: <key>> | <:RENAME|RENAMENX> <key> <key>
+    redisList = <:LPUSH|RPUSH> <listKey><*: <value>> | <:LPOP|RPOP> <listKey><?: <int>>
+      | LLEN <listKey> | LINDEX <listKey> <int> | <:LRANGE|LTRIM> <listKey> <int> <int>
+      | LREM <listKey> <int> <value> | <:BLPOP|BRPOP><*: <listKey>> <:0.001|0.01|-1|nan>
+    listKey = l0 | l1 | <key>
+    redisSet = <:SADD|SREM|SMISMEMBER> <setKey><*: <value>> | SISMEMBER <setKey> <value>
+      | <:SCARD|SMEMBERS> <setKey>
+    setKey = s0 | s1 | <key>
+    sortedSet = ZADD <zsetKey><?: <:NX|XX|GT|LT|CH|INCR>><*: <float> <key>>
+      | ZINCRBY <zsetKey> <float> <key> | <:ZREM|ZSCORE|ZRANK> <zsetKey> <key> | ZCARD <zsetKey>
+      | <:ZCOUNT|ZREMRANGEBYSCORE> <zsetKey> <float> <float> | ZSCAN <zsetKey> 0<?: MATCH <glob>>
+      | <:ZRANGE|ZREVRANGE|ZREMRANGEBYRANK> <zsetKey> <int> <int><?: WITHSCORES>
+      | ZRANGEBYSCORE <zsetKey> <float> <float><?: LIMIT <int> <int>>
+      | ZINTERSTORE <zsetKey> 2 <zsetKey> <:<zsetKey>|<setKey>><?: WEIGHTS <float> <float>>
+    zsetKey = z0 | z1 | <key>
+    keyspace = <:DEL|UNLINK|EXISTS|TOUCH><*: <key>> | <:RENAME|RENAMENX|COPY> <key> <key>
       | <:EXPIRE|PEXPIRE|EXPIREAT|PEXPIREAT> <key> <int><?: <:NX|XX|GT|LT>>
       | <:TTL|PTTL|EXPIRETIME|PEXPIRETIME|PERSIST|TYPE> <key> | KEYS <glob>
       | SCAN <:0|<cursor>><?: MATCH <glob>><?: COUNT <int>><?: TYPE <:string|hash>>
@@ -138,6 +154,8 @@ extension Grammar {
       | HELLO <:2|3|3|<int>><?: AUTH <user> <token>><?: SETNAME <key>> | AUTH<?: <user>> <token>
       | CLIENT <:ID|INFO|LIST|GETNAME|SETNAME <key>|SETINFO LIB-NAME <value>>
       | <:CONFIG <:GET <glob>|RESETSTAT>|COMMAND<?: <:COUNT|DOCS|LIST|INFO<*: GET>>>>
+      | PUBSUB <:CHANNELS <glob>|NUMSUB<*: <key>>|NUMPAT>
+      | SENTINEL <:MASTERS|MYID|<:MASTER|SENTINELS|GET-MASTER-ADDR-BY-NAME> <:roost|<key>>>
       | <:RESET<last>|QUIT<last>|EXEC|CLUSTER INFO|MODULE LIST|<key> <value>>
     script = <:EVAL|EVAL|EVAL|EVAL_RO> <source:<lua>> <scriptArguments>
       | EVAL <source:<lua>> <scriptArguments> | <:EVALSHA|EVALSHA_RO> <sha> <scriptArguments>
