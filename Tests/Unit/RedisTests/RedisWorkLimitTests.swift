@@ -187,7 +187,8 @@ import Testing
 
   @Test func messageForManyPatternsIsWrittenAsClientReads() {
     var driver = RedisCodecDriver()
-    driver.parse(RedisTestClient.encode(["PSUBSCRIBE"] + (1...20).map { repeated("*", $0) }))
+    // A single `*` would also receive Sentinel events, which need a timer.
+    driver.parse(RedisTestClient.encode(["PSUBSCRIBE"] + (2...21).map { repeated("*", $0) }))
     let requests = driver.output.requests
     for request in requests { driver.reply(.watching(from: Revision(1)), to: request) }
     #expect(driver.readText().hasSuffix(":20"))

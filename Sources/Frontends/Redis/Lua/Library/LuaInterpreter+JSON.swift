@@ -191,7 +191,7 @@ extension ArraySlice<UInt8> {
     return true
   }
 
-  /// Removes `uXXXX`, and a second escape sequence if the two form a surrogate pair.
+  /// Removes `u`, and a second escape sequence if the two form a surrogate pair.
   fileprivate mutating func removeUnicodeEscape() -> Unicode.Scalar? {
     guard let high = removeCodeUnit() else { return nil }
     if let scalar = Unicode.Scalar(high) { return scalar }
