@@ -107,6 +107,11 @@ expect 0 "data preserved" cluster stop
 expect 5 "no server responded" kvctl get greeting
 expect 0 "puts kvctl on your PATH" cluster start
 expect 0 "again" kvctl get greeting
+# Regression test: import crashed, but only in release builds, which `swift test` doesn't cover.
+seq -f '{"key":"imported/%g","value":"v"}' 5000 >"$ROOST_HOME/import.jsonl"
+expect 0 "000 new, 0 changed" kvctl import "$ROOST_HOME/import.jsonl"
+expect 0 "000 unchanged" kvctl import "$ROOST_HOME/import.jsonl"
+
 # Restore a backup into a new cluster.
 expect 0 "Backup verified" cluster backup "$ROOST_HOME/backup"
 expect 1 "restore requires a new cluster name" cluster restore "$ROOST_HOME/backup"

@@ -13,7 +13,20 @@ struct Importer {
     var isOutcomeUnknown: Bool { (error as? ClientError)?.mayHaveHappened ?? true }
   }
 
-  private typealias Completion = (batch: ImportBatch, result: Result<ImportBatch.Counts, any Error>)
+  // With Swift 6.3, a task closure that built this as a tuple returned garbage in release builds.
+  private struct Completion: Sendable {
+    let batch: ImportBatch
+    let result: Result<ImportBatch.Counts, any Error>
+
+    init(storing batch: ImportBatch, in cluster: Cluster, expectsNewKeys: Bool) async {
+      self.batch = batch
+      do {
+        result = .success(try await batch.store(in: cluster, expectsNewKeys: expectsNewKeys))
+      } catch {
+        result = .failure(error)
+      }
+    }
+  }
 
   private static let maxBatchesInFlight = 8
 
@@ -78,11 +91,7 @@ struct Importer {
     inFlightChecksums.formUnion(full.keyChecksums)
     lastSentLine = full.lines.upperBound
     group.addTask { [cluster, expectsNewKeys] in
-      do {
-        return (full, .success(try await full.store(in: cluster, expectsNewKeys: expectsNewKeys)))
-      } catch {
-        return (full, .failure(error))
-      }
+      await Completion(storing: full, in: cluster, expectsNewKeys: expectsNewKeys)
     }
   }
 
