@@ -339,12 +339,16 @@ private struct PageBuilder {
     guard !budget.isExhausted else { return endPage(before: newest) }
     budget.charge(isLive: record != nil, skippedVersions: skippedVersions)
     guard let record, matchesFilter(record) else { return true }
-    let size = query.countOnly ? 0 : record.encodedByteCount(withValue: !query.keysOnly)
+    var size = query.countOnly ? 0 : record.encodedByteCount(withValue: !query.keysOnly)
+    if query.includesValueSizes, !query.countOnly { size += MemoryLayout<UInt32>.size }
     let isFull = count >= UInt64(keyLimit) || (count > 0 && byteCount + size > byteLimit)
     guard !isFull else { return endPage(before: newest) }
     count += 1
     byteCount += size
-    if !query.countOnly {
+    guard !query.countOnly else { return true }
+    if query.includesValueSizes {
+      record.encodeWithValueSize(into: &entries)
+    } else {
       record.encode(into: &entries, from: values, withValue: !query.keysOnly)
     }
     return true

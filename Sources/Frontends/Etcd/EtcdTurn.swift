@@ -242,7 +242,12 @@ extension Revision {
 extension KeyValue {
   /// Returns the number of bytes that ``encodeForEtcd(withValue:into:)`` appends.
   func etcdByteCount(withValue: Bool) -> Int {
-    ProtobufSize.ofBytes(key.count) + ProtobufSize.ofBytes(withValue ? value.count : 0)
+    etcdByteCount(valueByteCount: withValue ? value.count : 0)
+  }
+
+  /// Returns the encoded size of the entry if its value had `valueByteCount` bytes.
+  func etcdByteCount(valueByteCount: Int) -> Int {
+    ProtobufSize.ofBytes(key.count) + ProtobufSize.ofBytes(valueByteCount)
       + ProtobufSize.ofVarint(created.etcdRevision) + ProtobufSize.ofVarint(modified.etcdRevision)
       + ProtobufSize.ofVarint(version) + ProtobufSize.ofVarint(lease)
   }

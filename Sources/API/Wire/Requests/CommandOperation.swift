@@ -289,7 +289,7 @@ package struct Get: Hashable, Sendable {
 ///
 ///     size  field
 ///     1     flags       bit 0: reverse; bit 1: keys only; bit 2: count only; bit 3: has filter;
-///                       bit 4: has change count
+///                       bit 4: has change count; bit 5: value sizes, which requires bit 1
 ///     ...   range
 ///     8     revision    0 for the latest
 ///     4     limit       maximum number of keys, or 0 for a full page
@@ -318,6 +318,8 @@ package struct RangeQuery: Hashable, Sendable {
   package var byteLimit: UInt32 = 0
   package var isReverse = false
   package var keysOnly = false
+  /// Whether a keys-only query returns each value's size, as four bytes, in place of the value.
+  package var includesValueSizes = false
   package var countOnly = false
   package var filter: Filter?
 

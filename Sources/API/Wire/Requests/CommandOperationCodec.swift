@@ -200,13 +200,14 @@ extension Get: WireCodable {
 extension RangeQuery: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 32 else { throw .invalid("range flags") }
+    guard flags < (flags & 2 == 0 ? 32 : 64) else { throw .invalid("range flags") }
     range = try KeyRange(decoding: &input)
     revision = try Revision(decoding: &input)
     limit = try input.read()
     byteLimit = try input.read()
     isReverse = flags & 1 != 0
     keysOnly = flags & 2 != 0
+    includesValueSizes = flags & 32 != 0
     countOnly = flags & 4 != 0
     filter = flags & 8 == 0 ? nil : try Filter(decoding: &input)
     changeCount = flags & 16 == 0 ? nil : try input.read(UInt64.self)
@@ -215,7 +216,7 @@ extension RangeQuery: WireCodable {
   package func encode(into output: inout [UInt8]) {
     let flags: UInt8 =
       (isReverse ? 1 : 0) | (keysOnly ? 2 : 0) | (countOnly ? 4 : 0) | (filter == nil ? 0 : 8)
-    output.append(changeCount == nil ? flags : flags | 16)
+    output.append(flags | (changeCount == nil ? 0 : 16) | (includesValueSizes ? 32 : 0))
     range.encode(into: &output)
     revision.encode(into: &output)
     output.append(littleEndian: limit)

@@ -195,6 +195,15 @@ import RoostBase
     output.append(littleEndian: (created, modified, version, lease))
   }
 
+  /// Appends the record in the `KeyValue` wire format, with the value's size in place of the value.
+  func encodeWithValueSize(into output: inout [UInt8]) {
+    output.append(littleEndian: UInt16(keyByteCount))
+    withKey { output.append(contentsOf: $0) }
+    output.append(littleEndian: UInt32(MemoryLayout<UInt32>.size))
+    output.append(littleEndian: UInt32(valueByteCount))
+    output.append(littleEndian: (created, modified, version, lease))
+  }
+
   /// Returns the number of bytes that ``encode(into:from:withValue:)`` appends.
   func encodedByteCount(withValue: Bool) -> Int {
     38 + (withValue ? byteCount : keyByteCount)

@@ -5,8 +5,8 @@ import RoostWire
 /// Produces the fields of a `RangeResponse` of any size in bounded memory.
 ///
 /// A protobuf message starts with its length, so the reader makes two passes at one revision. The
-/// first measures the result and keeps only its beginning. The second reads the rest again as the
-/// client consumes it. A result that fits in the buffer needs only the first pass.
+/// first keeps the beginning of the result and reads only the sizes of the rest. The second reads
+/// the rest as the client consumes it. A result that fits in the buffer needs only the first pass.
 struct RangeReader: Sendable {
   private(set) var scan: RangeScan
   /// The field number of the entries.
@@ -116,9 +116,14 @@ struct RangeReader: Sendable {
     guard sorter == nil else { return sort(entries, isFirstPage: isFirstPage, &turn) }
     let withValue = !scan.request.keysOnly
     for entry in entries {
-      entryByteCount += ProtobufSize.ofBytes(entry.etcdByteCount(withValue: withValue))
+      var valueByteCount = withValue ? entry.value.count : 0
+      if scan.readsValueSizes {
+        guard entry.value.count == MemoryLayout<UInt32>.size else { throw .unexpectedReply }
+        valueByteCount = entry.value.reversed().reduce(0) { $0 << 8 | Int($1) }
+      }
+      entryByteCount += ProtobufSize.ofBytes(entry.etcdByteCount(valueByteCount: valueByteCount))
     }
-    if remainder == nil { encode(entries) }
+    if remainder == nil { encode(entries) } else { scan.readsValueSizes = withValue }
   }
 
   private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ turn: inout EtcdTurn) {

@@ -24,6 +24,8 @@ struct RangeScan: Sendable {
   private(set) var hasMore = false
   /// The number of keys in the entire range, or `nil` if the scan didn't see all of them.
   private(set) var totalCount: UInt64?
+  /// Whether the next pages have each value's size in place of the value.
+  var readsValueSizes = false
   private var unreadRange: KeyRange?
 
   init(_ request: RangeRequest) throws(EtcdError) {
@@ -55,7 +57,8 @@ struct RangeScan: Sendable {
     }
     var query = makeQuery(for: unreadRange)
     query.isReverse = isReverse
-    query.keysOnly = request.keysOnly && request.sortTarget != .value
+    query.keysOnly = readsValueSizes || request.keysOnly && request.sortTarget != .value
+    query.includesValueSizes = readsValueSizes
     query.filter = request.filter
     query.limit = remainingLimit.map { UInt32(clamping: $0 + 1) } ?? 0
     return .range(query)
