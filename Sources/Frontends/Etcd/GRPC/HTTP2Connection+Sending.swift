@@ -134,6 +134,14 @@ extension HTTP2Connection {
 
   /// Sends buffered frames round-robin until the send windows are exhausted or the outbox is full.
   package mutating func flush(into outbox: inout Outbox) {
+    if hasSendableData, !outbox.isFull {
+      // Growing the outbox one frame at a time would copy most of the data a second time.
+      let room = Outbox.highWaterMark - outbox.pendingByteCount + maxOutboundFrameSize
+      let byteCount = min(pendingByteCount, sendWindow, room)
+      if byteCount > 2 * maxOutboundFrameSize {
+        outbox.append { $0.reserveCapacity($0.count + byteCount + byteCount / 64) }
+      }
+    }
     while sendWindow > 0, !outbox.isFull, let id = readyStreams.popFirst() {
       sendFrame(on: UInt32(id), into: &outbox)
     }
