@@ -104,9 +104,9 @@ extension Server {
     guard limit != .max, connections[id].authenticationDeadline != nil,
       !connections[id].gate.isPending, !connections[id].isMember,
       // A paused codec holds a response, such as the dashboard, instead of a request.
-      !connections[id].codec.isPaused,
+      !connections[id].codecStatus.isPaused,
       connections[id].flow.needsInput && limit <= 0
-        || connections[id].codec.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
+        || connections[id].codecStatus.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
     else { return }
     metrics.increment(\.oversizedFrames)
     recordRejection(action: "request", code: .notAuthenticated, credential: .none, on: id)

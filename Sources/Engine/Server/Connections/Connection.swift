@@ -42,6 +42,7 @@ package struct Connection: Sendable {
   var generation: UInt32 = 0
   package var exists = true
   var codec: ConnectionProtocol
+  var codecStatus = CodecStatus()
   package var outbox = Outbox()
   /// Unprocessed input, which is either a partial request or requests delayed by backpressure.
   var inputBuffer: [UInt8] = []

@@ -35,6 +35,7 @@ enum ConnectionProtocol: Sendable {
     _ input: borrowing Span<UInt8>,
     context: inout CodecContext,
     outbox: inout Outbox,
+    status: inout CodecStatus,
     into output: inout CodecOutput
   ) -> Int {
     switch self {
@@ -44,7 +45,10 @@ enum ConnectionProtocol: Sendable {
       return codec.parse(input, into: &output)
     case .translated(var codec):
       self = .undecided
-      defer { self = .translated(codec) }
+      defer {
+        status = CodecStatus(codec)
+        self = .translated(codec)
+      }
       return codec.parse(input, context: &context, outbox: &outbox, into: &output)
     }
   }
@@ -67,16 +71,31 @@ enum ConnectionProtocol: Sendable {
   }
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
-  var isPaused: Bool { codec?.isPaused ?? false }
-  var hasPendingWork: Bool { codec?.hasPendingWork ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
-  var heldByteCount: Int { codec?.heldByteCount ?? 0 }
-  var unsentByteCount: Int { codec?.unsentByteCount ?? 0 }
   var nextDeadline: Instant { codec?.nextDeadline ?? .distantFuture }
 
   /// Returns the error response to send before closing a rejected connection.
   func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     codec.map { type(of: $0).rejectionResponse(reason) } ?? []
+  }
+}
+
+/// A frontend codec's scheduling properties as of its last call.
+///
+/// The scheduler reads these many times per request, and reading them from the codec is expensive.
+struct CodecStatus: Sendable {
+  var isPaused = false
+  var hasPendingWork = false
+  var heldByteCount = 0
+  var unsentByteCount = 0
+
+  init() {}
+
+  init(_ codec: some ConnectionCodec) {
+    isPaused = codec.isPaused
+    hasPendingWork = codec.hasPendingWork
+    heldByteCount = codec.heldByteCount
+    unsentByteCount = codec.unsentByteCount
   }
 }
 
@@ -89,7 +108,7 @@ extension Connection {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> Int {
-    codec.parse(input, context: &context, outbox: &outbox, into: &output)
+    codec.parse(input, context: &context, outbox: &outbox, status: &codecStatus, into: &output)
   }
 
   /// Calls `body` to mutate the frontend codec in place, if there is one.
@@ -97,6 +116,7 @@ extension Connection {
     guard case .translated(var translator) = codec else { return }
     codec = .undecided
     body(&translator, &outbox)
+    codecStatus = CodecStatus(translator)
     codec = .translated(translator)
   }
 

@@ -70,7 +70,7 @@ extension Server {
   /// Handles the complete requests in `bytes` and returns the number of bytes consumed.
   private mutating func processInput(_ bytes: borrowing Span<UInt8>, on id: ConnectionID) -> Int {
     var offset = 0
-    while offset < bytes.count, mayHandleRequest(on: id), !connections[id].codec.isPaused {
+    while offset < bytes.count, mayHandleRequest(on: id), !connections[id].codecStatus.isPaused {
       let input = bytes.extracting(droppingFirst: offset)
       if case .undecided = connections[id].codec, !detectProtocol(id, from: input) { break }
       let count =
@@ -105,7 +105,7 @@ extension Server {
     context.budget.charge(bytes: count)
     endCodecCall(&output, on: id)
     guard count == 0, !didYield, hasConnection(id) else { return count }
-    connections[id].flow.needsInput = acceptsRequests(id) && !connections[id].codec.isPaused
+    connections[id].flow.needsInput = acceptsRequests(id) && !connections[id].codecStatus.isPaused
     return 0
   }
 

@@ -135,20 +135,20 @@ extension Server {
     // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
       && (connections[id].flow.isWindowOpen(byteLimit: window)
-        || connections[id].codec.unsentByteCount > 0
+        || connections[id].codecStatus.unsentByteCount > 0
           && !connections[id].flow.deferredQueries.isEmpty)
   }
 
   private func canParse(_ id: ConnectionID) -> Bool {
     connections[id].hasBufferedInput && !connections[id].flow.needsInput && acceptsRequests(id)
-      && !connections[id].codec.isPaused
+      && !connections[id].codecStatus.isPaused
   }
 
   private func canResume(_ id: ConnectionID) -> Bool {
     guard connections[id].codec.isTranslated, !connections[id].isClosing else { return false }
     return connections[id].flow.needsResume
       || !connections[id].outbox.isFull && !connections[id].gate.isPending
-        && connections[id].codec.hasPendingWork
+        && connections[id].codecStatus.hasPendingWork
   }
 
   private func canRead(_ id: ConnectionID) -> Bool {
@@ -158,7 +158,8 @@ extension Server {
     else { return false }
     guard connections[id].hasBufferedInput, !connections[id].flow.needsInput else { return true }
     // Reading ahead reveals a disconnect while a frontend waits, for example for a lock.
-    return connections[id].codec.isPaused && connections[id].bufferedByteCount < Self.readAheadLimit
+    return connections[id].codecStatus.isPaused
+      && connections[id].bufferedByteCount < Self.readAheadLimit
   }
 
   /// Returns the maximum size of the next read.
@@ -179,7 +180,7 @@ extension Server {
       + connections[id].flow.inboxByteCount
     // One stalled HTTP/2 stream must not block the connection's other streams.
     return byteCount < min(Outbox.highWaterMark, settings.outboxByteLimit)
-      && connections[id].codec.unsentByteCount < 4 * settings.outboxByteLimit
+      && connections[id].codecStatus.unsentByteCount < 4 * settings.outboxByteLimit
   }
 
   /// Returns whether a write's reply must be dropped because its client is too far behind.
@@ -202,7 +203,7 @@ extension Server {
     var byteCount = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
     byteCount += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
     if connections[id].codec.isTranslated {
-      byteCount += connections[id].codec.heldByteCount + connections[id].flow.inboxByteCount
+      byteCount += connections[id].codecStatus.heldByteCount + connections[id].flow.inboxByteCount
       byteCount += retries.byteCount(on: id)
     }
     memory.update(from: connections[id].flow.chargedByteCount, to: byteCount)
@@ -224,7 +225,7 @@ extension Server {
     if hasUnrestrictedMemory(id) { return true }
     let isUnbounded =
       isMemoryExhausted(for: id) && connections[id].codec.isTranslated
-      && connections[id].codec.hasPendingWork
+      && connections[id].codecStatus.hasPendingWork
     return !isUnbounded && connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
   }
 
@@ -272,7 +273,7 @@ extension Server {
     // While a connection waits for memory, the server doesn't read its window updates.
     let hasOutput =
       connections[id].outbox.pendingByteCount > 0
-      || connections[id].codec.unsentByteCount > 0 && !connections[id].flow.isWaitingForMemory
+      || connections[id].codecStatus.unsentByteCount > 0 && !connections[id].flow.isWaitingForMemory
     let isIdle =
       connections[id].flow.requestCount == 0 && !connections[id].flow.isScheduled
       && !connections[id].flow.isWaitingForMemory
