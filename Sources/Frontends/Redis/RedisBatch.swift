@@ -82,6 +82,8 @@ struct RedisBatch: Sendable {
   private var attemptByteCount = 0
   /// Whether commands were left to a later batch because of a limit or a failure.
   private(set) var wasCutShort = false
+  /// The first command's name and the hot key, if the client's last commands went to a worker.
+  var delegation: (command: String, key: RedisKey)?
 
   init(commands: [RedisCommand], deadline: Instant, firstCorrelationID: UInt64) {
     self.commands = commands
@@ -165,6 +167,7 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
+    if attemptCount == 0, delegateIfRepeated(session, &context, &output) { return attemptCount = 1 }
     var turn = makeTurn(from: session, &context)
     attemptCount += 1
     let replies = run(on: &turn)
@@ -450,6 +453,34 @@ extension RedisBatch {
   ) -> Bool {
     let credential = session.credential ?? context.gate.connection.credential
     guard let key = hotKey(of: transaction, credential, &context) else { return false }
+    return delegate(to: .init(credential: credential, key: key), session, &context, &output)
+  }
+
+  /// Hands a single command to the worker that ran the client's last one, if it names the same key.
+  ///
+  /// This saves the attempt that would find the key. A wrong guess costs only time, because a
+  /// worker can run commands on any key.
+  private mutating func delegateIfRepeated(
+    _ session: RedisSession,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) -> Bool {
+    guard let (name, key) = delegation.take(), commands.count == 1, commands[0].name == name,
+      !session.isInTransaction, commands[0].arguments.prefix(4).contains(key.name.bytes)
+    else { return false }
+    let credential = session.credential ?? context.gate.connection.credential
+    let queue = WorkerDirectory.Queue(credential: credential, key: key)
+    guard context.shared[WorkerDirectory.self]?[queue] != nil else { return false }
+    commandCount = 1
+    return delegate(to: queue, session, &context, &output)
+  }
+
+  private mutating func delegate(
+    to queue: WorkerDirectory.Queue,
+    _ session: RedisSession,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) -> Bool {
     let jobCommands = Array(commands.prefix(commandCount))
     let allCommands = jobCommands + session.queue
     context.budget.charge(steps: 2 * allCommands.count)
@@ -462,9 +493,9 @@ extension RedisBatch {
       session: session,
       deadline: deadline
     )
-    let queue = WorkerDirectory.Queue(credential: credential, key: key)
     guard let name = WorkerDirectory.submit(job, to: queue, &context, &output) else { return false }
     commands = jobCommands
+    delegation = (commands[0].name, queue.key)
     restart()
     attemptByteCount = 0
     phase = .delegated(worker: name)

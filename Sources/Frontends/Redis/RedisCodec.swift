@@ -30,6 +30,7 @@ package struct RedisCodec: ConnectionCodec {
   /// A fatal error to report after the pending commands complete.
   private var protocolError: RedisError?
   private var batch: RedisBatch?
+  private var lastDelegation: (command: String, key: RedisKey)?
   /// The number of commands for the next batch.
   ///
   /// This shrinks when a batch is cut short, so that the commands that didn't fit don't repeat
@@ -223,6 +224,7 @@ package struct RedisCodec: ConnectionCodec {
           deadline: context.now.advanced(by: Self.retryTimeout),
           firstCorrelationID: nextCorrelationID
         )
+        batch?.delegation = lastDelegation
       case .continueBatch:
         if let outcome = batch?.advance(from: session, &context, &output) {
           finishBatch(outcome, &context, &output)
@@ -254,6 +256,7 @@ package struct RedisCodec: ConnectionCodec {
   ) {
     guard let finished = batch.take() else { return }
     nextCorrelationID = finished.nextCorrelationID
+    lastDelegation = finished.delegation
     for watchID in outcome.unusedWatches {
       context.budget.charge(requests: 1)
       output.appendRequest(.cancelWatch, correlationID: nextCorrelationID) {

@@ -268,7 +268,7 @@ struct TransactionBuffer: Sendable {
 
   /// Stores a value and keeps the TTL, reusing the key's buffered put if there is one.
   ///
-  /// Otherwise, a script that changes a collection repeatedly would commit a copy for each change.
+  /// Otherwise, a batch that changes a key repeatedly would commit a copy for each change.
   mutating func putCoalescing(_ value: [UInt8], at key: RedisKey) throws(CommandInterruption) {
     guard case .present(var entry)? = bufferedWrites[key], let index = entry.putIndex else {
       return try put(value, at: key, nil)

@@ -47,6 +47,25 @@ import Testing
     #expect(cluster.replies(of: [clients[0]]) == [":60"])
   }
 
+  @Test mutating func failedIncrementRestoresValueOfSharedPut() {
+    let clients = connectToHotKey(3)
+    let failing = "EVAL \"redis.call('incrby', KEYS[1], 10) error('x')\" 1 limit"
+    for (client, text) in zip(clients, [Self.limiter, Self.limiter, failing]) {
+      cluster.send(text, on: client)
+    }
+    #expect(cluster.replies(of: clients).map { $0.prefix(4) } == [":1", ":2", "-ERR"])
+    cluster.send("GET limit\nTTL limit", on: clients[0])
+    #expect(cluster.replies(of: [clients[0]]) == ["$1 2 :60"])
+  }
+
+  @Test mutating func commandThatOnlyMentionsHotKeyRunsOnItsOwnKey() {
+    let clients = connectToHotKey(8)
+    #expect(runLimiter(on: clients) == Array(1...8))
+    cluster.send("EVAL \"return redis.call('incr', 'other')\" 0 limit", on: clients[0])
+    #expect(cluster.replies(of: [clients[0]]) == [":1"])
+    #expect(cluster.value(of: "redis/0/limit") == "8")
+  }
+
   @Test mutating func longQueueIsSplitIntoSeveralCommits() {
     let clients = connectToHotKey(300)
     let commitCount = cluster.commitCount

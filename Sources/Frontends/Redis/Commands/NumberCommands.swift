@@ -21,7 +21,7 @@ enum NumberCommands {
       return .deferredInteger(operations: [operationIndex], base: 0)
     }
     let sum = try sum(of: try turn.string(at: key), delta)
-    try turn.put(Array(String(sum).utf8), at: key, nil)
+    try turn.transaction.putCoalescing(StoredValue.string(Array(String(sum).utf8)).encoded, at: key)
     return .integer(sum)
   }
 

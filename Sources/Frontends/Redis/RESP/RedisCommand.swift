@@ -81,9 +81,16 @@ extension UInt8 {
 extension Int64 {
   /// Parses an integer in the strict Redis format: an optional minus sign and no leading zeros.
   init?(redis text: some RandomAccessCollection<UInt8>) {
-    guard (1...20).contains(text.count), let number = Int64(String(decoding: text, as: UTF8.self)),
-      String(number).utf8.elementsEqual(text)
+    let isNegative = text.first == UInt8(ascii: "-")
+    let digits = text.dropFirst(isNegative ? 1 : 0)
+    guard (1...19).contains(digits.count), digits.first != UInt8(ascii: "0") || text.count == 1
     else { return nil }
-    self = number
+    var magnitude: UInt64 = 0
+    for digit in digits {
+      guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(digit) else { return nil }
+      magnitude = 10 * magnitude + UInt64(digit - UInt8(ascii: "0"))
+    }
+    guard magnitude <= (isNegative ? Int64.min : Int64.max).magnitude else { return nil }
+    self = Int64(truncatingIfNeeded: isNegative ? 0 &- magnitude : magnitude)
   }
 }
