@@ -7,12 +7,12 @@ Responses are decoded only where a workload must inspect them, so that the clien
 import argparse
 import contextlib
 import json
+import multiprocessing
 import queue
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -116,20 +116,39 @@ def read_pages(client, prefix, stop=None):
         request.revision = request.revision or page.header.revision
 
 
-def time_get_during(port, load, threads):
-    """Returns the latency of a small get while other connections repeat `load`."""
-    stop, client = threading.Event(), Client(port)
+def read_medium_list(client, _stop):
+    call(client, "Range", listing(b"large", limit=1500))
 
-    def repeat(other):
+
+def page_through_keys(client, stop):
+    read_pages(client, b"keys/a", stop)
+
+
+def generate_load(port, load, threads, started, stop):
+    def repeat(client):
         while not stop.is_set():
-            load(other, stop)
-    with ThreadPoolExecutor(threads) as pool:
-        loads = [pool.submit(repeat, Client(port)) for _ in range(threads)]
+            load(client, stop)
+    started.set()
+    concurrently(repeat, [Client(port) for _ in range(threads)])
+
+
+def time_get_during(port, load, threads):
+    """Returns the latency of a small get while other connections repeat `load`.
+
+    The load has its own process, so that the get doesn't wait for its share of Python's GIL.
+    """
+    context = multiprocessing.get_context("spawn")
+    started, stop, client = context.Event(), context.Event(), Client(port)
+    process = context.Process(target=generate_load, args=(port, load, threads, started, stop))
+    process.start()
+    try:
+        started.wait(TIMEOUT)
         time.sleep(0.5)
         latency = timed(lambda: call(client, "Range", pb.RangeRequest(key=b"small")), rounds=1000)
+    finally:
         stop.set()
-        for future in loads:
-            future.result()
+        process.join()
+    assert process.exitcode == 0, "the load failed"
     return latency
 
 
@@ -194,12 +213,10 @@ def run_workloads(port):
     yield "3 lists of 25 MB on one connection", time_lists(client, listing(b"large", limit=6000), 3)
     medium = listing(b"large", limit=1500)
     yield "16 lists of 6 MB on one connection", time_lists(client, medium, 16)
-    yield "Small get during 4 lists of 6 MB", time_get_during(
-        port, lambda other, _: call(other, "Range", medium), threads=4)
+    yield "Small get during 4 lists of 6 MB", time_get_during(port, read_medium_list, threads=4)
     fill(client, b"keys/a", 300_000, 64)
     yield "300,000 keys in pages of 500", timed(lambda: read_pages(client, b"keys/a"), rounds=1)
-    yield "Small get during that paging", time_get_during(
-        port, lambda other, stop: read_pages(other, b"keys/a", stop), threads=1)
+    yield "Small get during that paging", time_get_during(port, page_through_keys, threads=1)
     fill(client, b"keys/b", 700_000, 64)
     yield "One page of 1,000,000 keys", time_lists(client, listing(b"keys", limit=500))
     yield "Names of 1,000,000 keys", time_lists(client, listing(b"keys", keys_only=True), rounds=3)
