@@ -10,7 +10,6 @@ extension Consensus {
   package mutating func freezeTime(at now: Instant) {
     random = SplitMix64(seed: 0)
     electionDeadline = now
-    ignoresVoteRequestsUntil = now
     followerState?.lastContact = now
     if followerState?.readRetryDeadline != nil { followerState?.readRetryDeadline = now }
     leaderState?.freezeTime(at: now)

@@ -38,11 +38,6 @@ package struct Consensus: Hashable, Sendable {
   /// The term in which `lastLeaderTime` was received.
   var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
-  /// The time until which this node ignores vote requests.
-  ///
-  /// A leader's lease may still depend on a heartbeat that this node acknowledged before restarting
-  /// or changing terms.
-  var ignoresVoteRequestsUntil: Instant
   var bootID: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64
@@ -107,8 +102,6 @@ package struct Consensus: Hashable, Sendable {
     lastLeaderTime = log.lastTime
     lastLeaderTimeTerm = log.lastTerm
     electionDeadline = now
-    ignoresVoteRequestsUntil =
-      settings.leaseReads ? now.advanced(by: settings.minElectionTimeout) : now
     self.random = random
     bootID = self.random.next()
     // A torn write can persist an entry but lose the term update in the same write. That term

@@ -33,12 +33,6 @@ package struct RaftConfiguration: Hashable, Sendable {
   package var readRoundLimit = 4
   /// The maximum number of reads waiting for a quorum or for the leader's reply.
   package var maxPendingReads = 65_536
-  /// Whether the leader can serve reads under a lease, without contacting a quorum.
-  ///
-  /// This is safe only if clock drift stays within ``clockErrorPermille``.
-  package var leaseReads = false
-  /// The maximum drift between two monotonic clocks, in parts per thousand.
-  package var clockErrorPermille = 10
   /// The time a higher-priority voter must stay healthy before leadership is transferred to it.
   package var priorityDelay: Duration = .seconds(5)
 
@@ -84,7 +78,6 @@ package struct RaftConfiguration: Hashable, Sendable {
       guard limit > 0 else { throw .notPositive(name) }
     }
     guard snapshotChunkByteLimit <= SnapshotChunk.byteLimit else { throw .chunkTooLarge }
-    guard (0..<500).contains(clockErrorPermille) else { throw .clockErrorTooLarge }
   }
 
   /// The minimum election timeout, which is also how long a follower ignores vote requests after
@@ -100,7 +93,6 @@ package enum RaftConfigurationError: Error, Equatable {
   case electionTooLong
   case invalidCommitNoticeDelay
   case chunkTooLarge
-  case clockErrorTooLarge
 }
 
 extension RaftConfigurationError: CustomStringConvertible {
@@ -114,7 +106,6 @@ extension RaftConfigurationError: CustomStringConvertible {
     case .invalidCommitNoticeDelay:
       "the commit notice delay must be between 0 and the heartbeat interval"
     case .chunkTooLarge: "the snapshot chunk limit must be at most \(SnapshotChunk.byteLimit) bytes"
-    case .clockErrorTooLarge: "the clock drift must be between 0 and 499 parts per thousand"
     }
   }
 }

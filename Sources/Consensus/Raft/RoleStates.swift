@@ -23,11 +23,6 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// Whether lease reads are disabled for the rest of the term.
-  ///
-  /// Sending `timeoutNow` sets this flag, because the recipient can bypass leader stickiness and be
-  /// elected before the lease expires.
-  var hasForfeitedLease = false
   /// The member currently allowed to write a snapshot, or 0 if there is none.
   var snapshotWriter = NodeID.zero
   /// The higher-priority voter that could take over, and the time it became eligible.

@@ -143,10 +143,6 @@ package struct SimulationPlan: Sendable {
     if includesLifecycle { randomizeLifecycle(&lifecycleRandom) }
     var etcdRandom = random.split()
     generateEtcdClients(&etcdRandom)
-    // Lease reads assume bounded clock drift.
-    if self.faults.contains(where: { $0.action.kind == "clock jump" }) {
-      settings.leaseReads = false
-    }
   }
 
   private mutating func randomizeStorage(_ random: inout SplitMix64) {
@@ -268,7 +264,6 @@ package struct SimulationPlan: Sendable {
     if !priorities.contains(where: { $0 > 0 }) { priorities[0] = 1 }
     if priorities.prefix(bootstrapMemberCount).allSatisfy({ $0 == 0 }) { priorities[0] = 1 }
     settings.priorityDelay = .seconds(1)
-    settings.leaseReads = random.chance(1, in: 3)
   }
 
   private mutating func randomizeStateLimits(_ random: inout SplitMix64) {

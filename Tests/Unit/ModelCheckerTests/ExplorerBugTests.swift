@@ -134,7 +134,6 @@ import Testing
   static let undetectableBugs: [ConsensusBug: String] = [
     .ignoreReplyTerm: "a stale leader has no quorum, so only liveness is affected",
     .commitMembershipEarly: "joint quorums overlap; only single-server changes need this rule",
-    .readLeaseTooLong: "the model has no clock; the Raft scenario tests cover this bug",
   ]
 
   /// The bugs in `clusterCases` that take longest to find, which only a full test run covers.

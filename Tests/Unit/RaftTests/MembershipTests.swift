@@ -176,7 +176,6 @@ import Testing
     expectError(.notPositive("heartbeat interval")) { $0.heartbeatInterval = .zero }
     expectError(.notPositive("read round limit")) { $0.readRoundLimit = 0 }
     expectError(.chunkTooLarge) { $0.snapshotChunkByteLimit = 5 << 20 }
-    expectError(.clockErrorTooLarge) { $0.clockErrorPermille = 500 }
   }
 
   private func expectError(

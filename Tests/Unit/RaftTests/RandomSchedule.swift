@@ -26,8 +26,7 @@ struct RandomSchedule {
 
   init(seed: UInt64) {
     random = SplitMix64(seed: seed)
-    var settings = random.chance(1, in: 2) ? RaftConfiguration.tiny : RaftConfiguration()
-    settings.leaseReads = random.chance(1, in: 4)
+    let settings = random.chance(1, in: 2) ? RaftConfiguration.tiny : RaftConfiguration()
     cluster = RaftCluster(settings: settings, seed: random.next())
     cluster.batchesWrites = random.chance(1, in: 2)
     cluster.savesSnapshotsOnRequest = true
@@ -76,8 +75,7 @@ struct RandomSchedule {
     case 88: transfer()
     case 89: togglePause()
     case 90: if random.chance(1, in: 8) { loseJournal() }
-    // Firing a timer early would violate the clock assumptions of lease reads.
-    case 91..<93: if !cluster.settings.leaseReads { cluster.expireTimer(randomNode()) }
+    case 91..<93: cluster.expireTimer(randomNode())
     case 93..<95: blockRandomLinks()
     case 95..<98: clearFaults()
     default: settle()

@@ -3,7 +3,7 @@ import RoostRaft
 
 /// Runs scenario directives against a ``RaftCluster``.
 ///
-///     cluster 3 [tiny] [leases]     Bootstrap voters 1-3 with a fixed election timeout.
+///     cluster 3 [tiny]              Bootstrap voters 1-3 with a fixed election timeout.
 ///     cluster 3 randomized          Bootstrap with randomized election timeouts.
 ///     priority 1 2                  Set node priorities, in order, for the next `cluster`.
 ///     node 4 [2]                    Add an empty node 4 [with incarnation 2].
@@ -85,7 +85,6 @@ struct ScenarioRunner {
 
   private mutating func bootstrap(_ count: Int, _ arguments: [String]) {
     var settings = arguments.contains("tiny") ? RaftConfiguration.tiny : RaftConfiguration()
-    settings.leaseReads = arguments.contains("leases")
     if !arguments.contains("randomized") {
       settings.electionTimeout = .milliseconds(300) ... .milliseconds(300)
     }

@@ -4,8 +4,7 @@ package import RoostBase
 package enum ReadLevel: UInt8, Sendable, CaseIterable {
   /// Reads the latest committed state, confirmed by a round trip to a quorum.
   case linearizable = 0
-  /// Reads the latest committed state using the leader's lease, falling back to `linearizable` if
-  /// lease reads are disabled.
+  /// The same as `linearizable`, accepted for compatibility with older clients.
   case lease = 1
   /// Reads the node's local state, which may be stale.
   case serializable = 2

@@ -42,8 +42,6 @@ package enum ConsensusBug: String, CaseIterable, Sendable {
   case readBeforeNoOpCommit
   /// The leader serves reads without confirming its leadership with a quorum.
   case readWithoutQuorum
-  /// The leader's read lease lasts two election timeouts.
-  case readLeaseTooLong
   /// Replies from a member that lost its journal are attributed to its previous incarnation.
   case ignoreIncarnation
   /// The leader treats a membership as committed as soon as it is appended.
@@ -189,14 +187,6 @@ extension Consensus {
         PendingRead(source: $0.source, index: min($0.index, commitIndex), round: $0.round)
       }
     case .readWithoutQuorum:
-      releaseAllReads(now: now, into: &effects)
-    case .readLeaseTooLong:
-      guard settings.leaseReads, isEstablished, !leaderState.hasForfeitedLease,
-        now
-          < Instant(nanoseconds: leaderState.quorumRound).advanced(
-            by: settings.minElectionTimeout * 2
-          )
-      else { return }
       releaseAllReads(now: now, into: &effects)
     default: break
     }

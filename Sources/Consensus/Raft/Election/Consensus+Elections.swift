@@ -54,7 +54,7 @@ extension Consensus {
 
   /// Returns whether vote requests must be ignored because a leader was recently active.
   func ignoresVoteRequests(at now: Instant) -> Bool {
-    if isLeader || now < ignoresVoteRequestsUntil { return true }
+    if isLeader { return true }
     guard let followerState else { return false }
     return now < followerState.lastContact.advanced(by: settings.minElectionTimeout)
   }
@@ -199,13 +199,6 @@ extension Consensus {
   private mutating func clearLeader(into effects: inout Effects) {
     guard let followerState else { return }
     for read in followerState.reads { effects.readsFailed.append(read.id) }
-    if settings.leaseReads {
-      // The old leader's lease relies on this node withholding its vote, even in a later term.
-      ignoresVoteRequestsUntil = max(
-        ignoresVoteRequestsUntil,
-        followerState.lastContact.advanced(by: settings.minElectionTimeout)
-      )
-    }
     self.followerState = nil
     effects.leaderChanged = true
   }

@@ -85,7 +85,6 @@ extension Consensus {
     guard leaderState.progress[slot].match == log.lastIndex else { return }
     guard !transfer.sentTimeoutNow else { return }
     self.leaderState?.transfer?.sentTimeoutNow = true
-    self.leaderState?.hasForfeitedLease = true
     send(.timeoutNow, to: transfer.target, into: &effects)
   }
 

@@ -12,11 +12,7 @@ extension Consensus {
   package mutating func read(_ id: ReadID, now: Instant, into effects: inout Effects) {
     defer { endInput(now: now, into: &effects) }
     if isLeader {
-      if let index = leaseIndex(now) {
-        effects.readsReady.append(ReadyRead(id: id, index: index))
-      } else if !enqueueRead(from: .local(id), now: now, into: &effects) {
-        effects.readsFailed.append(id)
-      }
+      if !enqueueRead(from: .local(id), now: now, into: &effects) { effects.readsFailed.append(id) }
     } else if let followerState, followerState.reads.count < settings.maxPendingReads {
       readSequence &+= 1
       self.followerState?.reads.append(ForwardedRead(id: id, sequence: readSequence))
@@ -35,9 +31,7 @@ extension Consensus {
     into effects: inout Effects
   ) {
     guard isLeader else { return }
-    if let index = leaseIndex(now) {
-      send(.readReply(ticket, index), to: follower, into: &effects)
-    } else if !enqueueRead(from: .follower(follower, ticket), now: now, into: &effects) {
+    if !enqueueRead(from: .follower(follower, ticket), now: now, into: &effects) {
       send(.readRejected(ticket), to: follower, into: &effects)
     }
   }
@@ -105,20 +99,6 @@ extension Consensus {
     for case .local(let id) in leaderState.reads.lazy.map(\.source) {
       effects.readsFailed.append(id)
     }
-  }
-
-  /// Returns the read index if lease reads are enabled and the lease is valid (thesis §6.4.1).
-  ///
-  /// The lease starts when the last confirmed heartbeat round was sent. It expires before any
-  /// follower that acknowledged that round can vote for another node, allowing for clock drift.
-  private func leaseIndex(_ now: Instant) -> LogIndex? {
-    guard settings.leaseReads, let leaderState, !leaderState.hasForfeitedLease, isEstablished else {
-      return nil
-    }
-    let timeout = settings.minElectionTimeout.wholeNanoseconds
-    let leaseDuration = timeout / 1000 * UInt64(1000 - 2 * settings.clockErrorPermille)
-    let leaseStart = min(Instant(nanoseconds: leaderState.quorumRound), now)
-    return now < leaseStart.advanced(byNanoseconds: leaseDuration) ? commitIndex : nil
   }
 
   /// The start time of the latest round acknowledged by a quorum, or `nil` if this node isn't the

@@ -43,7 +43,7 @@ struct FailoverRun {
   private func measure(_ options: LoadOptions, _ kill: () -> Void) throws(LoadError) -> Double {
     var prober = try WriteProber(options, interval: .milliseconds(5))
     defer { prober.close() }
-    // Warm up so that connections are established and leader leases are fresh.
+    // Warm up so that connections are established.
     let start = SystemClock.monotonicNanoseconds()
     let warmUpEnd = start + 1_000_000_000 + SystemRandom.next() % 100_000_000
     _ = try prober.run(since: .max, until: warmUpEnd)

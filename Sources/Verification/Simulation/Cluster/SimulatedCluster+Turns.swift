@@ -187,7 +187,7 @@ extension SimulatedCluster {
       record("receive", node, "\"from\":\(connection.peer(of: node.index)),\(message.jsonFields)")
     case .request(let correlationID, let kind, let isConfirmed):
       if kind == .watch { connection.hasWatches = true }
-      // A linearizable or lease read must reflect every entry that any node has applied so far.
+      // A linearizable read must reflect every entry that any node has applied so far.
       let minIndex = isConfirmed ? checker.commitIndex : .zero
       if kind != .status { connection.pendingResponses[correlationID] = minIndex }
     }

@@ -23,8 +23,6 @@ extension SimulationPlan {
   mutating func generateFaults(_ random: inout SplitMix64) {
     for kind in FaultKind.allCases {
       var kindRandom = random.split()
-      // Lease reads assume that clocks don't jump.
-      if theme == .reads, kind == .clockJump { continue }
       let isFrequent = theme?.faultKinds.contains(kind) == true
       guard
         isFrequent ? kindRandom.chance(3, in: 4) : kindRandom.chance(1, in: theme == nil ? 3 : 8)

@@ -15,7 +15,7 @@ package enum SimulationTheme: String, CaseIterable, Sendable {
   case disks
   /// Short sessions, client crashes, lock delays, and lease expiration.
   case locks
-  /// Paused and partitioned leaders under a read-heavy workload that includes lease reads.
+  /// Paused and partitioned leaders under a read-heavy workload.
   case reads
 
   /// The kinds of faults that the theme injects most often.
@@ -80,7 +80,6 @@ extension SimulationPlan {
       diskLatency = SimulatedDisk.Latency(write: 100_000...random.draw(from: 1...20) * 1_000_000)
       if !hasLargeValues { snapshotByteCount = Int(random.draw(from: 2000...60_000)) }
     case .reads:
-      settings.leaseReads = true
       conditions.slowPermille = 30
       conditions.slowDelay = random.draw(from: 200...2000) * Self.millisecond
       conditions.allowsReordering = true
@@ -102,7 +101,6 @@ extension SimulationPlan {
       workload.unreleasedGrantPercentage = 20
     case .reads:
       workload.reads = 12
-      workload.leaseReadPercentage = random.draw(from: 30...90)
       for index in clients.indices { clients[index].concurrency = 4 }
     case .elections, .membership, .disks, nil: break
     }

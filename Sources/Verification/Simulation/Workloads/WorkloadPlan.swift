@@ -33,8 +33,6 @@ package struct WorkloadPlan: Equatable, Sendable {
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
   var unreleasedGrantPercentage: UInt64 = 3
-  /// The percentage of consistent single-key reads that use the leader lease.
-  var leaseReadPercentage: UInt64 = 25
   /// The maximum number of padding bytes in a value.
   package var maxPadding: UInt64 = 40
   /// The internal thresholds, in bytes, that the sizes of some values are chosen around.
@@ -114,7 +112,7 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 15: return TransactionModel.randomCall(&random, value: value)
     default:
       return .query(
-        random.chance(leaseReadPercentage, in: 100) ? .lease : .linearizable,
+        random.chance(25, in: 100) ? .lease : .linearizable,
         .get(Get(key: key))
       )
     }
