@@ -221,8 +221,8 @@ extension ClientMachine {
     if failure.code == .halted, calls[id]?.isCommand == true { return }
     if failure.code == .notLeader, failure.detail != 0 {
       prefer(NodeID(failure.detail))
-    } else if index == preferredIndex {
-      preferredIndex = (preferredIndex + 1) % endpoints.count
+    } else {
+      rotateEndpoint(from: index, now: now)
     }
   }
 

@@ -175,7 +175,7 @@ extension ClientMachine {
     endpoints[index].failureCount += 1
     endpoints[index].failure = reason
     endpoints[index].retryAt = now.advanced(by: .milliseconds(100))
-    if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
+    rotateEndpoint(from: index, now: now)
     requeueSentCalls(from: index)
     resendParked(for: index)
     failOverWatches(from: index, into: &effects)
@@ -234,6 +234,13 @@ extension ClientMachine {
       endpoints[index].state = .connecting(since: now)
       effects.connects.append((link, index))
     }
+  }
+
+  /// Prefers the next endpoint if the one at `index` is preferred, skipping those in backoff.
+  mutating func rotateEndpoint(from index: Int, now: Instant) {
+    guard index == preferredIndex else { return }
+    let candidates = (1...endpoints.count).map { (index + $0) % endpoints.count }
+    preferredIndex = candidates.first { now >= endpoints[$0].retryAt } ?? candidates[0]
   }
 
   /// Makes the given node's endpoint the preferred one.

@@ -138,6 +138,17 @@ struct ClientMachineHarness {
     #expect(harness.effects.results.count == 1)
   }
 
+  @Test func retrySkipsEndpointThatJustFailed() throws {
+    var harness = ClientMachineHarness(endpoints: 2)
+    let id = harness.put()
+    try harness.refuseConnection()
+    let link = try harness.accept()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.noQuorum)), on: link)
+    harness.advanceTime(ClientSettings().retryDelay)
+    #expect(try harness.takeFrames().map(\.correlation) == [id.rawValue])
+  }
+
   // Invariants: C8.
   @Test func readsAreMonotonicAcrossNodes() throws {
     var harness = ClientMachineHarness(endpoints: 2)
