@@ -74,7 +74,7 @@ package final class Journal {
 
   /// The segment currently being written.
   struct ActiveSegment {
-    var number: UInt64
+    let number: UInt64
     var byteCount: Int
     /// The file offset of the next group.
     var offset: Int
@@ -85,6 +85,7 @@ package final class Journal {
     var reuse: SegmentHeader.ReuseInfo?
     /// The total size of the segment's records.
     var recordByteCount = 0
+    lazy var fileName = FileName.segment(number)
 
     var remainingCapacity: Int { byteCount - offset }
   }
@@ -352,7 +353,7 @@ extension Journal {
       )
     )
     let id = BackgroundJobs.id(ofGroup: nextGroup)
-    let file = FileName.segment(active.number)
+    let file = active.fileName
     let offset = active.offset - headerByteCount
     nextGroup += 1
     active.offset += byteCount

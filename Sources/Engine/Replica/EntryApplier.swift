@@ -20,7 +20,7 @@ struct EntryApplier: Sendable {
   }
 
   var canApply: Bool { applied < committed && !isAwaitingSnapshot }
-  var isAwaitingSnapshot: Bool { pendingSnapshot != nil }
+  var isAwaitingSnapshot: Bool { if case .some = pendingSnapshot { true } else { false } }
   /// Whether a snapshot is loading, or entries that were committed during the load are unapplied.
   var isRecoveringFromSnapshot: Bool { isAwaitingSnapshot || applied < committedAtLoad }
   /// The entry that has been started but not finished, if any.
