@@ -106,8 +106,9 @@ import Testing
     let followers = (1...3).filter { $0 != leader }
     // Make sure that the surviving node has finished bootstrapping.
     #expect(try await servers.client(of: [followers[1]]).get(Self.bytes("a")) == nil)
-    servers.crash(leader)
+    // Crash the follower first, so that it can't help to elect another leader.
     servers.crash(followers[0])
+    servers.crash(leader)
     // A write forwarded to the dead leader would have an unknown outcome.
     try await servers.waitForStatus(of: followers[1]) { $0.leader == .zero }
     let put = try Kvctl(["put", "a", "b"], endpoints: servers.endpoints)
@@ -170,6 +171,19 @@ import Testing
     )
     let entry = try await cluster.get(Self.bytes("k"))
     #expect(entry?.value == Self.bytes("v"))
+  }
+
+  @Test(.timeLimit(.minutes(5)))
+  func followersDetectKilledLeaderFromRefusedConnections() async throws {
+    let servers = try Servers(3, Servers.stableLeader)
+    defer { servers.shutDown() }
+    let leader = try await servers.leader()
+    let cluster = try servers.client(of: (1...3).filter { $0 != leader })
+    try await cluster.put(Self.bytes("k"), Self.bytes("1"))
+    servers.crash(leader)
+    let log = servers.log(try await servers.leader())
+    #expect(log.contains("leader \(leader) refuses connections"), "\(log)")
+    #expect(try await cluster.get(Self.bytes("k"))?.value == Self.bytes("1"))
   }
 
   /// Spurious wakeups could make the event loop consume an entire core.

@@ -38,6 +38,9 @@ package struct Consensus: Hashable, Sendable {
   /// The term in which `lastLeaderTime` was received.
   var lastLeaderTimeTerm: Term
   var electionDeadline: Instant
+  /// The time of the next pre-vote for a failure hint, or `nil` if there is no hint.
+  var earlyPreVoteTime: Instant?
+  var recentDelay = RecentDelay()
   var bootID: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64
@@ -171,8 +174,11 @@ extension Consensus {
       if let transfer = leaderState?.transfer?.deadline { deadline = min(deadline, transfer) }
       return deadline
     }
-    guard let retryDeadline = followerState?.readRetryDeadline else { return electionDeadline }
-    return min(electionDeadline, retryDeadline)
+    return min(
+      effectiveElectionDeadline,
+      earlyPreVoteTime ?? .distantFuture,
+      followerState?.readRetryDeadline ?? .distantFuture
+    )
   }
 }
 
@@ -311,13 +317,8 @@ extension Consensus {
     if let retryDeadline = followerState?.readRetryDeadline, now >= retryDeadline {
       retryReadIndex(now: now, into: &effects)
     }
-    guard now >= electionDeadline else { return }
-    if now >= electionDeadline.advanced(by: settings.minElectionTimeout) {
-      // The process was paused well past the deadline, so heartbeats may still be waiting to be
-      // read.
-      return resetElectionTimer(now)
-    }
-    handleElectionTimeout(now: now, into: &effects)
+    if now >= effectiveElectionDeadline { handleElectionTimeout(now: now, into: &effects) }
+    startEarlyPreVoteIfDue(now: now, into: &effects)
   }
 
   /// Sends a divergence detection message, which Raft carries without interpreting.

@@ -52,6 +52,7 @@ package struct Replica: Sendable {
   var writeMonitor = WriteStallMonitor()
   var reads = ReadTable()
   var forwards: ForwardTable
+  var electionHold = ElectionHold()
   var snapshotScheduler: SnapshotScheduler
   var snapshotCoordinator = SnapshotCoordinator()
   var disk = DiskSpaceMonitor()
@@ -148,7 +149,10 @@ package struct Replica: Sendable {
     // Unapplied entries and undelivered watch events can be processed immediately.
     let hasWork = canApplyEntries || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
-    let next = min(consensus.nextDeadline, forwards.nextExpiry, valueRepair.nextDeadline)
+    let next = min(
+      min(consensus.nextDeadline, electionHold.deadline ?? .distantFuture),
+      min(forwards.nextExpiry, valueRepair.nextDeadline)
+    )
     guard proposals.hasBatch, consensus.isLeader else { return next }
     if let resumeTime = throttle.pausedUntil { return min(next, resumeTime) }
     // If Raft rejected the previous batch, no write completion will start the next turn.
@@ -159,6 +163,21 @@ package struct Replica: Sendable {
   /// Fires any Raft timers that are due.
   package mutating func tick(now: Instant) {
     if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
+  }
+
+  /// Extends the election timers because this turn started `delay` later than requested.
+  package mutating func didRunLate(by delay: Duration, now: Instant) {
+    consensus.didRunLate(by: delay, now: now)
+  }
+
+  /// Handles a hint, which may be wrong, that a member's process has exited.
+  package mutating func suspectFailure(of member: NodeID, now: Instant) {
+    consensus.suspectFailure(of: member, now: now)
+  }
+
+  /// Handles a new connection for sending Raft messages to a member.
+  package mutating func didConnect(to member: NodeID) {
+    consensus.didConnect(to: member, into: &raftEffects)
   }
 
   /// Handles a Raft message from a member.
@@ -210,6 +229,7 @@ package struct Replica: Sendable {
     report.isLoadingSnapshot = applier.isRecoveringFromSnapshot || raftEffects.snapshotToLoad != nil
     consensus.updateReport(applyInjectedBug(to: report), into: &raftEffects)
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
+    updateElectionHold(now: now, into: &effects)
     expireForwards(now: now, into: &effects)
     checkDiskSpace(now: now, into: &effects)
     compareStates(now: now)
@@ -493,6 +513,7 @@ package struct Replica: Sendable {
   /// Whether no reads, writes, or forwarded requests are in flight.
   package var isDataPathIdle: Bool {
     proposals.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
+      && electionHold.writes.isEmpty
   }
 
   /// Starts a leadership transfer, returning `false` if this leader has no eligible target.

@@ -31,6 +31,9 @@ package struct Server: Sendable {
     case finishing, notifying, rebalancing, idle
   }
 
+  /// The nanoseconds by which a turn can start late without extending the election timers.
+  private static let delayTolerance: UInt64 = 10_000_000
+
   package internal(set) var settings: ServerSettings
   package var replica: Replica
   var effects = ReplicaEffects()
@@ -127,6 +130,7 @@ package struct Server: Sendable {
   package mutating func beginTurn(now: Instant) {
     scheduler.beginTurn()
     applyBudget = WorkBudget(limit: settings.turnBudget / 2)
+    reportDelay(ofTurnAt: now)
     context.now = max(context.now, now)
     if replica.consensus.isLeader { replica.tick(now: self.now) }
     context.clusterTime = replica.clusterTime(now: self.now)
@@ -137,6 +141,14 @@ package struct Server: Sendable {
     refreshGate()
     rebalanceMemory()
     stage = .reading
+  }
+
+  /// Reports a turn that starts late, because the process was descheduled or the last turn was slow.
+  private mutating func reportDelay(ofTurnAt start: Instant) {
+    guard start.nanoseconds(since: now) > Self.delayTolerance else { return }
+    let delay = start.nanoseconds(since: max(nextDeadline, now))
+    guard delay > Self.delayTolerance else { return }
+    replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), now: start)
   }
 
   /// The work done for clients and for applying the log in the current turn.
@@ -228,6 +240,7 @@ package struct Server: Sendable {
     for change in effects.leaderChanges {
       log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))
+      if change.leader != .zero { retries.makeAllDue() }
     }
     effects.leaderChanges.removeAll(keepingCapacity: true)
     for text in effects.warnings { log(.warning, text) }

@@ -290,7 +290,8 @@ final class NodeDriver {
       if connection.isConnecting, let address = connection.address {
         connection.isConnecting = false
         if let error = connection.channel.connectionError(to: address) {
-          return server.didDisconnect(id, because: error.reason)
+          let wasRefused = error.isConnectionRefused
+          return server.didDisconnect(id, because: error.reason, wasRefused: wasRefused)
         }
         handleConnected(connection)
       }
@@ -495,7 +496,7 @@ final class NodeDriver {
       try add(SocketState(id, channel, to: address, peer: peer))
       if certificates != nil { memberHosts.insert(address.host) }
     } catch {
-      server.didDisconnect(id, because: error.reason)
+      server.didDisconnect(id, because: error.reason, wasRefused: error.isConnectionRefused)
     }
   }
 

@@ -174,6 +174,7 @@ import Testing
   @Test func followerDelaysCampaignAfterLongPause() {
     var node = NodeHarness()
     node.wait(60_000)
+    node.core.didRunLate(by: .seconds(59), now: node.now)
     node.tick()
     #expect(node.core.role == .follower)
     #expect(node.core.nextDeadline > node.now)

@@ -75,10 +75,19 @@ struct RandomSchedule {
     case 88: transfer()
     case 89: togglePause()
     case 90: if random.chance(1, in: 8) { loseJournal() }
-    case 91..<93: cluster.expireTimer(randomNode())
+    case 91: cluster.expireTimer(randomNode())
+    case 92: sendFailureHints()
     case 93..<95: blockRandomLinks()
     case 95..<98: clearFaults()
     default: settle()
+    }
+  }
+
+  private mutating func sendFailureHints() {
+    for _ in 0..<3 {
+      let node = randomNode()
+      let now = cluster.now(of: node)
+      cluster.withNode(node) { core, _ in core.suspectFailure(of: core.leader, now: now) }
     }
   }
 

@@ -9,6 +9,7 @@ import RoostRaft
 ///     node 4 [2]                    Add an empty node 4 [with incarnation 2].
 ///     timeout 1                     Expire node 1's timer.
 ///     tick 1 | wait 50 | run 500    Tick node 1 | advance the clock (ms) | run all nodes (ms).
+///     pause 1300                    Advance the clock (ms) with all nodes descheduled.
 ///     sync 1                        Complete node 1's oldest write.
 ///     deliver 1 2 | drop | repeat   Deliver | drop | duplicate the oldest message from 1 to 2.
 ///     drop all                      Drop all in-flight messages.
@@ -60,6 +61,7 @@ struct ScenarioRunner {
     case "timeout": cluster.expireTimer(first)
     case "tick": cluster.tick(first)
     case "wait": cluster.now = cluster.now.advanced(by: .milliseconds(Int64(numbers.first ?? 0)))
+    case "pause": pause(for: .milliseconds(Int64(numbers.first ?? 0)))
     case "run":
       let partitions = partitions
       cluster.run(for: .milliseconds(Int64(numbers.first ?? 0))) {
@@ -100,6 +102,14 @@ struct ScenarioRunner {
     cluster.bug = bug
     #endif
     for member in members { cluster.add(member.id, metadata) }
+  }
+
+  private mutating func pause(for duration: Duration) {
+    cluster.now = cluster.now.advanced(by: duration)
+    let now = cluster.now
+    for id in cluster.nodes.map(\.id) {
+      cluster.withNode(id) { core, _ in core.didRunLate(by: duration, now: now) }
+    }
   }
 
   private mutating func settle(without isolated: [NodeID]) {

@@ -43,6 +43,23 @@ import Testing
     #expect(second == .consensus(retryAt: .ms(150), warning: nil))
   }
 
+  @Test mutating func memberAppearsDownAfterRefusalWithoutInboundConnection() {
+    let inbound = ConnectionID(token: 9)
+    peers.didAccept(inbound, from: member)
+    open(.consensus, on: consensus)
+    _ = peers.didLose(consensus, because: nil, now: .ms(0))
+    #expect(peers.poll(now: .ms(5)) == [.dial(member, .consensus)])
+    _ = peers.beginDial(to: member, .consensus, on: consensus)
+    peers.didReceiveRefusal(on: consensus)
+    _ = peers.didLose(consensus, because: "refused", now: .ms(5))
+    #expect(!peers.appearsDown(member))
+    peers.removeInbound(inbound, from: member)
+    #expect(peers.appearsDown(member))
+    _ = peers.beginDial(to: member, .consensus, on: consensus)
+    _ = peers.didLose(consensus, because: "timed out", now: .ms(2000))
+    #expect(!peers.appearsDown(member))
+  }
+
   @Test mutating func acknowledgedProbeGetsLongerTimeout() {
     open(.consensus, on: consensus)
     open(.bulk, on: bulk)

@@ -34,6 +34,15 @@ import Testing
     #expect(retries.byteCount(on: id) == 0)
   }
 
+  @Test mutating func newLeaderEndsOnlyCurrentDelays() {
+    track([1], on: id)
+    #expect(reply(.notLeader, at: 0) == .retryScheduled)
+    retries.makeAllDue()
+    #expect(retries.popDue(now: .ms(1))?.request.body == [1])
+    #expect(reply(.busy, at: 2) == .retryScheduled)
+    #expect(retries.nextDeadline == .ms(52))
+  }
+
   @Test mutating func reportsUnknownOutcomeOnlyIfEarlierAttemptMayHaveCommitted() {
     track([1], on: id)
     #expect(reply(.notLeader, at: 0) == .retryScheduled)

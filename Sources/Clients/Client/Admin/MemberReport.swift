@@ -86,7 +86,7 @@ public struct MemberState: Sendable, Equatable {
   /// The time since the node last heard from a leader or was the leader itself.
   ///
   /// A leader resets this value on every event loop iteration, even if it can't reach a quorum. An
-  /// isolated leader steps down after about one election timeout, and the value grows from then on.
+  /// isolated leader steps down after one to three election timeouts, and the value then grows.
   public let timeSinceLeaderContact: Duration
   /// The time since the node started.
   public let uptime: Duration

@@ -4,10 +4,14 @@ package import RoostBase
 // §4.2.3).
 
 extension Consensus {
-  /// Clears the current leader and starts a pre-vote if this node can campaign.
   mutating func handleElectionTimeout(now: Instant, into effects: inout Effects) {
-    clearLeader(into: &effects)
     resetElectionTimer(now)
+    startPreVote(now: now, into: &effects)
+  }
+
+  /// Clears the current leader and starts a pre-vote if this node can campaign.
+  mutating func startPreVote(now: Instant, into effects: inout Effects) {
+    clearLeader(into: &effects)
     // Don't campaign with writes in flight, because a node with a stalled disk can't lead. Also, if
     // an fsync takes longer than the election timeout, the node would keep starting new terms
     // without ever persisting its vote in time.
@@ -56,10 +60,12 @@ extension Consensus {
   func ignoresVoteRequests(at now: Instant) -> Bool {
     if isLeader { return true }
     guard let followerState else { return false }
-    return now < followerState.lastContact.advanced(by: settings.minElectionTimeout)
+    let lastContact = followerState.lastContact
+    if suspectsLeader { return now < lastContact.advanced(by: settings.heartbeatInterval) }
+    return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
   }
 
-  func handlePreVote(
+  mutating func handlePreVote(
     _ request: PreVoteRequest,
     from sender: NodeID,
     now: Instant,
@@ -69,6 +75,7 @@ extension Consensus {
     let granted =
       request.proposedTerm > term && request.last.isAtLeastAsUpToDate(as: lastPositionForVoting)
     send(.preVoteReply(round: request.round, granted: granted), to: sender, into: &effects)
+    if granted { yieldEarlyPreVote(to: sender, now: now, into: &effects) }
   }
 
   mutating func countPreVote(
@@ -184,6 +191,7 @@ extension Consensus {
     guard newTerm > term else { return }
     hardState = HardState(term: newTerm)
     hasPendingVoteReply = false
+    earlyPreVoteTime = nil
     stageHardState(into: &effects)
   }
 
@@ -211,6 +219,7 @@ extension Consensus {
     let maxTimeout = settings.electionTimeout.upperBound.wholeNanoseconds
     let timeout = minTimeout == maxTimeout ? minTimeout : random.draw(from: minTimeout...maxTimeout)
     electionDeadline = now.advanced(byNanoseconds: timeout)
+    earlyPreVoteTime = nil
     if membership[id]?.priority == 0 || !membership.isVoter(id) {
       electionDeadline = electionDeadline.advanced(by: settings.electionTimeout.upperBound * 4)
     }

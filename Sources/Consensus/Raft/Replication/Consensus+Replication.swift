@@ -343,8 +343,7 @@ extension Consensus {
     guard let deadline = leaderState?.heartbeatDeadline else { return }
     if now >= deadline {
       if now >= deadline.advanced(by: settings.minElectionTimeout) {
-        // The process was paused, so replies from the quorum may still be waiting to be read.
-        leaderState?.quorumCheckStart = now
+        // The process was paused, so the write may have completed without being reported yet.
         leaderState?.localWrite?.restart(now)
       }
       guard isQuorumActive(now) else { return becomeFollower(in: term, now: now, into: &effects) }
@@ -368,7 +367,7 @@ extension Consensus {
       Instant(nanoseconds: leaderState.quorumRound),
       leaderState.quorumCheckStart
     )
-    return now < lastContact.advanced(by: settings.minElectionTimeout)
+    return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
   }
 
   /// Starts a new heartbeat round to confirm this node's leadership.

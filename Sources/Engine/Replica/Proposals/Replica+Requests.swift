@@ -88,6 +88,8 @@ extension Replica {
     }
     if let rejection {
       respond(.client(client), Failure(rejection), into: &effects)
+    } else if electionHold.holdsWrites(hasLeader: hasUsableLeader) {
+      electionHold.writes.append((bytes.copied(), client))
     } else if consensus.isLeader {
       add(bytes, of: client.credential, from: .client(client), now: now, into: &effects)
     } else if leader != .zero {

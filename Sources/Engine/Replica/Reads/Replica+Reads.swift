@@ -329,7 +329,7 @@ extension Replica {
   }
 
   mutating func requestReadIndex(now: Instant) {
-    guard let id = reads.closeGroup() else { return }
+    guard electionHold.deadline == nil, let id = reads.closeGroup() else { return }
     consensus.read(id, now: now, into: &raftEffects)
   }
 

@@ -31,8 +31,15 @@ struct RetryQueue: Sendable {
   /// Pending requests, indexed by connection slot to avoid a second hash lookup per request.
   private var slots: [Slot] = []
   private var scheduledRetries = FIFOQueue<ScheduledRetry>()
+  /// The number of retries at the front of the queue that are due regardless of their deadlines.
+  private var dueCount = 0
 
-  var nextDeadline: Instant { scheduledRetries.first?.deadline ?? .distantFuture }
+  var nextDeadline: Instant {
+    dueCount > 0 ? Instant(nanoseconds: 0) : scheduledRetries.first?.deadline ?? .distantFuture
+  }
+
+  /// Ends the delay of every scheduled retry, such as when a new leader is known.
+  mutating func makeAllDue() { dueCount = scheduledRetries.count }
 
   private func contains(_ id: ConnectionID) -> Bool {
     id.slot < slots.count && slots[id.slot].owner == id
@@ -99,6 +106,7 @@ struct RetryQueue: Sendable {
   /// Dequeues the next request that is due to be resubmitted.
   mutating func popDue(now: Instant) -> (id: ConnectionID, request: RetryableRequest)? {
     while nextDeadline <= now, let retry = scheduledRetries.popFirst() {
+      dueCount = max(dueCount - 1, 0)
       if contains(retry.id), let request = slots[retry.id.slot].requests[retry.correlationID] {
         slots[retry.id.slot].requests[retry.correlationID]?.nodeSequence = nil
         return (retry.id, request)

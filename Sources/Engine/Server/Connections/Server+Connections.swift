@@ -85,7 +85,14 @@ extension Server {
   }
 
   /// Handles a connection that failed or was closed by the peer.
-  package mutating func didDisconnect(_ id: ConnectionID, because reason: String?) {
+  ///
+  /// Set `wasRefused` if an outbound connection failed because nothing listens at the address.
+  package mutating func didDisconnect(
+    _ id: ConnectionID,
+    because reason: String?,
+    wasRefused: Bool = false
+  ) {
+    if wasRefused { peers.didReceiveRefusal(on: id) }
     close(id, because: reason)
   }
 
@@ -159,7 +166,12 @@ extension Server {
     guard hasConnection(id) else { return }
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
     if connections[id].hasWatches { replica.removeWatches(id.token) }
-    if case .member(let member) = connections[id].peer { peers.removeInbound(id, from: member) }
+    var peer = peers.member(dialedOn: id)
+    if case .member(let member) = connections[id].peer {
+      peers.removeInbound(id, from: member)
+      peer = member
+    }
+    if let peer { checkForFailure(of: peer) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
     memory.update(from: connections[id].flow.chargedByteCount, to: 0)
     memory.requestByteCount -= connections[id].flow.reservedByteCount

@@ -28,6 +28,8 @@ struct Link: Sendable {
     /// The address that `connection` was dialed to.
     var address = ""
     var isOpen = false
+    /// Whether the last connection attempt was refused.
+    var wasRefused = false
     var nextAttempt = Instant(nanoseconds: 0)
     var failures = 0
     /// Whether anything was sent since the last probe.
@@ -38,14 +40,15 @@ struct Link: Sendable {
     var nextProbe = Instant(nanoseconds: 0)
 
     mutating func didFail(now: Instant) {
+      failures += 1
+      // Redial a closed connection quickly, to find out whether the member's process has exited.
+      // Then back off up to 400 ms, so that a recovered member reconnects within an election
+      // timeout.
+      nextAttempt = now.advanced(by: .milliseconds(isOpen ? 5 : 25 << min(failures, 4)))
       connection = nil
       isOpen = false
       hasSent = false
       probedAt = nil
-      failures += 1
-      // Back off from 50 ms to 400 ms, so that a recovered member reconnects within an election
-      // timeout.
-      nextAttempt = now.advanced(by: .milliseconds(25 << min(failures, 4)))
     }
   }
 
@@ -162,6 +165,7 @@ extension Server {
     guard peers.didOpen(id, now: now) == .consensus, let addresses = peers.addresses(of: member)
     else { return }
     log(.info, "connected to member \(member) at \(addresses[0])")
+    replica.didConnect(to: member)
     if !peers.hasDialed(member, .bulk) { dial(member, .bulk) }
     if bootstrap != nil { sendBootstrapNotice(on: id) }
   }
@@ -176,6 +180,14 @@ extension Server {
       "the peer rejected the certificate for member \(settings.id); see the peer's log for details"
     default: "handshake rejected: \(result)"
     }
+  }
+
+  /// Gives Raft a failure hint if the leader appears to be down.
+  mutating func checkForFailure(of member: NodeID) {
+    guard member == replica.leader, !replica.consensus.suspectsLeader, peers.appearsDown(member)
+    else { return }
+    logThrottled(.info, "leader \(member) refuses connections; shortening the election timeout")
+    replica.suspectFailure(of: member, now: now)
   }
 
   mutating func handleLinkLoss(_ loss: PeerTransport.Loss) {

@@ -140,6 +140,7 @@ struct PeerTransport: Sendable {
     let address = links[index].address(for: lane)
     links[index][lane].connection = id
     links[index][lane].address = address
+    links[index][lane].wasRefused = false
     return address
   }
 
@@ -186,6 +187,17 @@ struct PeerTransport: Sendable {
     links[index][lane].failures = 0
     links[index].lastFailureReason = nil
     return lane
+  }
+
+  mutating func didReceiveRefusal(on id: ConnectionID) {
+    if let (index, lane) = locate(id) { links[index][lane].wasRefused = true }
+  }
+
+  /// Returns whether a member refuses new connections and has none open to this node.
+  ///
+  /// This usually means that its process has exited, but a firewall can have the same effect.
+  func appearsDown(_ member: NodeID) -> Bool {
+    inbound[member] == nil && links.contains { $0.member == member && $0.consensus.wasRefused }
   }
 
   /// Schedules a closed connection to be redialed.

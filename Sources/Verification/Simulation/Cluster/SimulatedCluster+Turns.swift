@@ -96,7 +96,13 @@ extension SimulatedCluster {
     case .writable(let connection): if let id = id(connection) { process.server.markWritable(id) }
     case .closed(let connection):
       if connection.upstream.hasForwardedRequests { hit(.forwardedAndLost) }
-      if let id = id(connection) { process.server.didDisconnect(id, because: "connection reset") }
+      guard let id = id(connection) else { return }
+      let wasRefused = connection.acceptor == nil
+      let reason = wasRefused ? "connection refused" : "connection reset"
+      process.server.didDisconnect(id, because: reason, wasRefused: wasRefused)
+    case .failureHint:
+      let (leader, now) = process.withServer { ($0.replica.leader, $0.now) }
+      process.server.replica.suspectFailure(of: leader, now: now)
     case .membershipChange(let members): beginMembershipChange(members, on: node, process)
     case .replacement(let member): beginReplacement(of: member, on: node, process)
     case .leadershipTransfer:

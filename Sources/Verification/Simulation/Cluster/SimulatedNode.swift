@@ -105,6 +105,8 @@ final class NodeProcess {
     case readable(SimulatedConnection)
     case writable(SimulatedConnection)
     case closed(SimulatedConnection)
+    /// A false hint that the leader has failed.
+    case failureHint
     /// A membership change requested by the operator.
     case membershipChange([Member])
     case replacement(NodeID)

@@ -40,6 +40,12 @@ package enum FaultAction: Equatable, Sendable {
   case badNetwork(NetworkConditions, duration: UInt64)
   /// Resets all of a node's connections.
   case resetConnections(node: Int)
+  /// Resets the leader's connections with the given nodes, and refuses their new ones.
+  ///
+  /// If `isTwoWay` is set, the leader's new connections to those nodes are refused too.
+  case rejectingFirewall(nodes: [Int], isTwoWay: Bool, duration: UInt64)
+  /// Gives nodes a hint that their leader has failed, without affecting the leader or the network.
+  case falseFailureHint(nodes: [Int])
   /// Moves a node's clock forward.
   case clockJump(node: Int, by: UInt64)
   /// Sets a node's clock drift, in parts per million.
@@ -102,6 +108,8 @@ extension FaultAction {
     case .flapping: "flapping"
     case .badNetwork: "bad network"
     case .resetConnections: "connection reset"
+    case .rejectingFirewall: "rejecting firewall"
+    case .falseFailureHint: "false failure hint"
     case .clockJump: "clock jump"
     case .clockDrift: "clock drift"
     case .slowDisk: "slow disk"
@@ -194,6 +202,10 @@ extension FaultAction {
     case .leaderPartition(let reachableNodes, let duration):
       "leader can reach only nodes \(reachableNodes.map { $0 + 1 }) for \(milliseconds(duration))"
     case .leaderPause(let duration): "leader is paused for \(milliseconds(duration))"
+    case .rejectingFirewall(let nodes, let isTwoWay, let duration):
+      "connections from \(isTwoWay ? "and to " : "")nodes \(nodes.map { $0 + 1 }) are refused at"
+        + " the leader for \(milliseconds(duration))"
+    case .falseFailureHint(let nodes): "nodes \(nodes.map { $0 + 1 }) get a false failure hint"
     case .leadershipTransfer: "leadership transfer is requested"
     case .diskStall(let node, let duration):
       "disk on \(node.map { "node \($0 + 1)" } ?? "leader") stalls for \(milliseconds(duration))"

@@ -8,6 +8,7 @@ final class FaultInjector {
   /// An action that reverts a fault when it expires.
   enum Recovery {
     case unblockLinks([(from: Int, to: Int)])
+    case acceptConnections([(from: Int, to: Int)])
     case restoreNetwork
     case restoreDiskLatency(Int)
     case restoreLinkLatency(from: Int, to: Int, delay: UInt64)
@@ -72,6 +73,13 @@ final class FaultInjector {
       )
     case .clientCrash(let client): cluster.nativeDriver.restart(client: client)
     case .resetConnections(let node): resetConnections(of: nodes[node])
+    case .rejectingFirewall(let others, let isTwoWay, let duration):
+      rejectConnections(from: others, isTwoWay: isTwoWay, for: duration)
+    case .falseFailureHint(let targets):
+      for index in targets {
+        nodes[index].process?.pendingEvents.append(.failureHint)
+        cluster.wake(nodes[index])
+      }
     case .badNetwork(let conditions, let duration):
       cluster.network.overrides.append(conditions)
       cluster.queue.add(.faultExpired(.restoreNetwork), at: now + duration)
@@ -136,11 +144,24 @@ final class FaultInjector {
     )
   }
 
-  private func resetConnections(of node: SimulatedNode) {
+  /// Resets a node's connections to the given hosts, or all of them if `hosts` is `nil`.
+  private func resetConnections(of node: SimulatedNode, to hosts: [Int]? = nil) {
     guard let process = node.process else { return }
     for token in process.connections.keys.sorted() {
-      if let connection = process.connections[token] { cluster.reset(connection) }
+      guard let connection = process.connections[token],
+        hosts?.contains(connection.outgoing(at: node.index).to) ?? true
+      else { continue }
+      cluster.reset(connection)
     }
+  }
+
+  private func rejectConnections(from others: [Int], isTwoWay: Bool, for duration: UInt64) {
+    guard let leader = newestLeader else { return }
+    var links = others.filter { $0 != leader.index }.map { (from: $0, to: leader.index) }
+    if isTwoWay { links += links.map { (from: $0.to, to: $0.from) } }
+    for link in links { cluster.network.refuse(from: link.from, to: link.to, by: 1) }
+    resetConnections(of: leader, to: others)
+    cluster.queue.add(.faultExpired(.acceptConnections(links)), at: now + duration)
   }
 
   func apply(_ recovery: Recovery) {
@@ -148,6 +169,8 @@ final class FaultInjector {
     switch recovery {
     case .unblockLinks(let links):
       for link in links { cluster.network.block(from: link.from, to: link.to, by: -1) }
+    case .acceptConnections(let links):
+      for link in links { cluster.network.refuse(from: link.from, to: link.to, by: -1) }
     case .restoreNetwork: cluster.network.overrides.removeFirst()
     case .restoreLinkLatency(let from, let to, let delay):
       cluster.network.slowDown(from: from, to: to, by: -Int64(delay))

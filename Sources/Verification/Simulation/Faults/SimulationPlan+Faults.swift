@@ -10,7 +10,7 @@ extension SimulationPlan {
     case slowLink, garbage, leadershipTransfer, membershipChange, leaderPartition
     /// All nodes lose power at the same time.
     case blackout
-    case diskStall, cpuContention, staleBackup, badReads
+    case diskStall, cpuContention, staleBackup, badReads, rejectingFirewall, falseFailureHint
   }
 
   /// Whether the cluster starts with at least three members and never removes one.
@@ -108,9 +108,20 @@ extension SimulationPlan {
     case .leaderPartition:
       let reachableNodes = (0..<nodeCount).filter { _ in random.chance(1, in: 4) }
       add(.leaderPartition(with: reachableNodes, duration: duration))
+    case .rejectingFirewall, .falseFailureHint: add(hintFault(kind, duration, &random))
     case .membershipChange: addMembershipChange(at: time, &random)
     }
     addOverlappingFaults(for: kind, at: time, on: node, &random)
+  }
+
+  private func hintFault(
+    _ kind: FaultKind,
+    _ duration: UInt64,
+    _ random: inout SplitMix64
+  ) -> FaultAction {
+    let nodes = (0..<nodeCount).filter { _ in random.chance(2, in: 3) }
+    guard kind == .rejectingFirewall else { return .falseFailureHint(nodes: nodes) }
+    return .rejectingFirewall(nodes: nodes, isTwoWay: random.chance(1, in: 2), duration: duration)
   }
 
   private func diskFault(

@@ -26,6 +26,7 @@ package enum SimulationTheme: String, CaseIterable, Sendable {
         .powerLoss, .kill, .powerLossInTurn, .partition, .oneWayPartition, .partialPartition,
         .flapping,
         .badNetwork, .leadershipTransfer, .slowDisk, .blackout, .leaderPartition,
+        .rejectingFirewall, .falseFailureHint,
       ]
     case .membership:
       [

@@ -30,8 +30,8 @@ extension SimulatedCluster {
         at: now + SimulationPlan.second << min(connection.attempts - 1, 5)
       )
     }
-    guard let process = node.process else {
-      return notifyClosed(connection, to: from, isRefused: true)
+    guard let process = node.process, !network.isRefused(from: from, to: to) else {
+      return notifyClosed(connection, to: from)
     }
     connection.acceptor = SimulatedConnection.End(host: to, generation: process.generation)
     process.pendingEvents.append(.accepted(connection))
@@ -57,12 +57,12 @@ extension SimulatedCluster {
   func reset(_ connection: SimulatedConnection) {
     for flow in [connection.upstream, connection.downstream] {
       flow.clear()
-      notifyClosed(connection, to: flow.to, isRefused: false)
+      notifyClosed(connection, to: flow.to)
     }
   }
 
   /// Schedules a close notification, which is dropped if `host` has already closed its end.
-  private func notifyClosed(_ connection: SimulatedConnection, to host: Int, isRefused: Bool) {
+  private func notifyClosed(_ connection: SimulatedConnection, to host: Int) {
     queue.add(.closed(connection, at: host), at: now + network.draw(50_000...3_000_000))
   }
 
@@ -219,7 +219,7 @@ extension SimulatedCluster {
     guard let end = connection.end(at: flow.to), isEndpointOpen(end) else {
       // The receiving socket no longer exists, so the sender gets a reset.
       flow.clear()
-      return notifyClosed(connection, to: flow.from, isRefused: false)
+      return notifyClosed(connection, to: flow.from)
     }
     for var chunk in flow.takeChunks(upTo: 65_536) {
       // Don't corrupt HTTP, which has no checksum to detect errors that TCP misses.

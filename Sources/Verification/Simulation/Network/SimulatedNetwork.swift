@@ -20,6 +20,8 @@ struct SimulatedNetwork {
   private var random: SplitMix64
   /// The number of active faults blocking each directed link.
   private var blockCounts: [Int]
+  /// The number of active faults refusing new connections on each directed link.
+  private var refusalCounts: [Int]
   /// The additional latency of each directed link, in nanoseconds.
   private var extraDelays: [UInt64]
   /// The arrival time of the last packet on each directed link.
@@ -30,6 +32,7 @@ struct SimulatedNetwork {
     self.conditions = conditions
     self.random = random
     blockCounts = [Int](repeating: 0, count: hostCount * hostCount)
+    refusalCounts = blockCounts
     extraDelays = [UInt64](repeating: 0, count: hostCount * hostCount)
     lastArrival = [UInt64](repeating: 0, count: hostCount * hostCount)
   }
@@ -39,6 +42,12 @@ struct SimulatedNetwork {
   mutating func block(from: Int, to: Int, by delta: Int) {
     blockCounts[from * hostCount + to] += delta
     precondition(blockCounts[from * hostCount + to] >= 0, "link was not blocked")
+  }
+
+  func isRefused(from: Int, to: Int) -> Bool { refusalCounts[from * hostCount + to] > 0 }
+
+  mutating func refuse(from: Int, to: Int, by delta: Int) {
+    refusalCounts[from * hostCount + to] += delta
   }
 
   /// Adds `delta` nanoseconds, which may be negative, to a link's latency.
@@ -61,12 +70,14 @@ struct SimulatedNetwork {
     overrides = []
     conditions = NetworkConditions()
     blockCounts = [Int](repeating: 0, count: hostCount * hostCount)
+    refusalCounts = blockCounts
     extraDelays = [UInt64](repeating: 0, count: hostCount * hostCount)
   }
 
   /// Returns whether two hosts can reach each other in both directions with normal latency.
   func isLinkHealthy(_ host: Int, _ other: Int) -> Bool {
     overrides.isEmpty && !isBlocked(from: host, to: other) && !isBlocked(from: other, to: host)
+      && !isRefused(from: host, to: other) && !isRefused(from: other, to: host)
       && extraDelays[host * hostCount + other] == 0 && extraDelays[other * hostCount + host] == 0
   }
 

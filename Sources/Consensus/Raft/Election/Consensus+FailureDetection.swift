@@ -1,0 +1,104 @@
+package import RoostBase
+
+// Adjustments to the election timeout. A failure hint shortens it, and scheduling delays on this
+// host lengthen it. Both affect only when an election starts, so neither affects safety.
+
+extension Consensus {
+  // MARK: Failure hints
+
+  /// Whether this node has a failure hint for the leader and hasn't heard from a leader since.
+  package var suspectsLeader: Bool { earlyPreVoteTime != nil }
+
+  /// Handles a hint that a member's process has exited.
+  ///
+  /// If the member is the leader, this node starts and grants pre-votes as soon as a heartbeat is
+  /// overdue. The hint may be wrong, so any message from the leader cancels it. Nodes without a
+  /// hint still ignore pre-votes, which protects a leader that a majority can reach.
+  package mutating func suspectFailure(of member: NodeID, now: Instant) {
+    guard let followerState, followerState.leader == member, !suspectsLeader else { return }
+    guard let priority = membership[id]?.priority, priority > 0, membership.isVoter(id) else {
+      return earlyPreVoteTime = .distantFuture
+    }
+    // All followers get the hint at the same time, so they take turns to avoid a split vote.
+    let rank = membership.members.count { other in
+      other.id != member && membership.isVoter(other.id)
+        && (other.priority > priority || other.priority == priority && other.id < id)
+    }
+    let step = settings.heartbeatInterval / 5
+    // A leader that is still running needs time to reconnect and to send its next heartbeat.
+    let nextHeartbeat = followerState.lastContact.advanced(by: settings.heartbeatInterval)
+    let start = max(nextHeartbeat, now.advanced(by: step * 3))
+    earlyPreVoteTime = start.advanced(by: step * (rank + 1))
+  }
+
+  /// Sends a heartbeat on a new connection, which cancels the member's failure hint if it has one.
+  package mutating func didConnect(to member: NodeID, into effects: inout Effects) {
+    sendHeartbeats(into: &effects) { $0.id == member }
+  }
+
+  /// Starts a pre-vote for a failure hint, and repeats it until the regular election timeout.
+  mutating func startEarlyPreVoteIfDue(now: Instant, into effects: inout Effects) {
+    guard let earlyPreVoteTime, now >= earlyPreVoteTime else { return }
+    self.earlyPreVoteTime = now.advanced(by: settings.heartbeatInterval)
+    startPreVote(now: now, into: &effects)
+  }
+
+  /// Postpones this node's early pre-vote so that `candidate` can finish its election.
+  ///
+  /// If both nodes have already started a pre-vote, the one with the lower ID continues.
+  mutating func yieldEarlyPreVote(to candidate: NodeID, now: Instant, into effects: inout Effects) {
+    guard let earlyPreVoteTime else { return }
+    self.earlyPreVoteTime = max(earlyPreVoteTime, now.advanced(by: settings.heartbeatInterval))
+    guard role == .preCandidate, candidate < id else { return }
+    candidateState = nil
+    effects.leaderChanged = true
+  }
+
+  // MARK: Scheduling delays
+
+  /// Records that this node ran `delay` later than it asked to, such as on an overloaded host.
+  ///
+  /// Call this method before ``tick(now:into:)``. The delay extends the election and CheckQuorum
+  /// timers. It also counts for later timers, because peers that share the host have similar
+  /// delays at other times.
+  package mutating func didRunLate(by delay: Duration, now: Instant) {
+    // The limit keeps the time to replace a silent leader bounded.
+    let limit = settings.electionTimeout.upperBound
+    recentDelay.add(delay, limit: limit, now: now)
+    guard delay > limit else { return }
+    // The process was paused. Its peers' messages may be waiting, or they may have been paused too.
+    if isLeader { leaderState?.quorumCheckStart = now } else { resetElectionTimer(now) }
+  }
+
+  /// The time at which the election timer fires.
+  ///
+  /// Scheduling delays extend it only while there is a leader to protect.
+  var effectiveElectionDeadline: Instant {
+    guard case .some = followerState else { return electionDeadline }
+    return recentDelay.extending(electionDeadline)
+  }
+}
+
+/// The total of a node's recent scheduling delays, which decays to zero once they stop.
+struct RecentDelay: Hashable, Sendable {
+  /// The time that it takes to forget a delay, as a multiple of the delay.
+  private static let decayFactor: UInt64 = 50
+
+  /// The time at which the total reaches zero.
+  private var expiry = Instant(nanoseconds: 0)
+
+  /// Returns the total in nanoseconds.
+  private func total(at time: Instant) -> UInt64 {
+    time < expiry ? expiry.nanoseconds(since: time) / Self.decayFactor : 0
+  }
+
+  mutating func add(_ delay: Duration, limit: Duration, now: Instant) {
+    let sum = min(total(at: now) + min(delay, limit).wholeNanoseconds, limit.wholeNanoseconds)
+    expiry = now.advanced(byNanoseconds: sum * Self.decayFactor)
+  }
+
+  /// Returns `deadline` extended by the total at that time.
+  func extending(_ deadline: Instant) -> Instant {
+    deadline.advanced(byNanoseconds: total(at: deadline))
+  }
+}
