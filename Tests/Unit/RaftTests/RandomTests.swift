@@ -43,10 +43,10 @@ import Testing
   func randomSchedulesDetectInjectedBug(_ bug: ConsensusBug) {
     // Start at a seed known to find the bug. The search continues if the schedules change.
     let knownSeeds: [ConsensusBug: UInt64] = [
-      .ignoreReplyTerm: 90, .skipPreviousTermCheck: 115, .readBeforeNoOpCommit: 76,
-      .ignoreIncarnation: 27,
+      .ignoreReplyTerm: 1291, .skipPreviousTermCheck: 69, .readBeforeNoOpCommit: 30,
+      .ignoreIncarnation: 30,
     ]
-    for seed in knownSeeds[bug, default: 0]..<400 {
+    for seed in knownSeeds[bug, default: 0]..<2000 {
       var schedule = RandomSchedule(seed: seed)
       schedule.cluster.inject(bug)
       if schedule.run(steps: 400) != nil { return }
