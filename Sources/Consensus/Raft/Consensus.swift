@@ -41,6 +41,8 @@ package struct Consensus: Hashable, Sendable {
   /// The time of the next pre-vote for a failure hint, or `nil` if there is no hint.
   var earlyPreVoteTime: Instant?
   var recentDelay = RecentDelay()
+  /// The time until which the election and CheckQuorum timers can't fire after a long pause.
+  var pauseGraceDeadline: Instant?
   var bootID: UInt64
   var readSequence: UInt64 = 0
   var random: SplitMix64

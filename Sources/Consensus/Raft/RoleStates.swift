@@ -14,7 +14,7 @@ struct LeaderState: Hashable, Sendable {
   var heartbeatDeadline: Instant
   /// The time at which to send the commit index if no other message has carried it.
   var commitNoticeDeadline: Instant?
-  /// The start of the CheckQuorum grace period after an election, pause, or membership change.
+  /// The start of the CheckQuorum grace period after an election or membership change.
   var quorumCheckStart: Instant
   /// The pending reads in arrival order, which is also round order.
   var reads: [PendingRead] = []

@@ -155,6 +155,8 @@ extension ExplorationModel {
   /// Element `i` of a permutation is the new ID of node `i + 1`.
   var symmetries: [[UInt64]] {
     let ids = (1...UInt64(nodeCount)).map { $0 }
+    // Simultaneous pre-votes are decided by node ID, so the nodes aren't interchangeable.
+    guard !usesPreVote else { return [ids] }
     var groups: [Set<UInt64>] = [
       Set(1...UInt64(voterCount)), Set(ids.filter { isBootstrapMember(NodeID($0)) }),
     ]

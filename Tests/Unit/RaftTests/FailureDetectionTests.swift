@@ -135,6 +135,23 @@ import Testing
     #expect(cluster.leaders.count == 1)
   }
 
+  @Test(arguments: [(700, 700), (800, 600), (500, 200), (550, 100)], 1...5 as ClosedRange<UInt64>)
+  mutating func replacesSilentLeaderDespiteSharedPauses(
+    cycle: (paused: Int, running: Int),
+    seed: UInt64
+  ) throws {
+    try start(seed: seed)
+    cluster.crash(leader)
+    let deadline = cluster.now.advanced(by: .seconds(2))
+    while cluster.now.advanced(by: .milliseconds(cycle.paused)) < deadline {
+      cluster.now = cluster.now.advanced(by: .milliseconds(cycle.paused))
+      runLate(followers, by: .milliseconds(cycle.paused))
+      cluster.run(for: .milliseconds(cycle.running))
+    }
+    #expect(cluster.leaders.count == 1)
+    #expect(highestTerm.rawValue == term.rawValue + 1)
+  }
+
   @Test mutating func timeoutsReturnToNormalAfterDelaysStop() throws {
     try start()
     runLate(followers, by: .seconds(3600))

@@ -75,7 +75,24 @@ extension Consensus {
     let granted =
       request.proposedTerm > term && request.last.isAtLeastAsUpToDate(as: lastPositionForVoting)
     send(.preVoteReply(round: request.round, granted: granted), to: sender, into: &effects)
-    if granted { yieldEarlyPreVote(to: sender, now: now, into: &effects) }
+    if granted { yieldPreVote(to: sender, now: now, into: &effects) }
+  }
+
+  /// Avoids a split vote with a node whose pre-vote this node has granted.
+  ///
+  /// Timers can fire at the same time after a failure hint or a shared pause. If both nodes have
+  /// started a pre-vote, the one with the lower ID continues.
+  private mutating func yieldPreVote(
+    to candidate: NodeID,
+    now: Instant,
+    into effects: inout Effects
+  ) {
+    if let time = earlyPreVoteTime {
+      earlyPreVoteTime = max(time, now.advanced(by: settings.heartbeatInterval))
+    }
+    guard role == .preCandidate, candidate < id else { return }
+    candidateState = nil
+    effects.leaderChanged = true
   }
 
   mutating func countPreVote(
@@ -215,13 +232,18 @@ extension Consensus {
   ///
   /// Non-voters and nodes with priority 0 wait much longer, so they campaign only as a last resort.
   mutating func resetElectionTimer(_ now: Instant) {
-    let minTimeout = settings.electionTimeout.lowerBound.wholeNanoseconds
-    let maxTimeout = settings.electionTimeout.upperBound.wholeNanoseconds
-    let timeout = minTimeout == maxTimeout ? minTimeout : random.draw(from: minTimeout...maxTimeout)
-    electionDeadline = now.advanced(byNanoseconds: timeout)
+    electionDeadline = now.advanced(byNanoseconds: drawElectionTimeout())
     earlyPreVoteTime = nil
+    pauseGraceDeadline = nil
     if membership[id]?.priority == 0 || !membership.isVoter(id) {
       electionDeadline = electionDeadline.advanced(by: settings.electionTimeout.upperBound * 4)
     }
+  }
+
+  /// Returns a random election timeout in nanoseconds.
+  mutating func drawElectionTimeout() -> UInt64 {
+    let minTimeout = settings.electionTimeout.lowerBound.wholeNanoseconds
+    let maxTimeout = settings.electionTimeout.upperBound.wholeNanoseconds
+    return minTimeout == maxTimeout ? minTimeout : random.draw(from: minTimeout...maxTimeout)
   }
 }

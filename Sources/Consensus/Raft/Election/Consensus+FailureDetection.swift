@@ -43,17 +43,6 @@ extension Consensus {
     startPreVote(now: now, into: &effects)
   }
 
-  /// Postpones this node's early pre-vote so that `candidate` can finish its election.
-  ///
-  /// If both nodes have already started a pre-vote, the one with the lower ID continues.
-  mutating func yieldEarlyPreVote(to candidate: NodeID, now: Instant, into effects: inout Effects) {
-    guard let earlyPreVoteTime else { return }
-    self.earlyPreVoteTime = max(earlyPreVoteTime, now.advanced(by: settings.heartbeatInterval))
-    guard role == .preCandidate, candidate < id else { return }
-    candidateState = nil
-    effects.leaderChanged = true
-  }
-
   // MARK: Scheduling delays
 
   /// Records that this node ran `delay` later than it asked to, such as on an overloaded host.
@@ -67,15 +56,21 @@ extension Consensus {
     recentDelay.add(delay, limit: limit, now: now)
     guard delay > limit else { return }
     // The process was paused. Its peers' messages may be waiting, or they may have been paused too.
-    if isLeader { leaderState?.quorumCheckStart = now } else { resetElectionTimer(now) }
+    if isLeader {
+      pauseGraceDeadline = now.advanced(by: settings.minElectionTimeout)
+    } else if pauseGraceDeadline == nil {
+      // Allow this once per timeout, or repeated pauses would prevent elections.
+      pauseGraceDeadline = now.advanced(byNanoseconds: drawElectionTimeout())
+    }
   }
 
   /// The time at which the election timer fires.
   ///
   /// Scheduling delays extend it only while there is a leader to protect.
   var effectiveElectionDeadline: Instant {
-    guard case .some = followerState else { return electionDeadline }
-    return recentDelay.extending(electionDeadline)
+    var deadline = electionDeadline
+    if case .some = followerState { deadline = recentDelay.extending(deadline) }
+    return max(deadline, pauseGraceDeadline ?? deadline)
   }
 }
 

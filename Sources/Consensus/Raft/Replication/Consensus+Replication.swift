@@ -367,6 +367,7 @@ extension Consensus {
       Instant(nanoseconds: leaderState.quorumRound),
       leaderState.quorumCheckStart
     )
+    if let pauseGraceDeadline, now < pauseGraceDeadline { return true }
     return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
   }
 
