@@ -6,6 +6,8 @@ struct LeaderTracker: Sendable {
   private(set) var lastContact: Instant
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
+  /// The last turn before a scheduling delay, and the time by which its backlog has been read.
+  private var backlog = (since: Instant(nanoseconds: 0), until: Instant(nanoseconds: 0))
 
   init(now: Instant) { lastContact = now }
 
@@ -16,6 +18,15 @@ struct LeaderTracker: Sendable {
   }
 
   mutating func recordContact(now: Instant) { lastContact = now }
+
+  /// Records that the messages read before `end` may have been waiting since `lastTurn`.
+  mutating func expectBacklog(since lastTurn: Instant, until end: Instant, now: Instant) {
+    guard now >= backlog.until else { return }
+    backlog = (lastTurn, end)
+  }
+
+  /// Returns the earliest time at which a message that is being read can have arrived.
+  func arrivalTime(now: Instant) -> Instant { now < backlog.until ? backlog.since : now }
 
   /// Records the leader's commit index as of `time`.
   mutating func recordCommit(_ index: LogIndex, at time: Instant, applied: LogIndex) {

@@ -165,9 +165,13 @@ package struct Replica: Sendable {
     if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
   }
 
-  /// Extends the election timers because this turn started `delay` later than requested.
-  package mutating func didRunLate(by delay: Duration, now: Instant) {
+  /// Handles a turn that started `delay` later than requested.
+  ///
+  /// The delay extends the election timers, but it still counts toward staleness.
+  package mutating func didRunLate(by delay: Duration, lastTurn: Instant, now: Instant) {
     consensus.didRunLate(by: delay, now: now)
+    let end = now.advanced(by: min(delay, consensus.settings.heartbeatInterval))
+    leaderTracker.expectBacklog(since: lastTurn, until: end, now: now)
   }
 
   /// Handles a hint, which may be wrong, that a member's process has exited.
@@ -198,7 +202,7 @@ package struct Replica: Sendable {
     guard member == consensus.leader else { return }
     leaderTracker.recordContact(now: now)
     guard message.term == consensus.term, let index = message.leaderCommit else { return }
-    leaderTracker.recordCommit(index, at: now, applied: applied)
+    leaderTracker.recordCommit(index, at: leaderTracker.arrivalTime(now: now), applied: applied)
   }
 
   /// Submits the turn's input to Raft and emits the resulting messages and writes.

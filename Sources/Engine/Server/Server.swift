@@ -148,7 +148,7 @@ package struct Server: Sendable {
     guard start.nanoseconds(since: now) > Self.delayTolerance else { return }
     let delay = start.nanoseconds(since: max(nextDeadline, now))
     guard delay > Self.delayTolerance else { return }
-    replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), now: start)
+    replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), lastTurn: now, now: start)
   }
 
   /// The work done for clients and for applying the log in the current turn.

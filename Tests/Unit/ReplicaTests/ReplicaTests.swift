@@ -257,6 +257,29 @@ import Testing
   }
 
   // Invariants: C8.
+  @Test func heartbeatsReadAfterPauseDoNotResetStaleness() throws {
+    var cluster = ReplicaCluster()
+    let follower = (try cluster.elect() + 1) % 3
+    let lastTurn = cluster.now
+    let now = lastTurn.advanced(by: .seconds(3))
+    cluster.now = now
+    for index in 0..<3 {
+      cluster.replicas[index].didRunLate(by: .seconds(3), lastTurn: lastTurn, now: now)
+    }
+    let bound = ReadBound(revision: .zero, age: 500_000_000)
+    cluster.run(for: .milliseconds(10))
+    let early = cluster.boundedRead("k", bound, at: follower, 1)
+    cluster.run(for: .milliseconds(150))
+    let late = cluster.boundedRead("k", bound, at: follower, 2)
+    cluster.settle()
+    #expect(cluster.replies[early] == .failure(Failure(.replicaTooStale, detail: 0)))
+    guard case .boundedRead? = cluster.replies[late] else {
+      Issue.record("expected a later heartbeat to make the follower current")
+      return
+    }
+  }
+
+  // Invariants: C8.
   @Test func boundedReadEnforcesRevisionAndAgeLimits() throws {
     var cluster = ReplicaCluster()
     let initialRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: 0, 1)
