@@ -5,17 +5,20 @@
 #
 # usage: compare.sh [--systems "roost skeleton etcd35 ..."]
 #                   [--work "put:1 put:64 ..."] [--rounds 5] [--seconds 3]
-#                   [--warmup 1] [--data DIRECTORY] [--out FILE]
+#                   [--warmup 1] [--keys N] [--data DIRECTORY] [--out FILE]
 #
 # A workload is a kvbench command with an optional client count: put:1, put:64,
 # put:1000, get:64, sget:64, mix:64, lock:1, lockc:50, lease, watch, failover, or
 # load. The first system is the baseline. Each run appends one JSON line to FILE.
+# There are also three special workloads: connections:N (puts from N connections),
+# large-puts (100 concurrent 1 MB puts on one connection), and renew (sequential
+# renewals of one lease).
 # Use --warmup 15 to measure the steady state, when log segments are recycled.
 set -eu
 script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 . "$script_dir/systems.sh"
 
-systems='' rounds=5 seconds=3 warmup=1 data=${TMPDIR:-/tmp} out=''
+systems='' rounds=5 seconds=3 warmup=1 data=${TMPDIR:-/tmp} out='' key_flags=()
 workloads='put:1 put:64 put:1000 get:64 get:1000 sget:64 lock:1 lock:64 lockc:50 lease watch'
 while [ $# -gt 0 ]; do
   case $1 in
@@ -24,6 +27,7 @@ while [ $# -gt 0 ]; do
     --rounds) rounds=$2 ;;
     --seconds) seconds=$2 ;;
     --warmup) warmup=$2 ;;
+    --keys) key_flags=(--keys "$2") ;;
     --data) data=$2 ;;
     --out) out=$2 ;;
     *)
@@ -49,7 +53,7 @@ trap 'exit 130' INT TERM
 # supports SYSTEM WORKLOAD: succeeds if SYSTEM has the features that WORKLOAD needs.
 supports() {
   case $1:${2%%:*} in
-    *:put | *:get | *:sget | *:mix | *:load) return 0 ;;
+    *:put | *:get | *:sget | *:mix | *:load | *:connections) return 0 ;;
     roost*:* | etcd*:*) return 0 ;;
     redis*:lock | redis*:lease | redis*:watch) return 0 ;;
     zookeeper:lock | zookeeper:lockc | zookeeper:watch | zookeeper:failover) return 0 ;;
@@ -58,8 +62,13 @@ supports() {
 }
 
 run_workload() {
-  local system=$1 workload=$2 clients=()
+  local system=$1 workload=$2 verb=${2%%:*} clients=() flags=("${key_flags[@]}")
   shift 2
+  case $verb in
+    connections) verb=put flags+=(--no-fill --connections "${workload#*:}") ;;
+    large-puts) verb=put flags=(--no-fill --outstanding 100 --value-bytes 1000000 --keys 50) ;;
+    renew) verb=lease flags+=(--leases 1) ;;
+  esac
   case $workload in
     *:*)
       clients=(--clients "${workload#*:}")
@@ -67,8 +76,8 @@ run_workload() {
       [ "$system" != redis3 ] || clients+=(--connections "${workload#*:}")
       ;;
   esac
-  "$KVBENCH" "${workload%%:*}" --system "$KIND" --endpoints "$ENDPOINTS" --pids "$PIDS" --seconds "$seconds" \
-    --tag "$system $workload" --quiet "${clients[@]}" "${BENCH_FLAGS[@]}" "$@" ||
+  "$KVBENCH" "$verb" --system "$KIND" --endpoints "$ENDPOINTS" --pids "$PIDS" --seconds "$seconds" \
+    --tag "$system $workload" --quiet "${clients[@]}" "${flags[@]}" "${BENCH_FLAGS[@]}" "$@" ||
     echo "{\"tag\":\"$system $workload\",\"failed\":1}"
 }
 
@@ -84,7 +93,7 @@ measure() {
       put | get | sget | mix | lock | lockc)
         if [ -z "$is_filled" ]; then
           "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${BENCH_FLAGS[@]}" \
-            $([ "$system" != redis3 ] || echo --connections 500) >/dev/null
+            "${key_flags[@]}" $([ "$system" != redis3 ] || echo --connections 500) >/dev/null
           is_filled=1
           # Give the JVM's JIT compiler time to warm up before measuring.
           [ "$system" != zookeeper ] || next_warmup=5
@@ -92,7 +101,13 @@ measure() {
         run_workload "$system" "$workload" --no-fill --warmup $next_warmup
         next_warmup=$warmup
         ;;
-      *) run_workload "$system" "$workload" ;;
+      failover)
+        # ZooKeeper can only write to keys that exist, and the probe uses fewer than 1,000.
+        "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet --keys 1000 \
+          "${BENCH_FLAGS[@]}" >/dev/null
+        run_workload "$system" "$workload"
+        ;;
+      *) run_workload "$system" "$workload" --warmup "$warmup" ;;
     esac
     # A killed leader or a million extra keys would skew any later workload.
     case ${workload%%:*} in failover | load) break ;; esac

@@ -7,8 +7,8 @@ Scenarios: connections, ranges, responses, stalled (default: all). Each starts a
 and prints one line per load. A load fails if it causes an election, an error, or a disconnect.
 
 Needs Linux, etcd, etcdctl, and release builds of kvd and kvbench (./cluster.sh build kvbench).
-ROOST_BIN overrides their directory, and ROOST_SOAK_SECONDS sets the duration of each load in
-`connections` (default: 300).
+ROOST_BIN and ETCD_BIN override the directories of Roost and the etcd server. ROOST_SOAK_SECONDS
+sets the duration of each load in `connections` (default: 300).
 """
 import contextlib
 import http.client
@@ -25,6 +25,7 @@ import threading
 import time
 
 BIN = os.environ.get("ROOST_BIN", ".build/release")
+ETCD = os.path.join(os.environ.get("ETCD_BIN", ""), "etcd")
 SOAK_SECONDS = int(os.environ.get("ROOST_SOAK_SECONDS", 300))
 os.environ["ETCDCTL_API"] = "3"
 failures = []
@@ -35,26 +36,34 @@ def free_port():
         return listener.getsockname()[1]
 
 
+def spawn(arguments, **options):
+    """Starts a child process that the kernel kills when this process exits, even on SIGKILL."""
+    return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *arguments], **options)
+
+
 class Cluster:
     """Three Roost or etcd nodes. `port` and `pid` are the leader's."""
 
-    def __init__(self, system, directory):
+    def __init__(self, system, directory, program=None, log_directory=None):
+        program = program or (f"{BIN}/kvd" if system == "roost" else ETCD)
         self.ports, peer_ports = [[free_port() for _ in range(3)] for _ in range(2)]
         self.processes = []
         for node, port in enumerate(self.ports):
             if system == "roost":
                 peers = ",".join(f"{n + 1}=127.0.0.1:{p}" for n, p in enumerate(self.ports))
-                command = f"{BIN}/kvd --id {node + 1} --cluster-id be9c --peers {peers} --bootstrap"
+                command = f"--id {node + 1} --cluster-id be9c --peers {peers} --bootstrap"
             else:
                 peers = ",".join(f"n{n}=http://127.0.0.1:{p}" for n, p in enumerate(peer_ports))
                 client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_ports[node]}"
                 command = (
-                    f"etcd --name n{node} --initial-cluster {peers} --listen-client-urls {client} "
+                    f"--name n{node} --initial-cluster {peers} --listen-client-urls {client} "
                     f"--advertise-client-urls {client} --listen-peer-urls {peer} "
                     f"--initial-advertise-peer-urls {peer}"
                 )
-            arguments = command.split() + ["--data-dir", f"{directory}/{node}"]
-            self.processes.append(subprocess.Popen(arguments, stderr=subprocess.DEVNULL))
+            arguments = [program, *command.split(), "--data-dir", f"{directory}/{node}"]
+            log_path = f"{log_directory}/{system}{node + 1}.log" if log_directory else os.devnull
+            with open(log_path, "w") as log:
+                self.processes.append(spawn(arguments, stderr=log))
 
     def find_leader(self):
         for _ in range(100):

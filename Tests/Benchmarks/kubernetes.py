@@ -22,6 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
 MEMBERS = (1, 2, 3)
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
@@ -280,7 +281,7 @@ def main():
     parser.add_argument("--systems", nargs="+", choices=["roost", "etcd"], default=["roost", "etcd"])
     parser.add_argument("--objects", type=int, default=100_000)
     parser.add_argument("--size", type=int, default=5000, help="bytes of data in each object")
-    parser.add_argument("--kvd", default=ROOT / ".build/release/kvd")
+    parser.add_argument("--kvd", default=BIN / "kvd")
     parser.add_argument("--etcd", default="etcd")
     parser.add_argument("--port", type=int, default=19600, help="the first of 21 free ports")
     options = parser.parse_args()

@@ -13,14 +13,14 @@
 #
 #   --rate    writes per second during the join (open loop)
 #   --limit   join timeout in seconds
-#   --bin     directory that contains kvd (default: the release build)
+#   --bin     directory that contains kvd (default: ROOST_BIN, or the release build)
 #
 # Keys are 16 bytes and values are 256 bytes.
 set -eu
 script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 . "$script_dir/systems.sh"
 
-keys=5000000 rate=10000 join_timeout=600 memory_mb=300 bin=$ROOT/.build/release data=${TMPDIR:-/tmp} workloads=()
+keys=5000000 rate=10000 join_timeout=600 memory_mb=300 bin=$ROOST_BIN data=${TMPDIR:-/tmp} workloads=()
 while [ $# -gt 0 ]; do
   case $1 in
     --keys) keys=$2 ;;
@@ -42,7 +42,7 @@ if [ ${#workloads[@]} = 0 ]; then
   sed -n '2,/^set/{/^#/s/^# \{0,1\}//p;}' "${BASH_SOURCE[0]}"
   exit 2
 fi
-kvctl=$ROOT/.build/release/kvctl
+kvctl=$ROOST_BIN/kvctl
 for program in "$bin/kvd" "$kvctl" "$KVBENCH"; do
   [ -x "$program" ] || { echo "$program not found; run swift build -c release" >&2; exit 1; }
 done

@@ -8,6 +8,7 @@ import argparse
 import contextlib
 import json
 import multiprocessing
+import os
 import queue
 import statistics
 import subprocess
@@ -24,6 +25,7 @@ sys.path.insert(0, str(ROOT / "Tests/Interop"))
 
 from differential.api import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
 
+BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
 MEMBERS = (1, 2, 3)
 
 
@@ -102,7 +104,9 @@ def listing(prefix, **fields):
 
 
 def time_lists(client, request, count=1, rounds=5):
-    return timed(lambda: concurrently(lambda _: call(client, "Range", request), range(count)), rounds)
+    def read(_):
+        return call(client, "Range", request)
+    return timed(lambda: concurrently(read, range(count)), rounds)
 
 
 def read_pages(client, prefix, stop=None):
@@ -182,58 +186,68 @@ def time_fan_out(port, writer):
     return seconds
 
 
-def time_returning_watchers(client):
+def time_returning_watchers(client, divisor):
     def put(key):
         response = call(client, "Put", pb.PutRequest(key=key, value=b"x"))
         return pb.PutResponse.FromString(response).header.revision
     revision = put(b"marker")
-    fill(client, b"missed", 50_000, 64)
+    fill(client, b"missed", 50_000 // divisor, 64)
     put(b"w5000")
 
     def catch_up():
-        responses = watch(client, [pb.WatchCreateRequest(key=b"w%d" % index, start_revision=revision)
-                                   for index in range(1, 5001)])
+        responses = watch(client, [pb.WatchCreateRequest(key=b"w%d" % n, start_revision=revision)
+                                   for n in range(1, 5001)])
         next(data for data in responses if b"w5000" in data)
         responses.cancel()
     return timed(catch_up, rounds=3)
 
 
-def run_workloads(port):
+def run_workloads(port, divisor):
     client = Client(port)
     call(client, "Put", pb.PutRequest(key=b"small", value=b"x"))
     get = pb.TxnRequest(success=[pb.RequestOp(range=pb.RangeRequest(key=b"small"))])
     yield "Read-only transaction", timed(lambda: call(client, "Txn", get), rounds=2000)
-    yield "5,000 watchers, 50,000 changes behind", time_returning_watchers(client)
+    yield "5,000 watchers, 50,000 changes behind", time_returning_watchers(client, divisor)
     yield "500 watchers, 4 puts of 300 KB", time_fan_out(port, client)
-    fill(client, b"large", 11_000, 4096)
+    fill(client, b"large", 11_000 // divisor, 4096)
     yield "One list of 45 MB", time_lists(client, listing(b"large"))
     newest = listing(b"large", limit=10, sort_order=DESCEND,
                      sort_target=SORT_FIELDS.index("mod_revision"))
-    yield "Its newest 10 keys", time_lists(client, newest)
+    yield "Newest 10 keys of a 45 MB range", time_lists(client, newest)
     yield "3 lists of 25 MB on one connection", time_lists(client, listing(b"large", limit=6000), 3)
     medium = listing(b"large", limit=1500)
     yield "16 lists of 6 MB on one connection", time_lists(client, medium, 16)
     yield "Small get during 4 lists of 6 MB", time_get_during(port, read_medium_list, threads=4)
-    fill(client, b"keys/a", 300_000, 64)
+    fill(client, b"keys/a", 300_000 // divisor, 64)
     yield "300,000 keys in pages of 500", timed(lambda: read_pages(client, b"keys/a"), rounds=1)
-    yield "Small get during that paging", time_get_during(port, page_through_keys, threads=1)
-    fill(client, b"keys/b", 700_000, 64)
+    yield "Small get while paging 300,000 keys", time_get_during(port, page_through_keys, 1)
+    counts = pb.TxnRequest(success=[pb.RequestOp(range=listing(b"keys/a", limit=1))] * 128)
+    yield "128 counted ranges in one transaction", timed(lambda: call(client, "Txn", counts), 1)
+    fill(client, b"keys/b", 700_000 // divisor, 64)
     yield "One page of 1,000,000 keys", time_lists(client, listing(b"keys", limit=500))
     yield "Names of 1,000,000 keys", time_lists(client, listing(b"keys", keys_only=True), rounds=3)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kvd", type=Path, default=ROOT / ".build/release/kvd")
-    parser.add_argument("--etcd", default="etcd", help="path of the etcd server")
+    parser.add_argument("--kvd", type=Path, default=BIN / "kvd")
+    parser.add_argument("--etcd", default=os.path.join(os.environ.get("ETCD_BIN", ""), "etcd"),
+                        help="path of the etcd server")
+    parser.add_argument("--json", action="store_true", help="print one JSON line per result")
+    parser.add_argument("--quick", action="store_true",
+                        help="smoke test with 1%% of the keys, which makes the results invalid")
     parser.add_argument("--port", type=int, default=17600, help="first of 14 ports to use")
     options = parser.parse_args()
     results = {}
     for system in ("roost", "etcd"):
         with cluster(system, options) as port:
-            for name, seconds in run_workloads(port):
+            for name, seconds in run_workloads(port, 100 if options.quick else 1):
                 print(f"{system}: {name}: {seconds:.4g} s", file=sys.stderr)
                 results.setdefault(name, []).append(seconds)
+                if options.json:
+                    print(json.dumps({"tag": f"{system} {name}", "ms": seconds * 1000}), flush=True)
+    if options.json:
+        return
     print("| Workload | Roost | etcd | Speedup |\n| --- | --: | --: | --: |")
     for name, (roost, etcd) in results.items():
         print(f"| {name} | {roost * 1000:.4g} ms | {etcd * 1000:.4g} ms | {etcd / roost:.2f} |")

@@ -1,0 +1,149 @@
+"""The sections and rows of the benchmark report. Every cell that a row declares is required."""
+from dataclasses import dataclass
+
+ROOST, ETCD, ZOOKEEPER, REDIS, SKELETON = "Roost", "etcd", "ZooKeeper", "Redis", "Skeleton"
+# The columns that Roost is compared with. A row's ratio uses the first one that the row has.
+PEERS = (ETCD, ZOOKEEPER, REDIS, SKELETON)
+SYSTEMS = {ROOST: "roost", ETCD: "etcd35", ZOOKEEPER: "zookeeper", REDIS: "redis1",
+           SKELETON: "skeleton"}
+
+
+@dataclass
+class Row:
+    label: str
+    # The workload's name in the output of the script that runs it.
+    workload: str
+    # The name of the system in each column, as in systems.sh.
+    systems: dict
+    field: str = "per_second"
+    unit: str = "/s"
+    # The peers for which the chart always includes this row.
+    charted: tuple = ()
+
+    @property
+    def is_higher_better(self):
+        return self.unit == "/s"
+
+    def key(self, column):
+        """Returns the key of a cell's samples in the results file."""
+        return f"{self.systems[column]} {self.workload} {self.field}"
+
+
+@dataclass
+class Section:
+    title: str
+    description: str
+    rows: list
+
+
+def against(*peers, roost="roost"):
+    return {ROOST: roost, **{peer: SYSTEMS[peer] for peer in peers}}
+
+
+def tls_row(label, workload, roost, **options):
+    systems = {ROOST: f"{roost}-tls", ETCD: "etcd35-tls",
+               "Roost without TLS": roost, "etcd without TLS": "etcd35"}
+    return Row(label, workload, systems, **options)
+
+
+ALL = against(*PEERS)
+STORES = against(ETCD, ZOOKEEPER, REDIS)
+REPLICATED = against(ETCD, ZOOKEEPER)
+ETCD_API = against(ETCD, roost="roost-etcd")
+REDIS_API = against(REDIS, roost="roost-redis")
+BOTH = {ROOST: "roost", ETCD: "etcd"}
+
+LIST_WORKLOADS = [
+    "Read-only transaction",
+    "5,000 watchers, 50,000 changes behind",
+    "500 watchers, 4 puts of 300 KB",
+    "One list of 45 MB",
+    "Newest 10 keys of a 45 MB range",
+    "3 lists of 25 MB on one connection",
+    "16 lists of 6 MB on one connection",
+    "Small get during 4 lists of 6 MB",
+    "300,000 keys in pages of 500",
+    "Small get while paging 300,000 keys",
+    "128 counted ranges in one transaction",
+    "One page of 1,000,000 keys",
+    "Names of 1,000,000 keys",
+]
+
+SECTIONS = {
+    "standard": Section(
+        "Standard workloads",
+        "Roost uses its native protocol, except in the rows marked \"etcd API.\"",
+        [
+            Row("Median put latency, 1 client", "put:1", ALL, "p50_us", " µs", (ETCD,)),
+            Row("Puts, 64 clients", "put:64", ALL, charted=(ETCD, ZOOKEEPER, REDIS)),
+            Row("Puts, 1,000 clients", "put:1000", ALL, charted=(ETCD,)),
+            Row("Gets, 64 clients", "get:64", STORES, charted=(ETCD, ZOOKEEPER, REDIS)),
+            Row("Gets, 1,000 clients", "get:1000", STORES),
+            Row("Puts, 64 clients, etcd API", "put:64", ETCD_API, charted=(ETCD,)),
+            Row("Gets, 64 clients, etcd API", "get:64", ETCD_API),
+            Row("Lock/unlock cycles, 1 client", "lock:1", STORES),
+            Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
+            Row("Lock handoffs, 50 clients on one lock", "lockc:50", REPLICATED),
+            Row("Renewals of 10,000 leases", "lease", against(ETCD, REDIS)),
+            Row("Watch events, 1,000 watchers", "watch", STORES, "events_per_second",
+                charted=(ETCD,)),
+        ]),
+    "connections": Section(
+        "Connections, large values, and single leases",
+        "Roost is accessed through the API of the system that it is compared with.",
+        [
+            # Renewals run first, so that cleanup after the other workloads can't slow them down.
+            Row("Sequential renewals of one lease", "renew", ETCD_API),
+            Row("Puts, 5,000 connections", "connections:5000", ETCD_API),
+            Row("SET, 3,000 connections", "connections:3000", REDIS_API),
+            Row("Puts of 1 MB, 100 on one connection", "large-puts", ETCD_API),
+        ]),
+    "lists": Section(
+        "Lists and watches",
+        "`Tests/Benchmarks/lists.py` calls each leader through the etcd API, and the times include "
+        "its Python client. It starts each system once and reports the median of 3 to 2,000 "
+        "repetitions, except that paging and the 128 ranges are timed once.",
+        [Row(name, name, BOTH, "ms", " ms") for name in LIST_WORKLOADS]),
+    "redis": Section(
+        "Redis commands on one key",
+        "`redis-benchmark` calls Roost's leader and a single Redis server. The rate limiter is the "
+        "usual Lua script with `INCR` and `EXPIRE`.",
+        [
+            Row("Rate limiter script, 50 clients", "limiter:50", REDIS_API, charted=(REDIS,)),
+            Row("Rate limiter script, 500 clients", "limiter:500", REDIS_API),
+            Row("HINCRBY of one field, 50 clients", "hincrby", REDIS_API),
+            Row("HSET of one field among 5,000, 50 clients", "hset", REDIS_API),
+        ]),
+    "failover": Section(
+        "Failover",
+        "Each run kills the leader of a new cluster with `kill -9`, and then attempts a write on "
+        "each survivor every 5 ms until one succeeds. All systems use their default timeouts. "
+        "The kernel closes the leader's connections, which doesn't happen when a host loses power.",
+        [Row("Time to first write after leader crash", "failover", REPLICATED, "median_ms", " ms",
+             (ETCD, ZOOKEEPER))]),
+    "tls": Section(
+        "TLS",
+        "Client connections use TLS, and peer connections use mutual TLS. These runs use 10,000 "
+        "keys.",
+        [
+            tls_row("Puts with TLS, 64 clients", "put:64", "roost", charted=(ETCD,)),
+            tls_row("Gets with TLS, 64 clients", "get:64", "roost"),
+            tls_row("Puts with TLS, 64 clients, etcd API", "put:64", "roost-etcd"),
+            tls_row("Gets with TLS, 64 clients, etcd API", "get:64", "roost-etcd"),
+        ]),
+    "memory": Section(
+        "Memory",
+        "The table shows the resident memory of the largest node, 3 seconds after the last key "
+        "is written. Roost uses its default memory limit.",
+        [Row("Memory per node, 1 million keys", "load", STORES, "max_rss_mb", " MiB",
+             (ETCD, ZOOKEEPER, REDIS))]),
+    "overload": Section(
+        "Elections under overload",
+        "Both clusters run at the same time for 10 minutes, next to 40 CPU-bound processes, and "
+        "500 clients saturate each with puts. Elections are counted as the increase in term. A "
+        "probe sends up to 10 more puts per second, with a 5-second timeout.",
+        [
+            Row("Elections under overload", "overload", BOTH, "term_increase", ""),
+            Row("Failed probes under overload", "overload", BOTH, "failed_puts", ""),
+        ]),
+}
