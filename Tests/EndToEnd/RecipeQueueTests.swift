@@ -107,8 +107,10 @@ import Testing
       Task {
         try await WorkQueue<Int>("jobs", in: client).run(workers: 3) { delivery in
           startedJobs.append(delivery.job)
-          // Some jobs fail on their first attempt.
-          if delivery.job % 7 == 0, delivery.attempt == 1 { throw RecipeFailure() }
+          // Some jobs fail on their first run. That can be a later attempt, because a worker may
+          // exit between claiming a job and running it.
+          let runCount = startedJobs.elements.count { $0 == delivery.job }
+          if delivery.job % 7 == 0, runCount == 1 { throw RecipeFailure() }
           try await Task.sleep(for: .milliseconds(20))
           // Record the completion only if this worker still holds the job.
           try await client.atomically { transaction in
