@@ -56,6 +56,7 @@ enum ExploreCommand: Subcommand {
       let timeBudget = (deadline - HostEnvironment.elapsedSeconds) / Double(models.count - index)
       var run = ExploreRun(model, seconds: timeBudget, byteLimit: byteLimit)
       total += run.explore()
+      HostEnvironment.flush()
       guard !run.foundViolation else { return 1 }
     }
     print("\(total) distinct states, no invariant violations")

@@ -123,7 +123,9 @@ struct SwarmCoordinator {
   private mutating func recordFailure(_ text: String) {
     failureCount += 1
     firstFailure = firstFailure ?? text
-    if !isQuiet { print(text) }
+    guard !isQuiet else { return }
+    print(text)
+    HostEnvironment.flush()
   }
 
   /// Waits for a worker to exit, ignoring its remaining output.
