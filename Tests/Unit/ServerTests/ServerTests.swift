@@ -83,6 +83,36 @@ import Testing
     #expect(node.sentFrameKinds(on: consensus, after: Hello.byteCount).contains(.forwardReply))
   }
 
+  @Test func failsForwardedRequestsWhenLeaderReconnects() throws {
+    var node = ServerDriver(voters: [1, 2])
+    node.turn()
+    node.completeHandshake(try #require(node.dialed.first?.id), as: 2)
+    let bulk = try #require(node.dialed.last?.id)
+    node.completeHandshake(bulk, as: 2)
+    let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
+    let heartbeat = Heartbeat(commit: .zero, round: 1, time: .zero, snapshotWriter: .zero)
+    let message = Message(term: Term(1), incarnation: .zero, body: .heartbeat(heartbeat))
+    var input = hello.encoded()
+    input.appendFrame(.consensus, correlationID: 0) { message.encode(into: &$0) }
+    let first = node.server.didAccept()
+    node.receive(input, on: try #require(first))
+    node.turn()
+
+    let connected = node.connectClient()
+    let client = try #require(connected)
+    var request: [UInt8] = []
+    request.appendFrame(.admin, correlationID: 1) { AdminRequest.holdLevel(true).encode(into: &$0) }
+    node.receive(request, on: client)
+    node.turn()
+    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount).contains(.forwardAdmin))
+    #expect(node.sentFrameKinds(on: client, after: HelloReply.byteCount).isEmpty)
+
+    let second = node.server.didAccept()
+    node.receive(hello.encoded(), on: try #require(second))
+    node.turn()
+    #expect(node.sentFrameKinds(on: client, after: HelloReply.byteCount) == [.reply])
+  }
+
   // Invariants: I4.
   @Test func prioritizesMemberInputOverClientInput() throws {
     var node = ServerDriver(voters: [1, 2])

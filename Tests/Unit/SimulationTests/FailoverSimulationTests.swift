@@ -51,6 +51,15 @@ import Testing
     #expect(Self.finalTerm(after: [firewall]) == Self.initialTerm + 1)
   }
 
+  /// The leader replied on a connection that had died with the follower's previous process, and the
+  /// follower kept waiting for the reply for two minutes.
+  @Test(.enabled(if: isFullTestRun))
+  func forwardedRequestFailsWhenReplyIsLostOnDeadConnection() {
+    let plan = SimulationPlan(seed: 1_300_144, duration: 12_000 * Self.millisecond)
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
   @Test(arguments: [400, 700, 1000, 1400] as [UInt64])
   func pausingAllNodesCausesNoElection(milliseconds: UInt64) {
     let actions = (0..<3).map {

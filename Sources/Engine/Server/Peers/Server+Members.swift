@@ -39,7 +39,10 @@ extension Server {
       if hello.role == .member { recordRejectedMember(hello.sender, result, on: id) }
     }
     append(to: id) { reply.encode(into: &$0) }
-    if hello.role == .member, result == .accepted { peers.didAccept(id, from: hello.sender) }
+    guard hello.role == .member, result == .accepted else { return }
+    peers.didAccept(id, from: hello.sender)
+    // The member may be replacing a dead connection on which it replied to forwarded requests.
+    replica.didLoseLink(to: hello.sender, into: &effects)
   }
 
   /// Returns this node's incarnation if a rejected peer may use it for another attempt.
