@@ -24,6 +24,9 @@ extension Consensus {
     if memberships.isEmpty { return "membership history is empty" }
     if roleCount > 1 { return "node has more than one role" }
     if role == .candidate, vote != id { return "candidate did not vote for itself" }
+    if report.minRepairIndex != nil, isLeader || candidateState != nil {
+      return "diverged node is a leader or a candidate"
+    }
     if let followerState, let violation = invariantViolation(of: followerState) { return violation }
     if let leaderState, let violation = invariantViolation(of: leaderState) { return violation }
     #if EXPENSIVE_CHECKS

@@ -90,6 +90,25 @@ import Testing
     #expect(cluster.warnings[1].isEmpty && cluster.warnings[2].isEmpty)
   }
 
+  /// In simulator seed 1401975, a verdict and a leadership transfer arrived in the same turn. The
+  /// diverged member won the election, and it rejected all requests for as long as it led.
+  // Invariants: A15.
+  @Test(arguments: [true, false])
+  func memberThatDivergesInSameTurnAsTransferDoesNotLead(divergesFirst: Bool) throws {
+    var cluster = Self.makeCluster()
+    try Self.makeLeader(1, in: &cluster)
+    cluster.membersRejectingSnapshots = [0]
+    let leader = cluster.replicas[1].consensus
+    let timeoutNow = Message(term: leader.term, incarnation: leader.incarnation, body: .timeoutNow)
+    if !divergesFirst { cluster.replicas[0].receive(timeoutNow, from: NodeID(2), now: cluster.now) }
+    let isRepairable = cluster.replicas[0].repairCorruptState(now: cluster.now)
+    #expect(isRepairable)
+    if divergesFirst { cluster.replicas[0].receive(timeoutNow, from: NodeID(2), now: cluster.now) }
+    #expect((cluster.replicas[0].consensus.term == leader.term) == divergesFirst)
+    cluster.run(for: .seconds(2))
+    #expect(try cluster.elect() != 0)
+  }
+
   /// A diverged member keeps acknowledging entries during repair, because the quorum may depend on
   /// it.
   // Invariants: A15.

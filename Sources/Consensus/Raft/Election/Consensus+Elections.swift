@@ -221,6 +221,18 @@ extension Consensus {
     checkInvariants()
   }
 
+  /// Steps down, and doesn't campaign until this node's report shows that its state is repaired.
+  ///
+  /// The driver must not wait for its next report, because a message could start an election first.
+  package mutating func didDiverge(
+    minRepairIndex: LogIndex,
+    now: Instant,
+    into effects: inout Effects
+  ) {
+    report.minRepairIndex = minRepairIndex
+    stepDown(now: now, into: &effects)
+  }
+
   private mutating func clearLeader(into effects: inout Effects) {
     guard let followerState else { return }
     for read in followerState.reads { effects.readsFailed.append(read.id) }

@@ -175,12 +175,13 @@ extension Replica {
   /// Steps down and stops serving clients until a snapshot from the leader replaces the state.
   mutating func markDiverged(_ cause: String, now: Instant) {
     guard !isDiverged else { return }
-    divergenceDetector.minRepairIndex = LogIndex(applied.rawValue + 1)
+    let minRepairIndex = LogIndex(applied.rawValue + 1)
+    divergenceDetector.minRepairIndex = minRepairIndex
     divergenceDetector.comparison = nil
     divergenceDetector.warnings.append(
       "\(cause); rejecting requests until it is repaired by a snapshot from the leader"
     )
-    consensus.stepDown(now: now, into: &raftEffects)
+    consensus.didDiverge(minRepairIndex: minRepairIndex, now: now, into: &raftEffects)
   }
 
   /// Requests a snapshot to replace a corrupt state, or returns `false` if no other voter has one.
