@@ -121,8 +121,6 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case snapshotFileBytes = 82
   /// The time of the latest snapshot, in seconds since the Unix epoch.
   case snapshotTime = 83
-  /// The time of the latest backup, in seconds since the Unix epoch.
-  case backupTime = 84
   /// The earliest expiry time of the certificates in use, in seconds since the Unix epoch.
   case certificateExpiry = 85
   /// 1 if reloading the certificates failed and the previous ones are still in use.

@@ -365,12 +365,6 @@ package struct MetricsPage {
       "Unix time of the latest snapshot.",
       .snapshotTime
     )
-    appendMetric(
-      "roost_backup_time_seconds",
-      .gauge,
-      "Unix time of the cluster's latest backup, or 0 if there is none.",
-      .backupTime
-    )
     appendLabeledMetric(
       "roost_certificate_expiry_seconds",
       .gauge,
