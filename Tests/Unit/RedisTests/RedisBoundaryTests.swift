@@ -171,13 +171,14 @@ import Testing
     var client = RedisTestClient()
     _ = client.send("MULTI\nSET k 1")
     // A single EXISTS command with 10,001 keys exceeds the transaction limit. Eight such commands
-    // also overflow the 16-bit count in the wire format.
+    // would also overflow the 16-bit count in the wire format, but exceed the work limit first.
     for group in 0..<scaled(1, full: 8) {
       _ = client.server.send(
         RedisTestClient.encode(["EXISTS"] + (0...10_000).map { "\(group):\($0)" })
       )
     }
-    #expect(client.send("EXEC\nGET k") == "-\(RedisError.tooManyKeys.message) $-1")
+    let error = scaled(RedisError.tooManyKeys, full: .workLimitExceeded)
+    #expect(client.send("EXEC\nGET k") == "-\(error.message) $-1")
   }
 
   @Test func rejectsInvalidArgumentsAndForgedRecords() {

@@ -188,7 +188,8 @@ import Testing
     _ clients: inout WatchClients
   ) throws {
     var output = WatchOutput()
-    for round in 0..<20_000 where table.hasWork || round < 3 {
+    // A watcher whose connection is over its budget has no work until the bytes are sent.
+    for round in 0..<20_000 where table.hasWork || !clients.unsentBytes.isEmpty || round < 3 {
       for (connection, byteCount) in clients.unsentBytes {
         table.didSend(byteCount, on: connection)
       }
