@@ -57,6 +57,21 @@ import Testing
     #expect(cluster.leaders == [NodeID(3)])
   }
 
+  @Test(arguments: [true, false])
+  mutating func hintAbortsTransferOnlyIfItNamesTarget(namesTarget: Bool) throws {
+    try start()
+    let (target, suspect, now) = (followers[0], followers[namesTarget ? 0 : 1], cluster.now)
+    cluster.crash(target)
+    cluster.withNode(leader) { core, effects in
+      try? core.transferLeadership(to: target, now: now, into: &effects)
+      core.suspectFailure(of: suspect, now: now)
+    }
+    cluster.run(for: .milliseconds(10))
+    let isTransferring = cluster.nodes.contains { $0.core?.isTransferring == true }
+    #expect(isTransferring != namesTarget)
+    #expect(cluster.leaders == [leader])
+  }
+
   @Test mutating func nextFollowerWinsIfFirstHasShorterLog() throws {
     try start()
     cluster.propose(leader, "x")

@@ -43,6 +43,16 @@ import Testing
     #expect(second == .consensus(retryAt: .ms(150), warning: nil))
   }
 
+  @Test mutating func redialsRefusedConnectionWithoutBackoff() {
+    for _ in 0..<10 {
+      _ = peers.beginDial(to: member, .consensus, on: consensus)
+      peers.didReceiveRefusal(on: consensus)
+      _ = peers.didLose(consensus, because: "refused", now: .ms(0))
+      #expect(peers.poll(now: .ms(49)) == [])
+      #expect(peers.poll(now: .ms(50)) == [.dial(member, .consensus)])
+    }
+  }
+
   @Test mutating func memberAppearsDownAfterRefusalWithoutInboundConnection() {
     let inbound = ConnectionID(token: 9)
     peers.didAccept(inbound, from: member)

@@ -42,6 +42,22 @@ import Testing
     #expect(Self.finalTerm(after: [firewall], nodeCount: 5) == Self.initialTerm)
   }
 
+  /// The first follower must reconnect before the second one can use its hint to win a pre-vote.
+  @Test(arguments: [1000, 1100, 1200, 1300] as [UInt64])
+  func leaderSurvivesFirewallThatCutsOffFollowersInTurn(milliseconds: UInt64) {
+    var plan = SimulationPlan(faultFreeSeed: 5, duration: 7500 * Self.millisecond)
+    let duration = milliseconds * Self.millisecond
+    // The fault skips the leader. With this order, two followers are consecutive for any leader.
+    plan.faults = [0, 1, 2, 0].enumerated().map { turn, node in
+      Fault(
+        time: 1500 * Self.millisecond + UInt64(turn) * (duration + 60 * Self.millisecond),
+        action: .rejectingFirewall(nodes: [node], isTwoWay: true, duration: duration)
+      )
+    }
+    let report = SimulatedCluster(plan.shortened().withLightLoad(), frontends: allFrontends).run()
+    #expect(report.passed && report.highestTerm == Self.initialTerm, "\(report)")
+  }
+
   @Test func hintReplacesLeaderBeforeElectionTimeout() {
     let firewall = FaultAction.rejectingFirewall(
       nodes: [0, 1, 2],

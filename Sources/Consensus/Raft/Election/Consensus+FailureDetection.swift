@@ -14,7 +14,10 @@ extension Consensus {
   /// If the member is the leader, this node starts and grants pre-votes as soon as a heartbeat is
   /// overdue. The hint may be wrong, so any message from the leader cancels it. Nodes without a
   /// hint still ignore pre-votes, which protects a leader that a majority can reach.
+  ///
+  /// If the member is the target of a leadership transfer, the transfer times out immediately.
   package mutating func suspectFailure(of member: NodeID, now: Instant) {
+    if leaderState?.transfer?.target == member { leaderState?.transfer?.deadline = now }
     guard let followerState, followerState.leader == member, !suspectsLeader else { return }
     guard let priority = membership[id]?.priority, priority > 0, membership.isVoter(id) else {
       return earlyPreVoteTime = .distantFuture

@@ -41,14 +41,21 @@ struct Link: Sendable {
 
     mutating func didFail(now: Instant) {
       failures += 1
-      // Redial a closed connection quickly, to find out whether the member's process has exited.
-      // Then back off up to 400 ms, so that a recovered member reconnects within an election
-      // timeout.
-      nextAttempt = now.advanced(by: .milliseconds(isOpen ? 5 : 25 << min(failures, 4)))
+      nextAttempt = now.advanced(by: redialDelay)
       connection = nil
       isOpen = false
       hasSent = false
       probedAt = nil
+    }
+
+    private var redialDelay: Duration {
+      // Find out quickly whether the member's process has exited.
+      if isOpen { return .milliseconds(5) }
+      // A refusal is a failure hint, which must not outlast its cause. Otherwise, it could combine
+      // with another follower's hint and depose a leader that a majority can reach.
+      if wasRefused { return .milliseconds(50) }
+      // The limit of 400 ms lets a recovered member reconnect within an election timeout.
+      return .milliseconds(25 << min(failures, 4))
     }
   }
 
@@ -182,11 +189,12 @@ extension Server {
     }
   }
 
-  /// Gives Raft a failure hint if the leader appears to be down.
+  /// Gives Raft a failure hint if the member appears to be down.
   mutating func checkForFailure(of member: NodeID) {
-    guard member == replica.leader, !replica.consensus.suspectsLeader, peers.appearsDown(member)
-    else { return }
-    logThrottled(.info, "leader \(member) refuses connections; shortening the election timeout")
+    guard peers.appearsDown(member) else { return }
+    if member == replica.leader, !replica.consensus.suspectsLeader {
+      logThrottled(.info, "leader \(member) refuses connections; shortening the election timeout")
+    }
     replica.suspectFailure(of: member, now: now)
   }
 
