@@ -1,13 +1,24 @@
 import RoostBase
+import RoostRaft
 
 /// Tracks leadership changes, contact with the leader, and how stale the local state may be.
+///
+/// A commit index normally counts from the time at which its message is read. After a pause or a
+/// network outage, however, the messages may have been queued for that long, here or at the leader.
+/// They are then ignored until a read index request completes, because its reply can't be older
+/// than the request.
 struct LeaderTracker: Sendable {
+  private enum Backlog: Equatable {
+    case none
+    case suspected
+    case probing(ReadID, since: Instant)
+  }
+
   /// The last time this node heard from a leader or was one.
   private(set) var lastContact: Instant
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
-  /// The last turn before a scheduling delay, and the time by which its backlog has been read.
-  private var backlog = (since: Instant(nanoseconds: 0), until: Instant(nanoseconds: 0))
+  private var backlog = Backlog.none
 
   init(now: Instant) { lastContact = now }
 
@@ -17,16 +28,36 @@ struct LeaderTracker: Sendable {
     return report != lastReport
   }
 
-  mutating func recordContact(now: Instant) { lastContact = now }
-
-  /// Records that the messages read before `end` may have been waiting since `lastTurn`.
-  mutating func expectBacklog(since lastTurn: Instant, until end: Instant, now: Instant) {
-    guard now >= backlog.until else { return }
-    backlog = (lastTurn, end)
+  /// Records that this node is the leader.
+  mutating func didLead(now: Instant) {
+    lastContact = now
+    // A deposed leader can't tell how long its successor's messages have been queued.
+    backlog = .suspected
   }
 
-  /// Returns the earliest time at which a message that is being read can have arrived.
-  func arrivalTime(now: Instant) -> Instant { now < backlog.until ? backlog.since : now }
+  /// Records a message from the leader, and suspects a backlog if it ends a gap over `maxGap`.
+  mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
+    if now > lastContact.advanced(by: maxGap) { backlog = .suspected }
+    lastContact = now
+    if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
+  }
+
+  /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
+  var needsProbe: Bool { backlog == .suspected }
+
+  mutating func didStartProbe(_ id: ReadID, now: Instant) { backlog = .probing(id, since: now) }
+
+  /// Handles the results of read index requests, which may include the probe.
+  mutating func didFinishReads(ready: [ReadyRead], failed: [ReadID], applied: LogIndex) {
+    guard case .probing(let id, let start) = backlog else { return }
+    if let read = ready.first(where: { $0.id == id }) {
+      backlog = .none
+      // A later index may belong to a new leader's no-op entry, which might never commit.
+      if read.index <= applied { recordCommit(read.index, at: start, applied: applied) }
+    } else if failed.contains(id) {
+      backlog = .suspected
+    }
+  }
 
   /// Records the leader's commit index as of `time`.
   mutating func recordCommit(_ index: LogIndex, at time: Instant, applied: LogIndex) {

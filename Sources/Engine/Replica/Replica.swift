@@ -168,10 +168,8 @@ package struct Replica: Sendable {
   /// Handles a turn that started `delay` later than requested.
   ///
   /// The delay extends the election timers, but it still counts toward staleness.
-  package mutating func didRunLate(by delay: Duration, lastTurn: Instant, now: Instant) {
+  package mutating func didRunLate(by delay: Duration, now: Instant) {
     consensus.didRunLate(by: delay, now: now)
-    let end = now.advanced(by: min(delay, consensus.settings.heartbeatInterval))
-    leaderTracker.expectBacklog(since: lastTurn, until: end, now: now)
   }
 
   /// Handles a hint, which may be wrong, that a member's process has exited.
@@ -200,9 +198,12 @@ package struct Replica: Sendable {
       handleStateCheck(check, from: member, now: now)
     }
     guard member == consensus.leader else { return }
-    leaderTracker.recordContact(now: now)
-    guard message.term == consensus.term, let index = message.leaderCommit else { return }
-    leaderTracker.recordCommit(index, at: leaderTracker.arrivalTime(now: now), applied: applied)
+    leaderTracker.didReceive(
+      commit: message.term == consensus.term ? message.leaderCommit : nil,
+      applied: applied,
+      maxGap: consensus.settings.heartbeatInterval * 2,
+      now: now
+    )
   }
 
   /// Submits the turn's input to Raft and emits the resulting messages and writes.
@@ -252,7 +253,7 @@ package struct Replica: Sendable {
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     drainRaftEffects(now: now, into: &effects)
     if consensus.isLeader {
-      leaderTracker.recordContact(now: now)
+      leaderTracker.didLead(now: now)
       recordOwnCommit(now: now)
     }
   }
@@ -309,6 +310,11 @@ package struct Replica: Sendable {
       writeMonitor.didStartWrite(write.ticket, now: now)
       effects.enqueue(.write(write))
     }
+    leaderTracker.didFinishReads(
+      ready: raftEffects.readsReady,
+      failed: raftEffects.readsFailed,
+      applied: applied
+    )
     reads.didConfirm(raftEffects.readsReady)
     for id in raftEffects.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
     raftEffects.removeAll()

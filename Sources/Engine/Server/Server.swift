@@ -143,12 +143,12 @@ package struct Server: Sendable {
     stage = .reading
   }
 
-  /// Reports a turn that starts late, because the process was descheduled or the last turn was slow.
+  /// Reports a turn that starts late because the process was descheduled or the last turn was slow.
   private mutating func reportDelay(ofTurnAt start: Instant) {
     guard start.nanoseconds(since: now) > Self.delayTolerance else { return }
     let delay = start.nanoseconds(since: max(nextDeadline, now))
     guard delay > Self.delayTolerance else { return }
-    replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), lastTurn: now, now: start)
+    replica.didRunLate(by: .nanoseconds(delay - Self.delayTolerance), now: start)
   }
 
   /// The work done for clients and for applying the log in the current turn.

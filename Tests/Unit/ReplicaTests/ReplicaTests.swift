@@ -257,24 +257,35 @@ import Testing
   }
 
   // Invariants: C8.
-  @Test func heartbeatsReadAfterPauseDoNotResetStaleness() throws {
+  @Test func delayedHeartbeatsDoNotResetStaleness() throws {
     var cluster = ReplicaCluster()
-    let follower = (try cluster.elect() + 1) % 3
-    let lastTurn = cluster.now
-    let now = lastTurn.advanced(by: .seconds(3))
-    cluster.now = now
-    for index in 0..<3 {
-      cluster.replicas[index].didRunLate(by: .seconds(3), lastTurn: lastTurn, now: now)
-    }
+    let leader = try cluster.elect()
+    let follower = (leader + 1) % 3
+    cluster.run(for: .milliseconds(200))
+    let sender = cluster.replicas[leader].consensus
+    let heartbeat = Heartbeat(commit: sender.commitIndex, round: 0, time: ClusterTime(0))
+    let delayed = Message(
+      term: sender.term,
+      incarnation: sender.incarnation,
+      body: .heartbeat(heartbeat)
+    )
+    cluster.now = cluster.now.advanced(by: .seconds(3))
+    for index in 0..<3 { cluster.replicas[index].didRunLate(by: .seconds(3), now: cluster.now) }
     let bound = ReadBound(revision: .zero, age: 500_000_000)
-    cluster.run(for: .milliseconds(10))
-    let early = cluster.boundedRead("k", bound, at: follower, 1)
-    cluster.run(for: .milliseconds(150))
-    let late = cluster.boundedRead("k", bound, at: follower, 2)
+    // The backlog trickles in for longer than any fixed grace period would cover.
+    cluster.isolated = [follower]
+    for step in UInt64(1)...20 {
+      cluster.replicas[follower].receive(delayed, from: sender.id, now: cluster.now)
+      let read = cluster.boundedRead("k", bound, at: follower, step)
+      cluster.run(for: .milliseconds(40))
+      #expect(cluster.replies[read] == .failure(Failure(.replicaTooStale, detail: 0)))
+    }
+    cluster.isolated = []
+    cluster.run(for: .milliseconds(200))
+    let read = cluster.boundedRead("k", bound, at: follower, 21)
     cluster.settle()
-    #expect(cluster.replies[early] == .failure(Failure(.replicaTooStale, detail: 0)))
-    guard case .boundedRead? = cluster.replies[late] else {
-      Issue.record("expected a later heartbeat to make the follower current")
+    guard case .boundedRead? = cluster.replies[read] else {
+      Issue.record("expected a round trip to make the follower current")
       return
     }
   }

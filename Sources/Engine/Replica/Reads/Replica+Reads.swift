@@ -105,9 +105,15 @@ struct ReadTable: Sendable {
   /// Closes the open group and returns its read ID, or `nil` if the group is empty.
   mutating func closeGroup() -> ReadID? {
     guard !openGroup.queries.isEmpty else { return nil }
-    lastID += 1
-    groups.append(Group(id: ReadID(lastID), pending: openGroup))
+    let id = makeID()
+    groups.append(Group(id: id, pending: openGroup))
     openGroup = PendingQueries()
+    return id
+  }
+
+  /// Returns an unused read ID.
+  mutating func makeID() -> ReadID {
+    lastID += 1
     return ReadID(lastID)
   }
 
@@ -329,6 +335,11 @@ extension Replica {
   }
 
   mutating func requestReadIndex(now: Instant) {
+    if leaderTracker.needsProbe, leader != .zero, !consensus.isLeader {
+      let id = reads.makeID()
+      leaderTracker.didStartProbe(id, now: now)
+      consensus.read(id, now: now, into: &raftEffects)
+    }
     guard electionHold.deadline == nil, let id = reads.closeGroup() else { return }
     consensus.read(id, now: now, into: &raftEffects)
   }
