@@ -1,7 +1,7 @@
 /// The models that `kvsim explore` checks.
 ///
-/// Each model targets one part of the protocol and is sized to finish in about a minute. The
-/// exception is `deep`, which isn't expected to finish.
+/// Each model targets one part of the protocol. The larger ones don't finish within the default
+/// limits, and are then checked only up to the depth that the search reports.
 extension ExplorationModel {
   package static var catalog: [ExplorationModel] {
     [
