@@ -158,7 +158,7 @@ let package = Package(
     unitTests("Etcd"),
     unitTests("Redis"),
     unitTests("Disk"),
-    unitTests("Node", "Etcd", "Redis", "trapnode"),
+    unitTests("Node", "Etcd", "Redis", "kvctl", "trapnode"),
     unitTests("ClientCore"),
     unitTests("Recipes", "Node"),
     unitTests("Simulation", "Etcd", "Redis"),
