@@ -10,6 +10,7 @@ import time
 
 from .resp import encode
 
+PAST_TIMESTAMP = 1000
 EXPIRATION = "EX seconds|PX milliseconds|EXAT timestamp|PXAT mstimestamp"
 CONDITION = "[NX|XX|GT|LT] [XX|GT||||]"
 SCAN_OPTIONS = "[MATCH pattern] [COUNT 1000]"
@@ -173,7 +174,7 @@ class Generator:
             return self.last_key
         if word in ("seconds", "milliseconds", "timestamp", "mstimestamp"):
             if self.random.random() < 0.08:
-                return choice([0, -5, 1000] if word.endswith("timestamp") else [0, -5])
+                return choice([0, -5, PAST_TIMESTAMP] if word.endswith("timestamp") else [0, -5])
             seconds = self.days.pop() * DAY + (self.start_time if "timestamp" in word else 0)
             return seconds * 1000 if word.startswith("m") else seconds
         return choice(ARGUMENTS[word]) if word.islower() and word in ARGUMENTS else word

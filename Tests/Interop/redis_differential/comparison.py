@@ -44,6 +44,10 @@ class Comparison:
         self.round, self.start_time = number, time.monotonic()
         self.history = collections.deque(maxlen=200)
 
+    @property
+    def elapsed(self):
+        return time.monotonic() - self.start_time
+
     def compare(self, sent, redis, roost):
         if redis == roost:
             return
@@ -55,7 +59,7 @@ class Comparison:
                 self.compare(*element)
             return
         for name, rule in differences.RULES.items():
-            if rule(sent.command, redis, roost, time.monotonic() - self.start_time):
+            if rule(sent.command, redis, roost, self):
                 self.tolerated[name] += 1
                 if name in differences.DIVERGENT:
                     raise EndOfRound

@@ -1,10 +1,12 @@
 """The differences between Redis and Roost that the comparison tolerates.
 
-Docs/reference/REDIS.md must list each one by name. A rule receives a command and its two unequal
-replies, and returns whether it explains them.
+Docs/reference/REDIS.md must list each one by name. A rule receives a command, its two unequal
+replies, and the comparison, and returns whether it explains them.
 """
 
 import math
+
+from .commands import PAST_TIMESTAMP
 
 RULES = {}
 # The differences that leave the two keyspaces unequal, which ends the round.
@@ -66,13 +68,24 @@ def scan_cursors(command, redis, roost, _):
 
 
 @difference("ttl-clock")
-def ttl_clock(command, redis, roost, elapsed):
+def ttl_clock(command, redis, roost, comparison):
     name = name_of(command)
     if not name.endswith(("TTL", "EXPIRETIME")) or {redis.kind, roost.kind} != {":"}:
         return False
     # Both servers set and read the TTL at some time during this round.
     low, high = sorted([int(redis.value), int(roost.value)])
-    return low > 0 and high - low <= (2 * elapsed + 1) * (1000 if name[0] == "P" else 1)
+    unit = 1000 if name[0] == "P" else 1
+    return low > 0 and high - low <= (2 * comparison.elapsed + 1) * unit
+
+
+@difference("expired-keys")
+def expired_keys(command, redis, roost, comparison):
+    if name_of(command) != "DBSIZE" or {redis.kind, roost.kind} != {":"}:
+        return False
+    expired_count = sum(
+        option.upper() in (b"EXAT", b"PXAT") and value == b"%d" % PAST_TIMESTAMP
+        for earlier in comparison.history for option, value in zip(earlier, earlier[1:]))
+    return 0 < int(redis.value) - int(roost.value) <= expired_count
 
 
 @difference("float-precision")
