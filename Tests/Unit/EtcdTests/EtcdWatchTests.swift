@@ -139,6 +139,14 @@ import Testing
     #expect(client[id].status == nil && responses.last?[11].count == 1)
   }
 
+  @Test mutating func deniedWatchDoesNotUseUpID() {
+    let id = watch(Self.range, field(1, text: "secret"))
+    settle()
+    client.send(field(1, Self.range), on: id)
+    settle()
+    #expect(client[id].messages.map { $0.integers[2] ?? 0 } == [0, .max, 1])
+  }
+
   @Test mutating func restrictedUserWatchesHistoryOnLaggingNode() {
     _ = client.call(.put, field(1, text: "k"))
     client.server.isLagging = true

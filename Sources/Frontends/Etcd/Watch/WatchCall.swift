@@ -324,6 +324,8 @@ struct WatchCall: EtcdCall {
     guard let id = watches[internalID]?.id else { return }
     let error = EtcdError(failure)
     if error.code == .permissionDenied {
+      // etcd checks permissions before it assigns an ID.
+      if watches[internalID]?.options.id == 0, nextID == id + 1 { nextID = id }
       reject(because: "rpc error: code = PermissionDenied desc = \(error.message)", &turn)
     } else if failure.code == .limitReached || failure.code == .quotaExceeded {
       reject(id, because: "roost: too many watches for this connection, user, or node", &turn)
