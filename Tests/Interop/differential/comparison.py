@@ -177,8 +177,8 @@ class Comparison:
         if response.canceled:
             return None
         if request.fragment:
-            # Only Roost is asked for fragments.
-            readers[0].fragmented.add(response.watch_id)
+            for reader in readers:
+                reader.fragmented.add(response.watch_id)
         if not 0 < request.start_revision < self.compacted:
             return Watch(request, node, response.watch_id, readers, self.compacted)
         actual, expected = (reader.next_notice() for reader in readers)
@@ -195,8 +195,8 @@ class Comparison:
         self.exchange(request, watch.node, watch.readers, pb.WatchRequest(create=request))
 
     def exchange(self, request, node, readers, message):
-        for reader, sent in zip(readers, (message, differences.for_etcd(message))):
-            reader.stream.send(sent)
+        for reader in readers:
+            reader.stream.send(message)
         actual, expected = (reader.next_notice() for reader in readers)
         self.expect_equal(request, node, actual, expected)
         if isinstance(expected, Error):

@@ -144,12 +144,6 @@ def for_etcd(request):
     if isinstance(request, pb.LeaseGrantRequest) and MAX_TTL < request.ttl <= 9_000_000_000:
         tolerate("maximum-ttl")
         return pb.LeaseGrantRequest(id=request.id, ttl=MAX_TTL)
-    if isinstance(request, pb.WatchRequest):
-        # etcd can take minutes to fragment a revision with tens of thousands of events.
-        request = copy.deepcopy(request)
-        if request.HasField("create"):
-            request.create.fragment = False
-        return request
     if any(map(lacks_order, api.parts(request, pb.RangeRequest))):
         tolerate("sort-without-order")
         request = copy.deepcopy(request)

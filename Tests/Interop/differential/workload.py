@@ -279,7 +279,14 @@ class Workload:
         size = max(0, total_size // count + self.pick(-60, -12, 1)) if total_size else 4
         count = count if total_size else self.near(count)
         lease = self.pick(0, 0, self.random.choice(self.leases or [0]))
-        self.start_watch(dict(key=BULK, range_end=BULK_END))
+        # etcd 3.4 copies its write buffer to look up each event's previous value, which takes
+        # minutes for the largest range.
+        allows_previous = count < 50_000 or not self.systems.servers.etcd_version.startswith("3.4.")
+        for watch in list(self.watches):
+            if watch.request.prev_kv and not allows_previous:
+                self.watches.remove(watch)
+                self.systems.cancel_watch(watch)
+        self.start_watch(dict(key=BULK, range_end=BULK_END), allows_previous)
         batch_size = min(limits.MAX_TXN_SIZE, max(1, MIB // (size + 50)))
         keys = [BULK + b"%06d" % index for index in self.random.sample(range(count), count)]
         for start in range(0, count, batch_size):
@@ -357,10 +364,11 @@ class Workload:
         else:
             self.start_watch(self.keys())
 
-    def start_watch(self, keys):
+    def start_watch(self, keys, allows_previous=True):
         if len(self.watches) == MAX_WATCHES:
             self.systems.cancel_watch(self.watches.pop(self.random.randrange(MAX_WATCHES)))
-        request = pb.WatchCreateRequest(**keys, prev_kv=self.one_in(2), fragment=self.one_in(2))
+        request = pb.WatchCreateRequest(
+            **keys, prev_kv=self.one_in(2) and allows_previous, fragment=self.one_in(2))
         if self.one_in(4):
             request.filters[:] = self.pick([api.PUT], [api.DELETE], [api.PUT, api.DELETE])
         if self.one_in(2):
