@@ -240,7 +240,14 @@ def limits_limiter(server, name, seconds, strategy):
 def pyrate_limiter_bucket(server, name, seconds):
     rates = [pyrate_limiter.Rate(LIMIT, 1000 * seconds)]
     bucket = pyrate_limiter.RedisBucket.init(rates, server.connect(), name)
-    return lambda: bucket.put(pyrate_limiter.RateItem(uuid.uuid4().hex, time.time_ns() // 10**6))
+
+    def attempt():
+        # The library doesn't count requests with a later timestamp, so a request that is overtaken
+        # can exceed the limit on any server. Use one timestamp per window.
+        milliseconds = int(time.time()) // seconds * seconds * 1000
+        return bucket.put(pyrate_limiter.RateItem(uuid.uuid4().hex, milliseconds))
+
+    return attempt
 
 
 def throttled_limiter(server, name, seconds, strategy):
