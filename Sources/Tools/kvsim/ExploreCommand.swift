@@ -5,7 +5,7 @@ import RoostRaft
 /// Runs the model checker.
 enum ExploreCommand: Subcommand {
   static let name = "explore"
-  static let summary = "Check every reachable state of small clusters"
+  static let summary = "Check the reachable states of small clusters"
   static let optionTable: [Option] = [
     Option(
       "minutes",
