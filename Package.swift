@@ -2,19 +2,29 @@
 
 import PackageDescription
 
-/// The strict compiler settings shared by all Swift targets.
-let strict: [SwiftSetting] = [
-  .swiftLanguageMode(.v6),
-  .enableUpcomingFeature("ExistentialAny"),
-  .enableUpcomingFeature("InternalImportsByDefault"),
-  .enableUpcomingFeature("MemberImportVisibility"),
-  .enableUpcomingFeature("NonisolatedNonsendingByDefault"),
-  .strictMemorySafety(),
+/// The compiler settings that CI adds by setting `ROOST_STRICT`.
+///
+/// They aren't the default because they can break a user's build: a newer compiler may add
+/// warnings, and the Swift Build engine rejects `-wmo` in debug builds.
+let strictSettings: [SwiftSetting] = [
   .treatAllWarnings(as: .error),
-  .define("EXPENSIVE_CHECKS", .when(traits: ["ExpensiveChecks"])),
-  .define("INJECTED_BUGS", .when(configuration: .debug)),
-  .define("INJECTED_BUGS", .when(traits: ["InjectedBugs"])),
+  // Per-file compilation doesn't rebuild a file when the layout of a nested struct changes.
+  .unsafeFlags(["-wmo", "-num-threads", "2", "-disable-batch-mode"], .when(configuration: .debug)),
 ]
+
+/// The compiler settings shared by all Swift targets.
+let settings: [SwiftSetting] =
+  [
+    .swiftLanguageMode(.v6),
+    .enableUpcomingFeature("ExistentialAny"),
+    .enableUpcomingFeature("InternalImportsByDefault"),
+    .enableUpcomingFeature("MemberImportVisibility"),
+    .enableUpcomingFeature("NonisolatedNonsendingByDefault"),
+    .strictMemorySafety(),
+    .define("EXPENSIVE_CHECKS", .when(traits: ["ExpensiveChecks"])),
+    .define("INJECTED_BUGS", .when(configuration: .debug)),
+    .define("INJECTED_BUGS", .when(traits: ["InjectedBugs"])),
+  ] + (Context.environment["ROOST_STRICT"] == nil ? [] : strictSettings)
 
 /// Returns dependencies on the named targets, adding the `Roost` prefix to library names.
 ///
@@ -29,7 +39,7 @@ func library(_ path: String, _ uses: String...) -> Target {
     name: "Roost" + path.split(separator: "/")[1],
     dependencies: dependencies(uses),
     path: "Sources/" + path,
-    swiftSettings: strict
+    swiftSettings: settings
   )
 }
 
@@ -42,7 +52,7 @@ func program(_ path: String, _ uses: String...) -> Target {
     name: String(path.split(separator: "/")[1]),
     dependencies: dependencies(uses),
     path: "Sources/" + path,
-    swiftSettings: strict
+    swiftSettings: settings
   )
 }
 
@@ -52,7 +62,7 @@ func tests(_ name: String, _ uses: [String], path: String, exclude: [String]) ->
     dependencies: dependencies(uses) + [.target(name: "TestSupport")],
     path: "Tests/" + path,
     exclude: exclude,
-    swiftSettings: strict
+    swiftSettings: settings
   )
 }
 
@@ -135,13 +145,13 @@ let package = Package(
       name: "TestSupport",
       dependencies: dependencies(["HTTP", "Platform", "Store"]),
       path: "Tests/Support",
-      swiftSettings: strict
+      swiftSettings: settings
     ),
     .executableTarget(
       name: "trapnode",
       dependencies: dependencies(["Node"]),
       path: "Tests/TrapNode",
-      swiftSettings: strict
+      swiftSettings: settings
     ),
     unitTests("Base"),
     unitTests("Platform", "CLI"),
@@ -204,21 +214,35 @@ if Context.environment["ROOST_FUZZER"] != nil {
       dependencies: dependencies(["Etcd", "Libc", "Redis", "Simulation"]),
       path: "Tests/Fuzzing",
       exclude: ["fuzz.sh", "http.dict", "leak-sanitizer.txt", "thread-sanitizer.txt"],
-      swiftSettings: strict + [.unsafeFlags(["-parse-as-library"])]
+      swiftSettings: settings + [.unsafeFlags(["-parse-as-library"])]
     )
   )
+}
+
+/// Returns the names of the direct and indirect dependencies of `target`.
+@MainActor func transitiveDependencies(of target: Target) -> Set<String> {
+  var names: Set<String> = []
+  var unvisited = [target]
+  while let next = unvisited.popLast() {
+    for case .targetItem(let name, _) in next.dependencies where names.insert(name).inserted {
+      unvisited += package.targets.filter { $0.name == name }
+    }
+  }
+  return names
+}
+
+// SwiftPM rebuilds a target only when a declared dependency changes. If a struct in an indirect
+// dependency gained a property, the program would link two layouts of it and corrupt memory.
+for target in package.targets {
+  target.dependencies = transitiveDependencies(of: target).sorted().map { .target(name: $0) }
 }
 
 // ROOST_ONLY limits the build to the listed targets and their dependencies. For example:
 // ROOST_ONLY=RaftTests,JournalTests swift test
 if let only = Context.environment["ROOST_ONLY"] {
   var selected = Set(only.split(separator: ",").map(String.init))
-  var previousCount = 0
-  while previousCount < selected.count {
-    previousCount = selected.count
-    for target in package.targets where selected.contains(target.name) {
-      for case .targetItem(let name, _) in target.dependencies { selected.insert(name) }
-    }
+  for target in package.targets where selected.contains(target.name) {
+    selected.formUnion(transitiveDependencies(of: target))
   }
   package.targets.removeAll { !selected.contains($0.name) }
   package.products = []

@@ -23,21 +23,6 @@ eventually() {
   passed=$((passed + 1))
 }
 
-# After a change to Raft, `build` discards the objects of its direct and indirect dependents only.
-remaining_objects() (
-  # shellcheck source=/dev/null
-  source "$root/Sources/Tools/cluster/build.sh"
-  mkdir "$ROOST_HOME/tree" && cp -R "$root/Package.swift" "$root/Sources" "$ROOST_HOME/tree" || exit
-  root=$ROOST_HOME/tree bin=$ROOST_HOME/tree
-  find "$root" -exec touch -t 202001010000 {} +
-  for module in RoostBase RoostHTTP RoostJournal RoostServer kvd; do
-    mkdir "$bin/$module.build" && touch -t 202101010000 "$bin/$module.build/a.o"
-  done
-  touch "$root/Sources/Consensus/Raft/Consensus.swift"
-  discard_stale_objects
-  cd "$bin" && echo ./*.build/*.o
-)
-expect_code 0 './RoostBase.build/a.o ./RoostHTTP.build/a.o' remaining_objects
 expect 0 "" test -z "$(cluster help | awk 'length > 80')"
 
 expect 1 "cluster 'e2e' not found" cluster status

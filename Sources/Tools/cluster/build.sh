@@ -10,45 +10,6 @@ is_built() {
   done
 }
 
-# Prints a line for each Swift module in Package.swift: its name, followed by the source directories
-# of all of its direct and indirect dependencies.
-module_dependencies() {
-  awk -F '"' '
-    function collect(module,    count, names, i, list) {
-      count = split(uses[module], names, " ")
-      for (i = 1; i <= count; i++) {
-        if (names[i] in seen) continue
-        seen[names[i]] = 1
-        list = list " Sources/" path[names[i]] collect(names[i])
-      }
-      return list
-    }
-    /^ +(library|cLibrary|program)\(/ {
-      while ($0 !~ /\),$/ && (getline line) > 0) $0 = $0 line
-      module = substr($2, index($2, "/") + 1)
-      path[module] = $2
-      if ($1 ~ /cLibrary/) next
-      target[module] = ($1 ~ /program/ ? "" : "Roost") module
-      for (i = 4; i <= NF; i += 2) uses[module] = uses[module] " " $i
-    }
-    END { for (module in target) { split("", seen); print target[module] collect(module) } }
-  ' "$root/Package.swift"
-}
-
-# Deletes the objects of each module that was compiled before one of its dependencies changed.
-#
-# SwiftPM may skip a module that depends on the change only indirectly. If the change affects the
-# layout of a struct, the module then links successfully but corrupts memory at run time.
-discard_stale_objects() {
-  local module dependencies oldest
-  while read -r module dependencies; do
-    oldest=$(ls -t "$bin/$module.build"/*.o 2>/dev/null | tail -n 1)
-    [ -n "$oldest" ] && [ -n "$dependencies" ] || continue
-    [ -n "$(cd "$root" && find $dependencies \( -name '*.swift' -o -name '*.h' \) -newer "$oldest" -print -quit)" ] &&
-      rm -f -- "$bin/$module.build"/*.o "$bin/$module.build"/*.priors
-  done < <(module_dependencies)
-}
-
 # Builds kvd, kvctl, and any other named programs, unless they are up to date.
 build() {
   set -- kvd kvctl "$@"
@@ -67,7 +28,6 @@ build() {
     # macOS ships the Swift runtime.
     has_proc && flags+=(--static-swift-stdlib)
   fi
-  discard_stale_objects
   log=$(mktemp) || die "can't create a temporary file"
   [ -t 1 ] || printf 'building Roost\n'
   # --product accepts only one name. ROOST_ONLY lets the programs compile in parallel.
