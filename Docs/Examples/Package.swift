@@ -6,18 +6,10 @@ import PackageDescription
 let roost: [Target.Dependency] = [.product(name: "RoostRecipes", package: "roost")]
 let node: Target.Dependency = .product(name: "RoostNode", package: "roost")
 
-// CI sets ROOST_URL to a tagged clone, so that it builds the examples the way an app would.
-let dependency: Package.Dependency =
-  if let url = Context.environment["ROOST_URL"] {
-    .package(url: url, from: "0.1.0")
-  } else {
-    .package(name: "roost", path: "../..")
-  }
-
 let package = Package(
   name: "examples",
   platforms: [.macOS(.v26)],
-  dependencies: [dependency],
+  dependencies: [.package(name: "roost", path: "../..")],
   targets: [
     .executableTarget(name: "scheduler", dependencies: roost),
     .executableTarget(name: "cache", dependencies: roost),

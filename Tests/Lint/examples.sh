@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the package in Docs/Examples against a tagged copy of this checkout, and runs its programs
-# while killing members. With --build, runs only the examples that embed their own nodes.
+# Builds the package in Docs/Examples with the dependency line from the README, and runs its
+# programs while killing members. With --build, runs only the examples that embed their own nodes.
 #
 # usage: bash Tests/Lint/examples.sh [--debug | --build]
 set -u
@@ -68,19 +68,36 @@ kill_leaders_until_exit() {
   printf '%s leaders were killed\n' "$kills"
 }
 
-# Depend on Roost by URL and version. The tag is on a copy, so it includes uncommitted changes.
+# use_dependency LINE: makes the examples depend on Roost through a line from the README.
+use_dependency() {
+  [[ -n $1 ]] || fail "the README lacks a dependency line"
+  local manifest line=${1/<this repository>/file://$ROOST_HOME/roost}
+  manifest=$(<Docs/Examples/Package.swift)
+  [[ $manifest == *"$local_dependency"* ]] || fail "Docs/Examples has no dependency to replace"
+  printf '%s\n' "${manifest/"$local_dependency"/$line}" >"$ROOST_HOME/Examples/Package.swift"
+}
+
+# Runs SwiftPM on the examples with the settings that an app would have.
+swiftpm() {
+  env -u ROOST_STRICT swift "$1" --package-path "$ROOST_HOME/Examples" \
+    --scratch-path "$root/.build/examples" --cache-path "$ROOST_HOME/cache" \
+    --security-path "$ROOST_HOME/security" "${@:2}" >"$ROOST_HOME/build.txt" 2>&1
+}
+
+# Like the repository, the copy has a main branch and no tags. It includes uncommitted changes.
 mkdir "$ROOST_HOME/roost" "$ROOST_HOME/Examples"
 cp -R Package.swift Sources Tests "$ROOST_HOME/roost"
-cp -R Docs/Examples/Package.swift Docs/Examples/Sources "$ROOST_HOME/Examples"
+cp -R Docs/Examples/Sources "$ROOST_HOME/Examples"
 copy() { git -C "$ROOST_HOME/roost" -c user.name=CI -c user.email=ci@example.com "$@"; }
-version=$(sed -n 's/.* let version = "\(.*\)"$/\1/p' Sources/Support/Base/Program.swift)
-{ copy init -q && copy add -A && copy commit -qm release && copy tag "$version"; } || fail "could not tag a copy"
+{ copy init -qb main && copy add -A && copy commit -qm copy; } || fail "could not commit a copy"
 rm -rf .build/examples
-# SwiftPM remembers the commit of each version, so keep its records in the temporary directory.
-ROOST_URL=file://$ROOST_HOME/roost swift build --package-path "$ROOST_HOME/Examples" \
-  --scratch-path "$root/.build/examples" --cache-path "$ROOST_HOME/cache" \
-  --security-path "$ROOST_HOME/security" -debug-info-format none --disable-index-store \
-  >"$ROOST_HOME/build.txt" 2>&1 || fail "Docs/Examples does not build"
+local_dependency='.package(name: "roost", path: "../..")'
+use_dependency "$(grep -om 1 '\.package(path: [^)]*)' README.md)"
+swiftpm package show-dependencies || fail "the README's path dependency does not resolve"
+url_dependency=$(grep -om 1 '\.package(url: [^)]*)' README.md)
+grep -qF "$url_dependency" Docs/guides/EMBEDDING.md || fail "the embedding guide has another dependency line"
+use_dependency "$url_dependency"
+swiftpm build -debug-info-format none --disable-index-store || fail "Docs/Examples does not build"
 ! grep -E 'Examples/.*warning:' "$ROOST_HOME/build.txt" || fail "Docs/Examples builds with warnings"
 programs=$root/.build/examples/debug
 awk '/^<!-- Package.swift -->/ { state = 1 } /^```$/ { if (state == 2) exit } state == 2 { print }
