@@ -42,6 +42,8 @@ package struct CodecTestServer {
 
   /// The most work that a codec has charged for in a single call.
   package private(set) var maxWorkPerCall = 0
+  /// The most bytes that a codec has held after a call.
+  package private(set) var maxHeldByteCount = 0
 
   private var outbox = Outbox()
   private var gate = AuthenticationGate.ConnectionState()
@@ -165,6 +167,7 @@ package struct CodecTestServer {
     callStatistics = context.callStatistics
     gate = context.gate.connection
     maxWorkPerCall = max(maxWorkPerCall, context.budget.spent)
+    maxHeldByteCount = max(maxHeldByteCount, codec.heldByteCount)
     reportedRevision = context.node.reportedRevision
   }
 

@@ -6,6 +6,8 @@ package import RoostWire
 package enum EtcdResponse: Equatable, Sendable {
   /// Part of the response body, which is a series of length-prefixed messages.
   case data(call: UInt64, [UInt8])
+  /// The size that the next message has in JSON, sent if the message is too large to buffer.
+  case nextMessage(jsonByteCount: Int)
   /// A unary response message, which also completes the call successfully.
   case response(call: UInt64, [UInt8])
   /// The end of the call, with a `nil` error on success.
@@ -126,6 +128,8 @@ package struct EtcdCalls: Sendable {
   package private(set) var heldByteCount = 0
   /// Whether the transport's unsent responses are below their limit.
   var hasRoom = true
+  /// Whether the transport converts responses to JSON.
+  var usesJSON = false
 
   package init() {}
 
@@ -490,6 +494,7 @@ package struct EtcdCalls: Sendable {
     turn.output.credential = activeCall.credential
     turn.firstRequestIndex = turn.output.requests.count
     turn.hasRoom = hasRoom
+    turn.usesJSON = usesJSON
     turn.connectionByteCount = heldByteCount
     turn.heldSlots = activeCall.slots
     turn.availableSlots = slotPool.available

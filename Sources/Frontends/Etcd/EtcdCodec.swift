@@ -357,6 +357,7 @@ package struct EtcdCodec: ConnectionCodec {
         let stream = UInt32(truncatingIfNeeded: call)
         discardBuffer(stream)
         if let failure { fail(stream, failure, &outbox) } else { succeed(stream, &outbox) }
+      case .nextMessage: break
       case .eventsSent(let byteCount): outbox.markEvent(byteCount)
       }
     }

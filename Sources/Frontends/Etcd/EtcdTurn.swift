@@ -23,6 +23,8 @@ struct EtcdTurn: Sendable {
   var firstRequestIndex = 0
   /// Whether the connection's unsent responses are below their limit.
   var hasRoom = true
+  /// Whether the transport converts responses to JSON.
+  var usesJSON = false
   /// The number of bytes that all calls on the connection are buffering.
   var connectionByteCount = 0
   var heldSlots: CallSlots = []

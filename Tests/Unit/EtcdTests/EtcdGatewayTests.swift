@@ -1,3 +1,4 @@
+import RoostBase
 import RoostEtcd
 import RoostWire
 import TestSupport
@@ -216,6 +217,39 @@ import Testing
     let events = output.split(separator: "\"events\":").dropFirst().joined()
     #expect(events.contains("\"mod_revision\":\"3\"") && events.contains("\"mod_revision\":\"4\""))
     #expect(!events.contains("\"mod_revision\":\"2\""))
+  }
+
+  /// Reads all pending output, and returns the number of events in each of its HTTP chunks.
+  private mutating func eventCountsByChunk() throws -> [Int] {
+    let bytes = (0..<20).flatMap { _ in server.wait(.milliseconds(1)).utf8 }
+    var (rest, counts) = (bytes[...], [Int]())
+    while let lineEnd = rest.firstIndex(of: 10) {
+      let size = String(decoding: rest[..<(lineEnd - 1)], as: UTF8.self)
+      let end = lineEnd + 1 + (try #require(Int(size, radix: 16)))
+      try #require(rest.dropFirst(end - rest.startIndex).starts(with: [13, 10]))
+      let message = try JSON(decoding: Array(rest[(lineEnd + 1)..<end]))
+      guard case .array(let events)? = message["result"]?["events"] else { return counts }
+      counts.append(events.count)
+      rest = rest[(end + 2)...]
+    }
+    return counts
+  }
+
+  /// Regression test: clients that parse each chunk as JSON silently stopped at a large event.
+  @Test(arguments: [(3, 100), (3, 10_000), (3, 100_000), (12, 100_000), (6, 900_000)])
+  mutating func watchSendsEachMessageAsOneChunk(keyCount: Int, valueByteCount: Int) throws {
+    let value = String(repeating: "v", count: valueByteCount)
+    for index in 0..<keyCount { server.put("k\(index)", value) }
+    let body = #"{"create_request":{"key":"aw==","range_end":"bA==","prev_kv":true}}"#
+    #expect(server.sendRequest("POST /v3/watch", body: body).body.contains("\"created\":true"))
+    server.put("k", value)
+    var counts = try eventCountsByChunk()
+    server.run(.operation(.deleteRange(DeleteRange(.all))))
+    counts += try eventCountsByChunk()
+    server.put("k", "small")
+    counts += try eventCountsByChunk()
+    #expect(counts == [1, keyCount + 1, 1])
+    #expect(server.maxHeldByteCount < 6 << 20, "a revision of any size must not be buffered")
   }
 
   /// Regression test: a follower acknowledged two writes, but a later read saw only the first.

@@ -31,10 +31,14 @@ struct EtcdGateway: HTTPExchange {
   private var responses = ReleasingQueue<EtcdResponse>()
   private var offset = 0
   private var bufferedByteCount: Int
+  /// The JSON so far of a stream's current message, unless its size was known in advance.
+  private var message: [UInt8] = []
+  /// The number of bytes left to send of a message whose size was known in advance.
+  private var unsentChunkByteCount = 0
   /// The response deadline, or `distantFuture` for streaming, lock, and campaign calls.
   private var deadline = Instant.distantFuture
 
-  var heldByteCount: Int { calls.heldByteCount + bufferedByteCount }
+  var heldByteCount: Int { calls.heldByteCount + bufferedByteCount + message.count }
   var hasPendingWork: Bool { request != nil || !responses.isEmpty || calls.hasRunnableCall }
 
   /// Returns the authentication that a path under `/v3/` needs.
@@ -62,6 +66,7 @@ struct EtcdGateway: HTTPExchange {
     try call.requireMethod(.post)
     self.method = method
     transcoder = ResponseTranscoder(method)
+    calls.usesJSON = true
     let isTransaction = path.hasSuffix("/kv/txn")
     request = call.body.isEmpty ? .object([]) : try call.decodeBody(isTransaction: isTransaction)
     bufferedByteCount = call.body.count
@@ -148,26 +153,47 @@ struct EtcdGateway: HTTPExchange {
   private mutating func send(_ response: EtcdResponse, _ turn: inout HTTPTurn) {
     let slice = response.bytes[offset...].prefix(Self.sliceByteCount)
     var json: [UInt8] = []
-    transcoder.transcode(slice, into: &json)
-    turn.context.budget.charge(jsonBytes: slice.count)
-    if case .response = response, slice.count == response.bytes.count {
+    let count = transcoder.transcode(slice, into: &json)
+    turn.context.budget.charge(jsonBytes: count)
+    if case .response = response, count == response.bytes.count {
       return turn.respond(HTTPResponse(encodedJSON: json))
     }
-    if !json.isEmpty {
-      if turn.responseState == .waiting { turn.beginJSONStream() }
-      turn.send(encodedJSON: json)
-    }
-    offset = slice.endIndex
+    if !json.isEmpty { send(json: json, &turn) }
+    offset += count
     guard offset == response.bytes.count else { return }
     responses.popFirst()
     bufferedByteCount -= offset
     offset = 0
     switch response {
     case .data: break
+    case .nextMessage(let byteCount):
+      unsentChunkByteCount = byteCount
+      turn.beginChunk(byteCount: byteCount)
     case .response: end(nil, &turn)
     case .end(_, let failure): end(failure, &turn)
     case .eventsSent(let byteCount): turn.outbox.markEvent(byteCount)
     }
+  }
+
+  /// Sends part of a message.
+  ///
+  /// As in etcd, each message of a stream is one HTTP chunk, because some clients parse each chunk
+  /// as a JSON document.
+  private mutating func send(json: [UInt8], _ turn: inout HTTPTurn) {
+    if turn.responseState == .waiting { turn.beginJSONStream() }
+    guard method.isServerStreaming else { return turn.send(encodedJSON: json) }
+    guard unsentChunkByteCount == 0 else {
+      unsentChunkByteCount -= json.count
+      precondition(
+        unsentChunkByteCount >= 0 && (unsentChunkByteCount == 0) == transcoder.isBetweenMessages,
+        "message must have its announced size"
+      )
+      return turn.continueChunk(with: json, isLast: unsentChunkByteCount == 0)
+    }
+    message += json
+    guard transcoder.isBetweenMessages else { return }
+    turn.send(encodedJSON: message)
+    message = []
   }
 
   private func end(_ failure: EtcdError?, _ turn: inout HTTPTurn) {
@@ -204,7 +230,7 @@ extension EtcdResponse {
   fileprivate var bytes: [UInt8] {
     switch self {
     case .data(_, let bytes), .response(_, let bytes): bytes
-    case .end, .eventsSent: []
+    case .nextMessage, .end, .eventsSent: []
     }
   }
 }

@@ -27,15 +27,42 @@ struct ResponseTranscoder: Sendable {
   /// Whether the input so far ends between two messages.
   var isBetweenMessages: Bool { stack.isEmpty && carry.isEmpty }
 
-  /// Appends the JSON for the next slice of input.
-  mutating func transcode(_ slice: ArraySlice<UInt8>, into output: inout [UInt8]) {
+  /// Appends the JSON for the next slice of input, stopping at the end of a message.
+  ///
+  /// - Returns: The number of bytes consumed.
+  mutating func transcode(_ slice: ArraySlice<UInt8>, into output: inout [UInt8]) -> Int {
     let bytes = carry + slice
     var offset = 0
     while let count = step(bytes.span.extracting(droppingFirst: offset), &output) {
       offset += count
       position += count
+      guard stack.isEmpty else { continue }
+      carry = []
+      return slice.count - (bytes.count - offset)
     }
     carry = Array(bytes[offset...])
+    return slice.count
+  }
+
+  /// Returns the size of the JSON for some encoded watch events, counting a comma for each.
+  static func byteCount(ofEvents events: [UInt8]) -> Int {
+    guard !events.isEmpty else { return 0 }
+    // The newline makes up for the comma that the last event doesn't have.
+    return byteCount(ofWatchResponse: events) - #"{"result":{"events":[]}}"#.utf8.count
+  }
+
+  /// Returns the size of the JSON for a watch response that has the fields in `start` and events.
+  ///
+  /// `eventByteCount` is the nonzero sum of ``byteCount(ofEvents:)`` over the events.
+  static func byteCount(ofWatchResponse start: [UInt8], eventByteCount: Int) -> Int {
+    byteCount(ofWatchResponse: start) + #""events":[]"#.utf8.count + eventByteCount
+  }
+
+  private static func byteCount(ofWatchResponse fields: [UInt8]) -> Int {
+    var (transcoder, message, json) = (ResponseTranscoder(.watch), [UInt8](), [UInt8]())
+    message.appendMessage { $0 += fields }
+    _ = transcoder.transcode(message[...], into: &json)
+    return json.count
   }
 
   /// Converts one token and returns its size, or returns `nil` if more input is needed.

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostHTTP
 import RoostWire
 
 /// Implements the `Watch` RPC, which multiplexes watches over one stream.
@@ -25,6 +26,8 @@ struct WatchCall: EtcdCall {
     /// The encoded changes, or `nil` if they were discarded.
     var chunks: [[UInt8]]? = []
     var byteCount = 0
+    /// The size of the changes in JSON, which is measured only if the transport uses JSON.
+    var jsonByteCount = 0
     /// This watch's part of the buffered bytes, which it shares with other watches.
     var heldByteCount = 0
   }
@@ -435,6 +438,10 @@ struct WatchCall: EtcdCall {
     var partial = watch.partial.take() ?? PartialRevision(revision: revision)
     heldByteCount -= partial.heldByteCount
     partial.byteCount += changes.count
+    if turn.usesJSON {
+      partial.jsonByteCount += ResponseTranscoder.byteCount(ofEvents: changes)
+      turn.context.budget.charge(jsonBytes: changes.count)
+    }
     partial.chunks?.append(changes)
     partial.heldByteCount += changes.count / encodedEvent.watchCount + 8
     guard encodedEvent.hasMore else {
@@ -477,6 +484,13 @@ struct WatchCall: EtcdCall {
       }
     }
     let start = Self.responseStart(of: watch, at: partial.revision, &turn)
+    if turn.usesJSON, partial.byteCount > 0 {
+      let byteCount = ResponseTranscoder.byteCount(
+        ofWatchResponse: start,
+        eventByteCount: partial.jsonByteCount
+      )
+      turn.responses.append(.nextMessage(jsonByteCount: byteCount))
+    }
     if let chunks = partial.chunks { return turn.send(chunks: [start] + chunks) }
     var prefix: [UInt8] = []
     prefix.appendMessagePrefix(byteCount: start.count + partial.byteCount)

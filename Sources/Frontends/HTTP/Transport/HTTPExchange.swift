@@ -195,12 +195,23 @@ package struct HTTPTurn: Sendable {
 
   /// Appends encoded JSON to a stream started by `beginJSONStream()`.
   package mutating func send(encodedJSON bytes: [UInt8]) {
-    guard responseState == .chunking else { return send(HTTPBody(bytes)) }
     guard !bytes.isEmpty else { return }
+    beginChunk(byteCount: bytes.count)
+    continueChunk(with: bytes, isLast: true)
+  }
+
+  /// Starts a chunk of a JSON stream, whose bytes must follow before anything else is sent.
+  package mutating func beginChunk(byteCount: Int) {
+    guard responseState == .chunking else { return }
+    outbox.append { $0 += "\(String(byteCount, radix: 16))\r\n".utf8 }
+  }
+
+  /// Appends encoded JSON to the chunk that ``beginChunk(byteCount:)`` started.
+  package mutating func continueChunk(with bytes: [UInt8], isLast: Bool) {
+    guard responseState == .chunking else { return send(HTTPBody(bytes)) }
     outbox.append { output in
-      output += "\(String(bytes.count, radix: 16))\r\n".utf8
       output += bytes
-      output += "\r\n".utf8
+      if isLast { output += "\r\n".utf8 }
     }
   }
 
