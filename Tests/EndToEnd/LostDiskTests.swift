@@ -108,7 +108,7 @@ import Testing
 
     servers.crash(2)
     try await servers.waitForStatus(of: 1) { $0.leader == .zero }
-    let noQuorum = try replace("3", "--timeout", "2s", on: [1, 3])
+    let noQuorum = try replace("3", on: [1, 3])
     #expect(noQuorum.code == 6 && noQuorum.standardError.contains("doctor"), "\(noQuorum)")
   }
 

@@ -134,7 +134,7 @@ extension ClientMachine {
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
       .replicaTooStale, .halted:
-      retry(id, after: failure, from: index, now: now)
+      retry(id, after: failure, from: index, now: now, into: &effects)
     case .timedOut:
       // The node's disk is full, but the request is in its log and may still commit at any time.
       calls[id]?.hasUnknownOutcome = true
@@ -200,8 +200,10 @@ extension ClientMachine {
     _ id: CallID,
     after failure: Failure,
     from index: Int,
-    now: Instant
+    now: Instant,
+    into effects: inout ClientEffects
   ) {
+    defer { failIfWithoutQuorum(id, now: now, into: &effects) }
     if failure.code.execution == .unknown { calls[id]?.hasUnknownOutcome = true }
     if [.noQuorum, .notLeader, .replicaTooStale].contains(failure.code) {
       if calls[id]?.noQuorumSince == nil, calls[id]?.queuedEndpoint == nil {
@@ -247,14 +249,30 @@ extension ClientMachine {
       if now >= call.deadline {
         if case .sent(let index) = call.location { endpoints[index].hasOverdueResponse = true }
         finish(timer.call, .timedOut, now: now, into: &effects)
-      } else if let since = call.noQuorumSince,
-        now >= since.advanced(by: settings.quorumTimeout)
-      {
-        finish(timer.call, .noQuorum, now: now, into: &effects)
-      } else if call.location == .parked {
-        resendParked(timer.call, now: now)
+      } else {
+        failIfWithoutQuorum(timer.call, now: now, into: &effects)
+        if calls[timer.call]?.location == .parked { resendParked(timer.call, now: now) }
       }
     }
+  }
+
+  /// Fails a call if nodes have been rejecting it for the quorum timeout.
+  ///
+  /// If a mutation has an attempt in flight, failing now would make its outcome unknown. It first
+  /// waits for that reply, for as long as a connection may be silent.
+  private mutating func failIfWithoutQuorum(
+    _ id: CallID,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    guard let call = calls[id], let since = call.noQuorumSince,
+      now >= since.advanced(by: settings.quorumTimeout)
+    else { return }
+    let latest = since.advanced(by: settings.quorumTimeout + settings.idleTimeout * 2)
+    if case .sent = call.location, call.isMutation, now < latest {
+      return deadlines.set(id, at: latest)
+    }
+    finish(id, .noQuorum, now: now, into: &effects)
   }
 
   /// Fails the calls that can't be delivered after the endpoint at `index` has failed.

@@ -299,6 +299,37 @@ struct ClientMachineHarness {
     #expect(failure.reason == .noQuorum && !failure.mayHaveExecuted)
   }
 
+  /// Regression test: the outcome was unknown if a retry happened to be in flight at the timeout.
+  @Test func quorumTimeoutWaitsForAttemptInFlight() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.put()
+    let link = try harness.accept()
+    // Each attempt takes 400 ms, so one is in flight almost all the time.
+    for _ in 0..<10 where harness.result(of: id) == nil {
+      _ = try harness.takeFrames()
+      harness.advanceTime(.milliseconds(400))
+      harness.deliverReply(id, .failure(Failure(.noQuorum)), on: link)
+      harness.advanceTime(ClientSettings().retryDelay)
+    }
+    let failure = try #require(harness.failure(of: id))
+    #expect(failure.reason == .noQuorum && !failure.mayHaveExecuted)
+  }
+
+  // Invariants: E12.
+  @Test func quorumTimeoutEndsCallWhoseAttemptGetsNoReply() throws {
+    var harness = ClientMachineHarness(endpoints: 1)
+    let id = harness.call(.command(.grantLease(ttl: 1000)), within: .seconds(60))
+    let link = try harness.accept()
+    for _ in 0..<6 {
+      _ = try harness.takeFrames()
+      harness.deliverReply(id, .failure(Failure(.noQuorum)), on: link)
+      harness.advanceTime(.milliseconds(490))
+    }
+    for _ in 0..<20 { harness.advanceTime(.milliseconds(100)) }
+    let failure = try #require(harness.failure(of: id))
+    #expect(failure.reason == .noQuorum && failure.mayHaveExecuted)
+  }
+
   // Invariants: E1.
   @Test func reportsUnknownOutcomeWithoutReply() throws {
     var harness = ClientMachineHarness(endpoints: 1)
