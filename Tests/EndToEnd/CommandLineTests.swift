@@ -1,4 +1,5 @@
 import Foundation
+import RoostClient
 import TestSupport
 import Testing
 
@@ -82,6 +83,25 @@ import Testing
       #expect(status == code, "\(arguments): \(standardError)")
       #expect(standardError.contains(expectedMessage), "\(arguments): \(standardError)")
     }
+  }
+
+  /// Regression test: the status was 65, after which systemd doesn't restart a node.
+  @Test(.timeLimit(.minutes(5)), arguments: ["identity", "0000000000000001.log", "audit.jsonl"])
+  func startupExitsWith74IfFileIsUnreadable(name: String) async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    try await servers.client().put("key", 1)
+    servers.crash(1)
+    // Reading a directory fails, even for root.
+    let (path, original) = ("\(servers.directory)/d1/\(name)", servers.directory + "/original")
+    try FileManager.default.moveItem(atPath: path, toPath: original)
+    try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: false)
+    try servers.start(1)
+    #expect(servers.waitForExit(of: 1) == 74)
+    try FileManager.default.removeItem(atPath: path)
+    try FileManager.default.moveItem(atPath: original, toPath: path)
+    try servers.start(1)
+    #expect(try await servers.client().get("key", as: Int.self)?.value == 1)
   }
 
   // Invariants: D19.

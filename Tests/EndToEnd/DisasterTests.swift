@@ -116,7 +116,7 @@ import Testing
     let path = "\(servers.directory)/d\(survivor)"
     let recover = ["--force-new-cluster", "--data-dir", path, "--cluster-id"]
     let whileRunning = try Self.kvd(recover + ["e2e2", "--yes"])
-    #expect(whileRunning.code == 65, "\(whileRunning)")
+    #expect(whileRunning.code == 74, "\(whileRunning)")
     #expect(whileRunning.standardError.contains("still running"), "\(whileRunning)")
     servers.crash(survivor)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(leader)")

@@ -31,8 +31,10 @@ public struct BackupFile: Sendable {
     case damagedSnapshot(path: String, reason: String)
     /// The file doesn't start with the header of a backup or an etcd snapshot.
     case unrecognized(path: String)
-    /// The file can't be read or isn't supported, as explained by the associated message.
+    /// The file is missing or isn't supported, as explained by the associated message.
     case unreadable(String)
+    /// A system call failed, so the file may be intact.
+    case readFailed(String)
 
     /// A human-readable description of the error.
     public var description: String {
@@ -46,7 +48,7 @@ public struct BackupFile: Sendable {
         \(path) is not a Roost backup or an etcd snapshot, or its header is corrupt or truncated: \
         expected a file written by 'kvctl backup' or 'etcdctl snapshot save'
         """
-      case .unreadable(let reason): reason
+      case .unreadable(let reason), .readFailed(let reason): reason
       }
     }
   }
@@ -93,7 +95,8 @@ public struct BackupFile: Sendable {
     do throws(SystemError) {
       file = try StandaloneFile(at: path)
     } catch {
-      throw .unreadable("cannot read \(path): \(error.reason)")
+      let message = "cannot read \(path): \(error.reason)"
+      throw error.isMissing ? .unreadable(message) : .readFailed(message)
     }
     let machine = machine ?? OpaqueMachine()
     if EtcdSnapshotFormat.matches(file) { return try readSnapshot(file, machine, options) }
@@ -142,6 +145,7 @@ public struct BackupFile: Sendable {
   }
 
   private func readError(for error: JournalError) -> ReadError {
+    if case .disk = error { return .readFailed("\(error)") }
     guard case .corruptSnapshot(let corruption) = error else { return .unreadable("\(error)") }
     return .damaged(path: path, byte: corruption.offset)
   }

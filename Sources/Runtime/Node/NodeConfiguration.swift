@@ -204,9 +204,9 @@ public enum NodeError: Error, Sendable, Equatable {
   case configuration(String)
   /// The node can't listen on its address.
   case listen(String)
-  /// The data directory or backup is unusable, or an I/O error occurred during startup.
+  /// The data directory or backup is missing, corrupt, or belongs to another node.
   case storage(String)
-  /// A disk operation failed while the node was running.
+  /// A disk operation failed, which may succeed after a restart.
   case disk(String)
   /// The log contains entries that require a newer version of Roost.
   case outdated(String)

@@ -112,7 +112,9 @@ final class NodeDriver {
     self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
-    (server, storage, disk, audit) = try NodeStartup.recover(configuration, validated)
+    (server, storage, disk, audit) = try NodeError.attributingReadErrors { () throws(NodeError) in
+      try NodeStartup.recover(configuration, validated)
+    }
     application = ApplicationBridge(server.replica, events)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
@@ -123,12 +125,12 @@ final class NodeDriver {
         )
       }
     } catch {
-      throw .system("\(error)")
+      throw NodeError(error, "\(error)")
     }
     do throws(SystemError) {
       adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
-      throw .system("\(error)")
+      throw NodeError(error, "\(error)")
     }
     do throws(SystemError) {
       listener = try Socket.listening(at: validated.listen)

@@ -66,7 +66,7 @@ extension NodeStartup {
     } catch .replacementInterrupted {
       // The interrupted restore never took effect, so start over.
     } catch {
-      throw .storage("\(directory): \(error)")
+      throw NodeError(error, "\(directory): \(error)")
     }
     let reporter = RestoreReporter { configuration.log?(.info, $0) }
     var options = RestoreOptions(scratch: disk, salvages: configuration.salvages)
@@ -82,7 +82,8 @@ extension NodeStartup {
         reporter.update(seed.progress(afterWriting: $0))
       }
     } catch {
-      throw .storage("failed to restore \(path) into \(directory): \(error.restoreDescription)")
+      let message = "failed to restore \(path) into \(directory): \(error.restoreDescription)"
+      throw NodeError(error, message)
     }
     audit.restart(because: "restore")
   }
@@ -127,6 +128,7 @@ extension NodeStartup {
     do throws(BackupFile.ReadError) {
       content = try BackupFile(at: path).read(machine: configuration.machine, options: options)
     } catch {
+      if case .readFailed(let reason) = error { throw .disk(reason) }
       guard case .damaged = error, !options.salvages else { throw .storage("\(error)") }
       throw .storage("\(error). \(JournalError.salvageAdvice)")
     }
@@ -223,7 +225,7 @@ extension NodeStartup {
         startTimes: try Archive.startTimes(on: disk)
       )
     } catch {
-      throw .storage("\(path) is not a valid archive: \(error)")
+      throw NodeError(error, "cannot read the archive \(path): \(error)")
     }
     var endTime: ClusterTime?
     if let text = configuration.restoresUntil { endTime = try timeline.clusterTime(at: text) }
@@ -239,7 +241,7 @@ extension NodeStartup {
     } catch .identityMissing {
       throw .storage("\(path) is not a valid archive: it contains no log segments")
     } catch {
-      throw .storage("\(path): \(error.restoreDescription)")
+      throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
     try requireNewClusterID(of: content.identity.cluster, path, configuration)
     for line in content.salvageReport { configuration.log?(.warning, "salvage: \(line)") }

@@ -111,7 +111,7 @@ enum NodeStartup {
         lockPolicy: lockPolicy
       )
     } catch {
-      throw .storage("\(error)")
+      throw NodeError(error, "\(error)")
     }
   }
 
@@ -123,7 +123,7 @@ enum NodeStartup {
     do throws(SystemError) {
       return try AuditLog(in: directory, log: log)
     } catch {
-      throw .system("\(error)")
+      throw NodeError(error, "\(error)")
     }
   }
 
@@ -206,7 +206,7 @@ enum NodeStartup {
         """
       )
     case .unusableState(let reason): .configuration("\(path): \(reason)")
-    default: .storage("\(path): \(error)")
+    default: NodeError(error, "\(path): \(error)")
     }
   }
 

@@ -72,15 +72,16 @@ public struct QuorumRecovery {
     limits.maxMemoryBytes = maxMemoryBytes
     options.memoryLimits = limits.memoryBudget.limits
     options.progress = reporter.update
-    var survivor: SurvivingMember
-    do throws(JournalError) {
-      survivor = try SurvivingMember(
-        reading: try JournalInspection(of: disk),
-        machine: machine?.makeReplicated(),
-        options: options
-      )
-    } catch {
-      throw .storage("\(path): \(error.restoreDescription)")
+    var survivor = try NodeError.attributingReadErrors { [disk] () throws(NodeError) in
+      do throws(JournalError) {
+        return try SurvivingMember(
+          reading: try JournalInspection(of: disk),
+          machine: machine?.makeReplicated(),
+          options: options
+        )
+      } catch {
+        throw NodeError(error, "\(path): \(error.restoreDescription)")
+      }
     }
     seed = try survivor.takeSeed(of: path)
     identity = survivor.identity
@@ -118,13 +119,15 @@ public struct QuorumRecovery {
     let newIdentity = JournalIdentity(cluster: newClusterID, node: identity.node)
     let incarnation = Incarnation(SystemRandom.next() | 1)
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
-    do throws(JournalError) {
-      let journal = seed.journal(of: newIdentity, incarnation: incarnation, members: [soleMember])
-      try Journal.replace(on: disk, with: journal) {
-        reporter.update(seed.progress(afterWriting: $0))
+    let journal = seed.journal(of: newIdentity, incarnation: incarnation, members: [soleMember])
+    try NodeError.attributingReadErrors { () throws(NodeError) in
+      do throws(JournalError) {
+        try Journal.replace(on: disk, with: journal) {
+          reporter.update(seed.progress(afterWriting: $0))
+        }
+      } catch {
+        throw NodeError(error, "\(path): \(error.restoreDescription)")
       }
-    } catch {
-      throw .storage("\(path): \(error.restoreDescription)")
     }
     try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
     return "\(path)/\(Journal.backupDirectory(for: newClusterID))"
@@ -144,7 +147,7 @@ public struct QuorumRecovery {
       let newIdentity = JournalIdentity(cluster: ClusterID(cluster), node: identity.node)
       return try Journal.finishReplacement(on: disk, as: newIdentity)
     } catch {
-      throw .storage("\(path): \(error)")
+      throw NodeError(error, "\(path): \(error)")
     }
   }
 
@@ -153,13 +156,13 @@ public struct QuorumRecovery {
       // Check that the directory exists, because `FileDisk` would create it.
       _ = try Directory(at: path)
     } catch {
-      throw .storage("cannot open \(path): \(error.reason)")
+      throw NodeError(error, "cannot open \(path): \(error.reason)")
     }
     do throws(DiskError) {
       return try FileDisk(at: path, ring: false)
     } catch {
       let hint = error.reason == .locked ? "; is the server still running? Stop it first" : ""
-      throw .storage("\(error)\(hint)")
+      throw NodeError(error, "\(error)\(hint)")
     }
   }
 }

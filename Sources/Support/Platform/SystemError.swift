@@ -37,8 +37,7 @@ package struct SystemError: Error, Equatable, Sendable {
   package var isNotConnectedYet: Bool { errno == ENOTCONN || errno == EAGAIN }
   package var isConnectionRefused: Bool { errno == ECONNREFUSED }
   package var isAddressInUse: Bool { errno == EADDRINUSE }
-  /// Whether the file doesn't exist.
-  package var isAbsent: Bool { errno == ENOENT || errno == ENOTDIR }
+  package var isInputOutputError: Bool { errno == EIO }
   /// Whether the reading end of the pipe or socket was closed.
   package var isBrokenPipe: Bool { errno == EPIPE }
 }

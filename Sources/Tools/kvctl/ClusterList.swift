@@ -64,7 +64,7 @@ struct ClusterList {
     do throws(SystemError) {
       bytes = try WholeFile.read(Array(path.utf8), limit: 1 << 20)
     } catch {
-      guard error.isAbsent else { throw UsageError("\(error)") }
+      guard error.isMissing else { throw UsageError("\(error)") }
       return list
     }
     let text = String(decoding: bytes ?? [], as: UTF8.self)

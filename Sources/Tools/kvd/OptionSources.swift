@@ -60,7 +60,8 @@ enum OptionSources {
     do throws(SystemError) {
       bytes = try File.contents(of: path, limit: 1 << 20)
     } catch {
-      throw .configuration("cannot read the config file: \(error)")
+      let message = "cannot read the config file: \(error)"
+      throw error.isInputOutputError ? .disk(message) : .configuration(message)
     }
     guard let text = String(validating: bytes, as: UTF8.self) else {
       throw .configuration("\(path) is not valid UTF-8")

@@ -56,10 +56,10 @@ enum ServerOptions {
     Exit codes:
       0   clean shutdown
       64  usage error
-      65  data directory is corrupt or belongs to another node
+      65  data is missing, corrupt, or belongs to another node
       69  address unavailable
       71  out of threads or file descriptors
-      74  disk I/O error
+      74  disk I/O error, or the data directory is locked or inaccessible
       78  invalid configuration
     """
   }

@@ -242,7 +242,7 @@ package struct DiskError: Error, Equatable, Sendable {
   package var isOutOfDescriptors: Bool { code == 23 || code == 24 }
 
   /// Whether the process ran out of memory or file descriptors, so that a retry may succeed.
-  var isResourceShortage: Bool { isOutOfDescriptors || code == 12 }
+  package var isResourceShortage: Bool { isOutOfDescriptors || code == 12 }
 }
 
 extension DiskError: CustomStringConvertible {

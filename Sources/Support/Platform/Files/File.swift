@@ -1,5 +1,6 @@
 import RoostCSystem
 import RoostLibc
+import Synchronization
 
 /// An open file that supports positional reads and writes.
 package struct File: ~Copyable, Sendable {
@@ -127,7 +128,12 @@ package struct File: ~Copyable, Sendable {
   /// If `blocking` is `false`, the read succeeds only if all `byteCount` bytes are in the page
   /// cache. It still blocks on systems that don't support cache-only reads.
   package func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    guard !blocking else { return try? read(at: offset, byteCount: byteCount) }
+    if blocking {
+      do { return try read(at: offset, byteCount: byteCount) } catch {
+        Self.discardedReadError.withLock { $0 = error }
+        return nil
+      }
+    }
     var result = 0
     // SAFETY: the call writes at most `byteCount` bytes, which is the buffer's capacity.
     let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, bytesRead in
@@ -140,6 +146,13 @@ package struct File: ~Copyable, Sendable {
       bytesRead = max(0, result)
     }
     return result == byteCount ? bytes : nil
+  }
+
+  private static let discardedReadError = Mutex<SystemError?>(nil)
+
+  /// Removes and returns the last error for which a blocking read in this process returned `nil`.
+  package static func takeDiscardedReadError() -> SystemError? {
+    discardedReadError.withLock { $0.take() }
   }
 
   /// Frees an unlinked file's disk space, using a background thread because freeing can be slow.

@@ -222,8 +222,10 @@ enum BackupCommand {
       return ExitCode.success
     } catch {
       Process.printError("error: \(error)")
-      if case .unreadable = error { return ExitCode.failed }
-      return ExitCode.corrupted
+      switch error {
+      case .unreadable, .readFailed: return ExitCode.failed
+      case .damaged, .damagedSnapshot, .unrecognized: return ExitCode.corrupted
+      }
     }
   }
 }
