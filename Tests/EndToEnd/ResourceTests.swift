@@ -119,20 +119,26 @@ import Testing
     }
   }
 
-  /// Session renewals must get through while bulk writes saturate both the connection and the node.
+  /// Renewals must get through while bulk writes saturate both the connection and the node.
+  ///
+  /// The number of writes that overtake a renewal doesn't depend on the machine's speed.
+  /// Only the optimized build of a full run is reliably fast enough to keep a short session alive.
   // Invariants: F18.
-  @Test(.timeLimit(.minutes(2)))
+  @Test(.timeLimit(.minutes(5)))
   func bulkWritesDoNotStarveSessionRenewals() async throws {
     let servers = try Servers(scaled(1, full: 3))
     defer { servers.shutDown() }
     _ = try await servers.leader()
     var configuration = servers.configuration()
-    configuration.sessionLifetime = .seconds(4)
+    configuration.sessionLifetime = .seconds(scaled(300, full: 4))
     let cluster = try Cluster(configuration)
-    let load = LoadState()
+    let (load, writerCount) = (LoadState(), 32)
+    let lease = try await cluster.admin.grantLease(.seconds(300))
+    // If the session's renewals are starved, `withLock` throws.
     try await cluster.withLock(.exclusive("held")) { _ in
-      await withTaskGroup(of: Void.self) { group in
-        for index in 0..<32 {
+      try await withThrowingTaskGroup(of: Void.self) { group in
+        defer { load.shouldStop.store(true, ordering: .relaxed) }
+        for index in 0..<writerCount {
           group.addTask {
             let value = [UInt8](repeating: UInt8(index), count: 200_000)
             while !load.shouldStop.load(ordering: .relaxed) {
@@ -142,13 +148,20 @@ import Testing
             }
           }
         }
-        try? await Task.sleep(for: .seconds(scaled(4.5, full: 8)))
-        try? await eventually { load.writeCount.load(ordering: .relaxed) > 100 }
-        load.shouldStop.store(true, ordering: .relaxed)
+        let end = ContinuousClock.now + .seconds(scaled(0, full: 8))
+        var overtakingCounts: [Int] = []
+        while overtakingCounts.count < 5 || ContinuousClock.now < end
+          || load.writeCount.load(ordering: .relaxed) <= 100
+        {
+          let countBefore = load.writeCount.load(ordering: .relaxed)
+          let results = try await cluster.admin.renew([lease.id])
+          #expect(results == [true])
+          overtakingCounts.append(load.writeCount.load(ordering: .relaxed) - countBefore)
+        }
+        // This task can be descheduled between a reply and the count, so use the median.
+        #expect(overtakingCounts.sorted()[overtakingCounts.count / 2] <= 3 * writerCount)
       }
     }
-    // If the renewals had been starved, `withLock` would have thrown.
-    #expect(load.writeCount.load(ordering: .relaxed) > 100)
   }
 
   /// Floods a follower with valid requests from 50 connections that never read their replies.

@@ -87,30 +87,21 @@ final class FaultyDisk: Disk {
   ) throws {
     let scratch = try ScratchDirectory()
     for round in 0..<scaled(4, full: 12) {
-      let disk = FaultyDisk(try FileDisk(at: scratch.path, ring: ring))
-      disk.reason = reason
-      let acknowledged = try Self.run(disk, failingAfter: round * 3)
-      let (_, recovered) = try Self.openCopy(scratch.path, releasing: disk)
+      let acknowledged: UInt64
+      // The disk's threads keep changing the directory until the disk is deinitialized.
+      do {
+        let disk = FaultyDisk(try FileDisk(at: scratch.path, ring: ring))
+        disk.reason = reason
+        acknowledged = try Self.run(disk, failingAfter: round * 3)
+      }
+      let (_, recovered) = try Journal.open(
+        on: try FileDisk(at: scratch.path, ring: false),
+        as: FileDiskTests.identity,
+        settings: FileDiskTests.settings
+      )
       #expect(recovered.entries.count >= Int(acknowledged))
       #expect(recovered.findings.isEmpty)
     }
-  }
-
-  /// Opens the journal from a copy of the directory, since `disk` may still hold the lock.
-  private static func openCopy(
-    _ path: String,
-    releasing disk: consuming FaultyDisk
-  ) throws -> (Journal, RecoveryResult) {
-    let copy = try ScratchDirectory()
-    for name in try FileManager.default.contentsOfDirectory(atPath: path) where name != "lock" {
-      try FileManager.default.copyItem(atPath: path + "/" + name, toPath: copy.path + "/" + name)
-    }
-    return try Journal.open(
-      on: try FileDisk(at: copy.path, ring: false),
-      as: FileDiskTests.identity,
-      settings: FileDiskTests.settings,
-      wasMoved: true
-    )
   }
 
   /// Fills a 4 MiB tmpfs, frees some space, and checks that writes resume.
