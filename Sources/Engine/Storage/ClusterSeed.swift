@@ -158,12 +158,10 @@ package struct BackupContent: Sendable {
     warnings = []
     do throws(DiskError) { byteCount = try files.open(name).byteCount } catch { throw .disk(error) }
     if options.salvages {
-      let replayer = LogReplayer(loader, until: nil, options)
-      var salvage = Salvage(into: replayer)
+      var salvage = Salvage(into: LogReplayer(loader, until: nil, options))
       (cluster, header) = try salvage.readBackup(name, in: files)
-      state = try replayer.takeState()
+      state = try salvage.takeState()
       salvageReport = salvage.report
-      if salvage.isEpochUnknown { state.assumeHighestPossibleEpoch() }
     } else {
       var reader = RoostJournal.SnapshotFileReader(name, on: files, of: nil)
       (state, cluster, header) = try loader.loadAndVerify(&reader, in: files, options)
@@ -262,12 +260,11 @@ package struct SurvivingMember: Sendable {
       )
     }
     identity = inspection.identity
-    state = try replayer.takeState()
+    state = try salvage.takeState()
     last = replayer.last
     membership = replayer.membership
     salvageReport = salvage.report
     hasReachedEndTime = replayer.hasReachedEndTime
-    if salvage.isEpochUnknown { state.assumeHighestPossibleEpoch() }
   }
 
   /// The findings that affect the requested entries or the snapshot before them.

@@ -8,7 +8,9 @@ struct Salvage {
   /// Operator-facing descriptions of the damage and of everything that was lost.
   private(set) var report: [String] = []
   /// Whether the state's epoch was lost, so that it must be estimated after the replay.
-  private(set) var isEpochUnknown = false
+  private var isEpochUnknown = false
+  /// Whether authentication was off after a loss that may have included enabling it.
+  private var isAuthUnknown = false
   private let replayer: LogReplayer
   private var snapshots: [LogIndex: SnapshotSalvage] = [:]
 
@@ -37,22 +39,25 @@ struct Salvage {
     }
     var log = LogSalvage(of: inspection, after: replayer.last.index)
     let startsEmpty = replayer.last == .start
-    try log.run(progress: reportSegment) { [replayer] in replayer.apply($0) }
+    var hasLostEntries = false
+    try log.run(progress: reportSegment) { entry in
+      if entry.index.rawValue > replayer.last.index.rawValue + 1 { hasLostEntries = true }
+      // Without authentication, the replay accepts user changes that the cluster may have denied.
+      if hasLostEntries, !replayer.state.isAuthEnabled { isAuthUnknown = true }
+      return replayer.apply(entry)
+    }
     if log.correctedBitCount > 0 {
       report.append("corrected \(log.correctedBitCount) flipped bits in the log")
     }
     report += log.lostRanges.map { "lost log entries \($0.lowerBound) through \($0.upperBound)" }
-    if log.isTailDamaged, !replayer.hasReachedEndTime {
+    let isTailLost = log.isTailDamaged && !replayer.hasReachedEndTime
+    if isTailLost {
       report.append("the end of the log is damaged; lost any entries after \(log.lastIndex)")
     }
     if startsEmpty, log.lostRanges.first?.lowerBound == LogIndex(1) { isEpochUnknown = true }
-    if !log.lostRanges.isEmpty {
-      report.append(
-        """
-        changes to users, permissions, and the auth setting in lost entries are lost too; check \
-        whether authentication is enabled before allowing clients to connect
-        """
-      )
+    if isTailLost || !log.lostRanges.isEmpty {
+      if !replayer.state.isAuthEnabled { isAuthUnknown = true }
+      report.append("any changes to users, tokens, and permissions in those entries are lost too")
     }
     guard replayer.isIncomplete else { return }
     report.append(
@@ -61,6 +66,22 @@ struct Salvage {
       have different results; \(replayer.failedRequestCount) of their requests were rejected
       """
     )
+  }
+
+  /// Removes and returns the replayer's state, with safe values for the settings that were lost.
+  mutating func takeState() throws(JournalError) -> ReplicatedState {
+    var state = try replayer.takeState()
+    if isEpochUnknown { state.assumeHighestPossibleEpoch() }
+    guard isAuthUnknown else { return state }
+    state.denyAccess()
+    report.append(
+      """
+      the lost data may have restricted access, so authentication is on and there are no users. \
+      After the node starts, run 'kvctl --endpoints unix:DATA_DIR/admin.socket auth on' to create \
+      an admin token, or 'auth off' to allow all clients
+      """
+    )
+    return state
   }
 
   private func reportSegment(_ name: String) {
@@ -127,14 +148,42 @@ struct Salvage {
     in files: any ReadableFiles
   ) throws(JournalError) -> SnapshotSalvage {
     let progress = replayer.options.progress
-    let file = try SnapshotSalvage(name, in: files) {
-      progress(RestoreProgress("checking \(name)", $0, of: $1))
+    let didRead = { progress(RestoreProgress("checking \(name)", $0, of: $1)) }
+    var file = try SnapshotSalvage(name, in: files, correctsChunks: true, progress: didRead)
+    if file.hasCorrectedChunks, !Self.matchesFinalHash(file) {
+      file = try SnapshotSalvage(name, in: files, correctsChunks: false, progress: didRead)
     }
     if file.correctedBitCount > 0 {
       report.append("corrected \(file.correctedBitCount) flipped bits in \(name)")
     }
     if !file.isComplete || file.header == nil { report.append("\(name) is corrupt") }
     return file
+  }
+
+  /// Returns whether an encoded state matches the hash in its last eight bytes.
+  ///
+  /// The state hash alone can't confirm a correction. It is built from each key's CRC, so it
+  /// accepts a wrong correction in the same value as the damage, and it omits the users and leases.
+  private static func matchesFinalHash(_ file: SnapshotSalvage) -> Bool {
+    guard file.isComplete else { return false }
+    var (hash, unhashed) = (StreamHash(), [UInt8]())
+    for range in file.validChunks {
+      guard let chunk = file.readChunk(range) else { return false }
+      let bytes = unhashed + chunk
+      hash.update(with: bytes.span.extracting(droppingLast: 8))
+      unhashed = bytes.suffix(8)
+    }
+    var expected: [UInt8] = []
+    expected.append(littleEndian: hash.value)
+    return unhashed == expected
+  }
+
+  /// Returns the state hash from a file's header, or else from the end of its encoded state.
+  private static func stateHash(of file: SnapshotSalvage) -> UInt64? {
+    file.header?.stateHash
+      ?? file.validChunks.last.flatMap(file.readChunk).flatMap(
+        StateSalvager.stateHash(inLastChunk:)
+      )
   }
 
   /// Starts the replayer from an opened snapshot.
@@ -161,7 +210,11 @@ struct Salvage {
         report.append("\(name) is inconsistent: \(corruption.reason)")
       }
     }
-    var salvager = StateSalvager(machine: loader.machine, values: values)
+    var salvager = StateSalvager(
+      machine: loader.machine,
+      values: values,
+      stateHash: Self.stateHash(of: file)
+    )
     try forEachChunk(of: file, name) { chunk, offset throws(WireError) in
       try salvager.add(chunk, at: offset)
     }
@@ -170,6 +223,7 @@ struct Salvage {
     }
     report += losses.descriptions
     isEpochUnknown = losses.isHeaderLost
+    isAuthUnknown = losses.areUsersLost
     replayer.start(from: state, at: metadata)
     replayer.isIncomplete = true
   }

@@ -68,6 +68,55 @@ import Testing
       }
     }
 
+    func put(key: String, value: [UInt8]) throws {
+      let id = OneShotID(high: 2, low: state.appliedIndex.rawValue)
+      let put = Put(key: Array(key.utf8), value: value)
+      _ = try send(.oneShot(id, expiry: ClusterTime(1 << 30)), .operation(.put(put)))
+    }
+
+    /// Logs an anonymous request to change the users, which fails if authentication is enabled.
+    func changeUsers(_ change: UserChange) throws {
+      let id = OneShotID(high: 1, low: state.appliedIndex.rawValue)
+      _ = try send(.oneShot(id, expiry: ClusterTime(1 << 30)), .user(change))
+    }
+
+    /// Enables authentication, and logs the denied requests of a client that wants to be an admin.
+    func enableAuth() throws {
+      let (name, token) = (Array("intruder".utf8), Credential(token: "intruder"))
+      try changeUsers(.setAuthEnabled(true, initialAdmin: Credential(token: "admin")))
+      try put(count: 4)
+      try changeUsers(.set(name, [.admin]))
+      try changeUsers(.addToken(user: name, label: name, ttl: 0, token))
+      try changeUsers(.setAuthEnabled(false, initialAdmin: token))
+    }
+
+    /// Returns the credentials with which a client can read the keys after a salvage.
+    func readersAfterSalvage() throws -> [String] {
+      let state = try RestoreTests.start(read(salvages: true).seed())
+      let credentials: [(String, Credential)] = [
+        ("anonymous", .none), ("intruder", Credential(token: "intruder")),
+        ("admin", Credential(token: "admin")), ("owner", .owner),
+      ]
+      return credentials.filter { state.authorizationError(of: .read(.all), by: $1) == nil }
+        .map(\.0)
+    }
+
+    /// Returns the offset of the first occurrence of some bytes in a file.
+    func offset(of bytes: [UInt8], in name: String) throws -> Int? {
+      try disk.read(name, at: 0, byteCount: disk.byteCount(of: name)).firstRange(of: bytes)?.first
+    }
+
+    /// Damages five bytes so that the chunk's checksum blames a single flipped bit instead.
+    ///
+    /// Correcting that bit changes the chunk by a multiple of the CRC's polynomial, which no CRC of
+    /// any longer range detects either.
+    func damageLikeFlippedBit(_ name: String, at offset: Int) throws {
+      // This is the polynomial in the CRC's bit order, without the bit to blame in its first byte.
+      let pattern: [UInt8] = [0xF0, 0x76, 0xEC, 0x05, 0x01]
+      let bytes = zip(try disk.read(name, at: offset, byteCount: 5), pattern).map(^)
+      try disk.perform(.write(name, offset: offset, bytes: bytes))
+    }
+
     /// Saves a snapshot and returns its file name.
     func saveSnapshot(isIncremental: Bool = false) throws -> String {
       // A state that was read from disk refers to the values in the previous snapshot.
@@ -139,6 +188,15 @@ import Testing
     return try #require(state)
   }
 
+  private static func entry(_ key: String, in state: ReplicatedState) throws -> KeyValue? {
+    var reply: [UInt8] = []
+    state.read(Query.get(Get(key: Array(key.utf8))).encoded().span, by: .owner, into: &reply)
+    guard case .value(_, let entry) = try Reply(decodingAll: reply) else {
+      throw Failure(.malformed)
+    }
+    return entry
+  }
+
   @Test(arguments: [false, true])
   func replayEvictsValuesOverMemoryLimit(hasSnapshot: Bool) throws {
     let fixture = try Fixture()
@@ -199,14 +257,109 @@ import Testing
     #expect(try fixture.read(salvages: true).state == fixture.state)
   }
 
+  /// Regression test: the salvage kept a damaged value, and reported no loss.
+  @Test(arguments: [false, true]) func salvageRejectsWrongCorrection(isInBaseFile: Bool) throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    let name = try fixture.saveSnapshot()
+    if isInBaseFile {
+      try fixture.put(count: 1)
+      _ = try fixture.saveSnapshot(isIncremental: true)
+    }
+    let offset = try #require(try fixture.offset(of: Array("k118".utf8), in: name))
+    try fixture.damageLikeFlippedBit(name, at: offset + 20)
+    let member = try fixture.read(salvages: true)
+    #expect(try Self.entry("k118", in: Self.start(member.seed())) == nil)
+    let report = member.salvageReport.joined(separator: "\n")
+    #expect(report.contains("lost") && !report.contains("corrected"), "\(report)")
+  }
+
+  /// Regression test: the salvage resumed inside a value, and adopted the keys and users in it.
+  @Test func salvageIgnoresSnapshotInsideValue() throws {
+    let inner = try Fixture()
+    try inner.put(key: "forged", value: [1])
+    try inner.changeUsers(.set(Array("intruder".utf8), [.admin]))
+    var encoder = StateEncoder(of: inner.state)
+    var value = [UInt8](repeating: 0xFF, count: 5000) + (encoder.nextChunk() ?? []).dropLast(21)
+    // This starts an item that extends past the end of the file.
+    value += [14, 0, 0, 0x7F, 0]
+    let fixture = try Fixture()
+    try fixture.put(key: "a", value: value)
+    try fixture.put(count: 40)
+    try fixture.changeUsers(.setAuthEnabled(true, initialAdmin: Credential(token: "admin")))
+    try fixture.damage(try fixture.saveSnapshot(), at: 1000)
+    let state = try Self.start(fixture.read(salvages: true).seed())
+    #expect(try Self.entry("forged", in: state) == nil && Self.entry("k140", in: state) != nil)
+    #expect(try fixture.readersAfterSalvage() == ["admin", "owner"])
+  }
+
+  @Test func salvageSurvivesLossOfFileHeader() throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    let name = try fixture.saveSnapshot()
+    for offset in [40, 1000] { try fixture.damage(name, at: offset) }
+    _ = try fixture.salvage(expecting: 20...30)
+  }
+
+  @Test func salvageDropsCorrectionThatCannotBeConfirmed() throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    let name = try fixture.saveSnapshot()
+    try fixture.damage(name, at: 18_000)
+    try fixture.disk.flipBit(8 * 38_000, of: name)
+    let report = try fixture.salvage(expecting: 14...21)
+    #expect(!report.contains("corrected"), "\(report)")
+  }
+
+  /// Regression test: the new cluster served all keys to anonymous clients.
+  @Test(arguments: [false, true]) func salvageDeniesAccessAfterLosingUsers(isInLog: Bool) throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 10)
+    if isInLog {
+      try fixture.enableAuth()
+    } else {
+      try fixture.changeUsers(.setAuthEnabled(true, initialAdmin: Credential(token: "admin")))
+      _ = try fixture.saveSnapshot()
+      try fixture.enableAuth()
+    }
+    let token = Credential(token: "admin").encoded()
+    for name in try fixture.names(isInLog ? ".log" : ".snapshot") {
+      if let offset = try fixture.offset(of: token, in: name) {
+        try fixture.damage(name, at: offset)
+      }
+    }
+    #expect(try fixture.readersAfterSalvage() == ["owner"])
+  }
+
+  @Test func salvageDeniesAccessAfterLosingEndOfLog() throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 20)
+    try fixture.changeUsers(.setAuthEnabled(true, initialAdmin: Credential(token: "admin")))
+    for name in try fixture.names(".log") {
+      guard try fixture.offset(of: Credential(token: "admin").encoded(), in: name) != nil else {
+        continue
+      }
+      try fixture.disk.perform(.remove(name))
+    }
+    #expect(try fixture.readersAfterSalvage() == ["owner"])
+  }
+
+  @Test func salvageKeepsUsersThatAreIntact() throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    try fixture.enableAuth()
+    try fixture.damage(try fixture.saveSnapshot(), at: 18_000)
+    #expect(try fixture.readersAfterSalvage() == ["admin", "owner"])
+  }
+
   @Test func salvageReportsKeysInCorruptChunk() throws {
     let fixture = try Fixture()
     try fixture.put(count: 40)
     try fixture.damage(try fixture.saveSnapshot(), at: 18_000)
     try fixture.put(count: 5)
-    let report = try fixture.salvage(expecting: 40...40)
-    #expect(report.contains(#"after "k114" and before "k120""#), "\(report)")
-    #expect(!report.contains("AUTHENTICATION"), "\(report)")
+    let report = try fixture.salvage(expecting: 27...27)
+    #expect(report.contains(#"after "k114" and before "k133""#), "\(report)")
+    #expect(!report.contains("authentication"), "\(report)")
   }
 
   @Test(arguments: [false, true]) func salvageNamesKeysLostWithBaseFile(isMissing: Bool) throws {
@@ -230,7 +383,7 @@ import Testing
     try fixture.put(count: 40, lifetime: .milliseconds(60_000))
     try fixture.damage(try fixture.saveSnapshot(), at: 1000)
     try fixture.put(count: 5)
-    let report = try fixture.salvage(expecting: 41...41)
+    let report = try fixture.salvage(expecting: 29...29)
     #expect(report.contains("from the first key") && report.contains("settings"), "\(report)")
   }
 
@@ -242,7 +395,7 @@ import Testing
     for distance in [100, 2500] { try fixture.damage(name, at: byteCount - distance) }
     try fixture.put(count: 5)
     let report = try fixture.salvage(expecting: 41...45)
-    #expect(report.contains("AUTHENTICATION IS OFF") && report.contains("lease"), "\(report)")
+    #expect(report.contains("authentication is on") && report.contains("lease"), "\(report)")
     #expect(report.contains("0 of their requests were rejected"), "\(report)")
   }
 

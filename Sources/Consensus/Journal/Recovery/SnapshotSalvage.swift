@@ -3,7 +3,9 @@ package import RoostBase
 /// The readable parts of a snapshot file that may be damaged.
 ///
 /// Every chunk except the last has the same size and a checksum of its own, so damage to one chunk
-/// doesn't affect the others. A single flipped bit per chunk is corrected in memory.
+/// doesn't affect the others. A single flipped bit per chunk can be corrected in memory, but the
+/// checksum mistakes heavier damage for one flipped bit in about one of 2,000 full chunks. The
+/// caller must therefore confirm such corrections by other means.
 package struct SnapshotSalvage {
   /// The file header, or `nil` if it is unreadable.
   package let header: SnapshotFileHeader?
@@ -17,12 +19,15 @@ package struct SnapshotSalvage {
   package let isComplete: Bool
   /// The number of flipped bits that were corrected.
   package let correctedBitCount: Int
+  /// Whether any of those bits is in a chunk.
+  package let hasCorrectedChunks: Bool
   private let correctedLayout: ChunkLayout
 
   /// Verifies every chunk of a file, calling `progress` with the bytes read and the file size.
   package init(
     _ name: String,
     in files: any ReadableFiles,
+    correctsChunks: Bool,
     progress: (Int, Int) -> Void = { _, _ in }
   ) throws(JournalError) {
     let file = try Journal.mapDiskError { () throws(DiskError) in try files.open(name) }
@@ -33,7 +38,7 @@ package struct SnapshotSalvage {
     var chunks: [Range<Int>] = []
     var number = 0
     while layout.expectedLength(ofChunk: number) > 0 {
-      if let (length, bit) = layout.verify(chunk: number) {
+      if let (length, bit) = layout.verify(chunk: number), correctsChunks || bit == nil {
         let start = number * layout.chunkByteCount
         chunks.append(start..<start + length)
         if let bit { flippedBits.append(bit) }
@@ -55,6 +60,7 @@ package struct SnapshotSalvage {
     validChunks = chunks
     isComplete = number > 0 && chunks.count == number
     correctedBitCount = correctedCount
+    hasCorrectedChunks = !flippedBits.isEmpty
   }
 
   /// Reads one of ``validChunks``, or returns `nil` if it no longer matches its checksum.

@@ -391,6 +391,13 @@ struct UserTable: Sendable {
     credentials.setEntries(user.credentialEntries(at: index), of: index)
   }
 
+  /// Removes all users and enables auth, as of the log entry at `index`.
+  mutating func denyAccess(reservingIDsThrough userID: UInt64, at index: UInt64) {
+    let lastID = max(lastUserID, userID)
+    self = UserTable()
+    (isAuthEnabled, lastUserID, lastChangeIndex) = (true, lastID, max(index, 1))
+  }
+
   /// Shifts token expirations to preserve their remaining TTLs when cluster time jumps forward.
   mutating func shiftExpirations(by nanoseconds: UInt64) {
     for user in users.indices {

@@ -14,7 +14,7 @@ extension MVCCStore {
   ) throws(WireError) -> Int {
     let allocator = tree.uniqueAllocator()
     var records: [KeyRecord] = []
-    records.reserveCapacity(1024)
+    records.reserveCapacity(128)
     var offset = 0
     while let body = SnapshotSection.records.itemBodyRange(at: offset, in: input) {
       var item = input.extracting(body)

@@ -12,7 +12,7 @@ package struct KeyIndexEncoder: Sendable {
   private let minValueSize: Int
   /// The number of snapshot bytes processed so far.
   private var consumedByteCount: UInt64 = 0
-  private var checksum = CRC32C()
+  private var checksum = StreamHash()
 
   /// Creates an encoder for the given snapshot that keeps values smaller than `minValueSize`
   /// inline.
@@ -39,7 +39,8 @@ package struct KeyIndexEncoder: Sendable {
       let end = consumedByteCount + UInt64(chunk.count - input.count)
       output.append(section.rawValue)
       let start = output.count
-      output.append(littleEndian: UInt32(0))
+      // Rewriting a record changes its length, so this is overwritten below.
+      output.append(littleEndian: UInt32(byteCount))
       try rewrite(&item, of: section, endingAt: end, to: &output)
       output.append(contentsOf: item)
       output.overwrite(at: start, littleEndian: UInt32(output.count - start - 4))
@@ -76,10 +77,9 @@ package struct KeyIndexEncoder: Sendable {
       if flags & 4 != 0 { try rewriteRecord(&item, endingAt: end, to: &output) }
     case .end:
       output.append(littleEndian: try item.read(UInt64.self))
-      _ = try item.read(UInt32.self)
+      _ = try item.read(UInt64.self)
       var checksum = checksum
-      // The checksum excludes the end item's header (5 bytes) and state hash (8 bytes).
-      checksum.update(with: output.span.extracting(first: output.count - 13))
+      checksum.update(with: output.span)
       output.append(littleEndian: checksum.value)
     default: break
     }

@@ -18,6 +18,8 @@ package struct SalvageLosses {
 
   /// Whether the epoch and revision were lost.
   package var isHeaderLost: Bool { sections.contains(.header) }
+  /// Whether the users and the auth setting may have been lost.
+  package var areUsersLost: Bool { sections.contains(.users) }
 
   mutating func addKey(_ key: [UInt8], after previous: [UInt8]?) {
     lostValueCount += 1
@@ -62,11 +64,7 @@ package struct SalvageLosses {
       """
     case .locks: "lost the lock table, so locks that were held can be granted immediately"
     case .bindings: "may have lost prefix bindings, so their keys no longer require a fencing token"
-    case .users:
-      """
-      lost all users and the auth setting, if there were any. AUTHENTICATION IS OFF in the new \
-      cluster; recreate the users and enable it before allowing clients to connect
-      """
+    case .users: "lost all users and the auth setting, if there were any"
     case .machine: "lost part of the application state machine's data, if there was any"
     case .deferredCommands: "lost application commands from an earlier recovery, if there were any"
     default: nil
@@ -130,6 +128,16 @@ extension ReplicatedState {
       reinsert(LeaseRecord(id: id, ttl: ttl, owner: 0, isImplicit: false, user: 0, deadline: .max))
     }
     return ids.count
+  }
+
+  /// Removes all users and enables authentication, so that only the owner has access.
+  package mutating func denyAccess() {
+    // A new user must not get the ID of an old one, or it would own that user's leases.
+    let leaseUsers = (0..<UInt32(leases.slots.slotCount)).lazy.compactMap { [leases] in
+      leases[$0]?.user
+    }
+    users.denyAccess(reservingIDsThrough: leaseUsers.max() ?? 0, at: appliedIndex.rawValue)
+    rebuildQuotas()
   }
 
   /// Renews every session and lease as of `time`, because lost entries may have renewed them.

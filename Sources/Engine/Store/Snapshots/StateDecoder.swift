@@ -11,7 +11,7 @@ package struct StateDecoder: Sendable {
   private var section = SnapshotSection.header
   private var expectedHash: UInt64?
   private var recordIndex = RestoredRecordIndex(from: 0)
-  private var checksum = CRC32C()
+  private var checksum = StreamHash()
   /// The buffered bytes of an item that spans chunks.
   private var partialItem: [UInt8] = []
   /// The application's state machine in its initial state.
@@ -84,11 +84,10 @@ package struct StateDecoder: Sendable {
         input = input.extracting(droppingFirst: try decodeRecords(input, of: bytes.count))
         if input.isEmpty { break }
       }
-      let start = bytes.count - input.count
       var lookahead = input
       guard let section = SnapshotSection(rawValue: try lookahead.read()), section >= self.section
       else { throw .invalid("snapshot section") }
-      guard expectedHash == nil else { throw .invalid("snapshot: data after end marker") }
+      guard expectedHash == nil else { throw .invalid("snapshot: data after end item") }
       guard lookahead.count >= 4 else { break }
       let byteCount = Int(try lookahead.read(UInt32.self))
       guard byteCount <= SnapshotSection.itemByteLimit else {
@@ -100,12 +99,12 @@ package struct StateDecoder: Sendable {
       }
       guard byteCount <= lookahead.count else { break }
       input = lookahead
-      self.section = section
+      if section != .marker { self.section = section }
       var item = input.extracting(first: byteCount)
       input = input.extracting(droppingFirst: byteCount)
       itemEnd = consumedByteCount + UInt64(bytes.count - input.count)
       if section == .end {
-        try decodeEndMarker(&item, bytes.extracting(first: start))
+        try decodeEnd(&item, bytes.extracting(droppingLast: input.count))
       } else {
         try decodeItem(&item, of: section)
       }
@@ -136,7 +135,7 @@ package struct StateDecoder: Sendable {
   /// Validates and returns the state after the last chunk has been added.
   package consuming func finish() throws(WireError) -> ReplicatedState {
     guard var state, let expectedHash, partialItem.isEmpty else {
-      throw .invalid("snapshot: missing end marker")
+      throw .invalid("snapshot: missing end item")
     }
     try state.rebuildIndexes()
     guard state.stateHash == expectedHash else { throw .checksum }
@@ -181,6 +180,7 @@ package struct StateDecoder: Sendable {
     case .users: state?.users = try UserTable(decoding: &item)
     case .machine: try decodeMachinePart(&item)
     case .deferredCommands: try decodeDeferredCommand(&item)
+    case .marker: _ = try item.read(UInt64.self)
     case .end: break
     }
   }
@@ -224,13 +224,13 @@ package struct StateDecoder: Sendable {
     }
   }
 
-  private mutating func decodeEndMarker(
+  private mutating func decodeEnd(
     _ item: inout Span<UInt8>,
-    _ precedingBytes: borrowing Span<UInt8>
+    _ bytesThroughItem: borrowing Span<UInt8>
   ) throws(WireError) {
     expectedHash = try item.read()
-    checksum.update(with: precedingBytes)
-    guard try item.read(UInt32.self) == checksum.value else { throw .checksum }
+    checksum.update(with: bytesThroughItem.extracting(droppingLast: item.count))
+    guard try item.read(UInt64.self) == checksum.value else { throw .checksum }
   }
 
   private mutating func decodeHeader(_ item: inout Span<UInt8>) throws(WireError) {
@@ -239,7 +239,7 @@ package struct StateDecoder: Sendable {
     }
     let version = try item.read(UInt32.self)
     guard version == StateEncoder.version || version == StateEncoder.incrementalVersion else {
-      throw .invalid("snapshot version")
+      throw .incompatible("unsupported snapshot format \(version); use the version that wrote it")
     }
     let header = try SnapshotHeader(decoding: &item)
     var state = ReplicatedState(restoring: header)

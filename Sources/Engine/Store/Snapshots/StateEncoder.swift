@@ -4,13 +4,15 @@ import RoostWire
 /// A streaming encoder that serializes the replicated state as a sequence of snapshot chunks.
 ///
 /// Equal states produce identical streams. A stream consists of items in ``SnapshotSection`` order.
-/// It starts with a header and finishes with an end marker, which holds the 8-byte state hash and a
-/// CRC-32C of everything before the marker. Each item has this layout:
+/// It starts with a header and finishes with an end item, which holds the 8-byte state hash and
+/// then the 8-byte `StreamHash` of all preceding bytes. Each item has this layout:
 ///
 ///     size  field
 ///     1     section
 ///     4     body length
 ///     ...   body
+///
+/// A ``SnapshotSection/marker`` starts each section after the header, and recurs within long ones.
 ///
 /// A chunk holds about ``chunkByteCount`` bytes of complete items, which bounds the buffering in
 /// both the encoder and the decoder. If the live state overwrites a record during encoding, the old
@@ -20,16 +22,19 @@ import RoostWire
 /// ``RecordImage``). It has a different format version, and its bytes depend on which values are
 /// evicted.
 package struct StateEncoder: Sendable {
-  package static let version: UInt32 = 2
-  static let incrementalVersion: UInt32 = 3
+  package static let version: UInt32 = 4
+  static let incrementalVersion: UInt32 = 5
   static let magic: UInt64 = 0x4554_4154_5354_534F
-  /// The target chunk size, which the last item in a chunk may exceed.
+  /// The target chunk size, which the items after the last marker in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
+  /// The target distance between markers, which is how much more than a gap a salvage loses.
+  private static let markerInterval = 1 << 14
 
   /// The start of a ``failure`` that indicates that the state in memory is corrupt.
   package static let memoryCorruption = "memory corruption detected"
 
   private var state: ReplicatedState
+  private let stateHash: UInt64
   /// The sum of the hashes of the live records written so far.
   private var recordHash: UInt64 = 0
   /// The earlier snapshots whose values this snapshot may reference.
@@ -38,9 +43,11 @@ package struct StateEncoder: Sendable {
   private var section: SnapshotSection? = .header
   /// The index of the next element in the current section.
   private var index = 0
+  /// The size of the current chunk at which the next marker is due.
+  private var runEnd = 0
   /// The last key written, used to resume a section that is stored as a tree.
   private var lastKey: [UInt8]?
-  private var checksum = CRC32C()
+  private var checksum = StreamHash()
   /// One flag per change, set if a later change modifies the same key.
   ///
   /// The flags are kept only while the changes section is being written.
@@ -62,6 +69,7 @@ package struct StateEncoder: Sendable {
     reportingTo corruptValues: CorruptValueSet = CorruptValueSet()
   ) {
     self.state = state
+    stateHash = state.stateHash
     self.state.keyspace.evictedValues.corruptValues = corruptValues
     self.corruptValues = corruptValues
     self.baseSnapshots = Set(baseSnapshots.map(\.rawValue))
@@ -80,8 +88,10 @@ package struct StateEncoder: Sendable {
   package mutating func nextChunk() -> [UInt8]? {
     guard section != nil else { return nil }
     var chunk: [UInt8] = []
-    chunk.reserveCapacity(Self.chunkByteCount + 4096)
+    chunk.reserveCapacity(Self.chunkByteCount + 2 * Self.markerInterval)
     while let section, chunk.count < Self.chunkByteCount {
+      if section != .header { chunk += SnapshotSection.marker(stateHash: stateHash) }
+      runEnd = chunk.count + Self.markerInterval
       let isFinished =
         switch section {
         case .header: writeHeader(into: &chunk)
@@ -99,6 +109,7 @@ package struct StateEncoder: Sendable {
         case .machine: writeMachine(into: &chunk)
         case .deferredCommands: writeDeferredCommands(into: &chunk)
         case .end: writeEnd(into: &chunk)
+        case .marker: preconditionFailure("markers don't have a section of their own")
         }
       let hasCheckedValues = section == .changes && isFinished || corruptValues.isFull
       guard abortReason == nil, corruptValues.isEmpty || !hasCheckedValues else {
@@ -139,19 +150,19 @@ package struct StateEncoder: Sendable {
     return true
   }
 
-  private mutating func writeEnd(into chunk: inout [UInt8]) -> Bool {
+  private func writeEnd(into chunk: inout [UInt8]) -> Bool {
+    chunk.append(SnapshotSection.end.rawValue)
+    chunk.append(littleEndian: UInt32(SnapshotSection.endByteCount))
+    chunk.append(littleEndian: stateHash)
+    var checksum = checksum
     checksum.update(with: chunk.span)
-    let body = { (body: inout [UInt8]) in
-      body.append(littleEndian: state.stateHash)
-      body.append(littleEndian: checksum.value)
-    }
-    Self.appendItem(.end, body, to: &chunk)
+    chunk.append(littleEndian: checksum.value)
     return true
   }
 
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
     let (values, baseSnapshots) = (state.keyspace.evictedValues, baseSnapshots)
-    while chunk.count < Self.chunkByteCount {
+    while chunk.count < runEnd {
       var (hash, corruption): (UInt64, String?) = (0, nil)
       let hasRecord = records.next { record in
         if !record.isTombstone { hash = record.hash }
@@ -197,7 +208,7 @@ package struct StateEncoder: Sendable {
     let start = lastKey.map { $0 + [0] } ?? []
     var last: KeyRecord?
     tree.visit(from: start.span, to: nil) { record in
-      guard chunk.count < Self.chunkByteCount else {
+      guard chunk.count < runEnd else {
         isFinished = false
         return false
       }
@@ -214,7 +225,7 @@ package struct StateEncoder: Sendable {
     into chunk: inout [UInt8]
   ) -> Bool {
     guard let section else { return true }
-    while index <= table.slotCount, chunk.count < Self.chunkByteCount {
+    while index <= table.slotCount, chunk.count < runEnd {
       // The extra item after the last slot holds the head of the table's free list.
       Self.appendItem(section, { table.encodeSlot(index, into: &$0) }, to: &chunk)
       index += 1
@@ -226,7 +237,7 @@ package struct StateEncoder: Sendable {
     // One sequential pass over the change log is much cheaper than a tree lookup per change.
     if index == 0 { supersededFlags = state.keyspace.changes.supersededFlags }
     let (first, count) = (state.keyspace.changes.firstPosition, state.keyspace.changes.count)
-    while index < count, chunk.count < Self.chunkByteCount {
+    while index < count, chunk.count < runEnd {
       let change = state.keyspace.changes[first + UInt64(index)]
       // Every version that isn't the newest is the previous version in a later change.
       abortReason = change.previous.flatMap(Self.corruption)
@@ -275,7 +286,7 @@ package struct StateEncoder: Sendable {
   }
 
   private mutating func writeTimers(into chunk: inout [UInt8]) -> Bool {
-    while index < state.timers.count, chunk.count < Self.chunkByteCount {
+    while index < state.timers.count, chunk.count < runEnd {
       Self.appendItem(.timers, { state.timers.element(at: index).encode(into: &$0) }, to: &chunk)
       index += 1
     }
@@ -284,7 +295,7 @@ package struct StateEncoder: Sendable {
 
   private mutating func writeDeferredCommands(into chunk: inout [UInt8]) -> Bool {
     guard let commands = (state.machine as? OpaqueMachine)?.deferredCommands else { return true }
-    while index < commands.count, chunk.count < Self.chunkByteCount {
+    while index < commands.count, chunk.count < runEnd {
       Self.appendItem(.deferredCommands, { commands[index].encode(into: &$0) }, to: &chunk)
       index += 1
     }
@@ -304,7 +315,7 @@ package struct StateEncoder: Sendable {
     do {
       var parts = self.machineParts ?? machine.makeParts()
       defer { self.machineParts = parts }
-      while chunk.count < Self.chunkByteCount {
+      while chunk.count < runEnd {
         if pendingPart.isEmpty {
           guard let next = try parts.next() else { return true }
           try parts.verify(next)
@@ -352,6 +363,19 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
   case deferredCommands = 14
   case end = 11
+  /// An item that holds the state hash, and can appear between any two others.
+  ///
+  /// After a gap, a salvage resumes at a marker. A client can store a value that looks like any
+  /// other item, but not one that contains the hash of a later state.
+  case marker = 15
+
+  /// Returns the complete marker item of a state.
+  static func marker(stateHash: UInt64) -> [UInt8] {
+    var item = [marker.rawValue]
+    item.append(littleEndian: UInt32(8))
+    item.append(littleEndian: stateHash)
+    return item
+  }
 
   /// The section's index in ``allCases``.
   private var sortOrder: Int {
@@ -364,7 +388,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
     }
   }
 
-  /// The next section, or `nil` after the end marker.
+  /// The next section, or `nil` after the last one.
   var next: SnapshotSection? { self == .end ? nil : Self.allCases[sortOrder + 1] }
 
   /// Returns the body range of the item at `offset`, or `nil` unless it's a complete item of this
@@ -380,8 +404,12 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 
   /// The size of an item's section tag and length.
   private static let headerByteCount = 5
-  /// The maximum size of an item, enough for the largest value together with its previous version.
-  static let itemByteLimit = 8 << 20
+  /// The size of the end item's body.
+  static let endByteCount = 16
+  /// The maximum size of an item.
+  ///
+  /// The largest is a node's session, whose last reply can take it past its limit of 8 MiB.
+  static let itemByteLimit = 16 << 20
 
   static func < (left: SnapshotSection, right: SnapshotSection) -> Bool {
     left.sortOrder < right.sortOrder

@@ -3,23 +3,23 @@ import RoostWire
 
 /// A decoder that rebuilds as much state as possible from a snapshot stream with gaps.
 ///
-/// The input must have passed its checksums. After a gap, the salvager searches for the next item
-/// boundary. It always discards the history, which a restore doesn't keep.
+/// The input must have passed its checksums. After a gap, the salvager resumes at the next
+/// ``SnapshotSection/marker``. It always discards the history, which a restore doesn't keep.
 package struct StateSalvager {
-  /// The number of bytes after a gap that must parse as items, which exceeds the largest value.
-  ///
-  /// A value that itself contains snapshot items therefore isn't mistaken for them.
-  private static let windowByteCount = SnapshotSection.itemByteLimit
   private static let itemHeaderByteCount = 5
 
   private var decoder: StateDecoder
   private let values: SnapshotValues
   private let machine: any ReplicatedMachine
+  /// The stream's marker item, or `nil` if it is unknown and nothing after a gap can be trusted.
+  private let marker: [UInt8]?
   private var buffer: [UInt8] = []
   /// The stream offset of the first buffered byte.
   private var bufferOffset = 0
-  /// The first section that the current gap may affect, or `nil` at a known item boundary.
+  /// The first section that the current gap may affect, or `nil` if there is no such gap.
   private var gapStart: SnapshotSection?
+  /// Whether the buffer starts at an item boundary.
+  private var isAtBoundary = true
   /// The earliest section that the next item can belong to.
   private var section = SnapshotSection.header
   private var hasReachedEnd = false
@@ -32,10 +32,20 @@ package struct StateSalvager {
   private var losses = SalvageLosses()
 
   /// Creates a salvager that reads referenced values from `values`.
-  package init(machine: any ReplicatedMachine, values: SnapshotValues) {
+  package init(machine: any ReplicatedMachine, values: SnapshotValues, stateHash: UInt64?) {
+    marker = stateHash.map(SnapshotSection.marker)
     decoder = StateDecoder(machine: machine)
     self.machine = machine
     self.values = values
+  }
+
+  /// Returns the state hash in a stream's end item, or `nil` if the chunk doesn't end with one.
+  package static func stateHash(inLastChunk chunk: [UInt8]) -> UInt64? {
+    let body = chunk.count - SnapshotSection.endByteCount
+    guard body >= itemHeaderByteCount,
+      case (.end, chunk.count)? = item(at: body - itemHeaderByteCount, in: chunk)
+    else { return nil }
+    return chunk.load(at: body)
   }
 
   /// Decodes the bytes at `offset` in the stream, treating any bytes skipped before them as lost.
@@ -43,11 +53,11 @@ package struct StateSalvager {
   /// Throws only if the application's state machine is incompatible with the data.
   package mutating func add(_ bytes: [UInt8], at offset: Int) throws(WireError) {
     if offset != bufferOffset + buffer.count {
-      try decodeBuffer(isBeforeGap: true)
+      beginGap()
       (buffer, bufferOffset) = ([], offset)
     }
     buffer += bytes
-    try decodeBuffer(isBeforeGap: false)
+    try decodeBuffer()
   }
 
   /// Returns the salvaged state and its losses.
@@ -56,7 +66,7 @@ package struct StateSalvager {
   package mutating func finish(
     time: ClusterTime
   ) throws(WireError) -> (state: ReplicatedState, losses: SalvageLosses) {
-    try decodeBuffer(isBeforeGap: true)
+    beginGap()
     if !hasReachedEnd { endGap(at: .end, key: nil) }
     guard var state = decoder.state.take() else { preconditionFailure("gap left no state") }
     let isHeaderLost = losses.sections.contains(.header)
@@ -68,20 +78,25 @@ package struct StateSalvager {
     return (state, losses)
   }
 
-  private mutating func decodeBuffer(isBeforeGap: Bool) throws(WireError) {
-    guard gapStart == nil || isBeforeGap || buffer.count >= Self.windowByteCount else { return }
+  private mutating func beginGap() {
+    // The buffer holds the start of the first lost item, if any.
+    let next = isAtBoundary ? Self.item(at: 0, in: buffer)?.section : nil
+    gapStart = gapStart ?? next.flatMap { $0 == .marker ? nil : $0 } ?? section
+    isAtBoundary = false
+  }
+
+  private mutating func decodeBuffer() throws(WireError) {
     let bytes = buffer
     var offset = 0
-    if gapStart != nil {
-      while offset < bytes.count, !isItemBoundary(offset, in: bytes) { offset += 1 }
+    while !isAtBoundary, let marker, offset + marker.count <= bytes.count {
+      isAtBoundary = bytes[offset...].starts(with: marker)
+      if !isAtBoundary { offset += 1 }
     }
-    while let (section, end) = Self.item(at: offset, in: bytes), end <= bytes.count {
+    while isAtBoundary, let (section, end) = Self.item(at: offset, in: bytes), end <= bytes.count {
       try decode(bytes.span.extracting(offset..<end), of: section, at: bufferOffset + offset)
       offset = end
     }
-    if isBeforeGap, gapStart == nil {
-      gapStart = Self.item(at: offset, in: bytes)?.section ?? section
-    }
+    if !isAtBoundary, marker == nil { offset = bytes.count }
     guard offset > 0 else { return }
     buffer = Array(bytes[offset...])
     bufferOffset += offset
@@ -100,32 +115,12 @@ package struct StateSalvager {
     return (section, offset + itemHeaderByteCount + byteCount)
   }
 
-  /// Returns whether the bytes from `start` to the end of the buffer are well-formed items.
-  private func isItemBoundary(_ start: Int, in bytes: [UInt8]) -> Bool {
-    var (offset, earliest) = (start, max(section, .records))
-    var (recordCount, itemCount) = (0, 0)
-    while offset + Self.itemHeaderByteCount <= bytes.count {
-      guard let (section, end) = Self.item(at: offset, in: bytes), section >= earliest else {
-        return false
-      }
-      guard end <= bytes.count else { break }
-      var body = bytes.span.extracting(offset + Self.itemHeaderByteCount..<end)
-      if section == .end { return end == bytes.count && body.count == 12 }
-      if section == .records {
-        guard (try? RecordImage(decoding: &body)) != nil, body.isEmpty else { return false }
-        recordCount += 1
-      }
-      (offset, earliest, itemCount) = (end, section, itemCount + 1)
-    }
-    // Only records have enough structure to be recognized individually.
-    return recordCount > 0 || itemCount >= 4
-  }
-
   private mutating func decode(
     _ item: borrowing Span<UInt8>,
     of section: SnapshotSection,
     at offset: Int
   ) throws(WireError) {
+    guard section != .marker else { return }
     guard section != .records else { return try decodeRecord(item, at: offset) }
     endGap(at: section, key: nil)
     // The header and the users are single items.

@@ -1,4 +1,4 @@
-// Hardware-accelerated CRC-32C (Castagnoli) and related memory utilities.
+// Hardware-accelerated CRC-32C (Castagnoli), a stream hash, and related memory utilities.
 //
 // These functions are stateless and make no system calls, so deterministic modules may use them.
 // Other CPUs use the equivalent table-driven implementation in Swift.
@@ -31,6 +31,43 @@ static inline int roost_is_zero(const uint8_t *bytes, size_t count) {
     count -= 1;
   }
   return 1;
+}
+
+/// The state of a `StreamHash`.
+typedef struct {
+  uint64_t hash;
+  /// The bytes after the last whole word, in little-endian order.
+  uint64_t word;
+  /// The number of bytes processed.
+  uint64_t count;
+} roost_stream_hash;
+
+/// Mixes one word into a hash. For a given hash, different words give different results.
+static inline uint64_t roost_stream_hash_step(uint64_t hash, uint64_t word) {
+  uint64_t sum = hash + (word + 1) * 0x9E3779B97F4A7C15u;
+  return (sum << 29 | sum >> 35) * 0xBF58476D1CE4E5B9u;
+}
+
+/// Returns the state after `count` more bytes. Unlike a Swift loop, this is fast in debug builds.
+static inline roost_stream_hash roost_stream_hash_update(roost_stream_hash state,
+                                                         const uint8_t *bytes, size_t count) {
+  size_t offset = 0;
+  while (offset < count) {
+    size_t filled = state.count % 8;
+    if (filled == 0 && count - offset >= 8) {
+      for (; count - offset >= 8; offset += 8, state.count += 8) {
+        uint64_t word;
+        memcpy(&word, bytes + offset, 8);
+        state.hash = roost_stream_hash_step(state.hash, word);
+      }
+      continue;
+    }
+    state.word |= (uint64_t)bytes[offset++] << 8 * filled;
+    if (++state.count % 8 != 0) continue;
+    state.hash = roost_stream_hash_step(state.hash, state.word);
+    state.word = 0;
+  }
+  return state;
 }
 
 #if defined(__x86_64__)
