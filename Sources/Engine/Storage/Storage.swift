@@ -210,6 +210,8 @@ package struct StateLoader: Sendable {
   package var supportedLevel: FeatureLevel?
   /// The entries that aren't replayed at startup, because they may contain a command to skip.
   package var heldEntries: [ClosedRange<LogIndex>] = []
+  /// The maximum number of keys in a leaf of the tree, which only tests lower.
+  package var leafCapacity = Int.max
 
   package init(machine: (any ReplicatedMachine)? = nil, memoryLimits: MemoryLimits = MemoryLimits())
   {
@@ -220,6 +222,7 @@ package struct StateLoader: Sendable {
   /// The initial state of a node that has no snapshot.
   package var emptyState: ReplicatedState {
     var state = ReplicatedState()
+    state.setLeafCapacity(leafCapacity)
     state.machine = machine
     return state
   }
@@ -309,7 +312,7 @@ package struct StateLoader: Sendable {
   fileprivate func makeSink(reserving reservedByteCount: Int = 0) -> StateSink {
     var limits = memoryLimits
     limits.byteCount -= reservedByteCount
-    return StateSink(machine: machine, memoryLimits: limits)
+    return StateSink(machine: machine, memoryLimits: limits, leafCapacity: leafCapacity)
   }
 }
 
@@ -474,9 +477,10 @@ struct StateSink: SnapshotSink {
   /// The decoded state, or `nil` until `finish()` succeeds.
   private(set) var state: ReplicatedState?
 
-  init(machine: any ReplicatedMachine, memoryLimits: MemoryLimits) {
+  init(machine: any ReplicatedMachine, memoryLimits: MemoryLimits, leafCapacity: Int) {
     self.memoryLimits = memoryLimits
     decoder = RoostStore.StateDecoder(machine: machine)
+    decoder.leafCapacity = leafCapacity
   }
 
   mutating func begin(_ fileSet: SnapshotFileSet) {

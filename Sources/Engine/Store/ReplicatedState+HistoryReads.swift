@@ -14,7 +14,7 @@ extension ReplicatedState {
   func readChanges(
     of watch: WatchRequest,
     offset: UInt64,
-    _ budget: inout ScanBudget,
+    _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     let revision = watch.start.rawValue
@@ -32,8 +32,9 @@ extension ReplicatedState {
     Reply.inspection(.changes(nextOffset: 0, [])).encode(into: &output)
     let bodyStart = output.count
     var count: UInt32 = 0
-    while position < end, !budget.isExhausted, output.count - start < Self.changePageByteCount {
-      budget.charge(keys: 1)
+    let pageEnd = min(end, position + UInt64(limits.scanKeys))
+    while position < pageEnd, output.count - start < Self.changePageByteCount {
+      work.charge(keys: 1)
       if watch.matches(position, self) {
         changes[position].encode(
           withPrevious: watch.wantsPrevious,
@@ -55,7 +56,7 @@ extension ReplicatedState {
   func countKeys(
     _ query: RangeQuery,
     offset: UInt64,
-    _ budget: inout ScanBudget,
+    _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     let (changes, range) = (keyspace.changes, query.range)
@@ -66,19 +67,16 @@ extension ReplicatedState {
     let isScanCheaper = liveCount * WorkBudget.keyCost <= Int(changeCount) * ChangeLog.skipCost
     guard query.countOnly, query.filter == nil, !view.needsNoScan(for: query),
       offset > 0 || !isScanCheaper
-    else {
-      read(query, view, &budget, into: &output)
-      return
-    }
-    var work = WorkBudget(limit: Self.maxCountWork)
+    else { return readPage(query, view, &work, into: &output) }
+    var countWork = WorkBudget(limit: Self.maxCountWork)
     let start = first + min(offset, changeCount)
     let (growth, next) = changes.keyCountChange(
       from: range.start,
       to: range.end,
       since: start,
-      &work
+      &countWork
     )
-    budget.charge(keys: work.spent / WorkBudget.keyCost)
+    work.charge(bytes: countWork.spent)
     let isLast = next == changes.nextPosition
     let term = Int64((isLast ? liveCount : 0) - growth)
     Reply.inspection(.keyCount(nextOffset: isLast ? 0 : next - first, term: term))

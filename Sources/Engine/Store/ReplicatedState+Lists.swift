@@ -3,14 +3,15 @@ import RoostWire
 
 /// Paginated listings of sessions, leases, and locks, using an ID or name as the cursor.
 extension ReplicatedState {
-  private var displayTime: UInt64 { max(time, estimatedTime).rawValue }
+  /// The time by which a query reports ages and TTLs, which differs between nodes.
+  var displayTime: ClusterTime { max(time, estimatedTime) }
 
   private func remainingMilliseconds(_ deadline: UInt64) -> UInt64 {
-    (deadline - min(deadline, displayTime)) / 1_000_000
+    (deadline - min(deadline, displayTime.rawValue)) / 1_000_000
   }
 
   private func age(_ startTime: UInt64) -> UInt64 {
-    (displayTime - min(startTime, displayTime)) / 1_000_000
+    (displayTime.rawValue - min(startTime, displayTime.rawValue)) / 1_000_000
   }
 
   /// Returns the slot at which a listing resumes after `id`, or the first slot if `id` is 0.

@@ -22,12 +22,12 @@ extension ReplicatedState {
       appendValue(keyspace.find(query.extracting(key)), at: visibleRevision, to: &output)
       return 1
     }
-    var budget = ScanBudget(limits)
+    var work = WorkBudget.unlimited
     do throws(WireError) {
       let query = try Query(decodingAll: query)
       do throws(Failure) {
         try authorize(query, for: principal)
-        try executeQuery(query, credential: credential, principal, &budget, into: &output)
+        try executeQuery(query, credential: credential, principal, &work, into: &output)
       } catch {
         output.removeSubrange(start...)
         error.encode(into: &output)
@@ -35,9 +35,9 @@ extension ReplicatedState {
     } catch {
       Failure(.malformed).encode(into: &output)
     }
-    // Listings don't use the scan budget, so estimate their item count from the reply.
+    // Listings don't measure their work, so estimate their item count from the reply.
     let listedCount = min((output.count - start) / 16, 4 * limits.maxListItems)
-    return 4 + max(ScanBudget(limits).remainingKeys - budget.remainingKeys, listedCount)
+    return 4 + max(work.spent / WorkBudget.keyCost, listedCount)
   }
 
   /// Returns the byte range of the key, or `nil` unless the query is a `get` at the latest
@@ -72,24 +72,26 @@ extension ReplicatedState {
     _ query: Query,
     credential: Credential,
     _ principal: Principal,
-    _ budget: inout ScanBudget,
+    _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     switch query {
-    case .get(let get): try read(get, into: &output)
-    case .transaction(let transaction): try read(transaction, &budget, into: &output)
+    case .get(let get):
+      let (revision, record) = try find(get, &work)
+      appendValue(record, at: revision, to: &output)
+    case .transaction(let transaction): try read(transaction, &work, into: &output)
     case .range(let range):
-      var work = WorkBudget(limit: Self.maxCountWork)
-      defer { budget.charge(keys: work.spent / WorkBudget.keyCost) }
+      var countWork = WorkBudget(limit: Self.maxCountWork)
+      defer { work.charge(bytes: countWork.spent) }
       let view = try view(of: range, usesHolds: true)
-      if let page = countPinned(range, view, &work) {
+      if let page = countPinned(range, view, &countWork) {
         return Reply.page(page).encode(into: &output)
       }
-      read(range, view, &budget, into: &output)
+      readPage(range, view, &work, into: &output)
     case .changes(let watch, let offset):
-      try readChanges(of: watch, offset: offset, &budget, into: &output)
+      try readChanges(of: watch, offset: offset, &work, into: &output)
     case .keyCount(let query, let offset):
-      try countKeys(query, offset: offset, &budget, into: &output)
+      try countKeys(query, offset: offset, &work, into: &output)
     case .status: Reply.inspection(.status(status(for: principal))).encode(into: &output)
     case .sessions(let id, let limit): listSessions(after: id, limit, into: &output)
     case .leases(let id, let limit): listLeases(after: id, limit, into: &output)
@@ -168,16 +170,25 @@ extension ReplicatedState {
   }
 
   /// Returns the revision that a get reads, and the key's version at that revision.
-  func find(_ get: Get) throws(Failure) -> (revision: UInt64, record: KeyRecord?) {
+  func find(
+    _ get: Get,
+    _ work: inout WorkBudget
+  ) throws(Failure) -> (revision: UInt64, record: KeyRecord?) {
     let revision = try resolveRevision(get.revision)
     guard get.revision > .zero else { return (revision, keyspace.find(get.key.span)) }
     let newest = keyspace.tree.find(get.key.span)
-    return (revision, newest.flatMap { keyspace.version(of: $0, at: revision).record })
+    return (revision, newest.flatMap { keyspace.version(of: $0, at: revision, &work) })
   }
 
-  private func read(_ get: Get, into output: inout [UInt8]) throws(Failure) {
-    let (revision, record) = try find(get)
-    appendValue(record, at: revision, to: &output)
+  /// Appends the first page of a range as the reply to a query.
+  func readPage(
+    _ query: RangeQuery,
+    _ view: KeyspaceView,
+    _ work: inout WorkBudget,
+    into output: inout [UInt8]
+  ) {
+    var allowance = Allowance(keys: limits.scanKeys)
+    read(query, view, &allowance, &work, into: &output)
   }
 
   /// Appends the first page of a range, and returns its count and whether it is also the last.
@@ -185,7 +196,8 @@ extension ReplicatedState {
   func read(
     _ requested: RangeQuery,
     _ view: KeyspaceView,
-    _ budget: inout ScanBudget,
+    _ allowance: inout Allowance,
+    _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) -> (count: UInt64, isLast: Bool) {
     let query = applyInjectedBug(to: requested)
@@ -204,27 +216,26 @@ extension ReplicatedState {
     }
     output.append(contentsOf: [0, 0, 4])
     output.append(littleEndian: revision)
-    let isPinned = !view.isLatest
-    var page = PageBuilder(query, limits, budget)
+    var page = PageBuilder(query, limits)
     var entries: [UInt8] = []
-    keyspace.tree.visit(
-      from: range.start.span,
-      to: range.end,
-      isReverse: query.isReverse,
-      liveOnly: !isPinned
-    ) { newest in
-      let (record, skippedVersions) =
-        isPinned
-        ? keyspace.version(of: newest, in: view) : (newest.isTombstone ? nil : newest, 0)
-      return page.add(
-        record,
-        skippedVersions: skippedVersions,
-        newest: newest,
-        from: keyspace.evictedValues,
-        to: &entries
-      )
+    allowance.withPage(limits) { allowance in
+      keyspace.tree.visit(
+        from: range.start.span,
+        to: range.end,
+        isReverse: query.isReverse,
+        liveOnly: view.isLatest
+      ) { newest in
+        let record = view.isLatest ? newest : keyspace.version(of: newest, in: view, &work)
+        guard allowance.spend(scanning: record) else { return page.end(before: newest) }
+        guard let record else {
+          work.charge(steps: 1)
+          return true
+        }
+        work.charge(keys: 1)
+        applyInjectedBug(to: &allowance, afterScanning: newest)
+        return page.add(record, from: keyspace.evictedValues, to: &entries)
+      }
     }
-    budget = page.budget
     output.append(littleEndian: page.count)
     output.append(page.nextKey == nil ? 0 : 1)
     output.append(short: page.nextKey ?? [])
@@ -271,78 +282,35 @@ extension ReplicatedState {
   }
 }
 
-/// The limit on how many key versions a single command or query may scan.
-///
-/// A live key costs eight units, whether or not it is returned. A tombstone costs one.
-struct ScanBudget {
-  private static var liveKeyCost: Int { 8 }
-  /// The number of versions per key that can be skipped at no cost, enough for a short history.
-  private static var freeVersions: Int { 16 }
-
-  private var remaining: Int
-
-  /// Creates the budget for one range read.
-  init(_ limits: StateLimits) { self.init(keys: limits.scanKeys) }
-
-  init(keys: Int) { remaining = Self.liveKeyCost * keys }
-
-  /// Calls `body` with as much of this budget as one range read may use.
-  mutating func withPage<Result>(
-    _ limits: StateLimits,
-    _ body: (inout ScanBudget) -> Result
-  ) -> Result {
-    let reserved = max(remaining - ScanBudget(limits).remaining, 0)
-    remaining -= reserved
-    defer { remaining += reserved }
-    return body(&self)
-  }
-
-  var isExhausted: Bool { remaining <= 0 }
-  var remainingKeys: Int { remaining / Self.liveKeyCost }
-
-  mutating func charge(keys count: Int) { remaining -= count * Self.liveKeyCost }
-
-  /// Charges for one key and for the versions skipped to reach the requested revision.
-  mutating func charge(isLive: Bool, skippedVersions: Int = 0) {
-    remaining -= (isLive ? Self.liveKeyCost : 1) + max(skippedVersions - Self.freeVersions, 0)
-  }
-}
-
 /// A builder for one page of range query results.
 private struct PageBuilder {
   let query: RangeQuery
   let keyLimit: Int
   let byteLimit: Int
-  private(set) var budget: ScanBudget
   var count: UInt64 = 0
   var byteCount = 0
   /// The cursor for the next page, set when this page is full.
   var nextKey: [UInt8]?
 
-  init(_ query: RangeQuery, _ limits: StateLimits, _ budget: ScanBudget) {
+  init(_ query: RangeQuery, _ limits: StateLimits) {
     self.query = query
     let requestedKeys = query.limit == 0 ? limits.pageKeys : Int(query.limit)
     keyLimit = query.countOnly ? .max : min(requestedKeys, limits.pageKeys)
     let requestedBytes = query.byteLimit == 0 ? limits.pageBytes : Int(query.byteLimit)
     byteLimit = min(requestedBytes, limits.pageBytes)
-    self.budget = budget
   }
 
   /// Adds the next key if it matches and fits, and returns whether the scan should continue.
   mutating func add(
-    _ record: KeyRecord?,
-    skippedVersions: Int,
-    newest: KeyRecord,
+    _ record: KeyRecord,
     from values: borrowing EvictedValues,
     to entries: inout [UInt8]
   ) -> Bool {
-    guard !budget.isExhausted else { return endPage(before: newest) }
-    budget.charge(isLive: record != nil, skippedVersions: skippedVersions)
-    guard let record, matchesFilter(record) else { return true }
+    guard matchesFilter(record) else { return true }
     var size = query.countOnly ? 0 : record.encodedByteCount(withValue: !query.keysOnly)
     if query.includesValueSizes, !query.countOnly { size += MemoryLayout<UInt32>.size }
     let isFull = count >= UInt64(keyLimit) || (count > 0 && byteCount + size > byteLimit)
-    guard !isFull else { return endPage(before: newest) }
+    guard !isFull else { return end(before: record) }
     count += 1
     byteCount += size
     guard !query.countOnly else { return true }
@@ -360,7 +328,8 @@ private struct PageBuilder {
       && filter.created.contains(Revision(record.created))
   }
 
-  private mutating func endPage(before record: KeyRecord) -> Bool {
+  /// Ends the page and returns `false`, which stops the scan.
+  mutating func end(before record: KeyRecord) -> Bool {
     // A forward scan resumes at this key. A reverse scan needs an exclusive upper bound, so use the
     // key's immediate successor.
     nextKey = query.isReverse ? record.key + [0] : record.key

@@ -54,7 +54,8 @@ package struct ReplicatedState: Sendable {
   /// The number of steps of cleanup and lock granting that may still run before the remaining work
   /// is deferred to a later entry.
   ///
-  /// The budget is reset for each command and before timers are processed.
+  /// It is reset for each command and before timers are processed. It decides results, so it counts
+  /// only logical quantities, like an ``Allowance``.
   var stepsLeft = 0
   /// The work done by the current command, other than reading its request and writing its reply.
   ///
@@ -73,6 +74,14 @@ package struct ReplicatedState: Sendable {
     sessions = SlotTable(kind: 0, epoch: epoch)
     leases = LeaseTable(epoch: epoch)
     locks = LockTable(epoch: epoch)
+  }
+
+  /// Limits the number of keys in a leaf of the tree, which must be empty.
+  ///
+  /// Tests give each node its own limit to check that the tree's shape affects no result.
+  package mutating func setLeafCapacity(_ capacity: Int) {
+    precondition(keyspace.tree.count == 0, "leaf capacity must be set before the first write")
+    keyspace.tree = RecordTree(leafCapacity: capacity)
   }
 
   /// The latest revision of the keyspace.

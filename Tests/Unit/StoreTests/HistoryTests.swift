@@ -18,12 +18,15 @@ import Testing
     guard let newest = keyspace.find(key.span) else { return #expect(Bool(false)) }
     var maxSteps = 0
     for revision in stride(from: UInt64(1), through: 20_000, by: 7) {
-      let (record, steps) = keyspace.version(of: newest, at: revision)
+      var work = WorkBudget.unlimited
+      let record = keyspace.version(of: newest, at: revision, &work)
       #expect(record?.value == revision.bigEndianBytes)
-      maxSteps = max(maxSteps, steps)
+      maxSteps = max(maxSteps, work.spent / WorkBudget.stepCost)
     }
     #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for 20,000 versions")
-    #expect(keyspace.version(of: newest, at: 0).record == nil)
+    var work = WorkBudget.unlimited
+    let first = keyspace.version(of: newest, at: 0, &work)
+    #expect(first == nil)
   }
 
   /// Compares every key at every readable revision with a full list of past states.
@@ -31,7 +34,7 @@ import Testing
   @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func historicalReadsMatchPastStates(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
-    var keyspace = MVCCStore()
+    var (keyspace, work) = (MVCCStore(), WorkBudget.unlimited)
     var states: [[UInt8: UInt64]] = [[:]]
     for revision in UInt64(1)...1500 {
       var state = states[states.count - 1]
@@ -61,7 +64,7 @@ import Testing
       for pastRevision in max(keyspace.oldestRevision, 1)...keyspace.revision {
         for key in UInt8(0)..<4 {
           let record = keyspace.tree.find([key].span).flatMap {
-            keyspace.version(of: $0, at: pastRevision).record
+            keyspace.version(of: $0, at: pastRevision, &work)
           }
           #expect(record?.value == states[Int(pastRevision)][key]?.bigEndianBytes)
         }

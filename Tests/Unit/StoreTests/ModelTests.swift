@@ -56,11 +56,13 @@ import Testing
   #if INJECTED_BUGS
   /// The model comparison must detect each injected bug within 20 seeds.
   ///
-  /// The model has no quotas or restores, so `LifecycleSimulationTests` covers those bugs.
+  /// The model has no quotas or restores, so `LifecycleSimulationTests` covers those bugs. Its
+  /// keys fit in one leaf, so `SimulationRunTests` covers the bug that depends on the tree's shape.
   // Invariants: S1.
   @Test(
     arguments: StateBug.allCases.filter {
       ![.quotaIgnored, .deleteRejectedAtQuota, .restoreDropsLeases, .restoreFreesLocks].contains($0)
+        && $0 != .tombstonesCharged
     }
   )
   func detectsInjectedBug(bug: StateBug) throws {

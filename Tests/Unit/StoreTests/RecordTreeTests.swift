@@ -91,12 +91,13 @@ import Testing
     _ tree: RecordTree,
     _ start: [UInt8],
     _ end: [UInt8]?,
-    _ isReverse: Bool
+    _ isReverse: Bool,
+    liveOnly: Bool = false
   )
     -> [UInt64]
   {
     var positions: [UInt64] = []
-    tree.visit(from: start.span, to: end, isReverse: isReverse) { record in
+    tree.visit(from: start.span, to: end, isReverse: isReverse, liveOnly: liveOnly) { record in
       positions.append(record.position)
       return true
     }
@@ -134,7 +135,7 @@ import Testing
   @Test(arguments: UInt64(0)...5)
   func randomOperationsMatchSortedArray(seed: UInt64) {
     var random = SplitMix64(seed: seed)
-    var tree = RecordTree()
+    var tree = RecordTree(leafCapacity: seed % 2 == 0 ? 56 : 1 + Int(seed))
     var model = Model()
     var copies: [(RecordTree, [UInt64])] = []
     for step in 0..<scaled(1000, full: 2000) {
@@ -194,8 +195,11 @@ import Testing
     let expected = model.range(start, end)
     #expect(range(tree, start, end, false) == expected)
     #expect(range(tree, start, end, true) == expected.reversed())
-    let liveCount = model.records.filter { expected.contains($0.position) && !$0.isTombstone }.count
-    #expect(tree.liveCount(from: start.span, to: end) == liveCount)
+    let live = model.records.filter { expected.contains($0.position) && !$0.isTombstone }
+      .map(\.position)
+    #expect(tree.liveCount(from: start.span, to: end) == live.count)
+    #expect(range(tree, start, end, false, liveOnly: true) == live)
+    #expect(range(tree, start, end, true, liveOnly: true) == live.reversed())
     #expect(tree.count == model.records.count)
     #expect(tree.find(start.span)?.position == model.position(start))
   }

@@ -107,12 +107,12 @@ extension ReplicatedState {
     outputHash = StateHash.mix(outputHash ^ UInt64(CRC32C(of: encodedChange.span).value))
     quotas.reconcile(with: users)
     guard case .setAuthEnabled(let isEnabled, _) = change else { return output.reply(.done) }
-    let admins = initialAdmin.map { [describe($0)] } ?? []
+    let admins = initialAdmin.map { [describe($0, at: time)] } ?? []
     output.reply(.inspection(.users(isAuthEnabled: isEnabled, admins)))
   }
 
-  private func describe(_ user: UserTable.User) -> UserInfo {
-    let now = max(time, estimatedTime).rawValue
+  private func describe(_ user: UserTable.User, at time: ClusterTime) -> UserInfo {
+    let now = time.rawValue
     let tokens = user.tokens.map { token in
       let remainingTTL = (token.expiry - min(token.expiry, now)) / 1_000_000
       return UserInfo.Token(
@@ -130,7 +130,7 @@ extension ReplicatedState {
       let matchingTokens = users.users[userIndex].tokens.filter { $0.credential == credential }
       var user = users.users[userIndex]
       user.tokens = matchingTokens
-      list.append(describe(user))
+      list.append(describe(user, at: displayTime))
     }
     Reply.inspection(.users(isAuthEnabled: users.isAuthEnabled, list)).encode(into: &output)
   }
@@ -155,7 +155,7 @@ extension ReplicatedState {
     var (list, byteCount): ([UserInfo], Int) = ([], 0)
     for index in users.indexes(after: name).prefix(min(Int(limit), limits.maxListItems))
     where byteCount < limits.pageBytes {
-      let info = describe(users.users[index])
+      let info = describe(users.users[index], at: displayTime)
       byteCount += info.encoded().count
       list.append(info)
     }

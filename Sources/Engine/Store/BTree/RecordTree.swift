@@ -10,8 +10,13 @@ struct RecordTree: Sendable {
   private var root: RecordTreeRoot?
   private(set) var count = 0
   private(set) var allocator: RecordAllocator?
+  /// The number of records at which a leaf splits.
+  private let leafCapacity: Int
 
-  init() {}
+  init(leafCapacity: Int = RecordTreeNode.capacity) {
+    precondition(leafCapacity >= 2, "a full leaf must be able to split")
+    self.leafCapacity = leafCapacity
+  }
 
   /// Returns an allocator that only this tree uses, creating a child if the current one is shared.
   @inline(__always)
@@ -186,8 +191,8 @@ struct RecordTree: Sendable {
 
   /// Calls `body` with each record in a range, in order, until it returns `false`.
   ///
-  /// If `liveOnly` is set, subtrees containing only tombstones are skipped, but `body` may still
-  /// receive other tombstones.
+  /// If `liveOnly` is set, tombstones are skipped. Either way, the records that `body` receives
+  /// don't depend on the shape of the tree, which differs between replicas.
   func visit(
     from start: borrowing Span<UInt8>,
     to end: [UInt8]?,
@@ -210,7 +215,7 @@ struct RecordTree: Sendable {
     guard let root, start.isEmpty || Self.isBefore(start, end) else { return 0 }
     return Self.liveCount(
       root.node,
-      Bounds(start: start.isEmpty ? nil : start.copied(), end: end)
+      Bounds(start: start.isEmpty ? nil : start.copied(), end: end, liveOnly: true)
     )
   }
 
@@ -222,7 +227,8 @@ struct RecordTree: Sendable {
   /// Returns the root node, copying it first if it's shared with another tree.
   private mutating func uniqueRoot() -> RecordTreeNode {
     guard root != nil, isKnownUniquelyReferenced(&root), let node = root?.node else {
-      let node = root?.node.copy() ?? RecordTreeNode.make(level: 0, prefixLength: 0)
+      let node =
+        root?.node.copy() ?? RecordTreeNode.make(level: 0, prefixLength: 0, maxCount: leafCapacity)
       root = RecordTreeRoot(node)
       return node
     }
@@ -233,14 +239,14 @@ struct RecordTree: Sendable {
   private struct Bounds {
     var start: [UInt8]?
     var end: [UInt8]?
-    /// Whether to skip subtrees that contain only tombstones.
+    /// Whether to skip tombstones.
     var liveOnly = false
 
-    /// Returns the indices of the leaf's records that are in the range.
-    func indices(in leaf: RecordTreeNode) -> Range<Int> {
+    /// Returns the slots of the leaf's records that are in the range, as one bit each.
+    func slots(in leaf: RecordTreeNode) -> UInt64 {
       let first = start.map { leaf.search($0.span).index } ?? 0
       let last = end.map { leaf.search($0.span).index } ?? leaf.count
-      return first..<max(first, last)
+      return leaf.slots(in: first..<max(first, last), liveOnly: liveOnly)
     }
 
     /// Returns the indices of the children that overlap the range.
@@ -298,9 +304,6 @@ final class RecordTreeRoot: Sendable {
 /// rebalances.
 extension RecordTree {
   private typealias Split = (right: RecordTreeNode, separator: [UInt8])
-
-  /// The size at or below which a node is merged with a sibling, if both fit in one node.
-  private static var mergeThreshold: Int { RecordTreeNode.capacity / 3 }
 
   private static func insert(
     _ newRecord: KeyRecord,
@@ -405,7 +408,11 @@ extension RecordTree {
   ) -> Split {
     let index = leaf.search(key).index
     guard index < leaf.count else {
-      let right = RecordTreeNode.make(level: 0, prefixLength: leaf.prefixLength)
+      let right = RecordTreeNode.make(
+        level: 0,
+        prefixLength: leaf.prefixLength,
+        maxCount: leaf.maxCount
+      )
       right.insertRecord(newRecord, at: 0)
       return (
         right, RecordTreeNode.separator(between: leaf.record(at: leaf.count - 1), and: newRecord)
@@ -455,15 +462,15 @@ extension RecordTree {
     let child = node.uniqueChild(at: index)
     guard let removed = remove(child, key) else { return nil }
     if !removed.isTombstone { node.liveCount -= 1 }
-    if child.count <= mergeThreshold { merge(around: index, in: node) }
+    if child.count <= child.maxCount / 3 { merge(around: index, in: node) }
     return removed
   }
 
   /// Merges an underfull child with its right or left sibling, if both fit in one node.
   private static func merge(around index: Int, in node: RecordTreeNode) {
-    let count = node.child(at: index).count
+    let (count, maxCount) = (node.child(at: index).count, node.child(at: index).maxCount)
     // Leave headroom for future inserts, but always merge an empty child.
-    let limit = count == 0 ? RecordTreeNode.capacity : RecordTreeNode.capacity * 3 / 4
+    let limit = count == 0 ? maxCount : maxCount * 3 / 4
     let fits = { (other: Int) in
       other >= 0 && other < node.count && node.child(at: other).count + count <= limit
     }
@@ -505,12 +512,12 @@ extension RecordTree {
   ) -> Bool {
     guard !bounds.liveOnly || node.liveCount > 0 else { return true }
     guard !node.isLeaf else {
-      let indices = bounds.indices(in: node)
-      for index in indices {
-        if (index - indices.lowerBound) % 8 == 0 {
-          node.touch(index..<min(index + 8, indices.upperBound))
-        }
-        guard body(node.record(at: index)) else { return false }
+      var (slots, visitedCount) = (bounds.slots(in: node), 0)
+      while slots != 0 {
+        if visitedCount % 8 == 0 { node.touch(slots) }
+        guard body(node.record(at: slots.trailingZeroBitCount)) else { return false }
+        slots &= slots - 1
+        visitedCount += 1
       }
       return true
     }
@@ -529,8 +536,11 @@ extension RecordTree {
   ) -> Bool {
     guard !bounds.liveOnly || node.liveCount > 0 else { return true }
     guard !node.isLeaf else {
-      for index in bounds.indices(in: node).reversed() where !body(node.record(at: index)) {
-        return false
+      var slots = bounds.slots(in: node)
+      while slots != 0 {
+        let index = 63 - slots.leadingZeroBitCount
+        guard body(node.record(at: index)) else { return false }
+        slots ^= 1 << index
       }
       return true
     }
@@ -544,11 +554,7 @@ extension RecordTree {
 
   private static func liveCount(_ node: RecordTreeNode, _ bounds: Bounds) -> Int {
     guard bounds.start != nil || bounds.end != nil else { return node.liveCount }
-    guard !node.isLeaf else {
-      return bounds.indices(in: node).reduce(0) { sum, index in
-        sum + (node.record(at: index).isTombstone ? 0 : 1)
-      }
-    }
+    guard !node.isLeaf else { return bounds.slots(in: node).nonzeroBitCount }
     let children = bounds.children(of: node)
     return children.reduce(0) { sum, index in
       sum + liveCount(node.child(at: index), bounds.narrowed(index, of: children))
@@ -586,7 +592,9 @@ extension RecordTree {
     var liveTotal = 0
     for index in 0..<node.count {
       if node.isLeaf {
-        liveTotal += node.record(at: index).isTombstone ? 0 : 1
+        let isLive = node.slots(in: index..<index + 1, liveOnly: true) != 0
+        precondition(isLive != node.record(at: index).isTombstone, "leaf has the wrong live slots")
+        liveTotal += isLive ? 1 : 0
       } else {
         precondition(node.child(at: index).level == node.level - 1, "tree is unbalanced")
         liveTotal += checkNode(node.child(at: index))

@@ -28,6 +28,12 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     var prefixLength: Int
     /// The number of records in the subtree, excluding tombstones.
     var liveCount: Int
+    /// The slots of a leaf that hold live records, as one bit each.
+    ///
+    /// A scan of the live records never loads a tombstone, so its cost depends only on its results.
+    var liveSlots: UInt64 = 0
+    /// The number of slots that the node may use.
+    let maxCount: UInt8
     /// Whether searches must check that the key has the common prefix.
     var checksPrefix = false
   }
@@ -38,10 +44,11 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
   /// KiB, the allocation size at which malloc starts scanning all previously freed chunks.
   static let capacity = 56
 
-  static func make(level: Int, prefixLength: Int) -> RecordTreeNode {
+  static func make(level: Int, prefixLength: Int, maxCount: Int = capacity) -> RecordTreeNode {
     let wordCount = (level == 0 ? 2 : 3) * capacity
+    let limit = UInt8(min(maxCount, capacity))
     let buffer = RecordTreeNode.create(minimumCapacity: wordCount) { _ in
-      Header(count: 0, level: level, prefixLength: prefixLength, liveCount: 0)
+      Header(count: 0, level: level, prefixLength: prefixLength, liveCount: 0, maxCount: limit)
     }
     // SAFETY: `create` returns an instance of the class it's called on.
     return unsafe unsafeDowncast(buffer, to: RecordTreeNode.self)
@@ -67,13 +74,31 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
   var prefixLength: Int { unsafe headerPointer.pointee.prefixLength }
   var checksPrefix: Bool { unsafe headerPointer.pointee.checksPrefix }
   var isLeaf: Bool { level == 0 }
-  var isFull: Bool { count == Self.capacity }
+  var maxCount: Int { Int(unsafe headerPointer.pointee.maxCount) }
+  var isFull: Bool { count == maxCount }
   var keyCount: Int { isLeaf ? count : max(count - 1, 0) }
 
   var liveCount: Int {
     get { unsafe headerPointer.pointee.liveCount }
     set { unsafe headerPointer.pointee.liveCount = newValue }
   }
+
+  private var liveSlots: UInt64 {
+    get { unsafe headerPointer.pointee.liveSlots }
+    set {
+      unsafe headerPointer.pointee.liveSlots = newValue
+      liveCount = newValue.nonzeroBitCount
+    }
+  }
+
+  /// Returns a mask with one bit for each of a leaf's slots in `indices`, optionally only those
+  /// that hold live records.
+  func slots(in indices: Range<Int>, liveOnly: Bool) -> UInt64 {
+    let mask = Self.slots(before: indices.upperBound) & ~Self.slots(before: indices.lowerBound)
+    return liveOnly ? mask & liveSlots : mask
+  }
+
+  private static func slots(before index: Int) -> UInt64 { 1 << index - 1 }
 
   // SAFETY: The next four pointers are valid for the node's lifetime. Each region that the node's
   // level uses holds `capacity` elements and is accessed as only one type.
@@ -235,12 +260,16 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     }
   }
 
-  /// Loads the headers of records that are about to be read, so that their cache misses overlap.
-  func touch(_ indices: Range<Int>) {
-    precondition(isLeaf && indices.upperBound <= count, "record range out of bounds")
-    var sum = 0
-    // SAFETY: The precondition checks the node kind and the range.
-    for index in indices { sum &+= unsafe records[index].byteCount }
+  /// Loads the headers of the records in the first eight of `slots`, so that their cache misses
+  /// overlap.
+  func touch(_ slots: UInt64) {
+    precondition(isLeaf && slots >> count == 0, "record slots out of bounds")
+    var (remaining, sum) = (slots, 0)
+    for _ in 0..<8 where remaining != 0 {
+      // SAFETY: The precondition checks the node kind and the slots.
+      sum &+= unsafe records[remaining.trailingZeroBitCount].byteCount
+      remaining &= remaining - 1
+    }
     precondition(sum != .min, "total record size overflowed")
   }
 
@@ -295,7 +324,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     // SAFETY: The precondition checks the node kind and the index.
     let old = unsafe records[index]
     unsafe records[index] = record
-    liveCount += (record.isTombstone ? 0 : 1) - (old.isTombstone ? 0 : 1)
+    if record.isTombstone != old.isTombstone { liveSlots ^= 1 << index }
     return old
   }
 
@@ -307,7 +336,8 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     unsafe heads[index] = record.withKey { Self.head(of: $0, after: prefixLength) }
     unsafe (records + index).initialize(to: record)
     unsafe headerPointer.pointee.count += 1
-    if !record.isTombstone { liveCount += 1 }
+    let before = liveSlots & Self.slots(before: index)
+    liveSlots = before | (liveSlots ^ before) << 1 | (record.isTombstone ? 0 : 1 << index)
   }
 
   func removeRecord(at index: Int) -> KeyRecord {
@@ -317,7 +347,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     unsafe Self.closeGap(heads, at: index, count: count)
     unsafe Self.closeGap(records, at: index, count: count)
     unsafe headerPointer.pointee.count -= 1
-    if !record.isTombstone { liveCount -= 1 }
+    liveSlots = liveSlots & Self.slots(before: index) | (liveSlots >> (index + 1)) << index
     return record
   }
 
@@ -380,7 +410,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
 
   /// Moves the slots starting at `index` to a new right sibling, and returns it with its separator.
   func split(at index: Int) -> (right: RecordTreeNode, separator: [UInt8]) {
-    let right = RecordTreeNode.make(level: level, prefixLength: prefixLength)
+    let right = RecordTreeNode.make(level: level, prefixLength: prefixLength, maxCount: maxCount)
     unsafe right.headerPointer.pointee.checksPrefix = checksPrefix
     let movedCount = count - index
     let separator: [UInt8]
@@ -392,6 +422,8 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
       unsafe right.records.moveInitialize(from: records + index, count: movedCount)
       unsafe headerPointer.pointee.count = index
       unsafe right.headerPointer.pointee.count = movedCount
+      right.liveSlots = liveSlots >> index
+      liveSlots &= Self.slots(before: index)
     } else {
       precondition(index > 1 && index < count, "split index out of range")
       // SAFETY: The source slots are initialized, and the new node is empty. The separator at the
@@ -402,16 +434,16 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
       unsafe right.children.moveInitialize(from: children + index, count: movedCount)
       unsafe headerPointer.pointee.count = index
       unsafe right.headerPointer.pointee.count = movedCount
+      recountLive()
+      right.recountLive()
     }
-    recountLive()
-    right.recountLive()
     return (right, separator)
   }
 
   /// Merges the right sibling into this node, given the parent's separator between them.
   func append(_ right: RecordTreeNode, separator: [UInt8], prefixLength: Int) {
     precondition(
-      count + right.count <= Self.capacity && level == right.level,
+      count + right.count <= maxCount && level == right.level,
       "merged nodes must have the same level and fit in one node"
     )
     let oldKeyCount = keyCount
@@ -419,6 +451,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     // `right` may be shared with another tree.
     if isLeaf {
       unsafe (records + count).initialize(from: right.records, count: right.count)
+      liveSlots |= right.liveSlots << count
     } else {
       unsafe (separators + oldKeyCount).initialize(to: separator)
       unsafe (separators + oldKeyCount + 1).initialize(
@@ -426,9 +459,9 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
         count: right.keyCount
       )
       unsafe (children + count).initialize(from: right.children, count: right.count)
+      liveCount += right.liveCount
     }
     unsafe headerPointer.pointee.count += right.count
-    liveCount += right.liveCount
     unsafe headerPointer.pointee.prefixLength = prefixLength
     unsafe headerPointer.pointee.checksPrefix = false
     recomputeHeads()
@@ -459,13 +492,7 @@ final class RecordTreeNode: ManagedBuffer<RecordTreeNode.Header, UInt64> {
     }
   }
 
-  private func recountLive() {
-    var sum = 0
-    for index in 0..<count {
-      sum += isLeaf ? (record(at: index).isTombstone ? 0 : 1) : child(at: index).liveCount
-    }
-    liveCount = sum
-  }
+  private func recountLive() { liveCount = (0..<count).reduce(0) { $0 + child(at: $1).liveCount } }
 
   /// Returns the shortest key that is greater than `left` and less than or equal to `right`.
   static func separator(between left: KeyRecord, and right: KeyRecord) -> [UInt8] {

@@ -52,6 +52,8 @@ package enum StateBug: String, CaseIterable, Sendable {
   case restoreDropsLeases
   /// A restore makes held locks available without waiting for their holders' TTL.
   case restoreFreesLocks
+  /// A range read counts the tombstones that share a leaf with a live key.
+  case tombstonesCharged
 }
 
 #if INJECTED_BUGS
@@ -264,14 +266,25 @@ extension ReplicatedState {
 
   // MARK: Query hooks
 
+  /// Spends the tombstones that follow a record in its leaf, if the injected bug counts them.
+  func applyInjectedBug(to allowance: inout Allowance, afterScanning record: KeyRecord) {
+    guard injectedBug == .tombstonesCharged, var node = keyspace.tree.rootNode else { return }
+    let key = record.key
+    while !node.isLeaf { node = node.child(at: node.childIndex(for: key.span)) }
+    for index in node.search(key.span).index + 1..<node.count {
+      guard node.record(at: index).isTombstone else { return }
+      _ = allowance.spend(scanning: nil)
+    }
+  }
+
   /// Returns the range query as modified by the injected bug.
   func applyInjectedBug(to query: RangeQuery) -> RangeQuery {
     guard injectedBug == .countOmitsFirstKey, query.countOnly else { return query }
     var firstKey: [UInt8]?
     keyspace.tree.visit(from: query.range.start.span, to: query.range.end, liveOnly: true) {
       record in
-      if !record.isTombstone { firstKey = record.key }
-      return firstKey == nil
+      firstKey = record.key
+      return false
     }
     guard let firstKey else { return query }
     var narrowedQuery = RangeQuery(KeyRange(from: firstKey + [0], to: query.range.end))
@@ -317,6 +330,9 @@ extension ReplicatedState {
   ) throws(Failure) {
     try execute(command, by: caller, into: &output)
   }
+
+  @inline(__always)
+  func applyInjectedBug(to allowance: inout Allowance, afterScanning record: KeyRecord) {}
 
   @inline(__always)
   func applyInjectedBug(to query: RangeQuery) -> RangeQuery { query }

@@ -76,7 +76,8 @@ extension MVCCStore {
   /// Returns a retained version and the position of the change that superseded it, if any.
   fileprivate func locate(_ id: ValueID) -> (record: KeyRecord, successor: UInt64?)? {
     guard let newest = tree.find(id.key.span) else { return nil }
-    let (record, successor, _) = changes.locateVersion(of: newest, at: id.revision)
+    var work = WorkBudget.unlimited
+    let (record, successor) = changes.locateVersion(of: newest, at: id.revision, &work)
     guard let record, !record.isTombstone, record.modified == id.revision,
       record.valueByteCount == id.valueByteCount
     else { return nil }

@@ -333,26 +333,21 @@ extension ChangeLog {
     return nil
   }
 
-  /// Returns the key's version or tombstone at `revision`, and the number of changes visited.
-  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
-    let (record, _, steps) = locateVersion(of: newest, at: revision)
-    return (record, steps)
-  }
-
-  /// Returns the key's version at `revision` along with the position of the change that owns it.
+  /// Returns the key's version or tombstone at `revision`, and the position of the owning change.
   ///
-  /// The position is `nil` if the version is the newest one, which the tree owns.
+  /// The position is `nil` if the version is the newest one, which the tree owns. The number of
+  /// steps differs between replicas, because loading a snapshot builds different skip pointers.
   @inline(__always)
   func locateVersion(
     of newest: KeyRecord,
-    at revision: UInt64
-  ) -> (record: KeyRecord?, successor: UInt64?, steps: Int) {
+    at revision: UInt64,
+    _ work: inout WorkBudget
+  ) -> (record: KeyRecord?, successor: UInt64?) {
     var record = newest
     var successor: UInt64?
-    var steps = 0
     while record.modified > revision {
-      guard record.position >= firstPosition else { return (nil, nil, steps) }
-      steps += 1
+      guard record.position >= firstPosition else { return (nil, nil) }
+      work.charge(steps: 1)
       let change = self[record.position]
       if let destination = target(ofJump: change.jump, from: record.position),
         case let candidate = self[destination].record, candidate.modified > revision
@@ -360,10 +355,10 @@ extension ChangeLog {
         record = candidate
         continue
       }
-      guard let previous = change.previous else { return (nil, nil, steps) }
+      guard let previous = change.previous else { return (nil, nil) }
       successor = record.position
       record = previous
     }
-    return (record, successor, steps)
+    return (record, successor)
   }
 }

@@ -44,20 +44,17 @@ extension ReplicatedState {
   /// Runs a read-only transaction as a query.
   func read(
     _ transaction: TransactionOperation,
-    _ budget: inout ScanBudget,
+    _ work: inout WorkBudget,
     into output: inout [UInt8]
   ) throws(Failure) {
     // The copy shares all storage with this state, because nothing is written or committed.
     var copy = self
     var execution = copy.begin(.transaction(transaction), by: Caller())
-    execution.context.remainingSteps = limits.queryKeys
-    execution.context.scanBudget = ScanBudget(keys: limits.queryKeys)
+    execution.context.allowance = Allowance(keys: limits.queryKeys)
     execution.replyStart = output.count
     while case .running = execution.phase { _ = copy.advance(&execution, into: &output) }
-    let scannedCount = limits.queryKeys - execution.context.scanBudget.remainingKeys
-    budget.charge(
-      keys: scannedCount + min(TransactionSize(transaction).stepCount, limits.queryKeys)
-    )
+    // The caller charges for the reply.
+    work.charge(bytes: execution.context.work.spent - (output.count - execution.replyStart))
     if let failure = execution.failure { throw failure }
   }
 
@@ -66,7 +63,7 @@ extension ReplicatedState {
     _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    let (revision, record) = try find(get)
+    let (revision, record) = try find(get, &context.work)
     let point = get.revision == .zero ? nil : ReadPoint(revision: get.revision)
     let entry = inlineEntry(record, at: point, &context, &output)
     appendValue(entry, at: revision, to: &output)
@@ -77,12 +74,12 @@ extension ReplicatedState {
     _ context: inout ExecutionContext,
     into output: inout [UInt8]
   ) throws(Failure) {
-    guard context.results != nil || !context.scanBudget.isExhausted else {
+    guard context.results != nil || context.allowance.canScan else {
       throw Failure(.tooManyOperations)
     }
     let view = try view(of: requested)
     guard context.results != nil, !view.needsNoScan(for: requested) else {
-      _ = context.scanBudget.withPage(limits) { read(requested, view, &$0, into: &output) }
+      read(requested, view, &context.allowance, &context.work, into: &output)
       return
     }
     let start = output.count
@@ -104,10 +101,10 @@ extension ReplicatedState {
     to output: inout [UInt8]
   ) -> Bool {
     let (start, capacity) = (output.count, context.inlineCapacity(of: output))
-    guard capacity > 0, !context.scanBudget.isExhausted else { return false }
+    guard capacity > 0, context.allowance.canScan else { return false }
     var query = requested
     query.byteLimit = UInt32(clamping: capacity)
-    let page = context.scanBudget.withPage(limits) { read(query, view, &$0, into: &output) }
+    let page = read(query, view, &context.allowance, &context.work, into: &output)
     let isAtLimit = !query.countOnly && query.limit > 0 && page.count == query.limit
     guard page.isLast || isAtLimit, output.count - start <= capacity else { return false }
     guard context.etcd != nil, !page.isLast || query.filter != nil else { return true }

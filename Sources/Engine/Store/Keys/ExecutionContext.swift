@@ -3,20 +3,13 @@ import RoostWire
 
 /// The state shared by all operations in one command.
 struct ExecutionContext: Sendable {
-  /// The size up to which updating a value doesn't count toward the limit on copied bytes.
-  private static let freeCopyByteCount = 256
-
   let caller: Caller
-  /// The remaining budget for operations, comparisons, and key changes.
-  var remainingSteps: Int
-  /// The remaining budget for keys scanned by range reads and deletions.
-  var scanBudget: ScanBudget
+  /// The remaining limits on what the command may do.
+  var allowance: Allowance
   /// The implicit leases created for keys with a TTL.
   var createdLeases: [UInt64] = []
   /// The fences whose grants are released if the command commits.
   var unlocks: [Fence] = []
-  /// The remaining budget for stored values that comparisons read, in bytes.
-  var comparableBytes = CommandLimits.maxComparedBytes
   /// The transactions that have begun but not finished, innermost last.
   var frames: [TransactionFrame] = []
   /// The position of an unfinished range deletion or range comparison.
@@ -29,28 +22,17 @@ struct ExecutionContext: Sendable {
   var deletedCount = 0
   /// The work that hasn't been charged to a turn yet.
   var work = WorkBudget.unlimited
-  private var copyableBytes = CommandLimits.maxUpdatedBytes
 
   /// Creates the context for a command that may visit up to `maxKeys` keys.
   init(caller: Caller, maxKeys: Int) {
     self.caller = caller
-    remainingSteps = maxKeys
-    scanBudget = ScanBudget(keys: maxKeys)
+    allowance = Allowance(keys: maxKeys)
   }
 
-  /// Deducts `steps` from the command's budget, throwing if the budget is exceeded.
-  mutating func charge(_ steps: Int = 1) throws(Failure) {
-    guard steps <= remainingSteps else { throw Failure(.tooManyOperations) }
-    remainingSteps -= steps
-    work.charge(keys: 4 * steps)
-  }
-
-  /// Charges for copying a stored value, which bounds the memory that a small request can take.
-  mutating func chargeForCopy(of byteCount: Int) throws(Failure) {
-    guard byteCount > Self.freeCopyByteCount else { return }
-    guard byteCount <= copyableBytes else { throw Failure(.tooManyOperations) }
-    copyableBytes -= byteCount
-    work.charge(bytes: byteCount)
+  /// Spends operations from the allowance and charges for their work.
+  mutating func charge(_ count: Int = 1) throws(Failure) {
+    try allowance.spend(operations: count)
+    work.charge(keys: 4 * count)
   }
 
   /// Pushes a frame and appends the header of its reply, which is filled in when it finishes.

@@ -19,13 +19,17 @@ struct KeyspaceView {
 }
 
 extension MVCCStore {
-  /// Returns the key's version in a historical view and the number of changes visited to find it.
-  func version(of newest: KeyRecord, in view: KeyspaceView) -> (record: KeyRecord?, steps: Int) {
-    guard let hidden = view.firstHiddenChange else { return version(of: newest, at: view.revision) }
-    let (later, steps) = changes.version(of: newest, at: view.revision + 1)
-    guard let later else { return (nil, steps) }
+  /// Returns the key's version in a historical view, or `nil` if the key didn't exist.
+  func version(of newest: KeyRecord, in view: KeyspaceView, _ work: inout WorkBudget) -> KeyRecord?
+  {
+    guard let hidden = view.firstHiddenChange else {
+      return version(of: newest, at: view.revision, &work)
+    }
+    guard let later = changes.locateVersion(of: newest, at: view.revision + 1, &work).record else {
+      return nil
+    }
     let isVisible = later.modified <= view.revision || later.position < hidden
     let record = isVisible ? later : changes[later.position].previous
-    return (record?.isTombstone == true ? nil : record, steps)
+    return record?.isTombstone == true ? nil : record
   }
 }

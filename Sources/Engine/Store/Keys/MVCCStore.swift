@@ -310,12 +310,10 @@ struct MVCCStore: Sendable {
   /// The lowest revision that a watch can start from.
   var minWatchableRevision: UInt64 { max(oldestRevision + 1, compactedRevision) }
 
-  /// Returns the key's version at `revision` and the number of changes visited to find it.
-  ///
-  /// The record is `nil` if the key didn't exist at that revision.
-  func version(of newest: KeyRecord, at revision: UInt64) -> (record: KeyRecord?, steps: Int) {
-    let (record, steps) = changes.version(of: newest, at: revision)
-    return (record?.isTombstone == true ? nil : record, steps)
+  /// Returns the key's version at `revision`, or `nil` if the key didn't exist.
+  func version(of newest: KeyRecord, at revision: UInt64, _ work: inout WorkBudget) -> KeyRecord? {
+    let record = changes.locateVersion(of: newest, at: revision, &work).record
+    return record?.isTombstone == true ? nil : record
   }
 
   /// Discards the oldest change and frees any records that are no longer referenced.

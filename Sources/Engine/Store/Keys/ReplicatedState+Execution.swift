@@ -41,7 +41,7 @@ struct Execution: Sendable {
 /// A small command runs all of its steps immediately. A large one becomes the state's
 /// ``pendingOperation``, and its entry pauses between steps. The results are the same either way.
 extension ReplicatedState {
-  /// The estimated cost of seeking to a range and skipping its tombstones, in steps.
+  /// The estimated cost of seeking to a range, in steps.
   private static let rangeSteps = 32
 
   /// Executes an operation and appends its reply, or leaves it pending if it is large.
@@ -78,8 +78,8 @@ extension ReplicatedState {
     if case .deleteRange(let delete) = operation, isUnbounded(delete) { maxKeys = .max / 16 }
     var context = ExecutionContext(caller: caller, maxKeys: maxKeys)
     if case .transaction(let transaction) = operation, transaction.mode != .paged {
-      // Allow a comparison and a deletion of every key, including the tombstones in between.
-      maxKeys += 2 * Int(keyspace.tree.liveCount) + keyspace.changes.count / 4
+      // Allow a comparison and a deletion of every key.
+      maxKeys += 2 * keyspace.tree.liveCount
       context = ExecutionContext(caller: caller, maxKeys: maxKeys)
       let byteLimit = caller.needsSmallReply ? 0 : limits.inlineResultBytes
       context.results = CompleteResults(inlineByteLimit: byteLimit)
@@ -180,10 +180,7 @@ extension ReplicatedState {
     into output: inout [UInt8]
   ) {
     let (writtenBytes, replyEnd) = (keyspace.totalWrittenBytes, output.count)
-    let scannableKeys = execution.context.scanBudget.remainingKeys
     defer {
-      let scannedKeys = scannableKeys - execution.context.scanBudget.remainingKeys
-      execution.context.work.charge(keys: scannedKeys)
       execution.context.work.charge(bytes: Int(keyspace.totalWrittenBytes &- writtenBytes))
       execution.context.work.charge(bytes: max(output.count - replyEnd, 0))
     }

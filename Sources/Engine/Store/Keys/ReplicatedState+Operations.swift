@@ -147,7 +147,7 @@ extension ReplicatedState {
       }
     let batchCount = min(cursor.deleteCount - cursor.count, Execution.batchSize)
     let remainder = KeyRange(from: cursor.nextKey, to: delete.range.end)
-    let (removed, byteCount) = firstRecords(in: remainder, batchCount, &context.scanBudget)
+    let (removed, byteCount) = firstRecords(in: remainder, batchCount, &context.allowance)
     cursor.count += removed.count
     guard removed.count == batchCount || (delete.limit != nil && cursor.count > 0) else {
       throw Failure(.tooManyOperations, detail: UInt64(cursor.liveCount))
@@ -163,7 +163,7 @@ extension ReplicatedState {
     }
     for record in removed { record.withKey { key in _ = keyspace.remove(key) } }
     // Deleting a key takes a scan, a lookup, a tombstone, and a change log entry.
-    context.work.charge(keys: 3 * removed.count + 1)
+    context.work.charge(keys: 4 * removed.count + 1)
     context.deletedCount += removed.count
     if cursor.count < cursor.deleteCount, removed.count == batchCount, let last = removed.last {
       cursor.nextKey = last.key + [0]
@@ -180,11 +180,12 @@ extension ReplicatedState {
     _ output: inout [UInt8]
   ) throws(Failure) -> RangeCursor {
     let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
-    let deleteCount = delete.limit.map { min(count, Int($0), context.remainingSteps) } ?? count
-    guard max(deleteCount, 1) <= context.remainingSteps else {
+    let maxCount = context.allowance.operationCount
+    let deleteCount = delete.limit.map { min(count, Int($0), maxCount) } ?? count
+    guard max(deleteCount, 1) <= maxCount else {
       throw Failure(.tooManyOperations, detail: UInt64(count))
     }
-    context.remainingSteps -= max(deleteCount, 1)
+    try context.allowance.spend(operations: max(deleteCount, 1))
     var cursor = RangeCursor(
       nextKey: delete.range.start,
       liveCount: count,
@@ -197,8 +198,8 @@ extension ReplicatedState {
     guard delete.wantsPrevious else { return cursor }
     let capacity = context.inlineCapacity(of: output)
     if capacity > 0 {
-      var budget = ScanBudget(keys: 2 * limits.scanKeys)
-      let (records, byteCount) = firstRecords(in: delete.range, deleteCount, &budget)
+      var allowance = Allowance(keys: 2 * limits.scanKeys)
+      let (records, byteCount) = firstRecords(in: delete.range, deleteCount, &allowance)
       context.work.charge(keys: records.count)
       if records.count == deleteCount, byteCount <= capacity { return cursor }
     }
@@ -209,18 +210,16 @@ extension ReplicatedState {
 
   /// Returns the first `count` live records in a range and their encoded size.
   ///
-  /// Returns fewer records if the scan budget runs out.
+  /// Returns fewer records if the allowance runs out.
   private func firstRecords(
     in range: KeyRange,
     _ count: Int,
-    _ budget: inout ScanBudget
+    _ allowance: inout Allowance
   ) -> (records: [KeyRecord], byteCount: Int) {
     var records: [KeyRecord] = []
     var byteCount = 0
     keyspace.tree.visit(from: range.start.span, to: range.end, liveOnly: true) { record in
-      guard records.count < count, !budget.isExhausted else { return false }
-      budget.charge(isLive: !record.isTombstone)
-      guard !record.isTombstone else { return true }
+      guard records.count < count, allowance.spend(scanning: record) else { return false }
       records.append(record)
       byteCount += record.encodedByteCount(withValue: true)
       return true
@@ -236,7 +235,8 @@ extension ReplicatedState {
     try context.charge()
     let lease = try validateWrite(update.key, update.options, &context)
     let old = keyspace.find(update.key.span)
-    try context.chargeForCopy(of: old?.valueByteCount ?? 0)
+    try context.allowance.spend(copying: old)
+    context.work.charge(bytes: old?.valueByteCount ?? 0)
     let current = old?.value(from: keyspace.evictedValues)
     let (value, number) = try updatedValue(of: current, applying: update.change)
     let previous = update.options.wantsPrevious ? inlineEntry(old, &context, &output) : nil
@@ -306,8 +306,7 @@ extension ReplicatedState {
       return relation.evaluate(keyspace.find(key.span)?.lease ?? 0, operand)
     case .value(let key, let value):
       let record = keyspace.find(key.span)
-      context.comparableBytes -= record?.valueByteCount ?? 0
-      guard context.comparableBytes >= 0 else { throw Failure(.tooManyOperations) }
+      guard context.allowance.spend(comparing: record) else { throw Failure(.tooManyOperations) }
       let order = record?.compareValue(to: value, from: keyspace.evictedValues)
       return relation.evaluate(order ?? (value.isEmpty ? 0 : -1), 0)
     case .exists(let key, let exists):
@@ -339,13 +338,12 @@ extension ReplicatedState {
         context.cursor = RangeCursor(nextKey: record.key, count: count)
         return false
       }
-      if case .value = target { context.comparableBytes -= record.valueByteCount }
-      guard !context.scanBudget.isExhausted, context.comparableBytes >= 0 else {
-        isComplete = false
-        return false
+      isComplete = context.allowance.spend(scanning: record)
+      if isComplete, case .value = target {
+        isComplete = context.allowance.spend(comparing: record)
       }
-      context.scanBudget.charge(isLive: !record.isTombstone)
-      guard !record.isTombstone else { return true }
+      guard isComplete else { return false }
+      context.work.charge(keys: 1)
       count += 1
       allMatch = relation.evaluate(target, of: record, from: keyspace.evictedValues)
       return allMatch

@@ -146,15 +146,11 @@ extension ReplicatedState {
     under prefix: [UInt8],
     after lastKey: [UInt8]? = nil
   ) -> [UInt8]? {
-    var (liveCount, tombstoneCount) = (0, 0)
+    var liveCount = 0
     var candidate: [UInt8]?
     let start = (lastKey ?? prefix) + [0]
     keyspace.tree.visit(from: start.span, to: KeyRange(prefix: prefix).end, liveOnly: true) {
       record in
-      guard !record.isTombstone else {
-        tombstoneCount += 1
-        return true
-      }
       liveCount += 1
       if record.keyByteCount <= CommandLimits.lockNameByteCount, case let key = record.key,
         locks.lock(named: key) == nil, !key[prefix.count...].contains(UInt8(ascii: "/"))
@@ -163,7 +159,7 @@ extension ReplicatedState {
       }
       return candidate == nil && liveCount < CommandLimits.maxKeysPerClaim
     }
-    stepsLeft -= liveCount / 4 + tombstoneCount / 256
+    stepsLeft -= liveCount / 4
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
       dueTime > stampTime,
       // No delay is this long, but a salvage that overestimates the epoch sets the clock back.

@@ -146,7 +146,7 @@ extension ReplicatedState {
     status[.historyBytes] = keyspace.historyBytes
     status[.historyLimitBytes] = historyByteLimit
     status[.historyRetentionMilliseconds] = historyRetention.age / 1_000_000
-    let now = max(time, estimatedTime).rawValue
+    let now = displayTime.rawValue
     status[.historyWindowMilliseconds] = (now - min(now, oldestChangeTime ?? now)) / 1_000_000
     status[.configuredSettings] = ClusterSetting.configurable.reduce(0) { bits, setting in
       settings[setting] == 0 ? bits : bits | 1 << UInt64(setting.rawValue)

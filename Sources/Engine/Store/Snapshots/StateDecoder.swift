@@ -21,6 +21,8 @@ package struct StateDecoder: Sendable {
   /// The files that hold the values, required to decode an incremental snapshot or keep values on
   /// disk.
   package var values: SnapshotValues?
+  /// The argument for ``ReplicatedState/setLeafCapacity(_:)``.
+  package var leafCapacity = Int.max
   /// The number of bytes decoded so far.
   private var consumedByteCount: UInt64 = 0
   private var itemEnd: UInt64 = 0
@@ -243,6 +245,7 @@ package struct StateDecoder: Sendable {
     }
     let header = try SnapshotHeader(decoding: &item)
     var state = ReplicatedState(restoring: header)
+    state.setLeafCapacity(leafCapacity)
     state.machine = machine
     self.state = state
     self.header = header

@@ -51,7 +51,7 @@ extension Model {
   struct CommandContext {
     var session: UInt64
     var remainingSteps: Int
-    /// The remaining scan budget, where a live key costs 8 and a tombstone costs 1.
+    /// The remaining scan budget, where a key costs 8, or 1 if a historical read omits it.
     var scanBudget: Int
     var createdLeases: [UInt64] = []
     var unlocks: [(fence: Fence, request: ModelLockRequest)] = []
@@ -283,10 +283,9 @@ extension Model {
     }
     try context.charge(max(deleteCount, 1))
     var removed: [Version] = []
-    for (_, version) in treeEntries(in: delete.range, at: .max)
-    where removed.count < deleteCount && context.scanBudget > 0 {
-      context.scanBudget -= version == nil ? 1 : 8
-      if let version { removed.append(version) }
+    for version in matches where removed.count < deleteCount && context.scanBudget > 0 {
+      context.scanBudget -= 8
+      removed.append(version)
     }
     guard removed.count == deleteCount || (delete.limit != nil && !removed.isEmpty) else {
       throw Failure(.tooManyOperations, detail: UInt64(matches.count))
@@ -372,10 +371,9 @@ extension Model {
         }
       }
       var isEmpty = true
-      for (_, version) in treeEntries(in: range, at: .max) {
+      for version in keys(in: range) {
         guard context.scanBudget > 0 else { throw Failure(.tooManyOperations) }
-        context.scanBudget -= version == nil ? 1 : 8
-        guard let version else { continue }
+        context.scanBudget -= 8
         isEmpty = false
         guard matches(version) else { return false }
       }
@@ -438,6 +436,7 @@ extension Model {
     }
     let isPinned = query.revision > .zero
     var candidates = treeEntries(in: query.range, at: isPinned ? revision : .max)
+    if !isPinned { candidates.removeAll { $0.version == nil } }
     if query.isReverse { candidates.reverse() }
     let keyLimit = min(query.limit == 0 ? .max : Int(query.limit), limits.pageKeys)
     let byteLimit = min(query.byteLimit == 0 ? .max : Int(query.byteLimit), limits.pageBytes)
