@@ -46,6 +46,8 @@ package struct SimulationPlan: Sendable {
   package var stateLimits = StateLimits()
   /// The memory limits above which values are evicted to disk.
   package var memory = MemoryLimits()
+  /// The settings that differ between nodes, or an empty array if all nodes use the defaults.
+  package var tunings: [NodeTuning] = []
   /// The leadership priority of each node.
   package var priorities: [UInt8] = []
   /// The number of nodes that bootstrap the cluster.
@@ -143,6 +145,34 @@ package struct SimulationPlan: Sendable {
     if includesLifecycle { randomizeLifecycle(&lifecycleRandom) }
     var etcdRandom = random.split()
     generateEtcdClients(&etcdRandom)
+    var layoutRandom = random.split()
+    randomizeTunings(&layoutRandom)
+    if layoutRandom.chance(1, in: 4) { addBulkWorkload(&layoutRandom) }
+  }
+
+  private mutating func randomizeTunings(_ random: inout SplitMix64) {
+    let maxScale: UInt64 = random.chance(1, in: 3) ? 4 : 1
+    tunings = (0..<nodeCount).map { _ in
+      NodeTuning(
+        leafCapacity: Int(random.draw(from: 4...56)),
+        scale: Int(random.draw(from: 1...maxScale))
+      )
+    }
+  }
+
+  private mutating func addBulkWorkload(_ random: inout SplitMix64) {
+    workload.bulkCalls = random.draw(from: 3...10)
+    workload.bulkKeyCount = random.draw(from: 100...800)
+    if random.chance(3, in: 4) { stateLimits.scanKeys = Int(random.draw(from: 8...64)) }
+  }
+
+  func tuning(of node: Int) -> NodeTuning { node < tunings.count ? tunings[node] : NodeTuning() }
+
+  /// Returns a node's own memory limits.
+  func memory(of node: Int) -> MemoryLimits {
+    var limits = memory
+    if limits.byteCount < .max { limits.byteCount *= tuning(of: node).scale }
+    return limits
   }
 
   private mutating func randomizeStorage(_ random: inout SplitMix64) {
@@ -355,6 +385,19 @@ package struct SimulationPlan: Sendable {
       let maxThinkTime = max(clients[index].thinkTime.upperBound, thinkTimeFloor)
       clients[index].thinkTime = Self.millisecond...maxThinkTime
     }
+  }
+}
+
+/// The physical parameters of a simulated node, none of which may affect a result.
+package struct NodeTuning: Sendable {
+  /// The maximum number of keys in a leaf of the node's tree.
+  let leafCapacity: Int
+  /// The factor for the plan's turn budget, snapshot threshold, and memory limit.
+  let scale: Int
+
+  package init(leafCapacity: Int = .max, scale: Int = 1) {
+    self.leafCapacity = leafCapacity
+    self.scale = scale
   }
 }
 

@@ -72,6 +72,7 @@ import Testing
   @Test(.enabled(if: isFullTestRun))
   func forwardedRequestFailsWhenReplyIsLostOnDeadConnection() {
     let plan = SimulationPlan(seed: 1_300_144, duration: 12_000 * Self.millisecond)
+      .withUniformNodes()
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
     #expect(report.passed, "\(report)")
   }

@@ -1,4 +1,5 @@
 import RoostSimulation
+import RoostStore
 import TestSupport
 
 extension SimulationPlan {
@@ -12,10 +13,18 @@ extension SimulationPlan {
     return plan
   }
 
-  /// Returns the plan without etcd clients, which would change the run of a seed found before them.
+  /// Returns the plan without etcd clients and later additions, for a seed found before them.
   func withoutEtcdClients() -> SimulationPlan {
-    var plan = self
+    var plan = withUniformNodes()
     plan.httpClients.removeAll { $0.behavior == .etcd }
+    return plan
+  }
+
+  /// Returns the plan without node tunings and bulk calls, for a seed that was found before them.
+  func withUniformNodes() -> SimulationPlan {
+    var plan = self
+    (plan.tunings, plan.workload.bulkCalls) = ([], 0)
+    plan.stateLimits.scanKeys = StateLimits().scanKeys
     return plan
   }
 

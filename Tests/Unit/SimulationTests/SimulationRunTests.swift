@@ -44,6 +44,32 @@ import Testing
     #expect(report.marks["transaction deferred a result"] != nil)
   }
 
+  /// Returns a plan without faults in which clients create and delete hundreds of keys.
+  private static func bulkPlan(seed: UInt64) -> SimulationPlan {
+    var plan = SimulationPlan(faultFreeSeed: seed, duration: 2 * Self.second)
+    plan.tunings = [4, 9, 56].map { NodeTuning(leafCapacity: $0) }
+    (plan.workload.bulkCalls, plan.stateLimits.scanKeys) = (60, 16)
+    return plan
+  }
+
+  // Invariants: S9.
+  @Test func nodesWithDifferentTreesAgree() {
+    let report = Self.run(Self.bulkPlan(seed: 1))
+    #expect(report.passed, "\(report)")
+  }
+
+  #if INJECTED_BUGS
+  // Invariants: S9.
+  @Test(arguments: [true, false])
+  func detectsResultThatDependsOnTreeShape(hasDifferentTrees: Bool) {
+    var plan = Self.bulkPlan(seed: 1)
+    plan.bug = .state(.tombstonesCharged)
+    if !hasDifferentTrees { plan.tunings = [] }
+    let report = Self.run(plan)
+    #expect(report.passed != hasDifferentTrees, "\(report)")
+  }
+  #endif
+
   @Test func sameSeedProducesSameTrace() {
     func trace(_ seed: UInt64) -> [String] {
       var lines: [String] = []

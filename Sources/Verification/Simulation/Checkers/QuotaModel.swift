@@ -9,6 +9,8 @@ struct QuotaModel {
   /// The bounds on the bytes that the store may charge for a key or a lease, besides its content.
   private static let overhead: ClosedRange<UInt64> = 16...256
   /// The maximum number of keys and leases that one simulated command creates.
+  ///
+  /// A longer transaction creates at most one for each of its operations.
   private static let maxItemsPerCommand: UInt64 = 3
 
   /// Whether a command may create any number of keys and leases.
@@ -35,7 +37,11 @@ struct QuotaModel {
 
   /// Records the first execution of a command, returning any violation.
   mutating func observe(_ command: Command, _ reply: Reply) -> String? {
-    upperBound += Self.maxItemsPerCommand * Self.overhead.upperBound
+    var itemCount = Self.maxItemsPerCommand
+    if case .operation(.transaction(let transaction)) = command {
+      itemCount = max(itemCount, UInt64(transaction.then.count))
+    }
+    upperBound += itemCount * Self.overhead.upperBound
     if case .configure(let setting, let value) = command {
       if reply.code == .unsupported { return "\(setting.name) can't be configured" }
       if reply.code == nil { settings[setting] = value }

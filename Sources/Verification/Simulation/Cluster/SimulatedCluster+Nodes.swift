@@ -30,10 +30,8 @@ extension SimulatedCluster {
     if node.disk.size == nil, plan.faults.contains(where: { $0.action.kind == "full disk" }) {
       node.disk.size = node.disk.capacity ?? 1 << 30
     }
-    let loader = StateLoader(
-      machine: machine(of: node),
-      memoryLimits: plan.memory
-    )
+    var loader = StateLoader(machine: machine(of: node), memoryLimits: plan.memory(of: node.index))
+    loader.leafCapacity = plan.tuning(of: node.index).leafCapacity
     do throws(JournalError) {
       let (journal, recovery, state) = try loader.openJournal(
         on: node.disk,
@@ -118,10 +116,10 @@ extension SimulatedCluster {
       state: startingState(of: node, loaded: state),
       random: node.random.split(),
       now: localTime,
-      snapshotByteCount: plan.snapshotByteCount
+      snapshotByteCount: plan.snapshotByteCount * plan.tuning(of: node.index).scale
     )
     replica.didStart(from: recovery)
-    replica.memory = plan.memory
+    replica.memory = plan.memory(of: node.index)
     if !plan.lifecycle.memoryCapacities.isEmpty {
       replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
     }
@@ -166,6 +164,7 @@ extension SimulatedCluster {
     loaded: consuming ReplicatedState?
   ) -> ReplicatedState {
     var emptyState = InjectedBug.initialState(plan)
+    emptyState.setLeafCapacity(plan.tuning(of: node.index).leafCapacity)
     emptyState.machine = machine(of: node)
     var state = loaded.map { InjectedBug.injected(plan.bug, in: $0) } ?? emptyState
     if node.divergence == .pending {
@@ -213,7 +212,9 @@ extension SimulatedCluster {
     settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
     settings.shutdownGracePeriod = maxElectionTimeout
     settings.frameTimeout = .seconds(10)
-    if let budget = plan.turnBudget { settings.turnBudget = budget }
+    if let budget = plan.turnBudget {
+      settings.turnBudget = budget * plan.tuning(of: node.index).scale
+    }
     return settings
   }
 

@@ -29,6 +29,10 @@ package struct WorkloadPlan: Equatable, Sendable {
   package var queueCalls: UInt64 = 0
   /// The weight of transactions whose results can exceed a page, and are then deferred.
   package var completeTransactions: UInt64 = 0
+  /// The weight of the calls in ``BulkKeyWorkload``.
+  package var bulkCalls: UInt64 = 0
+  /// The number of keys that those calls use.
+  package var bulkKeyCount: UInt64 = 300
   /// The maximum lock delay, in milliseconds.
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
@@ -69,7 +73,7 @@ package struct WorkloadPlan: Equatable, Sendable {
       reads, serializableReads, puts, deletes, conditionalPuts, adds, transfers, accountScans,
       locks,
       outcomeQueries, leases, rangeQueries, rareOperations, applicationCalls, queueCalls,
-      completeTransactions,
+      completeTransactions, bulkCalls,
     ]
   }
 
@@ -110,6 +114,9 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 13: return TallyMachine.randomCall(&random)
     case 14: return queueCall(&random, client, value)
     case 15: return TransactionModel.randomCall(&random, value: value)
+    case 16:
+      let bulk = BulkKeyWorkload(keyCount: bulkKeyCount)
+      return bulk.randomCall(&random, uniqueID: uniqueID, for: client)
     default:
       return .query(
         random.chance(25, in: 100) ? .lease : .linearizable,
