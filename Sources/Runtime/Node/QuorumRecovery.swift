@@ -72,9 +72,12 @@ public struct QuorumRecovery {
     limits.maxMemoryBytes = maxMemoryBytes
     options.memoryLimits = limits.memoryBudget.limits
     options.progress = reporter.update
-    var survivor = try NodeError.attributingReadErrors { [disk] () throws(NodeError) in
+    let survivor: SurvivingMember
+    (survivor, seed) = try NodeError.attributingReadErrors {
+      [disk] () throws(NodeError) -> (SurvivingMember, ClusterSeed) in
+      var member: SurvivingMember
       do throws(JournalError) {
-        return try SurvivingMember(
+        member = try SurvivingMember(
           reading: try JournalInspection(of: disk),
           machine: machine?.makeReplicated(),
           options: options
@@ -82,8 +85,9 @@ public struct QuorumRecovery {
       } catch {
         throw NodeError(error, "\(path): \(error.restoreDescription)")
       }
+      let seed = try member.takeSeed(of: path)
+      return (member, seed)
     }
-    seed = try survivor.takeSeed(of: path)
     identity = survivor.identity
     let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
     // A salvage may have lost the membership.
