@@ -84,6 +84,10 @@ struct Target {
       try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
       ?? saved.flatMap { usesSavedToken ? ClusterList.tokenFile(of: $0.name) : nil }
     configuration.failsFast = true
+    let variables = ["KVCTL_TIMEOUT": Process.environment("KVCTL_TIMEOUT") ?? ""]
+    arguments.addDefaults(
+      from: Arguments(environment: variables, prefix: "KVCTL_", options: Self.options)
+    )
     if let timeout = try arguments.time(of: "timeout") {
       // With an explicit timeout, keep retrying, since the servers may still be starting.
       configuration.timeout = timeout

@@ -92,11 +92,10 @@ enum MemberCommand {
   )
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let hasTimeout = arguments.has("timeout")
     let target = try Target(&arguments)
     let isLearner = arguments.flag("learner")
     let assumeYes = arguments.flag("yes")
-    let timeout = hasTimeout ? target.configuration.timeout : .seconds(60)
+    let timeout = arguments.has("timeout") ? target.configuration.timeout : .seconds(60)
     let action = try arguments.next(HumanFormat.list(actions))
     guard actions.contains(action) else {
       throw UsageError("unknown subcommand 'member \(action)'", hint: "kvctl help member")
