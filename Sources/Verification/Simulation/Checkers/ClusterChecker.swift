@@ -80,6 +80,7 @@ struct ClusterChecker {
   /// The state hash after each entry.
   private var hashes: [UInt64] = []
   private var leaders: [Term: NodeID] = [:]
+  private var allowsOversizedRequests = false
 
   init(_ oracle: ReplicatedState, checksTime: Bool) {
     self.oracle = oracle
@@ -92,6 +93,7 @@ struct ClusterChecker {
     locks.allowsArbitraryRequests = true
     quotas.allowsArbitraryRequests = true
     record.allowsRecreation = true
+    allowsOversizedRequests = true
   }
 
   /// The index of the last committed entry.
@@ -276,9 +278,13 @@ struct ClusterChecker {
     of entry: LogEntry,
     at time: UInt64
   ) -> String? {
-    guard let (request, credential) = Self.request(in: bytes),
-      let decoded = try? Reply(decodingAll: reply)
-    else { return "failed to decode a request or its reply: \(bytes), \(reply)" }
+    guard let decoded = try? Reply(decodingAll: reply) else {
+      return "failed to decode a reply: \(reply)"
+    }
+    guard let (request, credential) = Self.request(in: bytes) else {
+      if allowsOversizedRequests, decoded.code == .tooLarge { return nil }
+      return "failed to decode a request: \(bytes), with reply \(reply)"
+    }
     let requestKey = RequestKey(request.identity)
     if let problem = checkPermissions(request, decoded, of: credential, at: time) { return problem }
     let isFirst = executions[requestKey] == nil
