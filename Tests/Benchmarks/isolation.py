@@ -20,72 +20,33 @@ import socket
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
+from pathlib import Path
 
-BIN = os.environ.get("ROOST_BIN", ".build/release")
-ETCD = os.path.join(os.environ.get("ETCD_BIN", ""), "etcd")
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, EtcdCluster, RoostCluster
+
 SOAK_SECONDS = int(os.environ.get("ROOST_SOAK_SECONDS", 300))
-os.environ["ETCDCTL_API"] = "3"
 failures = []
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+class Leader:
+    """The node that leads a Roost or etcd cluster when this object is created."""
 
-
-def spawn(arguments, **options):
-    """Starts a child process that the kernel kills when this process exits, even on SIGKILL."""
-    return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *arguments], **options)
-
-
-class Cluster:
-    """Three Roost or etcd nodes. `port` and `pid` are the leader's."""
-
-    def __init__(self, system, directory, program=None, log_directory=None):
-        program = program or (f"{BIN}/kvd" if system == "roost" else ETCD)
-        self.ports, peer_ports = [[free_port() for _ in range(3)] for _ in range(2)]
-        self.processes = []
-        for node, port in enumerate(self.ports):
-            if system == "roost":
-                peers = ",".join(f"{n + 1}=127.0.0.1:{p}" for n, p in enumerate(self.ports))
-                command = f"--id {node + 1} --cluster-id be9c --peers {peers} --bootstrap"
-            else:
-                peers = ",".join(f"n{n}=http://127.0.0.1:{p}" for n, p in enumerate(peer_ports))
-                client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_ports[node]}"
-                command = (
-                    f"--name n{node} --initial-cluster {peers} --listen-client-urls {client} "
-                    f"--advertise-client-urls {client} --listen-peer-urls {peer} "
-                    f"--initial-advertise-peer-urls {peer}"
-                )
-            arguments = [program, *command.split(), "--data-dir", f"{directory}/{node}"]
-            log_path = f"{log_directory}/{system}{node + 1}.log" if log_directory else os.devnull
-            with open(log_path, "w") as log:
-                self.processes.append(spawn(arguments, stderr=log))
-
-    def find_leader(self):
-        for _ in range(100):
-            for self.port, process in zip(self.ports, self.processes):
-                with contextlib.suppress(subprocess.CalledProcessError):
-                    status = self.status()
-                    if status.get("leader") == status["header"]["member_id"]:
-                        self.pid = process.pid
-                        return
-            time.sleep(0.2)
-        raise RuntimeError("no leader")
-
-    def etcdctl_command(self, *arguments):
-        endpoint = f"--endpoints=127.0.0.1:{self.port}"
-        return ["etcdctl", endpoint, "--command-timeout=120s", *arguments]
+    def __init__(self, nodes):
+        self.nodes, self.index = nodes, nodes.leader()
+        self.port, self.pid = nodes.ports[self.index], nodes.processes[self.index].pid
 
     def etcdctl(self, *arguments, text=None):
-        command = self.etcdctl_command(*arguments)
-        return subprocess.run(command, input=text, capture_output=True, check=True).stdout
+        command = ["etcdctl", f"--endpoints=127.0.0.1:{self.port}", "--command-timeout=120s"]
+        return subprocess.run([*command, *arguments], input=text, env=ENVIRONMENT,
+                              capture_output=True, check=True).stdout
 
-    def status(self):
-        return json.loads(self.etcdctl("endpoint", "status", "-w", "json"))[0]["Status"]
+    def term(self):
+        return self.nodes.call(self.index, "maintenance/status", timeout=120)["raftTerm"]
 
     def bench(self, options):
         command = f"{BIN}/kvbench {options} --quiet --endpoints 127.0.0.1:{self.port}".split()
@@ -114,30 +75,23 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster(system="roost"):
-    with tempfile.TemporaryDirectory() as directory:
-        nodes = Cluster(system, directory)
-        try:
-            nodes.find_leader()
-            yield nodes
-        finally:
-            for process in nodes.processes:
-                process.kill()
-                process.wait()
+def cluster(kind=RoostCluster):
+    with kind() as nodes:
+        yield Leader(nodes)
 
 
-def measure(nodes, name, load):
+def measure(leader, name, load):
     """Runs a load against Roost and prints its result and its effect on the leader."""
-    term, turns, start = nodes.status()["raftTerm"], nodes.turn_counts(), time.time()
+    term, turns, start = leader.term(), leader.turn_counts(), time.time()
     try:
         result = load() or "done"
-        assert nodes.status()["raftTerm"] == term, "caused an election"
-    except (AssertionError, OSError, subprocess.CalledProcessError) as error:
+        assert leader.term() == term, "caused an election"
+    except (AssertionError, *REQUEST_ERRORS, subprocess.CalledProcessError) as error:
         result = f"FAILED: {error} {getattr(error, 'stderr', '') or ''}"
         failures.append(name)
-    total, slow, very_slow = (new - old for new, old in zip(nodes.turn_counts(), turns))
+    total, slow, very_slow = (new - old for new, old in zip(leader.turn_counts(), turns))
     print(
-        f"{name}: {result} ({time.time() - start:.1f} s, {nodes.resident_mib()} MiB; "
+        f"{name}: {result} ({time.time() - start:.1f} s, {leader.resident_mib()} MiB; "
         f"of {total} turns, {slow} over 10 ms and {very_slow} over 50 ms)",
         flush=True,
     )
@@ -231,112 +185,113 @@ def in_background(*loads):
 
 
 def connections():
-    with cluster() as nodes:
-        lease = json.loads(nodes.http("POST", "/v1/leases?ttl=2s"))["lease"]
+    with cluster() as leader:
+        lease = json.loads(leader.http("POST", "/v1/leases?ttl=2s"))["lease"]
 
         def renew():
-            nodes.http("PUT", f"/v1/leases/{lease}")
+            leader.http("PUT", f"/v1/leases/{lease}")
             time.sleep(0.6)
 
         def many(system):
             options = f"--clients 10000 --connections 10000 --no-fill --seconds {SOAK_SECONDS}"
             with in_background(renew):
-                return f"{nodes.bench(f'put --system {system} {options}')['per_second']:.0f} puts/s"
+                result = leader.bench(f"put --system {system} {options}")
+                return f"{result['per_second']:.0f} puts/s"
 
         def one_per_request():
             responses = []
 
             def put():
-                responses.append(len(nodes.http("PUT", "/v1/keys/k", "v")))
+                responses.append(len(leader.http("PUT", "/v1/keys/k", "v")))
 
             with in_background(renew, *[put] * 16):
                 time.sleep(SOAK_SECONDS)
             return f"{len(responses) // SOAK_SECONDS} puts/s"
 
         for system in ["roost", "etcd", "redis"]:
-            measure(nodes, f"10,000 connections, {system} protocol", lambda: many(system))
-        measure(nodes, "one connection per request", one_per_request)
+            measure(leader, f"10,000 connections, {system} protocol", lambda: many(system))
+        measure(leader, "one connection per request", one_per_request)
 
 
-def gets_beside_lists(nodes, clients, limit):
-    connections = [GRPC(nodes.port) for _ in range(clients)]
+def gets_beside_lists(leader, clients, limit):
+    connections = [GRPC(leader.port) for _ in range(clients)]
     with in_background(*[lambda c=c: list_keys(c, limit=limit) for c in connections]):
-        return nodes.bench("get --system etcd --clients 1 --keys 1000 --no-fill")["per_second"]
+        return leader.bench("get --system etcd --clients 1 --keys 1000 --no-fill")["per_second"]
 
 
 def ranges():
     loads = {"pages of 500 keys": (1, 500), "four lists of 6 MB": (4, 20_000)}
     fill = "fill --system etcd --keys 100000 --clients 500"
-    with cluster("etcd") as nodes:
-        nodes.bench(fill)
-        baseline = {name: gets_beside_lists(nodes, *load) for name, load in loads.items()}
-    with cluster() as nodes:
-        nodes.bench(fill)
+    with cluster(EtcdCluster) as leader:
+        leader.bench(fill)
+        baseline = {name: gets_beside_lists(leader, *load) for name, load in loads.items()}
+    with cluster() as leader:
+        leader.bench(fill)
         for name, load in loads.items():
             measure(
-                nodes,
+                leader,
                 f"small gets beside {name}",
-                lambda: f"{gets_beside_lists(nodes, *load) / baseline[name]:.2f} times etcd's rate",
+                lambda: f"{gets_beside_lists(leader, *load) / baseline[name]:.2f} of etcd's rate",
             )
-        nodes.bench("put --keys 1000000 --clients 1000")
+        leader.bench("put --keys 1000000 --clients 1000")
         script = b"\n" + b"get k --prefix --limit 1\n" * 128 + b"\n\n"
         for name, arguments, text in [
             ("128 counted ranges in a transaction", ["txn"], script),
             ("names of 1,000,000 keys", "get k --prefix --keys-only".split(), None),
             ("newest of 1,000,000 keys", "get k --prefix --sort-by MODIFY --limit 1".split(), None),
         ]:
-            measure(nodes, name, lambda: f"{len(nodes.etcdctl(*arguments, text=text))} bytes")
+            measure(leader, name, lambda: f"{len(leader.etcdctl(*arguments, text=text))} bytes")
 
 
-def large_events(nodes):
-    watchers = [GRPC(nodes.port) for _ in range(500)]
+def large_events(leader):
+    watchers = [GRPC(leader.port) for _ in range(500)]
     for watcher in watchers:
         watcher.start("Watch/Watch", field(1, field(1, b"w")), is_last=False)
         watcher.read(byte_count=1)
     for _ in range(4):
-        nodes.http("PUT", "/v1/keys/w", "v" * 300_000)
+        leader.http("PUT", "/v1/keys/w", "v" * 300_000)
     for watcher in watchers:
         assert watcher.read(byte_count=1_200_000) >= 1_200_000, "watch ended"
 
 
 def responses():
-    with cluster() as nodes:
-        nodes.bench("fill --system etcd --keys 10000 --value-bytes 4096 --clients 64")
+    with cluster() as leader:
+        leader.bench("fill --system etcd --keys 10000 --value-bytes 4096 --clients 64")
         for name, count, limit in [
             ("one list of 40 MB", 1, 10_000),
             ("3 lists of 25 MB on one connection", 3, 6000),
             ("16 lists of 6 MB on one connection", 16, 1500),
         ]:
-            measure(nodes, name, lambda: list_keys(GRPC(nodes.port), count, limit, 4096 * limit))
-        measure(nodes, "500 watchers, 4 puts of 300 KB", lambda: large_events(nodes))
+            measure(leader, name, lambda: list_keys(GRPC(leader.port), count, limit, 4096 * limit))
+        measure(leader, "500 watchers, 4 puts of 300 KB", lambda: large_events(leader))
         puts = "put --system etcd --connections 1 --outstanding 100 --value-bytes 1000000 --keys 50"
         measure(
-            nodes,
+            leader,
             "100 concurrent puts of 1 MB on one connection",
-            lambda: f"{nodes.bench(puts + ' --no-fill')['per_second']:.0f} puts/s",
+            lambda: f"{leader.bench(puts + ' --no-fill')['per_second']:.0f} puts/s",
         )
-    with cluster() as nodes:
-        nodes.bench("fill --keys 10000 --value-bytes 100000 --clients 16")
-        measure(nodes, "one list of 1 GB", lambda: list_keys(GRPC(nodes.port), min_bytes=10**9))
+    with cluster() as leader:
+        leader.bench("fill --keys 10000 --value-bytes 100000 --clients 16")
+        measure(leader, "one list of 1 GB", lambda: list_keys(GRPC(leader.port), min_bytes=10**9))
 
 
 def stalled():
-    with cluster() as nodes:
-        nodes.http("PUT", "/v1/keys/large", "v" * 1_500_000)
-        nodes.bench("fill --keys 1000")
+    with cluster() as leader:
+        leader.http("PUT", "/v1/keys/large", "v" * 1_500_000)
+        leader.bench("fill --keys 1000")
 
         def load():
             options = "mix --clients 16 --keys 1000 --no-fill --warmup 0"
-            baseline, memory, samples = nodes.bench(options)["p99_us"], nodes.resident_mib(), []
-            sockets = [socket.create_connection(("127.0.0.1", nodes.port)) for _ in range(50)]
+            baseline, memory, samples = leader.bench(options)["p99_us"], leader.resident_mib(), []
+            sockets = [socket.create_connection(("127.0.0.1", leader.port)) for _ in range(50)]
             request = b"GET /v1/keys/large HTTP/1.1\r\nHost: localhost\r\n\r\n"
-            with in_background(lambda: samples.append(nodes.resident_mib()) or time.sleep(0.02)):
+            with in_background(lambda: samples.append(leader.resident_mib()) or time.sleep(0.02)):
                 for client in sockets:
                     client.sendall(request * 200)
-                ratio = nodes.bench(options)["p99_us"] / baseline
+                ratio = leader.bench(options)["p99_us"] / baseline
             return f"memory grew by {max(samples) - memory} MiB, p99 is {ratio:.2f} times as long"
 
-        measure(nodes, "50 clients that never read", load)
+        measure(leader, "50 clients that never read", load)
 
 
 if __name__ == "__main__":

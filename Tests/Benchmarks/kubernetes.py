@@ -5,9 +5,11 @@ Each run creates the objects, restarts the API server, and kills the store's lea
 while clients write. It fails if an acknowledged object is missing afterward. All traffic stays on
 loopback and uses mutual TLS with certificates from kubeadm.
 
-kube-apiserver and kubeadm are in conda-forge's kubernetes-server package.
+kube-apiserver and kubeadm are in conda-forge's kubernetes-server package. ROOST_BIN and ETCD_BIN
+override the directories of the stores' programs.
 """
 import argparse
+import contextlib
 import http.client
 import itertools
 import json
@@ -15,35 +17,28 @@ import os
 import secrets
 import ssl
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
-MEMBERS = (1, 2, 3)
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from node_processes import (
+    REQUEST_ERRORS, EtcdCluster, RoostCluster, TLSFiles, free_port, spawn, wait_until)
+
+# These are the settings that kubeadm uses.
+ETCD_FLAGS = ["--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s"]
+TIMEOUT = 600
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 
-def wait_for(description, condition, timeout=600):
-    """Polls `condition`, ignoring connection errors, and returns its first true result."""
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline:
-        try:
-            if result := condition():
-                return result
-        except (OSError, http.client.HTTPException):
-            pass
-        time.sleep(0.2)
-    raise TimeoutError(f"timed out waiting for {description}")
-
-
-def spawn(log, command):
-    with open(log, "a") as output:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+def wait_for(description, condition):
+    return wait_until(condition, description, TIMEOUT, ignoring=REQUEST_ERRORS)
 
 
 def create_certificates(options, directory):
@@ -65,88 +60,36 @@ def create_certificates(options, directory):
 
 
 class Store:
-    """Three members of Roost or etcd, with their total CPU time and largest resident size."""
+    """A Roost or etcd cluster, with its members' total CPU time and largest resident size."""
 
-    def __init__(self, system, options, directory, pki):
-        self.system, self.options, self.directory, self.pki = system, options, directory, pki
-        self.processes = {}
+    def __init__(self, nodes):
+        self.nodes = nodes
         self.cpu_seconds = self.peak_mebibytes = 0
-        self.urls = [f"https://127.0.0.1:{options.port + member}" for member in MEMBERS]
-        self.tls = ssl.create_default_context(cafile=pki / "etcd/ca.crt")
-        self.tls.load_cert_chain(pki / "apiserver-etcd-client.crt", pki / "apiserver-etcd-client.key")
 
-    def start(self, member):
-        data = self.directory / f"member{member}"
-        ca, certificate, key = (self.pki / "etcd" / name for name in ("ca.crt", "peer.crt", "peer.key"))
-        port = self.options.port
-        if self.system == "roost":
-            command = [
-                self.options.kvd, "--id", str(member), "--cluster-id", "8b", "--data-dir", data,
-                "--peers", ",".join(f"{n}=127.0.0.1:{port + n}" for n in MEMBERS), "--tls-ca", ca,
-                "--tls-certificate", certificate, "--tls-key", key, "--tls-clients", "require",
-            ] + ([] if data.exists() else ["--bootstrap"])
-        else:
-            peers = {n: f"https://127.0.0.1:{port + 10 + n}" for n in MEMBERS}
-            command = [
-                self.options.etcd, f"--name=m{member}", f"--data-dir={data}",
-                "--initial-cluster=" + ",".join(f"m{n}={url}" for n, url in peers.items()),
-                f"--listen-peer-urls={peers[member]}", f"--initial-advertise-peer-urls={peers[member]}",
-                f"--listen-client-urls={self.urls[member - 1]}",
-                f"--advertise-client-urls={self.urls[member - 1]}",
-                # These are the settings that kubeadm uses.
-                "--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s",
-            ]
-            for prefix in ("--", "--peer-"):
-                command += [f"{prefix}trusted-ca-file={ca}", f"{prefix}cert-file={certificate}",
-                            f"{prefix}key-file={key}", f"{prefix}client-cert-auth"]
-        self.processes[member] = spawn(self.directory / f"member{member}.log", command)
-
-    def kill(self, member):
-        process = self.processes.pop(member)
-        assert process.poll() is None, f"member {member} exited with status {process.returncode}"
+    def kill(self, index):
+        self.nodes.check_running()
+        process = self.nodes.processes.pop(index)
         process.kill()
         _, _, usage = os.wait4(process.pid, 0)
         self.cpu_seconds += usage.ru_utime + usage.ru_stime
         self.peak_mebibytes = max(self.peak_mebibytes, usage.ru_maxrss / 1024)
 
-    def call(self, member, method, request):
-        """Calls the JSON gateway, and returns the response or `None` if the call failed."""
-        connection = http.client.HTTPSConnection(
-            "127.0.0.1", self.options.port + member, context=self.tls, timeout=10)
-        try:
-            connection.request("POST", f"/v3/{method}", json.dumps(request))
-            response = connection.getresponse()
-            return json.load(response) if response.status == 200 else None
-        finally:
-            connection.close()
-
-    def wait_until_ready(self):
-        for member in MEMBERS:
-            wait_for(f"member {member}", lambda: self.call(member, "kv/range", {"key": "AA=="}))
-
-    def leader(self):
-        for member in MEMBERS:
-            status = self.call(member, "maintenance/status", {})
-            if status and status.get("leader") == status["header"]["member_id"]:
-                return member
-        return None
-
 
 class APIServer:
-    def __init__(self, store):
-        self.store, self.process = store, None
-        self.port = store.options.port + 20
+    def __init__(self, nodes, options, pki):
+        self.nodes, self.options, self.pki = nodes, options, pki
+        self.process, self.port = None, free_port()
         self.token = secrets.token_hex(16)
-        self.tls = ssl.create_default_context(cafile=store.pki / "ca.crt")
+        self.tls = ssl.create_default_context(cafile=pki / "ca.crt")
         self.local = threading.local()
 
     def start(self):
         """Starts the server and waits until it is ready."""
-        store, pki = self.store, self.store.pki
-        tokens = store.directory / "tokens.csv"
+        pki, urls = self.pki, [f"https://{endpoint}" for endpoint in self.nodes.endpoints]
+        tokens = self.nodes.home / "tokens.csv"
         tokens.write_text(f"{self.token},admin,1,system:masters\n")
-        self.process = spawn(store.directory / "apiserver.log", [
-            store.options.kube_bin / "kube-apiserver", "--etcd-servers=" + ",".join(store.urls),
+        command = [
+            self.options.kube_bin / "kube-apiserver", "--etcd-servers=" + ",".join(urls),
             f"--etcd-cafile={pki}/etcd/ca.crt", f"--etcd-certfile={pki}/apiserver-etcd-client.crt",
             f"--etcd-keyfile={pki}/apiserver-etcd-client.key", f"--secure-port={self.port}",
             "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
@@ -155,7 +98,9 @@ class APIServer:
             f"--token-auth-file={tokens}", "--authorization-mode=RBAC",
             "--service-account-issuer=https://localhost", f"--service-account-key-file={pki}/sa.pub",
             f"--service-account-signing-key-file={pki}/sa.key",
-        ])
+        ]
+        with open(self.nodes.home / "apiserver.log", "a") as log:
+            self.process = spawn(command, stdout=log, stderr=log)
 
         def is_ready():
             assert self.process.poll() is None, "kube-apiserver exited"
@@ -166,7 +111,7 @@ class APIServer:
         wait_for("the cache", lambda: self.request("GET", f"{CONFIG_MAPS}?watch=1&timeoutSeconds=1"
                                                    "&fieldSelector=metadata.name=none")[0] == 200)
 
-    def stop(self):
+    def close(self):
         if self.process:
             self.process.kill()
             self.process.wait()
@@ -182,7 +127,7 @@ class APIServer:
             self.local.connection.request(method, path, body, headers)
             response = self.local.connection.getresponse()
             return response.status, response.read()
-        except (OSError, http.client.HTTPException):
+        except REQUEST_ERRORS:
             self.local.connection.close()
             raise
 
@@ -229,12 +174,12 @@ def kill_leaders_during_writes(server, store, options):
         writers = [pool.submit(write) for _ in range(4)]
         try:
             for _ in range(3):
-                leader = wait_for("a leader", store.leader)
+                leader = store.nodes.leader()
                 store.kill(leader)
                 target = len(acknowledged) + 100
                 wait_for("writes to resume", lambda: len(acknowledged) >= target)
-                store.start(leader)
-                store.wait_until_ready()
+                store.nodes.start(leader)
+                store.nodes.wait_until_ready(TIMEOUT)
         finally:
             done.set()
     for writer in writers:
@@ -242,36 +187,24 @@ def kill_leaders_during_writes(server, store, options):
     return set(acknowledged)
 
 
-def run(system, options, directory, pki):
+def run(system, options, pki):
     """Runs the workload on one system and returns its measurements."""
-    directory.mkdir()
-    store = Store(system, options, directory, pki)
-    server = APIServer(store)
-    try:
-        for member in MEMBERS:
-            store.start(member)
-        store.wait_until_ready()
+    tls = TLSFiles(*(pki / "etcd" / name for name in ("ca.crt", "peer.crt", "peer.key")))
+    nodes = RoostCluster(tls=tls) if system == "roost" else EtcdCluster(3, ETCD_FLAGS, tls=tls)
+    store, server = Store(nodes), APIServer(nodes, options, pki)
+    with nodes, contextlib.closing(server):
         server.start()
         start = time.monotonic()
         expected = fill(server, options)
         filled = time.monotonic()
-        server.stop()
+        server.close()
         server.start()
         restarted = time.monotonic()
         expected |= kill_leaders_during_writes(server, store, options)
         missing = expected - server.list_names()
         assert not missing, f"{len(missing)} acknowledged objects are missing, such as {min(missing)}"
-        for member in MEMBERS:
-            store.kill(member)
-    except BaseException:
-        for log in sorted(directory.glob("*.log")):
-            print(f"== {log.name}", *log.read_text(errors="replace").splitlines()[-10:], sep="\n")
-        raise
-    finally:
-        server.stop()
-        for process in store.processes.values():
-            process.kill()
-            process.wait()
+        for index in list(nodes.processes):
+            store.kill(index)
     return filled - start, restarted - filled, store.cpu_seconds, store.peak_mebibytes
 
 
@@ -281,16 +214,13 @@ def main():
     parser.add_argument("--systems", nargs="+", choices=["roost", "etcd"], default=["roost", "etcd"])
     parser.add_argument("--objects", type=int, default=100_000)
     parser.add_argument("--size", type=int, default=5000, help="bytes of data in each object")
-    parser.add_argument("--kvd", default=BIN / "kvd")
-    parser.add_argument("--etcd", default="etcd")
-    parser.add_argument("--port", type=int, default=19600, help="the first of 21 free ports")
     options = parser.parse_args()
     rows = []
     with tempfile.TemporaryDirectory() as directory:
         pki = create_certificates(options, Path(directory))
         for system in options.systems:
             print(system, flush=True)
-            rows.append((system, *run(system, options, Path(directory, system), pki)))
+            rows.append((system, *run(system, options, pki)))
     print("| Store | Create (s) | API server restart (s) | Store CPU time (s) | Peak per node (MiB) |")
     print("| --- | --- | --- | --- | --- |")
     for system, *values in rows:

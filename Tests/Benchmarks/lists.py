@@ -3,73 +3,23 @@
 
 Requires Debian's python3-grpcio and python3-protobuf packages. Each result is a median, in seconds.
 Responses are decoded only where a workload must inspect them, so that the client stays cheap.
+ROOST_BIN and ETCD_BIN override the directories of the servers.
 """
 import argparse
-import contextlib
 import json
 import multiprocessing
-import os
 import queue
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(ROOT / "Tests/Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
 
 from differential.api import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
-
-BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
-MEMBERS = (1, 2, 3)
-
-
-def member_command(system, options, directory, member):
-    data, port = f"{directory}/{member}", options.port
-    if system == "roost":
-        return [options.kvd, "--id", str(member), "--cluster-id", "1", "--data-dir", data,
-                "--peers", ",".join(f"{n}=127.0.0.1:{port + n}" for n in MEMBERS), "--bootstrap"]
-    peers = {n: f"http://127.0.0.1:{port + 10 + n}" for n in MEMBERS}
-    url = f"http://127.0.0.1:{port + member}"
-    return [options.etcd, f"--name=m{member}", f"--data-dir={data}",
-            "--initial-cluster=" + ",".join(f"m{n}={peer}" for n, peer in peers.items()),
-            f"--listen-peer-urls={peers[member]}", f"--initial-advertise-peer-urls={peers[member]}",
-            f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
-
-
-def find_leader(options):
-    """Returns the leader's client port."""
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        for member in MEMBERS:
-            url = f"http://127.0.0.1:{options.port + member}/v3/maintenance/status"
-            with contextlib.suppress(OSError):
-                status = json.load(urllib.request.urlopen(url, b"{}", timeout=5))
-                if status.get("leader") == status["header"]["member_id"]:
-                    return options.port + member
-        time.sleep(0.2)
-    raise TimeoutError("no leader was elected")
-
-
-@contextlib.contextmanager
-def cluster(system, options):
-    """Starts a cluster and yields its leader's port."""
-    with tempfile.TemporaryDirectory() as directory:
-        processes = [
-            subprocess.Popen(member_command(system, options, directory, member),
-                             stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-            for member in MEMBERS]
-        try:
-            yield find_leader(options)
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
+from node_processes import EtcdCluster, RoostCluster
 
 
 def call(client, method, request):
@@ -230,17 +180,14 @@ def run_workloads(port, divisor):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kvd", type=Path, default=BIN / "kvd")
-    parser.add_argument("--etcd", default=os.path.join(os.environ.get("ETCD_BIN", ""), "etcd"),
-                        help="path of the etcd server")
     parser.add_argument("--json", action="store_true", help="print one JSON line per result")
     parser.add_argument("--quick", action="store_true",
                         help="smoke test with 1%% of the keys, which makes the results invalid")
-    parser.add_argument("--port", type=int, default=17600, help="first of 14 ports to use")
     options = parser.parse_args()
     results = {}
-    for system in ("roost", "etcd"):
-        with cluster(system, options) as port:
+    for system, cluster in ("roost", RoostCluster), ("etcd", EtcdCluster):
+        with cluster() as nodes:
+            port = nodes.ports[nodes.leader()]
             for name, seconds in run_workloads(port, 100 if options.quick else 1):
                 print(f"{system}: {name}: {seconds:.4g} s", file=sys.stderr)
                 results.setdefault(name, []).append(seconds)

@@ -4,62 +4,38 @@
 Both clusters have three members and default settings. They run at the same time, next to CPU-bound
 processes, and kvbench saturates each with puts. A probe also sends up to 10 puts per second. The
 result is a JSON object with each cluster's increase in term and its successful and failed probes.
+ROOST_BIN and ETCD_BIN override the directories of the programs.
 """
 import argparse
 import base64
 import contextlib
-import http.client
 import itertools
 import json
-import os
+import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from threading import Event
 
 sys.dont_write_bytecode = True
-from isolation import BIN, ETCD, Cluster, spawn
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from node_processes import BIN, REQUEST_ERRORS, EtcdCluster, RoostCluster, spawn
 
 WRITE_INTERVAL = 0.1
-REQUEST_ERRORS = (OSError, http.client.HTTPException)
-
-
-def post(port, path, body):
-    """Sends a request to the etcd JSON gateway, which both systems serve."""
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=5)) as client:
-        client.request("POST", path, json.dumps(body))
-        response = client.getresponse()
-        if response.status != 200:
-            raise http.client.HTTPException(f"{path} returned {response.status}")
-        return json.load(response)
-
-
-def stable_term(system, cluster):
-    """Waits until all members agree on a leader, and returns its term."""
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        if any(process.poll() is not None for process in cluster.processes):
-            sys.exit(f"{system}: a member exited; use --keep-logs to see why")
-        with contextlib.suppress(*REQUEST_ERRORS):
-            statuses = [post(port, "/v3/maintenance/status", {}) for port in cluster.ports]
-            views = {(int(s.get("leader", 0)), int(s.get("raftTerm", 0))) for s in statuses}
-            if len(views) == 1 and min(views)[0]:
-                return min(views)[1]
-        time.sleep(0.2)
-    sys.exit(f"{system}: timed out waiting for a leader")
 
 
 def write(cluster, stop):
     """Sends puts to each member in turn until `stop` is set, and returns their counts."""
     counts = {"puts": 0, "failed_puts": 0}
     text = base64.b64encode(b"overload").decode()
-    for port in itertools.cycle(cluster.ports):
+    for index in itertools.cycle(cluster.processes):
         start = time.monotonic()
         try:
-            post(port, "/v3/kv/put", {"key": text, "value": text})
+            cluster.call(index, "kv/put", timeout=5, key=text, value=text)
             counts["puts"] += 1
         except REQUEST_ERRORS:
             counts["failed_puts"] += 1
@@ -69,7 +45,7 @@ def write(cluster, stop):
 
 def saturate(cluster, stop):
     """Runs kvbench until `stop` is set, restarting it if an election makes it exit."""
-    endpoints = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
+    endpoints = ",".join(cluster.endpoints)
     command = [f"{BIN}/kvbench", "put", "--system", "etcd", "--endpoints", endpoints, "--quiet",
                "--clients", "500", "--keys", "10000", "--no-fill", "--seconds", "86400"]
     while not stop.is_set():
@@ -86,13 +62,19 @@ def kill(processes):
         process.wait()
 
 
+def save_logs(system, cluster, directory):
+    directory.mkdir(parents=True, exist_ok=True)
+    for index in cluster.processes:
+        shutil.copy(cluster.log(index), directory / f"{system}{index + 1}.log")
+
+
 def measure(options, stack):
     clusters, busy, stop = {}, [], Event()
-    for system, program in (("roost", options.kvd), ("etcd", options.etcd)):
-        directory = stack.enter_context(tempfile.TemporaryDirectory())
-        clusters[system] = Cluster(system, directory, program, options.keep_logs)
-        stack.callback(kill, clusters[system].processes)
-    terms = {system: stable_term(system, cluster) for system, cluster in clusters.items()}
+    for system, kind in ("roost", RoostCluster), ("etcd", EtcdCluster):
+        clusters[system] = stack.enter_context(kind())
+        if options.keep_logs:
+            stack.callback(save_logs, system, clusters[system], options.keep_logs)
+    terms = {system: cluster.leader_and_term()[1] for system, cluster in clusters.items()}
     pool = stack.enter_context(ThreadPoolExecutor(2 * len(clusters)))
     stack.callback(stop.set)
     stack.callback(kill, busy)
@@ -111,22 +93,18 @@ def measure(options, stack):
     for load in loads:
         load.result()
     return {
-        system: {"term_increase": stable_term(system, cluster) - terms[system],
+        system: {"term_increase": cluster.leader_and_term()[1] - terms[system],
                  **writers[system].result()}
         for system, cluster in clusters.items()}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kvd", default=f"{BIN}/kvd", help="default: $ROOST_BIN/kvd")
-    parser.add_argument("--etcd", default=ETCD, help="default: $ETCD_BIN/etcd, or etcd in PATH")
     parser.add_argument("--processes", type=int, default=40,
                         help="number of CPU-bound processes (default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=600, help="default: %(default)s")
-    parser.add_argument("--keep-logs", metavar="DIR", help="write the members' logs to DIR")
+    parser.add_argument("--keep-logs", type=Path, metavar="DIR", help="save the members' logs")
     options = parser.parse_args()
-    if options.keep_logs:
-        os.makedirs(options.keep_logs, exist_ok=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, _: sys.exit(128 + number))
     with contextlib.ExitStack() as stack:

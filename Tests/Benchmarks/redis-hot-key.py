@@ -23,7 +23,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
-from node_processes import Nodes, free_ports, wait_until
+from node_processes import RedisServer, RoostCluster
 
 TARGET = 0.35
 HASH_FIELDS = 5000
@@ -77,44 +77,30 @@ def print_json(ports):
             print(json.dumps({"tag": f"{system} {name}", "per_second": rate}), flush=True)
 
 
-def find_leader(port):
-    return int(call(port, "sentinel", "get-master-addr-by-name", "roost").split()[1])
-
-
-def compare(ports, redis_port):
+def compare(nodes, redis_port):
     """Prints the results and returns whether they meet the target."""
     ratios = []
     for client_count in (50, 500):
         roost, redis = (
             statistics.median(measure([port], client_count)[0][0] for _ in range(3))
-            for port in (find_leader(ports[0]), redis_port)
+            for port in (nodes.ports[nodes.leader()], redis_port)
         )
         ratios.append(roost / redis)
         print(f"{client_count} clients: Roost {roost:.0f}/s, Redis {redis:.0f}/s, "
               f"ratio {ratios[-1]:.2f} (target {TARGET})", flush=True)
-    for port, (rate, latency) in zip(ports, measure(ports, 50)):
-        role = "leader" if port == find_leader(port) else "follower"
+    for index, (rate, latency) in enumerate(measure(nodes.ports, 50)):
+        role = "leader" if index == nodes.leader() else "follower"
         print(f"50 clients on each node, {role}: {rate:.0f}/s, p99 {latency:.1f} ms")
     return min(ratios) >= TARGET
 
 
 def main():
-    with Nodes(os.environ.get("ROOST_BIN", ".build/release"), 3) as nodes:
-        [port] = free_ports(1)
-        redis = subprocess.Popen(
-            ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", nodes.home,
-             "--save", "", "--appendonly", "yes", "--appendfsync", "always"],
-            stdout=subprocess.DEVNULL)
-        try:
-            wait_until(lambda: call(port, "ping") == "PONG", "Redis to start")
-            ports = [int(endpoint.split(":")[1]) for endpoint in nodes.endpoints]
-            if sys.argv[1:] == ["--json"]:
-                print_json({"roost-redis": find_leader(ports[0]), "redis1": port})
-                return 0
-            return 0 if compare(ports, port) else 1
-        finally:
-            redis.kill()
-            redis.wait()
+    durable = ["--appendonly", "yes", "--appendfsync", "always"]
+    with RoostCluster() as nodes, RedisServer(durable) as redis:
+        if sys.argv[1:] == ["--json"]:
+            print_json({"roost-redis": nodes.ports[nodes.leader()], "redis1": redis.port})
+            return 0
+        return 0 if compare(nodes, redis.port) else 1
 
 
 if __name__ == "__main__":

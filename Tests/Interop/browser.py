@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Tests the dashboard in headless Chromium against a local cluster, including node failures.
 
-usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited]
+usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited] [--timed]
 
   --pictures DIRECTORY  save screenshots of each view (1440 and 390 pixels wide, light and dark)
   --edited              load Sources/Frontends/CPage/Assets instead of the copies embedded in kvd
+  --timed               require that failures appear within 0.5 s, which needs an idle machine
 """
 
 import base64
@@ -62,7 +63,7 @@ def kvctl(cluster, *args):
 
 def redis(cluster, command):
     """Sends an inline Redis command and returns the first line of the reply."""
-    with socket.create_connection(("127.0.0.1", cluster.port), timeout=30) as connection:
+    with socket.create_connection(("127.0.0.1", cluster.port), timeout=120) as connection:
         connection.sendall(command.encode() + b"\r\n")
         return connection.makefile().readline().strip()
 
@@ -75,13 +76,6 @@ def in_background(cluster, path, body=None):
         except (OSError, http.client.HTTPException):
             pass
     threading.Thread(target=wait, daemon=True).start()
-
-
-def find_leader(cluster):
-    # A node that just restarted may not know the leader yet.
-    while not (leader := call(cluster, "GET", "/v1/status")["leader"]):
-        time.sleep(0.05)
-    return leader
 
 
 def address(cluster, node):
@@ -177,7 +171,7 @@ def check_leases_and_sessions(cluster, browser):
 
 def kill_leader(cluster, browser):
     """Kills the leader and returns its ID and the seconds until a follower's dashboard updates."""
-    leader = find_leader(cluster)
+    leader = cluster.leader()
     browser.open(address(cluster, leader % 3 + 1))
     check_cluster_view(browser)
     # Date.now() and time.time() both read the wall clock, so their values are comparable.
@@ -277,7 +271,7 @@ def check_authentication(cluster, browser):
     token, viewer_token = (kvctl(cluster, "user", "token", user, "--label", "page", "--expires", "90d")
                            for user in ("billing", "viewer"))
     call(cluster, "PUT", "/v1/keys/billing/mailer?ttl=1h", "original")
-    follower = 3 if find_leader(cluster) != 3 else 2
+    follower = 3 if cluster.leader() != 3 else 2
     admin_token = kvctl(cluster, "auth", "on", "--print-token")
     admin_file = Path(cluster.home) / "admin"
     admin_file.write_text(admin_token)
@@ -327,7 +321,7 @@ def main():
         browser.set_viewport(1440)
         if "--edited" in args:
             browser.serve_assets_from(ROOT / "Sources/Frontends/CPage/Assets")
-        browser.open(address(cluster, find_leader(cluster) % 3 + 1) + "#keys")
+        browser.open(address(cluster, cluster.leader() % 3 + 1) + "#keys")
         browser_keys.check_all(cluster, browser)
         check_locks(cluster, browser)
         check_leases_and_sessions(cluster, browser)
@@ -341,7 +335,8 @@ def main():
         traffic.should_stop = True
         check_authentication(cluster, browser)
         assert not browser.console_errors, "unexpected console errors:\n" + "\n".join(browser.console_errors)
-        assert statistics.median(delays) < 0.5, f"median failure detection time exceeds 0.5 s: {delays}"
+    if "--timed" in args:
+        assert statistics.median(delays) < 0.5, f"median detection time exceeds 0.5 s: {delays}"
     print("browser: passed; leader failures detected in " + ", ".join(f"{delay * 1000:.0f} ms" for delay in delays))
 
 

@@ -26,7 +26,7 @@ MAX_VALUE_BYTES = 3 << 19
 
 def call(cluster, method, path, body=None):
     """Sends a request that must succeed, and returns its JSON response."""
-    status, response = cluster.request(method, path, body, timeout=60)
+    status, response = cluster.request(method, path, body)
     assert status == 200, f"{method} {path}: {status} {response}"
     return json.loads(response)
 

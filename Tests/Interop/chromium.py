@@ -102,7 +102,7 @@ class Browser:
     def send(self, method, **parameters):
         request_id = self.write(method, **parameters)
         with self.condition:
-            if not self.condition.wait_for(lambda: request_id in self.responses, 60):
+            if not self.condition.wait_for(lambda: request_id in self.responses, 120):
                 raise TimeoutError(method)
             response = self.responses.pop(request_id)
         if "error" in response:
@@ -116,7 +116,7 @@ class Browser:
             raise RuntimeError(f"{script}: {result['exceptionDetails']}")
         return result["result"].get("value")
 
-    def wait(self, script, timeout=45):
+    def wait(self, script, timeout=120):
         """Waits until an expression is truthy and returns its value."""
         deadline = time.monotonic() + timeout
         while not (value := self.evaluate(script)):

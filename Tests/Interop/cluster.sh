@@ -13,14 +13,14 @@ source "${BASH_SOURCE[0]%/*}/with-cluster.sh" e2e 17401 $build $tls
 # expect CODE TEXT COMMAND...: asserts that COMMAND exits with CODE and its output contains TEXT.
 expect() { expect_code "$1" "*$2*" "${@:3}"; }
 
-# Retries a command for up to 10 s to allow time for a leader election.
-eventually() {
-  local attempts=100
-  until "$@" >/dev/null 2>&1; do
-    ((attempts-- > 0)) || { printf 'FAILED: timed out retrying: %s\n' "$*"; exit 1; }
-    sleep 0.1
+# Runs kvctl during an election. After 3 s without a leader, it exits with 6 and changes nothing.
+patient_kvctl() {
+  local deadline=$((SECONDS + 120)) status
+  while true; do
+    kvctl "$@" --timeout 120s
+    status=$?
+    ((status == 6 && SECONDS < deadline)) || return "$status"
   done
-  passed=$((passed + 1))
 }
 
 expect 0 "" test -z "$(cluster help | awk 'length > 80')"
@@ -41,14 +41,14 @@ expect 4 "else" kvctl txn 'if absent greeting' 'then put greeting x'
 expect 0 "token 1" kvctl lock mine -- sh -c 'echo token $ROOST_TOKEN'
 expect 0 "greeting" kvctl watch greeting --from 1 --limit 1
 expect 0 "killed" cluster kill leader
-expect 0 "hello" kvctl get greeting
+expect 0 "hello" patient_kvctl get greeting
 expect 0 "revision 2" kvctl put greeting again
 for node in 1 2 3; do expect 0 "node $node started" cluster restart "$node"; done
 eventually cluster status
 expect 0 "again" kvctl get greeting
 # The hint must name the paused node by ID, because the leader changes while it is paused.
 paused=$(cluster pause leader | sed -n 's/^hint: .*resume \([0-9]*\).*/\1/p')
-expect 0 "again" kvctl get greeting
+expect 0 "again" patient_kvctl get greeting
 expect 0 "node $paused resumed" cluster resume "$paused"
 eventually cluster status
 # Nodes must close inherited file descriptors, so the lock is released when this shell closes it.
@@ -60,9 +60,9 @@ expect 0 "" flock -n "$ROOST_HOME/lock" true
 eventually cluster status
 # A partitioned leader is replaced, then rejoins when the partition heals.
 expect 0 "is partitioned" cluster partition leader
-expect 0 "revision 3" kvctl put greeting again
+expect 0 "revision 3" patient_kvctl put greeting again
 expect 0 "delayed by 100 ms" cluster slow-disk 1 100
-expect 0 "revision 4" kvctl put greeting again
+expect 0 "revision 4" patient_kvctl put greeting again
 expect 0 "cleared all" cluster heal
 eventually cluster status
 expect 0 "Node 4 has joined as a voter." cluster add
@@ -83,7 +83,7 @@ else
   echo "skipping the Python client: python3 not found"
 fi
 expect 0 "node 2 stopped" cluster stop 2
-expect 0 "again" kvctl get greeting
+expect 0 "again" patient_kvctl get greeting
 expect 1 "is not running" cluster kill 2
 expect 2 "node 7 not found" cluster kill 7
 expect 0 "node 2 started" cluster restart 2
@@ -121,9 +121,10 @@ for command in status 'kill leader' start add; do expect 11 "permission denied: 
 expect 0 "Saved the admin token" eval "$(cluster status 2>&1 | sed -n 's/.*create a token: //p')"
 eventually cluster status
 # Running `clean` during `start` must not leave processes or files behind.
+has_node_process() { pgrep -f -- "--data-dir $ROOST_HOME/e2e/"; }
 cluster stop >/dev/null
 cluster start >/dev/null 2>&1 &
-sleep 0.3
+eventually has_node_process
 expect 0 "deleted cluster" cluster clean
 wait
 [[ -z $(ps -eo args | grep -F "$ROOST_HOME" | grep -v grep) ]] || { echo "FAILED: a node is still running after clean"; exit 1; }

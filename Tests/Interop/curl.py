@@ -5,7 +5,7 @@ Also validates the metrics and alerting rules with promtool.
 usage: python3 Tests/Interop/curl.py [debug|release]
 """
 
-import json
+import contextlib
 import re
 import shutil
 import subprocess
@@ -28,23 +28,40 @@ def normalize(text):
     return re.sub(r"[\d.]+( (ms|s|min|h|d)\b)?", "0", text.strip())
 
 
+def check_response(command, expected):
+    result = subprocess.run(["bash", "-c", command], text=True, stdout=subprocess.PIPE,
+                            stderr=subprocess.STDOUT)
+    assert result.returncode == 0, f"{command}: {result.returncode}, {result.stdout}"
+    assert result.stdout, f"{command} produced no output"
+    matches = expected is None or normalize(result.stdout) == normalize(expected)
+    assert matches, f"{command}\nexpected:\n{expected}\ngot:\n{result.stdout}"
+
+
+def check_stream(command, expected):
+    """Checks that a stream begins with the expected lines, and then stays open."""
+    with subprocess.Popen(["bash", "-c", f"exec {command}"], text=True,
+                          stdout=subprocess.PIPE) as curl:
+        try:
+            output = "".join(curl.stdout.readline() for _ in (expected or "\n").splitlines())
+            assert output, f"{command} produced no output"
+            matches = expected is None or normalize(output) == normalize(expected)
+            assert matches, f"{command}\nexpected:\n{expected}\ngot:\n{output}"
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                raise AssertionError(f"{command} exited with status {curl.wait(1)}")
+        finally:
+            curl.kill()
+
+
 def check_examples(cluster):
     # The documented output comes from a follower.
-    leader = json.loads(cluster.request("GET", "/v1/status")[1])["leader"]
-    port = cluster.port + leader % 3
+    port = cluster.port + cluster.leader() % 3
     count = 0
     for commands, expected in examples():
         for command in commands:
-            is_stream = " -N " in command
             line = command.replace("localhost:7401", f"localhost:{port}")
-            line = line.replace("curl ", "curl -sS " + ("--max-time 1 " if is_stream else ""), 1)
-            result = subprocess.run(["bash", "-c", line], text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-            output = result.stdout.split("\ncurl: (28)")[0].removesuffix("curl: (28)")
-            assert result.returncode == (28 if is_stream else 0), f"{command}: {result.returncode}, {result.stdout}"
-            assert output, f"{command} produced no output"
-            if expected is not None:
-                matches = normalize(output).startswith(normalize(expected)) if is_stream else normalize(output) == normalize(expected)
-                assert matches, f"{command}\nexpected:\n{expected}\ngot:\n{output}"
+            line = line.replace("curl ", "curl -sS --max-time 120 ", 1)
+            check = check_stream if " -N " in command else check_response
+            check(line, expected)
             count += 1
     assert count > 20, f"expected more than 20 examples in HTTP.md, found {count}"
     return count

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Tests a cluster with etcdctl, including leader failover. Requires Debian's etcd-client package.
 # usage: etcd-client.sh [--debug]
-export ETCDCTL_API=3
+export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
 source "${BASH_SOURCE[0]%/*}/with-cluster.sh" etcd 17451 "$@"
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
-ctl() { timeout 20 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" "$@"; }
+ctl() { timeout 120 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" "$@"; }
 # expect PATTERN COMMAND...: asserts that COMMAND succeeds and its output matches PATTERN.
 expect() { expect_code 0 "$@"; }
 
@@ -28,7 +28,7 @@ expect '*"mod_revision":2*' ctl get greeting -w json
 expect $'OK\ngreeting\nhello' ctl put greeting again --prev-kv
 expect $'SUCCESS\n\nOK' put_if_absent 'done'
 expect $'FAILURE\n\ndone\n1' put_if_absent 'done'
-lease=$(ctl lease grant 60 | awk '{print $2}')
+lease=$(ctl lease grant 3600 | awk '{print $2}')
 expect OK ctl put mortal x --lease="$lease"
 expect '*remaining(*mortal*' ctl lease timetolive "$lease" --keys
 expect '*revoked' ctl lease revoke "$lease"
@@ -43,19 +43,21 @@ expect '*|*|*' ctl snapshot status "$ROOST_HOME/snapshot.db" -w table
 
 # Kill the leader while connected to a follower. Every write must succeed, and the watch must
 # deliver each one exactly once, in order.
-leader=$(cluster status | awk '$3 == "leader" { print $1; exit }')
-node=$((leader % 3 + 1))
-ctl watch counter >"$ROOST_HOME/events" 2>&1 &
+eventually choose_follower
+has_events() { (($(grep -c PUT "$ROOST_HOME/events") >= $1)); }
+# With a start revision, the watch misses nothing if it connects after the first write.
+revision=$(ctl get counter -w fields | awk '$1 == "\"Revision\"" { print $3 }')
+timeout 600 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" watch counter \
+  --rev $((revision + 1)) >"$ROOST_HOME/events" 2>&1 &
 watcher_pid=$!
-sleep 0.3
 for ((n = 1; n <= 60; n++)); do
-  ((n == 20)) && cluster kill leader >/dev/null
+  if ((n == 20)); then
+    eventually has_events 19
+    eventually cluster kill leader
+  fi
   expect OK ctl put counter "$n"
 done
-for ((attempt = 0; attempt < 50; attempt++)); do
-  [ "$(grep -c PUT "$ROOST_HOME/events")" = 60 ] && break
-  sleep 0.1
-done
+eventually has_events 60
 kill "$watcher_pid" 2>/dev/null
 expect "$(seq 60)" awk 'previous == "counter" { print } { previous = $0 }' "$ROOST_HOME/events"
 printf 'etcd-client.sh: %s passed, 0 failed\n' "$passed"

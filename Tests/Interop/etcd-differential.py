@@ -7,7 +7,6 @@ always produces the same calls. differential/differences.py defines the tolerate
 
 import argparse
 import random
-import signal
 import sys
 from pathlib import Path
 
@@ -15,10 +14,9 @@ sys.dont_write_bytecode = True
 
 from differential import differences
 from differential.comparison import Comparison, Mismatch
-from differential.servers import Servers
+from differential.servers import start_servers
 from differential.workload import Workload
-
-ROOT = Path(__file__).resolve().parents[2]
+from node_processes import BIN, ETCD, ROOT
 
 
 def parse_options():
@@ -27,10 +25,9 @@ def parse_options():
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32),
                         help="default: a random seed")
     parser.add_argument("--auth", action="store_true", help="call as a user limited to one prefix")
-    parser.add_argument("--bin", type=Path, default=ROOT / ".build/release",
+    parser.add_argument("--bin", type=Path, default=BIN,
                         help="directory that contains kvd and kvctl")
-    parser.add_argument("--etcd", default="etcd", help="path of the etcd server")
-    parser.add_argument("--port", type=int, default=17481, help="first of five ports to use")
+    parser.add_argument("--etcd", default=ETCD, help="path of the etcd server")
     parser.add_argument("--kvd-flags", default="", help="additional flags for each node")
     return parser.parse_args()
 
@@ -45,10 +42,8 @@ def main():
     undocumented = [name for name in differences.NAMES if f"`{name}`" not in page]
     if undocumented:
         sys.exit(f"COMPATIBILITY.md doesn't list these differences: {', '.join(undocumented)}")
-    # Stop the servers if the script is terminated.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     flags = f"--seed {options.seed}" + " --auth" * options.auth
-    with Servers(options) as servers:
+    with start_servers(options) as servers:
         print(f"comparing with etcd {servers.etcd_version}: {flags}", flush=True)
         generator = random.Random(options.seed)
         comparison = Comparison(servers, generator)

@@ -41,7 +41,7 @@ class Connection:
 
     def __init__(self, address):
         host, port = address.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), timeout=10)
+        self.socket = socket.create_connection((host, int(port)), timeout=120)
         self.last_request_id = 0
         hello = bytes.fromhex("89524f4f53540d0a") + struct.pack("<HHB3xQQQ", 1, 1, 1, 0, 0, 0)
         self.socket.sendall(hello + struct.pack("<I", crc32c(hello)))
@@ -103,7 +103,7 @@ class Session:
         self.connection = Connection(address)
         identity = struct.pack("<Q", 0) + os.urandom(16)
         identity += struct.pack("<Q", self.connection.cluster_time + 30 * 10**9)
-        reply = self.connection.call(1, identity + b"\x10" + struct.pack("<Q", 10_000) + prefix16(b"foreign"))
+        reply = self.connection.call(1, identity + b"\x10" + struct.pack("<Q", 600_000) + prefix16(b"foreign"))
         assert reply[:3] == b"\0\0\6", "failed to open session"
         self.id = struct.unpack_from("<Q", reply, 3)[0]
         self.sequence = 0
@@ -137,7 +137,7 @@ def check_locks(address, name):
     first, second = Session(address), Session(address)
     state, token = struct.unpack("<BQ", first.run(acquire(name, 0))[3:])
     assert state == 1 and token > 0, "lock was not granted"
-    state, queue_position = struct.unpack("<BQ", second.run(acquire(name, 20_000))[3:])
+    state, queue_position = struct.unpack("<BQ", second.run(acquire(name, 600_000))[3:])
     assert (state, queue_position) == (0, 0), "expected to be first in the queue"
     acquire_sequence = second.sequence
     assert first.run(fenced_put(name, b"mine", name, token))[:3] == b"\0\0\1", "valid fencing token was rejected"

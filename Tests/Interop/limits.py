@@ -12,14 +12,14 @@ import contextlib
 import hashlib
 import itertools
 import os
-import shutil
 import socket
 import subprocess
-import tempfile
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from node_processes import BIN, RoostCluster, wait_until
+
+FLAGS = ["--no-busy-poll", "--heartbeat-interval", "100ms", "--election-timeout", "1s"]
 IS_CGROUP_V1 = os.path.isdir("/sys/fs/cgroup/memory")
 WRITERS = 8
 
@@ -61,18 +61,14 @@ class Redis:
 class Machine:
     """A memory cgroup and a small file system, in which one node runs."""
 
-    def __init__(self, number, options, directory, cleanup):
-        self.number, self.options, self.port = number, options, options.port + number
-        self.log = directory / f"{number}.log"
-        self.volume = directory / str(number)
-        self.process = None
-        image = directory / f"{number}.img"
-        self.volume.mkdir()
+    def __init__(self, nodes, index, options, cleanup):
+        self.nodes, self.index, self.port = nodes, index, nodes.ports[index]
+        volume, image = nodes.data(index).parent, nodes.home / f"{index}.img"
         subprocess.run(["truncate", "-s", f"{options.disk}M", image], check=True)
         subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
-        subprocess.run(["mount", "-o", "loop", image, self.volume], check=True)
-        cleanup.callback(subprocess.run, ["umount", "-l", self.volume])
-        self.cgroup = Path("/sys/fs/cgroup", "memory" * IS_CGROUP_V1, f"{directory.name}-{number}")
+        subprocess.run(["mount", "-o", "loop", image, volume], check=True)
+        cleanup.callback(subprocess.run, ["umount", "-l", volume])
+        self.cgroup = Path("/sys/fs/cgroup", "memory" * IS_CGROUP_V1, f"{nodes.home.name}-{index}")
         self.cgroup.mkdir()
         cleanup.callback(self.cgroup.rmdir)
         limit_file = "memory.limit_in_bytes" if IS_CGROUP_V1 else "memory.max"
@@ -82,38 +78,26 @@ class Machine:
     def confined(self, *command):
         return ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh", *command]
 
-    def start(self, cluster, machines, *flags):
-        peers = ",".join(f"{machine.number}=127.0.0.1:{machine.port}" for machine in machines)
-        command = self.confined(
-            self.options.bin / "kvd", "--id", str(self.number), "--cluster-id", cluster,
-            "--data-dir", self.volume / cluster, "--peers", peers, "--no-busy-poll",
-            "--heartbeat-interval", "100ms", "--election-timeout", "1s", *flags)
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    def start(self, *flags):
+        self.nodes.start(self.index, *flags, wrapper=self.confined())
 
     def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        if self.index in self.nodes.processes:
+            self.nodes.kill(self.index)
 
     def peak_mib(self):
-        """Returns the node's peak resident memory, and fails if the node has exited."""
-        status = self.process.poll()
-        assert status is None, f"node {self.number} exited with {status}:\n{self.log.read_text()[-3000:]}"
-        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
+        """Returns the node's peak resident memory, and fails if a node has exited."""
+        self.nodes.check_running()
+        pid = self.nodes.processes[self.index].pid
+        lines = Path(f"/proc/{pid}/status").read_text().splitlines()
         return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
 
-    def wait_until(self, *command):
-        """Retries a Redis command until it succeeds, and returns its reply."""
-        deadline = time.monotonic() + 180
-        while True:
-            self.peak_mib()
-            try:
-                return Redis(self.port)(*command)
-            except (OSError, Rejected):
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.3)
+    def key_count(self):
+        """Waits until the node serves requests, and returns its number of keys."""
+        def count():
+            self.nodes.check_running()
+            return [Redis(self.port)("DBSIZE")]
+        return wait_until(count, "a reply to DBSIZE", 180, ignoring=[OSError, Rejected])[0]
 
 
 def batch_keys(batch, size):
@@ -144,17 +128,21 @@ def write(machines, size, batches):
 
 
 def verify(machine, size, batches):
-    assert machine.wait_until("DBSIZE") == len(batches) * len(batch_keys(0, size))
+    assert machine.key_count() == len(batches) * len(batch_keys(0, size))
     client = Redis(machine.port)
     for batch in batches[::max(1, len(batches) // 100)]:
         keys = batch_keys(batch, size)
         assert client("MGET", *keys) == [value_of(key, size) for key in keys], f"batch {batch}"
 
 
-def check(options, size, directory, cleanup):
-    machines = [Machine(number, options, directory, cleanup) for number in (1, 2, 3)]
-    endpoints = ",".join(f"127.0.0.1:{machine.port}" for machine in machines)
-    kvctl = [options.bin / "kvctl", "--endpoints", endpoints]
+def create_machines(count, options, cleanup):
+    nodes = cleanup.enter_context(RoostCluster(count, FLAGS, options.bin, autostart=False))
+    return [Machine(nodes, index, options, cleanup) for index in range(count)]
+
+
+def check(options, size, cleanup):
+    machines = create_machines(3, options, cleanup)
+    kvctl = [options.bin / "kvctl", "--endpoints", ",".join(machines[0].nodes.endpoints)]
     start = time.monotonic()
 
     def report(step, nodes=machines):
@@ -162,9 +150,9 @@ def check(options, size, directory, cleanup):
         print(f"  {time.monotonic() - start:4.0f} s  {step}; peak memory {peaks} MiB", flush=True)
 
     for machine in machines:
-        machine.start("c1", machines, "--bootstrap")
+        machine.start()
     for machine in machines:
-        machine.wait_until("DBSIZE")
+        machine.key_count()
     try:
         batches, errors = write(machines, size, itertools.count())
     finally:
@@ -180,15 +168,15 @@ def check(options, size, directory, cleanup):
     for machine in machines:
         machine.kill()
     for machine in machines:
-        machine.start("c1", machines)
+        machine.start()
     for machine in machines:
         verify(machine, size, batches)
     report("restarted")
 
-    backup = directory / "backup"
-    spare = Machine(4, options, directory, cleanup)
+    [spare] = create_machines(1, options, cleanup)
+    backup = spare.nodes.home / "backup"
     subprocess.run(spare.confined(*kvctl, "backup", backup, "--rate", "200MiB"), check=True)
-    spare.start("c2", [spare], "--bootstrap", "--restore", backup)
+    spare.start("--restore", backup)
     verify(spare, size, batches)
     report("restored a backup", [spare])
     spare.kill()
@@ -202,22 +190,14 @@ def check(options, size, directory, cleanup):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("sizes", type=int, nargs="*", default=[100, 9_000, 1_000_000])
-    parser.add_argument("--bin", type=Path, default=ROOT / ".build/release")
+    parser.add_argument("--bin", type=Path, default=BIN)
     parser.add_argument("--memory", type=int, default=512, help="MiB of memory per node")
     parser.add_argument("--disk", type=int, default=2048, help="MiB of disk per node")
-    parser.add_argument("--port", type=int, default=21800)
     options = parser.parse_args()
     for size in options.sizes:
         print(f"values of {size} bytes", flush=True)
-        directory = Path(tempfile.mkdtemp(prefix="roost-limits-"))
         with contextlib.ExitStack() as cleanup:
-            cleanup.callback(shutil.rmtree, directory)
-            try:
-                check(options, size, directory, cleanup)
-            except Exception:
-                for log in sorted(directory.glob("*.log")):
-                    print(f"--- {log.name}", *log.read_text().splitlines()[-15:], sep="\n")
-                raise
+            check(options, size, cleanup)
     print("passed")
 
 

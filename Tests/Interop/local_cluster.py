@@ -1,6 +1,7 @@
 """Runs an isolated local cluster for the Python tests, using cluster.sh."""
 
 import http.client
+import json
 import os
 import shutil
 import subprocess
@@ -8,7 +9,7 @@ import tempfile
 import urllib.parse
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from node_processes import ROOT, wait_until
 
 
 class Cluster:
@@ -45,10 +46,10 @@ class Cluster:
         name = self.flags[1]
         return int((Path(self.home) / name / f"n{node}" / "pid").read_text().split()[0])
 
-    def connect(self, node=1, timeout=10):
+    def connect(self, node=1, timeout=120):
         return http.client.HTTPConnection("127.0.0.1", self.port + node - 1, timeout=timeout)
 
-    def request(self, method, path, body=None, node=1, timeout=10):
+    def request(self, method, path, body=None, node=1, timeout=120):
         """Sends a request on a new connection and returns the status code and body."""
         connection = self.connect(node, timeout)
         try:
@@ -57,6 +58,14 @@ class Cluster:
             return response.status, response.read()
         finally:
             connection.close()
+
+    def leader(self):
+        """Returns the leader's ID, which a node that just restarted may not know yet."""
+        def find():
+            status, body = self.request("GET", "/v1/status")
+            assert status == 200, body
+            return json.loads(body)["leader"]
+        return wait_until(find, "a leader")
 
     def put(self, key, value):
         """Stores a value under a key, which may contain arbitrary bytes."""

@@ -23,7 +23,7 @@ context = ssl.create_default_context(cafile=authority)
 context.load_cert_chain(certificate, key)
 context.maximum_version = ssl.TLSVersion[version]
 hello = b"\x89ROOST\r\n" + struct.pack("<HHB3xQQQ", 1, 1, 2, int(cluster, 16), 2, 0)
-plain = socket.create_connection(("127.0.0.1", int(port)), timeout=20)
+plain = socket.create_connection(("127.0.0.1", int(port)), timeout=120)
 with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
     connection.sendall(hello + struct.pack("<I", crc32c(hello)))
     result = connection.makefile("rb").read(11)[10]

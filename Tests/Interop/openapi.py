@@ -13,7 +13,7 @@ import urllib.request
 
 import jsonschema_rs
 
-from node_processes import ROOT, Nodes
+from node_processes import BIN, RoostCluster
 
 CONFIG = """
 [checks]
@@ -85,13 +85,13 @@ def check_populated_responses(url):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", default=ROOT / ".build/release")
+    parser.add_argument("--bin", default=BIN)
     parser.add_argument("--examples", type=int)
     arguments = parser.parse_args()
     options = ["--phases", "examples,fuzzing", "--max-examples", "5", "--seed", "1"]
     if arguments.examples:
         options = ["--max-examples", str(arguments.examples)]
-    with Nodes(arguments.bin, 1) as nodes:
+    with RoostCluster(1, bin_dir=arguments.bin) as nodes:
         url = f"http://{nodes.endpoints[0]}"
         check_populated_responses(url)
         (nodes.home / "schemathesis.toml").write_text(CONFIG)
@@ -99,4 +99,4 @@ if __name__ == "__main__":
             [sys.executable, "-m", "schemathesis.cli", "run", f"{url}/v1/openapi.json", *options,
              "--suppress-health-check", "all", "--request-timeout", "120"],
             cwd=nodes.home, check=True)
-        assert nodes.processes[0].poll() is None, "the node exited"
+        nodes.check_running()

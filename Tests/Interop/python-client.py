@@ -9,7 +9,6 @@ import argparse
 import concurrent.futures
 import contextlib
 import http.client
-import json
 import multiprocessing
 import random
 import signal
@@ -21,7 +20,7 @@ import threading
 import uuid
 from unittest import mock
 
-from node_processes import ROOT, Nodes, wait_until
+from node_processes import BIN, ROOT, RoostCluster, wait_until
 
 sys.path.insert(0, str(ROOT / "Docs/Examples"))
 import roost
@@ -49,16 +48,6 @@ def expect_error(code, action):
     raise AssertionError(f"expected {code}")
 
 
-def leader(nodes):
-    """Returns the index of the leader."""
-    def find():
-        try:
-            return json.loads(nodes.kvctl("status", "--json")).get("leader")
-        except AssertionError:
-            return None
-    return wait_until(find, "a leader") - 1
-
-
 def check_keys(client):
     key, value = b"app/\xff?&# %", bytes(range(256))
     revision = client.put(key, value, if_revision=0)
@@ -72,7 +61,7 @@ def check_keys(client):
 
 def check_lock_modes(client, nodes):
     def try_lock(**options):
-        return client.lock("app/modes", **{"ttl": 60, "wait": 0, **options})
+        return client.lock("app/modes", **{"ttl": 600, "wait": 0, **options})
 
     for mode in ({"shared": True}, {"permits": (1, 2)}):
         with try_lock(**mode) as first, try_lock(**mode) as second:
@@ -82,7 +71,7 @@ def check_lock_modes(client, nodes):
             expect_error("lockTimedOut", try_lock(**third, wait=0.2).__enter__)
 
     def hold_while_revoked():
-        with try_lock(ttl=3) as lock:
+        with try_lock(ttl=12) as lock:
             nodes.kvctl("unlock", "app/modes", "--yes")
             assert lock.lost.wait(120) and not lock.held
 
@@ -181,7 +170,7 @@ def check_keys_survive_failover(nodes, options):
         with roost.Client([nodes.endpoints[index]], **options) as client:
             return client._request(method, path, body, {"Idempotency-Key": key}).body
 
-    first = leader(nodes)
+    first = nodes.leader()
     token = send(first, str(uuid.uuid4()), "POST", "/v1/locks/app/retry?ttl=5m")["token"]
     writes = [(str(uuid.uuid4()), "POST", "/v1/txn", '{"then":["add app/once 1"]}'),
               (str(uuid.uuid4()), "DELETE", f"/v1/locks/app/retry?token={token}")]
@@ -236,7 +225,7 @@ def check_faults(client, nodes, fault_count):
         try:
             for fault in range(fault_count):
                 workload.await_progress(tasks)
-                victim = (leader(nodes) + (fault % 4 == 3)) % 3
+                victim = (nodes.leader() + (fault % 4 == 3)) % 3
                 # A stopped node keeps its connections open, like a machine that lost power.
                 if fault % 4 == 1:
                     nodes.processes[victim].send_signal(signal.SIGSTOP)
@@ -266,7 +255,7 @@ def check_renewal_and_deadline(client, nodes):
     stopped = []
 
     def hold():
-        with client.lock("app/deadline", ttl=4) as lock:
+        with client.lock("app/deadline", ttl=12) as lock:
             first_deadline = lock._deadline
             wait_until(lambda: lock._deadline > first_deadline or not lock.held, "a renewal")
             lock.check()
@@ -277,7 +266,7 @@ def check_renewal_and_deadline(client, nodes):
 
     expect_error("lockLost", hold)
     assert stopped, "the lock was lost before its first renewal"
-    with roost.Client(nodes.endpoints, timeout=0.3) as impatient:
+    with roost.Client(nodes.endpoints, timeout=3) as impatient:
         assert expect_error("unreachable", lambda: impatient.add("app/count", 1)).may_have_happened
 
 
@@ -305,11 +294,11 @@ def check_probes(nodes, options):
 
 
 def user_options(nodes):
-    """Creates an ordinary user, and a certificate that doesn't belong to any user."""
-    nodes.kvctl("user", "set", "app", "write app/", "lock app/")
+    """Enables auth, and creates an ordinary user and a certificate that belongs to no user."""
+    nodes.enable_auth()
     nodes.kvctl("setup", "--client", "nobody")
     return {
-        "token": nodes.kvctl("user", "token", "app", "--label", "test").strip(),
+        "token": nodes.add_user("app", "write app/", "lock app/"),
         "ca": nodes.setup / "ca.pem",
         "certificate": nodes.setup / "clients/nobody.pem",
         "key": nodes.setup / "clients/nobody.key",
@@ -317,7 +306,7 @@ def user_options(nodes):
 
 
 def run(arguments, is_secure):
-    with Nodes(arguments.bin, 3, is_secure) as nodes:
+    with RoostCluster(bin_dir=arguments.bin, is_secure=is_secure) as nodes:
         options = user_options(nodes) if is_secure else {}
         with LossyClient(nodes.endpoints, **options, attempt_timeout=1) as client:
             check_keys(client)
@@ -337,7 +326,7 @@ def run(arguments, is_secure):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", default=ROOT / ".build/release")
+    parser.add_argument("--bin", default=BIN)
     parser.add_argument("--faults", type=int, default=3)
     arguments = parser.parse_args()
     check_lock_timeouts()

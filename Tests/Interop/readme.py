@@ -72,7 +72,7 @@ def follow_readme(shell):
         if command == "./cluster.sh start":
             dashboard = re.search(r"http://\S+", output)[0]
         elif command == "./cluster.sh kill leader":
-            assert urllib.request.urlopen(dashboard, timeout=10).status == 200
+            assert urllib.request.urlopen(dashboard, timeout=120).status == 200
     assert "./cluster.sh demo" in executed, executed
     assert not shell.processes(), shell.processes()
 

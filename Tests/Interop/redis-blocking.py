@@ -2,14 +2,13 @@
 """Tests Redis blocking pops on three nodes, with disconnects, failover, and revoked permissions."""
 
 import argparse
-import contextlib
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from node_processes import ROOT, Nodes, wait_until
+from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
 from redis_differential.resp import Connection
 
 
@@ -18,18 +17,15 @@ class Cluster:
 
     def __init__(self, nodes):
         self.nodes = nodes
-        self.ports = [int(endpoint.split(":")[1]) for endpoint in nodes.endpoints]
-        nodes.kvctl("user", "set", "app", "write redis/0/", "write redis/channels/")
-        self.token = nodes.kvctl("user", "token", "app").strip()
-        nodes.kvctl("auth", "on")
+        self.token = nodes.add_user("app", "write redis/0/", "write redis/channels/")
+        nodes.enable_auth()
 
     def connect(self, index):
-        def try_connect():
-            with contextlib.suppress(ConnectionRefusedError, RuntimeError):
-                client = Connection(self.ports[index])
-                client.call("AUTH", "app", self.token)
-                return client
-        return wait_until(try_connect, "a login")
+        def log_in():
+            client = Connection(self.nodes.ports[index])
+            client.call("AUTH", "app", self.token)
+            return client
+        return wait_until(log_in, "a login", ignoring=[ConnectionRefusedError, RuntimeError])
 
     def block(self, index, key):
         """Returns a client that has found `key` empty and is waiting for it."""
@@ -37,10 +33,6 @@ class Cluster:
         client.send([["PING"], ["BLPOP", key, 0]])
         assert client.read().value == b"PONG"
         return client
-
-    def leader(self):
-        address = self.connect(0).call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "roost")
-        return self.ports.index(int(address[1].value))
 
 
 def values(replies):
@@ -83,11 +75,11 @@ def disconnected_client_takes_nothing(cluster):
 
 
 def survives_leader_failure(cluster):
-    leader = cluster.leader()
+    leader = cluster.nodes.leader()
     survivors = [index for index in range(3) if index != leader]
     waiters = [cluster.block(index, "failover") for index in survivors]
     cluster.nodes.kill(leader)
-    wait_until(cluster.nodes.accepts_writes, "a new leader")
+    cluster.nodes.wait_until_ready()
     cluster.connect(survivors[0]).call("RPUSH", "failover", "a", "b")
     assert sorted(waiter.read().value[1].value for waiter in waiters) == [b"a", b"b"]
     cluster.nodes.start(leader)
@@ -102,10 +94,9 @@ def stops_when_permission_is_lost(cluster):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", type=Path, default=ROOT / ".build/release",
+    parser.add_argument("--bin", type=Path, default=BIN,
                         help="directory that contains kvd and kvctl")
-    flags = ["--election-timeout", "1s", "--no-busy-poll"]
-    with Nodes(parser.parse_args().bin, 3, flags=flags) as nodes:
+    with RoostCluster(3, STABLE_LEADER, parser.parse_args().bin) as nodes:
         cluster = Cluster(nodes)
         for test in (delivers_each_element_once, disconnected_client_takes_nothing,
                      survives_leader_failure, stops_when_permission_is_lost):

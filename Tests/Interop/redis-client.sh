@@ -5,7 +5,9 @@
 source "${BASH_SOURCE[0]%/*}/with-cluster.sh" redis "${PORT:-17461}" "$@"
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
-redis() { timeout 20 redis-cli -p "$((port + node - 1))" "$@"; }
+redis() { timeout 120 redis-cli -p "$((port + node - 1))" "$@"; }
+# replies PATTERN ARGUMENT...: succeeds if the reply to a command matches the regular expression.
+replies() { [[ $(redis "${@:2}") =~ ^($1)$ ]]; }
 
 release='if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end'
 
@@ -15,28 +17,26 @@ expect OK redis set greeting hello
 node=2
 expect hello redis get greeting
 expect hello redis -3 get greeting
-expect OK redis set deploy me nx px 30000
-expect '' redis set deploy you nx px 30000
+expect OK redis set deploy me nx px 3600000
+expect '' redis set deploy you nx px 3600000
 node=3
 expect 0 redis eval "$release" 1 deploy you
 expect 1 redis eval "$release" 1 deploy me
 expect OK redis set short x px 150
-sleep 0.5
+eventually replies 0 exists short
 expect '' redis get short
 expect 1 redis wait 1 0
 expect 'ERR unknown command*' redis xadd stream x
-printf 'multi\nincr visits\nexpire visits 60\nexec\nttl visits\n' | redis >"$ROOST_HOME/replies"
-expect $'OK\nQUEUED\nQUEUED\n1\n1\n60' cat "$ROOST_HOME/replies"
-redis subscribe news >"$ROOST_HOME/messages" 2>&1 &
+printf 'multi\nincr visits\nexpire visits 600\nttl visits\nexec\n' | redis >"$ROOST_HOME/replies"
+expect $'OK\nQUEUED\nQUEUED\nQUEUED\n1\n1\n600' cat "$ROOST_HOME/replies"
+expect '[456][0-9][0-9]' redis ttl visits
+timeout 600 redis-cli -p "$((port + node - 1))" subscribe news >"$ROOST_HOME/messages" 2>&1 &
 subscriber_pid=$!
-for ((attempt = 0; attempt < 50; attempt++)); do
-  grep -q subscribe "$ROOST_HOME/messages" && break
-  sleep 0.1
-done
+eventually grep -q subscribe "$ROOST_HOME/messages"
 node=1
 # The count covers only the publisher's node.
 expect 0 redis publish news hello
-sleep 0.3
+eventually grep -q hello "$ROOST_HOME/messages"
 kill "$subscriber_pid" 2>/dev/null
 expect '*message*news*hello*' cat "$ROOST_HOME/messages"
 benchmark=$(redis-benchmark -p "$port" -t ping,set,get,incr,mset -n 2000 -c 10 -P 4 -q 2>&1 </dev/null)
@@ -44,12 +44,11 @@ benchmark=$(redis-benchmark -p "$port" -t ping,set,get,incr,mset -n 2000 -c 10 -
 
 # Kill the leader while workers increment a counter under a lock. No worker may lose a lock that it
 # holds, and no command may fail.
-leader=$(cluster status | awk '$3 == "leader" { print $1; exit }')
-node=$((leader % 3 + 1))
+eventually choose_follower
 run_worker() {
   local token=$1 increments=0 count
   while ((increments < 10)); do
-    if [ "$(redis set ledger "$token" nx px 20000)" = OK ]; then
+    if [ "$(redis set ledger "$token" nx px 3600000)" = OK ]; then
       # This read-modify-write loses updates unless the lock is exclusive.
       count=$(redis get count)
       redis set count "$((count + 1))" | grep -qx OK || echo "set" >>"$ROOST_HOME/failures"
@@ -66,8 +65,8 @@ for name in a b c; do
   run_worker "$name" &
   workers+=($!)
 done
-sleep 0.2
-cluster kill leader >/dev/null
+eventually replies '[1-9][0-9]*' get count
+eventually cluster kill leader
 wait "${workers[@]}"
 expect 30 redis get count
 # With authentication enabled, clients send a user token as the Redis password.

@@ -9,15 +9,13 @@ import argparse
 import contextlib
 import itertools
 import random
-import signal
-import subprocess
 import sys
 from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 
-from node_processes import ROOT, Nodes, free_ports, wait_until
+from node_processes import BIN, ROOT, STABLE_LEADER, RedisServer, RoostCluster
 from redis_differential import differences
 from redis_differential.comparison import Comparison
 from redis_differential.resp import Connection
@@ -42,22 +40,16 @@ def parse_options():
     parser.add_argument("--auth", action="store_true", help="run as a user with two databases")
     parser.add_argument("--keep-going", action="store_true",
                         help="report every kind of mismatch instead of stopping at the first")
-    parser.add_argument("--bin", type=Path, default=ROOT / ".build/release",
+    parser.add_argument("--bin", type=Path, default=BIN,
                         help="directory that contains kvd and kvctl")
     parser.add_argument("--redis", default="redis-server", help="path of the Redis server")
     return parser.parse_args()
 
 
-def try_connect(port):
-    with contextlib.suppress(ConnectionRefusedError):
-        return Connection(port)
-
-
 def enable_auth(nodes, redis):
     rules = [f"write redis/{name}/" for name in (*DATABASES, "channels")]
-    nodes.kvctl("user", "set", "app", *rules)
-    token = nodes.kvctl("user", "token", "app").strip()
-    nodes.kvctl("auth", "on")
+    token = nodes.add_user("app", *rules)
+    nodes.enable_auth()
     redis.call("ACL", "SETUSER", "app", "on", f">{token}", "~*", "&*", "+@all", "-flushall")
     redis.call("ACL", "SETUSER", "default", "off")
     return ["app", token]
@@ -65,24 +57,14 @@ def enable_auth(nodes, redis):
 
 @contextlib.contextmanager
 def start_servers(options):
-    with Nodes(options.bin, 3, flags=["--election-timeout", "1s", "--no-busy-poll"]) as nodes:
-        [redis_port] = free_ports(1)
-        # A high timer frequency makes blocking commands time out promptly.
-        process = subprocess.Popen(
-            [options.redis, "--bind", "127.0.0.1", "--port", str(redis_port), "--save", "",
-             "--hz", "100", "--dir", nodes.home], stdout=subprocess.DEVNULL)
-        try:
-            redis = wait_until(lambda: try_connect(redis_port), "Redis to start")
-            ports = [int(endpoint.split(":")[1]) for endpoint in nodes.endpoints]
-            roost = [wait_until(lambda: try_connect(port), "a node to start") for port in ports][0]
-            leader = int(roost.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "roost")[1].value)
-            supported = {name.value.decode().upper() for name in roost.call("COMMAND", "LIST")}
-            login = enable_auth(nodes, redis) if options.auth else None
-            follower = next(port for port in ports if port != leader)
-            yield Servers(redis_port, follower, leader, login, supported)
-        finally:
-            process.kill()
-            process.wait()
+    # A high timer frequency makes blocking commands time out promptly.
+    with (RoostCluster(3, STABLE_LEADER, options.bin) as nodes,
+          RedisServer(["--hz", "100"], options.redis) as redis):
+        leader = nodes.leader()
+        names = Connection(nodes.ports[leader]).call("COMMAND", "LIST")
+        supported = {name.value.decode().upper() for name in names}
+        login = enable_auth(nodes, Connection(redis.port)) if options.auth else None
+        yield Servers(redis.port, nodes.ports[leader - 1], nodes.ports[leader], login, supported)
 
 
 def run_rounds(comparison, servers, options):
@@ -109,8 +91,6 @@ def main():
     undocumented = [name for name in differences.RULES if f"`{name}`" not in page]
     if undocumented:
         sys.exit(f"REDIS.md doesn't list these differences: {', '.join(undocumented)}")
-    # Stop the servers if the script is terminated.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     flags = f"--seed {options.seed}" + " --auth" * options.auth
     print(f"comparing with Redis: {flags}", flush=True)
     comparison = Comparison()

@@ -39,7 +39,7 @@ import sherlock
 import throttled
 import tooz.coordination
 import walrus
-from node_processes import ROOT, Nodes, wait_until
+from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
 
 DATABASE = 3
 CLIENTS = 4
@@ -344,23 +344,19 @@ def run_checks(url, pattern):
 
 def follower_url(nodes):
     """Enables auth, and returns a follower's URL for a user who may write only one database."""
-    nodes.kvctl("user", "set", "app", f"write redis/{DATABASE}/")
-    token = nodes.kvctl("user", "token", "app").strip()
-    nodes.kvctl("auth", "on")
+    token = nodes.add_user("app", f"write redis/{DATABASE}/")
+    nodes.enable_auth()
     urls = [f"redis://app:{token}@{endpoint}/{DATABASE}" for endpoint in nodes.endpoints]
-    client = redis.Redis.from_url(urls[0], protocol=2)
-    leader = wait_until(lambda: client.execute_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME",
-                                                       "roost"), "a leader")
     try:
         redis.Redis.from_url(urls[0].rsplit("/", 1)[0]).get("key")
     except redis.exceptions.NoPermissionError:
-        return next(url for url in urls if f":{int(leader[1])}/" not in url)
+        return urls[nodes.leader() - 1]
     raise AssertionError("the user can read another database")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", default=ROOT / ".build/release", help="directory with kvd, kvctl")
+    parser.add_argument("--bin", default=BIN, help="directory with kvd, kvctl")
     parser.add_argument("--only", default="", help="run the checks that match this pattern")
     parser.add_argument("--redis", metavar="USER:PASSWORD@HOST:PORT",
                         help="validate the checks against this Redis server instead")
@@ -369,7 +365,7 @@ def main():
     logging.disable(logging.ERROR)
     if options.redis:
         return run_checks(f"redis://{options.redis}/{DATABASE}", options.only)
-    with Nodes(options.bin, 3) as nodes:
+    with RoostCluster(3, STABLE_LEADER, options.bin) as nodes:
         return run_checks(follower_url(nodes), options.only)
 
 

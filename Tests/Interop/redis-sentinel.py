@@ -8,7 +8,6 @@ Requires the PyPI package `redis`.
 import argparse
 import concurrent.futures
 import contextlib
-import signal
 import sys
 import threading
 import time
@@ -18,7 +17,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import redis
-from node_processes import ROOT, Nodes, wait_until
+from node_processes import BIN, RoostCluster, wait_until
 
 # Long enough that no lock expires during the test, so every loss of a lock is a failure.
 LOCK_SECONDS = 3600
@@ -42,10 +41,9 @@ def retry(operation):
 class Test:
     def __init__(self, nodes):
         self.nodes = nodes
-        self.addresses = [("127.0.0.1", int(address.split(":")[1])) for address in nodes.endpoints]
-        nodes.kvctl("user", "set", "app", "write redis/0/locks:")
-        self.login = {"username": "app", "password": nodes.kvctl("user", "token", "app").strip()}
-        nodes.kvctl("auth", "on")
+        self.addresses = [("127.0.0.1", port) for port in nodes.ports]
+        self.login = {"username": "app", "password": nodes.add_user("app", "write redis/0/locks:")}
+        nodes.enable_auth()
         self.critical_section = threading.Lock()
         self.is_done = threading.Event()
         self.acquisitions = [0] * 4
@@ -147,10 +145,9 @@ class Test:
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--bin", type=Path, default=ROOT / ".build/release",
+    parser.add_argument("--bin", type=Path, default=BIN,
                         help="directory that contains kvd and kvctl")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
-    with Nodes(parser.parse_args().bin, 3, flags=["--no-busy-poll"]) as nodes:
+    with RoostCluster(3, ["--no-busy-poll"], parser.parse_args().bin) as nodes:
         test = Test(nodes)
         test.run()
         test.check_minority()

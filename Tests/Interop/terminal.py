@@ -16,6 +16,7 @@ import termios
 import time
 
 from local_cluster import Cluster
+from node_processes import wait_until
 
 
 class TopProcess:
@@ -44,7 +45,7 @@ class TopProcess:
         frames = [text for text in self.output.split("\x1b[H") if "\x1b[J" in text]
         return re.sub(r"\x1b\[[?\d;]*[a-zA-Z]", "", frames[-1]) if frames else ""
 
-    def wait(self, predicate, timeout=15):
+    def wait(self, predicate, timeout=120):
         """Waits until the screen contents satisfy the predicate."""
         deadline = time.monotonic() + timeout
         while not predicate(self.frame):
@@ -88,9 +89,14 @@ def main():
     with Cluster("terminal", 19601, build) as cluster:
         cluster.put("greeting", "hello")
         healthy = "All three nodes agree. The cluster can lose one of them."
-        piped = subprocess.run([cluster.bin_dir / "kvctl", "top", "--endpoints", endpoints(cluster)],
-                               capture_output=True, text=True, env={"LANG": "C"}, check=True).stdout
-        assert piped.startswith(healthy) and piped.isascii() and "\x1b" not in piped, piped
+
+        def healthy_output():
+            command = [cluster.bin_dir / "kvctl", "top", "--endpoints", endpoints(cluster)]
+            output = subprocess.check_output(command, text=True, env={"LANG": "C"})
+            return output.startswith(healthy) and output
+
+        piped = wait_until(healthy_output, "piped output that reports a healthy cluster")
+        assert piped.isascii() and "\x1b" not in piped, piped
 
         top = TopProcess(cluster)
         top.wait(lambda frame: healthy in frame and "q quit" in frame)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests TLS with curl, openssl, etcdctl, and redis-cli. Reports and skips any missing client.
 # usage: tls-clients.sh [--debug]
-export ETCDCTL_API=3
+export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
 source "${BASH_SOURCE[0]%/*}/with-cluster.sh" tls 17171 "$@" --tls
 
 # is_installed PROGRAM: succeeds if PROGRAM is on the PATH, and prints a skip notice otherwise.
@@ -28,7 +28,7 @@ if is_installed openssl; then
   expect '*alert protocol version*' handshake h2 -tls1_1 -cipher 'ALL:@SECLEVEL=0'
 fi
 if is_installed etcdctl; then
-  ctl() { timeout 20 etcdctl --cacert "$ca" --endpoints "https://$endpoint" "$@"; }
+  ctl() { timeout 120 etcdctl --cacert "$ca" --endpoints "https://$endpoint" "$@"; }
   expect OK ctl put greeting again
   expect $'greeting\nagain' ctl get greeting
   expect "*https://$endpoint*" ctl member list

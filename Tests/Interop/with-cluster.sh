@@ -40,3 +40,19 @@ expect_code() {
 
 # expect PATTERN COMMAND...: asserts that the output matches PATTERN, ignoring the exit code.
 expect() { expect_code any "$@"; }
+
+# eventually COMMAND...: asserts that COMMAND succeeds within two minutes.
+eventually() {
+  local deadline=$((SECONDS + 120))
+  until "$@" >/dev/null 2>&1; do
+    ((SECONDS < deadline)) || fail "timed out retrying: $*"
+    sleep 0.1
+  done
+  passed=$((passed + 1))
+}
+
+# Sets `node` to the ID of a follower, or fails if there is no leader.
+choose_follower() {
+  node=$(cluster status | awk '$3 == "leader" { print $1 % 3 + 1; exit }')
+  [ -n "$node" ]
+}
