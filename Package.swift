@@ -163,14 +163,14 @@ let package = Package(
     unitTests("Store", exclude: ["Scenarios"]),
     unitTests("Replica"),
     unitTests("Codec"),
-    unitTests("Server", "Etcd", "Redis", "Simulation"),
+    unitTests("Server", "Etcd", "Fuzzer", "Redis", "Simulation"),
     unitTests("HTTP"),
     unitTests("Etcd"),
-    unitTests("Redis"),
+    unitTests("Redis", exclude: ["Transcripts"]),
     unitTests("Disk"),
     unitTests("Node", "Etcd", "Redis", "kvctl", "trapnode"),
     unitTests("ClientCore"),
-    unitTests("Recipes", "Node"),
+    unitTests("Recipes", "Store"),
     unitTests("Simulation", "Etcd", "Redis"),
     unitTests("ModelChecker"),
     unitTests("Fuzzer", "Etcd", "Redis"),
@@ -189,7 +189,7 @@ let package = Package(
       "Lint",
       ["Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"],
       path: "Lint",
-      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "invariants.txt"]
+      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt"]
     ),
   ]
 )
@@ -211,7 +211,7 @@ if Context.environment["ROOST_FUZZER"] != nil {
   package.targets.append(
     .executableTarget(
       name: "kvfuzz",
-      dependencies: dependencies(["Etcd", "Libc", "Redis", "Simulation"]),
+      dependencies: dependencies(["Etcd", "Fuzzer", "Libc", "Redis", "Simulation"]),
       path: "Tests/Fuzzing",
       exclude: ["fuzz.sh", "http.dict", "leak-sanitizer.txt", "thread-sanitizer.txt"],
       swiftSettings: settings + [.unsafeFlags(["-parse-as-library"])]

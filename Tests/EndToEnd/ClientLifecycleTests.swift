@@ -8,15 +8,14 @@ import TestSupport
 import Testing
 
 /// Tests client startup, endpoint resolution, hooks, and shutdown.
-@Suite(.realTime) struct ClientLifecycleTests {
+@Suite(.realTime, .hangTimeout) struct ClientLifecycleTests {
   /// The events and calls reported to the client's hooks.
   private final class HookRecorder: Sendable {
     let events = Mutex<[ClientHooks.Event]>([])
     let calls = Mutex<[String]>([])
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func invokesHooksForLifecycleEventsAndCalls() async throws {
+  @Test func invokesHooksForLifecycleEventsAndCalls() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -49,8 +48,7 @@ import Testing
     #expect("\(lastEvent)" == "no connection to \(servers.endpoint(1)): the client is closed")
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func cancellingRunTaskClosesClient() async throws {
+  @Test func cancellingRunTaskClosesClient() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let (cluster, observer) = (try servers.client(), try servers.client())
@@ -64,8 +62,7 @@ import Testing
   }
 
   // Invariants: L7.
-  @Test(.timeLimit(.minutes(2)))
-  func cancelledOperationsThrowCancellationError() async throws {
+  @Test func cancelledOperationsThrowCancellationError() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -94,8 +91,7 @@ import Testing
 
   /// Kubernetes and Compose address nodes by hostname and assign a new IP address on restart.
   // Invariants: L9.
-  @Test(.timeLimit(.minutes(2)))
-  func resolvesHostnameAgainWhenAddressesAreUnreachable() async throws {
+  @Test func resolvesHostnameAgainWhenAddressesAreUnreachable() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -135,8 +131,7 @@ import Testing
   ///
   /// Its next call is rejected without being executed, so it's safe to retry in a new session.
   // Invariants: L8.
-  @Test(.timeLimit(.minutes(2)))
-  func retriesCallInNewSessionAfterSessionCloses() async throws {
+  @Test func retriesCallInNewSessionAfterSessionCloses() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -148,15 +143,14 @@ import Testing
     #expect(await cluster.session() != session)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func paginatesLeaseAndLockListings() async throws {
+  @Test func paginatesLeaseAndLockListings() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
     try await withThrowingTaskGroup(of: Void.self) { group in
       for index in 0..<300 {
         group.addTask {
-          _ = try await cluster.admin.grantLease(.seconds(60))
+          _ = try await cluster.admin.grantLease(.seconds(3600))
           _ = try await cluster.acquire("lock \(index)")
         }
       }

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Tests the client's locks, leases, and key expiration against real servers.
-@Suite(.realTime) struct ClientLockTests {
+@Suite(.realTime, .hangTimeout) struct ClientLockTests {
   /// An actor that accesses its isolated state from a `withLock` body.
   actor Worker {
     private(set) var count = 0
@@ -18,8 +18,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func lockSerializesConcurrentUpdates() async throws {
+  @Test(.slow) func lockSerializesConcurrentUpdates() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let clusters = try (0..<4).map { _ in try servers.client() }
@@ -45,8 +44,7 @@ import Testing
   }
 
   // Invariants: L4.
-  @Test(.timeLimit(.minutes(2)))
-  func withLockRunsBodyOnCallingActor() async throws {
+  @Test func withLockRunsBodyOnCallingActor() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -59,8 +57,7 @@ import Testing
     #expect(try await cluster.get("last", as: Int.self)?.value == 5)
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func tryLockAndTimedAcquireFailWhenLockIsHeld() async throws {
+  @Test func tryLockAndTimedAcquireFailWhenLockIsHeld() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let (holder, contender) = (try servers.client(), try servers.client())
@@ -78,8 +75,7 @@ import Testing
   }
 
   // Invariants: L4.
-  @Test(.timeLimit(.minutes(5)))
-  func forcedReleaseCancelsLockBody() async throws {
+  @Test func forcedReleaseCancelsLockBody() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -87,7 +83,7 @@ import Testing
     let task = Task {
       try await cluster.withLock("l") { grant in
         try await adminClient.admin.forceRelease("l")
-        try await Task.sleep(for: .seconds(50))
+        try await Task.sleep(for: patience)
       }
     }
     let error = await #expect(throws: ClientError.self) { try await task.value }
@@ -95,8 +91,7 @@ import Testing
   }
 
   // Invariants: L4.
-  @Test(.timeLimit(.minutes(5)))
-  func disconnectedHolderStopsBeforeSessionExpires() async throws {
+  @Test(.timed) func disconnectedHolderStopsBeforeSessionExpires() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     var configuration = servers.configuration()
@@ -126,8 +121,7 @@ import Testing
     #expect(error?.code == .lockLost && error?.loss == .unproven)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func detectsDeadlockBetweenTasks() async throws {
+  @Test func detectsDeadlockBetweenTasks() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -152,8 +146,7 @@ import Testing
 
   // MARK: Key expiration
 
-  @Test(.timeLimit(.minutes(5)))
-  func revokingLeaseDeletesAttachedKeys() async throws {
+  @Test(.timed) func revokingLeaseDeletesAttachedKeys() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -171,8 +164,7 @@ import Testing
   }
 
   // Invariants: L5.
-  @Test(.timeLimit(.minutes(2)))
-  func closingClientDeletesEphemeralKeys() async throws {
+  @Test func closingClientDeletesEphemeralKeys() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let observer = try servers.client()
@@ -186,8 +178,7 @@ import Testing
   }
 
   // Invariants: L5.
-  @Test(.timeLimit(.minutes(2)))
-  func releasingGrantDeletesAttachedKeys() async throws {
+  @Test func releasingGrantDeletesAttachedKeys() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let (cluster, other) = (try servers.client(), try servers.client())
@@ -217,8 +208,7 @@ import Testing
     #expect(try await other.count() == 1)
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func incrementingKeyPreservesExistingTTL() async throws {
+  @Test func incrementingKeyPreservesExistingTTL() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

@@ -6,7 +6,7 @@ import Testing
 @testable import RoostClient
 
 /// Regression tests for the client library and recipes.
-@Suite(.realTime, .timeLimit(.minutes(5))) struct ClientRegressionTests {
+@Suite(.realTime, .hangTimeout) struct ClientRegressionTests {
   private func withCluster(_ body: (Cluster) async throws -> Void) async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }

@@ -4,14 +4,13 @@ import TestSupport
 import Testing
 
 /// Tests the client's key operations and transactions against real servers.
-@Suite(.realTime) struct ClientTests {
+@Suite(.realTime, .hangTimeout) struct ClientTests {
   struct Job: Codable, Storable, Equatable {
     var mail: String
     var attempts = 0
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func supportsBasicKeyValueOperations() async throws {
+  @Test func supportsBasicKeyValueOperations() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -42,8 +41,7 @@ import Testing
     #expect(try await cluster.get("n", as: String.self)?.value == "20!")
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func conditionalWritesReportConflictsWithoutThrowing() async throws {
+  @Test func conditionalWritesReportConflictsWithoutThrowing() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -71,8 +69,7 @@ import Testing
   }
 
   // Invariants: L2.
-  @Test(.timeLimit(.minutes(5)))
-  func namespaceIsolatesKeysWatchesAndLocks() async throws {
+  @Test func namespaceIsolatesKeysWatchesAndLocks() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -106,8 +103,7 @@ import Testing
     #expect(try await mail.removeAll(.all) == 8)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func transactionSelectsBranchByCondition() async throws {
+  @Test func transactionSelectsBranchByCondition() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -134,8 +130,7 @@ import Testing
   // MARK: Optimistic transactions
 
   // Invariants: L1.
-  @Test(.timeLimit(.minutes(5)))
-  func transactionsPreventLostUpdatesDuringLeaderCrashes() async throws {
+  @Test(.slow) func transactionsPreventLostUpdatesDuringLeaderCrashes() async throws {
     let transfers = scaled(12, full: 50)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -166,8 +161,7 @@ import Testing
   }
 
   // Invariants: L1.
-  @Test(.timeLimit(.minutes(5)))
-  func transactionReadsItsOwnWrites() async throws {
+  @Test func transactionReadsItsOwnWrites() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -191,8 +185,7 @@ import Testing
   }
 
   // Invariants: L1.
-  @Test(.timeLimit(.minutes(5)))
-  func retriesTransactionOnReadConflict() async throws {
+  @Test func retriesTransactionOnReadConflict() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -234,8 +227,7 @@ import Testing
   }
 
   // Invariants: L1.
-  @Test(.timeLimit(.minutes(5)))
-  func rejectsTransactionWithStaleGrant() async throws {
+  @Test func rejectsTransactionWithStaleGrant() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

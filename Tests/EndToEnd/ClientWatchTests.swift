@@ -4,10 +4,9 @@ import TestSupport
 import Testing
 
 /// Tests the client's watches and mirrors against real servers.
-@Suite(.realTime) struct ClientWatchTests {
+@Suite(.realTime, .hangTimeout) struct ClientWatchTests {
   // Invariants: L6.
-  @Test(.timeLimit(.minutes(5)))
-  func watchDeliversChangesExactlyOnceDuringLeaderCrashes() async throws {
+  @Test(.slow) func watchDeliversChangesExactlyOnceDuringLeaderCrashes() async throws {
     let count = scaled(60, full: 400)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -39,8 +38,7 @@ import Testing
     #expect(mirror.entries.map(\.value) == Array(count - 10..<count))
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func watchReplaysHistoryWithoutGapsForSlowReader() async throws {
+  @Test(.slow) func watchReplaysHistoryWithoutGapsForSlowReader() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -57,8 +55,7 @@ import Testing
   }
 
   // Invariants: L6.
-  @Test(.timeLimit(.minutes(2)))
-  func mirrorTracksRangeAndWakesWaiters() async throws {
+  @Test func mirrorTracksRangeAndWakesWaiters() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

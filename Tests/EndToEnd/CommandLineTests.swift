@@ -4,12 +4,13 @@ import TestSupport
 import Testing
 
 /// Tests the output and exit codes of `kvctl` and `kvd`.
-@Suite(.realTime) struct CommandLineTests {
-  @Test func kvctlFailsFastWhenEndpointsAreUnreachable() throws {
+@Suite(.realTime, .hangTimeout) struct CommandLineTests {
+  @Test(.timed) func kvctlFailsFastWhenEndpointsAreUnreachable() throws {
     let start = ContinuousClock.now
     let get = try Kvctl(
       ["get", "k"],
-      endpoints: ["unix:/tmp/roost-nobody-1", "unix:/tmp/roost-nobody-2"]
+      endpoints: ["unix:/tmp/roost-nobody-1", "unix:/tmp/roost-nobody-2"],
+      environment: Kvctl.defaultTimeout
     )
     let elapsed = ContinuousClock.now - start
     #expect(get.code == 5)
@@ -17,6 +18,18 @@ import Testing
     #expect(get.standardError.contains("no server responded (2 tried)"))
     #expect(get.standardError.contains("unix:/tmp/roost-nobody-1  no such file or directory"))
     #expect(get.standardError.contains("hint: check the addresses and that kvd is running"))
+  }
+
+  @Test func timeoutVariableAppliesUnlessOptionIsGiven() throws {
+    func get(_ options: String..., variable: String) throws -> Kvctl {
+      let (endpoints, environment) = (["unix:/tmp/roost-nobody"], ["KVCTL_TIMEOUT": variable])
+      return try Kvctl(["get", "k"] + options, endpoints: endpoints, environment: environment)
+    }
+    let start = ContinuousClock.now
+    #expect(try get(variable: "1s").code == 5 && ContinuousClock.now - start >= .seconds(1))
+    let invalid = try get(variable: "soon")
+    #expect(invalid.code == 2 && invalid.standardError.contains("'soon' for KVCTL_TIMEOUT"))
+    #expect(try get("--timeout", "100ms", variable: "soon").code == 5)
   }
 
   /// A service can inherit root's `HOME` without having permission to read that directory.
@@ -38,8 +51,7 @@ import Testing
     #expect(try TestProcess.run(kvctl, arguments, environment: environment).code == 5)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func putsGetsAndDeletesKey() async throws {
+  @Test func putsGetsAndDeletesKey() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -86,14 +98,16 @@ import Testing
   }
 
   /// Regression test: the status was 65, after which systemd doesn't restart a node.
-  @Test(.timeLimit(.minutes(5)), arguments: ["identity", "0000000000000001.log", "audit.jsonl"])
+  @Test(arguments: ["identity", "0000000000000001.log", "audit.jsonl"])
   func startupExitsWith74IfFileIsUnreadable(name: String) async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     try await servers.client().put("key", 1)
+    let (path, original) = ("\(servers.directory)/d1/\(name)", servers.directory + "/original")
+    // The audit log is written in the background.
+    try await eventually { FileManager.default.fileExists(atPath: path) }
     servers.crash(1)
     // Reading a directory fails, even for root.
-    let (path, original) = ("\(servers.directory)/d1/\(name)", servers.directory + "/original")
     try FileManager.default.moveItem(atPath: path, toPath: original)
     try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: false)
     try servers.start(1)
@@ -105,8 +119,7 @@ import Testing
   }
 
   // Invariants: D19.
-  @Test(.timeLimit(.minutes(5)))
-  func secondServerWaitsForDirectoryLock() async throws {
+  @Test func secondServerWaitsForDirectoryLock() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -129,7 +142,7 @@ import Testing
 
   /// Startup can wait up to a minute for the directory lock, which must not delay shutdown.
   // Invariants: D19.
-  @Test func sigtermInterruptsWaitForDirectoryLock() async throws {
+  @Test(.timed) func sigtermInterruptsWaitForDirectoryLock() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

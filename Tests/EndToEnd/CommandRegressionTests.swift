@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Regression tests for bugs that users found in `kvctl`.
-@Suite(.realTime) struct CommandRegressionTests {
+@Suite(.realTime, .hangTimeout) struct CommandRegressionTests {
   // Invariants: N3.
   @Test func preservesBinaryKeysAndValues() async throws {
     let servers = try Servers(1)
@@ -48,7 +48,7 @@ import Testing
     #expect(pipe.output == "0\n" && pipe.standardError.isEmpty, "\(pipe)")
   }
 
-  @Test func statusShowsIDOfUnreachableNode() async throws {
+  @Test(.slow) func statusShowsIDOfUnreachableNode() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -120,8 +120,7 @@ import Testing
   }
 
   // Invariants: N5.
-  @Test(.timeLimit(.minutes(2)))
-  func holdsLockUntilDescendantProcessesExit() async throws {
+  @Test func holdsLockUntilDescendantProcessesExit() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -138,22 +137,27 @@ import Testing
     let result = await holder.waitForExit()
     #expect(result.code == 5 && result.standardError.contains("holding the lock"), "\(result)")
     #expect(FileManager.default.fileExists(atPath: path))
-    // Losing the lock also kills descendants that have left the command's process group.
+  }
+
+  // Invariants: N5.
+  @Test(.timed) func losingLockKillsDescendantsOutsideProcessGroup() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    let path = servers.directory + "/late"
     let detachingScript = "setsid sleep 300 & echo $! > \(path).id; exit 0"
-    let secondHolder = try KvctlProcess(
-      ["lock", "l", "--ttl", "2s", "--", "sh", "-c", detachingScript],
+    let holder = try KvctlProcess(
+      ["lock", "l", "--ttl", "2s", "--timeout", "5s", "--", "sh", "-c", detachingScript],
       endpoints: servers.endpoints
     )
     try await eventually { FileManager.default.fileExists(atPath: path + ".id") }
     servers.crash(1)
-    #expect(await secondHolder.waitForExit().code == 120)
+    #expect(await holder.waitForExit().code == 120)
     let pid = try String(contentsOfFile: path + ".id", encoding: .utf8).dropLast()
     #expect(!FileManager.default.fileExists(atPath: "/proc/\(pid)"))
   }
 
   // Invariants: N6.
-  @Test(.timeLimit(.minutes(2)))
-  func lockWaiterSurvivesSessionExpiryDuringOutage() async throws {
+  @Test(.timed) func lockWaiterSurvivesSessionExpiryDuringOutage() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

@@ -6,12 +6,11 @@ import TestSupport
 import Testing
 
 /// Tests that kill, pause, and restart server processes.
-@Suite(.realTime) struct CrashTests {
+@Suite(.realTime, .hangTimeout) struct CrashTests {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 
   // Invariants: E14, A11, K4.
-  @Test(.timeLimit(.minutes(4)))
-  func acknowledgedPutsSurviveLeaderCrashes() async throws {
+  @Test func acknowledgedPutsSurviveLeaderCrashes() async throws {
     let count = scaled(90, full: 1000)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -36,13 +35,12 @@ import Testing
       #expect(entry?.value == Self.bytes("value \(index)"), "key \(index)")
       #expect(entry?.version == 1, "key \(index) was written more than once")
     }
-    let revisions = await cluster.admin.status().compactMap(\.status?.revision)
+    let revisions = try await servers.states().map(\.revision)
     #expect(revisions.max()?.rawValue == UInt64(count), "each put should be applied exactly once")
   }
 
   // Invariants: A12.
-  @Test(.timeLimit(.minutes(2)))
-  func allNodesRecoverFromDiskAfterCrash() async throws {
+  @Test func allNodesRecoverFromDiskAfterCrash() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -61,8 +59,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func restartedFollowerCatchesUp() async throws {
+  @Test(.slow) func restartedFollowerCatchesUp() async throws {
     let count = scaled(40, full: 200)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -78,8 +75,7 @@ import Testing
   }
 
   // Invariants: C1, C6, H1, K5.
-  @Test(.timeLimit(.minutes(2)))
-  func resumedLeaderDoesNotServeStaleReads() async throws {
+  @Test(.slow) func resumedLeaderDoesNotServeStaleReads() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -98,8 +94,7 @@ import Testing
   }
 
   // Invariants: E1.
-  @Test(.timeLimit(.minutes(2)))
-  func reportsWriteAsNotExecutedAfterQuorumLoss() async throws {
+  @Test(.slow) func reportsWriteAsNotExecutedAfterQuorumLoss() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -119,8 +114,7 @@ import Testing
   }
 
   // Invariants: C8.
-  @Test(.timeLimit(.minutes(2)))
-  func isolatedNodeRejectsReadsBeyondStalenessBound() async throws {
+  @Test(.slow) func isolatedNodeRejectsReadsBeyondStalenessBound() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -129,16 +123,19 @@ import Testing
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
     // A bounded read may be served by any node, so all of them must have applied the write.
     for node in 1...3 { #expect(try await servers.client(of: [node]).get(Self.bytes("k")) != nil) }
-    let freshRead = try await cluster.observe(Self.bytes("k"), within: .seconds(5))
+    let freshRead = try await cluster.observe(Self.bytes("k"), within: patience)
     #expect(freshRead.entry?.value == Self.bytes("v") && freshRead.revision == 1)
-    #expect(try #require(freshRead.age) < .seconds(5))
+    #expect(try #require(freshRead.age) < patience)
     servers.crash(leader)
     servers.crash(followers[0])
     try await Task.sleep(for: .milliseconds(600))
     let staleRead = try await servers.client(of: [followers[1]]).observe(Self.bytes("k"))
     #expect(staleRead.entry?.value == Self.bytes("v"))
     #expect(try #require(staleRead.age) >= .milliseconds(500))
-    let local = try Kvctl(["get", "k", "--local", "--max-age", "60"], endpoints: servers.endpoints)
+    let local = try Kvctl(
+      ["get", "k", "--local", "--max-age", "600"],
+      endpoints: servers.endpoints
+    )
     #expect(local.code == 0 && local.output == "v", "\(local.standardError)")
     let strictArguments = ["get", "k", "--local", "--max-age", "0.2"]
     let rejectedRead = try Kvctl(strictArguments, endpoints: servers.endpoints)
@@ -151,9 +148,8 @@ import Testing
   }
 
   // Invariants: B12.
-  @Test(.timeLimit(.minutes(5)))
-  func leaderTransfersLeadershipOnShutdown() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test func leaderTransfersLeadershipOnShutdown() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let followers = (1...3).filter { $0 != leader }
@@ -173,9 +169,8 @@ import Testing
     #expect(entry?.value == Self.bytes("v"))
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func followersDetectKilledLeaderFromRefusedConnections() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func followersDetectKilledLeaderFromRefusedConnections() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let cluster = try servers.client(of: (1...3).filter { $0 != leader })
@@ -187,8 +182,7 @@ import Testing
   }
 
   /// Spurious wakeups could make the event loop consume an entire core.
-  @Test(.timeLimit(.minutes(5)))
-  func idleNodeDoesNotSpin() async throws {
+  @Test(.timed) func idleNodeDoesNotSpin() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -202,8 +196,7 @@ import Testing
   }
 
   // Invariants: H7, K18.
-  @Test(.timeLimit(.minutes(5)))
-  func nodeRetainsDataAfterGracefulRestart() async throws {
+  @Test func nodeRetainsDataAfterGracefulRestart() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()

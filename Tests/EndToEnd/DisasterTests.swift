@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Tests disaster recovery from a backup, a log archive, or a single surviving member.
-@Suite(.realTime) struct DisasterTests {
+@Suite(.realTime, .hangTimeout) struct DisasterTests {
   /// The keys of acknowledged writes, in acknowledgment order.
   private actor AcknowledgedWrites {
     private(set) var keys: [Int] = []
@@ -59,11 +59,13 @@ import Testing
   }
 
   // Invariants: K7, K9.
-  @Test(.timeLimit(.minutes(3)))
-  func backupUnderLoadContainsAcknowledgedWrites() async throws {
+  @Test(.slow) func backupUnderLoadContainsAcknowledgedWrites() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
-    let oldClient = try servers.client()
+    // The restored cluster frees the lock only when this session expires.
+    var configuration = servers.configuration()
+    configuration.sessionLifetime = .seconds(10)
+    let oldClient = try Cluster(configuration)
     let grant = try await oldClient.acquire("L")
     let writes = AcknowledgedWrites()
     let loadTask = try Self.startLoad(servers, into: writes)
@@ -96,8 +98,7 @@ import Testing
 
   /// Destroys two of three nodes under load, one at a time, and recovers from the third.
   // Invariants: K11.
-  @Test(.timeLimit(.minutes(3)))
-  func quorumRecoveryPreservesSurvivorData() async throws {
+  @Test(.slow) func quorumRecoveryPreservesSurvivorData() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -163,16 +164,15 @@ import Testing
     try servers.start(oldMember)
     try await servers.waitForStatus(of: survivor) { $0[.rejectedHandshakes] > 0 }
     servers.clusterID = "e2e2"
-    let reports = try await servers.client(of: [oldMember, survivor]).admin.status()
-    #expect(reports.first?.status?.role != .leader && reports.last?.status?.role == .leader)
-    #expect(reports.last?.status?.members.map(\.id.rawValue) == [UInt64(survivor)])
+    let states = try await servers.states(of: [oldMember, survivor])
+    #expect(states[0].role != .leader && states[1].role == .leader)
+    #expect(states[1].members.map(\.id.rawValue) == [UInt64(survivor)])
     servers.crash(oldMember)
   }
 
   /// Recovers an overwritten value by restoring to a time between the two writes.
   // Invariants: K10.
-  @Test(.timeLimit(.minutes(2)))
-  func restoresArchiveToPointInTime() async throws {
+  @Test(.slow) func restoresArchiveToPointInTime() async throws {
     let servers = try Servers(1, ["--snapshot-threshold", "1MiB", "--log-retention", "7d"])
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -219,8 +219,7 @@ import Testing
     #expect(tooEarly.code == 65 && tooEarly.standardError.contains("begins after"), "\(tooEarly)")
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func reportsActionableBackupAndRestoreErrors() async throws {
+  @Test func reportsActionableBackupAndRestoreErrors() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -233,7 +232,7 @@ import Testing
     let success = try kvctl(["backup", file])
     #expect(success.0 == 0 && success.1.isEmpty, "\(success)")
     let backupData = try Data(contentsOf: URL(fileURLWithPath: file))
-    #expect(try kvctl(["backup", file], ["unix:/tmp/roost-nobody"]).0 == 5)
+    #expect(try kvctl(["backup", file, "--timeout", "100ms"], ["unix:/tmp/roost-nobody"]).0 == 5)
     #expect(try Data(contentsOf: URL(fileURLWithPath: file)) == backupData)
     let missingDirectory = try kvctl(["backup", "\(servers.directory)/none/backup"])
     #expect(

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Runs the examples in Docs/guides/EMBEDDING.md and checks that the guide quotes them verbatim.
-@Suite(.realTime) struct EmbeddingTests {
+@Suite(.realTime, .hangTimeout) struct EmbeddingTests {
   // example: node
   static func startNode(in directory: String) async throws -> ClusterNode {
     var configuration = NodeConfiguration(
@@ -162,13 +162,16 @@ import Testing
   }
   // end
 
-  @Test(.timeLimit(.minutes(5)))
-  func examplesRunAgainstEmbeddedNode() async throws {
+  @Test func examplesRunAgainstEmbeddedNode() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
     let node = try await Self.startNode(in: directory)
+    var configuration = ClientConfiguration(endpoints: [node.address])
+    (configuration.timeout, configuration.quorumTimeout) = (patience, patience)
+    let cluster = try Cluster(configuration)
+    // The example uses the default timeouts, so wait for the election first.
+    try await cluster.put("elected", 1)
     try await Self.useKeys([node.address])
-    let cluster = try Cluster(ClientConfiguration(endpoints: [node.address]))
     #expect(try await cluster.get("visits", as: Int.self)?.value == 1)
     let jobs = cluster.namespace("jobs")
     #expect(try await !Self.retry(7, in: jobs))

@@ -5,13 +5,9 @@ import Testing
 
 /// Injects faults into real servers and checks that the clients' histories are linearizable.
 ///
-/// Run `ROOST_SOAK_SECONDS=600 swift test --filter HistoryTests` for longer runs with pauses of up
-/// to 30 s.
-@Suite(.realTime) struct HistoryTests {
-  private static let soakSeconds = ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"]
-    .flatMap { Int($0) }
+/// Set `ROOST_SOAK_SECONDS=600` for longer runs with pauses of up to 30 s.
+@Suite(.realTime, .hangTimeout) struct HistoryTests {
   private static let duration = Duration.seconds(soakSeconds ?? scaled(0, full: 12))
-  private static let timeLimitMinutes = soakSeconds.map { 20 + $0 / 30 } ?? 5
   private static let maxPauseMilliseconds = soakSeconds == nil ? scaled(1000, full: 2000) : 30_000
 
   /// Runs `count` clients while repeatedly injecting `fault`, and keeps them running after
@@ -56,8 +52,7 @@ import Testing
     )
   }
 
-  @Test(.timeLimit(.minutes(timeLimitMinutes)))
-  func historyIsLinearizableDuringCrashes() async throws {
+  @Test(.slow) func historyIsLinearizableDuringCrashes() async throws {
     let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -73,8 +68,7 @@ import Testing
     Self.check(clients)
   }
 
-  @Test(.timeLimit(.minutes(timeLimitMinutes)))
-  func historyIsLinearizableDuringPauses() async throws {
+  @Test(.slow) func historyIsLinearizableDuringPauses() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -90,8 +84,7 @@ import Testing
   }
 
   /// Opens and closes hundreds of connections, many of them partway through a handshake or frame.
-  @Test(.timeLimit(.minutes(timeLimitMinutes)))
-  func connectionStormDoesNotAffectOtherClients() async throws {
+  @Test(.timed) func connectionStormDoesNotAffectOtherClients() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -149,11 +142,9 @@ import Testing
 
   /// A node with a full disk rejects writes, retains acknowledged data, and resumes once space is
   /// freed.
-  @Test(.timeLimit(.minutes(timeLimitMinutes)))
-  func recoversFromFullDiskWithoutDataLoss() async throws {
+  @Test(.slow, .requires(.mounting)) func recoversFromFullDiskWithoutDataLoss() async throws {
     let servers = try Servers(3, diskMegabytes: 100)
     defer { servers.shutDown() }
-    guard servers.hasDedicatedDisks else { return }
     _ = try await servers.leader()
     let clients = RecordedClients(of: servers)
     try await clients.runWorkload(4) {

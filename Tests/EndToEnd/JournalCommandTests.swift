@@ -4,14 +4,13 @@ import TestSupport
 import Testing
 
 /// Tests `kvctl journal` on a real server's data directory.
-@Suite(.realTime) struct JournalCommandTests {
-  @Test(.timeLimit(.minutes(5)))
-  func checksAndDumpsDataDirectory() async throws {
+@Suite(.realTime, .hangTimeout) struct JournalCommandTests {
+  @Test func checksAndDumpsDataDirectory() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
     for index in 0..<20 { try await cluster.put(Array("k\(index)".utf8), [1, 2, 3]) }
-    let status = try #require(await cluster.admin.status().first?.status)
+    let status = try #require(try await servers.states().first)
     #expect(status.journal == "io_uring" || status.journal.hasPrefix("fdatasync on a thread"))
 
     let path = "\(servers.directory)/d1"

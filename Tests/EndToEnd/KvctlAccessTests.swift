@@ -3,14 +3,14 @@ import TestSupport
 import Testing
 
 /// Tests `kvctl` as a user with few permissions.
-@Suite(.realTime, .timeLimit(.minutes(3)), Security.skipInSecureMode) struct KvctlAccessTests {
-  @Test func permissionErrorsThroughFollowerNameUserResourceAndPermission() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct KvctlAccessTests {
+  @Test(.slow) func permissionErrorsThroughFollowerNameUserResourceAndPermission() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let follower = [servers.endpoint(try await servers.leader() % 3 + 1)]
     let session = KvctlSession(servers: servers)
     try session.enableAuth(addingUser: "app", rules: "'write app/'")
-    try session.require("kvctl put app/k v --token-file app --timeout 30", through: follower)
+    try session.require("kvctl put app/k v --token-file app", through: follower)
     let status = "'look' permission to view the cluster's status"
     let cases = [
       ("put k v", "'write' permission for key 'k'"),
@@ -28,7 +28,7 @@ import Testing
     ]
     for (command, expected) in cases {
       let result = try session.run(
-        "kvctl --token-file app --timeout 30 \(command)",
+        "kvctl --token-file app \(command)",
         through: follower
       )
       #expect(result.code == (command.hasPrefix("lock ") ? 122 : 11), "\(command): \(result)")
@@ -40,15 +40,16 @@ import Testing
     }
   }
 
-  @Test func backupUserTakesLocalBackupWithoutMajority() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func backupUserTakesLocalBackupWithoutMajority() async throws {
+    let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let session = KvctlSession(servers: servers)
     try session.enableAuth(addingUser: "cron", rules: "backup")
-    try session.require("kvctl put k v --timeout 30 && kvctl backup full --token-file cron")
+    try session.require("kvctl put k v && kvctl backup full --token-file cron")
     #expect(try session.run("kvctl get k --token-file cron").code == 11)
-    try session.require("kvctl put l v --timeout 30", through: [servers.endpoint(leader)])
+    // The read ensures that the node has applied the write, even if it is no longer the leader.
+    try session.require("kvctl put l v && kvctl get l", through: [servers.endpoint(leader)])
     for node in 1...3 where node != leader { servers.crash(node) }
     let refused = try await eventually({ try session.run("kvctl backup file --token-file cron") }) {
       $0.code == 6
@@ -71,30 +72,31 @@ import Testing
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
   }
 
-  @Test(arguments: [false, true])
+  @Test(.slow, arguments: [false, true])
   func restartedNodeServesNoDataBeforeApplyingAuthChange(removesUser: Bool) async throws {
     let source = try Servers(1)
     defer { source.shutDown() }
     let sourceSession = KvctlSession(servers: source)
     _ = try await source.leader()
-    try sourceSession.require("kvctl put k secret --timeout 30 && kvctl backup seed --timeout 30")
+    try sourceSession.require("kvctl put k secret && kvctl backup seed")
     // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
-    let options = ["--restore", source.directory + "/seed"] + Servers.stableLeader
-    let servers = try Servers(3, options, clusterID: "e2e1")
+    let servers = try Servers(3, ["--restore", source.directory + "/seed"], clusterID: "e2e1")
     defer { servers.shutDown() }
     let node = try await servers.leader()
     let session = KvctlSession(servers: servers)
     if removesUser {
       try session.enableAuth(addingUser: "app", rules: "backup 'read k'")
-      try session.require("kvctl user remove app --timeout 30")
+      try session.require("kvctl user remove app")
     } else {
-      try session.require("kvctl auth on --token-file admin --timeout 30")
+      try session.require("kvctl auth on --token-file admin")
     }
+    // The read ensures that the node has the change, even if it is no longer the leader.
+    let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
+    try session.require("kvctl get k", through: socket)
     for member in 1...3 { servers.crash(member) }
     try servers.start(node, ["--bootstrap"])
-    let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
     #expect(
-      try session.require("kvctl get k --local --timeout 30", through: socket).output == "secret"
+      try session.require("kvctl get k --local", through: socket).output == "secret"
     )
     try session.require("kvctl backup --local owner", through: socket)
 
@@ -110,12 +112,12 @@ import Testing
 
     try servers.start(node % 3 + 1, ["--bootstrap"])
     let admin = removesUser ? "kvctl" : "kvctl --token-file admin"
-    let read = "\(admin) get k --local --timeout 30"
+    let read = "\(admin) get k --local"
     _ = try await eventually({ try session.run(read, through: [servers.endpoint(node)]) }) {
       $0.output == "secret"
     }
     #expect(
-      try session.run("\(kvctl) get k --local --timeout 30", through: [servers.endpoint(node)]).code
+      try session.run("\(kvctl) get k --local", through: [servers.endpoint(node)]).code
         == 11
     )
   }
@@ -125,7 +127,7 @@ import Testing
     defer { for servers in [full, empty, other] { servers.shutDown() } }
     for servers in [full, empty, other] { _ = try await servers.leader() }
     let session = KvctlSession(servers: full)
-    try session.require("kvctl put k v --timeout 30 && kvctl backup file && kvctl backup file")
+    try session.require("kvctl put k v && kvctl backup file && kvctl backup file")
     for command in ["kvctl backup file", "kvctl backup --local file"] {
       let result = try session.run(command, through: empty.endpoints)
       #expect(result.code == 4 && result.standardError.contains("refusing to replace"), "\(result)")
@@ -145,9 +147,9 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let session = KvctlSession(servers: servers)
-    #expect(try session.run("kvctl auth on --print-token --timeout 30 > /dev/full").code == 1)
+    #expect(try session.run("kvctl auth on --print-token > /dev/full").code == 1)
     #expect(try session.require("kvctl auth status").output.contains("disabled"))
-    try session.require("kvctl auth on --print-token --timeout 30 > token")
+    try session.require("kvctl auth on --print-token > token")
     #expect(try session.require("kvctl auth status --token-file token").output.contains("as admin"))
   }
 
@@ -161,24 +163,24 @@ import Testing
     #expect(output.hasPrefix(#"{"new":2,"changed":0,"unchanged":0}"#))
   }
 
-  @Test func nodeAwaitingReplacementIsReportedAsNonMember() async throws {
+  @Test(.slow) func nodeAwaitingReplacementIsReportedAsNonMember() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let session = KvctlSession(servers: servers)
     let node = try await servers.leader() % 3 + 1
     let endpoint = [servers.endpoint(node)]
-    try session.require("kvctl put k v --timeout 30 && kvctl get k --timeout 30", through: endpoint)
+    try session.require("kvctl put k v && kvctl get k", through: endpoint)
     servers.crash(node)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
     try servers.start(node, ["--bootstrap"])
-    for command in ["kvctl backup --local file", "kvctl get k --timeout 1"] {
-      _ = try await eventually({ try session.run(command, through: endpoint) }) {
+    for command in ["kvctl backup --local file", "kvctl get k"] {
+      _ = try await eventually({ try session.run(command + " --timeout 1", through: endpoint) }) {
         $0.code != 0 && $0.standardError.contains("not a cluster member")
       }
     }
   }
 
-  @Test func addressOfSavedClusterSelectsItsTLSFilesAndToken() async throws {
+  @Test(.requires(.tls)) func addressOfSavedClusterSelectsItsTLSFilesAndToken() async throws {
     let authority = try TestCertificateAuthority()
     let servers = try Servers(1, authority: authority, tlsMode: "accept")
     defer { servers.shutDown() }
@@ -187,7 +189,7 @@ import Testing
     let address = servers.endpoint(1)
     try session.require("kvctl cluster add other unix:/tmp/roost-nobody")
     try session.require("kvctl cluster add test \(address) --tls-ca \(authority.certificate)")
-    try session.require("kvctl auth on --timeout 30")
+    try session.require("kvctl auth on")
     // The saved CA is used, so the command gets as far as loading the client certificate.
     let missing = try session.run("kvctl get k --tls-certificate no.pem --tls-key no.key")
     #expect(
@@ -195,7 +197,7 @@ import Testing
       "\(missing)"
     )
     // An HTTPS URL is rejected unless a CA is found.
-    try session.require("kvctl put k v --timeout 30", through: ["https://\(address)/"])
+    try session.require("kvctl put k v", through: ["https://\(address)/"])
     #expect(try session.require("kvctl get k --endpoints \(address)", through: []).output == "v")
     // The token must not be sent to an address that isn't saved.
     #expect(try session.run("kvctl get k", through: [address, "unix:/tmp/roost-else"]).code == 11)

@@ -31,9 +31,9 @@ struct KvctlSession {
   func enableAuth(addingUser name: String, rules: String) throws {
     try require(
       """
-      kvctl cluster add test $KVCTL_ENDPOINTS && kvctl auth on --timeout 30 &&
-      kvctl user set \(name) \(rules) --timeout 30 &&
-      kvctl user token \(name) --timeout 30 > \(name)
+      kvctl cluster add test $KVCTL_ENDPOINTS && kvctl auth on &&
+      kvctl user set \(name) \(rules) &&
+      kvctl user token \(name) > \(name)
       """
     )
   }

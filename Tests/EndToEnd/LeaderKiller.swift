@@ -26,11 +26,7 @@ extension Servers {
   }
 
   /// Creates `count` independent clients to simulate separate processes.
-  func clients(_ count: Int, sessionLifetime: Duration = .seconds(10)) throws -> [Cluster] {
-    var configuration = configuration()
-    configuration.sessionLifetime = sessionLifetime
-    return try (0..<count).map { _ in try Cluster(configuration) }
-  }
+  func clients(_ count: Int) throws -> [Cluster] { try (0..<count).map { _ in try client() } }
 }
 
 /// A counter that can be shared between tasks.
@@ -57,7 +53,6 @@ final class ConcurrencyTracker: Sendable {
   /// The highest number of tasks that were in the section at the same time.
   var peak: Int { state.withLock { $0.peak } }
   var total: Int { state.withLock { $0.total } }
-  var current: Int { state.withLock { $0.current } }
 
   func track<Result>(_ body: () async throws -> Result) async rethrows -> Result {
     state.withLock { state in

@@ -7,9 +7,8 @@ import TestSupport
 import Testing
 
 /// Tests resource usage and failover time under load.
-@Suite(.realTime) struct LoadTests {
-  @Test(.timeLimit(.minutes(3)))
-  func servesRequestsWithThousandsOfIdleConnections() async throws {
+@Suite(.realTime, .hangTimeout) struct LoadTests {
+  @Test(.slow) func servesRequestsWithThousandsOfIdleConnections() async throws {
     let count = min(scaled(1000, full: 10_000), RoostPlatform.Process.descriptorLimit / 2)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -18,7 +17,7 @@ import Testing
     for _ in 0..<count { idleClients.append(try WireClient(to: servers.endpoint(leader))) }
     let lastClient = try #require(idleClients.last)
     #expect(try lastClient.status()[.clientConnections] >= UInt64(count))
-    let clients = RecordedClients(of: servers)
+    let clients = RecordedClients(of: servers, timeout: patience)
     try await clients.runWorkload(8) {
       try await eventually({ clients.completedCount }) { $0 > 300 }
     }
@@ -33,16 +32,12 @@ import Testing
   }
 
   /// Measures the latency of the first write after `kill -9` of the leader, with default timeouts.
-  ///
-  /// Set `ROOST_KILLS` to change the number of kills.
-  @Test(.timeLimit(.minutes(5)))
-  func failoverCompletesWithinOneSecond() async throws {
-    let kills = ProcessInfo.processInfo.environment["ROOST_KILLS"].flatMap { Int($0) } ?? 2
+  @Test(.timed) func failoverCompletesWithinOneSecond() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let cluster = try servers.client()
     var latencies: [Int] = []
-    for index in 0..<kills {
+    for index in 0..<10 {
       let leader = try await servers.leader()
       try await cluster.put([1], [UInt8(index % 256)])
       let start = ContinuousClock.now
@@ -53,16 +48,13 @@ import Testing
       try servers.start(leader)
     }
     print("first write latency after leader crash (ms): \(latencies.sorted())")
-    // Concurrent tests can delay failover, so enforce the 1 s limit only in a dedicated run with
-    // more kills.
-    #expect(latencies.allSatisfy { $0 < (kills > 2 ? 1000 : 3000) }, "\(latencies)")
+    #expect(latencies.allSatisfy { $0 < 1000 }, "\(latencies)")
   }
 
   /// Checks that connection churn leaks neither file descriptors nor memory.
   ///
   /// Set `ROOST_SOAK_CONNECTIONS` to change the number of connections, for example to 1000000.
-  @Test(.timeLimit(.minutes(60)))
-  func connectionChurnDoesNotLeakResources() async throws {
+  @Test(.slow) func connectionChurnDoesNotLeakResources() async throws {
     let connectionCount = ProcessInfo.processInfo.environment["ROOST_SOAK_CONNECTIONS"].flatMap {
       Int($0)
     }
@@ -110,8 +102,7 @@ import Testing
     try await monitor.waitForStatus { $0[.connections] == 1 && $0[.watches] == 0 }
   }
 
-  @Test(.timeLimit(.minutes(3)))
-  func stalledWatcherUsesBoundedMemory() async throws {
+  @Test(.slow) func stalledWatcherUsesBoundedMemory() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

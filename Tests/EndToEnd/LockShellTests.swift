@@ -5,7 +5,7 @@ import Testing
 
 /// Tests that `kvctl lock NAME -- COMMAND` stops the command before another client can get the
 /// lock.
-@Suite(.realTime) struct LockShellTests {
+@Suite(.realTime, .hangTimeout) struct LockShellTests {
   private static func lock(
     _ servers: Servers,
     _ options: [String],
@@ -35,8 +35,7 @@ import Testing
     return try #require(pid)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func lockPropagatesCommandExitCode() async throws {
+  @Test func lockPropagatesCommandExitCode() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -55,23 +54,34 @@ import Testing
     #expect(timedOut.code == 121 && timedOut.output.isEmpty)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func forwardsSignalToCommandAndReleasesLock() async throws {
+  @Test func waiterNamesHolder() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    var configuration = servers.configuration()
+    configuration.label = "nightly job"
+    let holder = try Cluster(configuration)
+    let grant = try await holder.acquire("l")
+    let waiter = try Self.lock(servers, [], "true")
+    try await eventually(waiter.errorOutput) { $0 == "waiting for nightly job, which holds l\n" }
+    try await holder.release(grant)
+    #expect(await waiter.waitForExit().code == 0)
+  }
+
+  @Test func forwardsSignalToCommandAndReleasesLock() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let path = servers.directory + "/command"
-    let process = try Self.lock(servers, ["--ttl", "30"], "echo $$ > \(path); exec sleep 60")
+    let process = try Self.lock(servers, ["--ttl", "1h"], "echo $$ > \(path); exec sleep 600")
     _ = try await Self.waitForPID(in: path)
     process.signal(SIGTERM)
     #expect(await process.waitForExit().code == 143)
     let nextHolder = try servers.client()
-    let grant = try await nextHolder.acquire("l", timeout: .seconds(5))
+    let grant = try await nextHolder.acquire("l", timeout: patience)
     #expect(grant?.token == 2)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func releasesLockAfterTTLWhenHolderIsKilled() async throws {
+  @Test(.timed) func releasesLockAfterTTLWhenHolderIsKilled() async throws {
     let servers = try Servers(scaled(1, full: 3))
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -95,8 +105,7 @@ import Testing
     #expect(grant.token == 2)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func killsCommandAndFencesWritesWhenHolderIsSuspendedPastTTL() async throws {
+  @Test(.timed) func killsCommandAndFencesWritesWhenHolderIsSuspendedPastTTL() async throws {
     let servers = try Servers(scaled(1, full: 3))
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -125,8 +134,7 @@ import Testing
   }
 
   // Invariants: F17.
-  @Test(.timeLimit(.minutes(5)))
-  func disconnectedHolderStopsCommandWithinTTL() async throws {
+  @Test(.timed) func disconnectedHolderStopsCommandWithinTTL() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -134,7 +142,7 @@ import Testing
     let process = try Self.lock(servers, ["--ttl", "10"], "echo $$ > \(path); sleep 60")
     _ = try await Self.waitForPID(in: path)
     // kvctl stops the command a tenth of the TTL before the lock can expire. The 10 s TTL gives a
-    // margin of 1 s, which is enough even when all suites run in parallel.
+    // margin of 1 s.
     let clock = ContinuousClock()
     let pausedAt = clock.now
     try servers.pause(1)
@@ -145,8 +153,7 @@ import Testing
     #expect(await process.waitForExit().code == 120)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func appliesWriteOnceWhenReplyIsLost() async throws {
+  @Test(.slow) func appliesWriteOnceWhenReplyIsLost() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()

@@ -5,9 +5,8 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite(.realTime) struct LostDiskTests {
-  @Test(.timeLimit(.minutes(3)))
-  func reportsLostDiskUntilMemberRejoins() async throws {
+@Suite(.realTime, .hangTimeout) struct LostDiskTests {
+  @Test(.slow) func reportsLostDiskUntilMemberRejoins() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     func kvctl(_ arguments: String...) throws -> Kvctl {
@@ -52,8 +51,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(3)))
-  func replacesAutomaticallyAndRejectsOldDisk() async throws {
+  @Test(.slow) func replacesAutomaticallyAndRejectsOldDisk() async throws {
     let servers = try Servers(3, ["--auto-replace"])
     defer { servers.shutDown() }
     for node in 1...3 { try await servers.client(of: [node]).put("key", node) }
@@ -86,8 +84,7 @@ import Testing
     #expect(try await servers.client().get("key", as: Int.self)?.value == 3)
   }
 
-  @Test(.timeLimit(.minutes(3)))
-  func replaceExplainsWrongNodeWrongEndpointAndLostQuorum() async throws {
+  @Test(.slow) func replaceExplainsWrongNodeWrongEndpointAndLostQuorum() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     for node in 1...3 { try await servers.client(of: [node]).put("key", node) }
@@ -112,9 +109,8 @@ import Testing
     #expect(noQuorum.code == 6 && noQuorum.standardError.contains("doctor"), "\(noQuorum)")
   }
 
-  @Test(.timeLimit(.minutes(3)))
-  func replacesRunningMemberWithNodeAtNewAddress() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func replacesRunningMemberWithNodeAtNewAddress() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let node = try await servers.leader() % 3 + 1
     try await servers.client(of: [node]).put("key", 1)

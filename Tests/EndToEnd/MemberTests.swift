@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests membership changes on a running cluster.
-@Suite(.realTime) struct MemberTests {
+@Suite(.realTime, .hangTimeout) struct MemberTests {
   private static func changeMembership(
     _ updates: [MemberUpdate],
     on servers: Servers
@@ -41,8 +41,7 @@ import Testing
   }
 
   // Invariants: D20.
-  @Test(.timeLimit(.minutes(3)))
-  func replacesWipedMemberWithoutDataLoss() async throws {
+  @Test func replacesWipedMemberWithoutDataLoss() async throws {
     let count = scaled(30, full: 300)
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -97,8 +96,7 @@ import Testing
   ///
   /// Of the two nodes that acknowledged a put, one loses its disk while the other is down.
   // Invariants: B2.
-  @Test(.timeLimit(.minutes(2)))
-  func wipedMemberDoesNotBootstrapAgain() async throws {
+  @Test(.slow) func wipedMemberDoesNotBootstrapAgain() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -121,9 +119,8 @@ import Testing
     #expect(entry?.value == [7])
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func removedMemberRejectsRequestsWithoutDisruptingCluster() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.timed) func removedMemberRejectsRequestsWithoutDisruptingCluster() async throws {
+    let servers = try Servers(3, ["--election-timeout", "1s"])
     defer { servers.shutDown() }
     let cluster = try servers.client()
     try await cluster.put([1], [1])
@@ -151,8 +148,7 @@ import Testing
   }
 
   // Invariants: I6.
-  @Test(.timeLimit(.minutes(2)))
-  func movesMemberToNewAddress() async throws {
+  @Test(.slow) func movesMemberToNewAddress() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -195,9 +191,8 @@ import Testing
     #expect(entry?.value == [3])
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func transfersLeadershipToRequestedMember() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func transfersLeadershipToRequestedMember() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let target = leader % 3 + 1
@@ -217,9 +212,8 @@ import Testing
     )
   }
 
-  @Test(.timeLimit(.minutes(2)))
-  func rejectsInvalidMembershipChanges() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func rejectsInvalidMembershipChanges() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     _ = try await servers.leader()
     func errorCode(_ updates: [MemberUpdate]) async throws -> ErrorCode? {

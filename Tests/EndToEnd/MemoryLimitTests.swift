@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Tests memory usage and the eviction of values that exceed a node's memory limit.
-@Suite(.realTime) struct MemoryLimitTests {
+@Suite(.realTime, .hangTimeout) struct MemoryLimitTests {
   private static let keyCount = 600
 
   private static func value(_ index: Int, _ round: Int) -> [UInt8] {
@@ -42,6 +42,7 @@ import Testing
 
   /// The sizes straddle the largest shared size class and the allocator's segment size.
   @Test(
+    .slow,
     .serialized,
     arguments: scaled([8_300, 66_000], full: [8_000, 8_300, 12_000, 20_000, 66_000])
   )
@@ -69,8 +70,7 @@ import Testing
   }
 
   // Invariants: S7.
-  @Test(.timeLimit(.minutes(4)))
-  func evictedValuesAreReadableAndSurviveRestarts() async throws {
+  @Test(.slow) func evictedValuesAreReadableAndSurviveRestarts() async throws {
     let rounds = scaled(4, full: 7)
     let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--max-memory", "1MiB"])
     defer { servers.shutDown() }

@@ -2,8 +2,8 @@ import RoostPlatform
 import TestSupport
 import Testing
 
-@Suite(.realTime) struct ProtocolSelectionTests {
-  @Test(.timeLimit(.minutes(5)), arguments: ["native", "http,redis", "http,etcd"])
+@Suite(.realTime, .hangTimeout) struct ProtocolSelectionTests {
+  @Test(arguments: ["native", "http,redis", "http,etcd"])
   func servesOnlyNativeAndListedProtocols(list: String) async throws {
     let servers = try Servers(1, ["--protocols", list])
     defer { servers.shutDown() }

@@ -5,14 +5,14 @@ import TestSupport
 import Testing
 
 /// Tests the storage quotas through `kvctl` and real nodes.
-@Suite(.realTime) struct QuotaEndToEndTests {
+@Suite(.realTime, .hangTimeout) struct QuotaEndToEndTests {
   private static func kvctl(_ servers: Servers, _ arguments: String...) async throws -> String {
     let process = try KvctlProcess(arguments, endpoints: (1...3).map(servers.endpoint))
     let result = await process.waitForExit()
     return "\(result.output)\(result.standardError)exit \(result.code)"
   }
 
-  @Test func fullStoreIsReportedAndRecoversAcrossRestart() async throws {
+  @Test(.slow) func fullStoreIsReportedAndRecoversAcrossRestart() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let follower = try await servers.leader() % 3 + 1

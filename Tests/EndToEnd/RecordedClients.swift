@@ -20,11 +20,13 @@ final class RecordedClients: Sendable {
 
   private let history = Mutex(History())
   private let shouldStop = Atomic(false)
-  private let keys: [String]
+  private let keys = (0..<6).map { "key \($0)" }
+  private let timeout: Duration
   private let configuration: ClientConfiguration
 
-  init(of servers: Servers, keys: Int = 6) {
-    self.keys = (0..<keys).map { "key \($0)" }
+  /// Creates clients that record a call's outcome as unknown after `timeout`.
+  init(of servers: Servers, timeout: Duration = .seconds(8)) {
+    self.timeout = timeout
     configuration = servers.configuration()
   }
 
@@ -49,7 +51,8 @@ final class RecordedClients: Sendable {
   private func runClient(_ clientID: Int) async throws {
     var settings = ClientSettings()
     settings.unreachableRounds = nil
-    settings.identity = .session(ttl: .seconds(60))
+    settings.identity = .session(ttl: patience)
+    settings.quorumTimeout = timeout
     let endpoints = configuration.endpoints
     let parsedEndpoints = endpoints.compactMap { AddressBook.Endpoint($0) }
     let engine = try ClientEngine(
@@ -82,7 +85,7 @@ final class RecordedClients: Sendable {
 
   private func call(_ action: RegisterCall.Action, on key: String, _ engine: ClientEngine) async {
     let start = SystemClock.monotonicNanoseconds()
-    let result = await engine.call(action.call(on: Array(key.utf8)), within: .seconds(8)).result
+    let result = await engine.call(action.call(on: Array(key.utf8)), within: timeout).result
     let end = SystemClock.monotonicNanoseconds()
     let outcome: RegisterCall.Outcome
     switch result {

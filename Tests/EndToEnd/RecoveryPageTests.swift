@@ -7,7 +7,7 @@ import Testing
 ///
 /// Each section gets its own three-node cluster. The addresses `10.0.4.11` through `10.0.4.13` map
 /// to Unix sockets in the cluster's directory.
-@Suite(.realTime, Security.skipInSecureMode)
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode)
 struct RecoveryPageTests {
   private struct Block {
     /// The last digit of the host's address, or 0 if the commands can run on any host.
@@ -168,12 +168,12 @@ struct RecoveryPageTests {
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(2))) func backupProcedureMatchesGuide() async throws {
+  @Test(.slow) func backupProcedureMatchesGuide() async throws {
     try await Self.withCluster { _, terminal in try await Self.run("Take a backup", on: terminal) }
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func restoreProcedureMatchesGuide() async throws {
+  @Test func restoreProcedureMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
       try await Self.run("Take a backup", on: terminal)
       for node in 1...3 {
@@ -185,7 +185,7 @@ struct RecoveryPageTests {
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func pointInTimeRecoveryMatchesGuide() async throws {
+  @Test(.slow) func pointInTimeRecoveryMatchesGuide() async throws {
     try await Self.withCluster(["--log-retention", "7d"]) { servers, terminal in
       try await Task.sleep(for: .seconds(1))
       terminal.moment = Date()
@@ -196,7 +196,7 @@ struct RecoveryPageTests {
   }
 
   // Invariants: K13.
-  @Test(.timeLimit(.minutes(3))) func quorumRecoveryMatchesGuide() async throws {
+  @Test(.slow) func quorumRecoveryMatchesGuide() async throws {
     try await Self.withCluster { servers, terminal in
       for node in 1...3 { servers.crash(node) }
       for node in 1...2 {

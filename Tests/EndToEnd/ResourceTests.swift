@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Tests resource exhaustion, saturated connections, and shutdown under load.
-@Suite(.realTime) struct ResourceTests {
+@Suite(.realTime, .hangTimeout) struct ResourceTests {
   private final class LoadState: Sendable {
     let shouldStop = Atomic(false)
     let writeCount = Atomic(0)
@@ -15,8 +15,8 @@ import Testing
 
   // Invariants: H6.
   @Test(
-    .timeLimit(.minutes(2)),
-    .enabled(if: FileManager.default.isExecutableFile(atPath: "/usr/bin/prlimit"), "needs prlimit")
+    .timed,
+    .requires(.prlimit)
   )
   func servesExistingClientsWithoutSpinningWhenOutOfDescriptors() async throws {
     let servers = try Servers(1)
@@ -50,16 +50,13 @@ import Testing
 
   /// An embedding app can use up the descriptors that the node has reserved.
   @Test(
-    .timeLimit(.minutes(2)),
-    .enabled(if: FileManager.default.isExecutableFile(atPath: "/usr/bin/prlimit"), "needs prlimit")
+    .requires(.prlimit)
   )
   func logWaitsForFileDescriptorsInsteadOfFailing() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    var configuration = servers.configuration()
-    configuration.timeout = .seconds(60)
-    let cluster = try Cluster(configuration)
+    let cluster = try servers.client()
     try await cluster.put("k", 0)
     try servers.limitDescriptors(of: 1, to: 8)
     // These writes don't fit in the first segment, so the node must open another one.
@@ -73,8 +70,7 @@ import Testing
   }
 
   // Invariants: H6.
-  @Test(.timeLimit(.minutes(2)))
-  func connectionLimitReservesDescriptorsForLog() async throws {
+  @Test(.slow) func connectionLimitReservesDescriptorsForLog() async throws {
     let servers = try Servers(1, openFiles: 200)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -96,8 +92,7 @@ import Testing
 
   /// Running out of memory acts like a crash: the cluster stays available and the node can restart.
   // Invariants: K16.
-  @Test(.timeLimit(.minutes(2)))
-  func nodeRecoversFromOutOfMemoryCrash() async throws {
+  @Test(.slow) func nodeRecoversFromOutOfMemoryCrash() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -124,8 +119,7 @@ import Testing
   /// The number of writes that overtake a renewal doesn't depend on the machine's speed.
   /// Only the optimized build of a full run is reliably fast enough to keep a short session alive.
   // Invariants: F18.
-  @Test(.timeLimit(.minutes(5)))
-  func bulkWritesDoNotStarveSessionRenewals() async throws {
+  @Test(.slow) func bulkWritesDoNotStarveSessionRenewals() async throws {
     let servers = try Servers(scaled(1, full: 3))
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -165,13 +159,8 @@ import Testing
   }
 
   /// Floods a follower with valid requests from 50 connections that never read their replies.
-  ///
-  /// This test needs an idle machine, because CPU contention from other tests can cause elections.
   // Invariants: I4.
-  @Test(
-    .enabled(if: ProcessInfo.processInfo.environment["ROOST_SOAK_SECONDS"] != nil, "soak test"),
-    .timeLimit(.minutes(2))
-  )
+  @Test(.timed)
   func requestFloodDoesNotTriggerElection() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
@@ -205,8 +194,7 @@ import Testing
   ///
   /// The writes that it acknowledges must be durable.
   // Invariants: H7.
-  @Test(.timeLimit(.minutes(2)))
-  func gracefulShutdownDrainsAcceptedRequests() async throws {
+  @Test func gracefulShutdownDrainsAcceptedRequests() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

@@ -43,7 +43,7 @@ enum Security {
   /// Enables authentication, retrying until the cluster has a leader.
   static func enableAuthentication(through socket: String) throws {
     let start = ContinuousClock.now
-    while ContinuousClock.now - start < .seconds(30) {
+    while ContinuousClock.now - start < patience {
       let change = UserChange.setAuthEnabled(true, initialAdmin: Credential(token: token))
       if let adminClient = try? WireClient(to: socket),
         case .inspection? = try? adminClient.runOneShot(.user(change))

@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// Tests `kvd` configuration files, log formats, and service manager notifications.
-@Suite(.realTime) struct ServerShellTests {
+@Suite(.realTime, .hangTimeout) struct ServerShellTests {
   private static func kvd(_ arguments: [String]) throws -> TestProcess.RunResult {
     try TestProcess.run(Servers.binaryDirectory + "/kvd", arguments)
   }
@@ -65,8 +65,7 @@ import Testing
   }
 
   /// systemd waits for `READY=1` before starting units that depend on the node.
-  @Test(.timeLimit(.minutes(5)))
-  func notifiesSystemdOfStartupAndShutdown() async throws {
+  @Test func notifiesSystemdOfStartupAndShutdown() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
     defer { try? FileManager.default.removeItem(atPath: directory) }
@@ -110,7 +109,7 @@ private final class DatagramSocket {
       }
     }
     try #require(result == 0)
-    var timeout = timeval(tv_sec: 30, tv_usec: 0)
+    var timeout = timeval(tv_sec: Int(patience.components.seconds), tv_usec: 0)
     let size = socklen_t(MemoryLayout<timeval>.size)
     // SAFETY: `setsockopt` reads only `size` bytes of the struct, during the call.
     _ = unsafe setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, size)
@@ -123,7 +122,7 @@ private final class DatagramSocket {
     while true {
       // SAFETY: `recv` writes at most `buffer.count` bytes.
       let count = unsafe recv(descriptor, &buffer, buffer.count, 0)
-      try #require(count > 0, "timed out after 30 s waiting for \(text)")
+      try #require(count > 0, "timed out waiting for \(text)")
       if String(decoding: buffer[..<count], as: UTF8.self) == text { return }
     }
   }

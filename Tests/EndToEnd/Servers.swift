@@ -24,19 +24,17 @@ final class Servers {
   private let subnet = "127.\(Int.random(in: 1...254)).\(Int.random(in: 0...255))"
   private var processes: [Int: TestProcess] = [:]
   private var mounts: [String] = []
+  /// The nodes whose election timeout outlasts any stall of the machine.
+  private var patientNodes: Set<Int>
 
-  /// The directory that contains this build's executables.
-  static let binaryDirectory = buildDirectory
-
-  /// Options for tests that assume the leader doesn't change when the machine stalls briefly.
-  static let stableLeader = ["--election-timeout", "1000ms"]
-
-  /// Whether each node's data directory is on its own size-limited tmpfs.
-  private(set) var hasDedicatedDisks = false
+  /// The directory that contains `kvd` and `kvctl`, which `ROOST_BIN_DIR` overrides.
+  static let binaryDirectory =
+    ProcessInfo.processInfo.environment["ROOST_BIN_DIR"].map { URL(filePath: $0).path }
+    ?? buildDirectory
 
   /// Starts `count` nodes.
   ///
-  /// If `diskMegabytes` is set and mounting is permitted, each node gets a tmpfs of that size.
+  /// If `diskMegabytes` is set, each node gets a tmpfs of that size.
   init(
     _ count: Int,
     _ options: [String] = [],
@@ -44,9 +42,11 @@ final class Servers {
     diskMegabytes: Int? = nil,
     openFiles: Int? = nil,
     authority: TestCertificateAuthority? = nil,
-    tlsMode: String? = "require"
+    tlsMode: String? = "require",
+    patientNodes: Set<Int> = []
   ) throws {
     self.count = count
+    self.patientNodes = patientNodes
     usesAuthentication = Security.isEnabled && authority == nil
     self.authority = authority ?? Security.authority
     // Tests that use the wire protocol directly connect without TLS.
@@ -60,10 +60,7 @@ final class Servers {
     directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
     if let diskMegabytes {
-      hasDedicatedDisks = true
-      for node in 1...count {
-        hasDedicatedDisks = try mount(node, diskMegabytes) && hasDedicatedDisks
-      }
+      for node in 1...count { try mount(node, diskMegabytes) }
     }
     for node in 1...count { try issueCertificate(node) }
     for node in 1...count { try start(node, ["--bootstrap"]) }
@@ -72,10 +69,33 @@ final class Servers {
     }
   }
 
+  /// Starts three nodes whose leader changes only if it is stopped, killed, or told to.
+  static func withStableLeader() async throws -> Servers {
+    // The first election would take a whole timeout. Node 1 therefore starts with a short one, and
+    // hands over its leadership when it restarts.
+    let servers = try Servers(3, patientNodes: [2, 3, 4])
+    do {
+      _ = try await servers.leader()
+      try #require(servers.stop(1) == 0)
+      servers.patientNodes.insert(1)
+      try servers.start(1)
+      _ = try await servers.leader()
+    } catch {
+      servers.shutDown()
+      throw error
+    }
+    return servers
+  }
+
   /// Issues a new certificate for a node if the cluster has a CA.
   func issueCertificate(_ node: Int) throws {
     let hosts = ["IP:\(subnet).\(node)", "DNS:kv.example.org"]
     _ = try authority?.issueCertificate("node-\(node)", hosts: hosts, file: "\(subnet).\(node)")
+  }
+
+  private func options(of node: Int) -> [String] {
+    let timeout = patientNodes.contains(node) ? ["--election-timeout", "10s"] : []
+    return options + certificateOptions(node) + timeout
   }
 
   private func certificateOptions(_ node: Int) -> [String] {
@@ -96,15 +116,15 @@ final class Servers {
 
   // MARK: Resource limits
 
-  private func mount(_ node: Int, _ megabytes: Int) throws -> Bool {
+  private func mount(_ node: Int, _ megabytes: Int) throws {
     let path = "\(directory)/d\(node)"
     try FileManager.default.createDirectory(atPath: path, withIntermediateDirectories: true)
     let options = ["-t", "tmpfs", "-o", "size=\(megabytes)m,mode=0700", "tmpfs", path]
-    guard try Self.run("/usr/bin/mount", options) == 0 else { return false }
+    try #require(try Self.run("/usr/bin/mount", options) == 0)
     mounts.append(path)
     // Verify the size limit. If it were ignored, filling the disk would exhaust the host's memory.
     let size = try FileManager.default.attributesOfFileSystem(forPath: path)[.systemSize]
-    return (size as? NSNumber).map { $0.intValue <= megabytes << 20 } ?? false
+    try #require(((size as? NSNumber)?.intValue ?? .max) <= megabytes << 20)
   }
 
   /// Runs a system executable and returns its exit code, or -1 if it isn't installed.
@@ -232,7 +252,7 @@ final class Servers {
     ]
     return try TestProcess(
       Self.binaryDirectory + "/kvd",
-      arguments + options + certificateOptions(node),
+      arguments + options(of: node),
       standardError: .file("\(directory)/twin\(node).log")
     )
   }
@@ -242,7 +262,7 @@ final class Servers {
     var arguments = [
       "--id", "\(node)", "--cluster-id", clusterID, "--data-dir", "\(directory)/d\(node)",
     ]
-    arguments += options + certificateOptions(node) + extraArguments
+    arguments += options(of: node) + extraArguments
     if let ulimitOption {
       // Symbolicating the backtrace of an expected crash takes seconds.
       let script = "ulimit \(ulimitOption) && SWIFT_BACKTRACE=enable=no exec \"$0\" \"$@\""
@@ -309,13 +329,14 @@ final class Servers {
       usesAuthentication ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
     configuration.endpoints = nodes.map { $0.map { endpoint($0) } } ?? endpoints
     // On a busy machine, an election can outlast the default timeouts.
-    configuration.quorumTimeout = .seconds(30)
-    configuration.timeout = .seconds(30)
+    configuration.quorumTimeout = patience
+    configuration.timeout = patience
+    configuration.sessionLifetime = patience
     return configuration
   }
 
   /// Creates a client for the given nodes, or for all nodes by default.
-  func client(of nodes: [Int]? = nil, timeout: Duration = .seconds(30)) throws -> Cluster {
+  func client(of nodes: [Int]? = nil, timeout: Duration = patience) throws -> Cluster {
     var configuration = configuration(of: nodes)
     configuration.timeout = timeout
     return try Cluster(configuration)
@@ -328,10 +349,17 @@ final class Servers {
     return try Cluster(configuration)
   }
 
-  /// Returns the highest term that any node reports.
-  func term() async throws -> UInt64 {
-    try await client().admin.status().compactMap(\.status?.term).max() ?? 0
+  /// Returns the states of the given nodes, or of all nodes by default, once each has responded.
+  func states(of nodes: [Int]? = nil) async throws -> [MemberState] {
+    let cluster = try client(of: nodes)
+    let reports = try await eventually({ await cluster.admin.status() }) {
+      $0.allSatisfy { $0.status != nil }
+    }
+    return reports.compactMap(\.status)
   }
+
+  /// Returns the highest term that any node reports.
+  func term() async throws -> UInt64 { try await states().map(\.term).max() ?? 0 }
 
   /// Waits until all initial members that are running agree on a leader, and returns its ID.
   func leader(using client: Cluster? = nil) async throws -> Int {
@@ -356,16 +384,30 @@ final class Servers {
 
 /// The exit code and output of a completed `kvctl` invocation.
 struct Kvctl {
+  /// The environment in which `kvctl` waits for a slow machine.
+  static var environment: [String: String] {
+    ProcessInfo.processInfo.environment.merging(["KVCTL_TIMEOUT": "50s"]) { $1 }
+  }
+
+  /// The variables that restore the default timeout, for commands that expect no response.
+  static let defaultTimeout = ["KVCTL_TIMEOUT": ""]
+
   let code: Int32
   let output: String
   let standardError: String
 
-  init(_ arguments: [String], endpoints: [String], input: String? = nil) throws {
+  init(
+    _ arguments: [String],
+    endpoints: [String],
+    input: String? = nil,
+    environment: [String: String] = [:]
+  ) throws {
     let endpointArguments =
       endpoints.isEmpty ? [] : ["--endpoints", endpoints.joined(separator: ",")]
     let result = try TestProcess.run(
       Servers.binaryDirectory + "/kvctl",
       endpointArguments + arguments,
+      environment: Self.environment.merging(environment) { $1 },
       input: input ?? ""
     )
     (code, output, standardError) = (result.code, result.output, result.standardError)
@@ -382,6 +424,7 @@ final class KvctlProcess {
     process = try TestProcess(
       Servers.binaryDirectory + "/kvctl",
       ["--endpoints", endpoints.joined(separator: ",")] + arguments,
+      environment: Kvctl.environment,
       output: .file(path + ".out"),
       standardError: .file(path + ".err")
     )

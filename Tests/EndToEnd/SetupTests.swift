@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// Tests `kvctl setup`, `kvctl auth on`, and `kvd --dev` as an operator would run them.
-@Suite(.realTime, Security.skipInSecureMode)
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode)
 struct SetupTests {
   /// A temporary working directory with its own saved clusters and loopback addresses.
   private final class Workspace {
@@ -56,16 +56,11 @@ struct SetupTests {
     }
 
     func waitFor(_ line: String) async throws {
-      _ = try await eventually({ try run(line) }, satisfies: { $0.code == 0 })
+      _ = try await eventually({ try run("unset KVCTL_TIMEOUT; " + line) }) { $0.code == 0 }
     }
   }
 
-  private static let needsOpenSSL = ConditionTrait.enabled(
-    if: TestCertificateAuthority.skipReason == nil,
-    "\(TestCertificateAuthority.skipReason ?? "")"
-  )
-
-  @Test(needsOpenSSL, .timeLimit(.minutes(5)))
+  @Test(.slow, .requires(.tls))
   func setupSecuresClusterAddsHostAndRenewsCertificates() async throws {
     let workspace = try Workspace()
     let hosts = (1...3).map { "\(workspace.host($0)):17101" }
@@ -95,10 +90,10 @@ struct SetupTests {
     let node = "hosts/\(workspace.host(3))_17101/node.pem"
     try workspace.expect("cmp -s {old,roost-setup}/\(node)", code: 1)
     try workspace.expect("openssl verify -x509_strict -CAfile old/ca.pem roost-setup/\(node)")
-    try workspace.expect("\(billing) get greeting --timeout 60", "hello")
+    try workspace.expect("\(billing) get greeting", "hello")
   }
 
-  @Test(needsOpenSSL, .timeLimit(.minutes(5)))
+  @Test(.slow, .requires(.tls))
   func grownSingleHostClusterDoesNotSplitUnnoticed() async throws {
     let workspace = try Workspace()
     func start(_ node: Int, from setup: String = "roost-setup") throws -> TestProcess {
@@ -133,7 +128,7 @@ struct SetupTests {
     try await workspace.waitFor("kvctl get greeting --endpoints unix:d1/admin.socket | grep hello")
   }
 
-  @Test(needsOpenSSL)
+  @Test(.requires(.tls))
   func addingHostDisablesBootstrapOnlyForSoleInitialHost() throws {
     let workspace = try Workspace()
     let config = "roost-setup/hosts/all/roost.conf"
@@ -154,8 +149,7 @@ struct SetupTests {
     try Workspace().expect("\(check) --peers \(peers)", code: 78, message)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func statusFailsForEndpointsOfDifferentClusters() async throws {
+  @Test func statusFailsForEndpointsOfDifferentClusters() async throws {
     let workspace = try Workspace()
     for name in ["a", "b"] {
       try workspace.startNode("--dev --cluster \(name) --data-dir d\(name) --listen unix:\(name)")
@@ -166,7 +160,7 @@ struct SetupTests {
     )
   }
 
-  @Test(needsOpenSSL)
+  @Test(.requires(.tls))
   func setupNeverReplacesAuthorityOrAnotherProfile() throws {
     let workspace = try Workspace()
     try workspace.expect("kvctl setup a b c && cp -r roost-setup old")
@@ -187,7 +181,7 @@ struct SetupTests {
     try workspace.expect("cmp old/ca.key own/ca.key && cmp old/ca.pem own/hosts/a/ca.pem")
   }
 
-  @Test(needsOpenSSL)
+  @Test(.requires(.tls))
   func sharedConfigServesEveryStatefulSetPod() throws {
     let workspace = try Workspace()
     try workspace.expect("kvctl setup --shared roost-{0,1,2}.roost.invalid")
@@ -195,8 +189,7 @@ struct SetupTests {
     for pod in 0...3 { try workspace.expect("KVD_HOST_NAME=roost-\(pod) \(check)", "is valid") }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func developmentNodeKeepsDataAcrossRestart() async throws {
+  @Test func developmentNodeKeepsDataAcrossRestart() async throws {
     let workspace = try Workspace()
     let kvctl = "kvctl --endpoints unix:socket"
     let node = try workspace.startNode("--dev --listen unix:socket")
@@ -207,8 +200,7 @@ struct SetupTests {
     try await workspace.waitFor("\(kvctl) get greeting | grep -x hello")
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func authOnRefusesToLockCallerOut() async throws {
+  @Test func authOnRefusesToLockCallerOut() async throws {
     let workspace = try Workspace()
     let address = "\(workspace.host(1)):17101"
     let kvctl = "kvctl --endpoints \(address)"

@@ -8,7 +8,9 @@ struct ShellCommand {
   let standardError: String
 
   init(_ line: String, endpoints: [String], environment: [String: String] = [:]) throws {
-    var variables = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("KVCTL_") }
+    var variables = Kvctl.environment.filter {
+      !$0.key.hasPrefix("KVCTL_") || $0.key == "KVCTL_TIMEOUT"
+    }
     variables["PATH"] = Servers.binaryDirectory + ":" + (variables["PATH"] ?? "/usr/bin:/bin")
     if !endpoints.isEmpty { variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",") }
     let result = try TestProcess.run(

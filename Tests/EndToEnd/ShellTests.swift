@@ -4,13 +4,12 @@ import TestSupport
 import Testing
 
 /// Tests non-interactive use of `kvctl` against a real cluster.
-@Suite(.realTime) struct ShellTests {
+@Suite(.realTime, .hangTimeout) struct ShellTests {
   private static func fields(_ output: String) -> [[String]] {
     output.split(separator: "\n").map { $0.components(separatedBy: "\t") }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func writesKeysConditionallyAndListsRanges() async throws {
+  @Test func writesKeysConditionallyAndListsRanges() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -48,8 +47,7 @@ import Testing
     #expect(deletion.code == 0 && deletion.standardError.hasPrefix("2 keys deleted"), "\(deletion)")
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func txnReadsFromArgumentsOrStandardInput() async throws {
+  @Test func txnReadsFromArgumentsOrStandardInput() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -71,18 +69,17 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func reportsLeasesSessionsLocksAndOutcomes() async throws {
+  @Test func reportsLeasesSessionsLocksAndOutcomes() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let endpoints = servers.endpoints
-    let grant = try Kvctl(["lease", "grant", "30"], endpoints: endpoints)
+    let grant = try Kvctl(["lease", "grant", "600"], endpoints: endpoints)
     let lease = grant.output.trimmingCharacters(in: .newlines)
     #expect(try Kvctl(["put", "k", "v", "--lease", lease], endpoints: endpoints).code == 0)
     #expect(try Kvctl(["leases", lease], endpoints: endpoints).output == "k\n")
     #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 0)
-    #expect(try Kvctl(["leases"], endpoints: endpoints).output.hasPrefix("\(lease)\t30\t"))
+    #expect(try Kvctl(["leases"], endpoints: endpoints).output.hasPrefix("\(lease)\t600\t"))
     #expect(try Kvctl(["lease", "revoke", lease], endpoints: endpoints).code == 0)
     #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 3)
     #expect(try Kvctl(["get", "k"], endpoints: endpoints).code == 3)
@@ -100,8 +97,7 @@ import Testing
     #expect(try Kvctl(["locks", "mine"], endpoints: endpoints).code == 3)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func watchPrintsAllEventsDuringLeaderCrashes() async throws {
+  @Test(.slow) func watchPrintsAllEventsDuringLeaderCrashes() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -128,9 +124,8 @@ import Testing
     #expect(events.map { $0[1] }.allSatisfy { $0 == "put" })
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func listsMembersAndTransfersLeadership() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func listsMembersAndTransfersLeadership() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let target = leader % 3 + 1
@@ -143,9 +138,8 @@ import Testing
     #expect(newLeader == target)
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func replacesMemberIdempotently() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test(.slow) func replacesMemberIdempotently() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let oldMember = leader % 3 + 1

@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Tests log compaction, snapshot transfer, and restarts from a lost or copied data directory.
-@Suite(.realTime) struct SnapshotTests {
+@Suite(.realTime, .hangTimeout) struct SnapshotTests {
   private static func fill(_ cluster: Cluster, _ indices: Range<Int>) async throws {
     for index in indices {
       let value = [UInt8](repeating: UInt8(truncatingIfNeeded: index), count: 100_000)
@@ -36,8 +36,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(3)))
-  func laggingMemberCatchesUpFromSnapshot() async throws {
+  @Test(.slow) func laggingMemberCatchesUpFromSnapshot() async throws {
     let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -63,9 +62,8 @@ import Testing
 
   /// Kills the receiver partway through a large snapshot and checks that received bytes aren't
   /// resent.
-  @Test(.timeLimit(.minutes(3)))
-  func snapshotTransferResumesAfterReceiverCrash() async throws {
-    let servers = try Servers(3, ["--snapshot-threshold", "1MiB"] + Servers.stableLeader)
+  @Test(.timed) func snapshotTransferResumesAfterReceiverCrash() async throws {
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--election-timeout", "1s"])
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let laggingNode = leader % 3 + 1
@@ -104,8 +102,7 @@ import Testing
   }
 
   // Invariants: A13, K4.
-  @Test(.timeLimit(.minutes(3)))
-  func clusterRestartsFromSnapshots() async throws {
+  @Test(.slow) func clusterRestartsFromSnapshots() async throws {
     let servers = try Servers(3, ["--snapshot-threshold", "1MiB"])
     defer { servers.shutDown() }
     let cluster = try servers.client()
@@ -116,14 +113,13 @@ import Testing
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     try await Self.check(cluster, 59)
-    let revisions = await cluster.admin.status().compactMap(\.status?.revision)
+    let revisions = try await servers.states().map(\.revision)
     #expect(revisions.max() == 60)
     #expect(servers.log(1).contains("saved a snapshot through"))
   }
 
   // Invariants: B3, D20.
-  @Test(.timeLimit(.minutes(5)))
-  func memberRefusesToStartWithoutDataDirectory() async throws {
+  @Test(.slow) func memberRefusesToStartWithoutDataDirectory() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -140,8 +136,7 @@ import Testing
   /// If the leader then failed, the cluster lost writes that were acknowledged after the copy was
   /// made.
   // Invariants: D23.
-  @Test(.timeLimit(.minutes(2)))
-  func memberRefusesToStartFromCopiedDirectory() async throws {
+  @Test func memberRefusesToStartFromCopiedDirectory() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests the state hashes that replicas report for divergence detection.
-@Suite(.realTime) struct StateHashTests {
+@Suite(.realTime, .hangTimeout) struct StateHashTests {
   private static func state(_ node: UInt64, applied: UInt64, hash: UInt64) -> MemberState {
     var status = NodeStatus()
     status.node = NodeID(node)
@@ -24,8 +24,7 @@ import Testing
   }
 
   // Invariants: A15.
-  @Test(.timeLimit(.minutes(2)))
-  func replicasReportSameHashAtSameAppliedIndex() async throws {
+  @Test(.slow) func replicasReportSameHashAtSameAppliedIndex() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()

@@ -7,11 +7,9 @@ import Testing
 /// Tests failover, certificate rotation, and migration on clusters that use TLS.
 @Suite(
   .realTime,
+  .hangTimeout,
   Security.skipInSecureMode,
-  .enabled(
-    if: TestCertificateAuthority.skipReason == nil,
-    "\(TestCertificateAuthority.skipReason ?? "")"
-  )
+  .requires(.tls)
 )
 struct TLSTests {
   /// A background task that writes increasing values to a key and fails if any write fails.
@@ -39,8 +37,7 @@ struct TLSTests {
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func tlsClusterFailsOverAndRejectsPlaintext() async throws {
+  @Test func tlsClusterFailsOverAndRejectsPlaintext() async throws {
     let authority = try TestCertificateAuthority()
     let servers = try Servers(3, authority: authority)
     defer { servers.shutDown() }
@@ -53,18 +50,20 @@ struct TLSTests {
     let caArguments = ["--tls-ca", authority.certificate]
     let result = try Kvctl(["get", "greeting"] + caArguments, endpoints: servers.endpoints)
     #expect(result.code == 0 && result.output.contains("still here"), "\(result.standardError)")
-    let plaintextResult = try Kvctl(["get", "greeting"], endpoints: servers.endpoints)
-    #expect(plaintextResult.code == 5)
-    #expect(
-      plaintextResult.standardError.contains("server requires TLS"),
-      "\(plaintextResult.standardError)"
-    )
+    try await eventually {
+      try Kvctl(
+        ["get", "greeting"],
+        endpoints: servers.endpoints,
+        environment: Kvctl.defaultTimeout
+      )
+    } satisfies: {
+      $0.code == 5 && $0.standardError.contains("server requires TLS")
+    }
     await cluster.close()
   }
 
   // Invariants: I13.
-  @Test(.timeLimit(.minutes(5)))
-  func rotatesCertificatesUnderLoad() async throws {
+  @Test(.slow) func rotatesCertificatesUnderLoad() async throws {
     let servers = try Servers(3, authority: try TestCertificateAuthority())
     defer { servers.shutDown() }
     let cluster = try servers.encryptedClient()
@@ -97,8 +96,7 @@ struct TLSTests {
   }
 
   /// Migrates from plaintext to optional TLS and then to required TLS, one node at a time.
-  @Test(.timeLimit(.minutes(5)))
-  func enablesTLSWithRollingRestart() async throws {
+  @Test(.slow) func enablesTLSWithRollingRestart() async throws {
     let servers = try Servers(3, authority: try TestCertificateAuthority(), tlsMode: nil)
     defer { servers.shutDown() }
     let plaintextClient = try servers.client()

@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// Tests `kvctl` features that require a terminal: tables, colors, and prompts.
-@Suite(.realTime) struct TerminalTests {
+@Suite(.realTime, .hangTimeout) struct TerminalTests {
   /// Keystrokes to send once the strings in `after` have appeared in the output.
   private struct InputStep {
     let after: [String]
@@ -40,7 +40,7 @@ import Testing
       try #require(didOpenPTY)
       let terminal = unsafe open("/dev/pts/\(ptyNumber)", O_RDWR | O_NOCTTY | O_CLOEXEC)
       try #require(terminal >= 0)
-      var variables = ProcessInfo.processInfo.environment
+      var variables = Kvctl.environment
       variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",")
       (variables["TERM"], variables["NO_COLOR"], variables["LC_ALL"]) = ("xterm", nil, "C.UTF-8")
       let process = try TestProcess(
@@ -72,7 +72,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(2))) func printsColorsAndTablesOnTerminal() async throws {
+  @Test func printsColorsAndTablesOnTerminal() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -102,7 +102,7 @@ import Testing
     )
   }
 
-  @Test(.timeLimit(.minutes(2))) func confirmationPromptNamesClusterAndDefaultsToNo() async throws {
+  @Test func confirmationPromptNamesClusterAndDefaultsToNo() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -128,7 +128,7 @@ import Testing
     #expect(confirmed.code == 0 && confirmed.text.contains("2 keys deleted"), "\(confirmed)")
   }
 
-  @Test(.timeLimit(.minutes(2))) func shellCompletesKeysAndSavesHistory() async throws {
+  @Test(.timed) func shellCompletesKeysAndSavesHistory() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

@@ -68,8 +68,8 @@ struct Transcript {
       for line in result.standardError.split(separator: "\n", omittingEmptySubsequences: false)
         .dropLast()
       {
-        // Whether this progress notice appears depends on the machine's speed.
-        if line.hasPrefix("locked after ") { continue }
+        // Whether these progress notices appear depends on the machine's speed.
+        if line.hasPrefix("locked after ") || line.hasPrefix("waiting for ") { continue }
         actual += masked("2| \(line)\n")
       }
     }

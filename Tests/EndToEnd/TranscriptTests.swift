@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 /// Tests the exit code, standard output, and standard error of `kvctl` across formats and failures.
-@Suite(.realTime, Security.skipInSecureMode) struct TranscriptTests {
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct TranscriptTests {
   private static func makeEnvironment(_ directory: String) -> [String: String] {
     [
       "ROOST_HOME": directory + "/home", "FOLDER": directory, "TMPDIR": directory,
@@ -12,7 +12,7 @@ import Testing
   }
 
   // Invariants: N1.
-  @Test(.timeLimit(.minutes(3)), arguments: ["kvctl-keys", "kvctl-locks", "kvctl-users"])
+  @Test(arguments: ["kvctl-keys", "kvctl-locks", "kvctl-users"])
   func outputMatchesTranscript(name: String) async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
@@ -22,8 +22,8 @@ import Testing
   }
 
   // Invariants: N1.
-  @Test(.timeLimit(.minutes(3))) func clusterStatusMatchesTranscript() async throws {
-    let servers = try Servers(3, Servers.stableLeader)
+  @Test func clusterStatusMatchesTranscript() async throws {
+    let servers = try await Servers.withStableLeader()
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let environment = Self.makeEnvironment(servers.directory)
@@ -39,7 +39,7 @@ import Testing
   // Invariants: N1.
   @Test func errorMessagesMatchTranscript() throws {
     let unreachableEndpoints = ["unix:/tmp/roost-nobody-1", "unix:/tmp/roost-nobody-2"]
-    let environment = Self.makeEnvironment("/tmp/roost-nobody")
+    let environment = Self.makeEnvironment("/tmp/roost-nobody").merging(Kvctl.defaultTimeout) { $1 }
     try Transcript.check(
       "kvctl-mistakes",
       endpoints: unreachableEndpoints,
@@ -47,7 +47,7 @@ import Testing
     )
   }
 
-  @Test(.timeLimit(.minutes(2))) func statusAndDoctorExplainQuorumLoss() async throws {
+  @Test(.slow) func statusAndDoctorExplainQuorumLoss() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -78,7 +78,7 @@ import Testing
   ]
 
   // Invariants: N2.
-  @Test(.timeLimit(.minutes(3))) func readOnlyCommandsSupportAllOutputFormats() async throws {
+  @Test(.slow) func readOnlyCommandsSupportAllOutputFormats() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()

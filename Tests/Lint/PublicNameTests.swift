@@ -5,7 +5,7 @@ import Testing
 /// Checks that an application can use every public type without a module prefix.
 ///
 /// Each test compiles a file that names all of the types, as a module outside this package.
-@Suite(.timeLimit(.minutes(5))) struct PublicNameTests {
+@Suite(.hangTimeout) struct PublicNameTests {
   private static let toolchainModules = [
     "Dispatch", "Foundation", "FoundationNetworking", "Observation", "Synchronization", "Testing",
   ]

@@ -2,16 +2,14 @@ package import Testing
 
 /// Polls `observe` until its result satisfies `condition`, and returns that result.
 ///
-/// The timeout exists only to turn a hang into a test failure, so it allows plenty of time for an
-/// overloaded machine. The failure reports the last observed value.
+/// If that takes longer than ``patience``, the test fails and reports the last observed value.
 @discardableResult
 package func eventually<Value>(
   sourceLocation: SourceLocation = #_sourceLocation,
   _ observe: () async throws -> Value,
   satisfies condition: (Value) -> Bool
 ) async throws -> Value {
-  let timeout = Duration.seconds(60)
-  let deadline = ContinuousClock.now + timeout
+  let deadline = ContinuousClock.now + patience
   var interval = Duration.milliseconds(4)
   while true {
     let hasTimeLeft = ContinuousClock.now < deadline
@@ -19,7 +17,7 @@ package func eventually<Value>(
     if condition(value) { return value }
     try #require(
       hasTimeLeft,
-      "timed out after \(timeout); last value: \(String(describing: value))",
+      "timed out after \(patience); last value: \(String(describing: value))",
       sourceLocation: sourceLocation
     )
     try await Task.sleep(for: interval)

@@ -72,12 +72,11 @@ package struct RealTimeTrait: SuiteTrait, TestTrait, TestScoping {
   /// affects only the latter.
   private static let poolDrained = Task {
     var idleIntervals = 0
-    // The deadline keeps a thread leaked by a unit test from blocking the run forever.
-    let deadline = ContinuousClock.now + .seconds(scaled(300, full: 3600))
-    while idleIntervals < 3, ContinuousClock.now < deadline {
+    // The limit keeps a thread leaked by a unit test from blocking the run forever. POSIX defines
+    // the unit of `clock()` as one microsecond.
+    while idleIntervals < 3, clock() < scaled(900, full: 7200) * 1_000_000 {
       let start = clock()
       try? await Task.sleep(for: .milliseconds(50))
-      // POSIX defines the unit of `clock()` as one microsecond.
       idleIntervals = clock() - start < 2000 ? idleIntervals + 1 : 0
     }
   }

@@ -5,11 +5,8 @@ import Foundation
 ///
 /// Its files are stored in a temporary directory, which is deleted on deinitialization.
 package final class TestCertificateAuthority: Sendable {
-  /// The reason to skip TLS tests, or `nil` if they can run.
-  package static let skipReason: String? = {
-    if case .failure(let error) = TLSLibrary.shared { return "\(error)" }
-    return opensslPath == nil ? "openssl not found; run: apt-get install openssl" : nil
-  }()
+  /// Whether this machine has both the TLS library and the `openssl` command.
+  static var isAvailable: Bool { (try? TLSLibrary.shared.get()) != nil && opensslPath != nil }
 
   private static let opensslPath = ["/usr/bin/openssl", "/usr/local/bin/openssl"].first {
     FileManager.default.isExecutableFile(atPath: $0)

@@ -29,6 +29,13 @@ package final class WireClient {
   private var correlationID: UInt64 = 0
   package private(set) var isClosed = false
   package let hello: HelloReply
+  private let connectedAt = SystemClock.monotonicNanoseconds()
+
+  /// The expiry for a new one-shot ID, which must be within the next minute of cluster time.
+  private var expiry: ClusterTime {
+    let elapsed = SystemClock.monotonicNanoseconds() - connectedAt
+    return ClusterTime(hello.clusterTime.rawValue + elapsed + 40_000_000_000)
+  }
 
   package convenience init(
     to address: String,
@@ -47,8 +54,8 @@ package final class WireClient {
   /// Waits for the handshake to complete.
   private init(_ transport: Transport) throws {
     var input: [UInt8] = []
-    let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
-    while input.count < HelloReply.byteCount, SystemClock.monotonicNanoseconds() < deadline {
+    let deadline = ContinuousClock.now + patience
+    while input.count < HelloReply.byteCount, ContinuousClock.now < deadline {
       guard let bytes = transport.readAvailable() else {
         throw MissingResponseError(expected: "hello")
       }
@@ -84,7 +91,7 @@ package final class WireClient {
 
     func sendAll(_ bytes: [UInt8]) throws {
       var sent = 0
-      let deadline = SystemClock.monotonicNanoseconds() + 30_000_000_000
+      let deadline = ContinuousClock.now + patience
       while sent < bytes.count {
         do throws(SystemError) {
           let count = try socket.send(bytes, from: sent)
@@ -94,7 +101,7 @@ package final class WireClient {
           guard error.isNotConnectedYet else { throw error }
           usleep(500)
         }
-        guard SystemClock.monotonicNanoseconds() < deadline else {
+        guard ContinuousClock.now < deadline else {
           throw MissingResponseError(expected: "send buffer space")
         }
       }
@@ -126,6 +133,9 @@ package final class WireClient {
 
   package func send(_ bytes: [UInt8]) throws { try transport.sendAll(bytes) }
 
+  /// Sends as many bytes as fit in the socket's send buffer, and drops the rest.
+  package func sendWithoutBlocking(_ bytes: [UInt8]) { _ = transport.sendNonblocking(bytes) }
+
   /// Sends a frame and returns its correlation ID.
   @discardableResult
   package func sendFrame(_ kind: FrameKind, _ body: [UInt8]) throws -> UInt64 {
@@ -137,11 +147,8 @@ package final class WireClient {
   }
 
   /// Returns the next frame, or `nil` if the timeout expires or the connection is closed.
-  package func next(within timeout: Duration = .seconds(30)) throws -> Frame? {
-    let nanoseconds =
-      UInt64(timeout.components.seconds) * 1_000_000_000
-      + UInt64(timeout.components.attoseconds / 1_000_000_000)
-    let deadline = SystemClock.monotonicNanoseconds() + nanoseconds
+  package func next(within timeout: Duration = patience) throws -> Frame? {
+    let deadline = ContinuousClock.now + timeout
     while true {
       if let frame = try takeFrame() { return frame }
       if let bytes = transport.readAvailable() {
@@ -150,7 +157,7 @@ package final class WireClient {
       } else {
         isClosed = true
       }
-      guard !isClosed, SystemClock.monotonicNanoseconds() < deadline else { return nil }
+      guard !isClosed, ContinuousClock.now < deadline else { return nil }
       transport.waitUntilReadable()
     }
   }
@@ -189,7 +196,6 @@ package final class WireClient {
   package func trySend(_ command: Command) -> Bool {
     if unsentBytes.isEmpty {
       correlationID += 1
-      let expiry = ClusterTime(hello.clusterTime.rawValue + 50_000_000_000)
       let id = OneShotID(high: .random(in: 0...(.max)), low: correlationID)
       unsentBytes.appendFrame(.request, correlationID: correlationID) {
         Request(.oneShot(id, expiry: expiry), command).encode(into: &$0)
@@ -200,7 +206,7 @@ package final class WireClient {
   }
 
   /// Returns the next event, discarding other frames.
-  package func event(within timeout: Duration = .seconds(30)) throws -> Event {
+  package func event(within timeout: Duration = patience) throws -> Event {
     while let frame = try next(within: timeout) {
       if let event = frame.event { return event }
     }
@@ -224,7 +230,6 @@ package final class WireClient {
 
   /// Runs a command without a session.
   package func runOneShot(_ command: Command) throws -> Reply {
-    let expiry = ClusterTime(hello.clusterTime.rawValue + 50_000_000_000)
     let id = OneShotID(high: .random(in: 0...(.max)), low: .random(in: 0...(.max)))
     return try Reply(
       decodingAll: try call(.request, Request(.oneShot(id, expiry: expiry), command).encoded()).body
@@ -240,7 +245,7 @@ package final class WireClient {
     return written.revision
   }
 
-  package func openSession(ttl: UInt64 = 60_000) throws -> SessionID {
+  package func openSession(ttl: UInt64 = 600_000) throws -> SessionID {
     guard
       case .sessionOpened(let opened) = try runOneShot(
         .openSession(OpenSession(ttl: ttl, label: []))

@@ -6,33 +6,15 @@ import RoostServer
 import RoostStore
 import RoostWire
 
-/// The client's end of a simulated connection.
-final class FuzzSocket {
-  let id: ConnectionID
-  var unsent: ArraySlice<UInt8> = []
-  var received: [UInt8] = []
-  /// The number of bytes that arrive per turn, or more if the backlog is long.
-  var fragmentSize = Int.max
-  /// The maximum number of bytes that the client reads per turn.
-  var readLimit = Int.max
-  var isOpen = true
-
-  init(_ id: ConnectionID) { self.id = id }
-}
-
-/// A single-node cluster with an instant disk, which checks the cost of each turn.
+/// A single-node cluster that checks the cost of each turn.
 final class FuzzNode {
-  var server: Server
+  var host: InMemoryNode
   var report = FuzzReport()
   var maxTurnWork: Int
   /// The limit on the server's client memory.
   ///
   /// Replies may fill the pool twice over, and a few connections may overdraw it.
   var maxClientMemory: Int
-  var isDiskStalled = false
-  private(set) var now = Instant(nanoseconds: 1_000_000_000)
-  private var sockets: [FuzzSocket] = []
-  private var completions: [StorageCompletion] = []
   private var lastRequestID: UInt64 = 0
   private let meters: FuzzMeters
   private let initialResidentSize: UInt64
@@ -45,58 +27,34 @@ final class FuzzNode {
     settings.auditsWrites = random.chance(1, in: 4)
     if random.chance(1, in: 2) { settings.maxClientBufferBytes = 2 << 20 }
     if random.chance(1, in: 4) { settings.turnBudget = 256 << 10 }
-    let member = Member(NodeID(1), contact: Array("127.0.0.1:7401".utf8))
-    let replica = Replica(
-      id: NodeID(1),
-      settings: RaftConfiguration(),
-      initialState: InitialState(
-        incarnation: Incarnation(0),
-        metadata: SnapshotMetadata(bootstrap: Membership(bootstrap: [member]))
-      ),
-      state: ReplicatedState(),
-      random: random.split(),
-      now: now
+    host = InMemoryNode(
+      settings,
+      initialState: .singleMember,
+      random: (random.split(), random.split())
     )
-    server = Server(settings, replica: replica, random: random.split(), now: now)
-    maxTurnWork = server.maxTurnWork
+    maxTurnWork = host.server.maxTurnWork
     maxClientMemory = 2 * settings.maxClientBufferBytes + 64 << 20
     self.meters = meters
     initialResidentSize = meters.residentByteCount()
   }
 
+  var server: Server { _read { yield host.server } }
+
   /// Whether the server has nothing to do until a timer fires or a client acts.
-  var isIdle: Bool { server.nextDeadline > now }
+  var isIdle: Bool { server.nextDeadline > host.now }
 
   func fail(_ violation: FuzzReport.Violation, _ message: String) {
     guard report.violations[violation] == nil else { return }
     report.violations[violation] = "turn \(report.turnTimes.count): \(message)"
   }
 
-  func connect(from source: ConnectionSource) -> FuzzSocket {
-    guard let id = server.didAccept(from: source) else {
-      preconditionFailure("the fuzzer must stay below the connection limit")
-    }
-    sockets.append(FuzzSocket(id))
-    return sockets[sockets.count - 1]
-  }
-
-  func disconnect(_ socket: FuzzSocket) {
-    if socket.isOpen { server.didDisconnect(socket.id, because: nil) }
-    socket.isOpen = false
-  }
-
   /// Advances the clock and runs one turn.
   func turn(after duration: Duration) {
-    now = now.advanced(by: duration)
-    sockets.removeAll { !$0.isOpen }
-    let start = meters.cpuNanoseconds()
-    server.setWallTime(1_700_000_000_000 + Int64(now.nanoseconds / 1_000_000))
-    server.beginTurn(now: now)
-    for socket in sockets {
-      if !socket.unsent.isEmpty { server.markReadable(socket.id) }
-      if socket.readLimit > 0 { server.markWritable(socket.id) }
+    let (start, now) = (meters.cpuNanoseconds(), host.now.advanced(by: duration))
+    host.server.setWallTime(1_700_000_000_000 + Int64(now.nanoseconds / 1_000_000))
+    host.turn(after: duration) { step, server in
+      if case .connect(let id, _) = step { server.didDisconnect(id, because: "connection refused") }
     }
-    while let step = server.next() { perform(step) }
     report.turnTimes.append(meters.cpuNanoseconds() - start)
 
     if server.turnWork > maxTurnWork {
@@ -113,38 +71,6 @@ final class FuzzNode {
     }
   }
 
-  private func perform(_ step: Step) {
-    switch step {
-    case .receive(let id, let byteLimit):
-      guard let socket = socket(id), !socket.unsent.isEmpty else { return }
-      let fragmentSize = max(socket.fragmentSize, socket.unsent.count / 8)
-      let bytes = socket.unsent.prefix(min(byteLimit, fragmentSize))
-      socket.unsent.removeFirst(bytes.count)
-      server.didReceive(bytes.span, on: id)
-      if bytes.count == byteLimit, !socket.unsent.isEmpty { server.markReadable(id) }
-    case .send(let id):
-      guard let socket = socket(id) else { return }
-      server.send(on: id) { bytes, offset in
-        let sent = bytes[offset...].prefix(max(socket.readLimit - socket.received.count, 0))
-        socket.received += sent
-        return sent.count
-      }
-    case .close(let id): socket(id)?.isOpen = false
-    case .connect(let id, _): server.didDisconnect(id, because: "connection refused")
-    case .inspect(let id): server.didInspect(id, unacknowledgedByteCount: 0)
-    case .store(.write(let write)): completions.append(.persisted(write.ticket))
-    case .store(.save(let snapshot)):
-      let descriptor = SnapshotDescriptor(metadata: snapshot.mark, byteCount: 1, checksum: 0)
-      completions.append(.saved(descriptor, isSelfContained: true))
-    case .pollStorage where !isDiskStalled:
-      server.handleStorageCompletions(completions)
-      completions = []
-    default: break
-    }
-  }
-
-  private func socket(_ id: ConnectionID) -> FuzzSocket? { sockets.first { $0.id == id } }
-
   // MARK: Well-behaved requests
 
   /// Returns a frame for a command, with a new one-shot ID unless `identity` is given.
@@ -159,13 +85,13 @@ final class FuzzNode {
   ///
   /// - Returns: The reply, or `nil` if none arrives within two seconds and 2,000 turns.
   func call(_ frame: [UInt8], as user: FuzzUser?, afterTurn: () -> Void = {}) -> Reply? {
-    let socket = connect(from: user == nil ? .dataDirectory : .loopback)
-    defer { disconnect(socket) }
-    socket.unsent += NativeDialect.greeting(token: user?.token) + frame
+    let socket = host.connect(from: user == nil ? .dataDirectory : .loopback)
+    defer { host.disconnect(socket) }
+    host[socket].unsent += NativeDialect.greeting(token: user?.token) + frame
     for _ in 0..<2000 {
       turn(after: .milliseconds(1))
       afterTurn()
-      var (dialect, buffer) = (NativeDialect(), socket.received[...])
+      var (dialect, buffer) = (NativeDialect(), host[socket].received[...])
       if let body = dialect.takeReplies(from: &buffer).dropFirst(user == nil ? 0 : 1).first {
         return try? Reply(decodingAll: body)
       }

@@ -15,7 +15,7 @@ import RoostWire
 /// One run of the fuzzer, which is determined by its plan.
 package final class Fuzzer {
   private final class Client {
-    let socket: FuzzSocket
+    let socket: ConnectionID
     let user: FuzzUser
     let kind: FuzzProtocol
     var dialect: any FuzzDialect
@@ -25,7 +25,7 @@ package final class Fuzzer {
     /// Whether the client has stopped sending requests, because they wouldn't be served.
     var isFinished = false
 
-    init(_ socket: FuzzSocket, user: FuzzUser, kind: FuzzProtocol) {
+    init(_ socket: ConnectionID, user: FuzzUser, kind: FuzzProtocol) {
       self.socket = socket
       self.user = user
       self.kind = kind
@@ -138,7 +138,7 @@ package final class Fuzzer {
       if input.oneIn(3) { turn() } else { settle() }
     }
     checkBystander()
-    for client in clients { node.disconnect(client.socket) }
+    for client in clients { node.host.disconnect(client.socket) }
     settle()
     if node.server.clientMemoryByteCount > 0 {
       node.fail(.clientMemory, "\(node.server.clientMemoryByteCount) bytes outlive their clients")
@@ -157,20 +157,22 @@ package final class Fuzzer {
   // MARK: Hostile clients
 
   private func act() {
-    clients.removeAll { !$0.socket.isOpen }
-    if clients.count > 48 { node.disconnect(clients.removeFirst().socket) }
+    clients.removeAll { !node.host[$0.socket].isOpen }
+    if clients.count > 48 { node.host.disconnect(clients.removeFirst().socket) }
     let active = clients.filter { !$0.isFinished }
     let client = active.count < 4 || input.oneIn(20) ? connect() : input.pick(active)
     switch input.below(100) {
     case 0..<3:
       send(on: client)
       turn()
-      node.disconnect(input.pick(clients).socket)
+      node.host.disconnect(input.pick(clients).socket)
     case 3..<5:
-      client.socket.readLimit = 0
+      node.host[client.socket].readLimit = 0
       client.isFinished = true
       send(on: client, count: 8)
-    case 5..<8: input.pick(clients).socket.readLimit = input.pick([512, 1 << 16, .max, .max])
+    case 5..<8:
+      let limit = input.pick([512, 1 << 16, .max, .max])
+      node.host[input.pick(clients).socket].readLimit = limit
     case 8..<11: turn(after: .milliseconds(input.pick([100, 100, 1000, 6000, 61_000, 3_600_000])))
     case 11: crowd()
     case 12..<24: send(on: client, count: 2 + input.below(16))
@@ -191,12 +193,12 @@ package final class Fuzzer {
   }
 
   private func connect(as user: FuzzUser, speaking kind: FuzzProtocol) -> Client {
-    let socket = node.connect(from: input.oneIn(30) ? .network : .loopback)
+    let socket = node.host.connect(from: input.oneIn(30) ? .network : .loopback)
     let client = Client(socket, user: user, kind: kind)
-    if input.oneIn(6) { socket.fragmentSize = input.pick([1, 7, 1460]) }
+    if input.oneIn(6) { node.host[socket].fragmentSize = input.pick([1, 7, 1460]) }
     input.beginRequest(by: user)
     let greeting = client.dialect.greeting(input)
-    socket.unsent += input.oneIn(40) ? input.mutated(greeting) : greeting
+    node.host[socket].unsent += input.oneIn(40) ? input.mutated(greeting) : greeting
     // A Redis greeting consists of ordinary commands.
     if kind != .http, kind != .etcd {
       node.report.requestCounts[kind, default: 0] +=
@@ -220,7 +222,7 @@ package final class Fuzzer {
       // HTTP/2 stream IDs can't be reused.
       let canRepeat = client.kind != .etcd && !input.isLastRequest && input.oneIn(40)
       let copies = canRepeat ? min(1 + plan.scale / (bytes.count + 1), 1000) : 1
-      for _ in 0..<copies { client.socket.unsent += bytes }
+      for _ in 0..<copies { node.host[client.socket].unsent += bytes }
       trafficByteCount += copies * bytes.count
       node.report.requestCounts[client.kind, default: 0] += copies * requestCount
       if input.isLastRequest { return client.isFinished = true }
@@ -231,10 +233,12 @@ package final class Fuzzer {
   private func crowd() {
     let first = connect()
     send(on: first, count: 4)
-    let bytes = first.socket.unsent
+    let bytes = node.host[first.socket].unsent
     for _ in 0..<min(plan.scale / 256, 32) {
       let client = connect(as: first.user, speaking: first.kind)
-      (client.socket.unsent, client.socket.readLimit, client.isFinished) = (bytes, 0, true)
+      node.host[client.socket].unsent = bytes
+      node.host[client.socket].readLimit = 0
+      client.isFinished = true
       trafficByteCount += bytes.count / 4
     }
   }
@@ -245,9 +249,9 @@ package final class Fuzzer {
   }
 
   private func readResponses() {
-    for client in clients where !client.socket.received.isEmpty {
-      let bytes = client.socket.received
-      client.socket.received = []
+    for client in clients where !node.host[client.socket].received.isEmpty {
+      let bytes = node.host[client.socket].received
+      node.host[client.socket].received = []
       if checksIsolation, let (owner, context) = client.scanner.scan(bytes) {
         let recipient = "\(client.user) over \(client.kind)"
         node.fail(.leak, "sent \(owner)'s data to \(recipient): \(context.debugDescription)")
@@ -256,12 +260,14 @@ package final class Fuzzer {
       client.unparsed += bytes
       let (successes, response) = client.dialect.consume(&client.unparsed, input)
       if client.unparsed.isEmpty { client.unparsed = [] }
-      client.socket.unsent += response
+      node.host[client.socket].unsent += response
       node.report.successCounts[client.kind, default: 0] += successes
       trafficByteCount += bytes.count
       client.receivedByteCount += bytes.count
       // A few requests can ask for gigabytes, which would take too long to scan.
-      if client.receivedByteCount > 32 * plan.scale + 1 << 20 { node.disconnect(client.socket) }
+      if client.receivedByteCount > 32 * plan.scale + 1 << 20 {
+        node.host.disconnect(client.socket)
+      }
     }
   }
 
@@ -273,16 +279,18 @@ package final class Fuzzer {
     for count in 1...maxBusyTurns {
       // A pipeline of full scans can keep the server busy for minutes. Disconnect the clients that
       // are still getting responses, so that only work without progress counts as a livelock.
-      for client in clients where count % 2500 == 0 && client.socket.isOpen {
+      for client in clients where count % 2500 == 0 && node.host[client.socket].isOpen {
         let previous = receivedBefore.updateValue(
           client.receivedByteCount,
-          forKey: client.socket.id
+          forKey: client.socket
         )
-        if let previous, previous < client.receivedByteCount { node.disconnect(client.socket) }
+        if let previous, previous < client.receivedByteCount { node.host.disconnect(client.socket) }
       }
-      let unsentByteCount = clients.reduce(0) { $0 + $1.socket.unsent.count }
+      let unsentByteCount = clients.reduce(0) { $0 + node.host[$1.socket].unsent.count }
       turn()
-      if node.isIdle, clients.reduce(0, { $0 + $1.socket.unsent.count }) == unsentByteCount {
+      if node.isIdle,
+        clients.reduce(0, { $0 + node.host[$1.socket].unsent.count }) == unsentByteCount
+      {
         return
       }
     }

@@ -56,7 +56,7 @@ final class FaultyDisk: Disk {
   }
 }
 
-@Suite(.realTime) struct FaultyDiskTests {
+@Suite(.realTime, .hangTimeout) struct FaultyDiskTests {
   /// Appends entries until a write fails, and returns the last acknowledged index.
   private static func run(_ disk: FaultyDisk, failingAfter writes: Int) throws -> UInt64 {
     let (journal, recovered) = try Journal.open(
@@ -105,15 +105,10 @@ final class FaultyDisk: Disk {
   }
 
   /// Fills a 4 MiB tmpfs, frees some space, and checks that writes resume.
-  ///
-  /// Does nothing if the process isn't permitted to mount file systems.
   // Invariants: D14.
-  @Test func journalRecoversFromFullFileSystem() throws {
+  @Test(.requires(.mounting)) func journalRecoversFromFullFileSystem() throws {
     let scratch = try ScratchDirectory()
-    guard Self.mountSmallTmpfs(at: scratch.path) else {
-      print("skipped: mounting is not permitted")
-      return
-    }
+    try #require(Self.mountSmallTmpfs(at: scratch.path))
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     let ballast = scratch.path + "/ballast"
     try Data(count: 2 << 20).write(to: URL(filePath: ballast))

@@ -21,6 +21,16 @@ final class ScratchDirectory {
   deinit { try? FileManager.default.removeItem(atPath: path) }
 }
 
+extension Capability {
+  static let ringBackend = Capability(
+    "io_uring and direct I/O in the temporary directory",
+    isAvailable: {
+      guard let scratch = try? ScratchDirectory() else { return false }
+      return withExtendedLifetime(scratch) { (try? FileDisk(at: scratch.path))?.backend == .ring }
+    }()
+  )
+}
+
 @Suite struct FileDiskTests {
   static let identity = JournalIdentity(cluster: ClusterID(5), node: NodeID(1))
   static let settings = JournalSettings(
@@ -65,13 +75,11 @@ final class ScratchDirectory {
 
   /// The io_uring backend requires direct I/O, which ramfs doesn't support.
   // Invariants: H8.
-  @Test func fallsBackToThreadWithoutDirectIO() throws {
+  @Test(.requires(.mounting)) func fallsBackToThreadWithoutDirectIO() throws {
     let scratch = try ScratchDirectory()
     // SAFETY: The strings outlive the call.
-    guard unsafe mount("ramfs", scratch.path, "ramfs", 0, nil) == 0 else {
-      print("skipped: mounting is not permitted")
-      return
-    }
+    let mountResult = unsafe mount("ramfs", scratch.path, "ramfs", 0, nil)
+    try #require(mountResult == 0)
     // SAFETY: The path outlives the call.
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     let disk = try FileDisk(at: scratch.path)
@@ -92,7 +100,7 @@ final class ScratchDirectory {
       entries: [Self.entry(1, byteCount: 100)]
     )
     var durable: UInt64 = 0
-    for _ in 0..<10 where durable == 0 {
+    while durable == 0 {
       Self.wait(for: disk)
       durable = journal.poll().durableTicket ?? 0
     }
@@ -183,13 +191,11 @@ final class ScratchDirectory {
   /// A fast disk may complete a write during submission, so the test repeats until it releases a
   /// disk with a write still in flight.
   // Invariants: D30.
-  @Test func deinitOnAnotherThreadKeepsInFlightBuffersAlive() throws {
+  @Test(.requires(.ringBackend)) func deinitOnAnotherThreadKeepsInFlightBuffersAlive() throws {
     let scratch = try ScratchDirectory()
     for _ in 0..<200 {
       var buffers: [WeakBuffer] = []
-      guard let address = try Self.diskWithWrites(at: scratch.path, of: &buffers) else {
-        return print("io_uring unavailable")
-      }
+      let address = try Self.diskWithWrites(at: scratch.path, of: &buffers)
       try onAnotherThread {
         guard let pointer = unsafe UnsafeRawPointer(bitPattern: address) else { return }
         // SAFETY: This balances `passRetained` and releases the only reference.
@@ -200,13 +206,13 @@ final class ScratchDirectory {
     Issue.record("expected an in-flight buffer to outlive its disk")
   }
 
-  /// Returns the address of a retained disk with writes in flight, or `nil` without io_uring.
+  /// Returns the address of a retained disk with writes in flight.
   private static func diskWithWrites(
     at path: String,
     of buffers: inout [WeakBuffer]
-  ) throws -> UInt? {
+  ) throws -> UInt {
     let disk = try FileDisk(at: path)
-    guard disk.backend == .ring else { return nil }
+    try #require(disk.backend == .ring)
     let (count, byteCount) = (4, 64 * DiskBuffer.alignment)
     try disk.perform(.fill("file", byteCount: count * byteCount))
     for index in 0..<count {
@@ -271,10 +277,10 @@ final class ScratchDirectory {
 
   /// The io_uring backend holds the file lock that a later startup waits for.
   // Invariants: D29.
-  @Test func ioUringWriterLocksSegmentFile() throws {
+  @Test(.requires(.ringBackend)) func ioUringWriterLocksSegmentFile() throws {
     let scratch = try ScratchDirectory()
     let disk = try FileDisk(at: scratch.path)
-    guard disk.backend == .ring else { return print("io_uring unavailable: \(disk.backend)") }
+    try #require(disk.backend == .ring)
     let (journal, _) = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     journal.append(ticket: 1, entries: [Self.entry(1, byteCount: 100)])
     while journal.poll().durableTicket == nil { Self.wait(for: disk) }
@@ -318,13 +324,11 @@ final class ScratchDirectory {
     #expect(throws: JournalError.copiedDirectory) { try open(other) }
   }
 
-  @Test func rejectsReadOnlyFileSystemWithHint() throws {
+  @Test(.requires(.mounting)) func rejectsReadOnlyFileSystemWithHint() throws {
     let scratch = try ScratchDirectory()
     // SAFETY: The strings outlive the call.
-    guard unsafe mount("tmpfs", scratch.path, "tmpfs", 0, nil) == 0 else {
-      print("skipped: mounting is not permitted")
-      return
-    }
+    let mountResult = unsafe mount("tmpfs", scratch.path, "tmpfs", 0, nil)
+    try #require(mountResult == 0)
     // SAFETY: The path outlives the call.
     defer { _ = unsafe umount2(scratch.path, Int32(MNT_DETACH)) }
     do {

@@ -236,8 +236,17 @@ import Testing
   }
 
   /// Regression test: clients that parse each chunk as JSON silently stopped at a large event.
-  @Test(arguments: [(3, 100), (3, 10_000), (3, 100_000), (12, 100_000), (6, 900_000)])
-  mutating func watchSendsEachMessageAsOneChunk(keyCount: Int, valueByteCount: Int) throws {
+  @Test(arguments: [100, 10_000, 100_000])
+  mutating func watchSendsEachMessageAsOneChunk(valueByteCount: Int) throws {
+    try checkWatchChunks(keyCount: 3, valueByteCount: valueByteCount)
+  }
+
+  @Test(.slow, arguments: [(12, 100_000), (6, 900_000)])
+  mutating func watchSendsLargeRevisionAsOneChunk(keyCount: Int, valueByteCount: Int) throws {
+    try checkWatchChunks(keyCount: keyCount, valueByteCount: valueByteCount)
+  }
+
+  private mutating func checkWatchChunks(keyCount: Int, valueByteCount: Int) throws {
     let value = String(repeating: "v", count: valueByteCount)
     for index in 0..<keyCount { server.put("k\(index)", value) }
     let body = #"{"create_request":{"key":"aw==","range_end":"bA==","prev_kv":true}}"#

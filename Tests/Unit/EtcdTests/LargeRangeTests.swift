@@ -92,7 +92,7 @@ import Testing
     #expect(client.maxHeldByteCount < (limit == 0 ? 3 << 20 : 400_000))
   }
 
-  @Test(arguments: [0, 2, 23]) mutating func sortsRangeLargerThanSortWindow(limit: Int) {
+  @Test(.slow, arguments: [0, 2, 23]) mutating func sortsRangeLargerThanSortWindow(limit: Int) {
     let keys = fill(25, valueByteCount: CommandLimits.valueByteCount)
     let request = Self.range + Self.keysByDescendingValue + field(3, integer: limit)
     let expected = Array(keys.reversed().prefix(limit == 0 ? 25 : limit))

@@ -95,7 +95,9 @@ import Testing
   }
 
   @Test func detectsUnansweredBystander() {
-    #expect(violations(in: plan(steps: 1)) { $0.node.isDiskStalled = true }.contains(.bystander))
+    #expect(
+      violations(in: plan(steps: 1)) { $0.node.host.isDiskStalled = true }.contains(.bystander)
+    )
   }
 
   @Test func detectsExceededServerLimits() {

@@ -7,7 +7,7 @@ import RoostStore
 import TestSupport
 import Testing
 
-@Suite(.realTime) final class AuditFileTests {
+@Suite(.realTime, .hangTimeout) final class AuditFileTests {
   private let path = "/tmp/roost-\(UUID().uuidString.prefix(8))"
 
   init() throws {
@@ -88,7 +88,7 @@ import Testing
     var keys: [JSON] = []
     for round in 0..<2 {
       let node = try await ClusterNode(configuration)
-      let cluster = try node.client()
+      let cluster = try node.client(.patient())
       for index in 0..<20 {
         try await cluster.put("\(round)/\(index)", "value")
         keys.append(.array([.string("\(round)/\(index)")]))

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests a node embedded in an application.
-@Suite(.realTime) struct EmbeddedNodeTests {
+@Suite(.realTime, .hangTimeout) struct EmbeddedNodeTests {
   struct Accumulator: StateMachine, Codable, Storable {
     var sum = 0
 
@@ -19,7 +19,7 @@ import Testing
   // Invariants: K18.
   @Test func servesInProcessClient() async throws {
     try await withSingleNode { node in
-      var configuration = ClientConfiguration()
+      var configuration = ClientConfiguration.patient()
       configuration.failsFast = true
       let cluster = try node.client(configuration)
       try await cluster.put("greeting", "hello")
@@ -51,7 +51,7 @@ import Testing
       configuration.auditsWrites = true
       path = configuration.dataDirectory + "/audit.jsonl"
     } _: { node in
-      let cluster = try node.client()
+      let cluster = try node.client(.patient())
       for index in 0..<count { try await cluster.put("key \(index)", "secret") }
       await node.stop()
       lines = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
@@ -72,7 +72,7 @@ import Testing
     var sum = 0
     for _ in 0..<3 {
       let node = try await ClusterNode(configuration)
-      let accumulator = Replicated<Accumulator>(on: try node.client())
+      let accumulator = Replicated<Accumulator>(on: try node.client(.patient()))
       for amount in 1...scaled(30, full: 100) {
         sum += amount
         let result = try await accumulator.apply(amount)
@@ -110,35 +110,29 @@ import Testing
     }
   }
 
-  /// Sets or clears a file's immutable attribute to simulate a disk failure, and returns whether
-  /// that succeeded.
-  private static func setWritable(_ isWritable: Bool, _ path: String) -> Bool {
-    let arguments = [isWritable ? "-i" : "+i", path]
-    return (try? TestProcess("/usr/bin/chattr", arguments))?.waitForExit() == 0
-  }
-
   // Invariants: K18.
-  @Test(.timeLimit(.minutes(2)))
-  func runThrowsOnDiskFailure() async throws {
+  @Test(.requires(.immutableFiles)) func runThrowsOnDiskFailure() async throws {
     var directory = ""
     try await withSingleNode({ directory = $0.dataDirectory }) { node in
-      let cluster = try node.client()
+      let cluster = try node.client(.patient())
       try await cluster.put("before", 1)
       let log = directory + "/0000000000000001.log"
-      guard Self.setWritable(false, log) else { return print("skipped: chattr +i failed") }
-      defer { _ = Self.setWritable(true, log) }
+      try #require(setImmutable(true, log))
+      defer { setImmutable(false, log) }
       let service = Task { () -> NodeError? in
         do throws(NodeError) {
           try await node.run()
           return nil
         } catch { return error }
       }
-      await #expect(throws: ClientError.self) { try await cluster.put("after", 2) }
+      let write = Task { try await cluster.put("after", 2) }
       guard case .disk(let reason) = await service.value else {
         Issue.record("expected run() to throw a disk error")
         return
       }
       #expect(reason.contains("cannot write the log"))
+      await cluster.close()
+      await #expect(throws: ClientError.self) { try await write.value }
     }
   }
 }

@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Tests the APIs of an embedded service, which must need no import other than `RoostNode`.
-@Suite(.realTime, .timeLimit(.minutes(2))) final class EmbeddedServiceTests: Sendable {
+@Suite(.realTime, .hangTimeout) final class EmbeddedServiceTests: Sendable {
   struct Counter: StateMachine, Codable, Storable {
     enum Problem: Error, Codable, Storable { case negative }
     static let name = "counter"
@@ -97,7 +97,7 @@ import Testing
 
   @Test func appliedCommandsFollowInitialStateAndReportGaps() async throws {
     let node = try await start(Counter.self)
-    let counter = Replicated<Counter>(on: try node.client())
+    let counter = Replicated<Counter>(on: try node.client(.patient()))
     try await counter.apply(1)
     let commands = try await node.appliedCommands(of: Counter.self)
     let small = try await node.appliedCommands(of: Counter.self, bufferLimit: 1)
@@ -117,7 +117,7 @@ import Testing
 
   @Test func applyMayReturnNilThrowAnyErrorAndIsTimed() async throws {
     let node = try await start(Toolbox.self)
-    let toolbox = Replicated<Toolbox>(on: try node.client())
+    let toolbox = Replicated<Toolbox>(on: try node.client(.patient()))
     #expect(try await toolbox.apply("a") == ["a"])
     #expect(try await toolbox.apply("a") == nil)
     let error = await #expect(throws: ClientError.self) { try await toolbox.apply("throw") }
@@ -131,9 +131,9 @@ import Testing
   @Test(arguments: [false, true])
   func nameProtectsDataFromOtherStateMachine(savesSnapshot: Bool) async throws {
     let node = try await start(Counter.self)
-    try await Replicated<Counter>(on: node.client()).apply(1)
+    try await Replicated<Counter>(on: node.client(.patient())).apply(1)
     let rejection = await #expect(throws: ClientError.self) {
-      try await Replicated<Gauge>(on: node.client()).apply(5)
+      try await Replicated<Gauge>(on: node.client(.patient())).apply(5)
     }
     #expect(rejection?.code == .incompatible)
     if savesSnapshot { try await node.saveSnapshot() }
@@ -144,14 +144,16 @@ import Testing
 
   @Test func decodersReceiveWritersVersion() async throws {
     let old = try await start(Counter.self)
-    try await Replicated<Counter>(on: old.client()).apply(1)
+    try await Replicated<Counter>(on: old.client(.patient())).apply(1)
     let index = try await old.saveSnapshot()
     #expect(try await old.saveSnapshot() >= index)
-    try await Replicated<Counter>(on: old.client()).apply(1)
+    try await Replicated<Counter>(on: old.client(.patient())).apply(1)
     await old.stop()
     await #expect(throws: NodeError.stopped) { try await old.saveSnapshot() }
     let new = try await start(CounterV2.self)
-    #expect(try await Replicated<CounterV2>(on: new.client()).apply(.init()) == [-1, 1, 2])
+    #expect(
+      try await Replicated<CounterV2>(on: new.client(.patient())).apply(.init()) == [-1, 1, 2]
+    )
     await new.stop()
   }
 
@@ -160,7 +162,7 @@ import Testing
       try await start(Counter.self), try await start(Counter.self, id: 2),
       try await start(Counter.self, id: 3), try await start(Counter.self, id: 4, cluster: 9),
     ]
-    let cluster = try nodes[0].client()
+    let cluster = try nodes[0].client(.patient())
     try await Replicated<Counter>(on: cluster).apply(7)
     let error = await #expect(throws: ClientError.self) {
       try await cluster.admin.change([MembershipUpdate(2, .voter, address: nodes[1].address)])
@@ -175,7 +177,8 @@ import Testing
     try await eventually { await nodes[2].withLocalState(of: Counter.self) { $0.sum } == 7 }
 
     let changes = nodes[2].leadership
-    try await cluster.admin.transferLeadership(to: 3)
+    // A transfer is abandoned if it takes longer than an election timeout.
+    try await eventually { (try? await cluster.admin.transferLeadership(to: 3)) != nil }
     try await cluster.admin.removeMember(2)
     for node in nodes { await node.stop() }
     var seen: [Leadership] = []
@@ -187,11 +190,11 @@ import Testing
   // Invariants: M6.
   @Test func detectsStatesThatDifferDespiteEqualResponses() async throws {
     let nodes = [try await start(Toolbox.self), try await start(Toolbox.self, id: 2)]
-    let cluster = try nodes[0].client()
+    let cluster = try nodes[0].client(.patient())
     try await cluster.admin.addMember(at: nodes[1].address)
     try await Replicated<Toolbox>(on: cluster).apply("dice")
     try await eventually { hasLogged("Check that the application's state machine is determin") }
-    let observer = try Cluster(ClientConfiguration(endpoints: nodes.map(\.address)))
+    let observer = try Cluster(.patient(nodes.map(\.address)))
     try await eventually { await observer.admin.status().compactMap(\.status).divergent == [1, 2] }
     for node in nodes { await node.stop() }
   }

@@ -12,7 +12,7 @@ import TestSupport
 import Testing
 
 /// Tests starting an embedded node, which has no etcd frontend, from an etcd snapshot.
-@Suite(.realTime) struct EtcdRestoreTests {
+@Suite(.realTime, .hangTimeout) struct EtcdRestoreTests {
   @Test func failedRestoreLeavesNothingBehindAndCanBeRetried() async throws {
     let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
@@ -35,7 +35,7 @@ import Testing
     try file.write(to: URL(fileURLWithPath: path))
     #expect(try BackupFile(at: path).check().cluster == 0xC1)
     let node = try await ClusterNode(configuration)
-    let cluster = try node.client()
+    let cluster = try node.client(.patient())
     try await cluster.put("key", "value")
     #expect(try await cluster.get("key", as: String.self)?.value == "value")
     await node.stop()

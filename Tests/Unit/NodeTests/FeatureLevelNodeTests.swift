@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests a node whose binary doesn't support the feature level of its log.
-@Suite(.realTime) struct FeatureLevelNodeTests {
+@Suite(.realTime, .hangTimeout) struct FeatureLevelNodeTests {
   private static func configuration(_ directory: String, _ features: Features) -> NodeConfiguration
   {
     var configuration = NodeConfiguration.singleNode(in: directory)
@@ -16,8 +16,7 @@ import Testing
 
   /// The node must stop with an actionable error instead of skipping entries.
   // Invariants: H10.
-  @Test(.timeLimit(.minutes(2)))
-  func nodeStopsWhenLogFeatureLevelIsUnsupported() async throws {
+  @Test func nodeStopsWhenLogFeatureLevelIsUnsupported() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
     let newRelease = Features(level: FeatureLevel(release: 2))

@@ -9,7 +9,7 @@ import TestSupport
 import Testing
 
 /// Tests that malformed, oversized, or missing input affects only the offending connection.
-@Suite(.realTime) struct HostilePeerTests {
+@Suite(.realTime, .hangTimeout) struct HostilePeerTests {
   /// Runs `body` with a temporary node, checking that the node serves requests before and after.
   private static func withNode(
     _ configure: (inout NodeConfiguration) -> Void = { _ in },
@@ -23,7 +23,7 @@ import Testing
   }
 
   private static func expectResponsive(_ node: ClusterNode) async throws {
-    let cluster = try Cluster(ClientConfiguration(endpoints: [node.address]))
+    let cluster = try Cluster(.patient([node.address]))
     try await cluster.put([1], [2])
     let entry = try await cluster.get([1])
     #expect(entry?.value == [2])
@@ -40,11 +40,11 @@ import Testing
   ) throws -> [UInt8]? {
     let address = try #require(SocketAddress(node.address))
     let socket = try Socket.connecting(to: address)
-    let deadline = SystemClock.monotonicNanoseconds() + 10_000_000_000
+    let deadline = ContinuousClock.now + patience
     var sent = 0
     var received: [UInt8] = []
     var buffer = [UInt8](repeating: 0, count: 1 << 16)
-    while SystemClock.monotonicNanoseconds() < deadline {
+    while ContinuousClock.now < deadline {
       do throws(SystemError) {
         if sent < bytes.count { sent += try socket.send(bytes, from: sent) }
         switch try socket.receive(into: &buffer) {
@@ -73,8 +73,7 @@ import Testing
   }
 
   // Invariants: I2.
-  @Test(.timeLimit(.minutes(5)))
-  func invalidHandshakeClosesConnection() async throws {
+  @Test func invalidHandshakeClosesConnection() async throws {
     try await Self.withNode { node in
       for bytes in [Array("!HELP\r\n".utf8), [0x89, 0x52, 0], [0], [0x16, 3, 1]] {
         let response = try Self.exchange(bytes, to: node)
@@ -114,8 +113,7 @@ import Testing
   }
 
   // Invariants: B14.
-  @Test(.timeLimit(.minutes(5)))
-  func rejectsHandshakeWithWrongClusterOrMemberID() async throws {
+  @Test func rejectsHandshakeWithWrongClusterOrMemberID() async throws {
     try await Self.withNode { node in
       let handshakes: [(Hello, HandshakeResult)] = [
         (Hello(role: .client, cluster: ClusterID(9)), .otherCluster),
@@ -130,8 +128,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func invalidFrameClosesConnection() async throws {
+  @Test func invalidFrameClosesConnection() async throws {
     try await Self.withNode { node in
       var corrupted = Self.frame(.status, [])
       corrupted[0] ^= 1
@@ -149,8 +146,7 @@ import Testing
   }
 
   // Invariants: I2.
-  @Test(.timeLimit(.minutes(5)))
-  func malformedBodyInValidFrameReturnsError() async throws {
+  @Test func malformedBodyInValidFrameReturnsError() async throws {
     try await Self.withNode { node in
       let malformed = Failure(.malformed).encoded()
       let byteCount = HelloReply.byteCount + FrameHeader.byteCount + malformed.count
@@ -169,8 +165,7 @@ import Testing
 
   /// Writing replies to a disconnected client must not terminate the process.
   // Invariants: H3.
-  @Test(.timeLimit(.minutes(5)))
-  func survivesClientDisconnectWithPendingReplies() async throws {
+  @Test func survivesClientDisconnectWithPendingReplies() async throws {
     try await Self.withNode { node in
       for _ in 0..<scaled(5, full: 20) {
         let client = try WireClient(to: node.address)
@@ -181,8 +176,7 @@ import Testing
   }
 
   // Invariants: I2.
-  @Test(.timeLimit(.minutes(5)))
-  func closesConnectionAfterHandshakeTimeout() async throws {
+  @Test(.timed) func closesConnectionAfterHandshakeTimeout() async throws {
     try await Self.withNode {
       $0.limits.handshakeTimeout = .milliseconds(500)
     } _: { node in
@@ -194,8 +188,7 @@ import Testing
   }
 
   // Invariants: H6, I2.
-  @Test(.timeLimit(.minutes(5)))
-  func rejectsClientsOverConnectionLimit() async throws {
+  @Test func rejectsClientsOverConnectionLimit() async throws {
     try await Self.withNode {
       $0.limits.maxConnections = 2
     } _: { node in

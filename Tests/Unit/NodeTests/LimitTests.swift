@@ -9,9 +9,8 @@ import Testing
 /// slow readers.
 ///
 /// The node must also limit the offending connections and count them in its metrics.
-@Suite(.realTime) struct LimitTests {
-  @Test(.timeLimit(.minutes(5)))
-  func evictsPendingHandshakesDuringConnectionFlood() async throws {
+@Suite(.realTime, .hangTimeout) struct LimitTests {
+  @Test func evictsPendingHandshakesDuringConnectionFlood() async throws {
     try await withSingleNode {
       $0.limits.maxConnections = 50
     } _: { node in
@@ -28,8 +27,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func closesConnectionAfterFrameTimeout() async throws {
+  @Test func closesConnectionAfterFrameTimeout() async throws {
     try await withSingleNode {
       $0.limits.frameTimeout = .milliseconds(200)
     } _: { node in
@@ -41,7 +39,7 @@ import Testing
         guard (try? client.send([byte])) != nil else { break }
         try await Task.sleep(for: .milliseconds(30))
       }
-      #expect(try client.next(within: .seconds(20)) == nil && client.isClosed)
+      #expect(try client.next(within: patience) == nil && client.isClosed)
       let idleClient = try WireClient(to: node.address)
       try await Task.sleep(for: .milliseconds(500))
       #expect(
@@ -51,8 +49,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func countsClosedConnectionsByReason() async throws {
+  @Test func countsClosedConnectionsByReason() async throws {
     try await withSingleNode { node in
       var corrupted: [UInt8] = []
       corrupted.appendFrame(.status, correlationID: 1) { _ in }
@@ -73,8 +70,7 @@ import Testing
 
   /// The node stops reading from a client that doesn't consume its replies, which bounds memory
   /// use.
-  @Test(.timeLimit(.minutes(5)))
-  func boundsSendBufferWhenClientStopsReading() async throws {
+  @Test func boundsSendBufferWhenClientStopsReading() async throws {
     try await withSingleNode {
       $0.limits.maxSendBufferBytes = 1 << 20
     } _: { node in
@@ -89,7 +85,7 @@ import Testing
       }
       // The replies would total 400 MB. The node may process all requests from one read before it
       // checks the limit.
-      try? stalledReader.send(frames)
+      stalledReader.sendWithoutBlocking(frames)
       let status = try await WireClient(to: node.address).waitForStatus {
         $0[.readPauses] + $0[.slowReaders] > 0
       }

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Tests restores, quorum recovery, and schema changes with an application state machine.
-@Suite(.realTime) final class MachineRecoveryTests {
+@Suite(.realTime, .hangTimeout) final class MachineRecoveryTests {
   /// Records every command with its log position, so a lost or reordered command is visible.
   struct Notes: StateMachine, Codable, Storable {
     struct Command: Codable, Storable { var text: String }
@@ -71,7 +71,7 @@ import Testing
   private func populate(withSnapshot: Bool) async throws -> String {
     let node = try await ClusterNode(configuration())
     let events = node.events
-    let cluster = try node.client()
+    let cluster = try node.client(.patient())
     let notes = Replicated<Notes>(on: cluster)
     try await notes.apply(.init(text: "first"))
     if withSnapshot {
@@ -94,7 +94,7 @@ import Testing
 
   private func expectContents(_ contents: String, _ configuration: NodeConfiguration) async throws {
     let node = try await ClusterNode(configuration)
-    let cluster = try node.client()
+    let cluster = try node.client(.patient())
     #expect(try await Replicated<Notes>(on: cluster).query("\n") == contents)
     #expect(try await cluster.get("key", as: String.self)?.value == "value")
     await node.stop()
@@ -181,7 +181,7 @@ import Testing
     let node = try await ClusterNode(configuration(ChangedCommand.self))
     // Wait for the cluster to adopt the state machine's version by sending an invalid command. The
     // leader doesn't reject the command until the version has been adopted.
-    let cluster = try node.client()
+    let cluster = try node.client(.patient())
     await #expect(throws: ClientError.self) {
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
     }
@@ -204,12 +204,14 @@ import Testing
     let command = ChangedCommand.Command(title: "note")
     let old = try await ClusterNode(configuration())
     let error = await #expect(throws: ClientError.self) {
-      try await Replicated<ChangedCommand>(on: try old.client()).apply(command)
+      try await Replicated<ChangedCommand>(on: try old.client(.patient())).apply(command)
     }
     #expect(error?.code == .incompatible && error?.mayHaveHappened == false)
     await old.stop()
     let new = try await ClusterNode(configuration(ChangedCommand.self))
-    #expect(try await Replicated<ChangedCommand>(on: try new.client()).apply(command) == 1)
+    #expect(
+      try await Replicated<ChangedCommand>(on: try new.client(.patient())).apply(command) == 1
+    )
     await new.stop()
   }
 }

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Tests that neither nodes nor clients rely on a plaintext connection to a remote host for auth.
-@Suite(.realTime) struct PlaintextTests {
+@Suite(.realTime, .hangTimeout) struct PlaintextTests {
   private let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
 
   @Test func clientRefusesToSendTokenToRemoteHost() async throws {
@@ -23,7 +23,7 @@ import Testing
   }
 
   /// The node has no snapshot, so only its log shows that auth is enabled.
-  @Test(.enabled(if: TestCertificateAuthority.skipReason == nil), arguments: [true, false])
+  @Test(.requires(.tls), arguments: [true, false])
   func remoteNodeStartsWithoutTLSOnlyIfAuthIsDisabled(isAuthEnabled: Bool) async throws {
     defer { try? FileManager.default.removeItem(atPath: directory) }
     let authority = try TestCertificateAuthority()
@@ -52,7 +52,7 @@ import Testing
     #expect(message.contains("members must use TLS") == isAuthEnabled, "\(message)")
   }
 
-  @Test(.enabled(if: TestCertificateAuthority.skipReason == nil))
+  @Test(.requires(.tls))
   func joiningNodeCatchesUpFromLeaderWithDifferentCertificate() async throws {
     let authority = try TestCertificateAuthority()
     func configure(_ configuration: inout NodeConfiguration, host: String) throws {
@@ -77,16 +77,16 @@ import Testing
     try configure(&first, host: "192.0.2.1")
     try configure(&second, host: "127.0.0.1")
     let (leader, joiner) = (try await ClusterNode(first), try await ClusterNode(second))
-    let report = try await joiner.client().admin.status().first
+    let report = try await joiner.client(.patient()).admin.status().first
     let update = MembershipUpdate(
       2,
       .learner,
       address: joiner.address,
       incarnation: try #require(report?.status?.incarnation)
     )
-    try await leader.client().put("greeting", "hello")
-    try await leader.client().admin.change([update])
-    #expect(try await joiner.client().get("greeting", as: String.self)?.value == "hello")
+    try await leader.client(.patient()).put("greeting", "hello")
+    try await leader.client(.patient()).admin.change([update])
+    #expect(try await joiner.client(.patient()).get("greeting", as: String.self)?.value == "hello")
     await joiner.stop()
     await leader.stop()
   }

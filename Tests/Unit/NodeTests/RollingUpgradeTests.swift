@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Tests rolling upgrades and rollbacks under client load.
-@Suite(.realTime) struct RollingUpgradeTests {
+@Suite(.realTime, .hangTimeout) struct RollingUpgradeTests {
   /// A release that introduces the `compact` command.
   private static let newRelease = Features(
     level: FeatureLevel(rawValue: 2),
@@ -80,10 +80,7 @@ import Testing
     on endpoints: [String]
   ) async -> (count: Int, failure: String?) {
     do {
-      var configuration = ClientConfiguration(endpoints: endpoints)
-      configuration.timeout = .seconds(30)
-      configuration.quorumTimeout = .seconds(30)
-      return try await Cluster.with(configuration) { cluster in
+      return try await Cluster.with(.patient(endpoints)) { cluster in
         var count: Int = 0
         while !Task.isCancelled || count <= 20 {
           try? await Task.sleep(for: loadPacing)
@@ -104,11 +101,10 @@ import Testing
   }
 
   // Invariants: K12.
-  @Test(.timeLimit(.minutes(3)))
-  func upgradesAndRollsBackUnderLoad() async throws {
+  @Test(.slow) func upgradesAndRollsBackUnderLoad() async throws {
     let members = try await Members()
     let endpoints = members.endpoints
-    let cluster = try Cluster(ClientConfiguration(endpoints: endpoints))
+    let cluster = try Cluster(.patient(endpoints))
     let counters = (1...scaled(2, full: 4)).map { index in
       Task { await Self.runCounter("counter \(index)", on: endpoints) }
     }

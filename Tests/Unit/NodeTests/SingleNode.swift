@@ -1,5 +1,6 @@
 import Testing
 import RoostBase
+import RoostClient
 import RoostNode
 import RoostWire
 import Foundation
@@ -38,6 +39,17 @@ extension NodeConfiguration {
     )
     configuration.startMode = .bootstrap
     configuration.limits.segmentBytes = 16 << 20
+    return configuration
+  }
+}
+
+extension ClientConfiguration {
+  /// Returns a configuration whose timeouts outlast any stall of the machine.
+  static func patient(_ endpoints: [String] = []) -> Self {
+    var configuration = Self(endpoints: endpoints)
+    configuration.timeout = patience
+    configuration.quorumTimeout = patience
+    configuration.sessionLifetime = patience
     return configuration
   }
 }

@@ -11,10 +11,8 @@ import Testing
 /// Tests TLS connections to a node and the errors reported for misconfigured clients.
 @Suite(
   .realTime,
-  .enabled(
-    if: TestCertificateAuthority.skipReason == nil,
-    "\(TestCertificateAuthority.skipReason ?? "")"
-  )
+  .hangTimeout,
+  .requires(.tls)
 )
 struct TLSNodeTests {
   private let authority: TestCertificateAuthority
@@ -38,7 +36,7 @@ struct TLSNodeTests {
     configure(&configuration)
     let node = try await ClusterNode(configuration)
     do {
-      try await node.client().put("begun", "yes")
+      try await node.client(.patient()).put("begun", "yes")
       try await body(node)
       // The node must still serve requests after the test.
       try await put(clientConfiguration(for: node, identity))
@@ -53,8 +51,7 @@ struct TLSNodeTests {
     for node: ClusterNode,
     _ identity: TestCertificateAuthority.Identity? = nil
   ) -> ClientConfiguration {
-    var configuration = ClientConfiguration(endpoints: [node.address])
-    configuration.failsFast = true
+    var configuration = ClientConfiguration.patient([node.address])
     configuration.tls = ClientTLS(
       authority: authority.certificate,
       certificate: identity?.certificate,
@@ -67,13 +64,19 @@ struct TLSNodeTests {
     _ = try await Cluster.with(configuration) { try await $0.put("greeting", "hello") }
   }
 
-  /// Attempts a write and returns the error message, or "none" if it succeeds.
-  private func connectionError(_ configuration: ClientConfiguration) async -> String {
-    do {
-      try await put(configuration)
-      return "none"
-    } catch {
-      return (error as? ClientError)?.endpoints.compactMap(\.failure).first ?? "\(error)"
+  /// Checks that a write fails with a message, retrying if the handshake times out instead.
+  private func expectConnectionError(
+    _ configuration: ClientConfiguration,
+    _ message: String,
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) async throws {
+    var configuration = configuration
+    configuration.failsFast = true
+    try await eventually(sourceLocation: sourceLocation) {
+      let error = try await #require(throws: ClientError.self) { try await put(configuration) }
+      return error.endpoints.compactMap(\.failure)
+    } satisfies: {
+      $0.first == message
     }
   }
 
@@ -91,8 +94,8 @@ struct TLSNodeTests {
     )
     let bytes = hello.encoded()
     var (sent, received, buffer) = (0, [UInt8](), [UInt8](repeating: 0, count: 1 << 16))
-    let deadline = SystemClock.monotonicNanoseconds() + 10_000_000_000
-    while received.count < HelloReply.byteCount, SystemClock.monotonicNanoseconds() < deadline {
+    let deadline = ContinuousClock.now + patience
+    while received.count < HelloReply.byteCount, ContinuousClock.now < deadline {
       usleep(1000)
       do throws(SystemError) {
         if sent < bytes.count { sent += try channel.send(bytes, from: sent) }
@@ -106,8 +109,7 @@ struct TLSNodeTests {
     return try HelloReply(decodingAll: received).result
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func servesLargeValuesAndLocksOverTLS() async throws {
+  @Test func servesLargeValuesAndLocksOverTLS() async throws {
     try await withNode { node in
       let cluster = try Cluster(clientConfiguration(for: node))
       // This value spans many TLS records and is too large for a single read.
@@ -122,8 +124,7 @@ struct TLSNodeTests {
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func memberHandshakeRequiresMemberCertificate() async throws {
+  @Test func memberHandshakeRequiresMemberCertificate() async throws {
     try await withNode { node in
       let member = Hello(
         role: .member,
@@ -141,62 +142,58 @@ struct TLSNodeTests {
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func reportsSpecificErrorForEachTLSMisconfiguration() async throws {
+  @Test func reportsSpecificErrorForEachTLSMisconfiguration() async throws {
     try await withNode {
       $0.tls?.requiresClientCertificate = true
     } _: { node in
       let user = try authority.issueCertificate("billing")
-      #expect(await connectionError(clientConfiguration(for: node, user)) == "none")
-      #expect(
-        await connectionError(clientConfiguration(for: node))
-          == "peer requires a client certificate; pass --tls-certificate and --tls-key"
+      try await put(clientConfiguration(for: node, user))
+      try await expectConnectionError(
+        clientConfiguration(for: node),
+        "peer requires a client certificate; pass --tls-certificate and --tls-key"
       )
       var plaintext = clientConfiguration(for: node)
       plaintext.tls = nil
-      #expect(
-        await connectionError(plaintext)
-          == "server requires TLS; specify its CA certificate (--tls-ca)"
+      try await expectConnectionError(
+        plaintext,
+        "server requires TLS; specify its CA certificate (--tls-ca)"
       )
       var wrongCA = clientConfiguration(for: node, user)
       // Keep a reference to the CA, because it deletes its directory when deinitialized.
       let otherCA = try TestCertificateAuthority(named: "stranger")
       wrongCA.tls?.authority = otherCA.certificate
-      #expect(
-        await connectionError(wrongCA)
-          == "certificate signed by unknown authority ('test authority')"
+      try await expectConnectionError(
+        wrongCA,
+        "certificate signed by unknown authority ('test authority')"
       )
       var wrongHost = clientConfiguration(for: node, user)
       wrongHost.endpoints = [node.address.replacing("127.0.0.1", with: "localhost")]
-      #expect(
-        await connectionError(wrongHost) == "certificate is valid for 127.0.0.1, not for localhost"
+      try await expectConnectionError(
+        wrongHost,
+        "certificate is valid for 127.0.0.1, not for localhost"
       )
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func tlsClientDetectsPlaintextNode() async throws {
+  @Test func tlsClientDetectsPlaintextNode() async throws {
     try await withSingleNode { node in
-      let message = await connectionError(clientConfiguration(for: node))
-      #expect(
-        message
-          == "peer closed the connection and may not be using TLS; enable TLS on the peer, or remove the local --tls options"
+      try await expectConnectionError(
+        clientConfiguration(for: node),
+        "peer closed the connection and may not be using TLS; enable TLS on the peer, or remove the local --tls options"
       )
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func servesPlaintextClientsDuringTLSMigration() async throws {
+  @Test func servesPlaintextClientsDuringTLSMigration() async throws {
     try await withNode {
       $0.tls?.acceptsPlaintext = true
     } _: { node in
-      #expect(await connectionError(ClientConfiguration(endpoints: [node.address])) == "none")
-      #expect(await connectionError(clientConfiguration(for: node)) == "none")
+      try await put(.patient([node.address]))
+      try await put(clientConfiguration(for: node))
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func stalledTLSHandshakeTimesOut() async throws {
+  @Test(.timed) func stalledTLSHandshakeTimesOut() async throws {
     try await withNode {
       $0.limits.handshakeTimeout = .seconds(1)
     } _: { node in
@@ -209,8 +206,7 @@ struct TLSNodeTests {
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func handshakeFloodDoesNotStallExistingClients() async throws {
+  @Test(.timed) func handshakeFloodDoesNotStallExistingClients() async throws {
     try await withNode { node in
       let connectedClient = try Cluster(clientConfiguration(for: node))
       try await connectedClient.put("count", 0)
@@ -237,8 +233,7 @@ struct TLSNodeTests {
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func reloadsCertificatesWithoutRestart() async throws {
+  @Test func reloadsCertificatesWithoutRestart() async throws {
     let lines = LogRecorder()
     try await withNode {
       $0.log = { lines.add("\($0): \($1)") }
@@ -255,12 +250,12 @@ struct TLSNodeTests {
       #expect(
         lines.contains("cannot reload TLS certificates; keeping the current ones: private key")
       )
-      #expect(await connectionError(clientConfiguration(for: node)) == "none")
+      try await put(clientConfiguration(for: node))
       try newKey.write(to: URL(filePath: authority.directory + "/node.key"))
       await node.refreshCertificates()
       #expect(lines.contains("info: reloaded TLS certificates, valid until 20"))
       #expect(lines.contains("warning: this node's certificate expires on 20"))
-      #expect(await connectionError(clientConfiguration(for: node)) == "none")
+      try await put(clientConfiguration(for: node))
       try await existingClient.put("greeting", "still here")
       await existingClient.close()
     }

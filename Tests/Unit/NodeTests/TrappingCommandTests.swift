@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Tests recovery from a command that crashes real processes.
-@Suite(.realTime, .timeLimit(.minutes(3))) final class TrappingCommandTests {
+@Suite(.realTime, .hangTimeout) final class TrappingCommandTests {
   /// The state machine of `trapnode` without its bug, so a command that isn't skipped is visible.
   struct Notes: StateMachine, Codable, Storable {
     var lines: [String] = []
@@ -53,13 +53,7 @@ import Testing
     process?.waitForExit()
   }
 
-  private var patientClient: ClientConfiguration {
-    var configuration = ClientConfiguration(endpoints: behaviors.keys.sorted().map(address))
-    configuration.timeout = .seconds(120)
-    configuration.quorumTimeout = .seconds(120)
-    configuration.sessionLifetime = .seconds(120)
-    return configuration
-  }
+  private var patientClient: ClientConfiguration { .patient(behaviors.keys.sorted().map(address)) }
 
   /// Starts a cluster, applies one command, and returns a patient client.
   private func startCluster(_ members: [String]) async throws -> Cluster {
@@ -117,10 +111,7 @@ import Testing
   /// Checks the state of each member, none of which may crash in the meantime.
   private func expectEveryMember(toHave lines: [String]) async throws {
     for id in processes.keys {
-      var configuration = ClientConfiguration(endpoints: [address(id)])
-      configuration.timeout = .seconds(30)
-      configuration.quorumTimeout = .seconds(30)
-      let actual = try await Cluster.with(configuration) {
+      let actual = try await Cluster.with(.patient([address(id)])) {
         try await Replicated<Notes>(on: $0).query(true)
       }
       #expect(actual == lines, "member \(id)")
@@ -141,7 +132,7 @@ import Testing
   }
 
   // Invariants: M5.
-  @Test func skipNeedsEveryMemberAndSurvivesRestartsAndJoins() async throws {
+  @Test(.slow) func skipNeedsEveryMemberAndSurvivesRestartsAndJoins() async throws {
     let cluster = try await startCluster(["buggy", "buggy", "buggy"])
     let poison = sendPoison(to: cluster)
     let entry = try await superviseUntilHalted(cluster)
@@ -176,7 +167,7 @@ import Testing
   }
 
   // Invariants: M5.
-  @Test(arguments: ["archive", "recovery", "opaque", "salvage"])
+  @Test(.slow, arguments: ["archive", "recovery", "opaque", "salvage"])
   func skipSurvivesRestore(source: String) async throws {
     let cluster = try await startCluster(["buggy"])
     let poison = sendPoison(to: cluster)
@@ -195,7 +186,9 @@ import Testing
       configuration = embeddedNode("1", .existing, cluster: 2)
     }
     let node = try await ClusterNode(configuration)
-    #expect(try await Replicated<Notes>(on: node.client()).query(true) == ["before", "after"])
+    #expect(
+      try await Replicated<Notes>(on: node.client(.patient())).query(true) == ["before", "after"]
+    )
     await node.stop()
   }
 
@@ -216,7 +209,7 @@ import Testing
     #expect(error?.code == .commandSkipped)
   }
 
-  @Test func clientThatGaveUpLearnsThatCommandWasSkipped() async throws {
+  @Test(.timed) func clientThatGaveUpLearnsThatCommandWasSkipped() async throws {
     let cluster = try await startCluster(["buggy"])
     var configuration = ClientConfiguration(endpoints: [address(1)])
     configuration.timeout = .seconds(3)
@@ -234,7 +227,7 @@ import Testing
     #expect(reason.code == .commandSkipped)
   }
 
-  @Test func fixOnOneMemberRepairsOthersAndPreventsSkip() async throws {
+  @Test(.slow) func fixOnOneMemberRepairsOthersAndPreventsSkip() async throws {
     let cluster = try await startCluster(["buggy", "buggy", "buggy"])
     let poison = sendPoison(to: cluster)
     let entry = try await superviseUntilHalted(cluster)

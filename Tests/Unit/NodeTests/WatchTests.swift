@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// Tests the watch and lock events that a node pushes to its clients.
-@Suite(.realTime) struct NodeWatchTests {
+@Suite(.realTime, .hangTimeout) struct NodeWatchTests {
   private static func watchRequest(
     _ watchID: UInt64,
     from start: UInt64 = 0,
@@ -25,8 +25,7 @@ import Testing
   }
 
   // Invariants: G9.
-  @Test(.timeLimit(.minutes(5)))
-  func watchDeliversNewChanges() async throws {
+  @Test func watchDeliversNewChanges() async throws {
     try await withSingleNode { node in
       let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
       let initialRevision = try writer.put("a", [1])
@@ -41,8 +40,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func watchReplaysHistoryThenDeliversNewChanges() async throws {
+  @Test func watchReplaysHistoryThenDeliversNewChanges() async throws {
     try await withSingleNode { node in
       let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
       for value in UInt8(1)...200 { _ = try writer.put("k\(value % 7)", [value]) }
@@ -60,8 +58,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func cancelledWatchDeliversNoEvents() async throws {
+  @Test func cancelledWatchDeliversNoEvents() async throws {
     try await withSingleNode { node in
       let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
       _ = try watcher.call(.watch, Self.watchRequest(1))
@@ -84,8 +81,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func rejectsMalformedOrExcessWatchRequests() async throws {
+  @Test func rejectsMalformedOrExcessWatchRequests() async throws {
     try await withSingleNode {
       $0.limits.maxWatchesPerConnection = 2
     } _: { node in
@@ -102,8 +98,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func idleWatchReceivesProgressNotifications() async throws {
+  @Test func idleWatchReceivesProgressNotifications() async throws {
     try await withSingleNode {
       $0.limits.progressInterval = .milliseconds(100)
     } _: { node in
@@ -120,8 +115,7 @@ import Testing
   /// The node pauses events when a watcher's send buffer is full and resumes without gaps once the
   /// watcher reads again.
   // Invariants: G1, I2.
-  @Test(.timeLimit(.minutes(2)))
-  func slowWatcherUsesBoundedMemoryAndMissesNoEvents() async throws {
+  @Test func slowWatcherUsesBoundedMemoryAndMissesNoEvents() async throws {
     let count = scaled(20, full: 60)
     try await withSingleNode { node in
       let (watcher, writer) = (try WireClient(to: node.address), try WireClient(to: node.address))
@@ -149,8 +143,7 @@ import Testing
 
   /// Uses more connections than the node flushes in one turn, and closes some while their events
   /// are pending.
-  @Test(.timeLimit(.minutes(5)))
-  func deliversEventsInOrderWhileOtherWatchersDisconnect() async throws {
+  @Test func deliversEventsInOrderWhileOtherWatchersDisconnect() async throws {
     try await withSingleNode { node in
       var watchers = try (0..<30).map { _ in try WireClient(to: node.address) }
       for watcher in watchers {
@@ -176,8 +169,7 @@ import Testing
   }
 
   // Invariants: G10.
-  @Test(.timeLimit(.minutes(5)))
-  func disconnectCancelsWatches() async throws {
+  @Test func disconnectCancelsWatches() async throws {
     try await withSingleNode { node in
       let observer = try WireClient(to: node.address)
       var watcher: WireClient? = try WireClient(to: node.address)
@@ -192,8 +184,7 @@ import Testing
 
   private static let lock = Array("deploy".utf8)
 
-  @Test(.timeLimit(.minutes(5)))
-  func pushesLockGrantToWaiter() async throws {
+  @Test func pushesLockGrantToWaiter() async throws {
     try await withSingleNode { node in
       let (holder, waiter) = (try WireClient(to: node.address), try WireClient(to: node.address))
       let (holderSession, waiterSession) = (try holder.openSession(), try waiter.openSession())
@@ -212,8 +203,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
-  func routesLockEventsToNewConnectionAfterReconnect() async throws {
+  @Test func routesLockEventsToNewConnectionAfterReconnect() async throws {
     try await withSingleNode { node in
       let holder = try WireClient(to: node.address)
       let holderSession = try holder.openSession()

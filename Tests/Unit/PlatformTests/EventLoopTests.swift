@@ -1,4 +1,5 @@
 import RoostPlatform
+import TestSupport
 import Testing
 
 /// A counter that uses an event loop as its actor executor.
@@ -30,7 +31,7 @@ private actor Counter: LoopDriver {
 
 @Suite struct EventLoopTests {
   // Invariants: H5.
-  @Test(.timeLimit(.minutes(5)))
+  @Test(.hangTimeout)
   func serializesJobsFromConcurrentTasks() async throws {
     let counter = try Counter()
     await withTaskGroup(of: Void.self) { group in
@@ -41,7 +42,7 @@ private actor Counter: LoopDriver {
     await counter.stop()
   }
 
-  @Test(.timeLimit(.minutes(5)))
+  @Test(.hangTimeout)
   func runsJobsEnqueuedAfterShutdown() async throws {
     let counter = try Counter()
     await counter.stop()

@@ -20,17 +20,12 @@ import Testing
   ///
   /// It was later submitted in place of the next write, although its buffer had been released.
   // Invariants: D30.
-  @Test func rejectedWriteIsRemovedFromSubmissionQueue() throws {
+  @Test(.requires(.ioUring)) func rejectedWriteIsRemovedFromSubmissionQueue() throws {
     let path = NSTemporaryDirectory() + "/roost-" + UUID().uuidString
     defer { try? FileManager.default.removeItem(atPath: path) }
     let directory = try Directory(at: path, creating: true)
     let file = try directory.open("file", for: .creating)
-    nonisolated(unsafe) let ring: IOUring
-    do throws(SystemError) {
-      unsafe ring = try IOUring(signaling: try Signal())
-    } catch {
-      return print("skipping test; io_uring is unavailable: \(error)")
-    }
+    nonisolated(unsafe) let ring = try IOUring(signaling: try Signal())
     let bytes = UnsafeMutableRawBufferPointer.allocate(byteCount: 4096, alignment: 4096)
     defer { unsafe bytes.deallocate() }
     unsafe bytes.initializeMemory(as: UInt8.self, repeating: 7)

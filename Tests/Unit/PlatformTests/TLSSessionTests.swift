@@ -5,10 +5,7 @@ import Testing
 
 /// Tests TLS handshakes, data transfer, and error messages over an in-memory transport.
 @Suite(
-  .enabled(
-    if: TestCertificateAuthority.skipReason == nil,
-    "\(TestCertificateAuthority.skipReason ?? "")"
-  )
+  .requires(.tls)
 )
 struct TLSSessionTests {
   /// Creates a TLS context that trusts `authority` and presents `identity`.

@@ -260,7 +260,7 @@ private struct QuorumLockSimulation {
 
   #if INJECTED_BUGS
   // Invariants: R2.
-  @Test(arguments: QuorumBug.allCases)
+  @Test(.slow, arguments: QuorumBug.allCases)
   func detectsInjectedBug(bug: QuorumBug) {
     for seed in UInt64(1)...150 {
       var simulation = QuorumLockSimulation(seed: seed, bug: bug)

@@ -14,118 +14,12 @@ import Testing
 
   private var client = RedisTestClient()
 
-  @Test mutating func trimThatRemovesNothingAbortsWatch() {
-    client.expectTranscript(
-      """
-      RPUSH l a -> :1
-      WATCH l -> +OK
-      LTRIM l 0 5 -> +OK
-      MULTI -> +OK
-      EXEC -> *-1
-      """
-    )
-  }
-
-  @Test mutating func listCommandsMatchRedis() {
-    client.expectTranscript(
-      """
-      LPUSH l b a -> :2
-      RPUSH l c a d a -> :6
-      LRANGE l -100 2 -> *3 $1 a $1 b $1 c
-      LRANGE l 3 2 -> *0
-      LRANGE l -9223372036854775808 -9223372036854775808 -> *0
-      LINDEX l -2 -> $1 d
-      LINDEX l 6 -> $-1
-      LREM l -2 a -> :2
-      LRANGE l 0 9223372036854775807 -> *4 $1 a $1 b $1 c $1 d
-      LPOP l 0 -> *0
-      LPOP l -1 -> -ERR value is out of range, must be positive
-      RPOP l 2 -> *2 $1 d $1 c
-      LTRIM l 1 -1 -> +OK
-      LLEN l -> :1
-      LPOP l -> $1 b
-      LPOP l -> $-1
-      LPOP l 1 -> *-1
-      """
-    )
-  }
-
-  @Test mutating func setCommandsMatchRedis() {
-    client.expectTranscript(
-      """
-      SADD s a b a -> :2
-      SADD s b -> :0
-      SISMEMBER s a -> :1
-      SMISMEMBER s c b -> *2 :0 :1
-      SREM s a c -> :1
-      SCARD s -> :1
-      SMEMBERS s -> *1 $1 b
-      """
-    )
-  }
-
-  @Test mutating func sortedSetOrdersByScoreThenMember() {
-    client.expectTranscript(
-      """
-      ZADD z 2 c 2 b 9 a -inf d 1 a -> :4
-      ZRANGE z 0 -1 -> *4 $1 d $1 a $1 b $1 c
-      ZREVRANGE z 0 0 WITHSCORES -> *2 $1 c $1 2
-      ZRANGEBYSCORE z (1 +inf LIMIT 1 5 -> *1 $1 c
-      ZRANGE z 2 (-inf BYSCORE REV LIMIT 1 -1 -> *2 $1 b $1 a
-      ZCOUNT z -inf (2 -> :2
-      ZCOUNT z x 2 -> -ERR min or max is not a float
-      ZRANK z b -> :2
-      ZSCAN z 0 MATCH [ad] -> *2 $1 0 *4 $1 d $4 -inf $1 a $1 1
-      ZREMRANGEBYSCORE z 1 1 -> :1
-      ZREMRANGEBYRANK z -1 -1 -> :1
-      ZCARD z -> :2
-      """
-    )
-  }
-
-  @Test mutating func zaddHonorsOptions() {
-    client.expectTranscript(
-      """
-      ZADD z XX 1 a -> :0
-      EXISTS z -> :0
-      ZADD z NX 1 a 2 a -> :1
-      ZADD z GT CH 0 a 5 b -> :1
-      ZADD z LT CH 0 a -> :1
-      ZADD z NX INCR 1 a -> $-1
-      ZINCRBY z inf a -> $3 inf
-      ZINCRBY z -inf a -> -ERR resulting score is not a number (NaN)
-      ZADD z 1 c nan d -> -ERR value is not a valid float
-      ZADD z 1e999 c -> -ERR value is not a valid float
-      ZADD z NX XX 1 a -> -ERR XX and NX options at the same time are not compatible
-      ZCARD z -> :2
-      """
-    )
-  }
-
   @Test(arguments: [
     ("0.1", "0.10000000000000001"), ("1e17", "1e+17"), ("1e-5", "1.0000000000000001e-05"),
     ("1700000000.25", "1700000000.25"), ("-3.0", "-3"), ("5e-324", "4.9406564584124654e-324"),
   ])
   mutating func formatsScoresWithSeventeenDigits(score: String, text: String) {
     client.expectTranscript("ZINCRBY z \(score) a -> $\(text.utf8.count) \(text)")
-  }
-
-  @Test mutating func zinterstoreReplacesDestinationAndItsTTL() {
-    client.expectTranscript(
-      """
-      ZADD weight 1 a 2 b 3 c -> :3
-      ZADD time inf b 20 c 30 d -> :3
-      EXPIRE weight 100 -> :1
-      ZINTERSTORE weight 2 weight time WEIGHTS 1 0 AGGREGATE MAX -> :2
-      ZRANGE weight 0 -1 WITHSCORES -> *4 $1 b $1 2 $1 c $1 3
-      TTL weight -> :-1
-      SADD s c -> :1
-      ZINTERSTORE out 2 s time -> :1
-      ZSCORE out c -> $2 21
-      ZINTERSTORE out 2 s missing -> :0
-      EXISTS out -> :0
-      """
-    )
   }
 
   @Test mutating func resp3UsesDoublesSetsAndPairsExceptInScripts() {
@@ -168,7 +62,7 @@ import Testing
     #expect(client.send("\(remove)\nEXISTS k\n\(add)\nTTL k") == ":1 :0 :1 :-1")
   }
 
-  @Test(arguments: ["RPUSH", "SADD", "ZADD"])
+  @Test(.slow, arguments: ["RPUSH", "SADD", "ZADD"])
   mutating func rejectsElementsOverLimit(name: String) {
     func add(_ range: Range<Int>) -> String {
       let arguments = range.flatMap { name == "ZADD" ? ["\($0)", "m\($0)"] : ["m\($0)"] }

@@ -86,7 +86,7 @@ import Testing
     #expect(client.send("SET f \(value)\nINCRBYFLOAT f \(delta)") == "+OK \(reply)")
   }
 
-  @Test mutating func handlesTenThousandKeys() {
+  @Test(.slow) mutating func handlesTenThousandKeys() {
     let keys = (0..<10_000).map { "key:\($0)" }
     let commands =
       [["MSET"] + keys.flatMap { [$0, "1"] }, ["DEL"] + keys, ["WATCH"] + keys, ["MULTI"]]

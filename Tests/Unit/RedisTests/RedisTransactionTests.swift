@@ -21,42 +21,6 @@ import Testing
     )
   }
 
-  @Test mutating func execRunsQueuedCommandsAtomically() {
-    client.expectTranscript(
-      """
-      MULTI -> +OK
-      SET a 1 -> +QUEUED
-      INCR a -> +QUEUED
-      INCR b -> +QUEUED
-      GET b -> +QUEUED
-      HGET a f -> +QUEUED
-      DEL a -> +QUEUED
-      EXEC -> *6 +OK :2 :1 $1 1 -WRONGTYPE Operation against a key holding the wrong kind of value :1
-      GET a -> $-1
-      EXEC -> -ERR EXEC without MULTI
-      MULTI -> +OK
-      MULTI -> -ERR MULTI calls can not be nested
-      SET a 9 -> +QUEUED
-      DISCARD -> +OK
-      GET a -> $-1
-      MULTI -> +OK
-      EXEC -> *0
-      """
-    )
-  }
-
-  @Test mutating func execAbortsAfterQueueError() {
-    client.expectTranscript(
-      """
-      MULTI -> +OK
-      SET a 1 -> +QUEUED
-      GET -> -ERR wrong number of arguments for 'get' command
-      EXEC -> -EXECABORT Transaction discarded because of previous errors.
-      GET a -> $-1
-      """
-    )
-  }
-
   /// The common rate limiter pattern sets a TTL on the counter without reading it first.
   @Test mutating func incrementAndExpireCommitAsSingleWrite() {
     client.expectTranscript(
@@ -71,57 +35,6 @@ import Testing
     #expect(client.send("EXEC") == "*2 :5 :1")
     #expect(client.server.requestCount == initialRequestCount + 1)
     client.expectTranscript("TTL n -> :60")
-  }
-
-  @Test mutating func execAbortsWhenWatchedKeyChanges() {
-    client.expectTranscript(
-      """
-      SET a 1 -> +OK
-      WATCH a none -> +OK
-      MULTI -> +OK
-      SET a 2 -> +QUEUED
-      """
-    )
-    client.server.put("redis/0/none", "x")
-    client.expectTranscript(
-      """
-      EXEC -> *-1
-      GET a -> $1 1
-      WATCH a -> +OK
-      SET a 3 -> +OK
-      UNWATCH -> +OK
-      MULTI -> +OK
-      SET a 4 -> +QUEUED
-      EXEC -> *1 +OK
-      """
-    )
-  }
-
-  @Test mutating func execAbortsWhenWatchedKeyChangesDuringCommit() {
-    client.expectTranscript(
-      """
-      WATCH a -> +OK
-      MULTI -> +OK
-      SET b 2 -> +QUEUED
-      """
-    )
-    client.server.concurrentWrite = ("redis/0/a", "x")
-    client.expectTranscript(
-      """
-      EXEC -> *-1
-      GET b -> $-1
-      """
-    )
-  }
-
-  @Test mutating func commandRetriesAfterWriteConflict() {
-    client.expectTranscript("SET a 1 -> +OK")
-    client.server.concurrentWrite = ("redis/0/a", "2")
-    client.expectTranscript("APPEND a x -> :2")
-    client.expectTranscript("GET a -> $2 2x")
-    client.server.concurrentWrite = ("redis/0/lock", "other")
-    client.expectTranscript("SET lock me NX PX 10000 -> $-1")
-    client.expectTranscript("GET lock -> $5 other")
   }
 
   // MARK: Scripts

@@ -48,7 +48,7 @@ import Testing
     #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 1)
   }
 
-  @Test mutating func execAcceptsWatchedWritesUpToTransactionLimit() {
+  @Test(.slow) mutating func execAcceptsWatchedWritesUpToTransactionLimit() {
     let keys = (0..<CommandLimits.maxTransactionSize).map { "key:\($0)" }
     let commands = [["WATCH"] + keys, ["MULTI"]] + keys.map { ["SET", $0, "value"] }
     _ = client.server.exchange(commands.flatMap { RedisTestClient.encode($0) })

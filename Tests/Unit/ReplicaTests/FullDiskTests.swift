@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests client errors, leadership transfer, and retry backoff when disks are full.
@@ -136,7 +137,7 @@ import Testing
 
   /// Regression test: the leader resent a rejected snapshot 25 to 200 times per second.
   // Invariants: D15.
-  @Test func snapshotTransferBacksOffWhenFollowerDiskIsFull() throws {
+  @Test(.slow) func snapshotTransferBacksOffWhenFollowerDiskIsFull() throws {
     var cluster = ReplicaCluster(snapshotByteCount: 500)
     cluster.savesSnapshots = true
     let leader = try cluster.elect()

@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 @Suite struct ReplicaTests {
@@ -163,7 +164,7 @@ import Testing
     #expect(timeSinceContact() == afterStepDown + 1_000_000_000)
   }
 
-  @Test func forwardedMembershipChangeTimesOutWhenReplyIsLost() throws {
+  @Test(.slow) func forwardedMembershipChangeTimesOutWhenReplyIsLost() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()
     let follower = (leader + 1) % 3

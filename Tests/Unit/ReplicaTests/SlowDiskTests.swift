@@ -100,7 +100,7 @@ import Testing
   /// Transferring leadership wouldn't help, because the new leader would use the same slow disk and
   /// start another transfer.
   // Invariants: D13.
-  @Test(arguments: [50, 200, 1000])
+  @Test(.slow, arguments: [50, 200, 1000])
   func keepsLeaderWhenSharedDiskIsSlow(milliseconds: Int) throws {
     var workload = Workload()
     workload.run(for: .seconds(2))

@@ -3,6 +3,7 @@ import RoostCodec
 @testable import RoostServer
 import RoostStore
 import RoostWire
+import RoostFuzzer
 import Testing
 
 @Suite struct BackpressureTests {
@@ -103,13 +104,13 @@ import Testing
     var node = try SingleNode { $0.maxClientBufferBytes = poolSize }
     let ids = try (0..<40).map { _ in try node.open(sending: "PING\r\n") }
     node.settle()
-    node.driver.isDiskStalled = true
+    node.driver.node.isDiskStalled = true
     for (index, id) in ids.enumerated() {
       node.driver.receive(Array("SETRANGE k\(index) \(size) x\r\n".utf8), on: id)
     }
     node.settle()
     #expect(node.driver.server.clientMemoryByteCount < ids.count * size)
-    node.driver.isDiskStalled = false
+    node.driver.node.isDiskStalled = false
     node.wait(seconds: 5)
     for id in ids { #expect(node.takeText(on: id).hasSuffix(":\(size + 1)\r\n")) }
   }
@@ -117,10 +118,10 @@ import Testing
   @Test func answersCompleteRequestsAfterHalfClose() throws {
     var node = try SingleNode()
     let id = try node.open(sending: String(repeating: "INCR n\r\n", count: 300) + "INCR")
-    node.driver.isDiskStalled = true
+    node.driver.node.isDiskStalled = true
     node.settle()
     node.driver.server.didReachEndOfInput(on: id)
-    node.driver.isDiskStalled = false
+    node.driver.node.isDiskStalled = false
     node.settle()
     #expect(node.takeText(on: id).hasSuffix(":299\r\n:300\r\n") && node.driver.closed == [id])
   }
@@ -128,7 +129,7 @@ import Testing
   @Test func slowsClientsDownWhileDiskIsStalled() throws {
     var node = try Self.node()
     let ids = try (0..<24).map { _ in try node.connect(as: "app") }
-    node.driver.isDiskStalled = true
+    node.driver.node.isDiskStalled = true
     for id in ids {
       for _ in 0..<4 { node.driver.receive(node.frame(.put("a", byteCount: 800_000)), on: id) }
     }

@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostServer
 import RoostWire
+import RoostFuzzer
 import Testing
 
 /// Tests the server's connection management.
@@ -19,7 +20,7 @@ import Testing
     for _ in 0..<20 { node.turn(after: .milliseconds(50)) }
     #expect(node.sentFrameKinds(on: connection, after: Hello.byteCount).contains(.probe))
     #expect(!node.closed.contains(connection), "should stay open while all bytes are acknowledged")
-    node.unacknowledgedByteCount = 20
+    node.node.unacknowledgedByteCount = 20
     for _ in 0..<20 { node.turn(after: .milliseconds(50)) }
     #expect(node.closed.contains(connection))
     #expect(node.dialed.filter { $0.address == "m2" }.count > 2)
@@ -30,7 +31,7 @@ import Testing
     node.turn()
     let connection = try #require(node.dialed.first?.id)
     node.completeHandshake(connection, as: 2)
-    node.unacknowledgedByteCount = 20
+    node.node.unacknowledgedByteCount = 20
     for _ in 0..<100 {
       node.receive(.frame(.probeReply, 0), on: connection)
       node.turn(after: .milliseconds(50))

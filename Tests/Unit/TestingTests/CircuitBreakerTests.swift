@@ -1,8 +1,9 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
-@Suite(.serialized, .timeLimit(.minutes(1))) struct CircuitBreakerTests {
+@Suite(.serialized, .hangTimeout) struct CircuitBreakerTests {
   private struct ServiceError: Error {}
 
   private static func call(_ breaker: CircuitBreaker, fails: Bool) async throws -> String {

@@ -1,8 +1,9 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
-@Suite(.serialized, .timeLimit(.minutes(1))) struct ElectionTests {
+@Suite(.serialized, .hangTimeout) struct ElectionTests {
   @Test func observerSeesTermsThatEndWhileItIsDisconnected() async throws {
     try await withFastCluster { test in
       let client = try test.client()
@@ -33,7 +34,7 @@ import Testing
   }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(1))) struct OnceTests {
+@Suite(.serialized, .hangTimeout) struct OnceTests {
   private struct ServiceError: Error {}
 
   @Test func resetRemovesUnreadableValue() async throws {

@@ -1,8 +1,9 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
-@Suite(.serialized, .timeLimit(.minutes(1))) struct ErrorGroupTests {
+@Suite(.serialized, .hangTimeout) struct ErrorGroupTests {
   private struct ServiceError: Error {}
 
   private static func participate(_ client: Cluster, for seconds: Int) -> Task<Void, any Error> {

@@ -1,9 +1,10 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Tests that out-of-range arguments saturate or throw instead of trapping.
-@Suite(.timeLimit(.minutes(1))) struct ExtremeArgumentTests {
+@Suite(.hangTimeout) struct ExtremeArgumentTests {
   @Test(arguments: [Duration.seconds(Int.max), .seconds(Int.min)])
   func lockTimeoutSaturates(duration: Duration) async throws {
     try await TestCluster.with(members: 1) { test in

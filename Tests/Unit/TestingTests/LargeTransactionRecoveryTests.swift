@@ -1,8 +1,9 @@
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Tests a transaction of the maximum size in a cluster of three members.
-@Suite(.timeLimit(.minutes(5))) struct LargeTransactionRecoveryTests {
+@Suite(.hangTimeout) struct LargeTransactionRecoveryTests {
   private static let count = 10_000
 
   /// Returns a transaction that creates keys under `app/`, except that it writes `lastKey` last.
@@ -15,7 +16,7 @@ import Testing
     return request
   }
 
-  @Test func restrictedUserCommitsThroughFollowerAndSurvivesPowerLoss() async throws {
+  @Test(.slow) func restrictedUserCommitsThroughFollowerAndSurvivesPowerLoss() async throws {
     try await TestCluster.with(requiresAuthentication: true) { test in
       let client = try await test.client(
         user: "app",

@@ -1,9 +1,10 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Tests locks and registers that span three clusters.
-@Suite(.serialized, .timeLimit(.minutes(2))) struct MajorityTests {
+@Suite(.serialized, .hangTimeout) struct MajorityTests {
   private static func withThreeClusters(
     _ body: ([TestCluster]) async throws -> Void
   ) async throws {

@@ -1,8 +1,9 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
-@Suite(.serialized, .timeLimit(.minutes(1))) struct MembershipGroupTests {
+@Suite(.serialized, .hangTimeout) struct MembershipGroupTests {
   private static func join(_ client: Cluster, as value: Int) -> Task<Void, any Error> {
     Task {
       try await MembershipGroup<Int>("g", in: client).join("m", as: value) {

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Tests deadlock detection and reentrancy for locks that are acquired inside other locks.
-@Suite(.serialized, .timeLimit(.minutes(1))) struct NestedLockTests {
+@Suite(.serialized, .hangTimeout) struct NestedLockTests {
   private static func code(of body: () async throws -> Void) async -> ClientError.Code? {
     do { try await body() } catch { return (error as? ClientError)?.code ?? .invalid }
     return nil

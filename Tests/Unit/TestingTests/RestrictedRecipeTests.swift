@@ -1,9 +1,10 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Tests recipes as a user who is restricted to a prefix and connected to a follower.
-@Suite(.serialized, .timeLimit(.minutes(1))) struct RestrictedRecipeTests {
+@Suite(.serialized, .hangTimeout) struct RestrictedRecipeTests {
   private struct ServiceError: Error {}
 
   @Test func failureAndMembershipRecipesStayWithinPrefix() async throws {

@@ -32,7 +32,7 @@ import Testing
   }
 
   // Invariants: M1.
-  @Test(arguments: TestCluster.Fault.allCases)
+  @Test(.slow, arguments: TestCluster.Fault.allCases)
   func appliesCommandsExactlyOnceUnderFaults(fault: TestCluster.Fault) async throws {
     try await TestCluster.with(running: Counts.self) { test in
       let counts = Replicated<Counts>(on: test.cluster)
@@ -62,7 +62,7 @@ import Testing
     }
   }
 
-  @Test(.timeLimit(.minutes(5)))
+  @Test(.hangTimeout)
   func reportsLockLossWhenRenewalFails() async throws {
     try await TestCluster.with { test in
       let (cluster, otherClient) = (test.cluster, try test.client())

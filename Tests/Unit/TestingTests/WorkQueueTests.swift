@@ -2,10 +2,11 @@ import RoostClient
 import RoostRecipes
 import RoostTesting
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the cost and the failure handling of queues, in virtual time.
-@Suite(.timeLimit(.minutes(1))) struct WorkQueueTests {
+@Suite(.hangTimeout) struct WorkQueueTests {
   private struct JobError: Error {}
 
   private static func withCluster(_ body: (TestCluster) async throws -> Void) async throws {
@@ -44,7 +45,7 @@ import Testing
 
   // MARK: Cost
 
-  @Test(arguments: [(1, 1), (1, 32), (8, 4)], [false, true])
+  @Test(.slow, arguments: [(1, 1), (1, 32), (8, 4)], [false, true])
   func jobCostsThreeCalls(shape: (Int, Int), trickles: Bool) async throws {
     let pool = (clients: shape.0, workers: shape.1)
     try await Self.withCluster { test in

@@ -1,12 +1,19 @@
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Runs every recipe under every disruption, both alone and inside an election.
 @Suite(.serialized) struct RecipeSuite {
-  // Invariants: R4, R5, R6, R10.
-  @Test(arguments: RecipeCase.all, RecipeScenario.all)
+  // Invariants: R1, R3, R4, R5, R6, R7, R8, R9, R10.
+  @Test(.slow, arguments: RecipeCase.all, RecipeScenario.all)
   func keepsGuaranteeAndLeavesNoKeys(recipe: RecipeCase, scenario: RecipeScenario) async throws {
+    try await RecipeRun.perform(recipe, in: scenario)
+  }
+
+  @Test(arguments: RecipeCase.all)
+  func keepsGuaranteeUnderContention(recipe: RecipeCase) async throws {
+    let scenario = RecipeScenario(disruption: .contention, isInsideElection: false)
     try await RecipeRun.perform(recipe, in: scenario)
   }
 }

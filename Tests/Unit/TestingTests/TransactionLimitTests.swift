@@ -1,9 +1,10 @@
 import RoostClient
+import RoostTesting
 import TestSupport
 import Testing
 
 /// Tests the transaction size limit through the Swift client.
-@Suite(.realTime, .timeLimit(.minutes(5))) struct TransactionLimitTests {
+@Suite(.hangTimeout) struct TransactionLimitTests {
   private static func fill(_ space: some Keyspace, _ keys: Range<Int>) async throws {
     var request = TransactionRequest()
     for index in keys { request.put("k" / index, 0) }
@@ -13,7 +14,8 @@ import Testing
   @Test func atomicallyReadsAndWritesKeysUnderGrant() async throws {
     // Each read is a round trip.
     let count = scaled(600, full: 10_000)
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       try await Self.fill(cluster, 0..<count)
       let grant = try await cluster.acquire("lock")
       try await cluster.atomically { transaction in
@@ -29,7 +31,8 @@ import Testing
   }
 
   @Test func largeResultsReflectTheirStep() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       try await Self.fill(cluster, 0..<600)
       var request = TransactionRequest()
       request.put("a", "first")
@@ -50,7 +53,8 @@ import Testing
   }
 
   @Test func rejectsTransactionOverLimitWithoutEffect() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       var error = await #expect(throws: ClientError.self) {
         try await Self.fill(cluster, 0..<10_001)
       }
@@ -67,7 +71,8 @@ import Testing
   }
 
   @Test func rangeReadDetectsEveryKindOfConflict() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       let space = cluster.namespace("n")
       try await Self.fill(space, 0..<600)
       var counts: [Int] = []
@@ -88,7 +93,8 @@ import Testing
   }
 
   @Test func firstSkipsRemovedKeysAndDetectsEarlierInsertion() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       try await Self.fill(cluster, 1..<4)
       var attempts: [[UInt64?]] = []
       try await cluster.atomically { transaction in
@@ -106,7 +112,8 @@ import Testing
 
   @Test(arguments: [(scaled(4000, full: 25_000), 0), (100, 8000)])
   func releaseRemovesAnyNumberOfGrantKeys(count: Int, padding: Int) async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       let prefix = Key(String(repeating: "k", count: padding + 1))
       let grant = try await cluster.acquire("lock")
       for start in stride(from: 0, to: count, by: 100) {

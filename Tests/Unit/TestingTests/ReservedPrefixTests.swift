@@ -1,17 +1,19 @@
 import RoostClient
 import RoostRecipes
+import RoostTesting
 import TestSupport
 import Testing
 
-@Suite(.realTime, .timeLimit(.minutes(2))) struct ReservedPrefixTests {
+@Suite(.hangTimeout) struct ReservedPrefixTests {
   private struct ServiceError: Error {}
 
   /// Opens a circuit breaker and closes it again with a successful trial call.
   private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
     let breaker = try await CircuitBreaker(name, limit: 1, cooldown: .seconds(0.1), in: cluster)
     _ = try? await breaker.run { throw ServiceError() }
-    try await eventually { breaker.isOpen }
-    try await eventually { (try? await breaker.run {}) != nil }
+    #expect(breaker.isOpen)
+    try await cluster.clock.sleep(for: .seconds(1))
+    try await breaker.run {}
   }
 
   private func useEveryRecipe(named name: Key, in cluster: Cluster) async throws {
@@ -40,7 +42,8 @@ import Testing
   }
 
   @Test func recipesChangeOnlyReservedKeys() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       for key in ["payments", "payments/1"] as [Key] { try await cluster.put(key, "receipt") }
       let changes = try await cluster.watch(as: [UInt8].self)
       try await useEveryRecipe(named: "payments", in: cluster)
@@ -55,7 +58,8 @@ import Testing
 
   @Test(arguments: [(9000, 1), (1, 1_572_750)])
   func registerRejectsOversizedNameOrValue(nameSize: Int, valueSize: Int) async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       let name = Key(String(repeating: "n", count: nameSize))
       let register = MajorityRegister<[UInt8]>(name, on: [cluster])
       let error = await #expect(throws: ClientError.self) {
@@ -66,7 +70,8 @@ import Testing
   }
 
   @Test func recipesWithNestedNamesAreIndependent() async throws {
-    try await withCluster { cluster in
+    try await withFastCluster { test in
+      let cluster = test.cluster
       let maps = ["a", "a/b", "a%2Fb"].map { SharedMap<Int>($0, in: cluster.namespace("app")) }
       for (index, map) in maps.enumerated() { try await map.set("\(index)", to: index) }
       for map in maps { #expect(try await map.count() == 1) }
