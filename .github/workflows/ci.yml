@@ -35,7 +35,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages in each job share a build.
-        stages: [lint docs, unit e2e, interop sim]
+        stages: [lint docs, unit e2e slow timed, interop cost sim]
     steps:
       - uses: actions/checkout@v5
       - run: .ci/run ${{ matrix.stages }}
@@ -48,8 +48,15 @@ jobs:
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: ${{ matrix.stage }}
     runs-on: ubuntu-latest
     timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [nightly, repeat]
+    env:
+      ROOST_REQUIRE_ALL: 1
     container:
       image: swift:6.3-bookworm
       # The deploy stage runs containers of its own.
@@ -59,11 +66,11 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run nightly
+      - run: .ci/run ${{ matrix.stage }}
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: nightly
+          name: ${{ matrix.stage }}
           path: |
             .build/ci
             .build/fuzz/*.log
