@@ -17,6 +17,13 @@ package struct ReplicaLimits: Sendable {
   /// The maximum number of watches across all clients of this node.
   package var maxWatches = 100_000
   package var maxWatchesPerConnection = 50_000
+  /// The maximum number of changes scanned per turn for lagging watches.
+  package var catchUpSteps = 1000
+  /// The per-turn work budget for delivering events to up-to-date watches.
+  ///
+  /// Delivering an event to a connection costs about five steps, no matter how many identical
+  /// watches the connection has. One turn can therefore notify about 1,000 connections.
+  package var watchDeliverySteps = 5000
 
   package init() {}
 }
@@ -34,13 +41,6 @@ package struct Replica: Sendable {
   package static let defaultSnapshotByteCount = 256 << 20
   /// The number of bytes of applied entries kept in memory for slightly lagging followers.
   static let retainedByteCount = 32 << 20
-  /// The maximum number of changes scanned per turn for lagging watches.
-  static let catchUpSteps = 1000
-  /// The per-turn work budget for delivering events to up-to-date watches.
-  ///
-  /// Delivering an event to a connection costs about five steps, no matter how many identical
-  /// watches the connection has. One turn can therefore notify about 1,000 connections.
-  static let watchDeliverySteps = 5000
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
@@ -48,7 +48,7 @@ package struct Replica: Sendable {
   /// The Raft effects accumulated since the end of the last turn.
   var raftEffects = Effects()
 
-  var proposals = ProposalPipeline()
+  package var proposals = ProposalPipeline()
   var writeMonitor = WriteStallMonitor()
   var reads = ReadTable()
   var forwards: ForwardTable
@@ -70,7 +70,7 @@ package struct Replica: Sendable {
   var pendingAdminRequests: [PendingAdminRequest] = []
   var replacement = ReplacementState()
   /// The watches of this node's clients, which aren't replicated.
-  var watches: WatchTable
+  package var watches: WatchTable
   /// The time of the last turn that advanced the watches.
   var watchesAdvancedAt = Instant(nanoseconds: 0)
   package var admission = AdmissionControl()

@@ -34,8 +34,6 @@ struct Backups: Sendable {
   static let maxConcurrentBackups = 2
   /// The period of inactivity after which a backup is abandoned.
   static let idleTimeout = Duration.seconds(60)
-  /// The work after which a part is sent even if it is empty.
-  static let workPerPart = 256 << 10
 
   private struct ActiveBackup: Sendable {
     let id: UInt64
@@ -133,7 +131,7 @@ extension Server {
     case .part(let id, let offset):
       let corruptValues = backups.corruptValues(of: id)
       // The backup may have expired or been lost in a restart.
-      var budget = WorkBudget(limit: Backups.workPerPart)
+      var budget = WorkBudget(limit: settings.backupPartWork)
       let reply = backups.part(of: id, from: offset, now: now, &budget)
       charge(budget.spent, to: ConnectionID(token: client.connection))
       replica.scheduleRepair(of: corruptValues?.values ?? [])

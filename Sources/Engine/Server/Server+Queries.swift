@@ -66,7 +66,7 @@ extension Server {
   private mutating func keepReply(from start: Int, keyCount: Int, on id: ConnectionID) -> Bool {
     let byteCount = effects.replyBytes.count - start
     charge(keyCount * WorkBudget.keyCost + byteCount, to: id)
-    let isTooLarge = byteCount > ClientMemoryPool.allowance && !hasUnrestrictedMemory(id)
+    let isTooLarge = byteCount > memory.allowance && !hasUnrestrictedMemory(id)
     connections[id].flow.hasLargeQuery = isTooLarge
     if isTooLarge {
       effects.replyBytes.removeSubrange(start...)

@@ -92,8 +92,8 @@ package struct Server: Sendable {
     context.node.node = settings.id
     context.node.cluster = settings.cluster
     context.node.isEncrypted = settings.encryption == .required
-    scheduler = ConnectionScheduler(inputLimit: settings.turnBudget)
-    memory = ClientMemoryPool(byteLimit: settings.maxClientBufferBytes)
+    scheduler = ConnectionScheduler(settings)
+    memory = ClientMemoryPool(settings)
     peers = PeerTransport(probeTimeout: settings.probeTimeout)
     peerPolicy = PeerPolicy(lastIndexAtStartup: replica.consensus.lastIndex)
     timers = ServerTimers(settings, now: now)
@@ -204,7 +204,7 @@ package struct Server: Sendable {
       case .finishing:
         recordTurn()
         if timers.fireHousekeeping(now: now) { runPeriodicTasks() }
-        connections.sendDirty(into: &steps)
+        connections.sendDirty(into: &steps, workLimit: settings.sendWorkLimit)
         stage = .notifying
       case .notifying:
         connections.sendEvents(into: &steps)

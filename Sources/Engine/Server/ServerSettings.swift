@@ -42,6 +42,22 @@ package struct ServerSettings: Sendable {
   package var outboxByteLimit = 4 << 20
   /// The memory for all clients' buffers, beyond which large requests and replies must wait.
   package var maxClientBufferBytes = 112 << 20
+  /// The memory that each connection may use without counting toward `maxClientBufferBytes`.
+  package var clientAllowanceBytes = 16 << 10
+  /// The size of all requests in flight above which clients are slowed down.
+  ///
+  /// This is enough to keep the leader's log writes busy.
+  package var requestBacklogBytes = 12 << 20
+  /// The maximum number of requests in flight on one connection.
+  package var maxRequestsInFlight = 4096
+  /// The maximum number of bytes to read ahead for a codec that isn't consuming input.
+  package var readAheadLimit = 1 << 18
+  /// The number of bytes read from members after which each link gets only one more read.
+  package var memberBytesPerTurn = 2 << 20
+  /// The work after which a turn leaves the remaining clients to be flushed in the next one.
+  package var sendWorkLimit = 4 << 20
+  /// The work after which a part of a backup is sent even if it is empty.
+  package var backupPartWork = 256 << 10
   /// The work in one turn for each of handling requests and producing replies.
   ///
   /// Applying the log gets half as much. See `WorkBudget` for the unit.

@@ -61,6 +61,8 @@ package struct ReplicatedState: Sendable {
   ///
   /// This only determines where an entry pauses, so it isn't replicated.
   var commandWork = WorkBudget.unlimited
+  /// The maximum number of keys that one step scans, deletes, commits, or rolls back.
+  package var keysPerStep = 256
   private let addressOnlyMarker = AddressOnlyMarker()
   /// The operation in progress, which must complete before any other request runs.
   var pendingOperation: PendingOperation?

@@ -1,6 +1,5 @@
 import RoostCLI
 import RoostFuzzer
-import RoostLibc
 import RoostPlatform
 
 /// Runs the whole-node fuzzer on consecutive seeds.
@@ -14,11 +13,7 @@ enum FuzzCommand: Subcommand {
       help: "Protocol of most connections (default: an even mix)"
     ),
     Option("seed", .integer(0...UInt64(Int.max)), help: "Run only this seed"),
-    Option(
-      "from",
-      .integer(0...UInt64(Int.max)),
-      help: "First seed (default: derived from the clock)"
-    ),
+    .firstSeed,
     Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
     Option("minutes", .integer(1...100_000), default: "1", help: "Time limit"),
     Option("turn-ms", .integer(1...1_000_000), default: "100", help: "CPU time limit for a turn"),
@@ -38,7 +33,7 @@ enum FuzzCommand: Subcommand {
     if onlySeed != nil, options.has("from") || options.has("seeds") {
       throw UsageError("--seed can't be combined with --from or --seeds")
     }
-    let firstSeed = try options.number(of: "from") ?? UInt64(time(nil) % 1_000_000) * 100_000
+    let firstSeed = try options.firstSeed
     let seedCount = try options.number(of: "seeds") ?? UInt64(Int.max)
     let seeds = onlySeed.map { $0..<$0 + 1 } ?? firstSeed..<firstSeed + seedCount
     let deadline = HostEnvironment.elapsedSeconds + Double(try options.integer("minutes")) * 60

@@ -1,4 +1,5 @@
 import RoostLibc
+import RoostPlatform
 
 /// Access to the real clock, standard streams, and files.
 enum HostEnvironment {
@@ -6,6 +7,12 @@ enum HostEnvironment {
 
   /// The number of seconds since this property was first read.
   static var elapsedSeconds: Double { (ContinuousClock.now - start) / .seconds(1) }
+
+  /// The shell word that runs this program.
+  static var command: String { "'\(String(decoding: Process.executablePath, as: UTF8.self))'" }
+
+  /// Blocks the thread for a tenth of a second.
+  static func pause() { usleep(100_000) }
 
   /// Flushes all output streams.
   static func flush() { fflush(nil) }
@@ -34,4 +41,10 @@ enum HostEnvironment {
     let count = unsafe fwrite(bytes, 1, bytes.count, stream)
     return unsafe fclose(stream) == 0 && count == bytes.count
   }
+}
+
+/// Formats a nonnegative number with one decimal place.
+func formatDecimal(_ number: Double) -> String {
+  let tenths = Int((number * 10).rounded())
+  return "\(tenths / 10).\(tenths % 10)"
 }

@@ -1,4 +1,5 @@
 import RoostCLI
+import RoostLibc
 import RoostSimulation
 
 /// Runs a single simulation.
@@ -46,6 +47,13 @@ enum RunCommand: Subcommand {
 }
 
 extension Arguments {
+  /// The value of `--from`, or a seed that earlier runs are unlikely to have used.
+  var firstSeed: UInt64 {
+    mutating get throws(UsageError) {
+      try number(of: "from") ?? UInt64(RoostLibc.time(nil) % 1_000_000) * 100_000
+    }
+  }
+
   /// The validated value of `--bug`, if present.
   var bug: String? {
     mutating get throws(UsageError) {
@@ -54,7 +62,7 @@ extension Arguments {
         throw UsageError("bug injection is disabled; rebuild with --traits InjectedBugs")
       }
       guard InjectedBug(name) != nil else {
-        throw UsageError("unknown bug '\(name)'; see 'kvsim plant --list'")
+        throw UsageError("unknown bug '\(name)'; see 'kvsim inject --list'")
       }
       return name
     }

@@ -5,7 +5,7 @@ enum Subcommands {
   static var all: [any Subcommand.Type] {
     [
       RunCommand.self, SwarmCommand.self, ReplayCommand.self, ShrinkCommand.self,
-      PlantCommand.self, ExploreCommand.self, FuzzCommand.self,
+      InjectCommand.self, ExploreCommand.self, FuzzCommand.self,
     ]
   }
 
@@ -73,6 +73,11 @@ extension Option {
     "bug",
     .text("NAME"),
     help: "Inject a bug; requires a build with the InjectedBugs trait"
+  )
+  static let firstSeed = Option(
+    "from",
+    .integer(0...UInt64(Int.max / 2)),
+    help: "First seed (default: derived from the clock)"
   )
   static let jobs = Option("jobs", .integer(1...256), default: "1", help: "Parallel processes")
   static let trace = Option(

@@ -10,20 +10,14 @@ enum SwarmCommand: Subcommand {
     Option("minutes", .integer(0...100_000), default: "1", help: "Time limit"),
     Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
     .jobs,
-    Option(
-      "from",
-      .integer(0...UInt64(Int.max / 2)),
-      help: "First seed (default: derived from the clock)"
-    ),
+    .firstSeed,
     .seconds(default: 60),
     .bug,
     Option("machine", help: "Run only seeds that use an application state machine"),
     Option("keep-going", aliases: ["go-on"], help: "Continue after a seed fails"),
-    Option("compare", help: "Also run each seed without --bug, and count the runs that differ"),
+    Option("coverage", help: "Also track crossed limits, and fail if a mark is never reached"),
     // The index of a worker process, passed by its parent.
     Option("part", .integer(0...1000), help: nil),
-    // Accepted for compatibility and ignored.
-    Option("of", .text("N"), help: nil),
   ]
 
   static let usage = """
@@ -36,21 +30,20 @@ enum SwarmCommand: Subcommand {
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
     let minutes = try options.integer("minutes")
     let jobs = try options.integer("jobs")
-    let unixTime = UInt64(bitPattern: Int64(RoostLibc.time(nil)))
-    let firstSeed = try options.number(of: "from") ?? (unixTime % 1_000_000) * 100_000
     var job = SwarmJob(
-      firstSeed: firstSeed,
+      firstSeed: try options.firstSeed,
       seedStride: 1,
       seconds: UInt64(try options.integer("seconds"))
     )
     if options.has("seeds") { job.seedLimit = try options.integer("seeds") }
     job.continuesAfterFailure = options.has("keep-going")
-    job.comparesWithBaseline = options.has("compare")
+    job.requiresCoverage = options.has("coverage")
     job.bug = try options.bug
     job.requiresStateMachine = options.has("machine")
     job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     guard let workerIndex = try options.number(of: "part") else {
-      return SwarmCoordinator(job, jobs: jobs).run()
+      var coordinator = SwarmCoordinator(job, jobs: jobs)
+      return coordinator.run()
     }
     // This process is a worker. It runs its share of the seeds and prints results for the parent.
     job.seedStride = UInt64(jobs)
@@ -66,8 +59,8 @@ struct SwarmJob {
   var seconds: UInt64
   var seedLimit = Int.max
   var continuesAfterFailure = false
-  /// Whether to also run each seed without the bug, to see if the bug affects the run.
-  var comparesWithBaseline = false
+  /// Whether to find out which limits the runs cross, and to require every coverage mark.
+  var requiresCoverage = false
   var bug: String?
   /// Whether to skip seeds that don't use an application state machine.
   var requiresStateMachine = false
@@ -84,6 +77,7 @@ struct SwarmJob {
     var seed = firstSeed
     var count = 0
     var exitCode: Int32 = 0
+    var limits = requiresCoverage ? SimulatedLimit.all : []
     while HostEnvironment.elapsedSeconds < deadline, count < seedLimit {
       guard !requiresStateMachine || plan(seed).workload.applicationCalls > 0 else {
         seed += seedStride
@@ -92,15 +86,8 @@ struct SwarmJob {
       print("seed\t\(seed)")
       fflush(nil)
       let report = SimulatedCluster(plan(seed), frontends: allFrontends).run()
-      print(resultLine(report))
-      if comparesWithBaseline {
-        var baseline = plan(seed)
-        baseline.bug = nil
-        let isChanged =
-          SimulatedCluster(baseline, frontends: allFrontends).run().fingerprint
-          != report.fingerprint
-        print(isChanged ? "changed" : "same")
-      }
+      let crossed = report.passed ? takeCrossedLimit(from: &limits, plan(seed), report) : nil
+      print(resultLine(report) + (crossed.map { "\tmark=\($0.mark)=1" } ?? ""))
       for violation in report.violations { print("found\t\(violation.kind)\t\(violation.message)") }
       fflush(nil)
       if !report.passed {
@@ -113,6 +100,22 @@ struct SwarmJob {
     return exitCode
   }
 
+  /// Repeats a run with the default for one of `limits`, and removes that limit if the run differs.
+  private func takeCrossedLimit(
+    from limits: inout [SimulatedLimit],
+    _ plan: SimulationPlan,
+    _ report: SimulationReport
+  ) -> SimulatedLimit? {
+    guard let index = limits.firstIndex(where: { $0.isLowered(plan) }) else { return nil }
+    let limit = limits.remove(at: index)
+    var plan = plan
+    limit.restoreDefault(&plan)
+    let baseline = SimulatedCluster(plan, frontends: allFrontends).run()
+    guard baseline.fingerprint == report.fingerprint else { return limit }
+    limits.append(limit)
+    return nil
+  }
+
   private func resultLine(_ report: SimulationReport) -> String {
     var fields = [
       "done", "\(report.virtualTime)", "\(report.callCount)", "\(report.undecidedKeys)",
@@ -121,4 +124,9 @@ struct SwarmJob {
     fields += report.marks.sorted { $0.key < $1.key }.map { "mark=\($0.key)=\($0.value)" }
     return fields.joined(separator: "\t")
   }
+}
+
+extension SimulatedLimit {
+  /// The name under which the limit appears among the coverage marks.
+  var mark: String { "limit on \(name)" }
 }

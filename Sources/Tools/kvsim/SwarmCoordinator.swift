@@ -6,7 +6,7 @@ import RoostSimulation
 struct SwarmCoordinator {
   private let job: SwarmJob
   private let jobs: Int
-  private(set) var seedCount = 0
+  private var seedCount = 0
   private var virtualTime: UInt64 = 0
   private var callCount = 0
   private var undecidedKeyCount = 0
@@ -14,11 +14,6 @@ struct SwarmCoordinator {
   private var marks: [String: Int] = [:]
   private var failureCount = 0
   private var nextReportTime = 10.0
-  private var isQuiet = false
-  private(set) var firstFailure: String?
-  /// The first seed that crashed a worker during a quiet run.
-  private(set) var firstCrash: String?
-  private(set) var changedCount = 0
 
   init(_ job: SwarmJob, jobs: Int) {
     self.job = job
@@ -32,28 +27,19 @@ struct SwarmCoordinator {
     var seed = ""
   }
 
-  func run() -> Int32 {
-    var copy = self
-    return copy.runWorkers()
-  }
-
-  /// Runs the swarm without printing, and returns a copy that holds the results.
-  ///
-  /// Only checker violations count as failures. Seeds that crash a worker are skipped, because the
-  /// crash may be in the simulator itself.
-  func runQuietly() -> SwarmCoordinator {
-    var copy = self
-    copy.isQuiet = true
-    copy.superviseWorkers(since: HostEnvironment.elapsedSeconds)
-    return copy
-  }
-
-  private mutating func runWorkers() -> Int32 {
+  mutating func run() -> Int32 {
     let startTime = HostEnvironment.elapsedSeconds
     superviseWorkers(since: startTime)
     printSummary(since: startTime)
-    return failureCount > 0 ? 1 : 0
+    return failureCount > 0 || job.requiresCoverage && !missedMarks.isEmpty ? 1 : 0
   }
+
+  private var allMarks: [String] {
+    CoverageMark.allCases.map(\.rawValue)
+      + (job.requiresCoverage ? SimulatedLimit.all.map(\.mark) : [])
+  }
+
+  private var missedMarks: [String] { allMarks.filter { marks[$0] == nil } }
 
   private mutating func superviseWorkers(since startTime: Double) {
     var children: [Child] = []
@@ -79,15 +65,14 @@ struct SwarmCoordinator {
 
   private func startWorker(_ workerIndex: Int, from firstSeed: UInt64, limit: Int) -> Child? {
     let minutes = max(0, Int((job.deadline - HostEnvironment.elapsedSeconds) / 60 + 0.5))
-    var command = "exec '\(String(decoding: Process.executablePath, as: UTF8.self))' swarm"
+    var command = "exec \(HostEnvironment.command) swarm"
     command += " --part \(workerIndex) --jobs \(jobs) --from \(firstSeed)"
     command += " --minutes \(max(minutes, 1)) --seconds \(job.seconds)"
     if limit < Int.max { command += " --seeds \((limit + jobs - 1) / jobs)" }
     if job.continuesAfterFailure { command += " --keep-going" }
-    if job.comparesWithBaseline { command += " --compare" }
+    if job.requiresCoverage { command += " --coverage" }
     if job.requiresStateMachine { command += " --machine" }
     if let bug = job.bug { command += " --bug \(bug)" }
-    if isQuiet { command += " 2>/dev/null" }
     return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
   }
 
@@ -96,7 +81,6 @@ struct SwarmCoordinator {
     switch fields.first {
     case "seed" where fields.count > 1: child.seed = fields[1]
     case "done": handleDone(fields)
-    case "changed": changedCount += 1
     case "found" where fields.count > 2:
       recordFailure("seed \(child.seed) FOUND \(fields[1]): \(fields[2])")
     default: break
@@ -122,8 +106,6 @@ struct SwarmCoordinator {
 
   private mutating func recordFailure(_ text: String) {
     failureCount += 1
-    firstFailure = firstFailure ?? text
-    guard !isQuiet else { return }
     print(text)
     HostEnvironment.flush()
   }
@@ -138,9 +120,8 @@ struct SwarmCoordinator {
   private mutating func handleExit(_ child: Child) -> Child? {
     let status = child.output.waitForExit()
     guard status & 0x7F != 0 || status >> 8 > 1, let seed = UInt64(child.seed) else { return nil }
-    let text = "seed \(child.seed) FOUND crash: worker terminated with wait status \(status)"
-    if isQuiet { firstCrash = firstCrash ?? "seed \(child.seed)" } else { recordFailure(text) }
-    guard job.continuesAfterFailure || isQuiet, HostEnvironment.elapsedSeconds < job.deadline else {
+    recordFailure("seed \(child.seed) FOUND crash: worker terminated with wait status \(status)")
+    guard job.continuesAfterFailure, HostEnvironment.elapsedSeconds < job.deadline else {
       return nil
     }
     return startWorker(
@@ -151,23 +132,18 @@ struct SwarmCoordinator {
   }
 
   private mutating func reportProgress(since startTime: Double) {
-    guard !isQuiet, HostEnvironment.elapsedSeconds - startTime > nextReportTime else { return }
+    guard HostEnvironment.elapsedSeconds - startTime > nextReportTime else { return }
     nextReportTime += 30
     let seconds = max(HostEnvironment.elapsedSeconds - startTime, 0.001)
     let faultCount = faults.values.reduce(0, +)
     HostEnvironment.printError(
       "\(seedCount) seeds, \(formatDecimal(Double(seedCount) / seconds)) seeds/s, "
         + "\(virtualHours) virtual hours, \(faultCount) faults of \(faults.count) kinds, "
-        + "coverage \(marks.count)/\(CoverageMark.allCases.count), \(failureCount) failures"
+        + "coverage \(marks.count)/\(allMarks.count), \(failureCount) failures"
     )
   }
 
   private var virtualHours: String { formatDecimal(Double(virtualTime) / 3.6e12) }
-
-  private func formatDecimal(_ number: Double) -> String {
-    let tenths = Int((number * 10).rounded())
-    return "\(tenths / 10).\(tenths % 10)"
-  }
 
   private func printSummary(since startTime: Double) {
     let seconds = max(HostEnvironment.elapsedSeconds - startTime, 0.001)
@@ -183,13 +159,12 @@ struct SwarmCoordinator {
       "faults: "
         + faults.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
     )
-    let allMarks = CoverageMark.allCases.map(\.rawValue)
     print(
       "covered: "
         + allMarks.filter { marks[$0] != nil }.map { "\($0) \(marks[$0] ?? 0)" }.joined(
           separator: ", "
         )
     )
-    print("not covered: " + allMarks.filter { marks[$0] == nil }.joined(separator: ", "))
+    print("not covered: " + missedMarks.joined(separator: ", "))
   }
 }

@@ -31,7 +31,11 @@ struct ExploredStep {
       case .preVoteRequest, .voteRequest: ExplorationModel.leaderExpiryTime
       default: ExplorationModel.baseTime
       }
+    let isFromMember = node.core.membership.contains(packet.sender, packet.message.incarnation)
     runInput { $0.step(packet.message, from: packet.sender, now: now, into: &$1) }
+    if case .newerTerm = packet.message.body, isFromMember, node.core.term < packet.message.term {
+      violation = violation ?? "node \(node.id) ignored a member's newer term"
+    }
     syncIfInstant()
   }
 
@@ -193,6 +197,18 @@ struct ExploredStep {
       violation = violation ?? "invariant violated: \(message)"
     }
     for envelope in effects.messages { checkDurability(envelope) }
+    guard node.core.isLeader else { return }
+    for entry in effects.write.entries where entry.kind == .membership {
+      checkMembershipsAreCommitted(before: entry.index)
+    }
+  }
+
+  /// Checks that a leader changes the membership one committed step at a time (thesis §4.1).
+  private mutating func checkMembershipsAreCommitted(before end: LogIndex) {
+    for index in stride(from: node.core.commitIndex.rawValue + 1, to: end.rawValue, by: 1)
+    where node.core.entry(at: LogIndex(index))?.kind == .membership {
+      violation = violation ?? "node \(node.id) replaced the uncommitted membership at \(index)"
+    }
   }
 
   private mutating func checkAppendOnly(_ previous: Consensus) {

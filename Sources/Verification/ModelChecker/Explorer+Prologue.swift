@@ -35,7 +35,7 @@ extension Explorer {
   /// Completes writes and delivers messages until only delayed messages remain.
   private mutating func runUntilIdle(_ isolated: Set<Int>, _ delayed: Set<Int>) {
     dropPackets(isolated, except: delayed)
-    while true {
+    while violation == nil {
       if let slot = current.nodes.firstIndex(where: { !cache.nodes[Int($0)].writes.isEmpty }) {
         perform(.sync, at: UInt64(slot) + 1)
       } else if let index = current.packets.firstIndex(where: { !involves($0, delayed) }) {
@@ -59,7 +59,9 @@ extension Explorer {
   private mutating func advance(_ event: ExploredEvent) {
     var failure: String?
     if apply(event, &failure) {
-      precondition(failure == nil, "invariant violated in prologue: \(failure ?? "")")
+      if let failure, violation == nil {
+        violation = Violation(message: failure, trace: ["prologue"])
+      }
       current.copy(next)
     } else if let packetIndex = event.packetIndex {
       current.packets.remove(at: packetIndex)

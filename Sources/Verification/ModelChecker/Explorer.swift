@@ -32,7 +32,7 @@ package struct Explorer {
   package private(set) var depth = 0
   private var remainingAtDepth = 0
   private var abstractStates = ExploredTable()
-  package private(set) var violation: Violation?
+  package internal(set) var violation: Violation?
 
   /// A violated property and its counterexample.
   package struct Violation: Sendable {

@@ -1,6 +1,8 @@
 import RoostBase
 package import RoostJournal
 package import RoostRaft
+import RoostReplica
+import RoostServer
 package import RoostStore
 
 /// The complete configuration of a run: the cluster, its limits, its clients, and a fault schedule.
@@ -12,6 +14,8 @@ package struct SimulationPlan: Sendable {
   package private(set) var seed: UInt64
   /// The area that this run stresses, if any.
   package var theme: SimulationTheme?
+  /// Whether the plan has a small cluster, a light load, and closely spaced faults.
+  package internal(set) var isCompact = false
   package var nodeCount = 3
   /// The duration of the fault phase, in nanoseconds.
   package var duration: UInt64 = 60 * second
@@ -44,6 +48,15 @@ package struct SimulationPlan: Sendable {
   package var clockDrifts: [Int64] = []
   /// The state machine limits, which are the same on all nodes.
   package var stateLimits = StateLimits()
+  /// The maximum number of keys that one step of a command processes on a node.
+  var keysPerStep = ReplicatedState().keysPerStep
+  /// The server settings that are the same on all nodes.
+  var server = ServerSettings(id: .zero, cluster: .zero) { text in
+    UInt64(text).flatMap { $0 < 1000 ? text : nil }
+  }
+  var clientLimits = ReplicaLimits()
+  /// The other lowered limits of each replica, keyed by the name of their ``SimulatedLimit``.
+  var replicaLimits: [String: Int] = [:]
   /// The memory limits above which values are evicted to disk.
   package var memory = MemoryLimits()
   /// The settings that differ between nodes, or an empty array if all nodes use the defaults.
@@ -115,7 +128,11 @@ package struct SimulationPlan: Sendable {
     generateFaults(&faultRandom)
     var networkRandom = random.split()
     randomizeNetwork(&networkRandom)
-    if networkRandom.chance(1, in: 6) { generateIsolatedFaults(&networkRandom) }
+    if networkRandom.chance(1, in: 6) {
+      generateIsolatedFaults(&networkRandom)
+    } else if faultRandom.chance(2, in: 5) {
+      generateCompactPlan(&faultRandom)
+    }
     var diskRandom = random.split()
     randomizeStorage(&diskRandom)
     var machineRandom = random.split()
@@ -148,6 +165,9 @@ package struct SimulationPlan: Sendable {
     var layoutRandom = random.split()
     randomizeTunings(&layoutRandom)
     if layoutRandom.chance(1, in: 4) { addBulkWorkload(&layoutRandom) }
+    if isCompact { httpClients = [] }
+    var limitRandom = random.split()
+    if limitRandom.chance(1, in: 3) { lowerLimits(&limitRandom) }
   }
 
   private mutating func randomizeTunings(_ random: inout SplitMix64) {
@@ -308,10 +328,6 @@ package struct SimulationPlan: Sendable {
       // as one entry can create.
       stateLimits.historyRevisions = max(stateLimits.historyRevisions, 64)
     }
-    if random.chance(1, in: 4) {
-      stateLimits.requestWindow = random.draw(from: 30...200)
-      stateLimits.storedReplyBytes = Int(random.draw(from: 4000...40_000))
-    }
     if random.chance(1, in: 4) { stateLimits.cleanupSteps = Int(random.draw(from: 1...8)) }
     if random.chance(1, in: 6) { stateLimits.pageKeys = Int(random.draw(from: 5...12)) }
     if random.chance(1, in: 8) { stateLimits.oneShots = Int(random.draw(from: 8...60)) }
@@ -351,7 +367,7 @@ package struct SimulationPlan: Sendable {
     limitRequestRate()
     workload.randomize(&random)
     if workload.completeTransactions > 0 { stateLimits.pageKeys = 5 }
-    applyThemeToClients(&random)
+    applyToClients(theme, &random)
     workload.maxPadding = hasLargeValues ? 3000 : 40
   }
 

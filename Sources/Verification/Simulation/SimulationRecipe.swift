@@ -109,8 +109,9 @@ extension SimulationPlan {
     case .conditions: conditions = defaults.conditions
     case .clocks: clockDrifts = defaults.clockDrifts
     case .limits:
-      settings = defaults.settings
-      stateLimits = defaults.stateLimits
+      (settings, keysPerStep) = (defaults.settings, defaults.keysPerStep)
+      clientLimits = defaults.clientLimits
+      (stateLimits, server, replicaLimits) = (defaults.stateLimits, defaults.server, [:])
     case .disks: diskLatency = defaults.diskLatency
     case .turns: (turnDelay, turnBudget) = (defaults.turnDelay, nil)
     case .lifecycle: lifecycle = defaults.lifecycle

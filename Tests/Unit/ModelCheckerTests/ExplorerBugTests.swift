@@ -32,6 +32,18 @@ import Testing
       $0.entryLimit = 1
       $0.crashLimit = 0
     },
+    BugCase(.ignoreReplyTerm) {
+      $0.hasSlowDisks = false
+      $0.crashLimit = 0
+      $0.prologue = [.elect(1)]
+    },
+    BugCase(.commitMembershipEarly) {
+      $0.voterCount = 2
+      $0.learnerCount = 1
+      $0.hasSlowDisks = false
+      $0.changes = [.init(voters: [1, 2, 3])]
+      $0.prologue = [.elect(1), .heartbeat(1)]
+    },
     BugCase(.commitUnverified) {
       $0.hasSlowDisks = false
       $0.termLimit = 1
@@ -130,12 +142,6 @@ import Testing
     },
   ]
 
-  /// Bugs that the model checker can't detect, with the reason for each.
-  static let undetectableBugs: [ConsensusBug: String] = [
-    .ignoreReplyTerm: "a stale leader has no quorum, so only liveness is affected",
-    .commitMembershipEarly: "joint quorums overlap; only single-server changes need this rule",
-  ]
-
   /// The bugs in `clusterCases` that take longest to find, which only a full test run covers.
   static let slowToFind: Set<ConsensusBug> = [
     .commitOlderTerm, .staleWriteMarkedDurable, .reuseReadRound,
@@ -143,10 +149,7 @@ import Testing
 
   @Test func coversEveryInjectedBug() {
     let coveredBugs = Set((Self.nodeCases + Self.clusterCases).map(\.bug))
-    for bug in ConsensusBug.allCases
-    where !coveredBugs.contains(bug) && Self.undetectableBugs[bug] == nil {
-      Issue.record("no model covers \(bug)")
-    }
+    #expect(Set(ConsensusBug.allCases).subtracting(coveredBugs) == [])
   }
 
   @Test(arguments: nodeCases)

@@ -55,10 +55,10 @@ import Testing
     let (client, closed, member) = (add(), add(), add(.member(NodeID(2))))
     for id in [client, closed, member, client] { table.scheduleFlush(id) }
     table.remove(closed)
-    table.sendDirty(into: &steps)
+    table.sendDirty(into: &steps, workLimit: 4 << 20)
     #expect(sends() == [member, client])
     table.scheduleFlush(client)
-    table.sendDirty(into: &steps)
+    table.sendDirty(into: &steps, workLimit: 4 << 20)
     #expect(sends() == [client])
   }
 

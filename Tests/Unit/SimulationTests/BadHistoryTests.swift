@@ -16,14 +16,22 @@ import Testing
     var count: UInt64 = 0
 
     mutating func add(_ requests: Request...) -> ClusterChecker.Finding? {
+      add(payload: entry(requests, at: 1).payload)
+    }
+
+    mutating func add(payload: [UInt8]) -> ClusterChecker.Finding? {
       count += 1
-      return checker.didApply(entry(requests, at: count), in: Term(1), at: count * 1000)
+      return checker.didApply(entry(payload: payload, at: count), in: Term(1), at: count * 1000)
     }
 
     func entry(_ requests: [Request], at index: UInt64) -> LogEntry {
       var payload: [UInt8] = []
       for request in requests { RequestBatch.append(request.encoded().span, to: &payload) }
-      return LogEntry(
+      return entry(payload: payload, at: index)
+    }
+
+    private func entry(payload: [UInt8], at index: UInt64) -> LogEntry {
+      LogEntry(
         term: Term(1),
         index: LogIndex(index),
         time: ClusterTime(index * millisecond),
@@ -174,6 +182,49 @@ import Testing
   }
 
   #if INJECTED_BUGS
+  @Test func matchesPutsByKeyAndValue() {
+    var log = Log()
+    let puts = ["a", "b"].map { Put(key: Array($0.utf8), value: Array("1:".utf8)) }
+    for (id, put) in zip(UInt64(1)..., puts) {
+      #expect(log.add(Request(Self.oneShotIdentity(id), .operation(.put(put)))) == nil)
+    }
+    #expect(log.checker.identities(of: puts[1]) == [Self.oneShotIdentity(2)])
+  }
+
+  /// An aborted request fails with `requestAborted` even if its user lacks the permission.
+  @Test func abortedRequestSkipsPermissionCheck() {
+    var log = Log()
+    func execute(_ identity: RequestIdentity, _ command: Command, as token: [UInt8]) -> Reply? {
+      let bytes = Request(identity, command).encoded()
+      var payload: [UInt8] = []
+      RequestBatch.append(bytes.span, of: Credential(token: token.span), to: &payload)
+      #expect(log.add(payload: payload) == nil)
+      return log.checker.execution(of: identity).flatMap { try? Reply(decodingAll: $0.reply) }
+    }
+    let (admin, guest) = (PermissionsModel.adminToken, PermissionsModel.guestToken)
+    for id in UInt64(1)...10 {
+      let step = log.checker.permissions.nextSetupStep ?? .user(.set(Array("guest".utf8), []))
+      _ = execute(Self.oneShotIdentity(id), step, as: admin)
+    }
+    let reply = execute(Self.oneShotIdentity(11), .openSession(OpenSession(ttl: 1000)), as: guest)
+    guard case .sessionOpened(let opened) = reply else {
+      Issue.record("the guest couldn't open a session")
+      return
+    }
+    let identities = (UInt64(1)...3).map {
+      RequestIdentity.session(
+        opened.session,
+        SequenceNumber($0),
+        firstIncomplete: SequenceNumber(1)
+      )
+    }
+    let outcome = Outcome(session: opened.session, sequence: SequenceNumber(1))
+    #expect(execute(identities[1], .outcome(outcome), as: guest) == .outcome(.aborted))
+    let put = Command.operation(Self.put("a", 1))
+    #expect(execute(identities[0], put, as: guest) == .failure(Failure(.requestAborted)))
+    #expect(execute(identities[2], put, as: guest) == .failure(Failure(.permissionDenied)))
+  }
+
   @Test func detectsDuplicateExecution() {
     var log = Log(
       checker: ClusterChecker(ReplicatedState().injecting(.oneShotExecutedTwice), checksTime: false)

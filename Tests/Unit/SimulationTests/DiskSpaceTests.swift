@@ -5,6 +5,7 @@ import RoostReplica
 import RoostSimulation
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the way out of a full disk with replicas, journals, and snapshots working together.
@@ -22,7 +23,7 @@ import Testing
 
   /// Regression test: a disk that was full of the store's own keys rejected deletes.
   // Invariants: D14.
-  @Test(arguments: [1, 3], [false, true])
+  @Test(arguments: [1, 3], scaled([false], full: [false, true]))
   func deletingKeysResumesWritesOnFullDisk(nodeCount: Int, evictsValues: Bool) throws {
     let disks = Array(repeating: 640, count: nodeCount)
     let cluster = try SmallDiskCluster(diskKilobytes: disks, evictsValues: evictsValues)
@@ -102,7 +103,7 @@ import Testing
     #expect(small.replica.state.revision == large.replica.state.revision)
   }
 
-  @Test(arguments: 1...2 as ClosedRange<UInt64>)
+  @Test(arguments: scaled(2, full: 1)...2 as ClosedRange<UInt64>)
   func simulationDeletesKeysWhileAllDisksAreFull(seed: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: 3_000_000_000)
     (plan.settlingTime, plan.probeTime) = (2_000_000_000, 500_000_000)

@@ -96,6 +96,16 @@ import Testing
     #expect(checker.didStart(Self.initialState(Self.vote(2), endingAt: 3)) == nil)
   }
 
+  /// A truncation can reach the disk without the entries that follow it in the same write.
+  @Test func allowsLogThatEndsAtUnsyncedTruncation() {
+    var checker = Self.makeChecker()
+    let write = Self.write(2, Self.vote(3, in: 2), truncateFrom: 3, [Self.entry(3, 2)])
+    #expect(checker.willWrite(write, in: Term(2), endingAt: Self.position(3, 2)) == nil)
+    var copy = checker
+    #expect(checker.didStart(Self.initialState(Self.vote(2), endingAt: 2)) == nil)
+    #expect(copy.didStart(Self.initialState(Self.vote(2), endingAt: 1)) != nil)
+  }
+
   @Test func detectsSecondVoteInSameTerm() {
     var checker = Self.makeChecker()
     let secondVote = Self.write(2, Self.vote(3))

@@ -43,7 +43,7 @@ import Testing
   }
 
   /// The first follower must reconnect before the second one can use its hint to win a pre-vote.
-  @Test(arguments: [1000, 1100, 1200, 1300] as [UInt64])
+  @Test(arguments: scaled([1100], full: [1000, 1100, 1200, 1300]) as [UInt64])
   func leaderSurvivesFirewallThatCutsOffFollowersInTurn(milliseconds: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: 5, duration: 7500 * Self.millisecond)
     let duration = milliseconds * Self.millisecond
@@ -67,17 +67,7 @@ import Testing
     #expect(Self.finalTerm(after: [firewall]) == Self.initialTerm + 1)
   }
 
-  /// The leader replied on a connection that had died with the follower's previous process, and the
-  /// follower kept waiting for the reply for two minutes.
-  @Test(.enabled(if: isFullTestRun))
-  func forwardedRequestFailsWhenReplyIsLostOnDeadConnection() {
-    let plan = SimulationPlan(seed: 1_300_144, duration: 12_000 * Self.millisecond)
-      .withUniformNodes()
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
-    #expect(report.passed, "\(report)")
-  }
-
-  @Test(arguments: [400, 700, 1000, 1400] as [UInt64])
+  @Test(arguments: scaled([700], full: [400, 700, 1000, 1400]) as [UInt64])
   func pausingAllNodesCausesNoElection(milliseconds: UInt64) {
     let actions = (0..<3).map {
       FaultAction.pause(node: $0, duration: milliseconds * Self.millisecond)

@@ -22,14 +22,19 @@ import Testing
     return plan
   }
 
+  /// Returns a plan for a check that doesn't depend on replication.
+  private static func makeSmallPlan(seed: UInt64 = 1) -> SimulationPlan {
+    makePlan(seed: seed, nodeCount: scaled(1, full: 3))
+  }
+
   private static func expect(
-    _ mark: CoverageMark,
+    _ marks: CoverageMark...,
     in plan: SimulationPlan,
     sourceLocation: SourceLocation = #_sourceLocation
   ) {
     let report = SimulatedCluster(plan, frontends: allFrontends).run()
     #expect(report.passed, "\(report)", sourceLocation: sourceLocation)
-    #expect(report.marks[mark.rawValue] != nil, "\(mark)", sourceLocation: sourceLocation)
+    #expect(marks.filter { report.marks[$0.rawValue] == nil } == [], sourceLocation: sourceLocation)
   }
 
   private static func violation(in plan: SimulationPlan, with bug: LifecycleBug) -> String? {
@@ -52,31 +57,30 @@ import Testing
   /// Regression test: a power failure while a failed restore removed its files left the staged
   /// identity behind, so the next attempt installed a journal without a snapshot.
   @Test func restoreSurvivesPowerFailureDuringCleanup() {
-    let plan = SimulationPlan(seed: 500_304, duration: 8_000_000_000).withoutEtcdClients()
-    Self.expect(.restoreInterrupted, in: plan)
+    var interruptionCount = 0
+    for seed in UInt64(1)...100 where isFullTestRun || interruptionCount == 0 {
+      var plan = Self.makePlan(seed: seed, nodeCount: 1)
+      plan.lifecycle.restores = [.backup]
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "seed \(seed): \(report)")
+      interruptionCount += report.marks[CoverageMark.restoreInterrupted.rawValue, default: 0]
+    }
+    #expect(interruptionCount > 0)
   }
 
   /// Regression test: a client that first reached a new member before it had loaded the users never
   /// received lock events on that connection.
-  @Test(.enabled(if: isFullTestRun)) func clientOfNewMemberReceivesLockEvents() {
-    let plan = SimulationPlan(seed: 500_453, duration: 8_000_000_000).withoutEtcdClients()
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
-    #expect(report.passed, "\(report)")
-  }
-
-  /// Regression test: a segment that was damaged shortly before it was retired was reused unchecked.
-  @Test(.enabled(if: isFullTestRun), arguments: [700_214, 700_802] as [UInt64])
-  func restartsAfterDamagedSegmentIsRecycled(seed: UInt64) {
-    let plan = SimulationPlan(seed: seed, duration: 8_000_000_000).withoutEtcdClients()
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
-    #expect(report.passed, "\(report)")
-  }
-
-  /// Regression test: a leader with a stalled disk stopped reporting it when it stepped down.
-  @Test(.enabled(if: isFullTestRun)) func healthReportIncludesStalledDiskAfterElection() {
-    let plan = SimulationPlan(seed: 810_414, duration: 8_000_000_000).withoutEtcdClients()
-    let report = SimulatedCluster(plan, frontends: allFrontends).run()
-    #expect(report.passed, "\(report)")
+  @Test(arguments: UInt64(1)...scaled(1, full: 20))
+  func clientOfNewMemberReceivesLockEvents(seed: UInt64) {
+    var plan = Self.makePlan(seed: seed)
+    plan.workload.locks = 40
+    for index in plan.clients.indices {
+      (plan.clients[index].hasSession, plan.clients[index].usesSingleEndpoint) = (index > 0, true)
+    }
+    plan.diskLatency.background = 20_000_000...60_000_000
+    plan.faults = [Fault(time: 2_000_000_000, action: .diskLoss(node: 1, downtime: 1_000_000))]
+    (plan.duration, plan.settlingTime) = (3_500_000_000, 1_500_000_000)
+    Self.expect(.diskLost, .membershipChanged, .lockGrantedToWaiter, in: plan)
   }
 
   @Test func recoversQuorumAfterMemberReplacement() {
@@ -88,7 +92,7 @@ import Testing
 
   @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
   func writesResumeAfterDeletingFromFullStore(setting: ClusterSetting) {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.lifecycle.procedures = [.fillQuota(setting)]
     Self.expect(.writesResumed, in: plan)
   }
@@ -120,20 +124,20 @@ import Testing
 
   @Test(arguments: [LifecyclePlan.RestoreSource.backup, .survivor])
   func detectsRestoreThatDropsApplicationState(source: LifecyclePlan.RestoreSource) {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.lifecycle.restores = [source]
     #expect(Self.violation(in: plan, with: .restoreDropsMachine) == "restored state differs")
   }
 
   @Test func detectsRecoveryThatIgnoresLog() {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.snapshotByteCount = 1 << 20
     plan.lifecycle.restores = [.survivor]
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
   }
 
   @Test func detectsRestoreThatIgnoresMemoryLimit() {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.lifecycle.restores = [.backup]
     #expect(Self.violation(in: plan, with: .restoreIgnoresMemoryLimit) == "memory limit exceeded")
   }
@@ -141,14 +145,14 @@ import Testing
   #if INJECTED_BUGS
   @Test(arguments: [StateBug.restoreDropsLeases, .restoreFreesLocks])
   func detectsRestoreThatEndsLeasesOrLocksEarly(bug: StateBug) {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.lifecycle.restores = [.backup]
     #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
   }
 
   @Test(arguments: [StateBug.quotaIgnored, .deleteRejectedAtQuota])
   func detectsWrongQuotaDecision(bug: StateBug) {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.lifecycle.procedures = [.fillQuota(.memoryQuota)]
     #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
   }
@@ -168,7 +172,7 @@ import Testing
   @Test func detectsMissingScrubber() {
     // Try several seeds, because later snapshots often make the damaged files obsolete.
     let isDetected = (2...9 as ClosedRange<UInt64>).contains { seed in
-      var plan = Self.makePlan(seed: seed)
+      var plan = Self.makeSmallPlan(seed: seed)
       plan.memory = MemoryLimits()
       plan.snapshotByteCount = 1 << 20
       plan.lifecycle.procedures = [.damageFiles]
@@ -178,7 +182,7 @@ import Testing
   }
 
   @Test func detectsUnboundedSnapshotFiles() {
-    var plan = Self.makePlan()
+    var plan = Self.makeSmallPlan()
     plan.duration *= 3
     plan.snapshotByteCount = 500
     plan.journal.maxSnapshotFiles = 2

@@ -23,6 +23,7 @@ import Testing
       plan.probeTime = 500_000_000
       for index in plan.clients.indices {
         plan.clients[index].thinkTime = 50_000_000...600_000_000
+        plan.clients[index].concurrency = scaled(1, full: 2)
       }
       plan.hasUsers = true
       plan.snapshotByteCount = 4000
@@ -46,18 +47,22 @@ import Testing
     Self.expect([Self.replaced(mode)], in: .waitingNodeRestarts, mode)
   }
 
-  @Test(arguments: modes) func replacementSurvivesLeaderChanges(mode: LifecyclePlan.ReplacementMode)
-  {
+  @Test(arguments: slowModes) func replacementSurvivesLeaderChanges(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([.replacementInterrupted, Self.replaced(mode)], in: .leaderChanges, mode)
   }
 
-  @Test(arguments: modes) func oldDiskRejoinsBeforeReplacement(mode: LifecyclePlan.ReplacementMode)
-  {
+  @Test(arguments: slowModes) func oldDiskRejoinsBeforeReplacement(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([.oldDiskRejoined], in: .oldDiskReturnsBeforeReplacement, mode)
   }
 
   // Invariants: B18.
-  @Test(arguments: modes) func rejectsOldDiskAfterReplacement(mode: LifecyclePlan.ReplacementMode) {
+  @Test(arguments: slowModes) func rejectsOldDiskAfterReplacement(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([.oldDiskRejected], in: .oldDiskReturnsAfterReplacement, mode)
   }
 

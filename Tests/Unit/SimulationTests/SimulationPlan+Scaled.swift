@@ -1,31 +1,23 @@
 import RoostSimulation
-import RoostStore
 import TestSupport
 
 extension SimulationPlan {
   /// Returns the plan with a shorter recovery phase, or unchanged in a full test run.
   ///
   /// The faults are the same, but the cluster has less time to recover from them.
-  func shortened(settlingSeconds: UInt64 = 1) -> SimulationPlan {
+  func shortened() -> SimulationPlan {
     var plan = self
-    plan.settlingTime = scaled(settlingSeconds * 1_000_000_000, full: settlingTime)
+    plan.settlingTime = scaled(1_000_000_000, full: settlingTime)
     plan.probeTime = scaled(1_000_000_000, full: probeTime)
     return plan
   }
 
-  /// Returns the plan without etcd clients and later additions, for a seed found before them.
-  func withoutEtcdClients() -> SimulationPlan {
-    var plan = withUniformNodes()
-    plan.httpClients.removeAll { $0.behavior == .etcd }
-    return plan
-  }
-
-  /// Returns the plan without node tunings and bulk calls, for a seed that was found before them.
-  func withUniformNodes() -> SimulationPlan {
-    var plan = self
-    (plan.tunings, plan.workload.bulkCalls) = ([], 0)
-    plan.stateLimits.scanKeys = StateLimits().scanKeys
-    return plan
+  /// Returns a plan for `seed` or the next seed that is cheap to simulate.
+  static func compact(from seed: UInt64, duration: UInt64) -> SimulationPlan {
+    let plan = SimulationPlan(seed: seed, duration: duration)
+    let isCheap =
+      plan.isCompact && plan.lifecycle.procedures.isEmpty && plan.lifecycle.restores.isEmpty
+    return isCheap ? plan : compact(from: seed + 1, duration: duration)
   }
 
   /// Returns the plan with less frequent client requests, or unchanged in a full test run.

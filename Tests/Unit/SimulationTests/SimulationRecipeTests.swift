@@ -24,8 +24,8 @@ import Testing
   }
 
   @Test func recipeReproducesRunWithSameSeed() {
-    let recipe = SimulationRecipe(seed: 5, seconds: 1)
-    let plan = SimulationPlan(seed: 5, duration: 1_000_000_000)
+    let plan = SimulationPlan.compact(from: 5, duration: 1_000_000_000)
+    let recipe = SimulationRecipe(seed: plan.seed, seconds: 1)
     #expect(
       SimulatedCluster(recipe.plan.shortened(), frontends: allFrontends).run()
         == SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
@@ -53,7 +53,7 @@ import Testing
   @Test func protocolTraceIsDeterministicJSONLines() {
     func lines() -> [String] {
       var lines: [String] = []
-      let plan = SimulationPlan(seed: 7, duration: 1_000_000_000).shortened()
+      let plan = SimulationPlan.compact(from: 7, duration: 1_000_000_000).shortened()
       _ = SimulatedCluster(
         plan,
         frontends: allFrontends,

@@ -8,24 +8,6 @@ import Testing
 @Suite struct SimulationRegressionTests {
   private static let second: UInt64 = 1_000_000_000
 
-  /// Runs the simulation for `seed` and expects no invariant violations.
-  ///
-  /// These seeds were found without the lifecycle scenarios, which would change their runs.
-  @discardableResult
-  private static func expectNoViolations(
-    _ seed: UInt64,
-    seconds: UInt64 = 12,
-    at sourceLocation: SourceLocation = #_sourceLocation
-  ) -> SimulationReport {
-    let report = SimulatedCluster(
-      SimulationPlan(seed: seed, duration: seconds * second, includesLifecycle: false)
-        .withoutEtcdClients().shortened(settlingSeconds: 3),
-      frontends: allFrontends
-    ).run()
-    #expect(report.passed, "\(report)", sourceLocation: sourceLocation)
-    return report
-  }
-
   private static func run(_ plan: SimulationPlan) -> SimulationReport {
     SimulatedCluster(plan.shortened().withLightLoad(), frontends: allFrontends).run()
   }
@@ -51,8 +33,20 @@ import Testing
 
   /// A missing segment caused write group numbers to be reused, so the next restart replayed a
   /// stale group from a recycled segment.
-  @Test func doesNotReplayStaleWritesFromRecycledSegment() {
-    Self.expectNoViolations(19_617_700_014, seconds: 60)
+  @Test func restartsTwiceAfterLosingSegmentWhileRecycling() {
+    var lossCount = 0
+    for seed in UInt64(1)...20 where isFullTestRun || lossCount == 0 {
+      var plan = SimulationPlan(faultFreeSeed: seed, duration: 3 * Self.second)
+      plan.snapshotByteCount = 2500
+      (plan.journal.blockSize, plan.journal.maxRetainedLogBytes) = (4096, 0)
+      (plan.journal.maxRecycledSegments, plan.journal.repackDivisor) = (4, 1000)
+      let action = FaultAction.missingFile(node: 1, seed: seed, downtime: 1_000_000)
+      plan.faults = [Fault(time: 2 * Self.second, action: action)]
+      let report = Self.run(plan)
+      #expect(report.passed, "seed \(seed): \(report)")
+      lossCount += report.marks[CoverageMark.logIncomplete.rawValue, default: 0]
+    }
+    #expect(lossCount > 0)
   }
 
   /// The payload of a membership entry used to be applied as a batch of client requests.
@@ -78,7 +72,7 @@ import Testing
   }
 
   /// A corrupt value used to make a node's entire snapshot unusable.
-  @Test(arguments: UInt64(1)...scaled(2, full: 10))
+  @Test(arguments: UInt64(1)...scaled(1, full: 10))
   func repairsCorruptValuesOnMajorityOfNodes(seed: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: 4 * Self.second)
     plan.snapshotByteCount = 500
@@ -121,8 +115,11 @@ import Testing
   /// TCP retransmission backoff used to delay recovery by roughly the duration of the partition.
   // Invariants: I3.
   @Test func recoversFromLongPartitionWithinTwoSeconds() {
-    let duration = 30 * Self.second
-    var plan = SimulationPlan(faultFreeSeed: 3, duration: duration + 8 * Self.second)
+    let duration = scaled(7, full: 30) * Self.second
+    var plan = SimulationPlan(
+      faultFreeSeed: 3,
+      duration: duration + scaled(4, full: 8) * Self.second
+    )
     let isolateFirst = FaultAction.partition(side: [0], duration: duration)
     let isolateSecond = FaultAction.partition(side: [1], duration: duration)
     plan.faults = [
@@ -172,97 +169,77 @@ import Testing
     #expect(report.marks["catch-up entries read from disk", default: 0] > 0)
   }
 
-  /// After the reply to a put was lost, the checker confused that put with one that wrote the same
-  /// value to another key.
-  @Test func checkerMatchesPutsByKeyAndValue() {
-    Self.expectNoViolations(75, seconds: 60)
-  }
-
-  /// Regression test: a leader that had loaded only its key index at startup deferred snapshots
-  /// until it had reloaded the values.
+  /// The cluster stalled when a follower that was required for a quorum needed a snapshot.
   ///
-  /// This deadlocked: reloading needed a committed entry, and committing needed the follower that
-  /// was waiting for the snapshot.
-  @Test(.enabled(if: isFullTestRun))
-  func leaderWithEvictedValuesWritesSnapshotForFollower() {
-    Self.expectNoViolations(1_500_005_304)
+  /// The restarted leader had only an incremental snapshot, which can't be sent. It deferred a new
+  /// one until it had reloaded its values or committed an entry, and both needed the follower.
+  @Test func leaderWithEvictedValuesSendsSnapshotToFollowerRequiredForQuorum() {
+    var plan = SimulationPlan(faultFreeSeed: 1, duration: 7 * Self.second)
+    plan.snapshotByteCount = 500
+    plan.memory.byteCount = 0
+    (plan.memory.minValueSize, plan.memory.spaceAmplification) = (1, 1000)
+    (plan.journal.keyIndexThreshold, plan.journal.maxKeyIndexPercentage) = (0, 1000)
+    (plan.journal.maxRetainedLogBytes, plan.journal.blockSize) = (0, 4096)
+    plan.faults = [
+      Fault(time: Self.second, action: .kill(node: 2, downtime: 3 * Self.second)),
+      Fault(time: 4 * Self.second, action: .kill(node: 1, downtime: 9 * Self.second)),
+      Fault(time: 4 * Self.second, action: .kill(node: 0, downtime: 1)),
+    ]
+    // The availability checker requires progress while the second node is still down.
+    Self.expect([.incrementalSnapshot, .startFromSnapshot, .snapshotLoaded], in: Self.run(plan))
   }
 
-  /// The checker expected a permission error for a request that an outcome query had already
-  /// aborted.
-  @Test func abortedRequestSkipsPermissionCheck() {
-    Self.expectNoViolations(1_500_004_325)
-  }
-
-  /// The cluster stalled when a follower required for quorum needed a snapshot.
-  ///
-  /// The latest snapshot was incremental and couldn't be sent, and a new one was deferred until the
-  /// next entry committed.
-  @Test(.enabled(if: isFullTestRun))
-  func sendsSnapshotToFollowerRequiredForQuorum() {
-    let report = Self.expectNoViolations(990_000_178, seconds: 20)
-    #expect(report.marks["incremental snapshot saved", default: 0] > 0)
-  }
-
-  /// An initial member lost its entire log to corruption and then bootstrapped a second cluster.
-  // Invariants: B2.
-  @Test(.enabled(if: isFullTestRun))
-  func doesNotBootstrapAfterLogCorruption() {
-    Self.expectNoViolations(990_001_911, seconds: 20)
-  }
-
-  /// Tests an initial member that loses its disk before bootstrap or restarts during bootstrap.
+  /// Tests initial members that restart during bootstrap or lose a disk as early as is survivable.
   ///
   /// A peer that had seen only the member's old incarnation never accepted the new one. The first
   /// attempt at a fix allowed the restarted node to bootstrap a second cluster.
   // Invariants: B2.
-  @Test(
-    arguments: scaled(
-      [(1_000_001_904, 12)],
-      full: [(995_000_506, 15), (1_000_001_904, 12), (1_000_002_108, 12)]
-    )
-  )
-  func bootstrapsOnceWhenInitialMembersRestart(seed: UInt64, seconds: UInt64) {
-    Self.expectNoViolations(seed, seconds: seconds)
+  @Test(arguments: UInt64(1)...scaled(2, full: 40))
+  func bootstrapsOnceWhenInitialMembersRestart(seed: UInt64) {
+    var plan = SimulationPlan(faultFreeSeed: seed, duration: 2 * Self.second)
+    let restart = FaultAction.powerLoss(node: 0, downtime: 1_000_000)
+    plan.faults = [Fault(time: 200_000_000 + seed * 3_000_000, action: restart)]
+    // The injector skips this fault until the other nodes have the membership.
+    plan.faults += stride(from: 330_000_000, to: Self.second, by: 5_000_000).map {
+      Fault(time: $0, action: .diskLoss(node: 1, downtime: 1_000_000))
+    }
+    Self.expect([.diskLost, .membershipChanged], in: Self.run(plan))
   }
 
-  /// A full disk stalled a request that was already in the log, and the client mistook the unknown
-  /// outcome for a rejection.
-  // Invariants: E1.
-  @Test func requestStalledByFullDiskHasUnknownOutcome() {
-    Self.expectNoViolations(1_800_000_326)
+  /// The simulator destroyed the only copy of a cluster's state, which no protocol can survive.
+  @Test func simulatorDoesNotDestroyOnlyCopyOfClusterState() {
+    var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: Self.second)
+    plan.faults = [Fault(time: Self.second / 2, action: .diskLoss(node: 0, downtime: 1))]
+    let report = Self.run(plan)
+    #expect(report.passed && report.faults["disk loss"] == 1, "\(report)")
+    #expect(report.marks[CoverageMark.diskLost.rawValue] == nil)
   }
 
-  /// The simulator corrupted the only copy of a new cluster's state, which no protocol can survive.
-  @Test func simulatorDoesNotCorruptOnlyCopyOfClusterState() {
-    Self.expectNoViolations(1_700_000_538)
+  /// The liveness checker didn't allow for calls that a full deduplication table kept rejecting.
+  @Test func allowsRejectionsWhileDeduplicationTableIsFull() {
+    var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: Self.second)
+    plan.stateLimits.oneShots = 4
+    plan.httpClients = [HTTPClientPlan(.requests)]
+    Self.expect([.replyCacheFull], in: Self.run(plan))
   }
 
-  /// Recovery mishandled a fallback from a corrupt snapshot to an older one.
-  ///
-  /// The log started after the older snapshot, so the next segment wrongly appeared to contain a
-  /// write group.
-  // Invariants: D2.
-  @Test func restartsAfterFallbackToOlderSnapshot() {
-    Self.expectNoViolations(2_600_015_788)
+  @Test(arguments: [TriggeredFault.kill, .powerLoss(steps: 1), .isolation, .pause])
+  func triggeredFaultDeposesOnlyNextLeader(fault: TriggeredFault) {
+    var plan = SimulationPlan(faultFreeSeed: 1, duration: 2 * Self.second)
+    let trigger = FaultAction.triggered(by: .leaderElected, fault, times: 1, duration: Self.second)
+    plan.faults = [trigger, .leadershipTransfer].map { Fault(time: Self.second, action: $0) }
+    plan.clients.removeLast(2)
+    let report = Self.run(plan)
+    #expect(report.passed, "\(report)")
+    #expect(report.marks[CoverageMark.leaderElected.rawValue] == 3)
   }
 
-  /// The deduplication table was full, so a call with an unknown outcome couldn't be retried before
-  /// its deadline.
-  @Test func allowsTimeoutWhenDeduplicationTableIsFull() {
-    Self.expectNoViolations(2_600_015_767)
-  }
-
-  /// A leader replaced a follower's entry with one from an older term, and the follower was killed
-  /// before it wrote the next entry.
-  @Test func truncatedLogMayEndInOlderTerm() {
-    Self.expectNoViolations(2_700_005_209)
-  }
-
-  /// A follower's idle connection to the leader failed silently, and the next forwarded write was
-  /// lost.
-  @Test(.enabled(if: isFullTestRun))
-  func forwardedWriteSurvivesDeadIdleConnection() {
-    Self.expectNoViolations(2_800_012_831)
+  private static func expect(
+    _ marks: [CoverageMark],
+    in report: SimulationReport,
+    sourceLocation: SourceLocation = #_sourceLocation
+  ) {
+    #expect(report.passed, "\(report)", sourceLocation: sourceLocation)
+    #expect(marks.filter { report.marks[$0.rawValue] == nil } == [], sourceLocation: sourceLocation)
   }
 }

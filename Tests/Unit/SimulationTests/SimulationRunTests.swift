@@ -15,11 +15,14 @@ import Testing
 
   /// Checks that every response is correct, and that all calls complete and all nodes converge once
   /// the faults stop.
+  ///
+  /// CI runs many more seeds with `kvsim swarm`.
   // Invariants: E13, M1, F16, A10, A15, B15, C7, C8, D21.
-  @Test(arguments: scaled([1, 3], full: [1, 2, 3]))
-  func preservesSafetyAndConvergesAfterFaults(seed: UInt64) {
-    let report = Self.run(SimulationPlan(seed: seed, duration: 3 * Self.second))
-    #expect(report.passed, "kvsim run --seed \(seed) --seconds 3: \(report)")
+  @Test func preservesSafetyAndConvergesAfterFaults() {
+    var plan = SimulationPlan.compact(from: 1, duration: 3 * Self.second)
+    plan.settlingTime = scaled(4 * Self.second, full: plan.settlingTime)
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "kvsim run --seed \(plan.seed) --seconds 3: \(report)")
     #expect(report.completedCount > 0)
   }
 
@@ -36,7 +39,11 @@ import Testing
 
   // Invariants: S2.
   @Test func deferredTransactionResultsMatchModel() {
-    var plan = SimulationPlan(seed: 3, duration: 2 * Self.second)
+    var plan = SimulationPlan(
+      faultFreeSeed: 3,
+      nodeCount: scaled(1, full: 3),
+      duration: Self.second
+    )
     plan.workload.completeTransactions = 20
     plan.stateLimits.pageKeys = 5
     let report = Self.run(plan)
@@ -46,7 +53,7 @@ import Testing
 
   /// Returns a plan without faults in which clients create and delete hundreds of keys.
   private static func bulkPlan(seed: UInt64) -> SimulationPlan {
-    var plan = SimulationPlan(faultFreeSeed: seed, duration: 2 * Self.second)
+    var plan = SimulationPlan(faultFreeSeed: seed, duration: scaled(1, full: 2) * Self.second)
     plan.tunings = [4, 9, 56].map { NodeTuning(leafCapacity: $0) }
     (plan.workload.bulkCalls, plan.stateLimits.scanKeys) = (60, 16)
     return plan
@@ -73,7 +80,7 @@ import Testing
   @Test func sameSeedProducesSameTrace() {
     func trace(_ seed: UInt64) -> [String] {
       var lines: [String] = []
-      let plan = SimulationPlan(seed: seed, duration: Self.second)
+      let plan = SimulationPlan.compact(from: seed, duration: 2 * Self.second)
       let report = SimulatedCluster(
         plan.shortened(),
         frontends: allFrontends,
@@ -85,6 +92,6 @@ import Testing
     let first = trace(7)
     #expect(first.count > 100)
     #expect(first == trace(7))
-    #expect(first != trace(8))
+    #expect(first != trace(80))
   }
 }

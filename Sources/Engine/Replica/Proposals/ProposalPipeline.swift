@@ -7,7 +7,7 @@ import RoostWire
 ///
 /// Requests collect in a batch. When ``canPropose(commitIndex:now:)`` allows it, the caller takes
 /// the batch, reports each entry that it proposes, and then reports the log write that holds them.
-struct ProposalPipeline: Sendable {
+package struct ProposalPipeline: Sendable {
   /// The maximum number of proposal writes in flight, beyond which requests accumulate in the
   /// batch.
   private static let unsyncedProposalLimit = 2
@@ -15,14 +15,14 @@ struct ProposalPipeline: Sendable {
   /// followers keep committing.
   private static let slowDiskThreshold = Duration.milliseconds(50)
   /// The maximum backlog of unsynced proposal bytes while the local disk is slow.
-  private static let unsyncedByteLimit = 16 << 20
+  package var unsyncedByteLimit = 16 << 20
 
   /// The work that proposed entries may need in total, which bounds how long a renewal waits.
-  private static let unappliedWorkTarget = 16 << 20
+  package var unappliedWorkTarget = 16 << 20
   /// The most by which worst-case estimates are discounted while requests turn out to be cheap.
   private static let defaultMaxDiscount = 32
 
-  private var batch = OpenBatch()
+  package var batch = OpenBatch()
   /// The ratio of worst-case to actual work in recently applied entries.
   private var discount = Self.defaultMaxDiscount
   private var maxDiscount = Self.defaultMaxDiscount
@@ -51,7 +51,7 @@ struct ProposalPipeline: Sendable {
     set { batch.isThrottled = newValue }
   }
   private var availableWork: Int {
-    proposedBatches.reduce(Self.unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
+    proposedBatches.reduce(unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
   }
   /// The size of the requests that are batched, or proposed but not yet applied.
   var pendingByteCount: Int {
@@ -63,7 +63,7 @@ struct ProposalPipeline: Sendable {
 
   /// Limits the worst-case work of an entry, and with it the memory that applying one can take.
   mutating func limitEntryWork(to byteCount: Int) {
-    maxDiscount = max(min(byteCount / (Self.unappliedWorkTarget / 4), Self.defaultMaxDiscount), 1)
+    maxDiscount = max(min(byteCount / (unappliedWorkTarget / 4), Self.defaultMaxDiscount), 1)
     discount = min(discount, maxDiscount)
   }
 
@@ -74,12 +74,7 @@ struct ProposalPipeline: Sendable {
     of credential: Credential,
     from waiter: Waiter
   ) {
-    batch.add(
-      request,
-      of: credential,
-      from: waiter,
-      maxWork: Self.unappliedWorkTarget * discount / 4
-    )
+    batch.add(request, of: credential, from: waiter, maxWork: unappliedWorkTarget * discount / 4)
   }
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
@@ -94,7 +89,7 @@ struct ProposalPipeline: Sendable {
     guard now >= oldest.startedAt.advanced(by: Self.slowDiskThreshold) else { return false }
     let uncommitted = unsyncedWrites.reversed().prefix { $0.lastIndex > commitIndex }
     return uncommitted.count < Self.unsyncedProposalLimit
-      && proposedByteCount - oldest.startOffset < Self.unsyncedByteLimit
+      && proposedByteCount - oldest.startOffset < unsyncedByteLimit
   }
 
   /// Removes and returns the requests for one log write, with one chunk per log entry.
@@ -211,7 +206,7 @@ struct ProposalPipeline: Sendable {
 }
 
 /// The requests received since the last proposal, split into one chunk per log entry.
-struct OpenBatch: Sendable {
+package struct OpenBatch: Sendable {
   /// The payload of one entry and the waiters for its requests.
   struct Chunk: Sendable {
     var bytes: [UInt8] = []
@@ -223,12 +218,12 @@ struct OpenBatch: Sendable {
   ///
   /// Applying an entry blocks the event loop. An entry of this size takes a fraction of a
   /// millisecond to apply.
-  static let maxChunkByteCount = 64 << 10
+  package var maxChunkByteCount = 64 << 10
 
   /// The maximum total size of the waiting requests.
   ///
   /// Servers slow their clients down long before this, unless they have thousands of them.
-  private static let maxByteCount = 16 * LogEntry.payloadLimit
+  package var maxByteCount = 16 * LogEntry.payloadLimit
 
   private var chunks: [Chunk] = []
   /// The renewals that arrived during a backlog, which are proposed ahead of it.
@@ -249,7 +244,7 @@ struct OpenBatch: Sendable {
 
   /// Returns whether a request fits in the batch, which has extra space for renewals.
   func hasCapacity(for request: borrowing Span<UInt8>) -> Bool {
-    byteCount + 4 + Request.credentialByteCount + request.count <= Self.maxByteCount
+    byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
       || isUrgent(request)
   }
 
@@ -276,10 +271,10 @@ struct OpenBatch: Sendable {
     let work = Request.worstCaseWork(request)
     if chunks.isEmpty {
       chunks.append(Chunk())
-    } else if chunks[chunks.count - 1].bytes.count + encodedSize > Self.maxChunkByteCount {
+    } else if chunks[chunks.count - 1].bytes.count + encodedSize > maxChunkByteCount {
       chunks.append(Chunk())
       // If the previous chunk filled up, this one probably will too.
-      chunks[chunks.count - 1].bytes.reserveCapacity(Self.maxChunkByteCount)
+      chunks[chunks.count - 1].bytes.reserveCapacity(maxChunkByteCount)
     } else if work > 0, chunks[chunks.count - 1].worstCaseWork + work > maxWork {
       chunks.append(Chunk())
     }

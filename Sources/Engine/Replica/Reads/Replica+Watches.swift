@@ -118,8 +118,8 @@ extension Replica {
     watchesAdvancedAt = max(watchesAdvancedAt, now)
     watches.advance(
       on: state,
-      steps: isFirstCallInTurn ? Self.catchUpSteps : 0,
-      syncedSteps: isFirstCallInTurn ? Self.watchDeliverySteps : 0,
+      steps: isFirstCallInTurn ? admission.limits.catchUpSteps : 0,
+      syncedSteps: isFirstCallInTurn ? admission.limits.watchDeliverySteps : 0,
       into: &effects.events.watches
     )
     awaitRepair(of: watches.takeCorruptValues())

@@ -19,7 +19,6 @@ struct ClientFlow: Sendable {
     var isUsed = false
   }
 
-  static let maxRequestsInFlight = 4096
   /// The memory that the server needs to track a request, in addition to its body.
   static let requestOverhead = 256
   private static let minExpectedReplyBytes = 8 << 10
@@ -93,10 +92,10 @@ struct ClientFlow: Sendable {
     expectedReplyBytes = max(replyByteCount, estimate, Self.minExpectedReplyBytes)
   }
 
-  /// Returns whether the requests in flight and their expected replies fit in `byteLimit`.
-  func isWindowOpen(byteLimit: Int) -> Bool {
+  /// Returns whether the requests in flight and their expected replies fit in the given limits.
+  func isWindowOpen(bytes byteLimit: Int, requests requestLimit: Int) -> Bool {
     requestCount == 0
-      || requestCount < Self.maxRequestsInFlight
+      || requestCount < requestLimit
         && reservedByteCount + expensiveCount * expectedReplyBytes <= byteLimit
   }
 }

@@ -6,30 +6,30 @@ import RoostBase
 /// the pool is full, a connection that needs more must wait for an *overdraft*. Only a few
 /// overdrafts exist at a time, which keeps memory bounded and still lets large requests finish.
 struct ClientMemoryPool: Sendable {
-  static let allowance = 16 << 10
   static let maxOverdrafts = 4
-  /// The size of the requests in flight above which clients are slowed down.
-  ///
-  /// This is enough to keep the leader's log writes busy.
-  private static let backlogByteCount = 12 << 20
 
   let byteLimit: Int
+  let allowance: Int
+  private let backlogByteCount: Int
   private(set) var byteCount = 0
   /// The total size of all clients' requests in flight.
   var requestByteCount = 0
   private(set) var overdrafts: [ConnectionID] = []
   private var waiters = FIFOQueue<ConnectionID>()
 
-  init(byteLimit: Int) { self.byteLimit = byteLimit }
+  init(_ settings: ServerSettings) {
+    (byteLimit, allowance) = (settings.maxClientBufferBytes, settings.clientAllowanceBytes)
+    backlogByteCount = settings.requestBacklogBytes
+  }
 
   var isFull: Bool { byteCount >= byteLimit }
-  var hasRequestBacklog: Bool { requestByteCount > Self.backlogByteCount }
+  var hasRequestBacklog: Bool { requestByteCount > backlogByteCount }
   /// Whether ``nextWaiter()`` would return a connection.
   var canWakeWaiter: Bool { !waiters.isEmpty && (!isFull || overdrafts.count < Self.maxOverdrafts) }
 
   /// Records a change in the number of bytes that one connection holds.
   mutating func update(from old: Int, to new: Int) {
-    byteCount += max(new - Self.allowance, 0) - max(old - Self.allowance, 0)
+    byteCount += max(new - allowance, 0) - max(old - allowance, 0)
   }
 
   mutating func addWaiter(_ id: ConnectionID) { waiters.append(id) }

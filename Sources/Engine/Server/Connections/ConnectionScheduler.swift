@@ -9,13 +9,12 @@ struct ConnectionScheduler: Sendable {
   enum Priority: Sendable { case renewing, light, heavy }
 
   static let maxReadSize = 1 << 18
-  /// The number of bytes read from members after which each link gets only one more read.
-  static let memberBytesPerTurn = 2 << 20
 
   /// The work after which a turn stops serving queued clients.
   ///
   /// The same amount again is available for the replies, events, and timers that follow.
   let inputLimit: Int
+  let memberBytesPerTurn: Int
   /// The work done for clients in this turn.
   private(set) var spent = 0
   /// The number of turns so far, which lets connections reset their own meters lazily.
@@ -32,7 +31,9 @@ struct ConnectionScheduler: Sendable {
   /// The value of `spent` at which this turn stops serving heavy clients.
   private var heavyLimit: Int?
 
-  init(inputLimit: Int) { self.inputLimit = inputLimit }
+  init(_ settings: ServerSettings) {
+    (inputLimit, memberBytesPerTurn) = (settings.turnBudget, settings.memberBytesPerTurn)
+  }
 
   /// The work after which a client must wait for the next turn.
   var slice: Int { inputLimit / 4 }
@@ -59,7 +60,7 @@ struct ConnectionScheduler: Sendable {
   mutating func didReadFromMember(byteCount: Int) { memberByteCount += byteCount }
 
   mutating func enqueue(member id: ConnectionID) {
-    if memberByteCount < Self.memberBytesPerTurn {
+    if memberByteCount < memberBytesPerTurn {
       members.append(id)
     } else {
       postponedMembers.append(id)

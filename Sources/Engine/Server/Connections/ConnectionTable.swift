@@ -21,8 +21,6 @@ struct ConnectionTable: Sendable {
   static let maxSessionsPerConnection = 4096
   /// The maximum number of connections that send watch events in one turn.
   static let eventSendLimit = 3
-  /// The work after which a turn leaves the remaining clients to be flushed in the next one.
-  static let sendWorkLimit = 4 << 20
 
   private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
@@ -182,10 +180,10 @@ struct ConnectionTable: Sendable {
   }
 
   /// Flushes the pending connections, except those with only watch events to send.
-  mutating func sendDirty(into steps: inout StepQueue) {
+  mutating func sendDirty(into steps: inout StepQueue, workLimit: Int) {
     sendToMembers(into: &steps)
     var work = 0
-    while work < Self.sendWorkLimit, let id = dirtyClients.popFirst() {
+    while work < workLimit, let id = dirtyClients.popFirst() {
       guard contains(id) else { continue }
       self[id].isDirty = false
       let byteCount = self[id].outbox.pendingByteCount

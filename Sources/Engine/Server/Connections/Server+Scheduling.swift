@@ -8,8 +8,6 @@ import RoostWire
 /// A client's work waits on its connection until there is budget in the turn, room for the output,
 /// and memory. Anything that may unblock a connection must call ``reschedule(_:)`` or flush it.
 extension Server {
-  /// The maximum number of bytes to read ahead for a codec that isn't consuming input.
-  static let readAheadLimit = 1 << 18
   /// The number of deferred queries at which a client that isn't reading can't add more.
   private static let maxDeferredQueries = 256
   /// The cost of one system call to read or write a socket.
@@ -130,11 +128,11 @@ extension Server {
     }
     let limit = settings.outboxByteLimit
     // While the node has a backlog, each connection gets one large request or a few small ones.
-    let window = memory.hasRequestBacklog ? min(limit, ClientMemoryPool.allowance) : limit
+    let window = memory.hasRequestBacklog ? min(limit, memory.allowance) : limit
     // Deferred queries can wait for unsent HTTP/2 data, which waits for a WINDOW_UPDATE in the
     // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
-      && (connections[id].flow.isWindowOpen(byteLimit: window)
+      && (connections[id].flow.isWindowOpen(bytes: window, requests: settings.maxRequestsInFlight)
         || connections[id].codecStatus.unsentByteCount > 0
           && !connections[id].flow.deferredQueries.isEmpty)
   }
@@ -159,7 +157,7 @@ extension Server {
     guard connections[id].hasBufferedInput, !connections[id].flow.needsInput else { return true }
     // Reading ahead reveals a disconnect while a frontend waits, for example for a lock.
     return connections[id].codecStatus.isPaused
-      && connections[id].bufferedByteCount < Self.readAheadLimit
+      && connections[id].bufferedByteCount < settings.readAheadLimit
   }
 
   /// Returns the maximum size of the next read.
@@ -168,7 +166,7 @@ extension Server {
     // Read little more than one slice can parse, except in the middle of a large request.
     let limit =
       !hasUnrestrictedMemory(id)
-      ? ClientMemoryPool.allowance
+      ? memory.allowance
       : connections[id].flow.needsInput || connections[id].codec.isTranslated
         ? Self.maxReadSize : Self.maxReadSize / 4
     return max(min(limit, unauthenticatedReadLimit(of: id)), 1)
@@ -188,7 +186,7 @@ extension Server {
   /// The cluster caches the reply, so a retry gets it. The request window prevents this unless
   /// replies suddenly grow.
   func mustDropReply(byteCount: Int, on id: ConnectionID) -> Bool {
-    guard byteCount > ClientMemoryPool.allowance else { return false }
+    guard byteCount > memory.allowance else { return false }
     let backlog = connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount
     return backlog > 8 * settings.outboxByteLimit || memory.byteCount > 2 * memory.byteLimit
   }
@@ -226,14 +224,14 @@ extension Server {
     let isUnbounded =
       isMemoryExhausted(for: id) && connections[id].codec.isTranslated
       && connections[id].codecStatus.hasPendingWork
-    return !isUnbounded && connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
+    return !isUnbounded && connections[id].flow.chargedByteCount < memory.allowance
   }
 
   func mayServeNextQuery(_ id: ConnectionID) -> Bool {
     hasUnrestrictedMemory(id)
       || !connections[id].flow.hasLargeQuery
         && connections[id].flow.chargedByteCount + connections[id].flow.unroutedByteCount
-          < ClientMemoryPool.allowance
+          < memory.allowance
   }
 
   /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
@@ -241,7 +239,7 @@ extension Server {
     for id in memory.overdrafts {
       guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
       let byteCount = connections[id].flow.chargedByteCount
-      let isRepaid = byteCount <= max(overdraft.baseByteCount, ClientMemoryPool.allowance)
+      let isRepaid = byteCount <= max(overdraft.baseByteCount, memory.allowance)
       // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
       let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
       guard isRepaid || hasExpired || !memory.isFull else { continue }
@@ -298,7 +296,7 @@ extension Server {
       if isBlocked, duration >= settings.frameTimeout {
         if memory.byteCount > target { closeStalled(id) }
       } else if duration >= min(Self.stallTimeout, settings.frameTimeout),
-        connections[id].flow.chargedByteCount > ClientMemoryPool.allowance
+        connections[id].flow.chargedByteCount > memory.allowance
       {
         let weight = duration / .seconds(1) * Double(connections[id].flow.chargedByteCount)
         candidates.append((id, weight))

@@ -55,7 +55,7 @@ extension Server {
       connections[id].authenticationDeadline == nil
       ? .max : AuthenticationGate.maxUnauthenticatedBytes
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
-    context.isInputBacklogged = connections[id].bufferedByteCount >= Self.readAheadLimit
+    context.isInputBacklogged = connections[id].bufferedByteCount >= settings.readAheadLimit
     context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
     connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
     connections[id].flow.needsInput = false
@@ -179,7 +179,7 @@ extension Server {
     var output = beginCodecCall(on: id)
     // The codec only stores the reply for now. One that already holds memory may free it by running.
     if isMemoryExhausted(for: id),
-      connections[id].flow.chargedByteCount < ClientMemoryPool.allowance
+      connections[id].flow.chargedByteCount < memory.allowance
     {
       context.budget = WorkBudget(limit: 0)
     }

@@ -3,9 +3,6 @@ import RoostWire
 
 /// The progress of one key-value command, which advances in steps of bounded cost.
 struct Execution: Sendable {
-  /// The maximum number of keys that one step scans, deletes, commits, or rolls back.
-  static let batchSize = 256
-
   enum Phase: Sendable {
     case running
     /// The command succeeded, and its changes from `position` on may have orphaned leases.
@@ -55,7 +52,7 @@ extension ReplicatedState {
     var execution = begin(operation, by: caller)
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
       let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
-      let canPause = count >= Execution.batchSize
+      let canPause = count >= keysPerStep
       pendingOperation = PendingOperation(execution, range: delete.range, canPause: canPause)
       return []
     }
@@ -143,18 +140,18 @@ extension ReplicatedState {
       }
     case .committing(let position):
       let changesEnd = keyspace.transactionChanges.upperBound
-      let end = min(position + UInt64(Execution.batchSize), changesEnd)
+      let end = min(position + UInt64(keysPerStep), changesEnd)
       removeOrphanedLeases(of: position..<end)
       execution.context.work.charge(steps: Int(end - position))
       if end == changesEnd { commit(execution) }
       execution.phase = end == changesEnd ? .removingLeases(index: 0) : .committing(position: end)
     case .rollingBack:
-      let count = min(keyspace.transactionChanges.count, Execution.batchSize)
+      let count = min(keyspace.transactionChanges.count, keysPerStep)
       keyspace.rollBack(count)
       execution.context.work.charge(keys: 4 * count)
       if !keyspace.hasChanges { execution.phase = .removingLeases(index: 0) }
     case .removingLeases(let index):
-      let end = min(index + Execution.batchSize, execution.context.createdLeases.count)
+      let end = min(index + keysPerStep, execution.context.createdLeases.count)
       guard index < end else { return true }
       removeUnusedLeases(Array(execution.context.createdLeases[index..<end]))
       execution.context.work.charge(keys: 4 * (end - index))

@@ -145,7 +145,7 @@ extension ReplicatedState {
       if let cursor = context.cursor.take() { cursor } else {
         try beginDeletion(delete, &context, &output)
       }
-    let batchCount = min(cursor.deleteCount - cursor.count, Execution.batchSize)
+    let batchCount = min(cursor.deleteCount - cursor.count, keysPerStep)
     let remainder = KeyRange(from: cursor.nextKey, to: delete.range.end)
     let (removed, byteCount) = firstRecords(in: remainder, batchCount, &context.allowance)
     cursor.count += removed.count
@@ -334,7 +334,7 @@ extension ReplicatedState {
     let cursor = context.cursor.take() ?? RangeCursor(nextKey: range.start)
     var (count, allMatch, isComplete) = (cursor.count, true, true)
     keyspace.tree.visit(from: cursor.nextKey.span, to: range.end, liveOnly: true) { record in
-      guard count < cursor.count + Execution.batchSize else {
+      guard count < cursor.count + keysPerStep else {
         context.cursor = RangeCursor(nextKey: record.key, count: count)
         return false
       }

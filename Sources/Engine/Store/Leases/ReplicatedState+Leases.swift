@@ -134,7 +134,7 @@ extension ReplicatedState {
     keyspace.begin(at: time.rawValue)
     let context = ExecutionContext(caller: caller, maxKeys: 0)
     var execution = makeExecution(of: .revokeLease(id: id), in: context)
-    guard keyCount(of: id) < Execution.batchSize else {
+    guard keyCount(of: id) < keysPerStep else {
       return pendingOperation = PendingOperation(execution, range: nil, canPause: true)
     }
     while !advance(&execution, into: &output.replyBytes) {}
@@ -147,11 +147,11 @@ extension ReplicatedState {
     _ execution: inout Execution,
     into output: inout [UInt8]
   ) {
-    let keys = attachedKeys(of: id, limit: Execution.batchSize)
+    let keys = attachedKeys(of: id, limit: keysPerStep)
     for key in keys { keyspace.remove(key.span) }
     execution.context.deletedCount += keys.count
     execution.context.work.charge(keys: 8 * keys.count)
-    guard keys.count < Execution.batchSize else { return }
+    guard keys.count < keysPerStep else { return }
     if let slot = leases.slot(of: id) { removeLease(slot) }
     Reply.done.encode(into: &output)
     execution.phase = .committing(position: execution.firstChange)

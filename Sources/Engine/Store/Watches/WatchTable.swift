@@ -76,18 +76,18 @@ package struct WatchTable: Sendable {
   }
 
   /// The number of unsent bytes at which a connection's watchers become unsynced.
-  let byteBudget: Int
+  package var byteBudget: Int
   /// Whether the node is short of memory for clients.
   ///
   /// If so, only small events are sent, and replay is suspended. The other events stay in the
   /// history, where all watchers share one copy.
   package var isMemoryLow = false
   /// The size in bytes at which an event is split into fragments.
-  let fragmentByteCount: Int
+  package var fragmentByteCount: Int
   /// The maximum number of (group, change) matches collected at the start of a round.
   ///
   /// A revision with more matches is processed over several calls.
-  let matchLimit: Int
+  package var matchLimit: Int
   var watchers = ChunkedArray<Watcher?>()
   private var freeSlots: [Int] = []
   /// An index from big-endian connection and watch IDs to watcher slots.

@@ -32,7 +32,8 @@ extension ClusterChecker {
     }
     let isRejection = Self.isNodeFailure(bytes) || Self.isAdmissionFailure(bytes)
     guard let execution else {
-      if isRejection { return nil }
+      // A request isn't sent if its client can't open a session.
+      if isRejection || failure?.code == .tooManySessions && call.identity == nil { return nil }
       return Finding(kind: "acknowledged write lost", text: "\(call) is not in the log")
     }
     if execution.reply == bytes || isRejection && Self.isFailure(execution.reply) { return nil }
@@ -83,6 +84,12 @@ extension ClusterChecker {
       kind: "acknowledged write lost",
       text: "\(call), but the log has no matching renewal"
     )
+  }
+
+  /// Returns whether the log shows that a session's limits kept a call from executing.
+  func exceededSessionLimit(_ call: RecordedCall) -> Bool {
+    guard let identity = call.identity, case .session = identity else { return false }
+    return execution(of: identity) == nil && requestsOverLimit.contains(RequestKey(identity))
   }
 
   /// Returns whether the log shows that an acquire timed out because it was queued for a lock.

@@ -71,6 +71,8 @@ struct ClusterChecker {
   /// The comparison is valid only in runs without clock jumps.
   let checksTime: Bool
   private var abortedRequests: Set<RequestKey> = []
+  /// The requests that were rejected because there was no room for their replies.
+  private(set) var requestsOverLimit: Set<RequestKey> = []
   /// The request IDs of the committed puts, keyed by `[key, value]`.
   ///
   /// Clients write each such pair only once.
@@ -319,6 +321,10 @@ struct ClusterChecker {
         \(request.command) returned \(Self.describe(firstExecution.reply)), but its retry returned \
         \(Self.describe(reply))
         """
+    }
+    if [.overloaded, .storedReplyLimit, .windowExceeded].contains(decoded.code) {
+      coverage.hit(.replyCacheFull)
+      requestsOverLimit.insert(requestKey)
     }
     guard !Self.isNotAdmitted(decoded) else { return nil }
     executions[requestKey] = Execution(appliedAt: time, reply: reply)

@@ -1,8 +1,10 @@
-/// A rare condition that fault injection should reach.
+/// A condition that fault injection should reach, and that can trigger a fault.
 ///
 /// A swarm run reports the marks that it never hit.
 package enum CoverageMark: String, CaseIterable, Sendable {
   // Elections.
+  case campaignStarted = "election started"
+  case voteGranted = "vote granted"
   case leaderElected = "leader elected"
   case leaderDeposed = "leader deposed"
   case leaderWithoutQuorum = "leader steps down without a quorum"
@@ -34,13 +36,17 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case voteRestored = "vote restored after a restart"
   case restartDuringTerm = "leader restarts in the same term"
   case powerLostInTurn = "power lost in the middle of a turn"
+  case writeStarted = "log write started"
+  case writeSynced = "log write synced"
   case writeFailed = "log write failed"
   case concurrentWrites = "concurrent log writes"
   case allNodesDown = "all nodes down at once"
   case valueRepairSent = "copy of corrupt value requested or sent"
+  case logIncomplete = "start with a log that lost synced entries"
   case corruptionRepaired = "corrupt log repaired from peers"
   case diskFull = "disk full"
   case appliedOnFullDisk = "entry applied while the disk is full"
+  case snapshotStarted = "snapshot started"
   case snapshotSaved = "snapshot saved"
   case incrementalSnapshot = "incremental snapshot saved"
   case valuesEvicted = "values evicted to a snapshot file"
@@ -51,6 +57,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case snapshotSent = "snapshot chunk sent"
   case entriesFromDisk = "catch-up entries read from disk"
   case entriesNotOnDisk = "catch-up entries no longer on disk"
+  case snapshotChunkWritten = "received snapshot chunk written"
   case snapshotReceived = "snapshot received"
   case snapshotLoaded = "state replaced by a snapshot"
   case startFromSnapshot = "start from a snapshot"
@@ -63,6 +70,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case unrepairableCorruption = "node replaced after unrepairable corruption"
   case oversizedFrame = "oversized frame rejected"
   case changeRejectedForQuorum = "membership change rejected to preserve quorum"
+  case membershipAppended = "leader appends a membership"
   case membershipChanged = "membership changed"
   case leadershipTransferred = "leadership transferred"
   case shortOutage = "majority without a leader for up to a second"
@@ -81,6 +89,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case clientDied = "client crashed with calls in flight"
   case largeEntry = "entry exceeds the log write size limit"
   case busy = "request rejected by a busy node"
+  case replyCacheFull = "request rejected by a full reply cache"
   case keyClaimed = "key claimed"
   case lockGrantedToWaiter = "lock granted to a waiter"
   case lockShared = "lock shared"

@@ -33,7 +33,10 @@ extension LockModel {
     guard case .operation(let operation) = command else { return }
     if allowsArbitraryRequests, reply.code == nil { observeArbitrary(operation, isNested: false) }
     switch (operation, reply) {
-    case (.put(let put), .written):
+    case (.put(let put), .written(let written)):
+      if case .lease(let id) = put.options.lifetime, sessions[id] != nil {
+        attachments[written.revision] = id
+      }
       guard case .milliseconds(let ttl) = put.options.lifetime else { return }
       keyTTLs[put.key, default: []].append(ttl * 1_000_000)
     case (.delete(let delete), .deleted) where delete.key.starts(with: "redis-turns/".utf8):
@@ -69,6 +72,9 @@ extension LockModel {
   ) -> String? {
     let entry = change.entry
     guard change.isRemoval else {
+      if let session = attachments[entry.modified], entry.lease != session {
+        return "\(change.traceDescription) didn't attach the key to session \(session)"
+      }
       leaseByKey[entry.key] = entry.lease == 0 ? nil : entry.lease
       // A key with its own TTL has a lease ID that the model hasn't seen, so start tracking that
       // ID. A lease that was revoked later in the same entry is also missing from `leases`, but it

@@ -52,6 +52,8 @@ struct LockModel {
   var overdue: [UInt64: (since: UInt64, entries: Int)] = [:]
   /// The per-key TTLs set by the current entry, in write order.
   var keyTTLs: [[UInt8]: [UInt64]] = [:]
+  /// The sessions to which the current entry's puts attach their keys, keyed by revision.
+  var attachments: [Revision: UInt64] = [:]
   /// Whether a request in the current entry may delete keys.
   var removesKeys = false
   /// Whether clients may delete leased keys, or set a TTL other than with a plain put.
@@ -189,6 +191,7 @@ struct LockModel {
     bypasses = []
     claimedKeys = []
     keyTTLs = [:]
+    attachments = [:]
     removesKeys = false
     deletedRanges = []
     deletedKeys = []

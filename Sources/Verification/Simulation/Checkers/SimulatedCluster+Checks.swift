@@ -21,6 +21,7 @@ extension SimulatedCluster {
     if leadership.role == .leader, process.checkedLeaderTerm != term {
       checkLeader(node, process, term)
     }
+    if leadership.role == .leader { checkCommitIndex(node, process, term) }
     guard process.checkedIndex < applied else { return }
     if process.withReplica({ !$0.admitsRequests }) { hit(.appliedOnFullDisk) }
     while process.checkedIndex < applied {
@@ -101,7 +102,8 @@ extension SimulatedCluster {
     }
     for call in history[probes.lowerBound...] {
       guard case .failed(let failure) = call.result, failure.reason != .sessionEnded,
-        !call.wasRejectedAtCapacity, !checker.timedOutInQueue(call, failure)
+        !call.wasRejectedAtCapacity, !checker.exceededSessionLimit(call),
+        !checker.timedOutInQueue(call, failure)
       else { continue }
       let detail = call.identity.flatMap { checker.execution(of: $0) }.map {
         """

@@ -18,6 +18,7 @@ extension SimulatedCluster {
     if recovered.snapshot != nil { hit(.startFromSnapshot) }
     process.partialSnapshot = recovered.incomingSnapshot?.snapshot
     if recovered.incomingSnapshot != nil { hit(.startWithPartialSnapshot) }
+    if recovered.lastPositionBeforeCorruption != nil { hit(.logIncomplete) }
     if last < node.lastIndexAtCrash { hit(.entriesLost) }
     if recovered.hardState.vote != .zero { hit(.voteRestored) }
     if node.leaderTermAtCrash != .zero, node.leaderTermAtCrash == recovered.hardState.term {
@@ -31,7 +32,7 @@ extension SimulatedCluster {
   func recordCoverage(_ change: LeaderReport, of node: SimulatedNode, _ process: NodeProcess) {
     switch (process.role, change.role) {
     case (_, .leader):
-      hit(.leaderElected)
+      hit(.leaderElected, on: node)
       let next = process.withReplica { $0.consensus.entry(at: $0.consensus.commitIndex.next) }
       if let next, next.term < change.term { hit(.leaderInheritsUncommitted) }
       let leaders = nodes.count { $0.process?.withReplica { $0.consensus.isLeader } == true }
@@ -47,20 +48,25 @@ extension SimulatedCluster {
   }
 
   func recordCoverage(_ write: Write, of node: SimulatedNode, _ process: NodeProcess) {
+    if write.hardState?.vote == node.id { hit(.campaignStarted, on: node) }
     if let first = write.truncateFrom, first <= process.lastStagedIndex {
-      hit(.logTruncated)
+      hit(.logTruncated, on: node)
       if process.lastStagedIndex.rawValue - first.rawValue >= 2 { hit(.longLogTruncation) }
       if first <= process.lastProposedIndex { hit(.ownEntriesLost) }
     }
     if let last = write.entries.last {
       process.lastStagedIndex = last.index
-      if process.withReplica({ $0.consensus.isLeader }) { process.lastProposedIndex = last.index }
+      if process.withReplica({ $0.consensus.isLeader }) {
+        process.lastProposedIndex = last.index
+        if last.kind == .membership { hit(.membershipAppended, on: node) }
+      }
       if write.entries.contains(where: { $0.byteCount > plan.journal.groupByteLimit }) {
         hit(.largeEntry)
       }
     }
     process.pendingWrites.append(write.ticket.rawValue)
-    if process.pendingWrites.count > 1 { hit(.concurrentWrites) }
+    hit(.writeStarted, on: node)
+    if process.pendingWrites.count > 1 { hit(.concurrentWrites, on: node) }
   }
 
   func recordCoverage(_ message: Message, isLost: Bool) {

@@ -25,8 +25,20 @@ extension SimulatedCluster {
     }
   }
 
+  /// Checks that a node has recovered everything that it had synced, unless its disk is damaged.
+  func checkStart(of node: SimulatedNode, _ process: NodeProcess, from state: InitialState) {
+    if let reason = node.durability.didStart(state) {
+      reportViolation("durable state lost", "node \(node.id) \(reason)")
+    } else if process.lastPositionBeforeCorruption != .start, !node.disk.isDamaged {
+      reportViolation("durable state lost", "node \(node.id) lost entries on an intact disk")
+    } else if node.originalFiles != nil {
+      reportViolation("stale backup", "node \(node.id) started from a stale data directory")
+    }
+  }
+
   func checkLeader(_ node: SimulatedNode, _ process: NodeProcess, _ term: Term) {
     process.checkedLeaderTerm = term
+    process.checkedCommitIndex = process.withReplica { $0.consensus.commitIndex }
     if let problem = checker.recordLeader(node.id, in: term) {
       reportViolation("two leaders", problem)
     }
@@ -39,6 +51,15 @@ extension SimulatedCluster {
       }
     }
     if let problem { reportViolation("incomplete leader", "node \(node.id) \(problem)") }
+  }
+
+  /// Checks that a leader advances its commit index only to entries of its own term (Raft §5.4.2).
+  func checkCommitIndex(_ node: SimulatedNode, _ process: NodeProcess, _ term: Term) {
+    let index = process.withReplica { $0.consensus.commitIndex }
+    guard index > process.checkedCommitIndex else { return }
+    process.checkedCommitIndex = index
+    guard process.withReplica({ $0.consensus.term(at: index) }) != term else { return }
+    reportViolation("unsafe commit", "node \(node.id) committed entry \(index) of an earlier term")
   }
 
   func checkMemory(_ node: SimulatedNode, _ process: NodeProcess) {

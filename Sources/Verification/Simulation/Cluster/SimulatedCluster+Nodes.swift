@@ -32,6 +32,8 @@ extension SimulatedCluster {
     }
     var loader = StateLoader(machine: machine(of: node), memoryLimits: plan.memory(of: node.index))
     loader.leafCapacity = plan.tuning(of: node.index).leafCapacity
+    // The loader would replay the log without the bug, and the node would differ for that reason.
+    if case .state? = plan.bug { loader.heldEntries = [LogIndex.zero...LogIndex(.max)] }
     do throws(JournalError) {
       let (journal, recovery, state) = try loader.openJournal(
         on: node.disk,
@@ -123,6 +125,7 @@ extension SimulatedCluster {
     if !plan.lifecycle.memoryCapacities.isEmpty {
       replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
     }
+    plan.applyLimits(to: &replica)
     InjectedBug.inject(plan.bug, into: &replica)
     if let reason = replica.setSupportedFeatures(features(of: node)) {
       reportViolation("outdated", "node \(node.id) can't start: \(reason)")
@@ -140,11 +143,7 @@ extension SimulatedCluster {
       now: localTime
     )
     node.process = process
-    if let reason = node.durability.didStart(initialState) {
-      reportViolation("durable state lost", "node \(node.id) \(reason)")
-    } else if node.originalFiles != nil {
-      reportViolation("stale backup", "node \(node.id) started from a stale data directory")
-    }
+    checkStart(of: node, process, from: initialState)
     trace(
       "node \(node.id)",
       "started in term \(recovery.hardState.term), snapshot index \(initialState.metadata.index),"
@@ -167,6 +166,7 @@ extension SimulatedCluster {
     emptyState.setLeafCapacity(plan.tuning(of: node.index).leafCapacity)
     emptyState.machine = machine(of: node)
     var state = loaded.map { InjectedBug.injected(plan.bug, in: $0) } ?? emptyState
+    state.keysPerStep = plan.keysPerStep
     if node.divergence == .pending {
       // This changes the state hash without changing anything that the workload reads.
       state.applyLevelChange(LevelChange(state.level, isHeld: true))
@@ -196,9 +196,8 @@ extension SimulatedCluster {
   /// A node that bootstrapped alone has no peers to ask whether the cluster already exists. As the
   /// documentation requires, it doesn't bootstrap again after its disk is replaced.
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
-    var settings = ServerSettings(id: node.id, cluster: clusterID) { text in
-      UInt64(text).flatMap { $0 < 1000 ? text : nil }
-    }
+    var settings = plan.server
+    (settings.id, settings.cluster) = (node.id, clusterID)
     settings.frontends = frontends
     if node.index < plan.bootstrapMemberCount {
       settings.allowsBootstrap = plan.bootstrapMemberCount > 1 || !node.hasNewDisk

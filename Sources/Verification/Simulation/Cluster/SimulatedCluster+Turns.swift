@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostServer
 import RoostStorage
+import RoostStore
 import RoostWire
 
 /// The event loop that drives the production `Server`, mirroring `Node`.
@@ -275,6 +276,7 @@ extension SimulatedCluster {
     }
     trace("node \(node.id)", "to \(recipient): \(message.traceDescription)")
     record("send", node, "\"to\":\(recipient),\(message.jsonFields)")
+    if case .voteReply(granted: true) = message.body { hit(.voteGranted, on: node) }
     if !plan.usesDatagrams { recordCoverage(message, isLost: false) }
   }
 
@@ -310,6 +312,7 @@ extension SimulatedCluster {
         hit(.concurrentSnapshots)
       }
       process.isSavingSnapshot = true
+      hit(.snapshotStarted, on: node)
     case .scrub where plan.bug == .lifecycle(.filesNotScrubbed): return
     case .load: process.hasRequestedLoad = true
     default: break
@@ -343,6 +346,7 @@ extension SimulatedCluster {
       trace("node \(node.id)", "synced write \(ticket)")
       record("synced", node, "\"ticket\":\(ticket)")
       process.pendingWrites.removeAll { $0 <= ticket.rawValue }
+      hit(.writeSynced, on: node)
       return didPersist(ticket, node, process)
     case .saved(_, let isSelfContained):
       process.isSavingSnapshot = false
@@ -352,12 +356,13 @@ extension SimulatedCluster {
       process.isSavingSnapshot = false
       hit(.snapshotFailed)
     case .received(let snapshot):
-      hit(.snapshotReceived)
+      hit(.snapshotReceived, on: node)
       if snapshot == process.partialSnapshot { hit(.snapshotResumed) }
     case .rejected: hit(.snapshotFailed)
-    case .loaded(let snapshot, let state):
+    case .loaded(let snapshot, var state):
       trace("node \(node.id)", "loaded snapshot at index \(snapshot.metadata.index)")
       hit(.snapshotLoaded)
+      state.keysPerStep = plan.keysPerStep
       process.server.handleStorageCompletions([
         .loaded(snapshot, InjectedBug.injected(plan.bug, in: state))
       ])
@@ -369,7 +374,8 @@ extension SimulatedCluster {
       if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
     case .scrubbed(let status): if plan.bug == nil { check(status, of: node) }
     case .readValues: hit(.valuesReadFromFile)
-    case .read, .wrotePart, .archiveFailed, .hashedMachine: break
+    case .wrotePart: hit(.snapshotChunkWritten, on: node)
+    case .read, .archiveFailed, .hashedMachine: break
     }
     process.server.handleStorageCompletions([result])
   }

@@ -274,6 +274,12 @@ package final class SimulatedCluster {
 
   func hit(_ mark: CoverageMark) { coverage.hit(mark) }
 
+  /// Records a mark, and injects the fault that is waiting for it, if any, into `node`.
+  func hit(_ mark: CoverageMark, on node: SimulatedNode) {
+    hit(mark)
+    faults.trigger(mark, on: node.index)
+  }
+
   func trace(_ source: @autoclosure () -> String, _ message: @autoclosure () -> String) {
     guard let traceHandler else { return }
     traceHandler("\(formatTimestamp(now))  \(source())  \(message())")

@@ -139,6 +139,8 @@ final class NodeProcess {
   var term = Term.zero
   /// The latest term in which this node's leadership was checked.
   var checkedLeaderTerm = Term.zero
+  /// The commit index at the last check of this node's leadership.
+  var checkedCommitIndex = LogIndex.zero
   /// The index of the last entry submitted to storage.
   var lastStagedIndex = LogIndex.zero
   var lastProposedIndex = LogIndex.zero

@@ -73,15 +73,17 @@ package final class SimulatedDisk: Disk {
   /// The number of operations that succeed before `nextOperationFailure` is injected.
   package var operationsBeforeFailure = 0
   /// The number of upcoming snapshot fsyncs that report success without persisting anything.
-  package var syncsToDrop = 0
+  package var syncsToDrop = 0 { didSet { isDamaged = isDamaged || syncsToDrop > 0 } }
   /// The number of read faults left to inject into background work.
   ///
   /// Each fault affects either one log read or one newly opened file. An affected read fails or
   /// returns corrupt data. An affected file returns corrupt data at some offsets.
-  package var readFaultCount = 0
+  package var readFaultCount = 0 { didSet { isDamaged = isDamaged || readFaultCount > 0 } }
   /// Whether a file affected by ``readFaultCount`` stays corrupt when a read is retried.
   package var hasPermanentReadFaults = true
   private var isRunningJob = false
+  /// Whether any fault so far may have affected synced data.
+  private(set) var isDamaged = false
   /// The size of the largest direct I/O write so far, in bytes.
   ///
   /// Only the log uses direct I/O.
@@ -105,6 +107,7 @@ package final class SimulatedDisk: Disk {
     copy.lateWrites = lateWrites
     copy.stalledUntil = stalledUntil
     copy.now = now
+    copy.isDamaged = isDamaged
     return copy
   }
 
@@ -380,11 +383,12 @@ extension SimulatedDisk {
 
   /// Flips one bit of a file.
   package func flipBit(_ bit: Int, of name: String) throws(DiskError) {
-    try contents.corrupt(name, bit / 8..<bit / 8 + 1) { $0 ^ 1 << (bit % 8) }
+    try corrupt(name, bit / 8..<bit / 8 + 1) { $0 ^ 1 << (bit % 8) }
   }
 
   /// Discards the end of a file.
   func truncate(_ name: String, to byteCount: Int) throws(DiskError) {
+    isDamaged = true
     try contents.truncate(name, to: byteCount)
   }
 
@@ -394,6 +398,7 @@ extension SimulatedDisk {
     _ range: Range<Int>,
     _ body: (UInt8) -> UInt8
   ) throws(DiskError) {
+    isDamaged = true
     try contents.corrupt(name, range, body)
   }
 
@@ -435,6 +440,7 @@ extension SimulatedDisk {
 
   /// Modifies the directory without going through the journal, as an operator might.
   package func tamper(_ operation: DiskOperation) throws(DiskError) {
+    isDamaged = true
     try contents.perform(operation, capacity: nil)
     try contents.perform(.syncDirectory, capacity: nil)
   }

@@ -90,6 +90,28 @@ package enum FaultAction: Equatable, Sendable {
   case diskStall(node: Int?, duration: UInt64)
   /// Simulates CPU contention by delaying a node's wakeups by up to `delay`.
   case cpuContention(node: Int, delay: UInt64, duration: UInt64)
+  /// Injects a fault into each of the next `times` nodes that reach a mark, at that moment.
+  case triggered(by: CoverageMark, TriggeredFault, times: Int, duration: UInt64)
+}
+
+/// A fault whose node and time are determined by the run instead of the plan.
+package enum TriggeredFault: Equatable, Sendable {
+  /// Cuts power after the given number of server steps.
+  case powerLoss(steps: Int)
+  case kill
+  case isolation
+  case pause
+  case diskStall
+
+  func action(on node: Int, for duration: UInt64) -> FaultAction {
+    switch self {
+    case .powerLoss(let steps): .powerLossInTurn(node: node, steps: steps, downtime: duration)
+    case .kill: .kill(node: node, downtime: duration)
+    case .isolation: .partition(side: [node], duration: duration)
+    case .pause: .pause(node: node, duration: duration)
+    case .diskStall: .diskStall(node: node, duration: duration)
+    }
+  }
 }
 
 extension FaultAction {
@@ -131,6 +153,7 @@ extension FaultAction {
     case .clientCrash: "client crash"
     case .diskStall: "disk stall"
     case .cpuContention: "CPU contention"
+    case .triggered: "trigger"
     }
   }
 }
@@ -214,6 +237,8 @@ extension FaultAction {
         + " for \(milliseconds(duration))"
     case .membershipChange(let voters, let learners):
       "target membership: voters \(voters.map { $0 + 1 }), learners \(learners.map { $0 + 1 })"
+    case .triggered(let mark, let fault, let times, let duration):
+      "next \(times) of '\(mark.rawValue)' cause \(fault) for \(milliseconds(duration))"
     default: kind
     }
   }

@@ -21,6 +21,8 @@ final class FaultInjector {
   private(set) var isHealed = false
   /// The node that has lost durable data and not yet recovered it; there is at most one.
   private(set) var impairedNode: Int?
+  /// The faults that are waiting for a node to reach a mark.
+  private var triggers: [CoverageMark: [(fault: TriggeredFault, duration: UInt64)]] = [:]
 
   private var now: UInt64 { cluster.now }
   private var plan: SimulationPlan { cluster.plan }
@@ -33,6 +35,13 @@ final class FaultInjector {
 
   func inject(_ action: FaultAction) {
     if !isHealed { perform(action) }
+  }
+
+  func trigger(_ mark: CoverageMark, on node: Int) {
+    guard let (fault, duration) = triggers[mark]?.popLast() else { return }
+    let action = fault.action(on: node, for: duration)
+    // The node's turn is in progress, and only a power failure can interrupt it.
+    if fault == .kill { cluster.queue.add(.fault(action), at: now) } else { inject(action) }
   }
 
   /// Applies a fault even if the fault phase is over, in which case it never expires.
@@ -85,6 +94,8 @@ final class FaultInjector {
       cluster.queue.add(.faultExpired(.restoreNetwork), at: now + duration)
     case .partition, .oneWayPartition, .partialPartition, .flapping, .leaderPartition:
       injectPartition(action)
+    case .triggered(let mark, let fault, let times, let duration):
+      triggers[mark] = Array(repeating: (fault, duration), count: times)
     }
     if case .clockJump(let node, _) = action { cluster.wake(nodes[node]) }
   }
@@ -344,6 +355,11 @@ final class FaultInjector {
   private func corruptFile(_ node: SimulatedNode, _ random: SplitMix64) {
     var random = random
     guard let names = try? node.disk.list(), !names.isEmpty else { return }
+    // Most files are obsolete or unused, so aim at the newest segment that has enough data.
+    if plan.isCompact, random.chance(2, in: 3) {
+      let segments = names.filter { $0.hasSuffix(".log") }.reversed()
+      if segments.contains(where: { corruptLog($0, of: node, &random) }) { return }
+    }
     let name = names[Int(random.below(UInt64(names.count)))]
     guard let byteCount = try? node.disk.byteCount(of: name), byteCount > 0 else { return }
     if name.hasSuffix(".log"), random.chance(1, in: 2), corruptLog(name, of: node, &random) {

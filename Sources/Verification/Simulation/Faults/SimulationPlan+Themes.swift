@@ -88,8 +88,8 @@ extension SimulationPlan {
     }
   }
 
-  /// Adjusts the clients and workload for the theme.
-  mutating func applyThemeToClients(_ random: inout SplitMix64) {
+  /// Adjusts the clients and workload for a theme.
+  mutating func applyToClients(_ theme: SimulationTheme?, _ random: inout SplitMix64) {
     switch theme {
     case .locks:
       for index in clients.indices {

@@ -77,7 +77,11 @@ final class NativeClientDriver: ClientDriver {
     cluster.history.append(call)
     cluster.report.callCount += 1
     cluster.trace("client \(client.index + 1)", "requested \(kind.traceDescription)")
-    client.call(kind, lane: lane, historyIndex: cluster.history.count - 1, at: now)
+    let givesUp =
+      plan.workload.hasCarelessClients && !cluster.faults.isHealed && client.random.chance(1, in: 8)
+    let timeout = givesUp ? client.random.draw(from: 1...30_000_000) : client.plan.timeout
+    let historyIndex = cluster.history.count - 1
+    client.call(kind, lane: lane, historyIndex: historyIndex, timeout: timeout, at: now)
     performEffects(client)
   }
 
@@ -382,7 +386,7 @@ final class NativeClientDriver: ClientDriver {
         client.rejectedWatchCount += 1
         return
       }
-      startWatch(client, from: .zero)
+      if failure.code != .limitReached { startWatch(client, from: .zero) }
     }
   }
 }

@@ -79,9 +79,10 @@ final class SimulatedClient {
 
   func now(_ globalTime: UInt64) -> Instant { clock.localTime(at: globalTime) }
 
-  func call(_ kind: CallKind, lane: Int, historyIndex: Int, at globalTime: UInt64) {
+  func call(_ kind: CallKind, lane: Int, historyIndex: Int, timeout: UInt64, at globalTime: UInt64)
+  {
     let now = now(globalTime)
-    let deadline = now.advanced(byNanoseconds: plan.timeout)
+    let deadline = now.advanced(byNanoseconds: timeout)
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     calls[id] = (historyIndex, lane)
   }

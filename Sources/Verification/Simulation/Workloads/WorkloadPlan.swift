@@ -37,6 +37,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
   var unreleasedGrantPercentage: UInt64 = 3
+  /// Whether clients sometimes give up on a call at once, or write with an old fencing token.
+  var hasCarelessClients = false
   /// The maximum number of padding bytes in a value.
   package var maxPadding: UInt64 = 40
   /// The internal thresholds, in bytes, that the sizes of some values are chosen around.
@@ -186,6 +188,12 @@ package struct WorkloadPlan: Equatable, Sendable {
 
   static func lockName(_ index: UInt64) -> [UInt8] { Array("lock \(index)".utf8) }
 
+  static func fencedPut(_ fence: Fence) -> CallKind {
+    let (key, options) = (Array("g".utf8) + fence.lock, WriteOptions(fence: fence))
+    let put = Put(key: key, value: value(fence.token, padding: 0), options: options)
+    return .command(.operation(.put(put)))
+  }
+
   /// Returns a call that acquires or releases a lock.
   ///
   /// A release may target a lock that another client holds.
@@ -194,6 +202,9 @@ package struct WorkloadPlan: Equatable, Sendable {
     if random.chance(1, in: 6) {
       let token = client.knownTokens.last.map { $0 &- random.below(3) } ?? 1
       return .command(.release(Release(token: token, name: Self.lockName(lock))))
+    }
+    if hasCarelessClients, random.chance(1, in: 8), let token = client.knownTokens.first {
+      return Self.fencedPut(Fence(lock: Self.lockName(lock), token: token))
     }
     if random.chance(1, in: 30) { return .command(.forceRelease(Self.lockName(lock))) }
     let mode: Acquire.Mode = random.chance(1, in: 3) ? .shared : .exclusive
@@ -334,12 +345,8 @@ extension SimulatedClient {
     case (.command(.acquire(let acquire)), .lock(.granted(let token))):
       knownTokens.append(token)
       if knownTokens.count > 32 { knownTokens.removeFirst(16) }
-      let name = acquire.targets[0].name
-      let options = WriteOptions(fence: Fence(lock: name, token: token))
-      let value = WorkloadPlan.value(token, padding: 0)
-      let key = Array("g".utf8) + name
-      followUpCalls[lane] = .command(
-        .operation(.put(Put(key: key, value: value, options: options)))
+      followUpCalls[lane] = WorkloadPlan.fencedPut(
+        Fence(lock: acquire.targets[0].name, token: token)
       )
     case (.command(.acquire), .lock(.claimed(let token, let key))) where !keepsGrant:
       let steps: [Operation] = [.delete(Delete(key: key)), .unlock(Fence(lock: key, token: token))]

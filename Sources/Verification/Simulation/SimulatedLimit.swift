@@ -1,0 +1,134 @@
+import RoostBase
+import RoostReplica
+import RoostServer
+import RoostStore
+
+/// A limit or threshold of the store, the replica, or the server that a seed can make small.
+///
+/// Runs are deterministic, so a run has crossed a limit if restoring the default changes the run.
+/// That test needs no instrumentation in the production code.
+package struct SimulatedLimit {
+  package let name: String
+  /// Returns whether a plan differs from the default.
+  package let isLowered: (SimulationPlan) -> Bool
+  package let restoreDefault: (inout SimulationPlan) -> Void
+  fileprivate private(set) var lower: ((inout SimulationPlan, inout SplitMix64) -> Void)?
+
+  /// Describes a limit that the plan chooses together with the workload that depends on it.
+  private init(_ name: String, _ path: WritableKeyPath<SimulationPlan, some Equatable>) {
+    let value = SimulationPlan(faultFreeSeed: 0)[keyPath: path]
+    self.name = name
+    isLowered = { $0[keyPath: path] != value }
+    restoreDefault = { $0[keyPath: path] = value }
+  }
+
+  private init<Value: BinaryInteger>(
+    _ name: String,
+    _ path: WritableKeyPath<SimulationPlan, Value>,
+    _ range: ClosedRange<UInt64>
+  ) {
+    self.init(name, path)
+    lower = { $0[keyPath: path] = Value($1.draw(from: range)) }
+  }
+
+  package static var all: [SimulatedLimit] { thresholds + capacities }
+
+  /// The limits that affect only how work is divided and scheduled.
+  fileprivate static var thresholds: [SimulatedLimit] {
+    storeLimits + serverLimits
+      + replicaLimits.map { Self($0.name, \.replicaLimits[limit: $0.name], $0.range) }
+  }
+
+  /// The limits at which requests are rejected.
+  fileprivate static var capacities: [SimulatedLimit] {
+    [
+      Self("request window", \.stateLimits.requestWindow, 2...8),
+      Self("reply bytes per session", \.stateLimits.storedReplyBytes, 100...1000),
+      Self("session reply bytes", \.stateLimits.totalStoredReplyBytes, 100...1000),
+      Self("one-shot reply bytes", \.stateLimits.oneShotBytes, 300...2000),
+      Self("bytes per reply", \.stateLimits.replyBytes, 300...2000),
+      Self("sessions", \.stateLimits.sessions, 3...5),
+      Self("leases", \.stateLimits.leases, 2...8),
+      Self("lock requests", \.stateLimits.lockRequests, 2...6),
+      Self("watches", \.clientLimits.maxWatches, 1...4),
+      Self("watches per connection", \.clientLimits.maxWatchesPerConnection, 1...2),
+    ]
+  }
+
+  private static var storeLimits: [SimulatedLimit] {
+    [
+      Self("history revisions", \.stateLimits.historyRevisions),
+      Self("history age", \.stateLimits.historyAge),
+      Self("history bytes", \.stateLimits.historyBytes),
+      Self("keys per scan", \.stateLimits.scanKeys),
+      Self("keys per page", \.stateLimits.pageKeys),
+      Self("cleanup steps", \.stateLimits.cleanupSteps),
+      Self("one-shot replies", \.stateLimits.oneShots),
+      Self("bytes per page", \.stateLimits.pageBytes, 50...2000),
+      Self("keys per step", \.keysPerStep, 1...16),
+    ]
+  }
+
+  private static var serverLimits: [SimulatedLimit] {
+    [
+      Self("snapshot interval", \.snapshotByteCount),
+      Self("watch replay steps", \.clientLimits.catchUpSteps, 8...40),
+      Self("watch delivery steps", \.clientLimits.watchDeliverySteps, 1...20),
+      Self("turn budget", \.turnBudget),
+      Self("outbox bytes", \.server.outboxByteLimit, 500...20_000),
+      Self("client memory", \.server.maxClientBufferBytes, 1000...50_000),
+      Self("memory per connection", \.server.clientAllowanceBytes, 200...4000),
+      Self("request backlog", \.server.requestBacklogBytes, 1...2000),
+      Self("requests per connection", \.server.maxRequestsInFlight, 1...3),
+      Self("read-ahead", \.server.readAheadLimit, 1...200),
+      Self("member input per turn", \.server.memberBytesPerTurn, 1...500),
+      Self("send work per turn", \.server.sendWorkLimit, 1...10_000),
+      Self("backup work per part", \.server.backupPartWork, 100...4000),
+    ]
+  }
+
+  /// The limits that are stored in a replica, which a plan can only refer to by name.
+  static var replicaLimits:
+    [(name: String, path: WritableKeyPath<Replica, Int>, range: ClosedRange<UInt64>)]
+  {
+    [
+      ("unsent event bytes", \.watches.byteBudget, 100...2000),
+      ("bytes per event", \.watches.fragmentByteCount, 50...500),
+      ("watch matches per round", \.watches.matchLimit, 1...4),
+      ("unsynced proposal bytes", \.proposals.unsyncedByteLimit, 100...2000),
+      ("unapplied work", \.proposals.unappliedWorkTarget, 1000...100_000),
+      ("bytes per entry", \.proposals.batch.maxChunkByteCount, 1...300),
+      ("batched bytes", \.proposals.batch.maxByteCount, 12_000...20_000),
+    ]
+  }
+}
+
+extension SimulationPlan {
+  /// Lowers a random subset of the limits that are independent of the workload.
+  mutating func lowerLimits(_ random: inout SplitMix64) {
+    for limit in SimulatedLimit.thresholds where random.chance(1, in: 3) {
+      limit.lower?(&self, &random)
+    }
+    // Only the native workload tolerates rejections; the operator and the other clients don't.
+    guard isCompact, !hasUsers, lifecycle.restores.isEmpty, random.chance(2, in: 3) else { return }
+    lifecycle.procedures = []
+    for limit in SimulatedLimit.capacities where random.chance(1, in: 2) {
+      limit.lower?(&self, &random)
+    }
+  }
+
+  func applyLimits(to replica: inout Replica) {
+    replica.admission.limits = clientLimits
+    for (name, path, _) in SimulatedLimit.replicaLimits where replicaLimits[limit: name] > 0 {
+      replica[keyPath: path] = replicaLimits[limit: name]
+    }
+  }
+}
+
+extension [String: Int] {
+  /// The value of a limit, or 0 for its default.
+  fileprivate subscript(limit name: String) -> Int {
+    get { self[name] ?? 0 }
+    set { self[name] = newValue }
+  }
+}
