@@ -156,7 +156,7 @@ let package = Package(
     unitTests("Base"),
     unitTests("Platform", "CLI"),
     unitTests("Raft", exclude: ["Scenarios"]),
-    unitTests("Journal", "Simulation", exclude: ["Fixtures"]),
+    unitTests("Journal", "Simulation", exclude: ["Fixtures", "Scenarios"]),
     unitTests("Wire"),
     unitTests("Values", "Foundation"),
     unitTests("Reports"),

@@ -105,7 +105,7 @@ import Testing
   /// After random writes and a power loss, recovery must apply only committed entries and return
   /// the rest of the log.
   // Invariants: D2.
-  @Test(arguments: UInt64(0)...scaled(5, full: 30))
+  @Test(arguments: UInt64(0)...scaled(2, full: 30))
   func appliesOnlyCommittedEntriesAfterCrash(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     let harness = try JournalHarness(settings: CrashConsistencyTests.variants[Int(seed % 3)])

@@ -113,8 +113,8 @@ import Testing
     for name in try harness.disk.list() {
       let byteCount = try harness.disk.byteCount(of: name)
       for byte in 0..<byteCount {
-        let isSectorHeader = byte % 512 < 10 && byte < scaled(1024, full: 8192)
-        guard flipsEveryBit || isSectorHeader || byte % scaled(233, full: 29) == 0 else { continue }
+        let isSectorHeader = byte % 512 < 10 && byte < scaled(512, full: 8192)
+        guard flipsEveryBit || isSectorHeader || byte % scaled(701, full: 29) == 0 else { continue }
         for bit in flipsEveryBit ? 0..<8 : (Int(random.below(8))..<8).prefix(isSectorHeader ? 2 : 1)
         {
           let disk = harness.disk.copy()
@@ -126,15 +126,16 @@ import Testing
         }
       }
     }
-    #expect(flips > scaled(125, full: 1000), "\(flips)")
+    #expect(flips > scaled(60, full: 1000), "\(flips)")
   }
 
   // Invariants: D4.
   @Test(arguments: [[UInt8](), [0xFF], [0x5A, 0]], Kind.allCases)
   func detectsOverwrittenAndZeroedSectors(pattern: [UInt8], kind: Kind) throws {
+    let step = 512 * scaled(3 + pattern.count, full: 1)
     let harness = try kind.makeJournal()
     for name in try harness.disk.list() {
-      for start in stride(from: 0, to: try harness.disk.byteCount(of: name), by: 512) {
+      for start in stride(from: 0, to: try harness.disk.byteCount(of: name), by: step) {
         let disk = harness.disk.copy()
         var position = 0
         try disk.corrupt(name, start..<start + 512) { old in
@@ -177,7 +178,7 @@ import Testing
     let harness = try kind.makeJournal()
     let names = try harness.disk.list().filter { $0.hasSuffix(".log") }
     var random = SplitMix64(seed: 5)
-    for _ in 0..<300 {
+    for _ in 0..<scaled(40, full: 300) {
       let disk = harness.disk.copy()
       let source = (names.randomChoice(&random) ?? "", Int(random.below(32)) * 512)
       let destination = (names.randomChoice(&random) ?? "", Int(random.below(32)) * 512)

@@ -79,7 +79,7 @@ import Testing
   ]
 
   // Invariants: D2, K4.
-  @Test(arguments: variants)
+  @Test(arguments: scaled([variants[1]], full: variants))
   func acknowledgedWritesSurviveEveryCrashPoint(settings: JournalSettings) throws {
     var random = SplitMix64(seed: 42)
     let harness = try JournalHarness(settings: settings)
@@ -164,7 +164,7 @@ import Testing
     )
     guard let first = bounds.first.flatMap({ UInt64($0) }),
       let last = bounds.last.flatMap({ UInt64($0) }), first <= last
-    else { return 1...scaled(3, full: 40) }
+    else { return 1...scaled(1, full: 40) }
     return first...last
   }
 

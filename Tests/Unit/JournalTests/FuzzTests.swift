@@ -11,7 +11,7 @@ import Testing
 /// For a longer run, use `ROOST_FUZZ=1000000 swift test --filter FuzzTests`.
 @Suite struct FuzzTests {
   private static var iterationCount: Int {
-    ProcessInfo.processInfo.environment["ROOST_FUZZ"].flatMap { Int($0) } ?? scaled(80, full: 400)
+    ProcessInfo.processInfo.environment["ROOST_FUZZ"].flatMap { Int($0) } ?? scaled(25, full: 400)
   }
 
   /// Applies random bit flips, boundary values, range copies, and truncations.

@@ -2,6 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// Tests that when a file is missing or corrupt, startup keeps the data that depends on that file.
@@ -60,7 +61,7 @@ import Testing
     #expect(recovered.hardState == Self.vote)
   }
 
-  @Test(arguments: Fault.allCases, [1, 3])
+  @Test(arguments: Fault.allCases, scaled([2], full: [1, 2, 3]))
   func recoversLogWhenMissingFileIsRestored(fault: Fault, restartCount: Int) throws {
     for _ in 0..<2 {
       try toggle(fault)

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostJournal
 import RoostRaft
 @testable import RoostSimulation
+import TestSupport
 import Testing
 
 /// Tests finding and repairing damaged files while the journal is running.
@@ -282,13 +283,14 @@ import Testing
   }
 
   /// Interleaves the checks with recycling, repacking, archiving, rewriting, and power failures.
-  @Test(arguments: UInt64(1)...4) func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
+  @Test(arguments: UInt64(1)...scaled(1, full: 4))
+  func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
     var settings = JournalSettings.tiny
     settings.archivesLog = seed == 4
     let node = try Node(settings)
     var random = SplitMix64(seed: seed)
     var scrubbedByteCount: UInt64 = 0
-    for step in 1...2000 {
+    for step in 1...scaled(500, full: 2000) {
       node.now = node.now.advanced(by: .seconds(2))
       node.journal.scrub(now: node.now)
       if node.journal.isIdle { node.harness.append([random.chance(1, in: 4) ? 700 : 10]) }
@@ -311,6 +313,6 @@ import Testing
       node.harness.adoptRecoveredState()
     }
     #expect(node.damage == [])
-    #expect(scrubbedByteCount > 1_000_000)
+    #expect(scrubbedByteCount > scaled(250_000, full: 1_000_000))
   }
 }

@@ -1,9 +1,12 @@
 import RoostBase
 import RoostRaft
+import TestSupport
 import Testing
 
 /// Tests failure hints and scheduling delays, which adjust the election timeout.
 @Suite struct FailureDetectionTests {
+  private static let seeds = UInt64(1)...scaled(2, full: 5)
+
   private var cluster = RaftCluster()
   private var leader = NodeID.zero
   private var followers: [NodeID] = []
@@ -14,7 +17,8 @@ import Testing
     let members = priorities.enumerated().map { Member(NodeID(UInt64($0 + 1)), priority: $1) }
     let metadata = SnapshotMetadata(bootstrap: Membership(bootstrap: members))
     for member in members { cluster.add(member.id, metadata) }
-    cluster.run(for: .seconds(10))
+    // Leadership takes several seconds to move to the node with the highest priority.
+    cluster.run(for: .seconds(Set(priorities).count > 1 ? 10 : scaled(1, full: 10)))
     leader = try #require(cluster.leader)
     followers = members.map(\.id).filter { [leader] in $0 != leader }
     term = highestTerm
@@ -37,7 +41,7 @@ import Testing
 
   // MARK: Failure hints
 
-  @Test(arguments: [3, 4, 5, 7], 1...5 as ClosedRange<UInt64>)
+  @Test(arguments: [3, 4, 5, 7], seeds)
   mutating func hintElectsLeaderInOneTerm(nodeCount: Int, seed: UInt64) throws {
     try start(priorities: Array(repeating: 1, count: nodeCount), seed: seed)
     cluster.crash(leader)
@@ -139,7 +143,7 @@ import Testing
     #expect(cluster.leaders == [leader] && highestTerm == term)
   }
 
-  @Test(arguments: 1...5 as ClosedRange<UInt64>)
+  @Test(arguments: seeds)
   mutating func replacesSilentLeaderDespiteConstantDelays(seed: UInt64) throws {
     try start(seed: seed)
     cluster.crash(leader)
@@ -150,7 +154,7 @@ import Testing
     #expect(cluster.leaders.count == 1)
   }
 
-  @Test(arguments: [(700, 700), (800, 600), (500, 200), (550, 100)], 1...5 as ClosedRange<UInt64>)
+  @Test(arguments: [(700, 700), (800, 600), (500, 200), (550, 100)], seeds)
   mutating func replacesSilentLeaderDespiteSharedPauses(
     cycle: (paused: Int, running: Int),
     seed: UInt64

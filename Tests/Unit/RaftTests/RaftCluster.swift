@@ -306,7 +306,6 @@ struct RaftCluster {
 
   private mutating func perform(_ effects: Effects, of slot: Int) {
     let id = nodes[slot].id
-    trace?.append(contentsOf: TraceFormatter.lines(effects, of: nodes[slot]))
     for envelope in effects.messages {
       inFlightPackets.append(
         Packet(sender: id, recipient: envelope.recipient, message: envelope.message)
@@ -314,6 +313,7 @@ struct RaftCluster {
     }
     if let snapshot = effects.snapshotToLoad { nodes[slot].applied = snapshot.metadata.index }
     guard let core = nodes[slot].core else { return }
+    trace?.append(contentsOf: TraceFormatter.lines(effects, of: core))
     coverage.record(core, effects)
     // Assume the worst case, in which the node with the fastest clock was always the leader.
     let elapsed = now.nanoseconds(since: start) / 1000 * 1006

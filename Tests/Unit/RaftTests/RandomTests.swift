@@ -16,7 +16,7 @@ import Testing
     let requestedCount = ProcessInfo.processInfo.environment["ROOST_RANDOM_SEEDS"].flatMap {
       UInt64($0)
     }
-    let count = requestedCount.map { $0 / Self.blockCount } ?? 100
+    let count = requestedCount.map { $0 / Self.blockCount } ?? scaled(20, full: 100)
     var coverage = Coverage()
     for seed in block * count..<(block + 1) * count {
       var schedule = RandomSchedule(seed: seed)
@@ -26,20 +26,21 @@ import Testing
       }
       coverage.add(schedule.cluster.coverage)
     }
+    let minCount = scaled(1, full: 5)
     for event in Coverage.Event.allCases {
-      #expect(coverage.counts[event] ?? 0 >= 5, "\(event) occurred fewer than 5 times")
+      #expect(coverage.counts[event] ?? 0 >= minCount, "\(event) is too rare")
     }
   }
 
   #if INJECTED_BUGS
-  /// Covers the bugs that random schedules find quickly, leaving the others to the model checker.
-  @Test(
-    arguments: [
-      .voteBeforeSync, .campaignBeforeSync, .countLeaderBeforeSync, .acknowledgeBeforeSync,
-      .countLearner, .ignoreReplyTerm, .skipPreviousTermCheck, .staleWriteMarkedDurable,
-      .readBeforeNoOpCommit, .ignoreIncarnation,
-    ] as [ConsensusBug]
-  )
+  /// The bugs that random schedules find quickly, which leaves the others to the model checker.
+  static let bugs: [ConsensusBug] =
+    [
+      .voteBeforeSync, .campaignBeforeSync, .acknowledgeBeforeSync, .ignoreReplyTerm,
+      .staleWriteMarkedDurable, .readBeforeNoOpCommit, .ignoreIncarnation,
+    ] + scaled([], full: [.countLeaderBeforeSync, .countLearner, .skipPreviousTermCheck])
+
+  @Test(arguments: bugs)
   func randomSchedulesDetectInjectedBug(_ bug: ConsensusBug) {
     // Start at a seed known to find the bug. The search continues if the schedules change.
     let knownSeeds: [ConsensusBug: UInt64] = [

@@ -19,7 +19,11 @@ import Testing
   /// Every injected bug must change the output of at least one scenario.
   @Test(arguments: ConsensusBug.allCases)
   func scenariosDetectInjectedBug(_ bug: ConsensusBug) throws {
-    for path in Scenario.files(in: "Scenarios") {
+    // These scenarios detect the most bugs for their cost, so try them first.
+    let paths = Scenario.files(in: "Scenarios")
+    let first = ["figure8.txt", "reads.txt", "replication.txt", "elections.txt", "membership.txt"]
+      .flatMap { name in paths.filter { $0.hasSuffix(name) } }
+    for path in first + paths.filter({ !first.contains($0) }) {
       var runner = ScenarioRunner()
       runner.bug = bug
       let (expected, actual) = try Scenario(path: path).compare { runner.perform($0) }

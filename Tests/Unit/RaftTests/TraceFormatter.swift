@@ -3,38 +3,37 @@ import RoostRaft
 
 /// Formats Raft effects as human-readable trace lines.
 enum TraceFormatter {
-  static func lines(_ effects: Effects, of node: RaftCluster.Node) -> [String] {
-    guard let core = node.core else { return [] }
+  static func lines(_ effects: Effects, of core: Consensus) -> [String] {
     var lines: [String] = []
     if effects.leaderChanged {
       let leader = core.leader == .zero ? "none" : "\(core.leader)"
-      lines.append("\(node.id): \(core.role.rawValue) in term \(core.term), leader \(leader)")
+      lines.append("\(core.id): \(core.role.rawValue) in term \(core.term), leader \(leader)")
     }
-    if effects.membershipChanged { lines.append("\(node.id): members \(format(core.membership))") }
-    if !effects.write.isEmpty { lines.append("\(node.id): writes \(format(effects.write))") }
-    if let commit = effects.commitIndex { lines.append("\(node.id): committed \(commit)") }
+    if effects.membershipChanged { lines.append("\(core.id): members \(format(core.membership))") }
+    if !effects.write.isEmpty { lines.append("\(core.id): writes \(format(effects.write))") }
+    if let commit = effects.commitIndex { lines.append("\(core.id): committed \(commit)") }
     for read in effects.readsReady {
-      lines.append("\(node.id): read \(read.id) ready at index \(read.index)")
+      lines.append("\(core.id): read \(read.id) ready at index \(read.index)")
     }
-    for id in effects.readsFailed { lines.append("\(node.id): read \(id) failed") }
+    for id in effects.readsFailed { lines.append("\(core.id): read \(id) failed") }
     for read in effects.entryReads {
-      lines.append("\(node.id): reads entries from \(read.first) for \(read.follower)")
+      lines.append("\(core.id): reads entries from \(read.first) for \(read.follower)")
     }
     for read in effects.snapshotReads {
       lines.append(
-        "\(node.id): reads \(read.byteCount) bytes of snapshot \(read.snapshot.metadata.index)"
+        "\(core.id): reads \(read.byteCount) bytes of snapshot \(read.snapshot.metadata.index)"
           + " at offset \(read.offset) for \(read.follower)"
       )
     }
-    if effects.needsSnapshot { lines.append("\(node.id): requests a newer snapshot") }
+    if effects.needsSnapshot { lines.append("\(core.id): requests a newer snapshot") }
     if let snapshot = effects.snapshotToCheck {
-      lines.append("\(node.id): verifies snapshot \(snapshot.metadata.index)")
+      lines.append("\(core.id): verifies snapshot \(snapshot.metadata.index)")
     }
     if let snapshot = effects.snapshotToLoad {
-      lines.append("\(node.id): loads snapshot \(snapshot.metadata.index)")
+      lines.append("\(core.id): loads snapshot \(snapshot.metadata.index)")
     }
     for envelope in effects.messages {
-      lines.append("\(node.id) -> \(envelope.recipient): \(format(envelope.message))")
+      lines.append("\(core.id) -> \(envelope.recipient): \(format(envelope.message))")
     }
     return lines
   }

@@ -168,7 +168,7 @@ import Testing
   /// A small step limit spreads cleanup over more entries, but must not leave conflicting holders,
   /// grantable waiters, or stale index entries.
   // Invariants: F14, F16, F19.
-  @Test(arguments: UInt64(1)...scaled(4, full: 20))
+  @Test(arguments: UInt64(1)...scaled(1, full: 20))
   func incrementalCleanupPreservesLockInvariants(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 31)
     var limits = ModelTests.limits

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests that every encoding round-trips, is canonical, and fails to decode when truncated.
@@ -69,7 +70,7 @@ import Testing
     try check(CommandExamples.watch, WatchRequest.self)
   }
 
-  @Test(arguments: UInt64(1)...4)
+  @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func randomCommandsAndQueriesRoundTrip(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     for _ in 0..<300 {

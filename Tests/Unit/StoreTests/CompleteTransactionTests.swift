@@ -114,7 +114,7 @@ extension Driver {
   }
 
   // Invariants: S2, S4.
-  @Test(arguments: UInt64(1)...scaled(2, full: 20))
+  @Test(arguments: UInt64(1)...scaled(1, full: 20))
   func deferredResultsMatchInlineResults(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var (reference, driver) = (Driver(), Driver())

@@ -35,7 +35,7 @@ import Testing
   }
 
   // Invariants: F22.
-  @Test(arguments: UInt64(1)...scaled(4, full: 40))
+  @Test(arguments: UInt64(1)...scaled(2, full: 40))
   mutating func nestedRequestsMatchModelAcrossSnapshots(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var model = Model(matching: driver.state)

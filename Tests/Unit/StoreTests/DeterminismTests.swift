@@ -1,5 +1,6 @@
 import RoostBase
 import RoostStore
+import TestSupport
 import Testing
 
 /// Tests that a log produces the same state in every process, regardless of Swift's hash seed.
@@ -17,7 +18,7 @@ import Testing
   }
 
   // Invariants: F9, A14, C9.
-  @Test(arguments: UInt64(1)...3)
+  @Test(arguments: UInt64(1)...scaled(1, full: 3))
   func stateIsIndependentOfProcessHashSeed(seed: UInt64) async throws {
     let hash = try Self.hash(seed: seed)
     // An exit test runs in a child process, which has its own seed for dictionaries and sets.

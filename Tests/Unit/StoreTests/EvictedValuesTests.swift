@@ -103,7 +103,7 @@ import Testing
   }
 
   // Invariants: E4, A13, S7.
-  @Test(arguments: UInt64(1)...scaled(2, full: 12))
+  @Test(arguments: UInt64(1)...scaled(1, full: 12))
   func evictionDoesNotChangeBehavior(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())

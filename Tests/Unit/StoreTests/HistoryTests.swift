@@ -10,20 +10,21 @@ import Testing
   @Test func versionLookupTakesLogarithmicSteps() {
     var keyspace = MVCCStore()
     let key: [UInt8] = [1]
-    for revision in UInt64(1)...20_000 {
+    let count: UInt64 = scaled(4000, full: 20_000)
+    for revision in 1...count {
       keyspace.begin(at: 0)
       keyspace.put(key.span, revision.bigEndianBytes.span, lease: 0)
       keyspace.commit()
     }
     guard let newest = keyspace.find(key.span) else { return #expect(Bool(false)) }
     var maxSteps = 0
-    for revision in stride(from: UInt64(1), through: 20_000, by: 7) {
+    for revision in stride(from: UInt64(1), through: count, by: 7) {
       var work = WorkBudget.unlimited
       let record = keyspace.version(of: newest, at: revision, &work)
       #expect(record?.value == revision.bigEndianBytes)
       maxSteps = max(maxSteps, work.spent / WorkBudget.stepCost)
     }
-    #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for 20,000 versions")
+    #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for \(count) versions")
     var work = WorkBudget.unlimited
     let first = keyspace.version(of: newest, at: 0, &work)
     #expect(first == nil)
@@ -81,7 +82,7 @@ import Testing
       sequence += 1
       return try driver.apply(requestID(session, sequence, acked: sequence), .operation(operation))
     }
-    for index in UInt64(0)..<6000 {
+    for index in UInt64(0)..<scaled(1800, full: 6000) {
       _ = try run(.put(Put(key: index.bigEndianBytes, value: [])))
     }
     var commandCount = 0

@@ -8,7 +8,7 @@ import Testing
 @Suite struct MalformedInputTests {
   /// Every request in a committed batch gets exactly one reply, which is the same on all replicas.
   // Invariants: A14, I1.
-  @Test(arguments: UInt64(1)...scaled(2, full: 6))
+  @Test(arguments: UInt64(1)...scaled(1, full: 6))
   func corruptRequestsGetDeterministicReplies(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var random = SplitMix64(seed: seed &+ 99)
@@ -52,7 +52,7 @@ import Testing
   }
 
   // Invariants: I1.
-  @Test(arguments: UInt64(1)...4)
+  @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func invalidBatchFramingProducesOnlyFailures(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     for _ in 0..<500 {

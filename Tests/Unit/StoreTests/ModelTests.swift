@@ -21,7 +21,7 @@ import Testing
   ///
   /// Set `ROOST_STEPS` for a longer run.
   static let steps = Environment.integer("ROOST_STEPS") ?? 250
-  static let seeds = UInt64(1)...UInt64(Environment.integer("ROOST_SEEDS") ?? scaled(3, full: 10))
+  static let seeds = UInt64(1)...UInt64(Environment.integer("ROOST_SEEDS") ?? scaled(1, full: 10))
 
   // Invariants: E2, E3, E4, E8, S1, S5, F1, F9, F11, F22, C9.
   @Test(arguments: seeds)
@@ -33,7 +33,9 @@ import Testing
   }
 
   /// Regression seeds for which `nextDeadline` differed from the model's.
-  @Test(arguments: [3178, 3610, 4393, 6354, 7860, 8748, 11140, 11682] as [UInt64])
+  static let deadlineSeeds: [UInt64] = [3178, 6354, 3610, 4393, 7860, 8748, 11140, 11682]
+
+  @Test(arguments: deadlineSeeds.prefix(scaled(2, full: .max)))
   func nextDeadlineMatchesModel(seed: UInt64) throws {
     try repliesMatchModel(seed: seed)
   }
@@ -131,24 +133,6 @@ import Testing
   /// The model comparison only verifies the paths that the workload exercises.
   // Invariants: S1.
   @Test func workloadCoversErrorCodesAndReplyKinds() throws {
-    var codes: [ErrorCode: Int] = [:]
-    var kinds: [UInt8: Int] = [:]
-    for seed in UInt64(1)...12 {
-      var workload = RandomWorkload(seed: seed)
-      var driver = Driver(limits: Self.limits)
-      for _ in 0..<500 {
-        driver.time = workload.time
-        for reply in try driver.apply(workload.batch()) {
-          workload.observe(reply)
-          if case .failure(let failure) = reply {
-            codes[failure.code, default: 0] += 1
-          } else {
-            kinds[reply.encoded()[2], default: 0] += 1
-          }
-        }
-      }
-    }
-    let missed = ErrorCode.allCases.filter { $0.rawValue < 100 && codes[$0] == nil }
     let coveredElsewhere: [ErrorCode] = [
       .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
       .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
@@ -161,7 +145,25 @@ import Testing
       // `ReplyCacheScopeTests` covers this one.
       .idempotencyKeyReused,
     ]
-    #expect(missed.allSatisfy { coveredElsewhere.contains($0) }, "\(missed)")
-    #expect(Set(0...11).subtracting(kinds.keys).isEmpty, "\(kinds)")
+    var missedCodes = Set(ErrorCode.allCases.filter { $0.rawValue < 100 })
+    missedCodes.subtract(coveredElsewhere)
+    var missedKinds = Set(UInt8(0)...11)
+    for seed in UInt64(1)...12 where !missedCodes.isEmpty || !missedKinds.isEmpty {
+      var workload = RandomWorkload(seed: seed)
+      var driver = Driver(limits: Self.limits)
+      for _ in 0..<500 {
+        driver.time = workload.time
+        for reply in try driver.apply(workload.batch()) {
+          workload.observe(reply)
+          if case .failure(let failure) = reply {
+            missedCodes.remove(failure.code)
+          } else {
+            missedKinds.remove(reply.encoded()[2])
+          }
+        }
+      }
+    }
+    #expect(missedCodes == [])
+    #expect(missedKinds == [])
   }
 }

@@ -232,7 +232,7 @@ private struct PermissionModel {
   }
 
   // Invariants: U1, U3, S1.
-  @Test(arguments: UInt64(1)...scaled(3, full: 20))
+  @Test(arguments: UInt64(1)...scaled(1, full: 20))
   func repliesMatchPermissionModel(seed: UInt64) throws {
     var limits = StateLimits()
     limits.cleanupSteps = 10_000

@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests that a range of any size is deleted atomically, even if that takes many steps.
@@ -66,7 +67,7 @@ import Testing
   }
 
   // Invariants: S3.
-  @Test(arguments: [1, 100, 512, 100_000])
+  @Test(arguments: scaled([100], full: [1, 100, 512, 100_000]))
   func resultIsIndependentOfStepLimit(steps: Int) throws {
     let (driver, session, sequence) = try Self.makeStore(keyCount: 2000)
     let commands: [Command] = [
@@ -121,9 +122,10 @@ import Testing
 
   // Invariants: S3.
   @Test func watchesReceiveEachDeletedKeyOnce() throws {
-    var (driver, session, sequence) = try Self.makeStore(keyCount: 9000)
+    let count = scaled(2000, full: 9000)
+    var (driver, session, sequence) = try Self.makeStore(keyCount: count)
     var watches = WatchTable(state: driver.state)
-    let ranges = [KeyRange.all, KeyRange(from: Self.key(8990), to: nil)]
+    let ranges = [KeyRange.all, KeyRange(from: Self.key(count - 10), to: nil)]
     for (offset, range) in ranges.enumerated() {
       let request = WatchRequest(watch: UInt64(offset), range: range)
       let id = WatcherID(connection: UInt64(offset), watch: UInt64(offset))
@@ -152,8 +154,8 @@ import Testing
       output.removeAll()
       if !watches.hasWork { break }
     }
-    #expect(receivedKeys[0] == (0..<9000).map(Self.key))
-    #expect(receivedKeys[1] == (8990..<9000).map(Self.key))
+    #expect(receivedKeys[0] == (0..<count).map(Self.key))
+    #expect(receivedKeys[1] == (count - 10..<count).map(Self.key))
   }
 }
 

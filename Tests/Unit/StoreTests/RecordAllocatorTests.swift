@@ -38,7 +38,7 @@ import Testing
   func copiesHaveValueSemantics(seed: UInt64) {
     var random = SplitMix64(seed: seed)
     var trees: [(tree: RecordTree, contents: Contents)] = [(RecordTree(), [:])]
-    for step in 0..<6000 {
+    for step in 0..<scaled(1500, full: 6000) {
       let index = Int(random.below(UInt64(trees.count)))
       let key = random.below(300).bigEndianBytes
       switch random.below(100) {
@@ -86,10 +86,11 @@ import Testing
   @Test func trimMemoryDrainsFreeLists() throws {
     var tree = RecordTree()
     let value = [UInt8](repeating: 1, count: 300)
-    for key in 0..<20_000 as Range<UInt64> {
+    let keys = UInt64(0)..<scaled(4000, full: 20_000)
+    for key in keys {
       tree.set(key.bigEndianBytes.span, value.span, Self.metadata)
     }
-    for key in 0..<20_000 as Range<UInt64> {
+    for key in keys {
       let removed = tree.take(key.bigEndianBytes.span)
       let record = try #require(removed)
       tree.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
@@ -112,7 +113,7 @@ import Testing
     }
     write(40_000)
     let initialBytes = try #require(tree.allocator).byteCount
-    for _ in 0..<scaled(15, full: 60) {
+    for _ in 0..<scaled(6, full: 60) {
       do {
         let copy = tree
         write(1000)

@@ -105,7 +105,7 @@ import Testing
   }
 
   /// Appending accepts out-of-order records and doesn't affect earlier copies of the tree.
-  @Test(arguments: UInt64(0)...5)
+  @Test(arguments: UInt64(0)...scaled(1, full: 5))
   func appendKeepsRecordsSorted(seed: UInt64) {
     var random = SplitMix64(seed: seed)
     let keys = Set((0..<1000).map { _ in Self.key(&random, seed) })
@@ -132,7 +132,7 @@ import Testing
   }
 
   // Invariants: S7.
-  @Test(arguments: UInt64(0)...5)
+  @Test(arguments: UInt64(0)...scaled(1, full: 5))
   func randomOperationsMatchSortedArray(seed: UInt64) {
     var random = SplitMix64(seed: seed)
     var tree = RecordTree(leafCapacity: seed % 2 == 0 ? 56 : 1 + Int(seed))
@@ -208,14 +208,16 @@ import Testing
     var random = SplitMix64(seed: 7)
     var tree = RecordTree()
     var latestPositions: [[UInt8]: UInt64] = [:]
-    for position in UInt64(0)..<30_000 {
+    for position in UInt64(0)..<scaled(9000, full: 30_000) {
       let key = Self.keyNearPrefix(&random)
       let newRecord = record(key, position, isLive: true)
       tree.update(key.span) { _ in newRecord }
       latestPositions[key] = position
     }
     tree.checkInvariants()
-    #expect(tree.count == latestPositions.count && latestPositions.count > 20_000)
+    #expect(
+      tree.count == latestPositions.count && latestPositions.count > scaled(6000, full: 20_000)
+    )
     for (key, position) in latestPositions where position % 3 != 0 {
       #expect(tree.take(key.span)?.position == position)
       latestPositions[key] = nil

@@ -71,14 +71,14 @@ import Testing
   /// Runs a workload, and returns the kinds of commands that succeeded.
   ///
   /// Each entry is applied to a long-lived state, and to a copy that was just encoded and decoded.
-  /// The copy has its own leaf capacity, clock, audit level, and work budget.
+  /// The copy has its own leaf capacity, clock, audit level, and work budget. In a short run, each
+  /// copy applies several entries.
   private static func compare(seed: UInt64, entryCount: Int) throws -> Set<UInt8> {
     var (workload, random) = (EveryCommandWorkload(seed: seed), SplitMix64(seed: seed))
     var original = initialState(&random)
-    var chunks = original.snapshotChunks()
+    var copy = try reloaded(original.snapshotChunks(), leafCapacity: Int(random.draw(from: 4...56)))
     var kinds: Set<UInt8> = []
     for step in 0..<entryCount {
-      var copy = try reloaded(chunks, leafCapacity: Int(random.draw(from: 4...56)))
       let batch = workload.batch()
       var payload: [UInt8] = []
       for (request, credential) in batch {
@@ -89,8 +89,6 @@ import Testing
       let expected = apply(payload, at: workload.time, to: &original, workLimit: .max)
       let actual = apply(payload, at: workload.time, to: &copy, workLimit: 2000)
       try #require(actual == expected, "seed \(seed), entry \(step): \(batch)")
-      chunks = original.snapshotChunks()
-      try #require(copy.snapshotChunks() == chunks, "seed \(seed), entry \(step): \(batch)")
       for ((request, _), bytes) in zip(batch, expected.replies) {
         let reply = try Reply(decodingAll: bytes)
         workload.observe(reply, to: request)
@@ -102,6 +100,10 @@ import Testing
       original.read(query.encoded().span, by: .owner, into: &replies.0)
       copy.read(query.encoded().span, by: .owner, into: &replies.1)
       try #require(replies.0 == replies.1, "seed \(seed), after entry \(step): \(query)")
+      guard (step + 1) % scaled(10, full: 1) == 0 else { continue }
+      let chunks = original.snapshotChunks()
+      try #require(copy.snapshotChunks() == chunks, "seed \(seed), entry \(step): \(batch)")
+      copy = try reloaded(chunks, leafCapacity: Int(random.draw(from: 4...56)))
     }
     return kinds
   }

@@ -1,6 +1,7 @@
 import RoostBase
-import RoostStore
+@testable import RoostStore
 import RoostWire
+import TestSupport
 
 /// Runs scenario directives against a replicated state, using one log entry per request.
 ///
@@ -9,15 +10,31 @@ import RoostWire
 /// - `once x 30s put key value` sends a one-shot request. An uppercase ID is standalone.
 /// - `wait 5s` advances cluster time and applies an empty entry.
 /// - `read get key` runs a query.
+/// - `reset cleanup=4` starts again with an empty state and the given limits.
+/// - `auth on` enables auth, `user anna write lock:a/` adds a user, and `as anna …` acts as one.
+/// - `open-node n 10s` opens a session that a node owns.
+/// - `repeat 3 …` runs a directive with `$` as 1, 2, and 3, and prints only the last output.
+/// - `quietly …` runs a directive without printing its output.
+/// - `tables` prints the sizes of the tables and indexes that aren't empty.
 ///
 /// Options: `prev`, `ttl=5s`, `lease=L`, `keep`, `if=absent|present|vN|rN`, `guard=LOCK:TOKEN`,
-/// `ack=N`, `@REVISION`.
+/// `ack=N`, `fingerprint=N`, `@REVISION`.
 final class ScenarioInterpreter {
   private var driver = Driver()
   private var sessions: [String: (id: SessionID, next: UInt64)] = [:]
   private var leases: [String: UInt64] = [:]
+  private var credential = Credential.none
 
+  /// Runs a directive, and checks that the derived state equals what a snapshot would rebuild.
   func execute(_ directive: String) -> [String] {
+    let output = run(directive)
+    let reloaded = try? ReplicatedState(chunks: driver.state.snapshotChunks())
+    let isConsistent = reloaded?.tableSizes == driver.state.tableSizes
+    precondition(isConsistent && driver.state.hasAccurateQuotas, "inconsistent after \(directive)")
+    return output
+  }
+
+  private func run(_ directive: String) -> [String] {
     var arguments = directive.split(separator: " ").map(String.init)
     let keyword = arguments.removeFirst()
     do {
@@ -26,11 +43,31 @@ final class ScenarioInterpreter {
         driver.time += Self.nanoseconds(arguments[0])
         _ = try driver.apply([UInt8]())
         return formatEvents()
-      case "open": return try openSession(arguments)
+      case "open", "open-node": return try openSession(arguments, isNodeOwned: keyword != "open")
+      case "reset": return reset(Directive(directive))
+      case "auth", "user", "remove-user": return try changeUsers(keyword, arguments)
+      case "as":
+        credential =
+          arguments[0] == "admin" ? .admin : Credential(commonName: Array(arguments[0].utf8).span)
+        defer { credential = .none }
+        return run(arguments.dropFirst().joined(separator: " "))
+      case "repeat":
+        let template = arguments.dropFirst().joined(separator: " ").split(
+          separator: "$",
+          omittingEmptySubsequences: false
+        )
+        return (1...(Int(arguments[0]) ?? 1)).map { run(template.joined(separator: "\($0)")) }.last
+          ?? []
+      case "quietly":
+        _ = run(arguments.joined(separator: " "))
+        return []
+      case "tables": return [driver.state.tableSizes]
       case "once": return try sendOneShot(arguments)
-      case "read": return [try format(driver.read(query(arguments)))]
+      case "read": return [try format(driver.read(query(arguments), as: credential))]
       case "restore":
+        let limits = driver.state.limits
         driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
+        driver.state.limits = limits
         return ["restored from snapshot"]
       case "new-epoch":
         driver.state = driver.state.restoredInNewEpoch()
@@ -38,7 +75,7 @@ final class ScenarioInterpreter {
         return ["revision \(driver.state.revision), readable from \(driver.state.oldestRevision)"]
       case "due":
         guard let deadline = driver.state.nextDeadline else { return ["no pending deadline"] }
-        return ["in \((deadline.rawValue - driver.time) / 1_000_000) ms"]
+        return ["in \((max(deadline.rawValue, driver.time) - driver.time) / 1_000_000) ms"]
       default: return try sendRequest(keyword, arguments)
       }
     } catch {
@@ -46,30 +83,61 @@ final class ScenarioInterpreter {
     }
   }
 
+  private func reset(_ line: Directive) -> [String] {
+    var limits = StateLimits()
+    let names: [String: WritableKeyPath<StateLimits, Int>] = [
+      "cleanup": \.cleanupSteps, "sessions": \.sessions, "bindings": \.bindings,
+      "locks": \.lockRequests, "reply-bytes": \.storedReplyBytes,
+      "total-reply-bytes": \.totalStoredReplyBytes, "scan": \.scanKeys,
+    ]
+    for (name, limit) in names { if let value = line[name] { limits[keyPath: limit] = Int(value) } }
+    limits.requestWindow = line["window"] ?? limits.requestWindow
+    (driver, sessions, leases) = (Driver(limits: limits), [:], [:])
+    return []
+  }
+
   // MARK: Requests
 
-  private func openSession(_ arguments: [String]) throws -> [String] {
-    driver.output.removeAll()
-    let identity = RequestIdentity.oneShot(
-      OneShotID(high: 1, low: UInt64(sessions.count)),
-      expiry: ClusterTime(driver.time + 1)
-    )
+  private func changeUsers(_ keyword: String, _ arguments: [String]) throws -> [String] {
+    let name = Array(arguments[0].utf8)
+    let rules = arguments.dropFirst().compactMap {
+      UserRule($0.split(separator: ":").joined(separator: " "))
+    }
+    let change: UserChange =
+      switch keyword {
+      case "auth": .setAuthEnabled(arguments[0] == "on", initialAdmin: .admin)
+      case "user": .set(name, rules)
+      default: .remove(name)
+      }
+    let reply = try driver.applyOneShot(.user(change), as: .owner)
+    return reply.code == nil ? [] : [format(reply)]
+  }
+
+  private func openSession(_ arguments: [String], isNodeOwned: Bool) throws -> [String] {
+    let id = OneShotID(high: 1, low: driver.state.appliedIndex.rawValue)
+    let identity: RequestIdentity =
+      isNodeOwned
+      ? .session(SessionID(1), .zero, firstIncomplete: .zero)
+      : .oneShot(id, expiry: ClusterTime(driver.time + 1))
     let ttl = Self.nanoseconds(arguments[1]) / 1_000_000
     let reply = try driver.apply(
       identity,
-      .openSession(OpenSession(ttl: ttl, label: Array(arguments[0].utf8)))
+      .openSession(OpenSession(ttl: ttl, label: Array(arguments[0].utf8))),
+      as: credential
     )
     if case .sessionOpened(let result) = reply { sessions[arguments[0]] = (result.session, 1) }
     return [format(reply)] + formatEvents()
   }
 
   private func sendOneShot(_ arguments: [String]) throws -> [String] {
-    var id = OneShotID(high: 2, low: UInt64(arguments[0].utf8.first ?? 0))
+    let fingerprint = Directive(arguments.joined(separator: " "))["fingerprint"] ?? 0
+    var id = OneShotID(high: 2, low: UInt64(arguments[0].utf8.last ?? 0), fingerprint: fingerprint)
     if arguments[0] == arguments[0].uppercased() { id = id.standalone }
     let expiry = ClusterTime(1_000_000_000 + Self.nanoseconds(arguments[1]))
     let reply = try driver.apply(
       .oneShot(id, expiry: expiry),
-      command(Array(arguments.dropFirst(2)))
+      command(arguments.dropFirst(2).filter { !$0.hasPrefix("fingerprint=") }),
+      as: credential
     )
     return [format(reply)] + formatEvents()
   }
@@ -89,7 +157,8 @@ final class ScenarioInterpreter {
         SequenceNumber(sequence),
         firstIncomplete: SequenceNumber(min(acked, sequence))
       ),
-      command
+      command,
+      as: credential
     )
     if case .leaseGranted(let id, _) = reply, arguments.count > 1 { leases[arguments[1]] = id }
     return [format(reply)] + formatEvents()
@@ -109,7 +178,8 @@ final class ScenarioInterpreter {
       index < operands.count ? UInt64(operands[index]) ?? 0 : 0
     }
     switch verb {
-    case "put", "delete", "delete-range", "add", "min", "max", "append", "get", "range":
+    case "put", "delete", "delete-range", "add", "min", "max", "append", "get", "range", "enqueue",
+      "unlock":
       return .operation(try operation(arguments))
     case "if": return .operation(try transaction(operands))
     case "keep-alive": return .keepAlive
@@ -123,6 +193,8 @@ final class ScenarioInterpreter {
     case "acquire": return .acquire(try acquire(operands))
     case "release": return .release(Release(token: number(1), name: bytes(0)))
     case "release-all": return .release(Release(token: number(0)))
+    case "renew-grant": return .renewGrant(Fence(lock: bytes(0), token: number(1)))
+    case "release-grant": return .releaseGrant(Fence(lock: bytes(0), token: number(1)))
     case "cancel": return .cancelAcquire(SequenceNumber(number(0)))
     case "force": return .forceRelease(bytes(0))
     case "bind": return .bindPrefix(BindPrefix(prefix: bytes(0), lock: bytes(1)))
@@ -156,6 +228,10 @@ final class ScenarioInterpreter {
     case "min": return .update(Update(key: bytes(1), .min(number), options: options))
     case "max": return .update(Update(key: bytes(1), .max(number), options: options))
     case "append": return .update(Update(key: bytes(1), .append(bytes(2)), options: options))
+    case "enqueue":
+      let delay = positional.count > 3 ? Self.nanoseconds(positional[3]) / 1_000_000 : 0
+      return .enqueue(Enqueue(prefix: bytes(1), suffix: bytes(2), value: [], delay: delay))
+    case "unlock": return .unlock(Fence(lock: bytes(1), token: UInt64(number)))
     case "get": return .get(Get(key: bytes(1), revision: Self.revision(arguments)))
     case "range":
       var query = RangeQuery(Self.range(positional[1]))
@@ -208,8 +284,8 @@ final class ScenarioInterpreter {
       default:
         let components = argument.split(separator: ":").map(String.init)
         var mode = Acquire.Mode.exclusive
-        if components.count == 2, components[1] == "shared" {
-          mode = .shared
+        if components.count == 2, ["shared", "claim"].contains(components[1]) {
+          mode = components[1] == "shared" ? .shared : .claim
         } else if components.count == 2 {
           let permits = components[1].split(separator: "/").compactMap { UInt32($0) }
           mode = .permits(permits[0], of: permits[1])
@@ -284,6 +360,7 @@ final class ScenarioInterpreter {
   }
 
   private static func nanoseconds(_ argument: String) -> UInt64 {
+    if argument.hasSuffix("ns") { return UInt64(argument.dropLast(2)) ?? 0 }
     if argument.hasSuffix("ms") { return (UInt64(argument.dropLast(2)) ?? 0) * 1_000_000 }
     return (UInt64(argument.dropLast()) ?? 0) * 1_000_000_000
   }
@@ -392,5 +469,29 @@ final class ScenarioInterpreter {
         + keys.map(Self.text).joined(separator: " ")
     default: return "\(inspection)"
     }
+  }
+}
+
+extension ReplicatedState {
+  /// The sizes of the session and lock tables, and of the indexes and totals derived from them.
+  fileprivate var tableSizes: String {
+    let sizes = [
+      ("sessions", sessions.count), ("node sessions", quotas.nodeSessionCount),
+      ("reply bytes", storedReplyBytes), ("one-shots", replyCache.count), ("timers", timers.count),
+      ("locks", locks.locks.count), ("names", locks.names.count),
+      ("requests", locks.lockRequests.count), ("entries", locks.entries.count),
+      ("grants", locks.grants.count), ("shared", locks.sharedGrantIndex.count),
+      ("waited", locks.requestIndex.count), ("waiting", locks.waiterIndex.count),
+      ("claiming", locks.claimWaiterCount), ("nested", locks.childIndex.count),
+      ("in sessions", sessions.sum { Int($0.lockRequestCount) }),
+      ("multi-lock waiters", locks.locks.sum { $0.multiLockWaiters }),
+    ].filter { $0.1 != 0 }
+    return sizes.isEmpty ? "empty" : sizes.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
+  }
+}
+
+extension SlotTable {
+  fileprivate func sum(_ value: (Element) -> Int) -> Int {
+    (0..<slotCount).reduce(0) { $0 + (self[UInt32($1)].map(value) ?? 0) }
   }
 }

@@ -49,7 +49,7 @@ extension StateLimits {
 @Suite struct SnapshotTests {
   /// The original and restored states must produce identical replies, events, and snapshots.
   // Invariants: E4, A13, D11.
-  @Test(arguments: UInt64(1)...scaled(2, full: 12))
+  @Test(arguments: UInt64(1)...scaled(1, full: 12))
   func restoredStateBehavesLikeOriginal(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())

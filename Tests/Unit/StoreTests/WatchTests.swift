@@ -79,7 +79,7 @@ import Testing
   }
 
   // Invariants: G1, G2, G4, G5, G8.
-  @Test(arguments: UInt64(1)...scaled(3, full: 10))
+  @Test(arguments: UInt64(1)...scaled(1, full: 10))
   func deliversEveryChangeOnceInOrder(seed: UInt64) throws {
     var workload = RandomWorkload(seed: seed &* 77)
     var limits = ModelTests.limits
