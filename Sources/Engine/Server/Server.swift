@@ -207,7 +207,7 @@ package struct Server: Sendable {
         connections.sendDirty(into: &steps, workLimit: settings.sendWorkLimit)
         stage = .notifying
       case .notifying:
-        connections.sendEvents(into: &steps)
+        connections.sendEvents(into: &steps, limit: settings.eventSendLimit)
         if shutdownPhase != nil { advanceShutdown() }
         stage = .rebalancing
       case .rebalancing:

@@ -44,6 +44,12 @@ package struct ServerSettings: Sendable {
   package var maxClientBufferBytes = 112 << 20
   /// The memory that each connection may use without counting toward `maxClientBufferBytes`.
   package var clientAllowanceBytes = 16 << 10
+  /// The number of connections that may exceed `maxClientBufferBytes` to finish a large request.
+  package var maxOverdrafts = 4
+  /// The number of deferred queries at which a client that isn't reading can't add more.
+  package var maxDeferredQueries = 256
+  /// The maximum number of connections that send watch events in one turn.
+  package var eventSendLimit = 3
   /// The size of all requests in flight above which clients are slowed down.
   ///
   /// This is enough to keep the leader's log writes busy.

@@ -188,7 +188,7 @@ extension ReplicatedState {
     compactHistory(
       before: entry.firstChange,
       steps: max(limits.cleanupSteps, cappedCount + cappedCount / 4 + 1),
-      byteCount: max(Self.minCompactionBytes, writtenBytes + writtenBytes / 4)
+      byteCount: max(limits.minCompactionBytes, writtenBytes + writtenBytes / 4)
     )
     if writtenBytes == 0 { keyspace.tree.trimMemory() }
     pruneStaleTimers()

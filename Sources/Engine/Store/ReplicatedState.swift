@@ -179,11 +179,6 @@ package struct ReplicatedState: Sendable {
     return start..<offset
   }
 
-  /// The lower bound of the byte budget that each log entry gets for compacting history.
-  ///
-  /// Compaction has a byte budget because returning memory to the system takes time.
-  static let minCompactionBytes = 1 << 20
-
   /// Discards changes that are outside the retention limits, up to the given step and byte budgets.
   ///
   /// Changes at or after `end` belong to the current entry. They are kept because watchers haven't

@@ -65,6 +65,8 @@ package struct SimulatedLimit {
       Self("cleanup steps", \.stateLimits.cleanupSteps),
       Self("one-shot replies", \.stateLimits.oneShots),
       Self("bytes per page", \.stateLimits.pageBytes, 50...2000),
+      Self("compaction bytes", \.stateLimits.minCompactionBytes, 1...100),
+      Self("large revision", \.stateLimits.largeRevisionBytes, 100...1000),
       Self("keys per step", \.keysPerStep, 1...16),
     ]
   }
@@ -78,6 +80,9 @@ package struct SimulatedLimit {
       Self("outbox bytes", \.server.outboxByteLimit, 500...20_000),
       Self("client memory", \.server.maxClientBufferBytes, 1000...50_000),
       Self("memory per connection", \.server.clientAllowanceBytes, 200...4000),
+      Self("overdrafts", \.server.maxOverdrafts, 1...1),
+      Self("deferred queries", \.server.maxDeferredQueries, 1...2),
+      Self("event sends per turn", \.server.eventSendLimit, 1...1),
       Self("request backlog", \.server.requestBacklogBytes, 1...2000),
       Self("requests per connection", \.server.maxRequestsInFlight, 1...3),
       Self("read-ahead", \.server.readAheadLimit, 1...200),
@@ -95,6 +100,9 @@ package struct SimulatedLimit {
       ("unsent event bytes", \.watches.byteBudget, 100...2000),
       ("bytes per event", \.watches.fragmentByteCount, 50...500),
       ("watch matches per round", \.watches.matchLimit, 1...4),
+      ("changes per round", \.watches.maxChangesPerRevision, 1...3),
+      ("misses per replay", \.watches.maxMissesPerReplay, 1...4),
+      ("watchers per shared scan", \.watches.minSharedScanCount, 1...2),
       ("unsynced proposal bytes", \.proposals.unsyncedByteLimit, 100...2000),
       ("unapplied work", \.proposals.unappliedWorkTarget, 1000...100_000),
       ("bytes per entry", \.proposals.batch.maxChunkByteCount, 1...300),
@@ -118,10 +126,24 @@ extension SimulationPlan {
   }
 
   func applyLimits(to replica: inout Replica) {
-    replica.admission.limits = clientLimits
     for (name, path, _) in SimulatedLimit.replicaLimits where replicaLimits[limit: name] > 0 {
       replica[keyPath: path] = replicaLimits[limit: name]
     }
+  }
+}
+
+extension SimulatedCluster {
+  /// Applies the plan's watch limits.
+  ///
+  /// A client retries a watch until a node has room for it, so the capacities return to their
+  /// defaults with the end of the faults, after which every watch must catch up.
+  func limitWatches(of replica: inout Replica) {
+    var limits = plan.clientLimits
+    if faults.isHealed {
+      limits.maxWatches = ReplicaLimits().maxWatches
+      limits.maxWatchesPerConnection = ReplicaLimits().maxWatchesPerConnection
+    }
+    replica.admission.limits = limits
   }
 }
 

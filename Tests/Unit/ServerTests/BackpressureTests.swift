@@ -61,7 +61,7 @@ import Testing
     let stalled = try (0..<12).map { _ in try node.connect(as: "app") }
     node.driver.blockedConnections = Set(stalled)
     for id in stalled { _ = try node.exchange(.gets("a", count: 10), on: id) }
-    let bound = poolSize + (1 + ClientMemoryPool.maxOverdrafts) * Self.valueSize
+    let bound = poolSize + (1 + node.driver.server.settings.maxOverdrafts) * Self.valueSize
     #expect((poolSize...bound).contains(node.driver.server.clientMemoryByteCount))
 
     // Small requests are unaffected, and a large one waits until stalled clients are closed.

@@ -63,11 +63,11 @@ import Testing
   }
 
   @Test mutating func limitsConnectionsReceivingWatchEventsPerTurn() {
-    let ids = (0...ConnectionTable.eventSendLimit).map { _ in add(unsentBytes: 1) }
+    let ids = (0...3).map { _ in add(unsentBytes: 1) }
     for id in ids + ids { table.markEventsPending(id) }
-    table.sendEvents(into: &steps)
+    table.sendEvents(into: &steps, limit: 3)
     #expect(sends() == ids.dropLast())
-    table.sendEvents(into: &steps)
+    table.sendEvents(into: &steps, limit: 3)
     #expect(sends() == ids.suffix(1))
     #expect(!table.hasPendingSends)
   }

@@ -62,10 +62,10 @@ import Testing
     var scan = HistoryScan()
     let changes = driver.state.keyspace.changes
     scan.add(0, range: .all, from: changes.firstPosition)
-    for slot in 1...HistoryScan.minWatcherCount {
+    for slot in 1...8 {
       scan.add(slot, range: KeyRange(prefix: Self.key(1000 + slot)), from: changes.firstPosition)
     }
-    scan.advance(on: changes, steps: 1 << 20)
+    scan.advance(on: changes, steps: 1 << 20, minWatcherCount: 8)
     var (wide, narrow) = (scan.lookahead(of: 0), scan.lookahead(of: 1))
     let positions = Array(changes.firstPosition..<changes.nextPosition)
     let candidates = positions.map { wide.nextCandidate(from: $0) }

@@ -6,11 +6,10 @@ import RoostBase
 /// the pool is full, a connection that needs more must wait for an *overdraft*. Only a few
 /// overdrafts exist at a time, which keeps memory bounded and still lets large requests finish.
 struct ClientMemoryPool: Sendable {
-  static let maxOverdrafts = 4
-
   let byteLimit: Int
   let allowance: Int
   private let backlogByteCount: Int
+  private let maxOverdrafts: Int
   private(set) var byteCount = 0
   /// The total size of all clients' requests in flight.
   var requestByteCount = 0
@@ -19,13 +18,13 @@ struct ClientMemoryPool: Sendable {
 
   init(_ settings: ServerSettings) {
     (byteLimit, allowance) = (settings.maxClientBufferBytes, settings.clientAllowanceBytes)
-    backlogByteCount = settings.requestBacklogBytes
+    (backlogByteCount, maxOverdrafts) = (settings.requestBacklogBytes, settings.maxOverdrafts)
   }
 
   var isFull: Bool { byteCount >= byteLimit }
   var hasRequestBacklog: Bool { requestByteCount > backlogByteCount }
   /// Whether ``nextWaiter()`` would return a connection.
-  var canWakeWaiter: Bool { !waiters.isEmpty && (!isFull || overdrafts.count < Self.maxOverdrafts) }
+  var canWakeWaiter: Bool { !waiters.isEmpty && (!isFull || overdrafts.count < maxOverdrafts) }
 
   /// Records a change in the number of bytes that one connection holds.
   mutating func update(from old: Int, to new: Int) {

@@ -19,8 +19,6 @@ struct ConnectionTable: Sendable {
   ///
   /// Adding a route beyond this limit evicts the oldest one.
   static let maxSessionsPerConnection = 4096
-  /// The maximum number of connections that send watch events in one turn.
-  static let eventSendLimit = 3
 
   private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
@@ -192,20 +190,20 @@ struct ConnectionTable: Sendable {
     }
   }
 
-  /// Queues a connection for ``sendEvents(into:)``.
+  /// Queues a connection for ``sendEvents(into:limit:)``.
   mutating func markEventsPending(_ id: ConnectionID) {
     guard !self[id].hasEvents else { return }
     self[id].hasEvents = true
     eventQueue.append(id)
   }
 
-  /// Flushes watch events on up to ``eventSendLimit`` connections.
+  /// Flushes watch events on up to `limit` connections.
   ///
   /// The limit keeps watch fan-out from delaying replies and Raft messages. A busy node coalesces
   /// events from later writes into one send, and an idle node sends them immediately.
-  mutating func sendEvents(into steps: inout StepQueue) {
+  mutating func sendEvents(into steps: inout StepQueue, limit: Int) {
     var sendCount = 0
-    while sendCount < Self.eventSendLimit, let id = eventQueue.popFirst() {
+    while sendCount < limit, let id = eventQueue.popFirst() {
       guard contains(id) else { continue }
       self[id].hasEvents = false
       // The events may already have been flushed with a reply.

@@ -8,8 +8,6 @@ import RoostWire
 /// A client's work waits on its connection until there is budget in the turn, room for the output,
 /// and memory. Anything that may unblock a connection must call ``reschedule(_:)`` or flush it.
 extension Server {
-  /// The number of deferred queries at which a client that isn't reading can't add more.
-  private static let maxDeferredQueries = 256
   /// The cost of one system call to read or write a socket.
   static let systemCallCost = 4096
   /// The time without progress after which a connection may be closed to free memory.
@@ -118,7 +116,7 @@ extension Server {
     guard !connections[id].isClosing, !connections[id].gate.isPending else { return false }
     if connections[id].outbox.isFull {
       guard !connections[id].codec.isTranslated,
-        connections[id].flow.deferredQueries.count < Self.maxDeferredQueries
+        connections[id].flow.deferredQueries.count < settings.maxDeferredQueries
       else { return false }
     }
     if connections[id].authenticationDeadline != nil,

@@ -12,8 +12,6 @@ import RoostWire
 struct HistoryHolds: Sendable {
   /// The revision of a hold that only raises the size limit.
   static let noRevision = UInt64.max
-  /// The growth of the history from which a revision is held for watchers.
-  static let minLargeRevisionByteCount: UInt64 = 2 << 20
   private static let second: UInt64 = 1_000_000_000
 
   private struct Hold: Sendable {
@@ -41,13 +39,13 @@ struct HistoryHolds: Sendable {
   var largeRevisionByteCount: UInt64 { holds.reduce(0) { $0.addingSaturating($1.largeByteCount) } }
 
   /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
-  mutating func add(revision: UInt64, byteCount: UInt64, now: UInt64) {
+  mutating func add(revision: UInt64, byteCount: UInt64, isLarge: Bool, now: UInt64) {
     let duration = (StateLimits.historyHoldSeconds + 1) * Self.second
     let deadline = (now - now % Self.second).addingSaturating(duration)
     var hold = Hold(
       revision: revision,
       byteCount: byteCount,
-      largeByteCount: byteCount >= Self.minLargeRevisionByteCount ? byteCount : 0,
+      largeByteCount: isLarge ? byteCount : 0,
       deadline: deadline
     )
     if let last = holds.last, last.deadline == deadline {

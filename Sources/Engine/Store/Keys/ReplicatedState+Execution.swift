@@ -165,10 +165,10 @@ extension ReplicatedState {
     keyspace.commit()
     let revision = execution.context.results?.oldestRevision ?? HistoryHolds.noRevision
     let byteCount = keyspace.historyBytes - min(keyspace.historyBytes, execution.historyBytes)
-    let isLarge = byteCount >= HistoryHolds.minLargeRevisionByteCount
+    let isLarge = byteCount >= limits.largeRevisionBytes
     guard revision != HistoryHolds.noRevision || isLarge else { return }
     keyspace.holds.removeExpired(now: time.rawValue)
-    keyspace.holds.add(revision: revision, byteCount: byteCount, now: time.rawValue)
+    keyspace.holds.add(revision: revision, byteCount: byteCount, isLarge: isLarge, now: time.rawValue)
   }
 
   private mutating func runStep(

@@ -124,6 +124,12 @@ package struct StateLimits: Hashable, Sendable {
   package var inlineResultBytes: Int { replyBytes / 3 }
   /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
+  /// The lower bound of the byte budget that each log entry gets for compacting history.
+  ///
+  /// Compaction has a byte budget because returning memory to the system takes time.
+  package var minCompactionBytes = 1 << 20
+  /// The growth of the history from which a revision is held for watchers.
+  package var largeRevisionBytes: UInt64 = 2 << 20
   /// The number of revisions to retain regardless of age, unless a retention time is configured.
   package var historyRevisions: UInt64 = 10_000
   /// The default time to retain revisions, in nanoseconds.

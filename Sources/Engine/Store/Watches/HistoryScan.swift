@@ -10,8 +10,6 @@ import RoostWire
 /// A watcher that joins behind the cursor is covered by the next pass, which starts when the
 /// current one reaches the end of the log.
 struct HistoryScan: Sendable {
-  /// The number of watchers below which separate passes are as cheap as a shared one.
-  static let minWatcherCount = 8
   /// The number of recorded positions that each watcher may always have.
   private static let guaranteedMatchCount = 16
   private static let maxMatchesPerWatcher = 4096
@@ -101,9 +99,9 @@ struct HistoryScan: Sendable {
   }
 
   /// Continues the scan for about `steps` steps, if enough watchers share it.
-  mutating func advance(on changes: ChangeLog, steps: Int) {
+  mutating func advance(on changes: ChangeLog, steps: Int, minWatcherCount: Int) {
     var steps = steps
-    while steps > 0, index.count >= Self.minWatcherCount {
+    while steps > 0, index.count >= minWatcherCount {
       // Replay cancels the watchers that needed the discarded changes.
       if cursor < changes.firstPosition { (cursor, indexCursor) = (changes.firstPosition, nil) }
       if cursor < changes.nextPosition {

@@ -3,14 +3,11 @@ import RoostWire
 
 /// Round-robin replay of retained history to unsynced watchers.
 extension WatchTable {
-  /// The number of other keys' changes after which a watcher yields, if many are catching up.
-  private static let maxMissesPerReplay = 64
-
   /// Adds an unsynced watcher to the shared scan if it is far behind, and returns the steps taken.
   @discardableResult
   mutating func joinScan(_ slot: Int, _ state: ReplicatedState) -> Int {
     guard let watcher = watchers[slot], !watcher.isSynced,
-      watcher.position + UInt64(Self.maxMissesPerReplay) < state.keyspace.changes.nextPosition
+      watcher.position + UInt64(maxMissesPerReplay) < state.keyspace.changes.nextPosition
     else { return 0 }
     return scan.add(slot, range: watcher.request.range, from: watcher.position) ? 6 : 0
   }
@@ -91,7 +88,7 @@ extension WatchTable {
     let changes = state.keyspace.changes
     let waitingCount =
       replayQueue.count + (connections[watcher.id.connection]?.unsyncedSlots.count ?? 0)
-    let maxMisses = waitingCount < HistoryScan.minWatcherCount ? .max : Self.maxMissesPerReplay
+    let maxMisses = waitingCount < minSharedScanCount ? .max : maxMissesPerReplay
     let end =
       watcher.hasPartialRevision
       ? changes.position(ofRevision: watcher.nextRevision + 1) : changes.nextPosition
@@ -118,7 +115,7 @@ extension WatchTable {
       position = positions[index]
       positions.removeSubrange(index...)
     }
-    return (positions, missCount >= Self.maxMissesPerReplay)
+    return (positions, missCount >= maxMissesPerReplay)
   }
 
   /// Sends the matching changes found before `position` and records where to resume.

@@ -48,11 +48,6 @@ extension WatchTable {
     if nextPosition == changes.nextPosition { revision = max(revision, state.keyspace.revision) }
   }
 
-  /// The size of the largest revision that a round delivers directly, in changes.
-  ///
-  /// Larger revisions are delivered by history replay, which can pause at any change.
-  private static let maxChangesPerRevision = 4096
-
   // MARK: Matching
 
   /// Starts a round with as many complete revisions as fit within `matchLimit`, but at least one.
@@ -72,7 +67,7 @@ extension WatchTable {
           return pairs.count < matchLimit
         }
         position += 1
-        if position - end > Self.maxChangesPerRevision { isComplete = false }
+        if position - end > maxChangesPerRevision { isComplete = false }
       }
       guard isComplete else {
         pairs.removeSubrange(previousCount...)
@@ -147,7 +142,7 @@ extension WatchTable {
       steps -= 1
       // Skip groups that were removed after matching, even if their ID has been reused.
       guard var group = groups.takePending(groupID) else { continue }
-      if matchRange == nil, current.positions.count > Self.maxChangesPerRevision {
+      if matchRange == nil, current.positions.count > maxChangesPerRevision {
         steps -= 6 + group.members.count
         groups.putBack(group, as: groupID)
         unsyncGroup(groupID)

@@ -88,6 +88,14 @@ package struct WatchTable: Sendable {
   ///
   /// A revision with more matches is processed over several calls.
   package var matchLimit: Int
+  /// The size of the largest revision that a round delivers directly, in changes.
+  ///
+  /// Larger revisions are delivered by history replay, which can pause at any change.
+  package var maxChangesPerRevision = 4096
+  /// The number of other keys' changes after which a watcher yields, if many are catching up.
+  package var maxMissesPerReplay = 64
+  /// The number of lagging watchers below which separate passes are as cheap as a shared one.
+  package var minSharedScanCount = 8
   var watchers = ChunkedArray<Watcher?>()
   private var freeSlots: [Int] = []
   /// An index from big-endian connection and watch IDs to watcher slots.
@@ -322,7 +330,7 @@ package struct WatchTable: Sendable {
     // unsynced watchers aren't starved.
     var replaySteps = max(steps - (syncedSteps - remainingSteps) / 2, steps / 4)
     if !isMemoryLow, !replayQueue.isEmpty {
-      scan.advance(on: changes, steps: replaySteps)
+      scan.advance(on: changes, steps: replaySteps, minWatcherCount: minSharedScanCount)
       catchUp(state, &replaySteps, into: &output)
     }
     hasPendingChanges = nextPosition < changes.nextPosition

@@ -126,6 +126,7 @@ extension SimulatedCluster {
       replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
     }
     plan.applyLimits(to: &replica)
+    limitWatches(of: &replica)
     InjectedBug.inject(plan.bug, into: &replica)
     if let reason = replica.setSupportedFeatures(features(of: node)) {
       reportViolation("outdated", "node \(node.id) can't start: \(reason)")

@@ -21,10 +21,8 @@ extension SimulationPlan {
     randomizeCompactCluster(&random)
     generateCompactClients(&random)
     // The episodes that exercise the disk are listed twice.
-    let episodes = (Episode.allCases + [.crashDuringWrite, .crashDuringSnapshot, .corruption])
-      .filter { _ in
-        random.chance(1, in: 2)
-      }
+    let candidates = Episode.allCases + [.crashDuringWrite, .crashDuringSnapshot, .corruption]
+    let episodes = candidates.filter { _ in random.chance(1, in: 2) }
     var time = Self.second
     while time < duration, !episodes.isEmpty {
       for action in actions(of: random.choose(from: episodes), &random) {
@@ -53,7 +51,11 @@ extension SimulationPlan {
       (conditions.slowPermille, conditions.slowDelay) = (random.below(80), 200 * Self.millisecond)
       (conditions.duplicationPermille, conditions.allowsReordering) = (random.below(80), true)
     }
-    if random.chance(1, in: 2) { settings.messageByteLimit = Int(random.draw(from: 60...600)) }
+    if random.chance(1, in: 2) {
+      // A lagging follower then catches up in small steps, while other messages overtake its log.
+      settings.messageByteLimit = Int(random.draw(from: 60...600))
+      settings.inFlightMessageLimit = Int(random.draw(from: 1...3))
+    }
   }
 
   private mutating func generateCompactClients(_ random: inout SplitMix64) {

@@ -386,7 +386,7 @@ final class NativeClientDriver: ClientDriver {
         client.rejectedWatchCount += 1
         return
       }
-      if failure.code != .limitReached { startWatch(client, from: .zero) }
+      startWatch(client, from: .zero)
     }
   }
 }
