@@ -97,18 +97,19 @@ package struct EtcdRecord {
   /// Decodes a message, or returns `nil` if it is malformed.
   init?(decoding bytes: [UInt8]) {
     self.bytes = bytes
-    var offset = 0
-    while offset < bytes.count {
-      guard let tag = readVarint(at: &offset), let number = readVarint(at: &offset) else {
+    var input = bytes.span
+    while !input.isEmpty {
+      guard let tag = try? input.readVarint(), let number = try? input.readVarint() else {
         return nil
       }
       let field = Int(tag >> 3)
       if tag & 7 == 0 {
         if field < Self.fieldCount { integers[field] = number }
       } else {
-        guard tag & 7 == 2, number <= UInt64(bytes.count - offset) else { return nil }
+        guard tag & 7 == 2, number <= UInt64(input.count) else { return nil }
+        let offset = bytes.count - input.count
         if field < Self.fieldCount { ranges[field] = offset..<(offset + Int(number)) }
-        offset += Int(number)
+        input = input.extracting(droppingFirst: Int(number))
       }
     }
   }
@@ -117,34 +118,13 @@ package struct EtcdRecord {
   package mutating func append(_ field: UInt8, _ value: UInt64) {
     guard value != 0 else { return }
     bytes.append(field << 3)
-    appendVarint(value)
+    bytes.append(varint: value)
   }
 
   /// Appends a byte string, whose length also counts `omittedByteCount` bytes that aren't written.
   package mutating func append(_ field: UInt8, _ value: [UInt8], omittedByteCount: Int = 0) {
     bytes.append(field << 3 | 2)
-    appendVarint(UInt64(value.count + omittedByteCount))
+    bytes.append(varint: UInt64(value.count + omittedByteCount))
     bytes += value
-  }
-
-  private mutating func appendVarint(_ value: UInt64) {
-    var remaining = value
-    while remaining >= 0x80 {
-      bytes.append(UInt8(truncatingIfNeeded: remaining) | 0x80)
-      remaining >>= 7
-    }
-    bytes.append(UInt8(remaining))
-  }
-
-  private func readVarint(at offset: inout Int) -> UInt64? {
-    var (value, shift): (UInt64, UInt64) = (0, 0)
-    while offset < bytes.count, shift < 64 {
-      let byte = bytes[offset]
-      offset += 1
-      value |= UInt64(byte & 0x7F) << shift
-      if byte < 0x80 { return value }
-      shift += 7
-    }
-    return nil
   }
 }

@@ -24,21 +24,6 @@ enum ProtobufSize {
 
 /// Protobuf decoding primitives, which consume bytes from the front of the span.
 extension Span<UInt8> {
-  /// Reads a base-128 varint of up to 64 bits.
-  package mutating func readVarint() throws(WireError) -> UInt64 {
-    var value: UInt64 = 0
-    for index in 0..<min(count, 10) {
-      let byte = self[index]
-      value |= UInt64(byte & 0x7F) << UInt64(7 * index)
-      guard byte & 0x80 != 0 else {
-        self = extracting(droppingFirst: index + 1)
-        return value
-      }
-    }
-    guard count >= 10 else { throw .truncated(needed: count + 1, available: count) }
-    throw .invalid("protobuf varint")
-  }
-
   /// Reads the next field number and wire type, or returns `nil` at the end of the message.
   package mutating func readTag() throws(WireError) -> (number: Int, wire: ProtobufWireType)? {
     guard !isEmpty else { return nil }
@@ -102,15 +87,6 @@ extension Span<UInt8> {
 
 /// Protobuf encoding primitives, which omit zero and empty singular fields.
 extension [UInt8] {
-  package mutating func append(varint value: UInt64) {
-    var remaining = value
-    while remaining >= 0x80 {
-      append(UInt8(truncatingIfNeeded: remaining) | 0x80)
-      remaining >>= 7
-    }
-    append(UInt8(remaining))
-  }
-
   package mutating func append(field: Int, _ value: UInt64) {
     guard value != 0 else { return }
     append(varint: UInt64(field) << 3)
@@ -147,15 +123,11 @@ extension [UInt8] {
     let start = count
     append(0)
     body(&self)
-    var length = count - start - 1
+    let length = count - start - 1
     guard length >= 0x80 else { return self[start] = UInt8(length) }
     // The length doesn't fit in the one byte reserved for it, so replace that byte with a varint.
     var bytes: [UInt8] = []
-    while length >= 0x80 {
-      bytes.append(UInt8(length & 0x7F) | 0x80)
-      length >>= 7
-    }
-    bytes.append(UInt8(length))
+    bytes.append(varint: UInt64(length))
     replaceSubrange(start...start, with: bytes)
   }
 }
