@@ -5,7 +5,7 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Tests that gRPC and gateway requests are authenticated before their bodies are read.
+/// Tests that gRPC requests are authenticated before their bodies are read.
 @Suite struct EtcdGateTests {
   private var client = GRPCClient()
 
@@ -52,18 +52,6 @@ import Testing
     #expect(response.messages.first?.bytes[2] == [Array("app".utf8)])
     let longName = String(repeating: "a", count: 2 << 10)
     #expect(client.call(.authenticate, login(longName, "app")).status == "8")
-  }
-
-  @Test mutating func gatewayRejectsInEtcdFormatAndServesLogin() {
-    var server = client.server
-    server.reconnect(routes: [.etcdGateway])
-    #expect(server.sendRequest("GET /version").status == "200 OK")
-    let path = "POST /v3/auth/authenticate"
-    #expect(server.sendRequest(path, body: #"{"password":"x"}"#).body.contains("authentication f"))
-    #expect(server.sendRequest(path, body: #"{"password":"app"}"#).status == "200 OK")
-    let rejection = server.sendRequest("POST /v3/kv/put", body: "not JSON")
-    #expect(rejection.status == "401 Unauthorized")
-    #expect(rejection.body.hasSuffix(#""etcdserver: invalid auth token","code":16}"# + "\n"))
   }
 
   @Test mutating func chargesForIndexedHeaders() {

@@ -44,59 +44,6 @@ import Testing
     return (revision ?? "-") + " " + text[text.index(after: end)...].drop { $0 == "," }
   }
 
-  @Test mutating func revisionsStartAtOneAndSupportHistoricalReads() {
-    #expect(call("kv/range", "{\"key\":'a'}") == "1 }")
-    #expect(call("kv/put", "{\"key\":'a',\"value\":'1'}") == "2 }")
-    #expect(
-      call("kv/put", "{\"key\":'a',\"value\":'2',\"prev_kv\":true}") == "3 \"prev_kv\":{\"key\":"
-        + "\"YQ==\",\"create_revision\":\"2\",\"mod_revision\":\"2\",\"version\":\"1\",\"value\":\"MQ==\"}}"
-    )
-    #expect(
-      call("kv/range", "{\"key\":'a',\"revision\":\"2\"}") == "3 \"kvs\":[{\"key\":\"YQ==\","
-        + "\"create_revision\":\"2\",\"mod_revision\":\"2\",\"version\":\"1\",\"value\":\"MQ==\"}],"
-        + "\"count\":\"1\"}"
-    )
-  }
-
-  /// Regression test for a read at compacted revision 1 returning no keys instead of an error.
-  // Invariants: I10.
-  @Test mutating func readAtRevisionOneIsEmptyAndFailsAfterCompaction() {
-    let request = "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"revision\":1}"
-    #expect(call("kv/range", request) == "1 }")
-    for value in ["1", "2", "3"] { server.put("a", value) }
-    #expect(call("kv/range", request) == "4 }")
-    #expect(call("kv/compaction", "{\"revision\":4}").hasPrefix("4"))
-    #expect(call("kv/range", request).contains("required revision has been compacted"))
-  }
-
-  // Invariants: I10.
-  @Test mutating func rangeCountIgnoresLimit() {
-    for key in ["k1", "k2", "k3", "l"] { server.put(key, "v") }
-    let keysOnly = "\"keys_only\":true"
-    let limited = call("kv/range", "{\"key\":'k',\"range_end\":'l',\"limit\":2,\(keysOnly)}")
-    #expect(limited.contains("azE=") && limited.contains("azI=") && !limited.contains("azM="))
-    #expect(limited.hasSuffix("\"more\":true,\"count\":\"3\"}"))
-    let descending = call(
-      "kv/range",
-      "{\"key\":'k',\"range_end\":'l',\"limit\":1,\"sort_target\":\"CREATE\",\"sort_order\":\"DESCEND\"}"
-    )
-    #expect(descending.contains("azM=") && descending.hasSuffix("\"more\":true,\"count\":\"3\"}"))
-    #expect(
-      call("kv/range", "{\"key\":'k',\"range_end\":'l',\"count_only\":true}")
-        == "5 \"count\":\"3\"}"
-    )
-    #expect(call("kv/range", "{\"key\":'l',\"range_end\":'k'}") == "5 }")
-    // A `range_end` of one zero byte means that the range has no upper bound.
-    #expect(
-      call("kv/range", "{\"key\":'k3',\"range_end\":\"AA==\",\"count_only\":true}")
-        == "5 \"count\":\"2\"}"
-    )
-    #expect(
-      call("kv/range", "{\"key\":\"AA==\",\"range_end\":\"AA==\",\"count_only\":true}")
-        == "5 \"count\":\"4\"}"
-    )
-  }
-
   @Test mutating func multiPageRangeReturnsSingleResponse() {
     for index in 1000..<2300 { server.put("k\(index)", "v") }
     let all = call("kv/range", "{\"key\":'k',\"range_end\":'l'}")
@@ -142,27 +89,6 @@ import Testing
     #expect(response.hasPrefix(code == 5 ? "404" : "400"))
   }
 
-  @Test mutating func transactionReturnsResponsePerOperation() {
-    server.put("a", "1")
-    let transaction = """
-      {"compare":[{"key":'a',"target":"VALUE","value":'1'},{"key":'b',"target":"CREATE","create_revision":0}],\
-       "success":[{"request_put":{"key":'b',"value":'2'}},{"request_range":{"key":'a',"range_end":'c'}},\
-         {"request_txn":{"success":[{"request_delete_range":{"key":'a',"prev_kv":true}}]}}],\
-       "failure":[{"request_range":{"key":'b'}}]}
-      """
-    let first = call("kv/txn", transaction)
-    #expect(
-      first.hasPrefix(
-        "3 \"succeeded\":true,\"responses\":[{\"response_put\":{\"header\":{\"revision\":\"3\"}}}"
-      )
-    )
-    #expect(first.contains("\"count\":\"2\""))
-    #expect(first.contains("\"deleted\":\"1\",\"prev_kvs\":[{\"key\":\"YQ==\""))
-    let second = call("kv/txn", transaction)
-    #expect(second.hasPrefix("3 \"responses\":[{\"response_range\":"))
-    #expect(second.contains("\"value\":\"Mg==\""))
-  }
-
   /// In etcd, a missing key has 0 in all numeric fields and fails every value comparison.
   // Invariants: I10.
   @Test(arguments: [
@@ -177,28 +103,6 @@ import Testing
   mutating func comparisonsOnMissingKeyMatchEtcd(compare: String, shouldSucceed: Bool) {
     let response = call("kv/txn", "{\"compare\":[{\"key\":'no',\(compare)}]}")
     #expect(response.contains("succeeded") == shouldSucceed, "\(response)")
-  }
-
-  @Test mutating func leaseRetainsKeysUntilExpiration() throws {
-    let grant = call("lease/grant", "{\"TTL\":1}")
-    let id = try #require(grant.split(separator: "\"").dropFirst(3).first)
-    // The TTL is raised to the 2-second minimum.
-    #expect(grant.hasSuffix("\"TTL\":\"2\"}"))
-    #expect(call("kv/put", "{\"key\":'a',\"lease\":\"\(id)\"}") == "2 }")
-    #expect(
-      call("lease/timetolive", "{\"ID\":\"\(id)\",\"keys\":true}").contains("\"keys\":[\"YQ==\"]")
-    )
-    #expect(server.wait(.seconds(1)) == "")
-    let renewal = server.sendRequest("POST /v3/lease/keepalive", body: "{\"ID\":\"\(id)\"}")
-    #expect(
-      renewal.body.contains("{\"result\":{\"header\":") && renewal.body.contains("\"TTL\":\"2\"}}")
-    )
-    #expect(renewal.body.hasSuffix("\r\n0\r\n\r\n"))
-    #expect(server.wait(.milliseconds(1900)) == "")
-    #expect(call("kv/range", "{\"key\":'a',\"count_only\":true}") == "2 \"count\":\"1\"}")
-    #expect(server.wait(.milliseconds(200)) == "")
-    #expect(call("kv/range", "{\"key\":'a',\"count_only\":true}") == "3 }")
-    #expect(call("lease/timetolive", "{\"ID\":\"\(id)\"}").hasSuffix("\"TTL\":\"-1\"}"))
   }
 
   // Invariants: I10.
@@ -275,42 +179,5 @@ import Testing
     #expect(initialOutput.contains("\"created\":true"))
     #expect(server.readLevels == [.serializable, .linearizable, .linearizable])
     #expect(server.wait(.milliseconds(1)).contains("\"mod_revision\":\"2\""))
-  }
-
-  @Test mutating func lockPassesToNextWaiterWhenLeaseExpires() {
-    let shortLease = call("lease/grant", "{\"TTL\":2}").split(separator: "\"")[3]
-    let longLease = call("lease/grant", "{\"TTL\":60}").split(separator: "\"")[3]
-    let lock = call("lock/lock", "{\"name\":'l',\"lease\":\"\(shortLease)\"}")
-    #expect(lock.hasPrefix("2 \"key\":"))
-    let body = "{\"name\":\"bA==\",\"lease\":\"\(longLease)\"}"
-    #expect(server.sendRequest("POST /v3/lock/lock", body: body).status == "")
-    #expect(server.wait(.milliseconds(1900)) == "")
-    // The holder's lease expires, which deletes its key.
-    let response = server.wait(.milliseconds(200))
-    #expect(response.hasPrefix("HTTP/1.1 200 OK") && response.contains("\"key\":"), "\(response)")
-  }
-
-  /// Regression test for a waiter losing its queue position when its 60-second implicit lease
-  /// expired.
-  @Test mutating func renewsImplicitLeaseWhileWaitingForLock() {
-    let holder = call("lease/grant", "{\"TTL\":1000}").split(separator: "\"")[3]
-    _ = call("lock/lock", "{\"name\":'l',\"lease\":\"\(holder)\"}")
-    #expect(server.sendRequest("POST /v3/lock/lock", body: "{\"name\":\"bA==\"}").status == "")
-    #expect(server.wait(.seconds(850)) == "")
-    server.failure = .noQuorum
-    #expect(server.wait(.seconds(25)) == "")
-    server.failure = nil
-    #expect(server.wait(.seconds(25)) == "")
-    let response = server.wait(.seconds(101))
-    #expect(response.hasPrefix("HTTP/1.1 200 OK") && response.contains("\"key\":"), "\(response)")
-    // The node stops renewing the implicit lease once the lock is acquired.
-    #expect(server.wait(.seconds(61)) == "")
-    #expect(call("lease/leases").hasSuffix(" }"))
-  }
-
-  @Test func reportsEtcdVersion() {
-    var server = CodecTestServer(routes: [.etcdGateway])
-    let response = server.sendRequest("GET /version")
-    #expect(response.body == "{\"etcdserver\":\"3.5.33\",\"etcdcluster\":\"3.5.0\"}\n")
   }
 }

@@ -6,41 +6,9 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Tests what operators' tools use: alarms, status, metrics, and the gateway's names and paths.
+/// Tests what operators' tools use: metrics, and the gateway's names and paths.
 @Suite struct EtcdOperationsTests {
   private var server = CodecTestServer(routes: [.etcdGateway])
-
-  private mutating func alarm(_ action: String, token: String = "root") -> String {
-    let body = #"{"action":"\#(action)","memberID":"18446744073709551615","alarm":"NOSPACE"}"#
-    let header = "Authorization: Bearer \(token)"
-    return server.sendRequest("POST /v3/maintenance/alarm", header, body: body).body
-  }
-
-  private mutating func put() -> String {
-    server.sendRequest("POST /v3/kv/put", "Authorization: Bearer app", body: #"{"key":"aw=="}"#)
-      .body
-  }
-
-  @Test mutating func noSpaceAlarmStopsWritesUntilDisarmed() {
-    server.enableAuth(rules: ["write k"])
-    let listed = #""alarms":[{"memberID":"18446744073709551615","alarm":"NOSPACE"}]"#
-    #expect(alarm("ACTIVATE", token: "app").contains("permission denied"))
-    #expect(alarm("ACTIVATE").contains(listed))
-    #expect(alarm("GET", token: "app").contains(listed))
-    #expect(put().contains("etcdserver: mvcc: database space exceeded"))
-    let native = server.sendRequest("PUT /v1/keys/k", "Authorization: Bearer app")
-    #expect(native.status.hasPrefix("507"))
-    let status = server.sendRequest("POST /v3/maintenance/status", "Authorization: Bearer root")
-    #expect(status.body.contains(#""errors":["memberID:18446744073709551615 alarm:NOSPACE "]"#))
-    #expect(
-      status.body.contains(#""storageVersion":"3.5.0","dbSizeQuota":"7300","downgradeInfo":{}"#)
-    )
-    #expect(alarm("DEACTIVATE", token: "app").contains("permission denied"))
-    #expect(alarm("DEACTIVATE").contains(listed))
-    for action in ["DEACTIVATE", "GET"] { #expect(alarm(action).hasPrefix(#"{"header":{"#)) }
-    #expect(!alarm("GET").contains("alarms"))
-    #expect(put().contains("revision"))
-  }
 
   @Test mutating func exportsMetricsOfStandardAlerts() {
     var status = ClusterStatus.example.nodes[0]

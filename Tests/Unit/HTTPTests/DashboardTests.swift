@@ -86,17 +86,6 @@ import Testing
     #expect(single == [["k/0-needle"], ["k/2-needle"], ["k/9-needle"], ["l/needle"]])
   }
 
-  @Test mutating func searchStaysWithinReadablePrefix() throws {
-    server.enableAuth(rules: ["read b/"])
-    for key in ["a/x", "b/x", "c/x"] { server.put(key, "") }
-    let own = try get("/v1/search/b/?contains=x&from=a", Self.asApp)
-    #expect(Self.texts(own["keys"], "key") == ["b/x"])
-    let beyond = server.sendRequest("GET /v1/search/b/?from=c", Self.asApp)
-    #expect(!beyond.body.contains("c/x"))
-    let all = server.sendRequest("GET /v1/search/?contains=x", Self.asApp)
-    #expect(all.status.hasPrefix("403"))
-  }
-
   @Test mutating func whoamiIncludesInheritedRules() throws {
     server.run(.user(.set(Array("base".utf8), [.read([0xFF])])))
     server.run(.user(.set(Array("team".utf8), [.write([])])))

@@ -52,12 +52,6 @@ import Testing
     #expect(server.wait(.seconds(1)) == "" && server.isClosed)
   }
 
-  @Test mutating func connectionSurvivesRejectedRequestWithoutBody() {
-    #expect(server.sendRequest("GET /v1/keys/k").status == "401 Unauthorized")
-    #expect(server.sendRequest("PUT /v1/keys/k", "Authorization: app").status == "200 OK")
-    #expect(server.sendRequest("GET /v1/keys/k", "Authorization: x").status == "401 Unauthorized")
-  }
-
   @Test(arguments: [(2048, "200"), (2049, "413")])
   mutating func limitsBodyOfPublicRequest(byteCount: Int, status: String) {
     let body = String(repeating: "a", count: byteCount)

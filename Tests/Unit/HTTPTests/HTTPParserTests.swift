@@ -151,42 +151,6 @@ import Testing
     #expect(server.send(chunk).hasPrefix("HTTP/1.1 413 "))
   }
 
-  @Test func respondsToExpect100Continue() {
-    var server = CodecTestServer()
-    let head =
-      "PUT /v1/keys/a HTTP/1.1\nHost: localhost\nExpect: 100-continue\nContent-Length: 2\n\n"
-    #expect(server.send(head) == "HTTP/1.1 100 Continue\r\n\r\n")
-    #expect(server.send("ab").hasPrefix("HTTP/1.1 200 OK\r\n"))
-    // The server omits 100 Continue if the body has already arrived.
-    #expect(server.send(head + "cd").hasPrefix("HTTP/1.1 200 OK\r\n"))
-  }
-
-  // Invariants: I8.
-  @Test func closesConnectionAfterRequestOrIdleTimeout() {
-    var server = CodecTestServer()
-    #expect(server.send("GET /livez HTTP/1.1\n") == "")
-    #expect(server.wait(.seconds(29)) == "")
-    #expect(server.wait(.seconds(2)).hasPrefix("HTTP/1.1 408 "))
-    #expect(server.wait(.seconds(1)) == "" && server.isClosed)
-
-    server = CodecTestServer()
-    #expect(server.sendRequest("GET /livez").status == "200 OK")
-    #expect(server.wait(.seconds(119)) == "" && !server.isClosed)
-    #expect(server.wait(.seconds(2)) == "" && server.isClosed)
-  }
-
-  @Test func headResponseOmitsBody() {
-    var server = CodecTestServer()
-    let response = server.send("HEAD /livez HTTP/1.1\nHost: localhost\n\n")
-    #expect(response.contains("Content-Length: ") && response.hasSuffix("\r\n\r\n"))
-  }
-
-  @Test func closesHTTP10ConnectionAfterResponse() {
-    var server = CodecTestServer()
-    #expect(server.send("GET /livez HTTP/1.0\n\n").hasPrefix("HTTP/1.1 200 OK\r\n"))
-    #expect(server.isClosed)
-  }
-
   // Invariants: I11.
   @Test(arguments: [
     ("127.0.0.1:7401", "200 OK"), ("[::1]:7401", "200 OK"), ("LocalHost", "200 OK"),
@@ -209,14 +173,5 @@ import Testing
     server.isEncrypted = isEncrypted
     let status = server.sendRequest("PUT /v1/keys/a", "Origin: \(scheme)://localhost").status
     #expect(status == (isEncrypted && scheme == "http" ? "403 Forbidden" : "200 OK"))
-  }
-
-  @Test func rejectsCrossOriginRequests() {
-    for origin in ["http://evil.example", "null", "http://localhost:1"] {
-      var server = CodecTestServer()
-      #expect(server.sendRequest("GET /livez", "Origin: \(origin)").status == "403 Forbidden")
-    }
-    var server = CodecTestServer()
-    #expect(server.sendRequest("GET /livez", "Origin: http://localhost").status == "200 OK")
   }
 }

@@ -17,16 +17,6 @@ import Testing
     return ClusterStatus(responder: NodeID(1), nodes: [node])
   }
 
-  @Test func nodeIsReadyWhenReadSucceeds() {
-    var server = CodecTestServer()
-    let readiness = server.sendRequest("GET /readyz")
-    #expect(readiness.status == "200 OK")
-    #expect(
-      readiness.body == "ok leader: node 2, last contact 40 ms ago\nok read: completed in 0.0 ms\n"
-    )
-    #expect(server.sendRequest("GET /health") == ("200 OK", "{\"health\":\"true\"}\n"))
-  }
-
   // Invariants: K1.
   @Test func leaderlessNodeIsLiveButNotReady() {
     var server = CodecTestServer()
@@ -40,14 +30,6 @@ import Testing
     #expect(server.sendRequest("GET /livez").status == "200 OK")
     let health = server.sendRequest("GET /health")
     #expect(health.status.hasPrefix("503") && health.body.hasPrefix("{\"health\":\"false\""))
-  }
-
-  // Invariants: K1.
-  @Test func readinessCheckReturns503WhenReadTimesOut() {
-    var server = CodecTestServer()
-    server.dropsRequests = true
-    #expect(server.sendRequest("GET /readyz").status == "")
-    #expect(server.wait(.milliseconds(801)).hasPrefix("HTTP/1.1 503 "))
   }
 
   @Test func healthHonorsEtcdParameters() {

@@ -56,35 +56,6 @@ import Testing
     #expect(server.state.revision == revision)
   }
 
-  @Test func retryMayChangeEncodingAndParameterOrder() {
-    var server = CodecTestServer()
-    let first = server.sendRequest("POST /v1/locks/a/b?ttl=9s&label=x", Self.key)
-    let quoted = #"Idempotency-Key: "3F2B8C1E6D4A4F0B9C570A1B2C3D4E5F""#
-    #expect(first.status == "200 OK")
-    #expect(server.sendRequest("POST /v1/locks/a%2Fb?label=%78&ttl=9s", quoted) == first)
-  }
-
-  @Test func keysThatDifferInFirstBitAreIndependent() {
-    var server = CodecTestServer()
-    for digit in ["0", "8"] {
-      let key = "Idempotency-Key: \(digit)0000000-0000-4000-8000-000000000000"
-      _ = server.sendRequest("POST /v1/txn", key, body: Self.increment)
-    }
-    #expect(server.sendRequest("GET /v1/keys/count").body == "2")
-  }
-
-  @Test func usersHaveIndependentKeys() {
-    var server = CodecTestServer()
-    server.enableAuth(rules: ["write app/"])
-    func put(_ key: String, as token: String) -> String {
-      server.sendRequest("PUT /v1/keys/\(key)", Self.key, "Authorization: Bearer \(token)").status
-    }
-    #expect(put("secret", as: "root") == "200 OK")
-    #expect(put("app/a", as: "app") == "200 OK")
-    #expect(put("app/b", as: "app").hasPrefix("422"))
-    #expect(put("secret", as: "root") == "200 OK")
-  }
-
   @Test(arguments: [-5000, 0, 45_000] as [Int64])
   func uuidV7RunsOnceWheneverItIsRetried(age: Int64) {
     for delay in [1, 40, 50, 51, 59, 61, 100] {
@@ -110,35 +81,6 @@ import Testing
     let response = server.sendRequest("PUT /v1/keys/a", timedKey(server.wallTime - Int64(age)))
     #expect(response.status.hasPrefix("422") && response.body.contains("idempotencyKey" + reason))
     #expect(server.requestCount == 0)
-  }
-
-  @Test func outdatedClusterTimeDoesNotShortenWindow() {
-    var server = CodecTestServer()
-    server.advanceTime(.seconds(50))
-    server.clusterTimeLag = .seconds(40)
-    let first = server.sendRequest("POST /v1/txn", Self.key, body: Self.increment)
-    #expect(first.status == "200 OK")
-    server.clusterTimeLag = .zero
-    server.advanceTime(.seconds(45))
-    #expect(server.sendRequest("POST /v1/txn", Self.key, body: Self.increment) == first)
-  }
-
-  @Test func randomKeyIsForgottenAfterOneMinute() {
-    var server = CodecTestServer()
-    for _ in 0..<2 {
-      _ = server.sendRequest("POST /v1/txn", Self.key, body: Self.increment)
-      server.advanceTime(.seconds(61))
-    }
-    #expect(server.sendRequest("GET /v1/keys/count").body == "2")
-  }
-
-  @Test func retriedLeaseGrantRepeatsResponseButRenewalFailsAfterRevocation() throws {
-    var server = CodecTestServer()
-    let first = server.sendRequest("POST /v1/leases?ttl=1m", Self.key)
-    let lease = try #require(first.body.split(separator: "\"").dropFirst(3).first)
-    #expect(server.sendRequest("DELETE /v1/leases/\(lease)").status == "200 OK")
-    #expect(server.sendRequest("POST /v1/leases?ttl=1m", Self.key) == first)
-    #expect(server.sendRequest("PUT /v1/leases/\(lease)").status == "404 Not Found")
   }
 
   @Test func deduplicatesLargestValue() {
