@@ -130,7 +130,7 @@ import Testing
   }
 
   @Test func detectsRecoveryThatIgnoresLog() {
-    var plan = Self.makeSmallPlan()
+    var plan = Self.makePlan()
     plan.snapshotByteCount = 1 << 20
     plan.lifecycle.restores = [.survivor]
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")

@@ -301,26 +301,13 @@ struct ClusterChecker {
       }
       return nil
     }
-    if let firstExecution = executions[requestKey] {
-      if Self.isWaiting(firstExecution.reply) {
-        // The queue position may differ between retries, so record only the final reply.
-        if !Self.isWaiting(reply) {
-          executions[requestKey] = Execution(appliedAt: time, reply: reply)
-        }
-        return nil
+    if let firstReply = executions[requestKey]?.reply {
+      guard Self.isWaiting(firstReply) else { return checkRetry(of: request, firstReply, reply) }
+      // The queue position may differ between retries, so record only the final reply.
+      if !Self.isWaiting(reply) {
+        executions[requestKey] = Execution(appliedAt: time, reply: reply)
       }
-      guard firstExecution.reply != reply else {
-        coverage.hit(.retryDeduplicated)
-        return nil
-      }
-      guard !Self.rejectsRetry(reply) else {
-        coverage.hit(.lateRetryRejected)
-        return nil
-      }
-      return """
-        \(request.command) returned \(Self.describe(firstExecution.reply)), but its retry returned \
-        \(Self.describe(reply))
-        """
+      return nil
     }
     if [.overloaded, .storedReplyLimit, .windowExceeded].contains(decoded.code) {
       coverage.hit(.replyCacheFull)
@@ -337,6 +324,21 @@ struct ClusterChecker {
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
+  }
+
+  private mutating func checkRetry(
+    of request: Request,
+    _ firstReply: [UInt8],
+    _ reply: [UInt8]
+  ) -> String? {
+    guard firstReply == reply || Self.rejectsRetry(reply) else {
+      return """
+        \(request.command) returned \(Self.describe(firstReply)), but its retry returned \
+        \(Self.describe(reply))
+        """
+    }
+    coverage.hit(firstReply == reply ? .retryDeduplicated : .lateRetryRejected)
+    return nil
   }
 
   /// Returns the session of a request that isn't deduplicated, or `nil` for any other request.

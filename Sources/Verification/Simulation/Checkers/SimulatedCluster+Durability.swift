@@ -59,7 +59,7 @@ extension SimulatedCluster {
     guard index > process.checkedCommitIndex else { return }
     process.checkedCommitIndex = index
     guard process.withReplica({ $0.consensus.term(at: index) }) != term else { return }
-    reportViolation("unsafe commit", "node \(node.id) committed entry \(index) of an earlier term")
+    reportViolation("early commit", "node \(node.id) committed entry \(index) of an earlier term")
   }
 
   func checkMemory(_ node: SimulatedNode, _ process: NodeProcess) {
