@@ -72,6 +72,8 @@ import Testing
     #expect(startup.applied == [harness.latest.entries[2]])
     #expect(startup.recovered?.appliedLog?.metadata.index == LogIndex(3))
     #expect(startup.recovered?.entries == Array(harness.latest.entries[2...]))
+    let refused = try #require(Self.recover(harness.disk, applyingAtMost: 0).recovered)
+    #expect(refused.appliedLog == nil && refused.entries == startup.recovered?.entries)
   }
 
   @Test func recoveryAppliesNothingWithoutSnapshot() throws {

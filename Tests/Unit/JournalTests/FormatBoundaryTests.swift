@@ -46,6 +46,30 @@ import Testing
     #expect((try? SegmentHeader(decoding: short.span)) == nil)
   }
 
+  @Test func archiveReadsHeaderOfTruncatedSegmentOnlyFromWholeCopy() throws {
+    let disk = try JournalHarness().disk
+    let area = try disk.read(FileName.segment(1), at: 0, byteCount: SegmentHeader.areaByteCount)
+    let damaged = [0] + area.dropFirst()
+    let (size, end) = (SegmentHeader.byteCount, SegmentHeader.secondCopyOffset)
+    let files = [area[..<size], area[..<(size - 1)], damaged[..<(end + size)], damaged[..<end]]
+    let hasHeaders = try files.enumerated().map { number, bytes in
+      try disk.perform(.write("\(number)", offset: 0, bytes: Array(bytes)))
+      return Archive.header(of: "\(number)", in: disk) != nil
+    }
+    #expect(hasHeaders == [true, false, true, false])
+  }
+
+  @Test func replayIgnoresTruncationOutsideLog() throws {
+    var summary = DurableSummary()
+    summary.last = Self.position(2, 1)
+    var replay = LogReplay(after: summary)
+    try replay.apply(
+      [.truncate(from: .zero), .truncate(from: LogIndex(3))],
+      of: .init(number: 1, durableThrough: 0, recordByteCount: 0, recordCount: 2, summary: summary)
+    )
+    #expect(replay.base == summary.last)
+  }
+
   @Test func identityFileNeedsMagicAndKnownVersion() {
     let file = IdentityFile(owner: JournalHarness.identity, incarnation: .zero)
     let decodes = [(8, 1), (8, 0), (8, 2), (0, 1)].map { (offset: Int, value: UInt32) in

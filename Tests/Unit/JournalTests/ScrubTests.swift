@@ -282,6 +282,16 @@ import Testing
     #expect(node.damage == [])
   }
 
+  @Test func forgetsSegmentsThatWereCompacted() throws {
+    let node = try Node()
+    let first = try #require(node.journal.segments.first?.number)
+    #expect(node.journal.scrubber.lastGroups[first] != nil)
+    node.save(at: 14)
+    node.run(seconds: 3)
+    #expect(node.journal.scrubber.lastGroups[first] == nil)
+    #expect(node.journal.scrubber.lastGroups.keys.min() == node.journal.segments.first?.number)
+  }
+
   /// Interleaves the checks with recycling, repacking, archiving, rewriting, and power failures.
   @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func reportsNoDamageInHealthyJournal(seed: UInt64) throws {

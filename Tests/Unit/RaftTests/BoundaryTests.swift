@@ -215,7 +215,12 @@ import Testing
     let compacted = node("node log=1,1,1;from 2 heartbeat;from 2 append commit=3;trim 60").log
     #expect(Set([compacted, node("node snapshot=1/1 after=1 log=1,1").log]).count == 1)
     let reused = node("\(vote);sync;\(append)").durability
-    #expect(Set([reused, node("node term=1;\(append)").durability]).count == 1)
+    let fresh = node("node term=1;\(append)").durability
+    #expect(reused == fresh && reused.hashValue == fresh.hashValue)
+    let candidates = [[2, 3], [3, 2]].map { (voters: [UInt64]) in
+      voters.reduce(into: CandidateState(.preVote, round: 0)) { $0.grant(by: NodeID($1)) }
+    }
+    #expect(candidates[0] == candidates[1])
   }
 
   @Test func renamingSwapsNodesInEveryRole() {

@@ -72,6 +72,26 @@ import Testing
     #expect(driver.state.locks.childIndex.count == nestedCount)
   }
 
+  @Test mutating func visitingNestedRequestsStopsWhenAsked() throws {
+    let (session, other) = (try driver.openSession(), try driver.openSession(id: 2))
+    _ = try acquire(1, .exclusive, in: session)
+    _ = try acquire(2, .exclusive, in: other)
+    _ = try acquire(3, .exclusive, parent: 1, in: session)
+    let waiter = request(.acquire(Acquire([Acquire.Target([2], .exclusive)])), in: session)
+    _ = try driver.apply([waiter])
+    let locks = driver.state.locks
+    let grant = try #require(locks.findRequest(withToken: 1).flatMap { locks.lockRequests[$0] })
+    let counts = [true, false].map { continues in
+      var count = 0
+      locks.forEachNestedRequest(of: grant) { _ in
+        count += 1
+        return continues
+      }
+      return count
+    }
+    #expect(counts == [2, 1])
+  }
+
   @Test mutating func findsDeadlockBehindQueueLongerThanSearchLimit() throws {
     let session = try driver.openSession()
     _ = try acquire(1, .shared, in: session)

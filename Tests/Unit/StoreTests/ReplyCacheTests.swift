@@ -33,6 +33,29 @@ import Testing
     #expect(cache.ambiguousReply(for: key(expiry: 10), at: .zero) != nil)
   }
 
+  @Test(arguments: [false, true])
+  func onlyUsersReplyIsAmbiguousForAnonymousCaller(isStandalone: Bool) {
+    var cache = ReplyCache()
+    let anonymous = key(expiry: 10, isStandalone: isStandalone)
+    cache.insert(reply.span, for: anonymous)
+    #expect(cache.ambiguousReply(for: anonymous, at: .zero) == nil)
+    for user: UInt64 in 1...2 {
+      let bytes = [UInt8](repeating: 0, count: Int(user))
+      cache.insert(bytes.span, for: key(expiry: 10, user: user, isStandalone: isStandalone))
+    }
+    #expect(cache.ambiguousReply(for: anonymous, at: .zero)?.valueByteCount == 1)
+  }
+
+  @Test func standaloneIDKeepsLatestExpiry() {
+    var cache = ReplyCache()
+    for expiry: UInt64 in [20, 10] {
+      cache.insert(reply.span, for: key(expiry: expiry, isStandalone: true))
+    }
+    var quotas = QuotaLedger()
+    cache.removeExpired(at: ClusterTime(11), limit: 2, quotas: &quotas)
+    #expect(cache.reply(for: key(expiry: 15, isStandalone: true), at: ClusterTime(11)) != nil)
+  }
+
   @Test func expiryFreesCapacityInBoundedSteps() {
     var cache = ReplyCache()
     var quotas = QuotaLedger()

@@ -3,7 +3,7 @@ import RoostBase
 import RoostWire
 import Testing
 
-/// Tests the requests and encodings of sessions that scenarios can't express.
+/// Tests the conditions in sessions and locks that scenarios can't express.
 @Suite struct RequestBoundaryTests {
   @Test func rejectsEmptyAndOversizedRequests() throws {
     var driver = Driver()
@@ -55,6 +55,48 @@ import Testing
       return count
     }
     #expect(counts == [0, 1])
+  }
+
+  @Test func fullCacheKeepsReplyOnlyIfOneShotExecuted() throws {
+    var limits = StateLimits()
+    limits.oneShotBytes = 0
+    var driver = Driver(limits: limits)
+    let identity = { [time = driver.time] (id: UInt64) in
+      RequestIdentity.oneShot(OneShotID(high: 0, low: id), expiry: ClusterTime(time))
+    }
+    let value = [UInt8](repeating: 1, count: StateLimits.smallReplyBytes)
+    let write = Command.operation(.put(Put(key: [1], value: value)))
+    let reply = try driver.apply(identity(1), write)
+    let retry = try driver.apply(identity(1), write)
+    #expect(reply.code == nil && retry == reply)
+    let delete = Delete(key: [1], options: WriteOptions(wantsPrevious: true))
+    let rejected = try driver.apply(identity(2), .operation(.delete(delete)))
+    #expect(rejected.code == .overloaded && driver.state.replyCache.count == 1)
+  }
+
+  @Test func removesStaleTimersOnlyWhileTheyAreMajority() throws {
+    var driver = Driver()
+    let session = try driver.openSession()
+    _ = try driver.apply(requestID(session, 1), .grantLease(ttl: 1000))
+    _ = try driver.apply(requestID(session, 2), .acquire(Acquire([.init([1], .exclusive)])))
+    // Two timers are allowed for each of the session, the lease, the lock, and its request.
+    let counts = (UInt64(1)...264).map { id in
+      driver.state.schedule(Timer(time: .max, kind: .lockWaitTimeout, id: id))
+      return driver.state.timers.count
+    }
+    #expect(counts.max() == 256 + 2 * 4 + 1 && counts.last != counts.max())
+  }
+
+  @Test func grantingSkipsLockThatWasAlreadyRemoved() throws {
+    var driver = Driver()
+    let session = try driver.openSession()
+    _ = try driver.apply(requestID(session, 1), .acquire(Acquire([.init([1], .exclusive)])))
+    var pending = [try #require(driver.state.locks.lock(named: [1]))]
+    _ = try driver.apply(requestID(session, 2), .release(Release(token: 1)))
+    var (locks, steps) = (driver.state.locks, 1)
+    let sessions = driver.state.sessions
+    let granted = locks.grantWaiters(&pending, steps: &steps, at: driver.time, sessions: sessions)
+    #expect(granted.isEmpty && pending.isEmpty)
   }
 
   @Test func storedRepliesDecodeOnlyWholeRecords() {
