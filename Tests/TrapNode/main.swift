@@ -1,6 +1,6 @@
 // A cluster member whose state machine can crash or hang, for the tests in TrappingCommandTests.
 //
-// usage: trapnode DIRECTORY ID PEERS buggy|fixed|hanging
+// usage: trapnode DIRECTORY ID PEERS buggy|fixed|hanging|rejecting-ENTRY
 
 import RoostLibc
 import RoostNode
@@ -11,6 +11,7 @@ struct BuggyNotes: StateMachine, Codable, Storable {
   var lines: [String] = []
 
   mutating func apply(_ command: String, at context: ApplyContext) -> Int {
+    if Self.behavior == "rejecting-\(context.index)", command == "poison" { return 0 }
     lines.append(command)
     guard command == "poison", Self.behavior != "fixed" else { return lines.count }
     while Self.behavior == "hanging" {

@@ -117,10 +117,6 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// The state machine's `apply` method ran and threw an error.
     case commandFailed
-    /// An operator skipped the command, so no member applied it.
-    case commandSkipped
-    /// The command can't be skipped, for example because a member has applied it.
-    case skipRefused
 
     // Cluster errors.
 
@@ -280,8 +276,7 @@ extension ClientError {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
       .lockModeMismatch,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
-      .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory,
-      .skipRefused:
+      .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
     case .tooLarge, .replyTooLarge:
       if failure.detail > 0 { description += "; the limit is \(failure.detail) bytes" }
@@ -318,8 +313,6 @@ extension ClientError.Code {
     case .lockModeMismatch: self = .lockModeMismatch
     case .lockRevoked: self = .lockRevoked
     case .valueCorrupt: self = .valueCorrupt
-    case .commandSkipped: self = .commandSkipped
-    case .skipRefused: self = .skipRefused
     case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale, .halted: self = .noQuorum

@@ -204,7 +204,6 @@ extension CallKind {
     case .admin(.change): "change_membership"
     case .admin(.transferLeadership): "transfer_leadership"
     case .admin(.holdLevel): "pin_feature_level"
-    case .admin(.skipCommand): "skip_command"
     case .admin(.replaceMember): "replace_member"
     }
   }

@@ -218,8 +218,7 @@ extension ClientMachine {
       }
     }
     scheduleRetry(id, now: now)
-    // Every member forwards writes to the same halted leader. Switching endpoints would only steer
-    // the admin request that ends the halt away from that leader.
+    // Every member forwards writes to the same halted leader. Another endpoint wouldn't help.
     if failure.code == .halted, calls[id]?.isCommand == true { return }
     if failure.code == .notLeader, failure.detail != 0 {
       prefer(NodeID(failure.detail))

@@ -358,7 +358,7 @@ extension Message {
   var isReply: Bool {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
-    case .stateCheck(let check): [.response, .machineResponse, .skipVote].contains(check.step)
+    case .stateCheck(let check): [.response, .machineResponse].contains(check.step)
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
       .readRequest, .readReply, .readRejected, .valueRepair:
       false

@@ -118,7 +118,6 @@ package struct Replica: Sendable {
     throttle = WriteThrottle(baseline: state.memoryByteCount)
     leaderTracker = LeaderTracker(now: now)
     evictor = ValueEvictor(reloading: state.snapshotsInUse)
-    noteSkipEntries(in: initialState.entries)
     noteAuthChanges(in: initialState.entries)
   }
 
@@ -239,7 +238,6 @@ package struct Replica: Sendable {
     checkDiskSpace(now: now, into: &effects)
     compareStates(now: now)
     announceHalt(now: now)
-    advanceSkip(now: now, into: &effects)
     coordinateSnapshots(now: now)
     updateFeatureLevel(now: now, into: &effects)
     reviewQuotas(now: now, into: &effects)
@@ -282,9 +280,9 @@ package struct Replica: Sendable {
   /// Whether the apply backlog is large enough that the leader should pause replication.
   ///
   /// This is never true on a diverged node, which discards entries instead of applying them.
-  /// A halted node must keep receiving entries, because one of them may end the halt.
+  /// A halted node must keep receiving entries, or a new leader could never commit its first one.
   private var isBacklogged: Bool {
-    guard committed > applied, !isDiverged, !isHalted, !isNextEntryHeld else { return false }
+    guard committed > applied, !isDiverged, !isHalted else { return false }
     let limit = memory.maxUnappliedByteCount / (consensus.report.isBacklogged ? 2 : 1)
     return consensus.committedByteCount(after: applied) > limit
   }
@@ -302,8 +300,7 @@ package struct Replica: Sendable {
     if raftEffects.membershipChanged { effects.membershipChanged = true }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }
-    noteSkipEntries(in: raftEffects.write.entries)
-    effects.messages += markingSkippedCommands(in: raftEffects.messages)
+    effects.messages += raftEffects.messages
     if !raftEffects.write.isEmpty {
       var write = raftEffects.write
       write.commitIndex = consensus.commitIndex
@@ -406,7 +403,7 @@ package struct Replica: Sendable {
   /// Whether a committed entry is ready and isn't waiting for an evicted value.
   private var canApplyEntries: Bool {
     applier.canApply && !coldQueries.isEntryBlocked && valueRepair.queue.blockingValue == nil
-      && !isApplyingPausedForMemory && !isNextEntryHeld
+      && !isApplyingPausedForMemory && !isHalted
   }
 
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
@@ -452,7 +449,7 @@ package struct Replica: Sendable {
     guard let storedEntry = consensus.entry(at: index) else {
       preconditionFailure("committed entry \(index) is missing from the log")
     }
-    let entry = applyInjectedBug(to: storedEntry).skipping(confirmedSkips)
+    let entry = applyInjectedBug(to: storedEntry)
     if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return nil }
     if let reason = incompatibility(with: entry) {
       effects.outdatedReason = reason
@@ -584,7 +581,7 @@ package struct Replica: Sendable {
     status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
     status[.hasDiverged] = isDiverged ? 1 : 0
     if divergenceDetector.isSplit { status[.isStateSplit] = 1 }
-    if let command = haltedCommand { status[.haltedEntry] = command.index.rawValue }
+    if let index = haltedEntry { status[.haltedEntry] = index.rawValue }
     status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
     status[.featureLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0

@@ -242,7 +242,6 @@ package struct SurvivingMember: Sendable {
     options: RestoreOptions = RestoreOptions()
   ) throws(JournalError) {
     let replayer = LogReplayer(StateLoader(restoring: machine), until: end, options)
-    replayer.journal = inspection
     var salvage = Salvage(into: replayer)
     if options.salvages {
       try salvage.readJournal(inspection)

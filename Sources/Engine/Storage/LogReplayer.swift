@@ -21,10 +21,6 @@ final class LogReplayer {
   /// The number of requests that failed while the state was incomplete.
   private(set) var failedRequestCount = 0
 
-  /// The journal that is being replayed, if any, which is searched for skipped commands.
-  var journal: JournalInspection?
-  private var skippedCommands: [CommandPosition]?
-
   let loader: StateLoader
   let options: RestoreOptions
   private let endTime: ClusterTime?
@@ -62,7 +58,7 @@ final class LogReplayer {
     hasReachedEndTime = entry.time > endTime ?? entry.time
     guard !hasReachedEndTime else { return false }
     do throws(JournalError) {
-      try execute(try markingSkippedCommands(in: entry))
+      try execute(entry)
       try evictIfNeeded()
     } catch {
       failure = error
@@ -75,22 +71,6 @@ final class LogReplayer {
     if let failure { throw failure }
     defer { state = ReplicatedState() }
     return state
-  }
-
-  /// Marks the commands that a later entry skips, reading ahead at the first application command.
-  private func markingSkippedCommands(in entry: LogEntry) throws(JournalError) -> LogEntry {
-    if skippedCommands == nil, let journal, ReplicatedState.hasMachineCommand(entry.requests) {
-      var positions: [CommandPosition] = []
-      var log = LogSalvage(of: journal.includingLaterFiles, after: entry.index)
-      try log.run(progress: { options.progress(RestoreProgress("searching \($0)")) }) { later in
-        if let record = later.skipRecord, record.step == .confirmed {
-          positions.append(record.position)
-        }
-        return true
-      }
-      skippedCommands = positions
-    }
-    return entry.skipping(skippedCommands ?? [])
   }
 
   private func execute(_ entry: LogEntry) throws(JournalError) {

@@ -208,8 +208,8 @@ package struct StateLoader: Sendable {
   package var audit = (level: AuditLevel.off, firstIndex: LogIndex.zero)
   /// The highest feature level to adopt while replaying the log at startup, or `nil` for none.
   package var supportedLevel: FeatureLevel?
-  /// The entries that aren't replayed at startup, because they may contain a command to skip.
-  package var heldEntries: [ClosedRange<LogIndex>] = []
+  /// The entry at which the replay at startup stops, such as one that the node must halt before.
+  package var replayEndIndex = LogIndex(.max)
   /// The maximum number of keys in a leaf of the tree, which only tests lower.
   package var leafCapacity = Int.max
 
@@ -255,7 +255,7 @@ package struct StateLoader: Sendable {
         // The running node reports entries that this binary can't apply, and can evict values. Stop
         // only at the hard limit, because the remaining entries have to stay in memory too.
         guard state?.appliedIndex != nil, state?.memoryByteCount ?? 0 <= memoryLimits.maxByteCount,
-          !heldEntries.contains(where: { $0.contains(entry.index) }),
+          entry.index < replayEndIndex,
           state?.incompatibility(with: entry.requests, at: entry.index) == nil
         else { return false }
         if entry.kind == .level {

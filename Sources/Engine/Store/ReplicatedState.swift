@@ -46,7 +46,8 @@ package struct ReplicatedState: Sendable {
   var settings = ClusterSettings()
   /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
-  package internal(set) var machineMetadata = MachineMetadata()
+  /// The state machine that wrote the loaded snapshot, if any.
+  var machineWriter: MachineIdentity?
   /// The offset of the current request in its entry, which isn't replicated.
   var requestOffset: UInt32 = 0
   /// A running hash of all replies, events, and user changes.

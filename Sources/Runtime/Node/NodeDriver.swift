@@ -236,7 +236,7 @@ final class NodeDriver {
       perform(step)
     }
     recorder?.flush()
-    if application.isWaiting { application.didFinishTurn(of: server.replica, now: server.now) }
+    if application.isWaiting { application.didFinishTurn(of: server.replica) }
     audit.flush()
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }

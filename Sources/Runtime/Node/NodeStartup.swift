@@ -31,7 +31,7 @@ enum NodeStartup {
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
     try restoreIfRequested(on: disk, isNewDirectory: isNewDirectory, configuration, audit)
     var loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
-    loader.heldEntries = recorder?.heldEntries ?? []
+    if let index = recorder?.haltIndex { loader.replayEndIndex = index }
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
@@ -88,10 +88,8 @@ enum NodeStartup {
     _ configuration: NodeConfiguration,
     _ recorder: CommandRecorder?
   ) throws(NodeError) {
-    if let recorder {
-      recorder.didRecover(through: replica.consensus.lastIndex)
-      replica.adopt(recorder, haltingAt: recorder.haltPosition)
-    }
+    recorder?.didRecover()
+    if let index = recorder?.haltIndex { replica.haltBeforeEntry(at: index) }
     if let reason = replica.setSupportedFeatures(configuration.features) {
       throw .configuration(reason)
     }

@@ -17,7 +17,6 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/sysctl.h>
 #include <unistd.h>
 
 // Emulates Linux's SOCK_CLOEXEC and SOCK_NONBLOCK flags, and suppresses SIGPIPE.
@@ -59,10 +58,6 @@ void roost_release_free_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
 
 // macOS doesn't support subreapers.
 int roost_adopt_orphans(void) { return 0; }
-
-long roost_boot_id(char *id, size_t byte_count) {
-  return sysctlbyname("kern.bootsessionuuid", id, &byte_count, NULL, 0) == 0 ? (long)byte_count : -1;
-}
 
 int roost_program_path(char *path, uint32_t byte_count) {
   return _NSGetExecutablePath(path, &byte_count);

@@ -117,14 +117,6 @@ int roost_program_path(char *path, uint32_t byte_count) {
   return length < (int)byte_count ? 0 : -1;
 }
 
-long roost_boot_id(char *id, size_t byte_count) {
-  int file = open("/proc/sys/kernel/random/boot_id", O_RDONLY | O_CLOEXEC);
-  if (file < 0) return -1;
-  long length = read(file, id, byte_count);
-  close(file);
-  return length;
-}
-
 int roost_raise_descriptor_limit(void) {
   struct rlimit limit;
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return -1;

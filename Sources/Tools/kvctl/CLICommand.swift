@@ -54,7 +54,7 @@ struct CLICommand: Sendable {
         StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
         MembersCommand.command, MemberCommand.command, ClustersCommand.command,
         ClusterCommand.command, SettingsCommand.command, BackupCommand.command,
-        UpgradeCommand.command, JournalCommand.command, SkipCommand.command,
+        UpgradeCommand.command, JournalCommand.command,
       ]
     ),
     (

@@ -36,7 +36,7 @@ extension InputGenerator {
       let update = MemberUpdate(member, pick([.learner, .voter, .gone]), address: address)
       let request: AdminRequest = pick([
         .change(MembershipChange([update])), .transferLeadership(member), .holdLevel(oneIn(2)),
-        .skipCommand(LogIndex(member.rawValue)), .replaceMember(MemberReplacement(member)),
+        .replaceMember(MemberReplacement(member)),
       ])
       return (.admin, request.encoded())
     default:

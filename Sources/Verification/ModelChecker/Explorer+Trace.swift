@@ -131,7 +131,6 @@ enum TraceFormatter {
         case .opening: ""
         case .requests: "r"
         case .level: "l"
-        case .skip: "s"
         case .membership: "m" + (entry.membership.map { describe($0) } ?? "")
         }
       return "\(entry.index)/\(entry.term)\(suffix)"

@@ -216,7 +216,6 @@ struct ClientMachineHarness {
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
-  /// Regression test: each retry changed the endpoint, so a skip request never reached the leader.
   @Test func retriesWriteOnSameEndpointDuringHalt() throws {
     var harness = ClientMachineHarness()
     let id = harness.put()

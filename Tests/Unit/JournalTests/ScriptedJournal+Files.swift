@@ -110,10 +110,9 @@ extension ScriptedJournal {
   private func inspection(_ line: Directive) throws -> JournalInspection {
     guard let time = line["time"] else { return try JournalInspection(of: disk) }
     let view = try JournalInspection(ofArchive: disk, at: ClusterTime(time))
-    let indexes = try [view, view.includingLaterFiles].map {
-      try $0.snapshotFileNames().keys.sorted()
-    }
-    print("sees snapshots \(indexes[0]) of \(indexes[1])")
+    let visible = try view.snapshotFileNames().keys.sorted()
+    let all = try disk.files.list().compactMap(FileName.snapshotIndex).sorted()
+    print("sees snapshots \(visible) of \(all)")
     return view
   }
 

@@ -5,7 +5,7 @@ import Testing
 
 /// Tests recovery from a command that crashes real processes.
 @Suite(.realTime, .hangTimeout) final class TrappingCommandTests {
-  /// The state machine of `trapnode` without its bug, so a command that isn't skipped is visible.
+  /// The state machine of `trapnode` without its bug.
   struct Notes: StateMachine, Codable, Storable {
     var lines: [String] = []
 
@@ -20,6 +20,7 @@ import Testing
   private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
   private var processes: [Int: TestProcess] = [:]
   private var behaviors: [Int: String] = [:]
+  private var executable = Bundle.main.bundleURL.appendingPathComponent("trapnode").path
 
   init() throws {
     try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
@@ -40,11 +41,21 @@ import Testing
     behaviors[id] = behavior ?? behaviors[id]
     let peers = behaviors.keys.sorted().map { "\($0)=\(address($0))" }.joined(separator: ",")
     processes[id] = try TestProcess(
-      Bundle.main.bundleURL.appendingPathComponent("trapnode").path,
+      executable,
       ["\(root)/\(id)", "\(id)", peers, behaviors[id] ?? "buggy"],
       environment: ["SWIFT_BACKTRACE": "enable=no"],
       standardError: .file("\(root)/\(id).log")
     )
+  }
+
+  /// Makes later starts use another executable file, as a deployment does.
+  private func installNewBuild() throws {
+    let path = "\(root)/trapnode"
+    // If this process wrote the file, another test's child could inherit the open descriptor, and
+    // starting the copy would fail with ETXTBSY.
+    let copy = try TestProcess.run("/bin/cp", [executable, path])
+    try #require(copy.code == 0, "\(copy.standardError)")
+    executable = path
   }
 
   private func kill(_ id: Int) {
@@ -87,27 +98,6 @@ import Testing
     return try #require(states.first?.haltedEntry)
   }
 
-  private func refusal(ofSkipping entry: UInt64, _ cluster: Cluster) async -> String {
-    let error = await #expect(throws: ClientError.self) {
-      try await cluster.admin.skipCommand(inEntry: entry)
-    }
-    #expect(error?.code == .skipRefused)
-    return error?.description ?? ""
-  }
-
-  /// Skips a command, repeating the call if a running member was too slow to vote.
-  private func skip(_ entry: UInt64, _ cluster: Cluster) async throws {
-    try await eventually {
-      do {
-        try await cluster.admin.skipCommand(inEntry: entry)
-        return true
-      } catch let error as ClientError where error.code == .skipRefused {
-        guard error.description.contains("is unreachable") else { throw error }
-        return false
-      }
-    }
-  }
-
   /// Checks the state of each member, none of which may crash in the meantime.
   private func expectEveryMember(toHave lines: [String]) async throws {
     for id in processes.keys {
@@ -131,49 +121,50 @@ import Testing
     return configuration
   }
 
+  /// Follows "Recovering from a command that traps" in the embedding guide.
   // Invariants: M5.
-  @Test(.slow) func skipNeedsEveryMemberAndSurvivesRestartsAndJoins() async throws {
+  @Test(.slow, arguments: [false, true])
+  func deployingFixedBuildEndsHalt(rejectsCommand: Bool) async throws {
     let cluster = try await startCluster(["buggy", "buggy", "buggy"])
     let poison = sendPoison(to: cluster)
     let entry = try await superviseUntilHalted(cluster)
     for id in 1...3 { #expect(log(id).contains("halting before log entry \(entry),")) }
-    #expect(await refusal(ofSkipping: entry + 1, cluster).contains("halted at log entry \(entry)"))
-    kill(3)
-    // The refusal names the first member that didn't vote in time, which may just be slow.
-    try await eventually {
-      let reason = await refusal(ofSkipping: entry, cluster)
-      try #require(reason.contains("is unreachable"))
-      return reason.contains("member 3")
+
+    try installNewBuild()
+    for id in 1...3 {
+      kill(id)
+      try start(id, as: rejectsCommand ? "rejecting-\(entry)" : "fixed")
+      try await eventually { await cluster.admin.status().compactMap(\.status).count == 3 }
     }
-    try start(3)
-    #expect(try await superviseUntilHalted(cluster) == entry)
+    #expect(try await poison.value == (rejectsCommand ? 0 : 2))
+    try await Replicated<Notes>(on: cluster).apply("after")
+    let lines = rejectsCommand ? ["before", "after"] : ["before", "poison", "after"]
+    try await expectEveryMember(toHave: lines)
 
-    try await skip(entry, cluster)
-    try await cluster.admin.skipCommand(inEntry: entry)
-    let error = await #expect(throws: ClientError.self) { try await poison.value }
-    #expect(error?.code == .commandSkipped && error?.mayHaveHappened == false)
-    #expect(try await Replicated<Notes>(on: cluster).apply("after") == 2)
     for id in 1...3 { kill(id) }
-    for id in 1...3 { try start(id, as: id == 1 ? "fixed" : "buggy") }
-    try await expectEveryMember(toHave: ["before", "after"])
-
-    var joining = embeddedNode("4", .join, cluster: 1)
-    (joining.id, joining.listen, joining.peers) = (4, address(4), [:])
-    let node = try await ClusterNode(joining)
-    #expect(try await cluster.admin.addMember(at: node.address) == 4)
-    let local = try node.client(patientClient)
-    #expect(try await Replicated<Notes>(on: local).query(true) == ["before", "after"])
-    await node.stop()
+    for id in 1...3 { try start(id) }
+    try await expectEveryMember(toHave: lines)
   }
 
   // Invariants: M5.
-  @Test(.slow, arguments: ["archive", "recovery", "opaque", "salvage"])
-  func skipSurvivesRestore(source: String) async throws {
+  @Test func fixedBuildDoesNotHaltAfterCrashesOfOldBuild() async throws {
     let cluster = try await startCluster(["buggy"])
     let poison = sendPoison(to: cluster)
-    try await cluster.admin.skipCommand(inEntry: try await superviseUntilHalted(cluster))
-    await #expect(throws: ClientError.self) { try await poison.value }
-    try await Replicated<Notes>(on: cluster).apply("after")
+    try await eventually { processes[1]?.isRunning == false }
+    try start(1)
+    try await eventually { processes[1]?.isRunning == false }
+    try installNewBuild()
+    try start(1, as: "fixed")
+    #expect(try await poison.value == 2)
+    #expect(!log(1).contains("halting"))
+  }
+
+  @Test(.slow, arguments: ["archive", "recovery", "opaque", "salvage"])
+  func fixedBuildRestoresDataOfHaltedNode(source: String) async throws {
+    let cluster = try await startCluster(["buggy"])
+    let poison = sendPoison(to: cluster)
+    defer { poison.cancel() }
+    try await supervise(cluster) { $0.haltedEntry != nil && $0.role == .leader }
     kill(1)
     var configuration = embeddedNode("restored", .restore(from: root + "/1"), cluster: 2)
     if source != "archive" {
@@ -187,14 +178,15 @@ import Testing
     }
     let node = try await ClusterNode(configuration)
     #expect(
-      try await Replicated<Notes>(on: node.client(.patient())).query(true) == ["before", "after"]
+      try await Replicated<Notes>(on: node.client(.patient())).query(true) == ["before", "poison"]
     )
     await node.stop()
   }
 
-  @Test func kvctlReportsAndSkipsHaltedEntry() async throws {
+  @Test func doctorReportsHaltedEntry() async throws {
     let cluster = try await startCluster(["buggy"])
     let poison = sendPoison(to: cluster)
+    defer { poison.cancel() }
     let entry = try await superviseUntilHalted(cluster)
     try await supervise(cluster) { $0.role == .leader }
     let kvctl = Bundle.main.bundleURL.appendingPathComponent("kvctl").path
@@ -202,32 +194,11 @@ import Testing
 
     let doctor = try TestProcess.run(kvctl, ["doctor"] + options)
     #expect(doctor.code == 4, "\(doctor.standardError)")
-    #expect(doctor.output.contains("kvctl skip \(entry)"))
-    let skip = try TestProcess.run(kvctl, ["skip", "\(entry)", "--yes"] + options)
-    #expect(skip.code == 0, "\(skip.standardError)")
-    let error = await #expect(throws: ClientError.self) { try await poison.value }
-    #expect(error?.code == .commandSkipped)
+    let words = doctor.output.split(whereSeparator: \.isWhitespace).joined(separator: " ")
+    #expect(words.contains("a build that can apply log entry \(entry)."))
   }
 
-  @Test(.timed) func clientThatGaveUpLearnsThatCommandWasSkipped() async throws {
-    let cluster = try await startCluster(["buggy"])
-    var configuration = ClientConfiguration(endpoints: [address(1)])
-    configuration.timeout = .seconds(3)
-    let impatient = try Cluster(configuration)
-    try await eventually { (try? await impatient.put("session", "open")) != nil }
-    let poison = sendPoison(to: impatient)
-    let entry = try await superviseUntilHalted(cluster)
-    let error = await #expect(throws: ClientError.self) { try await poison.value }
-    try await cluster.admin.skipCommand(inEntry: entry)
-    let outcome = try await impatient.outcome(of: try #require(error?.request))
-    guard case .refused(let reason) = outcome else {
-      Issue.record("expected a refusal, got \(outcome)")
-      return
-    }
-    #expect(reason.code == .commandSkipped)
-  }
-
-  @Test(.slow) func fixOnOneMemberRepairsOthersAndPreventsSkip() async throws {
+  @Test(.slow) func fixOnOneMemberRepairsOthers() async throws {
     let cluster = try await startCluster(["buggy", "buggy", "buggy"])
     let poison = sendPoison(to: cluster)
     let entry = try await superviseUntilHalted(cluster)
@@ -235,27 +206,6 @@ import Testing
     try start(2, as: "fixed")
     #expect(try await poison.value == 2)
     try await supervise(cluster) { $0.applied >= entry && !$0.hasDiverged }
-    try await expectEveryMember(toHave: ["before", "poison"])
-    #expect(await refusal(ofSkipping: entry, cluster).contains("has applied log entry \(entry)"))
-  }
-
-  // Invariants: M5.
-  @Test func refusesSkipIfMemberAppliedCommandBeforeRestart() async throws {
-    let cluster = try await startCluster(["fixed"])
-    #expect(try await sendPoison(to: cluster).value == 2)
-    kill(1)
-    try start(1, as: "buggy")
-    let entry = try await superviseUntilHalted(cluster)
-    #expect(await refusal(ofSkipping: entry, cluster).contains("member 1 has applied"))
-
-    // Losing the record must not make the command skippable.
-    kill(1)
-    try FileManager.default.removeItem(atPath: root + "/1/commands")
-    try start(1)
-    #expect(try await superviseUntilHalted(cluster) == entry)
-    #expect(await refusal(ofSkipping: entry, cluster).contains("member 1 may have applied"))
-    kill(1)
-    try start(1, as: "fixed")
     try await expectEveryMember(toHave: ["before", "poison"])
   }
 

@@ -57,7 +57,6 @@ enum TraceFormatter {
         case .opening: "no-op"
         case .requests: String(decoding: entry.payload, as: UTF8.self)
         case .level: "level"
-        case .skip: "skip"
         case .membership: "members"
         }
       return "\(entry.index)/\(entry.term) \(name)"

@@ -6,7 +6,7 @@ import RoostValues
 import RoostWire
 import Testing
 
-/// Tests halting, skipping, and the comparison of application state machines.
+/// Tests halting and the comparison of application state machines.
 @Suite struct MachineSafetyTests {
   /// Keeps its commands in a set, so its parts have no fixed order.
   private struct Numbers: StateMachine {
@@ -14,12 +14,6 @@ import Testing
 
     mutating func apply(_ command: Int, at context: ApplyContext) { parts.insert(command) }
     mutating func restore(_ part: Int) { parts.insert(part) }
-  }
-
-  private struct FixedHistory: CommandHistory {
-    var answer = SkipVote.notApplied
-
-    func vote(onSkipping position: CommandPosition) -> SkipVote { answer }
   }
 
   private var cluster: ReplicaCluster
@@ -40,9 +34,8 @@ import Testing
     cluster.replicas.map { ($0.state.machine as? TypedMachine<Numbers>)?.machine.parts }
   }
 
-  private static func request(_ number: Int, isSkipped: Bool = false) throws -> [UInt8] {
-    var command = MachineCommand(try number.encoded())
-    command.isSkipped = isSkipped
+  private static func request(_ number: Int) throws -> [UInt8] {
+    let command = MachineCommand(try number.encoded())
     let id = OneShotID(high: 1, low: UInt64(number))
     return Request(.oneShot(id, expiry: ClusterTime(30_000_000_000)), .machine(command)).encoded()
   }
@@ -52,31 +45,12 @@ import Testing
     return cluster.request(request, at: leader, lastID)
   }
 
-  /// Commits commands 1, 2, and 3 in one entry, with the given members halting at command 2.
-  private mutating func halt(
-    _ members: [Int] = [0, 1, 2]
-  ) throws -> (CommandPosition, [ClientTicket]) {
+  /// Commits commands 1, 2, and 3 in one entry, before which the given members halt.
+  private mutating func halt(_ members: [Int] = [0, 1, 2]) throws {
     let index = LogIndex(cluster.replicas[leader].consensus.lastIndex.rawValue + 1)
-    let position = CommandPosition(index: index, offset: UInt32(4 + (try Self.request(1)).count))
-    let tickets = try (1...3).map { submit(try Self.request($0)) }
-    for member in members { cluster.replicas[member].adopt(FixedHistory(), haltingAt: position) }
+    for number in 1...3 { _ = submit(try Self.request(number)) }
+    for member in members { cluster.replicas[member].haltBeforeEntry(at: index) }
     cluster.run(for: .milliseconds(100))
-    return (position, tickets)
-  }
-
-  private mutating func skip(_ position: CommandPosition, at member: Int) -> ClientTicket {
-    lastID += 1
-    let ticket = ClientTicket(connection: 9, correlationID: lastID)
-    let bytes = AdminRequest.skipCommand(position.index).encoded()
-    var effects = cluster.effects[member]
-    cluster.replicas[member].handleAdminRequest(
-      bytes.span,
-      from: ticket,
-      now: cluster.now,
-      into: &effects
-    )
-    cluster.effects[member] = effects
-    return ticket
   }
 
   private func code(of ticket: ClientTicket) -> ErrorCode? {
@@ -84,8 +58,8 @@ import Testing
   }
 
   // Invariants: M5.
-  @Test mutating func skipsOnlyHaltedCommandOfEntry() throws {
-    let (position, tickets) = try halt()
+  @Test mutating func haltedClusterRejectsRequestsAndPausesClock() throws {
+    try halt()
     let rejected = submit(try Self.request(4))
     let read = cluster.query("key", .linearizable, at: follower, 99)
     let time = cluster.replicas[leader].clusterTime(now: cluster.now)
@@ -93,69 +67,28 @@ import Testing
     #expect(code(of: rejected) == .halted && code(of: read) == .halted)
     let laterTime = cluster.replicas[leader].clusterTime(now: cluster.now)
     #expect(laterTime == time, "sessions must not expire during a halt")
-
-    let ticket = skip(position, at: leader)
-    cluster.run(for: .seconds(1))
-    #expect(cluster.replies[ticket] == .done)
-    #expect(tickets.map { code(of: $0) } == [nil, .commandSkipped, nil])
-    let retry = submit(try Self.request(2))
-    cluster.run(for: .seconds(2))
-    #expect(code(of: retry) == .commandSkipped)
-    #expect(contents == [[1, 3], [1, 3], [1, 3]])
-    #expect(cluster.warnings.joined().isEmpty)
-  }
-
-  // Invariants: M5.
-  @Test(arguments: [SkipVote.applied, .unknown, nil])
-  mutating func refusesSkipUnlessEveryMemberNeverAppliedCommand(vote: SkipVote?) throws {
-    let (position, _) = try halt()
-    if let vote {
-      cluster.replicas[follower].adopt(FixedHistory(answer: vote), haltingAt: position)
-    } else {
-      cluster.isolated = [follower]
-    }
-    let ticket = skip(position, at: leader)
-    cluster.run(for: .seconds(3))
-    #expect(code(of: ticket) == .skipRefused)
-
-    // The refusal releases the members, so a fix can still apply the command.
-    cluster.isolated = []
-    for member in 0..<3 { cluster.replicas[member].adopt(FixedHistory(), haltingAt: nil) }
-    cluster.run(for: .seconds(1))
-    #expect(contents == [[1, 2, 3], [1, 2, 3], [1, 2, 3]])
+    #expect(contents == [[], [], []])
   }
 
   // Invariants: M5.
   @Test(arguments: [false, true])
-  mutating func memberWithFixWaitsForDecisionAfterVoting(leaderFails: Bool) throws {
-    let (position, _) = try halt()
-    let other = (leader + 2) % 3
-    cluster.isolated = [other]
-    _ = skip(position, at: leader)
-    cluster.run(for: .milliseconds(100))
-    cluster.replicas[follower].adopt(FixedHistory(), haltingAt: nil)
-    cluster.run(for: .milliseconds(100))
-    #expect(contents[follower] == [])
-    cluster.isolated = leaderFails ? [leader] : []
-    cluster.run(for: .seconds(2))
-    cluster.isolated = []
-    cluster.run(for: .seconds(2))
-    #expect(contents == Array(repeating: leaderFails ? [1, 2, 3] : [1, 3], count: 3))
+  mutating func restartOfOneMemberWithFixEndsHalt(isLeader: Bool) throws {
+    try halt()
+    var state = ReplicatedState()
+    state.machine = TypedMachine<Numbers>()
+    cluster.restart(isLeader ? leader : follower, from: state)
+    cluster.run(for: .seconds(4))
+    #expect(contents == [[1, 2, 3], [1, 2, 3], [1, 2, 3]])
+    #expect(cluster.replicas.allSatisfy { $0.haltedEntry == nil })
   }
 
   @Test(arguments: [false, true])
   mutating func haltedMemberIsRepairedByMemberThatAppliedCommand(isLeader: Bool) throws {
     let member = isLeader ? leader : follower
-    _ = try halt([member])
+    try halt([member])
     cluster.run(for: .seconds(2))
     #expect(contents == [[1, 2, 3], [1, 2, 3], [1, 2, 3]])
-    #expect(cluster.replicas[member].haltedCommand == nil)
-  }
-
-  @Test mutating func rejectsCommandThatClientMarkedAsSkipped() throws {
-    let ticket = submit(try Self.request(1, isSkipped: true))
-    cluster.run(for: .milliseconds(100))
-    #expect(code(of: ticket) == .malformed)
+    #expect(cluster.replicas[member].haltedEntry == nil)
   }
 
   /// Restarts the cluster with members that already hold different numbers.

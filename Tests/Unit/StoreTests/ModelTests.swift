@@ -140,8 +140,6 @@ import Testing
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
       // `StorageQuotaTests` covers this one.
       .storageQuotaExceeded,
-      // `MachineSafetyTests` covers this one.
-      .commandSkipped,
       // `ReplyCacheScopeTests` covers this one.
       .idempotencyKeyReused,
     ]

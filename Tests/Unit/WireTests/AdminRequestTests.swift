@@ -16,7 +16,6 @@ import Testing
   @Test func adminRequestsRoundTrip() {
     for request in [
       AdminRequest.change(Self.change), .transferLeadership(NodeID(2)), .holdLevel(true),
-      .skipCommand(LogIndex(9)),
       .replaceMember(MemberReplacement(NodeID(3), incarnation: 9, address: [1, 2])),
     ] {
       EncodingChecks.expectRoundTrip(request)

@@ -28,7 +28,7 @@ import Testing
   }
 
   @Test func correctionNeverSpellsOutDestructiveCommand() {
-    let names = ["rm", "del", "put", "unlock", "import", "txn", "skip", "member", "user", "lease"]
+    let names = ["rm", "del", "put", "unlock", "import", "txn", "member", "user", "lease"]
     for name in names {
       for typo in [name + "x", String(name.dropFirst()), name.uppercased()] {
         let hint = CommandSuggestion.correction(of: typo, in: bytes("\(typo) a --yes"))

@@ -4,7 +4,7 @@ package import RoostBase
 ///
 ///     offset  size  field
 ///     0       1     kind   1 membership change, 2 leadership transfer, 3 feature level hold,
-///                          4 command skip, 5 member replacement
+///                          5 member replacement
 ///     1       ...   body
 ///
 /// Each request describes a desired state, so it is idempotent and safe to retry.
@@ -19,10 +19,6 @@ package enum AdminRequest: Hashable, Sendable {
   ///
   /// The body is one byte: 1 to pin the level, or 0 to let it advance again.
   case holdLevel(Bool)
-  /// Skips the application command at which the members have halted (kind 4).
-  ///
-  /// The body is the 8-byte index of the command's log entry.
-  case skipCommand(LogIndex)
   /// Replaces a member with an empty node that has the same ID (kind 5).
   case replaceMember(MemberReplacement)
 }
@@ -121,7 +117,6 @@ extension AdminRequest: WireCodable {
     case 1: self = .change(try MembershipChange(decoding: &input))
     case 2: self = .transferLeadership(try NodeID(decoding: &input))
     case 3: self = .holdLevel(try input.readFlag("feature level hold flag"))
-    case 4: self = .skipCommand(try LogIndex(decoding: &input))
     case 5: self = .replaceMember(try MemberReplacement(decoding: &input))
     default: throw .invalid("admin request kind")
     }
@@ -138,9 +133,6 @@ extension AdminRequest: WireCodable {
     case .holdLevel(let isHeld):
       output.append(3)
       output.append(isHeld ? 1 : 0)
-    case .skipCommand(let index):
-      output.append(4)
-      index.encode(into: &output)
     case .replaceMember(let replacement):
       output.append(5)
       replacement.encode(into: &output)

@@ -44,7 +44,6 @@ extension ErrorCode: CustomStringConvertible {
     case .invalidAuthConfiguration: "invalidAuthConfiguration"
     case .quotaExceeded: "quotaExceeded"
     case .storageQuotaExceeded: "storageQuotaExceeded"
-    case .commandSkipped: "commandSkipped"
     case .idempotencyKeyReused: "idempotencyKeyReused"
     case .notLeader: "notLeader"
     case .noQuorum: "noQuorum"
@@ -69,7 +68,6 @@ extension ErrorCode: CustomStringConvertible {
     case .outOfMemory: "outOfMemory"
     case .valueCorrupt: "valueCorrupt"
     case .halted: "halted"
-    case .skipRefused: "skipRefused"
     }
   }
 

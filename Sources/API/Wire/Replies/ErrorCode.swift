@@ -4,7 +4,7 @@ package import RoostBase
 ///
 /// Codes below 100 come from the replicated state machine, so every replica returns the same error
 /// and the failed attempt has no effect. Codes 100 and above come from the node that handled the
-/// request.
+/// request. Codes 41 and 123 are reserved.
 package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case malformed = 1
   case unsupported = 2
@@ -46,7 +46,6 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case invalidAuthConfiguration = 38
   case quotaExceeded = 39
   case storageQuotaExceeded = 40
-  case commandSkipped = 41
   case idempotencyKeyReused = 42
 
   case notLeader = 100
@@ -72,7 +71,6 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case outOfMemory = 120
   case valueCorrupt = 121
   case halted = 122
-  case skipRefused = 123
 }
 
 extension ErrorCode {
@@ -138,7 +136,6 @@ extension ErrorCode {
     case .invalidAuthConfiguration: "invalid auth configuration"
     case .quotaExceeded: "user quota exceeded"
     case .storageQuotaExceeded: "storage quota exceeded; delete keys or raise the quota"
-    case .commandSkipped: "an operator skipped the command, so it was not applied"
     case .idempotencyKeyReused: "idempotency key was already used for a different request"
     case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
@@ -166,7 +163,6 @@ extension ErrorCode {
     case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
     case .valueCorrupt: "a stored value is corrupt and hasn't been repaired; see the node's log"
     case .halted: "node is halted before a command that may crash it; see the node's log"
-    case .skipRefused: "the command was not skipped"
     }
   }
 }

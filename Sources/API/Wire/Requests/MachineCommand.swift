@@ -4,8 +4,7 @@ package import RoostBase
 ///
 ///     size  field
 ///     1     version   the state machine version that introduced the command, at least 1
-///     1     flags     bit 0: has a fence; bit 1: rejected by the leader; bit 2: has a writer;
-///                     bit 3: skipped by an operator
+///     1     flags     bit 0: has a fence; bit 1: rejected by the leader; bit 2: has a writer
 ///     3+n   writer    the version and name of the client's state machine
 ///     ...   fence     a lock grant that must still be held
 ///     4+n   command   an opaque payload that the state machine decodes
@@ -20,10 +19,6 @@ package struct MachineCommand: Hashable, Sendable {
   /// The decision is stored in the log so that every version of the application gets the same
   /// result when it replays the entry.
   package var isRejected = false
-  /// Whether an operator decided that no member applies the command.
-  ///
-  /// Members set this flag on their copies of an entry. The leader rejects it in a new request.
-  package var isSkipped = false
   /// The state machine that encoded the command, or `nil` if it has no name and is of `version`.
   package var writer: MachineIdentity?
 
@@ -46,15 +41,6 @@ extension MachineCommand {
     }
     try? self.init(decodingAll: request.extracting(droppingFirst: offset + 1))
   }
-
-  /// Marks the command of the request at `range` as skipped, if it is an application command.
-  package static func markSkipped(at range: Range<Int>, in bytes: inout [UInt8]) {
-    guard MachineCommand(inRequest: bytes.span.extracting(range)) != nil,
-      let offset = Request.commandOffset(in: bytes.span.extracting(range))
-    else { return }
-    // The flags follow the kind and the version.
-    bytes[range.lowerBound + offset + 2] |= 8
-  }
 }
 
 extension MachineCommand: WireCodable {
@@ -62,9 +48,8 @@ extension MachineCommand: WireCodable {
     version = try input.read()
     guard version > 0 else { throw .invalid("state machine version") }
     let flags = try input.read(UInt8.self)
-    guard flags < 16 else { throw .invalid("state machine command flags") }
+    guard flags < 8 else { throw .invalid("state machine command flags") }
     isRejected = flags & 2 != 0
-    isSkipped = flags & 8 != 0
     writer = flags & 4 != 0 ? try MachineIdentity(decoding: &input) : nil
     fence = flags & 1 != 0 ? try Fence(decoding: &input) : nil
     bytes = try input.readPrefixedBytes("command", limit: CommandLimits.valueByteCount)
@@ -75,7 +60,6 @@ extension MachineCommand: WireCodable {
     var flags: UInt8 = fence == nil ? 0 : 1
     if isRejected { flags |= 2 }
     if writer != nil { flags |= 4 }
-    if isSkipped { flags |= 8 }
     output.append(flags)
     writer?.encode(into: &output)
     fence?.encode(into: &output)

@@ -72,7 +72,7 @@ public struct MemberState: Sendable, Equatable {
   public let hasDiverged: Bool
   /// The log entry before which the node is halted, or `nil` if it isn't halted.
   ///
-  /// See ``Admin/skipCommand(inEntry:)``.
+  /// A command in that entry may crash the node. Restart it with a build that can apply the entry.
   public let haltedEntry: UInt64?
   /// Whether the node is a leader that found no majority with the same state.
   let isStateSplit: Bool

@@ -209,17 +209,11 @@ extension JournalInspection {
       IdentityFile(owner: owner, incarnation: .zero)
     )
   }
-
-  /// The same journal, including the files that a point-in-time view hides.
-  package var includingLaterFiles: JournalInspection {
-    guard let view = disk as? DiskView else { return self }
-    return JournalInspection(view.disk, IdentityFile(owner: identity, incarnation: .zero))
-  }
 }
 
 /// A read-only view of a disk that omits some files from its listing.
 private final class DiskView: Disk {
-  let disk: any Disk
+  private let disk: any Disk
   private let hiddenFiles: Set<String>
 
   init(of disk: any Disk, without hiddenFiles: Set<String>) {

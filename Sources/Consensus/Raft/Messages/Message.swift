@@ -225,10 +225,6 @@ package struct StateCheck: Hashable, Sendable {
     case halted = 6
     /// The sender has applied the entry before which the recipient is halted.
     case applied = 7
-    /// The leader requests a vote on the skip proposal at the index.
-    case skipRequest = 8
-    /// A vote on the skip proposal at the index, which is in `hash`.
-    case skipVote = 9
   }
 
   package let step: Step

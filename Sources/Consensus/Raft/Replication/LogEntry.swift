@@ -10,8 +10,6 @@ package enum EntryKind: UInt8, Sendable {
   case membership = 2
   /// A feature level change, opaque to Raft.
   case level = 3
-  /// A step in the decision to skip an application command, opaque to Raft.
-  case skip = 4
 }
 
 /// An entry in the replicated log.
@@ -23,8 +21,7 @@ package enum EntryKind: UInt8, Sendable {
 ///     0       8     term
 ///     8       8     index
 ///     16      8     time      cluster time in nanoseconds; never decreases
-///     24      1     kind      0 opening (no-op), 1 requests, 2 membership, 3 feature level,
-///                             4 skip
+///     24      1     kind      0 opening (no-op), 1 requests, 2 membership, 3 feature level
 ///     25      4     length    payload size
 ///     29      ...   payload
 package struct LogEntry: Hashable, Sendable {

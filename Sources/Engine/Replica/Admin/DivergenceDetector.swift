@@ -102,8 +102,6 @@ extension Replica {
       if consensus.isLeader { recordHashResponse(check, from: member, now: now) }
     case .halted: handleHaltNotice(at: check.index, from: member)
     case .applied: handleAppliedNotice(at: check.index, from: member, now: now)
-    case .skipRequest: if !consensus.isLeader { handleSkipRequest(at: check.index, from: member) }
-    case .skipVote: if consensus.isLeader { handleSkipVote(check, from: member) }
     case .verdict:
       guard let recordedCheck = divergenceDetector.recordedCheck,
         recordedCheck.index == check.index,

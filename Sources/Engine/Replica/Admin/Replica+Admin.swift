@@ -118,9 +118,6 @@ extension Replica {
         pendingAdminRequests.append(
           PendingAdminRequest(waiter: waiter, operation: .holdLevel(isHeld))
         )
-      case .skipCommand(let index):
-        guard try !beginSkip(inEntry: index, for: waiter, now: now) else { return }
-        replySuccess(waiter, into: &effects)
       case .replaceMember(let request):
         let goal = try beginReplacement(request, now: now)
         pendingAdminRequests.append(
@@ -158,8 +155,6 @@ extension Replica {
 
   /// Throws if the replica can't start a change that may add a member.
   func checkCanAddMember() throws(Failure) {
-    // A member that joined now could receive a command without having voted on skipping it.
-    guard halt.attempt == nil else { throw Failure(.busy) }
     guard hasSpaceToCommit else { throw noSpaceFailure }
   }
 

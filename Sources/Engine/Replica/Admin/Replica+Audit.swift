@@ -37,7 +37,6 @@ extension Replica {
       action = "transfer leadership"
       if member != .zero { subjects = ["\(member)"] }
     case .holdLevel(let isHeld): action = isHeld ? "hold level" : "release level"
-    case .skipCommand(let index): (action, subjects) = ("skip command", ["\(index)"])
     case .replaceMember(let member): (action, subjects) = ("replace member", ["\(member.id)"])
     }
     let actor = state.auditActor(for: credential)
@@ -48,11 +47,8 @@ extension Replica {
 }
 
 extension LogEntry {
-  /// The record of a membership change, feature level change, or skip, or `nil` for other entries.
+  /// The record of a membership or feature level change, or `nil` for other entries.
   package var auditRecord: AuditRecord? {
-    if let record = skipRecord, record.step == .confirmed {
-      return AuditRecord(at: index, "skip command", [Array("\(record.position.index)".utf8)])
-    }
     if kind == .level, let change = try? LevelChange(decodingAll: payload) {
       let action = change.isHeld ? "hold level" : "set level"
       return AuditRecord(at: index, action, [Array("\(change.level)".utf8)])

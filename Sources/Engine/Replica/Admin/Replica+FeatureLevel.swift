@@ -47,13 +47,11 @@ extension Replica {
   /// feature level to rise.
   ///
   /// Entries that aren't known to be committed are checked too, because the stored commit index may
-  /// be out of date. For the same reason, any confirmed skip exempts its command. If the skip turns
-  /// out not to commit, the command is checked again before it is applied.
+  /// be out of date.
   private func incompatibilityInLog() -> String? {
-    let skipped = skips(confirmedThrough: consensus.lastIndex)
     var index = applied
     while let entry = consensus.entry(at: LogIndex(index.rawValue + 1)) {
-      if let reason = incompatibility(with: entry.skipping(skipped)) { return reason }
+      if let reason = incompatibility(with: entry) { return reason }
       // As leader, this node would commit the entry and stop the other members too.
       if consensus.membership.members.count > 1, let level = unsupportedLevel(of: entry) {
         return upgradeMessage(for: level)

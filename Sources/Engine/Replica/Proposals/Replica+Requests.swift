@@ -216,7 +216,6 @@ extension Replica {
     guard let offset, var command = MachineCommand(inRequest: request) else {
       return proposals.add(request, of: credential, from: waiter)
     }
-    guard !command.isSkipped else { return respond(waiter, Failure(.malformed), into: &effects) }
     // Never run the application's decoder for a caller without permission. Applying the entry
     // reports the permission error, unless a pending change grants the permission first.
     if state.authorizationError(of: .machine, by: Request.credential(in: request) ?? credential)

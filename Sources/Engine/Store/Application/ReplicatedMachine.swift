@@ -122,8 +122,8 @@ extension ReplicatedMachine {
       throw .incompatible(
         """
         cannot decode the command in log entry \(index): \(error). The cluster accepted this \
-        command, so it can't be skipped. Run the version of the application that accepted it, or \
-        make the command type decode that format
+        command, so every member must apply it. Run the version of the application that accepted \
+        it, or make the command type decode that format
         """
       )
     }
@@ -133,27 +133,18 @@ extension ReplicatedMachine {
 extension ReplicatedState {
   /// Returns the reason why this binary must not apply an entry, or `nil` if it can.
   ///
-  /// Call this before applying an entry that another process proposed. Skipping a command that
+  /// Call this before applying an entry that another process proposed. Rejecting a command that
   /// other replicas applied would silently lose an acknowledged write.
   package func incompatibility(with payload: [UInt8], at index: LogIndex) -> String? {
     guard let machine, !(machine is OpaqueMachine) else { return nil }
     var offset = 0
     while let request = Self.nextRequest(in: payload, at: &offset) {
       guard let command = MachineCommand(inRequest: payload.span.extracting(request)),
-        !command.isRejected, !command.isSkipped
+        !command.isRejected
       else { continue }
       do { try machine.checkAccepted(command, at: index) } catch { return "\(error)" }
     }
     return nil
-  }
-
-  /// Returns whether the payload of an entry contains an application command.
-  package static func hasMachineCommand(_ payload: [UInt8]) -> Bool {
-    var offset = 0
-    while let request = nextRequest(in: payload, at: &offset) {
-      if MachineCommand(inRequest: payload.span.extracting(request)) != nil { return true }
-    }
-    return false
   }
 
   mutating func applyToMachine(
@@ -169,10 +160,6 @@ extension ReplicatedState {
     try requireStorageSpace()
     var context = MachineContext(index: appliedIndex, time: time, version: level.machine)
     (context.writerVersion, context.offset) = (command.writerVersion, requestOffset)
-    guard !command.isSkipped else {
-      machineMetadata.skippedCommands.append(context.position)
-      throw Failure(.commandSkipped, detail: appliedIndex.rawValue)
-    }
     guard let (reply, work) = machine?.applyObserved(command.bytes, at: context) else { return }
     commandWork.charge(bytes: work)
     output.reply(.machine(reply.sizeChecked))

@@ -205,11 +205,11 @@ package struct StateDecoder: Sendable {
 
   private mutating func decodeMachinePart(_ item: inout Span<UInt8>) throws(WireError) {
     try requireMachine()
-    if !item.isEmpty, item[0] == MachineMetadata.itemFlag {
+    if !item.isEmpty, item[0] == ReplicatedState.machineWriterFlag {
       item = item.extracting(droppingFirst: 1)
-      let metadata = try MachineMetadata(decoding: &item)
-      try machine?.checkName(of: metadata.writer)
-      state?.machineMetadata = metadata
+      let writer = try MachineIdentity(decoding: &item)
+      try machine?.checkName(of: writer)
+      state?.machineWriter = writer
       return
     }
     let hasMore = try item.readFlag("state machine continuation flag")
@@ -218,9 +218,8 @@ package struct StateDecoder: Sendable {
     guard !hasMore else { return }
     let completePart = machineBuffer
     machineBuffer = []
-    // A salvage may have lost the metadata. No member was older than the feature level.
-    let writer = state?.machineMetadata.writer.version ?? 0
-    let version = writer > 0 ? writer : max(header?.level.level.machine ?? 1, 1)
+    // A salvage may have lost the writer. No member was older than the feature level.
+    let version = state?.machineWriter?.version ?? max(header?.level.level.machine ?? 1, 1)
     try WriterVersion.with(Int(version)) { () throws(WireError) in
       try state?.machine?.restore(completePart)
     }

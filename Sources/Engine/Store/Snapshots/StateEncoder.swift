@@ -305,10 +305,10 @@ package struct StateEncoder: Sendable {
   /// Writes the parts of the application's state machine, splitting large parts across items.
   private mutating func writeMachine(into chunk: inout [UInt8]) -> Bool {
     guard let machine = state.machine else { return true }
-    if machineParts == nil, let metadata = state.metadataForSnapshot {
+    if machineParts == nil, let writer = state.machineWriterForSnapshot {
       Self.appendItem(
         .machine,
-        { $0 += [MachineMetadata.itemFlag] + metadata.encoded() },
+        { $0 += [ReplicatedState.machineWriterFlag] + writer.encoded() },
         to: &chunk
       )
     }
@@ -358,7 +358,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   /// The parts of the application's state machine.
   ///
   /// Each item starts with a flag byte that is 1 if the part continues in the next item. The
-  /// first item has a flag of 2 if it holds the ``MachineMetadata``.
+  /// first item has a flag of 2 if it holds the writer's `MachineIdentity`.
   case machine = 12
   /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
   case deferredCommands = 14

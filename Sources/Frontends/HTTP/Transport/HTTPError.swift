@@ -138,7 +138,7 @@ extension ErrorCode {
     case .fenced, .fencingTokenRequired, .lockNotHeld, .lockBusy, .lockTimedOut, .lockCancelled,
       .deadlock,
       .lockAlreadyHeld, .lockModeMismatch, .lockRevoked, .leaseExists, .requestAborted, .notANumber,
-      .numberOverflow, .commandSkipped, .skipRefused:
+      .numberOverflow:
       .conflict
     case .timedOut, .leadershipLost, .alreadyAcknowledged, .oneShotExpired: .timedOut
     case .diskFull, .storageQuotaExceeded, .outOfMemory: .insufficientStorage

@@ -16,18 +16,15 @@ struct ApplicationBridge {
   /// The entry that the node will halt before or is halted before, or `nil` once it is applied.
   private var haltIndex: LogIndex?
   private var isHaltReported = false
-  /// The last entry at startup, or `nil` unless the record of applied commands is incomplete.
-  private var catchUpIndex: LogIndex?
 
   init(_ replica: Replica, _ events: NodeEventBroadcaster) {
     monitor = replica.state.machine?.observer as? MachineMonitor
     self.events = events
-    haltIndex = monitor?.recorder.haltPosition?.index
-    if monitor?.recorder.isIncomplete == true { catchUpIndex = replica.consensus.lastIndex }
+    haltIndex = monitor?.recorder.haltIndex
   }
 
-  /// Whether ``didFinishTurn(of:now:)`` has anything to check.
-  var isWaiting: Bool { !snapshotWaiters.isEmpty || haltIndex != nil || catchUpIndex != nil }
+  /// Whether ``didFinishTurn(of:)`` has anything to check.
+  var isWaiting: Bool { !snapshotWaiters.isEmpty || haltIndex != nil }
 
   /// Returns a stream that yields the index of a snapshot that includes every applied entry.
   mutating func saveSnapshot(of replica: inout Replica) -> SnapshotResult {
@@ -47,7 +44,7 @@ struct ApplicationBridge {
     }
   }
 
-  mutating func didFinishTurn(of replica: Replica, now: Instant) {
+  mutating func didFinishTurn(of replica: Replica) {
     let saved = replica.snapshotIndex
     for waiter in snapshotWaiters where waiter.index <= saved {
       waiter.result.yield(saved.rawValue)
@@ -58,13 +55,6 @@ struct ApplicationBridge {
       failSnapshots(.storage("cannot save a snapshot: \(reason)"))
     }
     reportHalt(of: replica)
-    // An entry of the current term shows that the leader's commit index covers all earlier terms.
-    if let catchUpIndex, let index = replica.upToDateIndex(now: now), index >= catchUpIndex,
-      replica.consensus.term(at: index) == replica.consensus.term
-    {
-      monitor?.recorder.didCatchUp(through: index)
-      self.catchUpIndex = nil
-    }
   }
 
   private mutating func reportHalt(of replica: Replica) {
@@ -72,7 +62,7 @@ struct ApplicationBridge {
     if replica.applied >= index {
       if isHaltReported { events.send(.resumed) }
       haltIndex = nil
-    } else if !isHaltReported, replica.haltedCommand != nil {
+    } else if !isHaltReported, replica.haltedEntry != nil {
       isHaltReported = true
       events.send(.halted(entry: index.rawValue))
     }

@@ -1,13 +1,12 @@
 import RoostBase
 import RoostPlatform
-import RoostReplica
 import RoostStore
 import Synchronization
 
 /// Keeps a node's ``CommandProgress`` in its data directory.
 ///
-/// If a write fails, the file is removed. The node keeps running, but it refuses to skip commands.
-final class CommandRecorder: CommandHistory {
+/// If a write fails, the file is removed. The node keeps running, but it can't detect a crash loop.
+final class CommandRecorder: Sendable {
   static let fileName = "commands"
 
   private final class OpenFile: Sendable {
@@ -30,8 +29,8 @@ final class CommandRecorder: CommandHistory {
 
   /// The command that the previous process was applying when it ended, if any.
   let interrupted: CommandPosition?
-  /// The command that this process must halt before, if any.
-  let haltPosition: CommandPosition?
+  /// The entry that this process must halt before, if any.
+  let haltIndex: LogIndex?
   private let path: String
   private let log: (@Sendable (NodeLogLevel, String) -> Void)?
   private let state: Mutex<State>
@@ -39,64 +38,31 @@ final class CommandRecorder: CommandHistory {
   /// Opens the record in a locked data directory, or starts a new one if the log is new.
   init(in directory: String, isLogNew: Bool, log: (@Sendable (NodeLogLevel, String) -> Void)?) {
     let path = "\(directory)/\(Self.fileName)"
-    let boot = Process.bootID.map { CRC32C(of: $0.span).value } ?? 0
     let stamp = Array((Process.executableStamp ?? "").utf8)
     let executable = CRC32C(of: stamp.span).value
     let previous = try? CommandProgress(decodingAll: File.contents(of: path, limit: 512))
-    var progress = CommandProgress(boot: boot, executable: executable)
-    var halts = false
-    if !isLogNew, let previous {
-      progress = previous
-      halts = progress.resume(boot: boot, executable: executable)
-    } else if !isLogNew {
-      progress.isComplete = false
-      progress.heldEntries = LogIndex(1)...LogIndex(.max)
-    }
+    var progress = (isLogNew ? nil : previous) ?? CommandProgress(executable: executable)
+    let halts = progress.resume(executable: executable)
     if previous == nil { WholeFile.remove(path) }
     (self.path, self.log) = (path, log)
     interrupted = previous?.current
-    haltPosition = halts ? progress.suspect : nil
+    haltIndex = halts ? progress.suspect?.index : nil
     state = Mutex(State(progress: progress))
     state.withLock { state in
       do throws(SystemError) { state.file = try OpenFile(in: directory) } catch {
         removeFile(after: error)
       }
-      write(&state, syncs: true)
+      write(&state)
     }
   }
-
-  /// The entries that mustn't be replayed at startup.
-  var heldEntries: [ClosedRange<LogIndex>] {
-    let held = state.withLock { $0.progress.heldEntries }
-    return [held, haltPosition.map { $0.index...$0.index }].compactMap(\.self)
-  }
-
-  /// Whether the record may lack commands that an earlier process applied.
-  var isIncomplete: Bool { state.withLock { !$0.progress.isComplete } }
 
   /// Records the end of startup recovery.
-  func didRecover(through lastIndex: LogIndex) {
-    state.withLock { state in
-      state.isRecovering = false
-      // If the record was lost, only the entries that exist now can have been voted on.
-      if state.progress.heldEntries?.upperBound == LogIndex(.max) {
-        state.progress.heldEntries = lastIndex == .zero ? nil : LogIndex(1)...lastIndex
-      }
-      write(&state)
-    }
-  }
-
-  func didCatchUp(through index: LogIndex) {
-    state.withLock { state in
-      state.progress.didCatchUp(through: index)
-      write(&state)
-    }
-  }
+  func didRecover() { state.withLock { $0.isRecovering = false } }
 
   func begin(_ position: CommandPosition) {
     state.withLock { state in
-      let syncs = state.progress.begin(position)
-      write(&state, syncs: syncs)
+      state.progress.current = position
+      write(&state)
     }
   }
 
@@ -104,40 +70,30 @@ final class CommandRecorder: CommandHistory {
   func finish(_ position: CommandPosition) {
     state.withLock { state in
       state.isDirty = true
-      let syncs = state.progress.finish(position)
-      if syncs || state.isRecovering { write(&state, syncs: syncs) }
+      state.progress.finish(position)
+      if state.isRecovering { write(&state) }
     }
   }
 
   /// Writes the end of the last command, which must precede any effect of that command.
   func flush() { state.withLock { if $0.isDirty { write(&$0) } } }
 
-  func vote(onSkipping position: CommandPosition) -> SkipVote {
-    state.withLock { state in
-      let vote = state.progress.vote(onSkipping: position)
-      guard vote == .notApplied else { return vote }
-      write(&state, syncs: true)
-      return state.file == nil ? .unknown : vote
-    }
-  }
-
   func close() {
     state.withLock { state in
       // A snapshot may still be loading, along with its deferred commands.
-      (state.progress.isClosed, state.progress.current) = (true, nil)
-      write(&state, syncs: true)
+      state.progress.current = nil
+      write(&state)
       state.file = nil
     }
   }
 
-  private func write(_ state: inout State, syncs: Bool = false) {
+  private func write(_ state: inout State) {
     state.isDirty = false
     guard let open = state.file else { return }
     state.buffer.removeAll(keepingCapacity: true)
     state.progress.encode(into: &state.buffer)
     do throws(SystemError) {
       try open.file.write(state.buffer, at: 0)
-      if syncs { try open.file.sync() }
     } catch {
       state.file = nil
       removeFile(after: error)

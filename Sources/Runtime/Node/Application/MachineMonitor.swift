@@ -38,7 +38,7 @@ final class MachineMonitor: CommandObserver {
   }
 
   private func reportInterruption(at index: LogIndex) {
-    guard recorder.haltPosition != nil else {
+    guard recorder.haltIndex != nil else {
       return report(
         .warning,
         """
@@ -51,8 +51,8 @@ final class MachineMonitor: CommandObserver {
       .error,
       """
       halting before log entry \(index), because the process ended twice while applying the same \
-      command. The state machine may trap, hang, or run out of memory on it. Deploy a fix, restart \
-      this node to try again, or run 'kvctl skip \(index)'
+      command. The state machine may trap, hang, or run out of memory on it. To recover, restart \
+      this node with a build that can apply the command
       """
     )
   }

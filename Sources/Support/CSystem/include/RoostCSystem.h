@@ -67,9 +67,6 @@ int roost_command_end(void *stream);
 /// Stores the null-terminated path of the running executable in `path`.
 int roost_program_path(char *path, uint32_t byte_count);
 
-/// Stores an ID that changes whenever the operating system boots, and returns its length.
-long roost_boot_id(char *id, size_t byte_count);
-
 /// Returns the soft limit on open file descriptors.
 uint64_t roost_descriptor_limit(void);
 

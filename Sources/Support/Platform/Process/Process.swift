@@ -47,14 +47,6 @@ package enum Process {
     return path.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }
   }
 
-  /// Bytes that change whenever the operating system boots, or `nil` if they are unavailable.
-  package static var bootID: [UInt8]? {
-    var id = [CChar](repeating: 0, count: 64)
-    // SAFETY: the call writes at most `id.count` bytes.
-    let length = unsafe roost_boot_id(&id, id.count)
-    return length > 0 ? id.prefix(length).map { UInt8(bitPattern: $0) } : nil
-  }
-
   /// The size and modification time of the running binary, or `nil` if they are unavailable.
   package static var executableStamp: String? {
     guard let descriptor = try? WholeFile.open(executablePath) else { return nil }

@@ -200,8 +200,7 @@ private struct HealthChecks {
         "Delete keys, remove other files, or enlarge the disk. Recovery is automatic."
     case .halted:
       let entry = status[member.id]?[.haltedEntry] ?? 0
-      finding.detail = "Deploy a version that can apply log entry \(entry), or skip its command."
-      finding.hint = target.hint("skip \(entry)")
+      finding.detail = "Restart the members with a build that can apply log entry \(entry)."
     case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
     }
     return finding

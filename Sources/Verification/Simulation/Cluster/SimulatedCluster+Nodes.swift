@@ -33,7 +33,7 @@ extension SimulatedCluster {
     var loader = StateLoader(machine: machine(of: node), memoryLimits: plan.memory(of: node.index))
     loader.leafCapacity = plan.tuning(of: node.index).leafCapacity
     // The loader would replay the log without the bug, and the node would differ for that reason.
-    if case .state? = plan.bug { loader.heldEntries = [LogIndex.zero...LogIndex(.max)] }
+    if case .state? = plan.bug { loader.replayEndIndex = .zero }
     do throws(JournalError) {
       let (journal, recovery, state) = try loader.openJournal(
         on: node.disk,
