@@ -176,12 +176,12 @@ import Testing
     #expect(result.code == 0 && result.output == "mine\n", "\(result)")
   }
 
-  @Test func addingClusterUpgradesLegacyTLSFieldInClustersFile() async throws {
+  @Test func addingClusterKeepsTLSFieldsInClustersFile() async throws {
     let script = """
       set -e
       export ROOST_HOME=$(mktemp -d)
       trap 'rm -r "$ROOST_HOME"' EXIT
-      echo '* old a:1 tls-authority=/old.pem' > "$ROOST_HOME/clusters"
+      echo '* old a:1 tls-ca=/old.pem' > "$ROOST_HOME/clusters"
       kvctl cluster add new b:1 --tls-ca /new.pem >&2
       kvctl cluster add plain c:1 >&2
       cat "$ROOST_HOME/clusters"

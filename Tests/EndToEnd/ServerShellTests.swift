@@ -21,8 +21,8 @@ import Testing
     id = 1
     cluster = 5e1f
     peers = 1=127.0.0.1:1,2=kv-2.example:1,3=127.0.0.1:3   # a name is looked up
-    data = /tmp/roost-none
-    found
+    data-dir = /tmp/roost-none
+    bootstrap
 
     """
 

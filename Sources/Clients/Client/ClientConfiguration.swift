@@ -96,8 +96,7 @@ public struct ClientTLS: Sendable, Equatable {
     func file(_ name: String) -> String? {
       Process.environment("KVCTL_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
     }
-    // `KVCTL_TLS_AUTHORITY` is the former name of `KVCTL_TLS_CA`.
-    return (file("CA") ?? file("AUTHORITY")).map {
+    return file("CA").map {
       ClientTLS(authority: $0, certificate: file("CERTIFICATE"), key: file("KEY"))
     }
   }

@@ -5,16 +5,10 @@ package import RoostReplica
 
 extension InitialState {
   /// Creates Raft's initial state from a recovered journal.
-  ///
-  /// A journal with incarnation 0 predates the bootstrap handshake. Its initial membership comes
-  /// only from the command line, which must list the same members on every node.
-  package init(_ recovered: RecoveryResult, bootstrapMembers: [Member]) {
-    let members = recovered.incarnation == .zero ? bootstrapMembers : []
-    let bootstrapMetadata = SnapshotMetadata(
-      bootstrap: members.isEmpty ? .none : Membership(bootstrap: members)
-    )
+  package init(_ recovered: RecoveryResult) {
     let metadata =
-      recovered.appliedLog?.metadata ?? recovered.snapshot?.header.metadata ?? bootstrapMetadata
+      recovered.appliedLog?.metadata ?? recovered.snapshot?.header.metadata
+      ?? SnapshotMetadata(bootstrap: .none)
     self.init(
       incarnation: recovered.incarnation,
       hardState: recovered.hardState,

@@ -249,8 +249,7 @@ package struct StateLoader: Sendable {
       wasMoved: wasMoved,
       load: { reader throws(JournalError) in state = try load(&reader, reserving: logByteCount) },
       apply: { entry in
-        // A log without a snapshot starts with the initial membership, unless it predates the
-        // bootstrap handshake.
+        // A log without a snapshot starts with the initial membership.
         if entry.index == LogIndex(1), entry.kind == .membership { state = emptyState }
         // The running node reports entries that this binary can't apply, and can evict values. Stop
         // only at the hard limit, because the remaining entries have to stay in memory too.

@@ -180,7 +180,7 @@ extension ReplicatedState {
       info.token = request.token
       info.age = age(request.startTime)
       info.depth = mode == 2 ? permits : current.depth
-      // A claim is an exclusive lock, and older clients don't know its mode.
+      // A claim is reported as an exclusive lock.
       info.mode = current.mode == .claim ? 0 : mode
       infos.append(info)
     }

@@ -38,8 +38,7 @@ enum NodeStartup {
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
     var settings = serverSettings(configuration, validated)
     settings.journalBackend = "\(disk.backend)"
-    let initialMembers = settings.peers.map { Member($0.id, contact: Array($0.address.utf8)) }
-    let initialState = InitialState(recovered, bootstrapMembers: initialMembers)
+    let initialState = InitialState(recovered)
     logRecovery(initialState, disk, configuration)
     let now = Instant(nanoseconds: SystemClock.monotonicNanoseconds())
     var replica = Replica(
@@ -151,8 +150,7 @@ enum NodeStartup {
           cluster: ClusterID(configuration.cluster),
           node: NodeID(configuration.id.rawValue)
         ),
-        // Each journal gets a unique, nonzero incarnation. Zero identifies journals that predate
-        // the bootstrap handshake.
+        // Each journal gets a unique, nonzero incarnation.
         incarnation: Incarnation(SystemRandom.next() | 1),
         settings: journalSettings(configuration),
         wasMoved: configuration.allowsMovedData
@@ -169,9 +167,6 @@ enum NodeStartup {
           """
         )
       }
-      guard recovered.incarnation != .zero || configuration.peers[configuration.id] != nil else {
-        throw .identityMissing
-      }
       return (journal, recovered, state)
     } catch {
       throw startupError(path: path, error: error, canCreateJournal: canCreateJournal)
@@ -184,11 +179,7 @@ enum NodeStartup {
     canCreateJournal: Bool
   ) -> NodeError {
     switch error {
-    case .identityMissing where canCreateJournal:
-      .configuration(
-        "\(path) belongs to an initial member; start it with the --peers list used at bootstrap"
-      )
-    case .identityMissing:
+    case .identityMissing where !canCreateJournal:
       .storage(
         """
         \(path) contains no log. To create a new cluster, pass --bootstrap. If this member lost \

@@ -21,14 +21,11 @@ package struct UsageError: Error {
 package struct Arguments {
   private struct Occurrence {
     let name: String
-    var alias: Option.Alias?
     var value: [UInt8]?
     var file: String?
     var variable: String?
 
-    var label: String {
-      variable ?? "--\(alias?.name ?? name)" + (file.map { " in \($0)" } ?? "")
-    }
+    var label: String { variable ?? "--\(name)" + (file.map { " in \($0)" } ?? "") }
   }
 
   private let table: [Option]
@@ -115,13 +112,11 @@ package struct Arguments {
   }
 
   private mutating func add(_ name: String, value: [UInt8]?, nextArgument: () -> [UInt8]?) {
-    let option = table.first { $0.name == name || $0.aliases.contains { $0.name == name } }
-    var occurrence = Occurrence(name: option?.name ?? name, value: value, file: file)
-    guard let option else {
+    var occurrence = Occurrence(name: name, value: value, file: file)
+    guard let option = table.first(where: { $0.name == name }) else {
       let suggestion = Spelling.suggestion(for: "--\(name)", among: table.visibleNames)
       return syntaxErrors.append("unknown option \(occurrence.label)\(suggestion)")
     }
-    occurrence.alias = option.aliases.first { $0.name == name }
     if case .flag = option.kind, value != nil {
       return syntaxErrors.append("\(occurrence.label) does not take a value")
     }
@@ -150,7 +145,7 @@ package struct Arguments {
     }
   }
 
-  /// Copies the options of `other`, except those already given by name or by alias.
+  /// Copies the options of `other`, except those already given.
   ///
   /// If an option in one of the groups in `alternatives` is given, none of that group is copied.
   package mutating func addDefaults(from other: Arguments, alternatives: [[String]] = []) {
@@ -248,7 +243,7 @@ package struct Arguments {
   package func forwardedOptions(_ names: [String]) -> [[UInt8]] {
     occurrences.filter { names.contains($0.name) }.map { occurrence in
       let value = occurrence.value.map { [UInt8(ascii: "=")] + $0 } ?? []
-      return Array("--\(occurrence.alias?.name ?? occurrence.name)".utf8) + value
+      return Array("--\(occurrence.name)".utf8) + value
     }
   }
 
@@ -291,8 +286,8 @@ package struct Arguments {
 
   package mutating func unsigned(_ name: String) throws(UsageError) -> UInt64 {
     switch try require(name) {
-    case (.number, let value, _): try value.number()
-    case (.integer(let range), let value, _): try value.integer(in: range)
+    case (.number, let value): try value.number()
+    case (.integer(let range), let value): try value.integer(in: range)
     default: preconditionFailure("--\(name) is not an integer")
     }
   }
@@ -303,24 +298,24 @@ package struct Arguments {
   }
 
   package mutating func decimal(_ name: String) throws(UsageError) -> Double {
-    guard case (.decimal(let range), let value, _) = try require(name) else {
+    guard case (.decimal(let range), let value) = try require(name) else {
       preconditionFailure("--\(name) is not a decimal number")
     }
     return try value.decimal(in: range)
   }
 
   package mutating func duration(_ name: String) throws(UsageError) -> Duration {
-    guard case (.duration(let range, let unit), let value, let aliasUnit) = try require(name) else {
+    guard case (.duration(let range, let unit), let value) = try require(name) else {
       preconditionFailure("--\(name) is not a duration")
     }
-    return try value.duration(in: range, defaultUnit: aliasUnit ?? unit)
+    return try value.duration(in: range, defaultUnit: unit)
   }
 
   package mutating func size(_ name: String) throws(UsageError) -> Int {
-    guard case (.size(let range, let unit), let value, let aliasUnit) = try require(name) else {
+    guard case (.size(let range, let unit), let value) = try require(name) else {
       preconditionFailure("--\(name) is not a size")
     }
-    return try value.size(in: range, defaultUnit: aliasUnit ?? unit)
+    return try value.size(in: range, defaultUnit: unit)
   }
 
   /// Converts the option's text with `transform`.
@@ -338,12 +333,12 @@ package struct Arguments {
 
   private mutating func require(
     _ name: String
-  ) throws(UsageError) -> (kind: Option.Kind, value: ArgumentValue, aliasUnit: String?) {
+  ) throws(UsageError) -> (kind: Option.Kind, value: ArgumentValue) {
     guard let text = try value(of: name) else {
       throw UsageError("--\(name) is missing", hint: hint)
     }
     let (option, occurrence) = read(name)
-    return (option.kind, ArgumentValue(text, for: occurrence.label), occurrence.alias?.unit)
+    return (option.kind, ArgumentValue(text, for: occurrence.label))
   }
 
   /// Marks the option as read and returns its last occurrence, or its default.

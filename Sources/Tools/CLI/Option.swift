@@ -22,27 +22,12 @@ package struct Option: Sendable {
     case size(ClosedRange<Int>, defaultUnit: String? = nil)
   }
 
-  /// A former name, which is still accepted but never shown.
-  package struct Alias: Sendable, ExpressibleByStringLiteral {
-    let name: String
-    /// The unit of a bare number that is passed under this name.
-    var unit: String?
-
-    package init(_ name: String, unit: String) {
-      self.name = name
-      self.unit = unit
-    }
-
-    package init(stringLiteral name: String) { self.name = name }
-  }
-
   package static let help = Option("help", short: "h", help: "Show this help")
   package static let version = Option("version", help: "Print the version")
 
   package let name: String
   package let kind: Kind
   let short: Unicode.Scalar?
-  let aliases: [Alias]
   let defaultValue: String?
   let summary: String?
 
@@ -51,14 +36,12 @@ package struct Option: Sendable {
     _ name: String,
     _ kind: Kind = .flag,
     short: Unicode.Scalar? = nil,
-    aliases: [Alias] = [],
     default defaultValue: String? = nil,
     help: String?
   ) {
     self.name = name
     self.kind = kind
     self.short = short
-    self.aliases = aliases
     self.defaultValue = defaultValue
     summary = help
   }

@@ -16,7 +16,7 @@ token_path() { printf '%s/tokens/%s' "${ROOST_HOME:-${XDG_CONFIG_HOME:-${HOME:-}
 
 # Makes kvctl use this cluster's settings, whatever the environment selects for other commands.
 load_credentials() {
-  unset KVCTL_TLS_AUTHORITY KVCTL_TLS_CA KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
+  unset KVCTL_TLS_CA KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
   # A stopped cluster can have the same addresses as this one.
   export KVCTL_CLUSTER=$name
   if [ -f "$(token_path)" ]; then

@@ -35,10 +35,10 @@ extension Values.Command {
 enum BenchMember {
   private static let optionTable = [
     Option("id", .integer(1...UInt64.max), help: nil),
-    Option("cluster-id", .text("HEX"), aliases: ["cluster"], help: nil),
+    Option("cluster-id", .text("HEX"), help: nil),
     Option("peers", .text("LIST"), help: nil),
-    Option("data-dir", .text("DIR"), aliases: ["data"], help: nil),
-    Option("bootstrap", aliases: ["found"], help: nil),
+    Option("data-dir", .text("DIR"), help: nil),
+    Option("bootstrap", help: nil),
   ]
 
   static func run(_ commandLine: [String]) async throws {

@@ -99,11 +99,10 @@ struct ClusterList {
     var files: [Substring: String] = [:]
     for field in words {
       let pair = field.split(separator: "=", maxSplits: 1)
-      guard pair.count == 2 else { return nil }
-      // Earlier versions wrote `tls-ca` as `tls-authority`.
-      let name = pair[0] == "tls-authority" ? "tls-ca" : pair[0]
-      guard ["tls-ca", "tls-certificate", "tls-key"].contains(name) else { return nil }
-      files[name] = String(pair[1])
+      guard pair.count == 2, ["tls-ca", "tls-certificate", "tls-key"].contains(pair[0]) else {
+        return nil
+      }
+      files[pair[0]] = String(pair[1])
     }
     guard let authority = files["tls-ca"] else { return files.isEmpty ? .some(nil) : nil }
     return ClientTLS(

@@ -21,12 +21,7 @@ struct Target {
   ]
 
   static let tlsOptions = [
-    Option(
-      "tls-ca",
-      .text("FILE"),
-      aliases: ["tls-authority"],
-      help: "CA certificates for verifying nodes; enables TLS"
-    ),
+    Option("tls-ca", .text("FILE"), help: "CA certificates for verifying nodes; enables TLS"),
     Option("tls-certificate", .text("FILE"), help: "Client certificate"),
     Option("tls-key", .text("FILE"), help: "Client private key"),
   ]

@@ -234,7 +234,7 @@ enum ServerArguments {
   /// Returns the ID of a named cluster, or `nil` if the name is invalid.
   ///
   /// Data directories store the result, so it must never change. A name that is a hexadecimal
-  /// number is its own ID, because `--cluster` used to be the spelling of `--cluster-id`.
+  /// number is its own ID, so `--cluster` also accepts an ID that a node has printed.
   private static func clusterID(named name: String) -> UInt64? {
     let isValid = name.allSatisfy {
       $0.isASCII && ($0.isLetter || $0.isNumber || "._-".contains($0))

@@ -102,11 +102,7 @@ enum ServerOptions {
       .text("NAME"),
       help: "Name to look for in --peers (default: this machine's host name)"
     ),
-    Option(
-      "bootstrap",
-      aliases: ["found"],
-      help: "Allow creating a new cluster if the data directory is empty"
-    ),
+    Option("bootstrap", help: "Allow creating a new cluster if the data directory is empty"),
     Option(
       "join",
       help: "With an empty data directory, wait for 'kvctl member add' or 'kvctl member replace'"
@@ -155,18 +151,8 @@ enum ServerOptions {
   static let tls = [
     Option("tls-certificate", .text("FILE"), help: "This node's certificate"),
     Option("tls-key", .text("FILE"), help: "This node's private key"),
-    Option(
-      "tls-ca",
-      .text("FILE"),
-      aliases: ["tls-authority"],
-      help: "CA certificates for verifying clients and peers"
-    ),
-    Option(
-      "tls-peer-ca",
-      .text("FILE"),
-      aliases: ["tls-member-authority"],
-      help: "Separate CA certificates for verifying peers"
-    ),
+    Option("tls-ca", .text("FILE"), help: "CA certificates for verifying clients and peers"),
+    Option("tls-peer-ca", .text("FILE"), help: "Separate CA certificates for verifying peers"),
     Option(
       "tls-clients",
       .choice(["require"]),
@@ -184,12 +170,10 @@ enum ServerOptions {
     Option(
       "data-dir",
       .text("DIR"),
-      aliases: ["data"],
       help: "Directory for the log and snapshots, created if missing"
     ),
     Option(
       "allow-moved-data",
-      aliases: ["moved"],
       help: """
         Accept a copied data directory, for one start. Only safe if the member was stopped \
         before the copy and hasn't run since
@@ -214,26 +198,22 @@ enum ServerOptions {
     Option(
       "restore-until",
       .text("TIME"),
-      aliases: ["until"],
       help: "Restore an archive only up to this time, such as 2026-12-17T13:59:00Z"
     ),
     Option(
       "log-retention",
       .duration(Duration.seconds(60)...Duration.seconds(864_000_000)),
-      aliases: ["keep-log"],
       help: "Keep the log in DIR/archive this long for point-in-time restores"
     ),
     Option(
       "snapshot-threshold",
       mebibytes(upTo: 65_536),
-      aliases: [.init("snapshot-mb", unit: "MiB")],
       default: format(bytes: limits.snapshotBytes),
       help: "Minimum log growth between snapshots"
     ),
     Option(
       "segment-size",
       .size((16 << 20)...(4096 << 20)),
-      aliases: [.init("segment-mb", unit: "MiB")],
       default: format(bytes: limits.segmentBytes),
       help: "Maximum log file size, from 16MiB to 4GiB"
     ),
@@ -250,35 +230,30 @@ enum ServerOptions {
     Option(
       "heartbeat-interval",
       timeout,
-      aliases: [.init("heartbeat", unit: "ms")],
       default: format(NodeTiming().heartbeat),
       help: "Time between leader heartbeats"
     ),
     Option(
       "election-timeout",
       timeout,
-      aliases: [.init("election", unit: "ms")],
       default: format(NodeTiming().election),
       help: "Minimum time without a leader before a follower starts an election"
     ),
     Option(
       "handshake-timeout",
       timeout,
-      aliases: [.init("hello-ms", unit: "ms")],
       default: format(limits.handshakeTimeout),
       help: "Time limit for a new connection's handshake"
     ),
     Option(
       "frame-timeout",
       timeout,
-      aliases: [.init("frame-ms", unit: "ms")],
       default: format(limits.frameTimeout),
       help: "Time limit for receiving a frame after its first byte"
     ),
     Option(
       "max-memory",
       mebibytes(upTo: 1 << 24),
-      aliases: [.init("memory-mb", unit: "MiB")],
       help: """
         Memory for keys and values, above which values are evicted to disk (default: about \
         half of the available memory)
@@ -287,29 +262,22 @@ enum ServerOptions {
     Option(
       "max-connections",
       .integer(1...1_000_000),
-      aliases: ["connections"],
       default: "\(limits.maxConnections)",
       help: "Maximum open connections, also limited by 'ulimit -n'"
     ),
     Option(
       "max-watches",
       .integer(1...10_000_000),
-      aliases: ["watches"],
       default: "\(limits.maxWatches)",
       help: "Maximum active watches"
     ),
     Option(
       "max-send-buffer",
       .size(1024...(1 << 30)),
-      aliases: [.init("outbox-kb", unit: "KiB")],
       default: format(bytes: limits.maxSendBufferBytes),
       help: "Maximum output buffered for a slow client"
     ),
-    Option(
-      "no-busy-poll",
-      aliases: ["no-spin"],
-      help: "Don't poll briefly for more work before sleeping"
-    ),
+    Option("no-busy-poll", help: "Don't poll briefly for more work before sleeping"),
   ]
 
   private static let diagnostics = [
@@ -317,7 +285,6 @@ enum ServerOptions {
     Option(
       "log-format",
       .choice(["text", "json"]),
-      aliases: ["log"],
       default: "text",
       help: "Format of log messages"
     ),
@@ -344,7 +311,6 @@ enum ServerOptions {
     ),
     Option(
       "force-new-cluster",
-      aliases: ["recover"],
       help: """
         After permanent loss of quorum, turn this member into a single-node cluster with a new \
         cluster ID, and exit

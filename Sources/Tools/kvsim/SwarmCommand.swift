@@ -14,7 +14,7 @@ enum SwarmCommand: Subcommand {
     .seconds(default: 60),
     .bug,
     Option("machine", help: "Run only seeds that use an application state machine"),
-    Option("keep-going", aliases: ["go-on"], help: "Continue after a seed fails"),
+    Option("keep-going", help: "Continue after a seed fails"),
     Option("coverage", help: "Also track crossed limits, and fail if a mark is never reached"),
     // The index of a worker process, passed by its parent.
     Option("part", .integer(0...1000), help: nil),

@@ -8,7 +8,6 @@ import Testing
     Option(
       "wait",
       .duration(.milliseconds(1) ... .seconds(60)),
-      aliases: [.init("wait-ms", unit: "ms")],
       help: String(repeating: "word ", count: 40)
     ),
     Option("size", .size(1024...4096), default: "1KiB", help: "Size"),
@@ -35,8 +34,8 @@ import Testing
     #expect(parse("a -yn").incompleteOption?.name == "limit")
   }
 
-  @Test(arguments: ["--wait 2ms", "--wait 0.0011s", "--wait-ms 2"])
-  func roundsDurationsUpAndAppliesAliasUnit(line: String) throws {
+  @Test(arguments: ["--wait 2ms", "--wait 0.0011s"])
+  func roundsDurationsUp(line: String) throws {
     var arguments = parse(line)
     #expect(try arguments.duration("wait") == .milliseconds(2))
   }
@@ -46,7 +45,7 @@ import Testing
     ("-x", "unknown option -x"),
     ("--limit", "missing value for --limit"),
     ("--yes=no", "--yes does not take a value"),
-    ("--wait 1s --wait-ms 5", "--wait-ms is given twice"),
+    ("--wait 1s --wait 5s", "--wait is given twice"),
     ("-n 10", "invalid value '10' for --limit: expected an integer from 1 to 9"),
     ("-n \u{1B}", #"'\x1b'"#),
     ("--wait 5", "expected a duration from 1ms to 1m with a unit"),
@@ -82,6 +81,6 @@ import Testing
     let help = Help.page("usage", options: Self.table)
     #expect(help.split(separator: "\n").allSatisfy { $0.count <= 80 })
     #expect(help.contains("  -n, --limit N    Limit (default: 3)\n"))
-    #expect(!help.contains("secret") && !help.contains("wait-ms"))
+    #expect(!help.contains("secret"))
   }
 }

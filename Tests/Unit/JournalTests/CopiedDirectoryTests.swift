@@ -39,22 +39,6 @@ import Testing
     #expect(!harness.recovered.wasCopied && harness.recoveredState == harness.latest)
   }
 
-  /// An `identity` file from an older release lacks the file metadata that reveals a copy, so the
-  /// first startup adds that metadata.
-  @Test func upgradesLegacyIdentityFileOnFirstStart() throws {
-    let harness = try JournalHarness()
-    harness.append([10])
-    harness.runUntilIdle()
-    let legacyBytes = try harness.disk.read("identity", at: 0, byteCount: 44)
-    try harness.disk.tamper(.remove("identity"))
-    let bytes = legacyBytes + [UInt8](repeating: 0, count: 468) + legacyBytes
-    try harness.disk.tamper(.write("identity", offset: 0, bytes: bytes))
-    try harness.reopen()
-    #expect(harness.recovered.findings.isEmpty && harness.recoveredState == harness.latest)
-    try harness.disk.restore(try harness.disk.backUp())
-    #expect(throws: JournalError.copiedDirectory) { try harness.reopen() }
-  }
-
   // Invariants: D31.
   @Test(arguments: [20, 532])
   func reportsAndRepairsOneCorruptIdentityCopy(byte: Int) throws {

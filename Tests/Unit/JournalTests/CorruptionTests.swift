@@ -273,9 +273,9 @@ import Testing
     var bytes = try harness.disk.read("identity", at: 0, byteCount: 1000)
     for start in [0, 512] {
       bytes[start + 8] = 2
-      let checksum = CRC32C(of: bytes.span.extracting(start..<start + 40)).value
+      let checksum = CRC32C(of: bytes.span.extracting(start..<start + 60)).value
       for index in 0..<4 {
-        bytes[start + 40 + index] = UInt8(truncatingIfNeeded: checksum >> (8 * UInt32(index)))
+        bytes[start + 60 + index] = UInt8(truncatingIfNeeded: checksum >> (8 * UInt32(index)))
       }
     }
     try harness.disk.tamper(.write("identity", offset: 0, bytes: bytes))

@@ -73,9 +73,9 @@ import Testing
   @Test func identityFileNeedsMagicAndKnownVersion() {
     let file = IdentityFile(owner: JournalHarness.identity, incarnation: .zero)
     let decodes = [(8, 1), (8, 0), (8, 2), (0, 1)].map { (offset: Int, value: UInt32) in
-      var bytes = Array(file.bytes[..<44])
+      var bytes = Array(file.bytes(for: FileIdentity(inode: 1, birthTime: 2))[..<64])
       bytes.overwrite(at: offset, littleEndian: value)
-      Self.reseal(&bytes, 0..<44)
+      Self.reseal(&bytes, 0..<64)
       return (try? IdentityFile(decoding: bytes)) != nil
     }
     #expect(decodes == [true, false, false, false])

@@ -55,7 +55,8 @@ import Testing
     let (journal, recovered) = try Journal.open(
       on: disk,
       as: JournalHarness.identity,
-      settings: .tiny
+      settings: .tiny,
+      wasMoved: true
     )
     #expect(recovered.hardState == HardState(term: Term(4), vote: NodeID(8)))
     #expect(recovered.base.index == LogIndex(2))
@@ -65,7 +66,12 @@ import Testing
 
   @Test func packedSegmentsStayReadable() throws {
     let disk = try Self.loadFixture("packed") { try CorruptionTests.makePackedJournal() }
-    let (_, recovered) = try Journal.open(on: disk, as: JournalHarness.identity, settings: .tiny)
+    let (_, recovered) = try Journal.open(
+      on: disk,
+      as: JournalHarness.identity,
+      settings: .tiny,
+      wasMoved: true
+    )
     #expect(recovered.hardState == HardState(term: Term(5), vote: NodeID(2)))
     #expect(recovered.entries.count == 36)
     Self.checkEntries(of: recovered)

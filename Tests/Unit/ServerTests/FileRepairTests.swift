@@ -40,10 +40,15 @@ import Testing
       requestID = isDamaged ? 100 : 0
       self.journal = journal
       storage = Storage(journal, loader)
+      var initialState = InitialState(recovered)
+      if recovered.snapshot == nil {
+        let membership = Membership(bootstrap: [Member(NodeID(1), contact: [1])])
+        initialState.metadata = SnapshotMetadata(bootstrap: membership)
+      }
       replica = Replica(
         id: NodeID(1),
         settings: RaftConfiguration(),
-        initialState: InitialState(recovered, bootstrapMembers: [Member(NodeID(1), contact: [1])]),
+        initialState: initialState,
         state: state ?? loader.emptyState,
         random: SplitMix64(seed: 1),
         now: now,

@@ -230,7 +230,7 @@ import Testing
     )
     #expect(recovered.entries.count < 10 && recovered.findings.isEmpty)
     #expect(state?.status.keys == 39 && state?.appliedIndex == recovered.appliedLog?.metadata.index)
-    #expect(InitialState(recovered, bootstrapMembers: []).metadata.membership.isVoter(NodeID(1)))
+    #expect(InitialState(recovered).metadata.membership.isVoter(NodeID(1)))
   }
 
   @Test func pointInTimeReadEndsAtReceivedSnapshot() throws {

@@ -44,12 +44,16 @@ final class SmallDiskCluster {
       raft.messageByteLimit = 8192
       raft.snapshotChunkByteLimit = 8192
       let members = (1...count).map { Member(NodeID(UInt64($0)), contact: []) }
+      var initialState = InitialState(recovered)
+      if recovered.snapshot == nil {
+        initialState.metadata = SnapshotMetadata(bootstrap: Membership(bootstrap: members))
+      }
       self.disk = disk
       storage = Storage(journal, loader)
       replica = Replica(
         id: id,
         settings: raft,
-        initialState: InitialState(recovered, bootstrapMembers: members),
+        initialState: initialState,
         state: state ?? loader.emptyState,
         random: SplitMix64(seed: id.rawValue),
         now: now

@@ -1,16 +1,10 @@
 import RoostCLI
-import RoostClient
 import Testing
 
 @testable import kvctl
 
 @Suite struct OptionTableTests {
-  @Test func acceptsLegacyOptionNames() throws {
-    let argv = ["--tls-authority", "ca.pem", "--keep-life"]
-    var put = Arguments(argv, options: PutCommand.command.optionTable)
-    try put.validate()
-    #expect(try Target.tls(&put)?.authority == "ca.pem")
-    #expect(put.has("keep-ttl"))
+  @Test func backupRateDefaultsToMebibytes() throws {
     var backup = Arguments(["--rate", "1,024"], options: BackupCommand.command.optionTable)
     #expect(try backup.size("rate") == 1 << 30)
   }

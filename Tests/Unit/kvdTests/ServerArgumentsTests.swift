@@ -39,43 +39,18 @@ import Testing
   }
 
   @Test(arguments: [
-    "found": "bootstrap",
-    "moved": "allow-moved-data",
-    "data=d": "data-dir=d",
-    "cluster=c1": "cluster-id=c1",
-    "until=t": "restore-until=t",
-    "keep-log=2d": "log-retention=48h",
-    "heartbeat=20": "heartbeat-interval=20ms",
-    "election=2000": "election-timeout=2s",
-    "hello-ms=1500": "handshake-timeout=1.5s",
-    "frame-ms=60000": "frame-timeout=1m",
-    "outbox-kb=1024": "max-send-buffer=1MiB",
-    "memory-mb=2048": "max-memory=2GiB",
-    "snapshot-mb=1": "snapshot-threshold=1MiB",
-    "segment-mb=16": "segment-size=16MiB",
-    "connections=7": "max-connections=7",
-    "watches=7": "max-watches=7",
-    "no-spin": "no-busy-poll",
-    "tls-authority=/a": "tls-ca=/a",
-    "tls-member-authority=/a": "tls-peer-ca=/a",
+    "bootstrap", "allow-moved-data", "data-dir=d", "cluster-id=c1", "restore-until=t",
+    "log-retention=48h", "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
+    "frame-timeout=1m", "max-send-buffer=1MiB", "max-memory=2GiB", "snapshot-threshold=1MiB",
+    "segment-size=16MiB", "max-connections=7", "max-watches=7", "no-busy-poll", "tls-ca=/a",
+    "tls-peer-ca=/a",
   ])
-  func legacyFlagBehavesLikeItsReplacement(old: String, new: String) throws {
-    let expected = try describe(new)
+  func optionHasSameEffectInConfigFile(option: String) throws {
+    let expected = try describe(option)
     #expect(try describe() != expected)
-    for spelling in [old, new] {
-      #expect(try describe(spelling) == expected)
-      #expect(try describe(file: spelling) == expected)
-      // The command line overrides a different value in the file.
-      let other = spelling.replacing("=", with: "=1")
-      #expect(try describe(old, file: other) == expected)
-      #expect(try describe(new, file: other) == expected)
-    }
-  }
-
-  @Test func acceptsRecoverAndLogAliases() throws {
-    var arguments = Arguments(["--recover", "--log", "json"], options: ServerOptions.all)
-    #expect(arguments.has("force-new-cluster"))
-    #expect(try arguments.string("log-format") == "json")
+    #expect(try describe(file: option) == expected)
+    // The command line overrides a different value in the file.
+    #expect(try describe(option, file: option.replacing("=", with: "=1")) == expected)
   }
 
   @Test func defaultsMatchEmbeddedNode() throws {
@@ -92,10 +67,10 @@ import Testing
   }
 
   @Test(arguments: [
-    "memory-mb=1,5", "heartbeat=0.1", "segment-size=8MiB",
+    "max-memory=1,5GiB", "heartbeat-interval=0.1ms", "segment-size=8MiB",
     "protocols=", "protocols=http,", "protocols=grpc", "max-memory=64", "election-timeout=300",
-    "segment-size=20MB", "memory-mb=18446744073709551615", "recover", "yes", "config=other",
-    "found\nbootstrap",
+    "segment-size=20MB", "max-memory=18446744073709551615MiB", "force-new-cluster", "yes",
+    "config=other", "bootstrap\nbootstrap",
   ])
   func rejectsInvalidConfigFile(file: String) {
     let error = #expect(throws: NodeError.self) { try parse([], file: file) }

@@ -4,8 +4,6 @@ package import RoostBase
 package enum ReadLevel: UInt8, Sendable, CaseIterable {
   /// Reads the latest committed state, confirmed by a round trip to a quorum.
   case linearizable = 0
-  /// The same as `linearizable`, accepted for compatibility with older clients.
-  case lease = 1
   /// Reads the node's local state, which may be stale.
   case serializable = 2
   /// Reads the node's local state if it satisfies a staleness bound.

@@ -33,25 +33,23 @@ package struct FileIdentity: Hashable, Sendable {
 ///     16      8     cluster
 ///     24      8     node
 ///     32      8     incarnation
-///     40      4     checksum   CRC-32C of bytes 0..<40
+///     40      4     reserved   0
 ///     44      8     inode      of this file
 ///     52      8     birth      of this file, in nanoseconds since 1970; 0: unknown
 ///     60      4     checksum   CRC-32C of bytes 0..<60
 ///
-/// The record is stored twice, at offsets 0 and 512, so that it survives a bit flip. Older releases
-/// use only the first 44 bytes and leave the rest zero.
+/// The record is stored twice, at offsets 0 and 512, so that it survives a bit flip.
 ///
 /// The first start creates this file last, so a directory without it has never been used.
 struct IdentityFile {
   private static let magic: UInt64 = 0x5249_4454_534F_4F52
-  private static let ownerByteCount = 44
   private static let byteCount = 64
   private static let offsets = [0, 512]
 
   let owner: JournalIdentity
   let incarnation: Incarnation
-  /// The identity of the file itself, or `nil` if an older release wrote it.
-  var fileIdentity: FileIdentity?
+  /// The identity of the file itself, or `nil` if this value wasn't read from a file.
+  private(set) var fileIdentity: FileIdentity?
   /// The corruption found in one of the two copies, if any.
   private(set) var corruption: Corruption?
 
@@ -71,9 +69,8 @@ struct IdentityFile {
     }
     owner = validCopy.owner
     incarnation = validCopy.incarnation
-    fileIdentity = copies.lazy.compactMap { $0?.fileIdentity }.first
-    for (offset, copy) in zip(Self.offsets, copies)
-    where copy == nil || copy?.fileIdentity != fileIdentity {
+    fileIdentity = validCopy.fileIdentity
+    for (offset, copy) in zip(Self.offsets, copies) where copy?.fileIdentity != fileIdentity {
       corruption = Corruption(
         file: FileName.identity,
         offset: offset,
@@ -82,8 +79,8 @@ struct IdentityFile {
     }
   }
 
-  /// The encoded file contents.
-  var bytes: [UInt8] {
+  /// Returns the contents to write to the file that has the given identity.
+  func bytes(for file: FileIdentity) -> [UInt8] {
     var copy: [UInt8] = []
     copy.append(littleEndian: Self.magic)
     copy.append(littleEndian: JournalIdentity.version)
@@ -91,12 +88,10 @@ struct IdentityFile {
     owner.cluster.encode(into: &copy)
     owner.node.encode(into: &copy)
     incarnation.encode(into: &copy)
+    copy.append(littleEndian: UInt32(0))
+    copy.append(littleEndian: file.inode)
+    copy.append(littleEndian: file.birthTime)
     copy.append(littleEndian: CRC32C(of: copy.span).value)
-    if let fileIdentity {
-      copy.append(littleEndian: fileIdentity.inode)
-      copy.append(littleEndian: fileIdentity.birthTime)
-      copy.append(littleEndian: CRC32C(of: copy.span).value)
-    }
     return copy + [UInt8](repeating: 0, count: Self.offsets[1] - copy.count) + copy
   }
 
@@ -104,13 +99,13 @@ struct IdentityFile {
     let version: UInt32
     let owner: JournalIdentity
     let incarnation: Incarnation
-    let fileIdentity: FileIdentity?
+    let fileIdentity: FileIdentity
 
     /// Decodes the copy at `offset`, or returns `nil` if it is corrupt.
     init?(_ bytes: [UInt8], at offset: Int) {
-      guard bytes.count >= offset + ownerByteCount else { return nil }
-      var input = bytes.span.extracting(offset..<offset + ownerByteCount)
-      let checksummedBytes = input.extracting(first: ownerByteCount - 4)
+      guard bytes.count >= offset + byteCount else { return nil }
+      var input = bytes.span.extracting(offset..<offset + byteCount)
+      let checksummedBytes = input.extracting(first: byteCount - 4)
       do throws(WireError) {
         guard try input.read(UInt64.self) == magic else { return nil }
         version = try input.read(UInt32.self)
@@ -120,24 +115,12 @@ struct IdentityFile {
           node: try NodeID(decoding: &input)
         )
         incarnation = try Incarnation(decoding: &input)
+        _ = try input.read(UInt32.self)
+        fileIdentity = FileIdentity(inode: try input.read(), birthTime: try input.read())
         guard try input.read(UInt32.self) == CRC32C(of: checksummedBytes).value else { return nil }
-        fileIdentity = try Self.decodeFileIdentity(in: bytes, at: offset)
       } catch {
         return nil
       }
-    }
-
-    /// Returns the file identity stored in a copy, or `nil` if it is absent or corrupt.
-    private static func decodeFileIdentity(
-      in bytes: [UInt8],
-      at offset: Int
-    ) throws(WireError) -> FileIdentity? {
-      guard bytes.count >= offset + byteCount else { return nil }
-      let copy = bytes.span.extracting(offset..<offset + byteCount)
-      var input = copy.extracting(droppingFirst: ownerByteCount)
-      let file = FileIdentity(inode: try input.read(), birthTime: try input.read())
-      let checksum = CRC32C(of: copy.extracting(first: byteCount - 4)).value
-      return try input.read(UInt32.self) == checksum ? file : nil
     }
   }
 }
@@ -170,10 +153,9 @@ extension Journal {
   ) throws(DiskError) {
     let temporaryName = FileName.temporary(name)
     try disk.perform(.write(temporaryName, offset: 0, bytes: []))
-    var identityFile = identityFile
-    identityFile.fileIdentity = try disk.identity(of: temporaryName)
+    let bytes = identityFile.bytes(for: try disk.identity(of: temporaryName))
     try disk.perform([
-      .write(temporaryName, offset: 0, bytes: identityFile.bytes), .sync(temporaryName),
+      .write(temporaryName, offset: 0, bytes: bytes), .sync(temporaryName),
       .rename(temporaryName, to: name), .syncDirectory,
     ])
   }

@@ -57,9 +57,7 @@ extension Journal {
     journal.scrubber.lastGroups = recovery.lastGroups
     try mapDiskError { () throws(DiskError) in
       try journal.finishRecovery(recovery, names: names)
-      if isCopy || identityFile.fileIdentity == nil || identityFile.corruption != nil {
-        try write(identityFile, on: disk)
-      }
+      if isCopy || identityFile.corruption != nil { try write(identityFile, on: disk) }
     }
     return (
       journal, RecoveryResult(recovery, incarnation: identityFile.incarnation, wasCopied: isCopy)

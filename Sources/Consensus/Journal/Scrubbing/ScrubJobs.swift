@@ -270,12 +270,11 @@ struct RewriteIdentityJob: DiskWork {
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     let name = Self.temporaryName
-    if operations.isEmpty, var contents = self.contents.take(),
-      let status = try? files.status(of: name)
+    if operations.isEmpty, let contents = self.contents.take(),
+      let file = try? files.status(of: name).identity
     {
-      contents.fileIdentity = status.identity
       operations = [
-        .write(name, offset: 0, bytes: contents.bytes), .sync(name),
+        .write(name, offset: 0, bytes: contents.bytes(for: file)), .sync(name),
         .rename(name, to: FileName.identity), .syncDirectory,
       ]
       didWrite = true

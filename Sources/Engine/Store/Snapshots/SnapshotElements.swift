@@ -154,8 +154,8 @@ extension Session: SnapshotElement {
     didExpire = try input.readFlag("expired flag")
     firstLockRequest = try input.read()
     replies = try StoredReplies(decoding: &input, limit: 16 << 20)
-    user = input.isEmpty ? 0 : try input.read()
-    isNodeOwned = input.isEmpty ? false : try input.readFlag("node-owned flag")
+    user = try input.read()
+    isNodeOwned = try input.readFlag("node-owned flag")
   }
 
   func encode(into output: inout [UInt8]) {
@@ -169,8 +169,8 @@ extension Session: SnapshotElement {
     output.append(didExpire ? 1 : 0)
     output.append(littleEndian: firstLockRequest)
     replies.encode(into: &output)
-    if user != 0 || isNodeOwned { output.append(littleEndian: user) }
-    if isNodeOwned { output.append(1) }
+    output.append(littleEndian: user)
+    output.append(isNodeOwned ? 1 : 0)
   }
 }
 
@@ -182,8 +182,8 @@ extension LeaseRecord: SnapshotElement {
     isImplicit = try input.readFlag("implicit lease flag")
     deadline = try input.read()
     isTerminating = try input.readFlag("closing flag")
-    user = input.isEmpty ? 0 : try input.read()
-    isImported = input.isEmpty ? false : try input.readFlag("imported lease flag")
+    user = try input.read()
+    isImported = try input.readFlag("imported lease flag")
   }
 
   func encode(into output: inout [UInt8]) {
@@ -193,8 +193,8 @@ extension LeaseRecord: SnapshotElement {
     output.append(isImplicit ? 1 : 0)
     output.append(littleEndian: deadline)
     output.append(isTerminating ? 1 : 0)
-    if user != 0 || isImported { output.append(littleEndian: user) }
-    if isImported { output.append(1) }
+    output.append(littleEndian: user)
+    output.append(isImported ? 1 : 0)
   }
 }
 
@@ -257,7 +257,7 @@ extension LockRequest: SnapshotElement {
     entryCount = Int(try input.read(UInt32.self))
     nextInSession = try input.read()
     previousInSession = try input.read()
-    parent = input.isEmpty ? 0 : try input.read()
+    parent = try input.read()
   }
 
   func encode(into output: inout [UInt8]) {
@@ -269,7 +269,7 @@ extension LockRequest: SnapshotElement {
     for field in [firstEntry, UInt32(entryCount), nextInSession, previousInSession] {
       output.append(littleEndian: field)
     }
-    if parent != 0 { output.append(littleEndian: parent) }
+    output.append(littleEndian: parent)
   }
 }
 

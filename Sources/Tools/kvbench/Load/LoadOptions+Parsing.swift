@@ -65,18 +65,12 @@ extension LoadOptions {
         help: "The system under test"
       ),
       Self.count("replicas", 0...8, replicas, "Redis replicas that must acknowledge each write"),
-      Option(
-        "data-dir",
-        .text("DIR"),
-        aliases: ["data"],
-        help: "Directory for the local cluster (default: $TMPDIR)"
-      ),
+      Option("data-dir", .text("DIR"), help: "Directory for the local cluster (default: $TMPDIR)"),
       Self.count("nodes", 1...9, nodes, "Size of the local cluster"),
       Option("server", .text("OPTIONS"), help: "Extra options for each local kvd"),
       Option(
         "tls-ca",
         .text("FILE"),
-        aliases: ["tls-authority"],
         help: "Connect with TLS; pass a local cluster's certificates with --server"
       ),
       Option("tag", .text("TEXT"), help: "Label to include in the JSON output"),

@@ -17,7 +17,7 @@ struct WriteFlags {
   static let expirationOptions = [
     Option("ttl", .time, help: "Delete the key after this time"),
     Option("lease", .number("ID"), help: "Attach the key to a lease"),
-    Option("keep-ttl", aliases: ["keep-life"], help: "Keep the key's existing TTL or lease"),
+    Option("keep-ttl", help: "Keep the key's existing TTL or lease"),
   ]
 
   var options = PutOptions()

@@ -69,7 +69,7 @@ struct SetupDirectory {
       .split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
     let updated = lines.map { line -> Substring in
       let option = line.drop(while: \.isWhitespace).prefix { $0.isLetter || $0 == "-" }
-      return option == "bootstrap" || option == "found" ? "join" : line
+      return option == "bootstrap" ? "join" : line
     }
     guard updated != lines else { return false }
     try WholeFile.write(Array(updated.joined(separator: "\n").utf8), to: "\(path)/\(name)")

@@ -41,10 +41,10 @@ enum RequestForgery {
     return Dictionary(zip(replies, replies.reversed())) { first, _ in first }
   }
 
-  /// Downgrades a linearizable or lease query to a serializable one.
+  /// Downgrades a linearizable query to a serializable one.
   static func downgradingReadLevel(_ body: ArraySlice<UInt8>) -> [UInt8] {
     var body = Array(body)
-    if let level = body.first, level <= ReadLevel.lease.rawValue {
+    if body.first == ReadLevel.linearizable.rawValue {
       body[0] = ReadLevel.serializable.rawValue
     }
     return body

@@ -208,10 +208,9 @@ extension SimulatedCluster {
     for call in history where call.client == clients.count - 1 {
       let range: KeyRange
       switch call.kind {
-      case .query(.linearizable, .get(let get)), .query(.lease, .get(let get)):
+      case .query(.linearizable, .get(let get)):
         range = KeyRange(from: get.key, to: get.key + [0])
-      case .query(.linearizable, .range(let query)), .query(.lease, .range(let query)):
-        range = query.range
+      case .query(.linearizable, .range(let query)): range = query.range
       default: continue
       }
       guard let reply = call.reply, let end = call.endedAt else { continue }

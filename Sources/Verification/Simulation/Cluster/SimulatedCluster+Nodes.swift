@@ -177,7 +177,7 @@ extension SimulatedCluster {
   }
 
   private func makeInitialState(from recovery: RecoveryResult) -> InitialState {
-    var initialState = InitialState(recovery, bootstrapMembers: [])
+    var initialState = InitialState(recovery)
     switch plan.bug {
     case .driver(.voteNotRestored): initialState.hardState = HardState()
     case .driver(.lastEntryNotRestored):

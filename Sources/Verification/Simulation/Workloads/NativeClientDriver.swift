@@ -170,7 +170,7 @@ final class NativeClientDriver: ClientDriver {
     connection.upstream.isUnbounded = true
     _ = cluster.write(bytes, from: 0, on: connection, at: host) { header, body in
       let isConfirmed =
-        header.kind == .query && (body.first ?? .max) <= ReadLevel.lease.rawValue
+        header.kind == .query && body.first == ReadLevel.linearizable.rawValue
       if header.kind == .watch,
         (try? WatchRequest(decodingAll: Array(body)))?.isResumed == true
       {

@@ -50,7 +50,7 @@ struct TallyMachine: StateMachine {
   static func randomCall(_ random: inout SplitMix64) -> CallKind {
     let counterIndex = UInt8(random.below(counterCount))
     if random.chance(1, in: 3) {
-      let level = ReadLevel.allCases[Int(random.below(3))]
+      let level: ReadLevel = random.below(3) == 2 ? .serializable : .linearizable
       return .query(level, .machine(Array("\(counterIndex)".utf8)))
     }
     let delta = UInt8(random.below(9))

@@ -119,11 +119,7 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 16:
       let bulk = BulkKeyWorkload(keyCount: bulkKeyCount)
       return bulk.randomCall(&random, uniqueID: uniqueID, for: client)
-    default:
-      return .query(
-        random.chance(25, in: 100) ? .lease : .linearizable,
-        .get(Get(key: key))
-      )
+    default: return .query(.linearizable, .get(Get(key: key)))
     }
   }
 
@@ -284,7 +280,7 @@ package struct WorkloadPlan: Equatable, Sendable {
   }
 
   private func pageQuery(_ random: inout SplitMix64, _ client: SimulatedClient) -> CallKind {
-    let level = ReadLevel.allCases[Int(random.below(3))]
+    let level: ReadLevel = random.below(3) == 2 ? .serializable : .linearizable
     let prefix = ["k", "e", "d", ""][Int(random.below(4))]
     var query = RangeQuery(prefix.isEmpty ? .all : KeyRange(prefix: Array(prefix.utf8)))
     if random.chance(1, in: 5) { query.countOnly = true }
