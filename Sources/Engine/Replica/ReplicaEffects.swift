@@ -12,8 +12,8 @@ package struct ClientTicket: Hashable, Sendable {
   package let operationKind: OperationKind
   /// The kind of the request's frame, which names the request if it is rejected.
   package var frameKind = FrameKind.request
-  /// The first byte of the request's command, or 0 if it has none.
-  package var commandKind: UInt8 = 0
+  /// The kind of the request's command, or `nil` if it has none or the kind is unknown.
+  package var commandKind: CommandKind?
   /// The credential that the request was sent with.
   package var credential: Credential
   /// The bytes that the request counts against its connection's window until it gets a reply.

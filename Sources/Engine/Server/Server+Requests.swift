@@ -19,26 +19,24 @@ extension Server {
     switch connections[id].peer {
     case .member(let member): try handle(request, body, from: member, on: id)
     case .client:
+      let header = request.kind == .request ? RequestHeader(body) : nil
       var ticket = ClientTicket(
         connection: id.token,
         correlationID: request.correlationID,
         arrivedAt: retry?.arrivedAt ?? now,
-        operationKind: OperationKind(of: request.kind, body),
+        operationKind: header?.operationKind ?? .read,
         credential: credential(of: request, on: id)
       )
       ticket.frameKind = request.kind
-      if request.kind == .request, let offset = Request.commandOffset(in: body) {
-        ticket.commandKind = body[offset]
-      }
+      ticket.commandKind = header?.kind
       ticket.exportsSnapshot = request.exportsSnapshot
       ticket.nodeSequence = retry?.nodeSequence
       ticket.reservedByteCount = body.count + ClientFlow.requestOverhead
-      ticket.isExpensive =
-        request.kind == .request ? Request.mayBeExpensive(body) : request.kind == .clusterStatus
+      ticket.isExpensive = header?.mayBeExpensive ?? (request.kind == .clusterStatus)
       connections[id].flow.begin(ticket)
       memory.requestByteCount += ticket.reservedByteCount
       do throws(WireError) {
-        try handle(request, body, fromClient: id, ticket)
+        try handle(request, header, body, fromClient: id, ticket)
       } catch {
         guard request.isTranslated else { throw error }
         effects.reply(Failure(.malformed), to: ticket)
@@ -47,8 +45,10 @@ extension Server {
     }
   }
 
+  /// Dispatches a client's request, which has a header if it is a write.
   private mutating func handle(
     _ request: CodecRequest,
+    _ header: RequestHeader?,
     _ body: borrowing Span<UInt8>,
     fromClient id: ConnectionID,
     _ ticket: ClientTicket
@@ -56,12 +56,14 @@ extension Server {
     if let failure = admissionError(of: request, body, ticket, on: id) {
       return sendReply(failure.encoded().span, to: ticket)
     }
-    switch request.kind {
-    case .request:
-      if let failure = peerTLSError(forRequest: body) { return effects.reply(failure, to: ticket) }
+    if let header {
+      if let failure = peerTLSError(for: header, body) { return effects.reply(failure, to: ticket) }
+      if header.isSmallRenewal { connections[id].flow.sendsRenewals = true }
       var ticket = ticket
       if request.runsAsOwner { ticket.credential = .owner }
-      handleWrite(body, isTranslated: request.isTranslated, from: ticket)
+      return handleWrite(body, isTranslated: request.isTranslated, from: ticket)
+    }
+    switch request.kind {
     case .query: handleQuery(body, from: ticket)
     case .watch:
       connections[id].hasWatches = true
@@ -95,7 +97,6 @@ extension Server {
     from ticket: ClientTicket
   ) {
     let id = ConnectionID(token: ticket.connection)
-    if Request.isRenewal(body) { connections[id].flow.sendsRenewals = true }
     var input = body.extracting(...)
     guard case .session(let session, let sequence, _)? = try? RequestIdentity(decoding: &input),
       session.isNodeOwned

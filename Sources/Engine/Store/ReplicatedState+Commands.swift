@@ -58,7 +58,7 @@ extension ReplicatedState {
   ) {
     // The leader doesn't retry its changes to the default quotas.
     let isLeaderChange = CommandKind(of: bytes) == .configure && caller.credential == .owner
-    guard CommandKind(of: bytes)?.isRenewal == true || isLeaderChange else {
+    guard CommandKind(of: bytes)?.traits.isRenewal == true || isLeaderChange else {
       return output.fail(.malformed)
     }
     execute(bytes, by: caller, into: &output)

@@ -30,7 +30,6 @@ extension ReplicatedState {
     var position = first + min(offset, end - first)
     let start = output.count
     Reply.inspection(.changes(nextOffset: 0, [])).encode(into: &output)
-    let bodyStart = output.count
     var count: UInt32 = 0
     let pageEnd = min(end, position + UInt64(limits.scanKeys))
     while position < pageEnd, output.count - start < Self.changePageByteCount {
@@ -45,8 +44,8 @@ extension ReplicatedState {
       }
       position += 1
     }
-    output.overwrite(at: bodyStart - 12, littleEndian: position < end ? position - first : 0)
-    output.overwrite(at: bodyStart - 4, littleEndian: count)
+    let nextOffset = position < end ? position - first : 0
+    ReplyWriter.finishChanges(at: start, nextOffset: nextOffset, count: count, in: &output)
   }
 
   /// Appends one term of a range's key count at a past revision, or a page of a scan.

@@ -55,9 +55,7 @@ extension ReplicatedState {
   }
 
   func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
-    output.append(littleEndian: UInt16(0))
-    output.append(3)
-    output.append(littleEndian: revision)
+    ReplyWriter.beginValue(revision: revision, in: &output)
     output.append(record == nil ? 0 : 1)
     record?.encode(into: &output, from: keyspace.evictedValues)
   }
@@ -214,8 +212,7 @@ extension ReplicatedState {
       Reply.page(page).encode(into: &output)
       return (page.count, true)
     }
-    output.append(contentsOf: [0, 0, 4])
-    output.append(littleEndian: revision)
+    ReplyWriter.beginPage(revision: revision, in: &output)
     var page = PageBuilder(query, limits)
     var entries: [UInt8] = []
     allowance.withPage(limits) { allowance in

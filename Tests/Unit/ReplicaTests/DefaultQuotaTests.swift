@@ -111,7 +111,7 @@ import Testing
     cluster.replicas[0].memory.byteCount = 8 << 20
     cluster.replicas[0].memory.maxByteCount = 12 << 20
     let append = Command.operation(.update(Update(key: Array("a".utf8), .append([]))))
-    #expect(Request.worstCaseWork(Self.request(append, 2).span) > 1 << 20)
+    #expect(RequestHeader(Self.request(append, 2).span).worstCaseWork > 1 << 20)
     // This harness never finishes an eviction, so applying stays paused.
     for id in UInt64(2)...40 {
       _ = cluster.request(Self.request(append, id), at: 0, id)

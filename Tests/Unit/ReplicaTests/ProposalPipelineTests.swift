@@ -9,6 +9,10 @@ import Testing
   private var pipeline = ProposalPipeline()
   private let waiter = Waiter.client(ClientTicket(connection: 1, correlationID: 1))
 
+  private mutating func add(_ request: [UInt8]) {
+    pipeline.add(RequestHeader(request.span), request.span, of: .none, from: waiter)
+  }
+
   private mutating func propose(at index: UInt64, byteCount: Int = 1) {
     let chunk = OpenBatch.Chunk(bytes: Array(repeating: 0, count: byteCount), waiters: [waiter])
     pipeline.didPropose(chunk, at: LogPosition(term: Term(1), index: LogIndex(index)))
@@ -22,7 +26,7 @@ import Testing
 
   @Test mutating func splitsLargeBatchIntoEntries() {
     let request = [UInt8](repeating: 0, count: 30 << 10)
-    for _ in 0..<3 { pipeline.add(request.span, of: .none, from: waiter) }
+    for _ in 0..<3 { add(request) }
     let counts = pipeline.takeBatch().chunks.map(\.waiters.count)
     #expect(counts == [2, 1])
     #expect(pipeline.isEmpty)
@@ -30,11 +34,9 @@ import Testing
 
   @Test mutating func proposesRenewalAheadOfFullBacklog() {
     let large = [UInt8](repeating: 0, count: 1 << 20)
-    while pipeline.hasCapacity(for: large.span) {
-      pipeline.add(large.span, of: .none, from: waiter)
-    }
+    while pipeline.hasCapacity(for: RequestHeader(large.span), large.span) { add(large) }
     let renewal = Request(.node, .renewLeases([1])).encoded()
-    pipeline.add(renewal.span, of: .none, from: waiter)
+    add(renewal)
     var sizes: [[Int]] = []
     while pipeline.hasBatch {
       sizes.append(pipeline.takeBatch().chunks.map { $0.bytes.count >> 20 })
@@ -47,7 +49,7 @@ import Testing
     var index: UInt64 = 0
     // Adds 1,000 requests, and returns the number that can be proposed before any is applied.
     func proposeAndApply(workPerRequest: Int) -> Int {
-      for _ in 0..<1000 { pipeline.add(expensive.span, of: .none, from: waiter) }
+      for _ in 0..<1000 { add(expensive) }
       let chunks = pipeline.takeBatch().chunks
       let positions = chunks.indices.map {
         LogPosition(term: Term(1), index: LogIndex(index + UInt64($0)))
@@ -55,7 +57,7 @@ import Testing
       index += UInt64(chunks.count)
       for (chunk, position) in zip(chunks, positions) { pipeline.didPropose(chunk, at: position) }
       #expect(!pipeline.hasProposableRequests)
-      pipeline.add(Request(.node, .keepAlive).encoded().span, of: .none, from: waiter)
+      add(Request(.node, .keepAlive).encoded())
       #expect(pipeline.takeBatch().chunks.map(\.waiters.count) == [1])
       for (chunk, position) in zip(chunks, positions) {
         pipeline.didApply(

@@ -137,7 +137,8 @@ extension Reply {
     #expect(Set(CommandExamples.queries.map(\.name)) == Set(Self.queries.keys))
     // Every decodable kind must also have an example.
     let commands = Set(CommandExamples.commands.map { $0.command.encoded()[0] })
-    for kind in UInt8.min...UInt8.max where Command.isKnownKind(kind) && !(5...6).contains(kind) {
+    for kind in UInt8.min...UInt8.max
+    where CommandKind(rawValue: kind) != nil && !(5...6).contains(kind) {
       #expect(commands.contains(kind), "command \(kind)")
     }
     let queries = Set(CommandExamples.queries.map { $0.query.encoded()[0] })

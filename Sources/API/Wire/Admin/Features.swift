@@ -36,7 +36,7 @@ package struct Features: Hashable, Sendable {
   /// Returns the feature level that introduced a command or operation kind, or `nil` if this binary
   /// doesn't support the kind.
   package func level(ofKind kind: UInt8) -> FeatureLevel? {
-    guard Command.isKnownKind(kind) else { return nil }
+    guard CommandKind(rawValue: kind) != nil else { return nil }
     let requiredLevel = additions.first { $0.kind == kind }?.level ?? .first
     return level.covers(requiredLevel) ? requiredLevel : nil
   }
@@ -68,21 +68,6 @@ extension LevelChange: WireCodable {
     output.append(littleEndian: level.rawValue)
     output.append(isHeld ? 1 : 0)
   }
-}
-
-extension Command {
-  /// Returns whether commands of this kind bypass the user's rate limit.
-  ///
-  /// Renewing or closing a session, renewing leases, and releasing a lock are exempt.
-  package static func isExemptFromRateLimit(kind: UInt8) -> Bool {
-    switch CommandKind(rawValue: kind) {
-    case .keepAlive, .closeSession, .renewLeases, .release, .renewGrant, .releaseGrant: true
-    default: false
-    }
-  }
-
-  /// Returns whether this binary can decode commands of the given kind.
-  package static func isKnownKind(_ kind: UInt8) -> Bool { CommandKind(rawValue: kind) != nil }
 }
 
 extension Operation {

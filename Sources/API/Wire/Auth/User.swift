@@ -215,8 +215,6 @@ package enum UserChange: Hashable, Sendable {
 }
 
 extension UserChange {
-  package static let kinds = CommandKind.setUser.rawValue...CommandKind.setAuthEnabled.rawValue
-
   var kind: CommandKind {
     switch self {
     case .set: .setUser

@@ -42,7 +42,4 @@ package enum CommandKind: UInt8, Sendable {
   case addToken = 99
   case removeToken = 100
   case setAuthEnabled = 101
-
-  /// Whether the command extends a TTL, which is safe to repeat and so needs no cached reply.
-  package var isRenewal: Bool { self == .keepAlive || self == .renewLeases || self == .renewGrant }
 }

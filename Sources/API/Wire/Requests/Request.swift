@@ -187,59 +187,6 @@ extension Request {
     return try? Credential(decoding: &input)
   }
 
-  /// Returns whether an encoded request renews a session or a few leases.
-  package static func isRenewal(_ request: borrowing Span<UInt8>) -> Bool {
-    guard request.count <= 16 << 10, let offset = commandOffset(in: request) else { return false }
-    return CommandKind(rawValue: request[offset])?.isRenewal == true
-  }
-
-  /// Returns an upper bound on the work to apply an encoded request, beyond copying its bytes.
-  package static func worstCaseWork(_ request: borrowing Span<UInt8>) -> Int {
-    guard let offset = commandOffset(in: request) else { return 0 }
-    switch CommandKind(rawValue: request[offset]) {
-    case .acquire, .release, .cancelAcquire, .machine: return 1 << 17
-    case .transaction, .completeTransaction: return max(1 << 21, min(64 * request.count, 1 << 25))
-    case .update where request.count > offset + 4:
-      // An append (change 3) copies the whole value.
-      let change = offset + 4 + (Int(request[offset + 2]) | Int(request[offset + 3]) << 8)
-      let isAppend = change < request.count && request[change] == 3
-      return isAppend || mayBeExpensive(request) ? 1 << 21 : 0
-    default: return mayBeExpensive(request) ? 1 << 21 : 0
-    }
-  }
-
-  /// Returns whether an encoded request's reply or cost may be much larger than the request.
-  package static func mayBeExpensive(_ request: borrowing Span<UInt8>) -> Bool {
-    guard let offset = commandOffset(in: request), request.count > offset + 1 else { return false }
-    switch CommandKind(rawValue: request[offset]) {
-    // The lowest flag asks for the previous value.
-    case .put, .delete, .update: return request[offset + 1] & 1 != 0
-    case .openSession, .keepAlive, .grantLease, .grantNamedLease, .renewLeases, .acquire, .release,
-      .cancelAcquire, .renewGrant:
-      return false
-    default: return true
-    }
-  }
-
-  /// Returns whether an encoded request may add data that outlives its session.
-  ///
-  /// A leader that is short of memory or disk space rejects these requests before proposing them.
-  /// Clients need the others to free space and to keep their locks and leases.
-  package static func mayGrowStore(_ request: borrowing Span<UInt8>) -> Bool {
-    guard let offset = commandOffset(in: request) else { return false }
-    switch CommandKind(rawValue: request[offset]) {
-    case .put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine: return true
-    case .update, .transaction, .completeTransaction:
-      guard
-        case .operation(let operation)? = try? Command(
-          decodingAll: request.extracting(droppingFirst: offset)
-        )
-      else { return true }
-      return operation.mayGrowStore
-    default: return false
-    }
-  }
-
   /// Returns the offset of the command in an encoded request, or `nil` if the request is truncated.
   ///
   /// The command follows the request ID and the optional credential.

@@ -91,9 +91,9 @@ extension Replica {
   // MARK: Request validation
 
   /// Returns an error if the log's feature level doesn't allow the request's command.
-  func featureLevelError(for request: borrowing Span<UInt8>) -> Failure? {
+  func featureLevelError(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Failure? {
     // Malformed requests are rejected by the state machine.
-    guard let offset = Request.commandOffset(in: request) else { return nil }
+    guard let offset = header.commandOffset else { return nil }
     let kind = request[offset]
     guard var level = features.level(ofKind: kind) else { return Failure(.unsupported) }
     if kind == MachineCommand.kind {

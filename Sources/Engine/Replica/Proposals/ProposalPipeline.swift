@@ -67,14 +67,18 @@ package struct ProposalPipeline: Sendable {
     discount = min(discount, maxDiscount)
   }
 
-  func hasCapacity(for request: borrowing Span<UInt8>) -> Bool { batch.hasCapacity(for: request) }
+  func hasCapacity(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
+    batch.hasCapacity(for: header, request)
+  }
 
   mutating func add(
+    _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     from waiter: Waiter
   ) {
-    batch.add(request, of: credential, from: waiter, maxWork: unappliedWorkTarget * discount / 4)
+    let maxWork = unappliedWorkTarget * discount / 4
+    batch.add(header, request, of: credential, from: waiter, maxWork: maxWork)
   }
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
@@ -243,16 +247,16 @@ package struct OpenBatch: Sendable {
   var nextChunkWork: Int { chunks.first?.worstCaseWork ?? 0 }
 
   /// Returns whether a request fits in the batch, which has extra space for renewals.
-  func hasCapacity(for request: borrowing Span<UInt8>) -> Bool {
+  func hasCapacity(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
     byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
-      || isUrgent(request)
+      || isUrgent(header)
   }
 
-  private func isUrgent(_ request: borrowing Span<UInt8>) -> Bool {
+  private func isUrgent(_ header: RequestHeader) -> Bool {
     (isThrottled || byteCount > LogEntry.payloadLimit
       || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
       && renewals.bytes.count < LogEntry.payloadLimit / 4
-      && Request.isRenewal(request)
+      && header.isSmallRenewal
   }
 
   /// Appends a request to the batch.
@@ -260,6 +264,7 @@ package struct OpenBatch: Sendable {
   /// Pass `.none` for `credential` if the request already embeds one. `maxWork` limits the
   /// worst-case work of a chunk.
   mutating func add(
+    _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     from waiter: Waiter,
@@ -267,8 +272,8 @@ package struct OpenBatch: Sendable {
   ) {
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
     defer { byteCount += encodedSize }
-    guard !isUrgent(request) else { return renewals.add(request, of: credential, from: waiter) }
-    let work = Request.worstCaseWork(request)
+    guard !isUrgent(header) else { return renewals.add(request, of: credential, from: waiter) }
+    let work = header.worstCaseWork
     if chunks.isEmpty {
       chunks.append(Chunk())
     } else if chunks[chunks.count - 1].bytes.count + encodedSize > maxChunkByteCount {

@@ -46,19 +46,15 @@ extension Replica {
   var needsEntryToFreeSpace: Bool { clusterDisk.isFreeingSpace && state.hasCompactedChanges }
 
   /// Returns the error for a request that there is no disk space for, or `nil` to accept it.
-  func diskSpaceError(for request: borrowing Span<UInt8>) -> Failure? {
+  func diskSpaceError(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Failure? {
     let level = clusterDisk.quorumLevel
     guard level != .available else {
       let canAccept = disk.canAccept(afterPending: proposals.pendingByteCount)
-      return canAccept || !Request.mayGrowStore(request) ? nil : Failure(.busy)
+      return canAccept || !header.mayGrowStore(request) ? nil : Failure(.busy)
     }
-    if Request.mayGrowStore(request) { return Failure(.diskFull) }
-    guard level < .low, let offset = Request.commandOffset(in: request) else { return nil }
-    // Clients repeat these indefinitely, which would leave no space to delete keys.
-    switch CommandKind(rawValue: request[offset]) {
-    case .keepAlive, .renewLeases, .renewGrant, .acquire: return Failure(.diskFull)
-    default: return nil
-    }
+    if header.mayGrowStore(request) { return Failure(.diskFull) }
+    // Recurring commands would leave no space to delete keys.
+    return level < .low && header.traits.isRecurring ? Failure(.diskFull) : nil
   }
 
   /// Recomputes this node's level, logs changes, and tells storage whether to conserve space.

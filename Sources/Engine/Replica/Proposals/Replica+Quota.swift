@@ -56,8 +56,8 @@ extension Replica {
   }
 
   /// Returns the error for a request that must not be proposed because a voter is out of memory.
-  func memoryError(for request: borrowing Span<UInt8>) -> Failure? {
-    guard let voter = quotaReview.exhaustedVoter, Request.mayGrowStore(request) else { return nil }
+  func memoryError(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Failure? {
+    guard let voter = quotaReview.exhaustedVoter, header.mayGrowStore(request) else { return nil }
     return Failure(.outOfMemory, detail: voter.rawValue, bytes: Array("node \(voter)".utf8))
   }
 

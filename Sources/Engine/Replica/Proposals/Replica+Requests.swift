@@ -182,23 +182,31 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
-    guard !isHalted else { return respond(waiter, Failure(.halted), into: &effects) }
-    if let failure = featureLevelError(for: bytes) ?? memoryError(for: bytes) {
-      return respond(waiter, failure, into: &effects)
-    }
-    if let failure = diskSpaceError(for: bytes) { return respond(waiter, failure, into: &effects) }
-    guard proposals.hasCapacity(for: bytes) else {
-      // The batch is full and waiting for the disk, so apply backpressure.
-      return respond(waiter, Failure(.busy), into: &effects)
-    }
-    if let code = corruptionError(for: bytes, of: credential, now: now) {
-      return respond(waiter, Failure(code), into: &effects)
-    }
-    if features.level.machine > 0 {
-      validateAndAdd(bytes, of: credential, from: waiter, into: &effects)
+    let header = RequestHeader(bytes)
+    if let failure = admit(header, bytes, of: credential, now: now) {
+      respond(waiter, failure, into: &effects)
+    } else if features.level.machine > 0 {
+      validateAndAdd(header, bytes, of: credential, from: waiter, into: &effects)
     } else {
-      proposals.add(bytes, of: credential, from: waiter)
+      proposals.add(header, bytes, of: credential, from: waiter)
     }
+  }
+
+  /// Returns the first reason why the leader can't propose a request, or `nil` if it can.
+  private mutating func admit(
+    _ header: RequestHeader,
+    _ request: borrowing Span<UInt8>,
+    of credential: Credential,
+    now: Instant
+  ) -> Failure? {
+    if isHalted { return Failure(.halted) }
+    if let failure = featureLevelError(for: header, request) { return failure }
+    if let failure = memoryError(for: header, request) { return failure }
+    if let failure = diskSpaceError(for: header, request) { return failure }
+    // A full batch is waiting for the disk, so apply backpressure.
+    if !proposals.hasCapacity(for: header, request) { return Failure(.busy) }
+    if let code = corruptionError(for: request, of: credential, now: now) { return Failure(code) }
+    return nil
   }
 
   /// Adds a request to the batch, marking an application command as rejected if it is invalid.
@@ -206,15 +214,17 @@ extension Replica {
   /// A rejected command still goes through the log, because it may be a retry of a request that an
   /// earlier leader accepted. In that case, applying it returns the cached reply.
   private mutating func validateAndAdd(
+    _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
     of credential: Credential,
     from waiter: Waiter,
     into effects: inout ReplicaEffects
   ) {
-    let offset = Request.commandOffset(in: request)
-    if let offset, UserChange.kinds.contains(request[offset]) { proposals.markAuthChangeInBatch() }
-    guard let offset, var command = MachineCommand(inRequest: request) else {
-      return proposals.add(request, of: credential, from: waiter)
+    if header.traits.changesUsers { proposals.markAuthChangeInBatch() }
+    guard header.kind == .machine, let offset = header.commandOffset,
+      var command = MachineCommand(inRequest: request)
+    else {
+      return proposals.add(header, request, of: credential, from: waiter)
     }
     // Never run the application's decoder for a caller without permission. Applying the entry
     // reports the permission error, unless a pending change grants the permission first.
@@ -227,11 +237,11 @@ extension Replica {
     } else if let version = try? state.machine?.validate(command), version <= state.level.machine {
       // The version above comes from decoding the command, because the version that the client
       // declared may be wrong.
-      return proposals.add(request, of: credential, from: waiter)
+      return proposals.add(header, request, of: credential, from: waiter)
     }
     command.isRejected = true
     let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
-    proposals.add(rejected.span, of: credential, from: waiter)
+    proposals.add(header, rejected.span, of: credential, from: waiter)
   }
 
   // MARK: Replies

@@ -65,7 +65,7 @@ extension Server {
     guard ErrorCode(in: reply) == .permissionDenied else { return }
     let kind = client.exportsSnapshot ? "snapshot" : "\(client.frameKind)"
     recordRejection(
-      action: CommandKind(rawValue: client.commandKind)?.auditAction ?? kind,
+      action: client.commandKind?.auditAction ?? kind,
       code: .permissionDenied,
       credential: client.credential,
       on: ConnectionID(token: client.connection)

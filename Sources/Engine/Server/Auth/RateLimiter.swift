@@ -52,12 +52,9 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket
   ) -> Bool {
-    guard let limits = replica.state.rateLimits(of: client.credential) else { return false }
-    if request.kind == .request, let offset = Request.commandOffset(in: body),
-      Command.isExemptFromRateLimit(kind: body[offset])
-    {
-      return false
-    }
+    guard let limits = replica.state.rateLimits(of: client.credential),
+      client.commandKind?.traits.isUnmetered != true
+    else { return false }
     return !rateLimiters[limits.user, default: RateLimiter()]
       .admit(body.count, requestCount: request.combinedCount, limits, now: now)
   }

@@ -138,7 +138,7 @@ extension Server {
   /// Submits a frontend's write under a request ID from one of the node's sessions.
   mutating func submitInNodeSession(_ request: borrowing Span<UInt8>, _ client: ClientTicket) {
     // Repeating a renewal is harmless, so it never waits for a session.
-    if CommandKind(rawValue: request[Self.identityByteCount])?.isRenewal == true {
+    if client.commandKind?.traits.isRenewal == true {
       return replica.handleRequest(request, from: client, now: now, into: &effects)
     }
     var ticket = client

@@ -106,18 +106,3 @@ extension Server {
     metrics.recordEvent(kind, number: number, now: now)
   }
 }
-
-extension OperationKind {
-  /// Classifies a client request for latency metrics.
-  init(of kind: FrameKind, _ body: borrowing Span<UInt8>) {
-    guard kind == .request else {
-      self = .read
-      return
-    }
-    guard let offset = Request.commandOffset(in: body) else {
-      self = .write
-      return
-    }
-    self = (48...50).contains(body[offset]) ? .lock : .write
-  }
-}

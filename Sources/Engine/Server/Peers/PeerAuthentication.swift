@@ -202,7 +202,7 @@ extension Server {
       recordRejection(action: "forward as \(member)", code: .notMember, credential: .none, on: id)
       failure = Failure(.notMember)
     } else if request.kind == .forward {
-      failure = peerTLSError(forRequest: body)
+      failure = peerTLSError(for: RequestHeader(body), body)
     } else {
       let offset = min(Credential.byteCount, body.count)
       failure = validationError(forAdminRequest: body.extracting(droppingFirst: offset))
@@ -221,9 +221,9 @@ extension Server {
   /// Returns an error if a request would enable auth without peer TLS on a remote cluster.
   ///
   /// Call this method just before submitting any request to the replica.
-  mutating func peerTLSError(forRequest body: borrowing Span<UInt8>) -> Failure? {
-    guard settings.encryption != .required, let offset = Request.commandOffset(in: body),
-      body[offset] == CommandKind.setAuthEnabled.rawValue, !replica.state.isAuthEnabled
+  mutating func peerTLSError(for header: RequestHeader, _ body: borrowing Span<UInt8>) -> Failure? {
+    guard header.kind == .setAuthEnabled, let offset = header.commandOffset,
+      settings.encryption != .required, !replica.state.isAuthEnabled
     else { return nil }
     var input = body.extracting(droppingFirst: offset)
     guard case .user(.setAuthEnabled(true, _))? = try? Command(decoding: &input) else { return nil }

@@ -29,7 +29,7 @@ extension ReplicatedState {
     level: AuditLevel
   ) -> PendingAudit? {
     guard level != .off, !command.isEmpty, let kind = CommandKind(rawValue: command[0]),
-      level == .writes || kind.isAdministrative
+      level == .writes || kind.traits.isAdministrative
     else { return nil }
     return PendingAudit(
       actor: auditActor(for: credential),
@@ -100,7 +100,7 @@ extension ReplicatedState {
     switch kind {
     case .machine, .compact, .compactOnce: return true
     case .acquire: break
-    default: guard kind.isAdministrative else { return false }
+    default: guard kind.traits.isAdministrative else { return false }
     }
     var input = bytes.extracting(...)
     switch try? Command(decoding: &input) {
@@ -128,12 +128,6 @@ extension ReplicatedState {
 }
 
 extension CommandKind {
-  /// Whether the command is audited even when writes aren't.
-  var isAdministrative: Bool {
-    self == .forceRelease || self == .bindPrefix || self == .unbindPrefix || self == .configure
-      || self == .setAlarm || UserChange.kinds.contains(rawValue)
-  }
-
   /// The command's name in the audit log.
   package var auditAction: String {
     switch self {

@@ -25,8 +25,7 @@ struct CompleteResults: Sendable {
   /// Appends the superseded versions to the reply that starts at `start`.
   func finishReply(at start: Int, in output: inout [UInt8]) {
     guard supersededCount > 0 else { return }
-    output[start + 11] |= 2
-    output.append(littleEndian: supersededCount)
+    ReplyWriter.beginSuperseded(supersededCount, at: start, in: &output)
     output += supersededBytes
   }
 }
@@ -110,7 +109,7 @@ extension ReplicatedState {
     guard context.etcd != nil, !page.isLast || query.filter != nil else { return true }
     guard view.isLatest else { return false }
     let totalCount = keyspace.tree.liveCount(from: query.range.start.span, to: query.range.end)
-    output.overwrite(at: start + 11, littleEndian: UInt64(totalCount))
+    ReplyWriter.setCount(totalCount, ofPageAt: start, in: &output)
     return true
   }
 

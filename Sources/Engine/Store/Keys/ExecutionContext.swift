@@ -42,11 +42,7 @@ struct ExecutionContext: Sendable {
       (frame.succeeded, frame.nextCompare) = (succeeded, transaction.compares.count)
     }
     frames.append(frame)
-    output.append(littleEndian: UInt16(0))
-    output.append(5)
-    output.append(littleEndian: UInt64(0))
-    output.append(0)
-    output.append(littleEndian: UInt16(0))
+    ReplyWriter.reserveTransaction(in: &output)
     work.charge(keys: 1)
   }
 }

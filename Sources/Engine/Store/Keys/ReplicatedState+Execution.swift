@@ -168,7 +168,12 @@ extension ReplicatedState {
     let isLarge = byteCount >= limits.largeRevisionBytes
     guard revision != HistoryHolds.noRevision || isLarge else { return }
     keyspace.holds.removeExpired(now: time.rawValue)
-    keyspace.holds.add(revision: revision, byteCount: byteCount, isLarge: isLarge, now: time.rawValue)
+    keyspace.holds.add(
+      revision: revision,
+      byteCount: byteCount,
+      isLarge: isLarge,
+      now: time.rawValue
+    )
   }
 
   private mutating func runStep(
@@ -227,9 +232,13 @@ extension ReplicatedState {
     }
     let index = frame.nextOperation
     guard index < operations.count else {
-      output.overwrite(at: frame.replyStart + 3, littleEndian: visibleRevision)
-      output[frame.replyStart + 11] = frame.succeeded ? 1 : 0
-      output.overwrite(at: frame.replyStart + 12, littleEndian: UInt16(operations.count))
+      ReplyWriter.finishTransaction(
+        at: frame.replyStart,
+        revision: visibleRevision,
+        succeeded: frame.succeeded,
+        resultCount: operations.count,
+        in: &output
+      )
       context.frames.removeLast()
       if level > 0 { try endOperation(of: &context.frames[level - 1], in: &output) }
       return

@@ -127,9 +127,7 @@ extension ReplicatedState {
     hasMore: Bool,
     to output: inout [UInt8]
   ) {
-    output.append(littleEndian: UInt16(0))
-    output.append(2)
-    output.append(littleEndian: visibleRevision)
+    ReplyWriter.beginDeleted(revision: visibleRevision, in: &output)
     output.append(littleEndian: UInt64(count))
     output.append(hasMore ? 1 : 0)
     output.append(littleEndian: UInt32(previous.isEmpty ? 0 : count))

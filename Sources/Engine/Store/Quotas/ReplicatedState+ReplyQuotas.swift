@@ -35,7 +35,7 @@ extension ReplicatedState {
       let overdraft = StateLimits.adminReserve(of: capacity(of: .oneShots))
       var result = ReplyShortage(failure)
       result.allowsEssentialCommand =
-        kind?.isEssential == true
+        kind?.traits.isEssential == true
         && shortage(of: .oneShots, for: principal, user: user, overdraft: overdraft) == nil
       return result
     }
@@ -53,11 +53,11 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) -> Bool {
     let kind = CommandKind(of: command)
-    if kind?.isRenewal == true {
+    if kind?.traits.isRenewal == true {
       execute(command, by: caller, into: &output)
       return false
     }
-    let isEssential = shortage.allowsEssentialCommand && kind?.isEssential == true
+    let isEssential = shortage.allowsEssentialCommand && kind?.traits.isEssential == true
     // The application's state machine can't be rolled back if its reply turns out to be large.
     if isEssential || shortage.allowsSmallReply && kind != .machine {
       var caller = caller
@@ -83,15 +83,5 @@ extension CommandKind {
   init?(of command: borrowing Span<UInt8>) {
     guard !command.isEmpty else { return nil }
     self.init(rawValue: command[0])
-  }
-
-  /// Whether clients need the command to free resources or to recover from a full reply cache.
-  var isEssential: Bool {
-    switch self {
-    case .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease,
-      .releaseGrant, .configure:
-      true
-    default: UserChange.kinds.contains(rawValue)
-    }
   }
 }

@@ -101,24 +101,10 @@ extension ReplicatedState {
     }
     // Asking for the outcome of an outcome wraps the reply again, which could repeat without end.
     guard cachedReply.count <= Request.byteLimit + 4096 else { throw Failure(.replyTooLarge) }
-    if isStored { return reportOutcome(cachedReply, into: &output) }
+    if isStored { return ReplyWriter.appendOutcome(of: cachedReply, to: &output.replyBytes) }
     let abortedReply = Reply.failure(Failure(.requestAborted)).encoded()
     _ = updateReplies(of: slot) { $0.store(abortedReply.span, for: sequence) }
     output.reply(.outcome(.aborted))
-  }
-
-  private func reportOutcome(_ cachedReply: [UInt8], into output: inout AppliedOutput) {
-    if cachedReply == Reply.failure(Failure(.requestAborted)).encoded() {
-      return output.reply(.outcome(.aborted))
-    }
-    // Match the encoding of a waiting lock reply: success, kind 9, state 0.
-    if cachedReply.count > 3, cachedReply[0] == 0, cachedReply[1] == 0, cachedReply[2] == 9,
-      cachedReply[3] == 0
-    {
-      return output.reply(.outcome(.waiting))
-    }
-    output.replyBytes.append(contentsOf: [0, 0, 11, 0])
-    output.replyBytes.append(prefixed: cachedReply)
   }
 }
 

@@ -1,0 +1,86 @@
+public import RoostBase
+
+/// Writes parts of a ``Reply`` in place, so that the store needn't copy its records into one.
+///
+/// Each `begin` method appends a reply's fields through its revision, and the caller appends the
+/// rest. A `start` parameter is the offset of a reply in `output`.
+@usableFromInline
+package enum ReplyWriter {
+  @inlinable
+  package static func beginDeleted(revision: UInt64, in output: inout [UInt8]) {
+    begin(kind: 2, revision: revision, in: &output)
+  }
+
+  @inlinable
+  package static func beginValue(revision: UInt64, in output: inout [UInt8]) {
+    begin(kind: 3, revision: revision, in: &output)
+  }
+
+  @inlinable
+  package static func beginPage(revision: UInt64, in output: inout [UInt8]) {
+    begin(kind: 4, revision: revision, in: &output)
+  }
+
+  /// Replaces a page's key count.
+  package static func setCount(_ count: Int, ofPageAt start: Int, in output: inout [UInt8]) {
+    output.overwrite(at: start + 11, littleEndian: UInt64(count))
+  }
+
+  /// Appends the fields that precede a transaction's results, for `finishTransaction` to fill in.
+  @inlinable
+  package static func reserveTransaction(in output: inout [UInt8]) {
+    begin(kind: 5, revision: 0, in: &output)
+    output.append(0)
+    output.append(littleEndian: UInt16(0))
+  }
+
+  @inlinable
+  package static func finishTransaction(
+    at start: Int,
+    revision: UInt64,
+    succeeded: Bool,
+    resultCount: Int,
+    in output: inout [UInt8]
+  ) {
+    output.overwrite(at: start + 3, littleEndian: revision)
+    output[start + 11] = succeeded ? 1 : 0
+    output.overwrite(at: start + 12, littleEndian: UInt16(resultCount))
+  }
+
+  /// Marks a finished transaction as being followed by `count` superseded versions.
+  package static func beginSuperseded(_ count: UInt32, at start: Int, in output: inout [UInt8]) {
+    output[start + 11] |= 2
+    output.append(littleEndian: count)
+  }
+
+  /// Fills in a list of changes that was encoded as empty before its items were appended.
+  package static func finishChanges(
+    at start: Int,
+    nextOffset: UInt64,
+    count: UInt32,
+    in output: inout [UInt8]
+  ) {
+    output.overwrite(at: start + 3, littleEndian: nextOffset)
+    output.overwrite(at: start + 11, littleEndian: count)
+  }
+
+  /// Appends the outcome of a request whose encoded reply was cached.
+  package static func appendOutcome(of reply: [UInt8], to output: inout [UInt8]) {
+    if reply == Reply.failure(Failure(.requestAborted)).encoded() {
+      Reply.outcome(.aborted).encode(into: &output)
+    } else if reply.starts(with: [0, 0, 9, 0]) {
+      // The reply is a success of kind `lock` with the state `waiting`.
+      Reply.outcome(.waiting).encode(into: &output)
+    } else {
+      output.append(contentsOf: [0, 0, 11, 0])
+      output.append(prefixed: reply)
+    }
+  }
+
+  @inlinable
+  static func begin(kind: UInt8, revision: UInt64, in output: inout [UInt8]) {
+    output.append(littleEndian: UInt16(0))
+    output.append(kind)
+    output.append(littleEndian: revision)
+  }
+}

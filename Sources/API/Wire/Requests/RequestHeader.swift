@@ -1,0 +1,63 @@
+import RoostBase
+
+/// What the first bytes of an encoded ``Request`` reveal about its command.
+///
+/// Any bytes have a header, because only the state machine rejects a malformed request.
+package struct RequestHeader: Sendable {
+  /// The offset of the command, or `nil` if the request is truncated.
+  package let commandOffset: Int?
+  /// The command's kind, or `nil` if it is missing or unknown.
+  package private(set) var kind: CommandKind?
+  package private(set) var traits = CommandTraits(cost: .high)
+  /// Whether the request renews a session or a few leases.
+  package private(set) var isSmallRenewal = false
+  /// Whether the request's reply or cost may be much larger than the request.
+  package private(set) var mayBeExpensive = false
+  /// An upper bound on the work to apply the request, beyond copying its bytes.
+  package private(set) var worstCaseWork = 0
+
+  package init(_ request: borrowing Span<UInt8>) {
+    commandOffset = Request.commandOffset(in: request)
+    guard let offset = commandOffset else { return }
+    kind = CommandKind(rawValue: request[offset])
+    if let kind { traits = kind.traits }
+    isSmallRenewal = traits.isRenewal && request.count <= 16 << 10
+    let hasBody = request.count > offset + 1
+    switch traits.cost {
+    case .low: break
+    case .singleKey:
+      // The lowest flag asks for the previous value.
+      mayBeExpensive = hasBody && request[offset + 1] & 1 != 0
+      let copiesValue = mayBeExpensive || kind == .update && Self.isAppend(request, at: offset)
+      worstCaseWork = copiesValue ? 1 << 21 : 0
+    case .lock: worstCaseWork = 1 << 17
+    case .machine: (mayBeExpensive, worstCaseWork) = (hasBody, 1 << 17)
+    case .high: (mayBeExpensive, worstCaseWork) = (hasBody, hasBody ? 1 << 21 : 0)
+    case .transaction:
+      (mayBeExpensive, worstCaseWork) = (hasBody, max(1 << 21, min(64 * request.count, 1 << 25)))
+    }
+  }
+
+  /// The category under which the request's latency is measured.
+  package var operationKind: OperationKind { traits.cost == .lock ? .lock : .write }
+
+  /// Returns whether the request that has this header may add data that outlives its session.
+  ///
+  /// A leader that is short of memory or disk space rejects these requests before proposing them.
+  /// Clients need the others to free space and to keep their locks and leases.
+  package func mayGrowStore(_ request: borrowing Span<UInt8>) -> Bool {
+    guard traits.growth == .dependsOnOperation, let commandOffset else {
+      return traits.growth == .always
+    }
+    let command = try? Command(decodingAll: request.extracting(droppingFirst: commandOffset))
+    guard case .operation(let operation)? = command else { return true }
+    return operation.mayGrowStore
+  }
+
+  /// Returns whether the update at `offset` is an append (change 3), which copies the whole value.
+  private static func isAppend(_ request: borrowing Span<UInt8>, at offset: Int) -> Bool {
+    guard request.count > offset + 4 else { return false }
+    let change = offset + 4 + (Int(request[offset + 2]) | Int(request[offset + 3]) << 8)
+    return change < request.count && request[change] == 3
+  }
+}

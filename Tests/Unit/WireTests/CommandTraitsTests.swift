@@ -1,0 +1,84 @@
+import RoostBase
+import RoostWire
+import Testing
+
+@Suite struct CommandTraitsTests {
+  private static let allKinds = (UInt8.min...UInt8.max).compactMap(CommandKind.init(rawValue:))
+  private static let userKinds: Set<CommandKind> = [
+    .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled,
+  ]
+
+  private func kinds(where predicate: (CommandTraits) -> Bool) -> Set<CommandKind> {
+    Set(Self.allKinds.filter { predicate($0.traits) })
+  }
+
+  private func header(_ command: [UInt8]) -> RequestHeader {
+    let request = RequestIdentity.node.encoded() + command
+    return RequestHeader(request.span)
+  }
+
+  @Test func flagsOfEveryKind() {
+    let renewals: Set<CommandKind> = [.keepAlive, .renewLeases, .renewGrant]
+    let essential = Self.userKinds.union([
+      .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease,
+      .releaseGrant, .configure,
+    ])
+    let administrative = Self.userKinds.union([
+      .forceRelease, .bindPrefix, .unbindPrefix, .configure, .setAlarm,
+    ])
+    #expect(kinds(where: \.isRenewal) == renewals)
+    #expect(kinds(where: \.isRecurring) == renewals.union([.acquire]))
+    #expect(
+      kinds(where: \.isUnmetered) == renewals.union([.closeSession, .release, .releaseGrant])
+    )
+    #expect(kinds(where: \.isEssential) == essential)
+    #expect(kinds(where: \.isAdministrative) == administrative)
+    #expect(kinds(where: \.changesUsers) == Self.userKinds)
+  }
+
+  @Test func growthOfEveryKind() {
+    let expected: [CommandTraits.Growth: Set<CommandKind>] = [
+      .always: [.put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine],
+      .dependsOnOperation: [.update, .transaction, .completeTransaction],
+    ]
+    for (growth, members) in expected { #expect(kinds { $0.growth == growth } == members) }
+  }
+
+  @Test func costOfEveryKind() {
+    for kind in Self.allKinds {
+      let expected: (isExpensive: Bool, work: Int, latency: OperationKind) =
+        switch kind {
+        case .put, .delete, .update, .openSession, .keepAlive, .grantLease, .grantNamedLease,
+          .renewLeases, .renewGrant:
+          (false, 0, .write)
+        case .acquire, .release, .cancelAcquire: (false, 1 << 17, .lock)
+        case .machine: (true, 1 << 17, .write)
+        default: (true, 1 << 21, .write)
+        }
+      let parsed = header([kind.rawValue, 0])
+      let actual = (parsed.mayBeExpensive, parsed.worstCaseWork, parsed.operationKind)
+      #expect(parsed.kind == kind && actual == expected, "\(kind)")
+    }
+  }
+
+  @Test func costDependsOnFlagsAndSize() {
+    for kind in [CommandKind.put, .delete, .update] {
+      let parsed = header([kind.rawValue, 1])
+      #expect(parsed.mayBeExpensive && parsed.worstCaseWork == 1 << 21)
+    }
+    let append = header(Command.operation(.update(Update(key: [97], .append([1])))).encoded())
+    #expect(!append.mayBeExpensive && append.worstCaseWork == 1 << 21)
+    let close = header(Command.closeSession.encoded())
+    #expect(!close.mayBeExpensive && close.worstCaseWork == 0)
+    let padding = [UInt8](repeating: 0, count: 1 << 20)
+    #expect(header([CommandKind.transaction.rawValue] + padding).worstCaseWork == 1 << 25)
+    #expect(header(Command.keepAlive.encoded()).isSmallRenewal)
+    #expect(!header([CommandKind.renewLeases.rawValue] + padding).isSmallRenewal)
+  }
+
+  @Test func truncatedRequestIsFreeAndUnknownCommandIsExpensive() {
+    let (truncated, unknown) = (header([]), header([255, 0]))
+    #expect(truncated.commandOffset == nil && truncated.worstCaseWork == 0)
+    #expect(unknown.kind == nil && unknown.mayBeExpensive && unknown.worstCaseWork == 1 << 21)
+  }
+}
