@@ -116,22 +116,25 @@ let package = Package(
     library("Engine/Codec", "Wire"),
     library("Engine/Server", "Codec", "Storage"),
 
+    library("Offline/Restore", "Storage"),
+    library("Offline/EtcdSnapshot", "Restore"),
+
     cLibrary("Frontends/COpenAPI", exclude: ["openapi.json"]),
     cLibrary("Frontends/CPage", exclude: ["Assets"]),
     library("Frontends/HTTP", "Codec", "Reports", "COpenAPI", "CPage"),
     library("Frontends/Etcd", "HTTP"),
     library("Frontends/Redis", "Codec"),
 
-    library("Runtime/Disk", "Storage", "Platform"),
+    library("Runtime/Disk", "EtcdSnapshot", "Platform"),
     library("Runtime/Node", "Server", "Disk", "Client"),
 
     library("Clients/ClientCore", "Wire"),
     library("Clients/Client", "ClientCore", "Values", "Platform"),
     library("Clients/Recipes", "Client"),
 
-    library("Verification/Simulation", "Server", "ClientCore", "Reports"),
+    library("Verification/Simulation", "Server", "EtcdSnapshot", "ClientCore", "Reports"),
     library("Verification/ModelChecker", "Raft"),
-    library("Verification/Fuzzer", "Server"),
+    library("Verification/Fuzzer", "Server", "EtcdSnapshot"),
     cLibrary("Verification/CJobHook"),
     library("Verification/Testing", "Simulation", "Client", "CJobHook"),
 

@@ -72,7 +72,7 @@ spec:
             timeoutSeconds: 5
           resources:
             requests: { cpu: "1", memory: 2Gi }
-            # The default memory quota is derived from this limit.
+            # The storage quota is derived from this limit: 720 MiB for 2Gi.
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false

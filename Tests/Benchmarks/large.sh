@@ -3,13 +3,11 @@
 # Starts its own servers on loopback and stops only those.
 #
 # usage: large.sh [--keys 5000000] [--rate 10000] [--limit 600]
-#                 [--memory-mb 300] [--bin DIRECTORY] [--data DIRECTORY]
+#                 [--bin DIRECTORY] [--data DIRECTORY]
 #                 WORKLOAD...
 #
 #   restart   seconds until a write succeeds after all nodes are killed
 #   join      seconds to add a fourth member under load, and the effect on writes
-#   gets      read throughput of 64 clients, before and after restarting the
-#             nodes with a memory limit; requires root to create cgroups
 #
 #   --rate    writes per second during the join (open loop)
 #   --limit   join timeout in seconds
@@ -20,16 +18,15 @@ set -eu
 script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 . "$script_dir/systems.sh"
 
-keys=5000000 rate=10000 join_timeout=600 memory_mb=300 bin=$ROOST_BIN data=${TMPDIR:-/tmp} workloads=()
+keys=5000000 rate=10000 join_timeout=600 bin=$ROOST_BIN data=${TMPDIR:-/tmp} workloads=()
 while [ $# -gt 0 ]; do
   case $1 in
     --keys) keys=$2 ;;
     --rate) rate=$2 ;;
     --limit) join_timeout=$2 ;;
-    --memory-mb) memory_mb=$2 ;;
     --bin) bin=$2 ;;
     --data) data=$2 ;;
-    restart | join | gets)
+    restart | join)
       workloads+=("$1")
       shift
       continue
@@ -53,7 +50,6 @@ pick_ports
 cleanup() {
   [ -z "$bench_pid" ] || kill "$bench_pid" 2>/dev/null
   stop
-  rmdir /sys/fs/cgroup{,/memory}/roost-"$BASE_PORT"-* 2>/dev/null || true
   rm -rf "$DATA_DIR"
 }
 trap cleanup EXIT
@@ -65,10 +61,9 @@ seconds_since() { awk "BEGIN { printf \"%.1f\", ${EPOCHREALTIME/,/.} - ${1/,/.} 
 peers=1=$(endpoint 1),2=$(endpoint 2),3=$(endpoint 3)
 endpoints=$(endpoint 1),$(endpoint 2),$(endpoint 3)
 
-# start_nodes [WRAPPER]: starts the three nodes, optionally through a wrapper command.
 start_nodes() {
   for node in 1 2 3; do
-    run $node "$@" "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" $bootstrap_flag
+    run $node "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" $bootstrap_flag
   done
 }
 
@@ -78,7 +73,7 @@ workload_flags=(--no-fill --endpoints "$endpoints" --keys "$keys" --quiet)
 restart() {
   stop
   local start=$EPOCHREALTIME
-  start_nodes "$@"
+  start_nodes
   "$KVBENCH" probe --endpoints "$endpoints" --keys "$keys" >/dev/null
   elapsed=$(seconds_since "$start")
 }
@@ -100,32 +95,6 @@ join() {
   wait "$bench_pid" || true
   bench_pid=''
   cat "$DATA_DIR/load"
-}
-
-# with_memory_limit COMMAND...: runs COMMAND in a new memory cgroup.
-with_memory_limit() {
-  local parent=/sys/fs/cgroup file=memory.max group
-  [ ! -d $parent/memory ] || parent=$parent/memory file=memory.limit_in_bytes
-  group=$parent/roost-$BASE_PORT-$BASHPID
-  mkdir "$group"
-  echo $((memory_mb << 20)) >"$group/$file"
-  echo $BASHPID >"$group/cgroup.procs"
-  # Drop the page cache, because pages that are already cached aren't charged to the new cgroup.
-  sync
-  echo 1 >/proc/sys/vm/drop_caches
-  exec "$@"
-}
-
-gets() {
-  local before after
-  # Fail early if cgroups can't be created.
-  (with_memory_limit true)
-  before=$("$KVBENCH" get "${workload_flags[@]}" --clients 64 --warmup 5 --seconds 10)
-  restart with_memory_limit
-  after=$("$KVBENCH" get "${workload_flags[@]}" --clients 64 --warmup 20 --seconds 10)
-  restart
-  rates=$(sed -n 's/.*"per_second":\([0-9.]*\).*/\1/p' <<<"$before"$'\n'"$after" | paste -sd ' ')
-  printf '{"verb":"gets","keys":%s,"memory_mb":%s,"usual":%s,"per_second":%s}\n' "$keys" "$memory_mb" $rates
 }
 
 bootstrap_flag=--bootstrap

@@ -134,7 +134,7 @@ SECTIONS = {
     "memory": Section(
         "Memory",
         "The table shows the resident memory of the largest node, 3 seconds after the last key "
-        "is written. Roost uses its default memory limit.",
+        "is written.",
         [Row("Memory per node, 1 million keys", "load", STORES, "max_rss_mb", " MiB",
              (ETCD, ZOOKEEPER, REDIS))]),
     "overload": Section(

@@ -168,6 +168,7 @@ import Testing
     let node = try await Self.startNode(in: directory)
     var configuration = ClientConfiguration(endpoints: [node.address])
     (configuration.timeout, configuration.quorumTimeout) = (patience, patience)
+    configuration.sessionLifetime = patience
     let cluster = try Cluster(configuration)
     // The example uses the default timeouts, so wait for the election first.
     try await cluster.put("elected", 1)

@@ -188,7 +188,7 @@ final class Servers {
   func partialSnapshotSize(of node: Int) -> Int {
     let dataDirectory = URL(fileURLWithPath: "\(directory)/d\(node)")
     let names = (try? FileManager.default.contentsOfDirectory(atPath: dataDirectory.path)) ?? []
-    let sizes = names.filter { $0.hasSuffix(".partial") }.map { name in
+    let sizes = names.filter { $0.hasSuffix(".snapshot.new") }.map { name in
       let path = dataDirectory.appendingPathComponent(name).path
       return (try? FileManager.default.attributesOfItem(atPath: path)[.size] as? Int) ?? 0
     }

@@ -60,9 +60,8 @@ import Testing
     try await Self.check(nodeClient, 459)
   }
 
-  /// Kills the receiver partway through a large snapshot and checks that received bytes aren't
-  /// resent.
-  @Test(.timed) func snapshotTransferResumesAfterReceiverCrash() async throws {
+  /// Kills the receiver partway through a large snapshot.
+  @Test(.timed) func snapshotTransferStartsOverAfterReceiverCrash() async throws {
     let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--election-timeout", "1s"])
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -82,23 +81,18 @@ import Testing
       usleep(1000)
     }
     servers.crash(laggingNode)
-    let partialSize = servers.partialSnapshotSize(of: laggingNode)
     #expect(!servers.log(laggingNode).contains("received a snapshot"))
 
     try servers.start(laggingNode)
     let nodeClient = try servers.client(of: [laggingNode])
     #expect(try await nodeClient.get(Array("k119".utf8))?.value == value)
-    let pattern = /recovered ([0-9]+) of ([0-9]+) bytes of a partially received snapshot/
-    let match = try #require(try pattern.firstMatch(in: servers.log(laggingNode)))
-    let (recoveredBytes, totalBytes) = (try #require(Int(match.1)), try #require(Int(match.2)))
-    #expect(recoveredBytes > partialSize - (1 << 18) - 8 && recoveredBytes <= partialSize)
     let receivedBytes = try WireClient(to: servers.endpoint(laggingNode)).status()[.snapshotBytes]
-    #expect(
-      Int(receivedBytes) == totalBytes - recoveredBytes,
-      "received \(receivedBytes) of \(totalBytes) bytes after the restart"
-    )
-    #expect(servers.log(laggingNode).contains("received a snapshot"))
-    #expect(servers.partialSnapshotSize(of: laggingNode) == 0)
+    let receipt = /received a snapshot through index ([0-9]+)/
+    let index = try #require(try receipt.firstMatch(in: servers.log(laggingNode))).1
+    let saves = servers.log(leader).matches(of: /through index ([0-9]+), ([0-9]+) bytes/)
+    let totalBytes = try #require(saves.first { $0.1 == index }.flatMap { UInt64($0.2) })
+    #expect(receivedBytes >= totalBytes, "the whole snapshot must be sent again")
+    try await eventually({ servers.partialSnapshotSize(of: laggingNode) }) { $0 == 0 }
   }
 
   // Invariants: A13, K4.

@@ -56,7 +56,7 @@ enum HTTPServerFuzzer {
   }
 
   private static func rejectExit(_ step: Step, _: inout Server) {
-    guard case .exitOutdated(let reason) = step else { return }
+    guard case .exit(let reason) = step else { return }
     preconditionFailure("client input stopped the node: \(reason)")
   }
 }

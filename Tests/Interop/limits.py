@@ -12,12 +12,13 @@ import contextlib
 import hashlib
 import itertools
 import os
+import shutil
 import socket
 import subprocess
 import time
 from pathlib import Path
 
-from node_processes import BIN, RoostCluster, wait_until
+from node_processes import BIN, RoostCluster, spawn, wait_until
 
 FLAGS = ["--no-busy-poll", "--heartbeat-interval", "100ms", "--election-timeout", "1s"]
 IS_CGROUP_V1 = os.path.isdir("/sys/fs/cgroup/memory")
@@ -71,9 +72,15 @@ class Machine:
         self.cgroup = Path("/sys/fs/cgroup", "memory" * IS_CGROUP_V1, f"{nodes.home.name}-{index}")
         self.cgroup.mkdir()
         cleanup.callback(self.cgroup.rmdir)
-        limit_file = "memory.limit_in_bytes" if IS_CGROUP_V1 else "memory.max"
-        (self.cgroup / limit_file).write_text(str(options.memory << 20))
+        self.limit_memory(options.memory)
         cleanup.callback(self.kill)
+
+    def limit_memory(self, mib):
+        limit_file = "memory.limit_in_bytes" if IS_CGROUP_V1 else "memory.max"
+        (self.cgroup / limit_file).write_text(str(mib << 20))
+
+    def snapshot_count(self):
+        return self.nodes.log(self.index).read_text().count("saved a snapshot")
 
     def confined(self, *command):
         return ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh", *command]
@@ -140,6 +147,26 @@ def create_machines(count, options, cleanup):
     return [Machine(nodes, index, options, cleanup) for index in range(count)]
 
 
+def overwrite_during_snapshots(machines, size, batches):
+    """Overwrites every key until each node has saved a snapshot."""
+    counts = [machine.snapshot_count() for machine in machines]
+    while any(machine.snapshot_count() == count for machine, count in zip(machines, counts)):
+        _, errors = write(machines, size, iter(batches))
+        assert not errors, errors
+
+
+def restore(spare, backup, options):
+    """Starts a node from a backup, after checking that this fails cleanly with too little memory."""
+    spare.limit_memory(options.memory // 4)
+    spare.start("--restore", backup)
+    status = spare.nodes.processes.pop(0).wait(120)
+    log = spare.nodes.log(0).read_text()
+    assert status > 0 and "need a node with" in log, (status, log)
+    assert not list(spare.nodes.data(0).glob("*")), "the failed restore left files behind"
+    spare.limit_memory(options.memory)
+    spare.start("--restore", backup)
+
+
 def check(options, size, cleanup):
     machines = create_machines(3, options, cleanup)
     kvctl = [options.bin / "kvctl", "--endpoints", ",".join(machines[0].nodes.endpoints)]
@@ -161,9 +188,27 @@ def check(options, size, cleanup):
     key_count = len(batches) * len(batch_keys(0, size))
     print(f"          {key_count} keys, {key_count * size >> 20} MiB of values: {errors[0]}")
 
-    _, errors = write(machines, size, iter(batches))
-    assert not errors, errors
-    report("overwrote every key")
+    # A slow backup retains the old values for longer than any snapshot does.
+    slow_backup = spawn([*kvctl, "backup", machines[0].nodes.home / "slow", "--rate", "1MiB"])
+    cleanup.callback(slow_backup.kill)
+    overwrite_during_snapshots(machines, size, batches)
+    slow_backup.kill()
+    report("overwrote every key during snapshots and a backup")
+
+    machines[2].kill()
+    for _ in range(2):
+        overwrite_during_snapshots(machines[:2], size, batches)
+    machines[2].start()
+    verify(machines[2], size, batches)
+    report("caught up a member that had a full, outdated state")
+
+    machines[1].kill()
+    shutil.rmtree(machines[1].nodes.data(1))
+    machines[1].start()
+    replace = [*kvctl, "member", "replace", "2", "--yes", "--timeout", "120s"]
+    wait_until(lambda: subprocess.run(replace).returncode == 0, "the replacement", 180)
+    verify(machines[1], size, batches)
+    report("replaced a member")
 
     for machine in machines:
         machine.kill()
@@ -176,7 +221,7 @@ def check(options, size, cleanup):
     [spare] = create_machines(1, options, cleanup)
     backup = spare.nodes.home / "backup"
     subprocess.run(spare.confined(*kvctl, "backup", backup, "--rate", "200MiB"), check=True)
-    spare.start("--restore", backup)
+    restore(spare, backup, options)
     verify(spare, size, batches)
     report("restored a backup", [spare])
     spare.kill()

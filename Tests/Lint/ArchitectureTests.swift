@@ -66,7 +66,7 @@ private struct Module {
     ("Journal", ["Wire"]), ("Recipes", ["Store", "Raft"]),
     ("Node", ["HTTP", "Etcd", "Redis"]), ("kvctl", ["HTTP", "Etcd", "Redis", "Server"]),
     ("Simulation", ["Libc"]), ("ModelChecker", ["Libc"]), ("Etcd", ["Libc"]), ("Redis", ["Libc"]),
-    ("Fuzzer", ["Libc", "HTTP", "Etcd", "Redis"]),
+    ("Fuzzer", ["Libc", "HTTP", "Etcd", "Redis"]), ("Server", ["Restore", "EtcdSnapshot"]),
   ])
   func moduleAvoidsForbiddenDependencies(module: String, forbidden: [String]) throws {
     #expect(try Module.transitiveDependencies(of: module).intersection(forbidden) == [])

@@ -90,12 +90,15 @@ import Testing
       ("Leases", formatCount(limits.leases)),
       ("Lock holders and waiters", formatCount(limits.lockRequests)),
       ("Prefixes bound to a lock", formatCount(limits.bindings)),
-      ("Stored data", "the memory and disk quotas; see `kvctl settings`"),
+      ("Stored data", "the storage quota; see `kvctl settings`"),
       (
         "Key history retention (default)",
         "\(formatCount(limits.historyRevisions)) revisions or \(age), whichever is longer"
       ),
-      ("Key history size (default)", "a quarter of the smaller quota"),
+      (
+        "Key history size (default)",
+        "\(formatCount(limits.historyChanges)) changes, and a quarter of the storage quota"
+      ),
       ("Stored replies per session", formatBytes(limits.storedReplyBytes)),
       ("Stored replies across all sessions", formatBytes(limits.totalStoredReplyBytes)),
       (

@@ -98,7 +98,7 @@ extension ClusterStatus {
         return summary
       }
       for field in StatusField.allCases { status[field] = UInt64(field.rawValue) }
-      (status[.memoryQuotaBytes], status[.diskQuotaBytes]) = (7100, 7300)
+      status[.quotaBytes] = 7100
       status[.stateHash] = 77
       status[.vote] = 2
       status[.incarnation] = 0

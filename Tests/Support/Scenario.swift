@@ -33,6 +33,7 @@ package struct Scenario {
     let directoryPath = URL(fileURLWithPath: source).deletingLastPathComponent()
       .appendingPathComponent(directory).path
     let names = (try? FileManager.default.contentsOfDirectory(atPath: directoryPath)) ?? []
+    precondition(!names.isEmpty, "no scenarios in \(directoryPath)")
     return names.filter { $0.hasSuffix(".txt") }.sorted().map { directoryPath + "/" + $0 }
   }
 

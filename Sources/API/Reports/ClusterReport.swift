@@ -18,6 +18,8 @@ package struct ClusterReport {
     let verdict = ClusterVerdict(cluster)
     let leader = cluster.leader
     let responder = cluster[cluster.responder]
+    // The responder may be far behind, or have released its state to load a snapshot.
+    let newest = cluster.newestNode
     return .members(
       ("state", .string(verdict.level.rawValue)),
       ("verdict", .string("\(verdict.finding) \(verdict.outlook)")),
@@ -29,12 +31,12 @@ package struct ClusterReport {
       ("term", .number(cluster.nodes.map(\.term.rawValue).max() ?? 0)),
       ("leaderFor", leader.map { .seconds($0[.leaderNanoseconds]) }),
       ("revision", .number(cluster.nodes.map(\.revision.rawValue).max() ?? 0)),
-      ("keys", responder.map { .number($0[.keys]) }),
-      ("bytes", responder.map { .number($0[.stateBytes]) }),
-      ("sessions", responder.map { .number($0[.sessions]) }),
-      ("locksHeld", responder.map { .number($0[.heldLocks]) }),
-      ("locksAwaited", responder.map { .number($0[.waitingAcquires]) }),
-      ("settings", cluster.newestNode.map { .array(JSONReport.settings(of: $0)) }),
+      ("keys", newest.map { .number($0[.keys]) }),
+      ("bytes", newest.map { .number($0[.stateBytes]) }),
+      ("sessions", newest.map { .number($0[.sessions]) }),
+      ("locksHeld", newest.map { .number($0[.heldLocks]) }),
+      ("locksAwaited", newest.map { .number($0[.waitingAcquires]) }),
+      ("settings", newest.map { .array(JSONReport.settings(of: $0)) }),
       ("pace", rates.map(Self.json)),
       ("nodes", .array(nodes)),
       ("checks", .array(checks.map(\.json))),
@@ -226,6 +228,7 @@ extension ClusterStatus {
   /// The highest applied index that two nodes report with the same state hash, if any.
   package var agreedIndex: LogIndex? {
     var newest: LogIndex?
+    let nodes = nodesWithStateHash
     for (index, node) in nodes.enumerated() {
       let hasMatchingPeer = nodes[(index + 1)...].contains {
         $0.applied == node.applied && $0[.stateHash] == node[.stateHash]

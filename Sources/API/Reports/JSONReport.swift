@@ -38,20 +38,10 @@ package enum JSONReport {
       }
       return .members(
         ("name", .string(setting.name)),
-        ("value", amount(setting.statusField)),
-        ("used", amount(usageField(of: setting))),
+        ("value", amount(setting.statusFields.limit)),
+        ("used", amount(setting.statusFields.usage)),
         ("configured", .bool(node.isConfigured(setting)))
       )
-    }
-  }
-
-  /// Returns the status field that reports how much of a setting's limit is in use.
-  package static func usageField(of setting: ClusterSetting) -> StatusField {
-    switch setting {
-    case .memoryQuota, .defaultMemoryQuota: .memoryQuotaUsedBytes
-    case .diskQuota, .defaultDiskQuota: .diskQuotaUsedBytes
-    case .historyRetention: .historyWindowMilliseconds
-    case .historySize: .historyBytes
     }
   }
 

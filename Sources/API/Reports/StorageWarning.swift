@@ -1,15 +1,12 @@
 import RoostBase
 package import RoostWire
 
-/// A storage quota that is nearly or fully used up, a voter that is out of memory, or an alarm.
+/// The storage quota if it is nearly or fully used up, a voter that is out of memory, or an alarm.
 package struct StorageWarning: Equatable, Sendable {
-  /// The share of a quota at which warnings start.
-  package static let percentage: UInt64 = 80
-
   package let finding: String
   package let outlook: String
-  /// The quota to raise, or `nil` if the warning isn't about a quota.
-  package let setting: ClusterSetting?
+  /// What the operator can do about it.
+  package let advice: String
   /// Whether the warning lasts until an admin disarms an alarm.
   package var isAlarm = false
 }
@@ -26,21 +23,16 @@ extension ClusterStatus {
       StorageWarning(
         finding: "Node \($0.id) is out of memory.",
         outlook: "\(rejection).",
-        setting: nil
+        advice: "Delete keys, or give it more memory."
       )
     }
-    let quotas: [(String, ClusterSetting, StatusField)] = [
-      ("memory", .memoryQuota, .memoryQuotaUsedBytes), ("disk", .diskQuota, .diskQuotaUsedBytes),
-    ]
-    for (name, setting, usageField) in quotas {
-      let (used, quota) = (node[usageField], node[setting.statusField])
-      guard quota > 0 else { continue }
-      let percentage = UInt64(clamping: UInt128(used) * 100 / UInt128(quota))
-      guard percentage >= StorageWarning.percentage else { continue }
+    let (used, quota) = (node[.quotaUsedBytes], node[.quotaBytes])
+    let percentage = quota == 0 ? 0 : UInt64(clamping: UInt128(used) * 100 / UInt128(quota))
+    if percentage >= ClusterSetting.quotaWarningPercentage {
       let warning = StorageWarning(
-        finding: "The store uses \(percentage)% of its \(HumanFormat.bytes(quota)) \(name) quota.",
+        finding: "The store uses \(percentage)% of its \(HumanFormat.bytes(quota)) quota.",
         outlook: used >= quota ? "\(rejection)." : "\(rejection) at 100%.",
-        setting: setting
+        advice: quotaAdvice(from: node)
       )
       warnings.insert(warning, at: used >= quota ? 0 : warnings.count)
     }
@@ -49,9 +41,20 @@ extension ClusterStatus {
       StorageWarning(
         finding: "The \(kind.name) alarm is active.",
         outlook: "\(kind == .noSpace ? rejection : "Health checks fail") until it is disarmed.",
-        setting: nil,
+        advice: "An admin raised it.",
         isAlarm: true
       )
     } + warnings
+  }
+
+  private func quotaAdvice(from node: NodeStatus) -> String {
+    let id = NodeID(node[.quotaMember])
+    guard id != .zero else { return "An admin set the quota. Delete keys, or reset memory-quota." }
+    guard let member = self[id] else {
+      return "Node \(id) sets the quota, and is unreachable. Delete keys, or start or remove it."
+    }
+    let (diskQuota, quota) = (member[.supportedDiskQuotaBytes], node[.quotaBytes])
+    let resource = diskQuota > 0 && diskQuota <= quota + quota / 64 ? "disk space" : "memory"
+    return "Node \(id) sets the quota. Delete keys, or give that node more \(resource)."
   }
 }

@@ -89,10 +89,6 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     case futureRevision
     /// The lease has expired or doesn't exist.
     case leaseNotFound
-    /// A stored value is corrupt, and no reachable member has an intact copy.
-    ///
-    /// The key can still be overwritten or deleted.
-    case valueCorrupt
 
     // Lock errors.
 
@@ -274,7 +270,7 @@ extension ClientError {
     var description = failure.message
     switch failure.code {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
-      .lockModeMismatch,
+      .lockModeMismatch, .invalidSetting,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
       .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }
@@ -297,7 +293,7 @@ extension ClientError.Code {
   init(_ code: ErrorCode) {
     switch code {
     case .tooLarge, .replyTooLarge, .tooManyOperations, .nestedTooDeep: self = .tooLarge
-    case .invalidTTL, .sessionRequired, .idempotencyKeyReused: self = .invalid
+    case .invalidTTL, .sessionRequired, .idempotencyKeyReused, .invalidSetting: self = .invalid
     case .permissionDenied, .notAuthenticated: self = .permissionDenied
     case .conditionFailed, .leaseExists: self = .conditionFailed
     case .notANumber: self = .notANumber
@@ -312,7 +308,6 @@ extension ClientError.Code {
     case .lockAlreadyHeld: self = .lockAlreadyHeld
     case .lockModeMismatch: self = .lockModeMismatch
     case .lockRevoked: self = .lockRevoked
-    case .valueCorrupt: self = .valueCorrupt
     case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale, .halted: self = .noQuorum

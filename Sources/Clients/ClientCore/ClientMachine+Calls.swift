@@ -158,8 +158,7 @@ extension ClientMachine {
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
     case .diskFull where call.mayBeInLog, .overloaded where call.mayBeInLog,
-      .outOfMemory where call.mayBeInLog, .windowExceeded where call.mayBeInLog,
-      .valueCorrupt where call.mayBeInLog:
+      .outOfMemory where call.mayBeInLog, .windowExceeded where call.mayBeInLog:
       // An earlier attempt may be in the log, so retry to learn its outcome.
       scheduleRetry(id, now: now)
     case .diskFull where call.release != nil, .overloaded where call.release != nil:

@@ -1,5 +1,5 @@
-import RoostBase
-package import RoostRaft
+package import RoostBase
+import RoostRaft
 
 /// A journal's latest measurement of its disk, and the state of its reserve.
 struct SpaceAccount {
@@ -58,11 +58,8 @@ extension Journal {
     return Self.byteCount(of: segments[first...].dropLast())
   }
 
-  /// The size of the newest snapshot and its base snapshots.
-  package var snapshotByteCount: Int {
-    guard let newest = snapshots.newest else { return 0 }
-    return newest.header.baseSnapshots.reduce(newest.byteCount) { $0 + $1.byteCount }
-  }
+  /// The size of the newest snapshot.
+  package var snapshotByteCount: Int { snapshots.newest?.byteCount ?? 0 }
 
   /// The name of the newest snapshot's file, or `nil` if there is no snapshot.
   package var newestSnapshotName: String? {

@@ -70,6 +70,8 @@ package final class Journal {
   private var nextGroup: UInt64
   var durableThrough: UInt64
   var backgroundJobs = BackgroundJobs()
+  /// The events that the next poll returns.
+  var events: [JournalEvent] = []
   package internal(set) var failure: DiskError?
 
   /// The segment currently being written.
@@ -157,9 +159,7 @@ package final class Journal {
     lastPositionAtStart = start.summary.last
     repackQueue = start.repackQueue
     snapshots.newest = start.snapshot
-    snapshots.keyIndexName = start.keyIndexName
     snapshots.files = start.snapshotFiles
-    snapshots.receiving = start.partialSnapshot.map { SnapshotReceiveState($0) }
     nextGroup = start.nextGroup
     durableThrough = start.nextGroup - 1
   }
@@ -175,10 +175,7 @@ package final class Journal {
     var repackQueue: [RepackCandidate]
     var nextGroup: UInt64
     var snapshot: StoredSnapshot?
-    /// The name of the snapshot's key index file, if any.
-    var keyIndexName: String?
     var snapshotFiles: Set<LogIndex>
-    var partialSnapshot: PartialSnapshot?
   }
 
   /// Whether no log writes are pending or in flight.
@@ -214,15 +211,15 @@ package final class Journal {
     startWrites()
   }
 
-  /// Processes disk completions, starts pending writes, and returns the results since the last
-  /// poll.
-  package func poll() -> JournalReport {
-    var report = JournalReport()
+  /// Processes disk completions, starts pending writes, and returns the events since the last poll.
+  ///
+  /// A disk error leaves the on-disk state unknown, so the process must exit without retrying.
+  package func poll() throws(DiskError) -> [JournalEvent] {
     for completion in disk.takeCompletions() {
       if let group = BackgroundJobs.group(of: completion.id) {
-        didWrite(group, completion.error, into: &report)
+        didWrite(group, completion.error)
       } else {
-        didCompleteJob(completion, into: &report)
+        didCompleteJob(completion)
       }
     }
     if space.isStale { measureSpace() }
@@ -230,12 +227,14 @@ package final class Journal {
       advanceFileRepairs()
       startWrites()
     }
-    scrubber.drain(into: &report)
-    report.failure = failure
-    return report
+    if let failure { throw failure }
+    if !scrubber.findings.isEmpty { events += scrubber.takeFindings() }
+    guard !events.isEmpty else { return [] }
+    defer { events = [] }
+    return events
   }
 
-  private func didWrite(_ number: UInt64, _ error: DiskError?, into report: inout JournalReport) {
+  private func didWrite(_ number: UInt64, _ error: DiskError?) {
     if let error { failure = failure ?? error }
     guard failure == nil, let index = inFlight.firstIndex(where: { $0.number == number })
     else { return }
@@ -244,7 +243,7 @@ package final class Journal {
       inFlight.removeFirst()
       durableThrough = group.number
       freeBuffers.append(group.buffer)
-      report.durableTicket = group.ticket ?? report.durableTicket
+      if let ticket = group.ticket { events.append(.persisted(ticket: ticket)) }
       durableSegment = group.segment
       scrubber.lastGroups[group.segment] = group.number
       if group.segment > markers.last ?? 1 { markLastSegment(group.segment) }

@@ -4,7 +4,7 @@ package import RoostRaft
 /// An error that prevents a journal from being opened.
 ///
 /// Failed log writes are deliberately excluded. They leave the on-disk state unknown, so they
-/// terminate the process instead (see ``JournalReport/failure``).
+/// terminate the process instead (see ``Journal/poll()``).
 package enum JournalError: Error, Equatable, Sendable {
   case disk(DiskError)
   /// The directory or one of its segments belongs to a different node or cluster.
@@ -121,8 +121,6 @@ package enum RecoveryFinding: Equatable, Sendable {
   case missingTail(Corruption)
   /// A snapshot is corrupt, so the node falls back to an older one or needs one from the leader.
   case corruptSnapshot(Corruption)
-  /// A file that holds only values is damaged, so those values must be fetched from a peer.
-  case corruptValues(Corruption)
   /// Redundant or unused data is corrupt.
   case harmlessCorruption(Corruption)
 }
@@ -152,12 +150,6 @@ extension RecoveryFinding: CustomStringConvertible {
       """
     case .corruptSnapshot(let corruption):
       "ignoring corrupt snapshot: \(corruption)"
-    case .corruptValues(let corruption):
-      """
-      \(corruption). All keys are intact, and damaged values will be fetched from the other \
-      members. Without an intact copy, reading them fails. If the file is missing, put it back and \
-      restart; nothing has been deleted
-      """
     case .harmlessCorruption(let corruption):
       "harmless corruption: \(corruption)"
     }

@@ -21,8 +21,6 @@ enum FileName {
   static let reserve = "reserve"
   private static let segmentSuffix = ".log"
   private static let snapshotSuffix = ".snapshot"
-  private static let partialSuffix = ".partial"
-  private static let keyIndexSuffix = ".keys"
   private static let markerPrefix = "last-segment-"
   private static let temporarySuffix = ".new"
 
@@ -58,66 +56,13 @@ enum FileName {
     return LogIndex(index)
   }
 
-  /// Returns the file name for a partially received snapshot.
+  /// Returns the name of a snapshot while it is being received.
   ///
-  /// The name includes the index, size, and checksum so that a transfer can't resume with bytes
-  /// from a different snapshot.
-  static func partial(_ index: LogIndex, byteCount: UInt64, checksum: UInt64) -> String {
-    stem(of: index, byteCount, checksum) + partialSuffix
-  }
-
-  static func partial(_ descriptor: SnapshotDescriptor) -> String {
-    partial(
-      descriptor.metadata.index,
-      byteCount: descriptor.byteCount,
-      checksum: descriptor.checksum
-    )
-  }
-
-  static func isPartial(_ name: String) -> Bool { name.hasSuffix(partialSuffix) }
-
-  /// Parses the file name of a partially received snapshot, or returns `nil` for any other file.
-  static func parsePartial(_ name: String) -> (LogIndex, byteCount: UInt64, checksum: UInt64)? {
-    parseStem(in: name, before: partialSuffix)
-  }
-
-  /// Returns a file name stem that encodes a snapshot's index, size, and checksum.
-  private static func stem(of index: LogIndex, _ byteCount: UInt64, _ checksum: UInt64) -> String {
-    [index.rawValue, byteCount, checksum].map { String(hexadecimal: $0) }.joined(separator: "-")
-  }
-
-  private static func parseStem(
-    in file: String,
-    before suffix: String
-  ) -> (LogIndex, byteCount: UInt64, checksum: UInt64)? {
-    guard file.hasSuffix(suffix) else { return nil }
-    let fields = file.dropLast(suffix.count).split(separator: "-").compactMap {
-      UInt64($0, radix: 16)
-    }
-    guard fields.count == 3, fields[0] > 0,
-      stem(of: LogIndex(fields[0]), fields[1], fields[2]) + suffix == file
-    else { return nil }
-    return (LogIndex(fields[0]), fields[1], fields[2])
-  }
-
-  /// Returns the name of a snapshot's key index, which is valid only for that exact snapshot file.
-  static func keyIndex(of snapshot: SnapshotFileReference) -> String {
-    stem(of: snapshot.index, UInt64(snapshot.byteCount), UInt64(snapshot.checksum)) + keyIndexSuffix
-  }
-
-  /// Returns the name of a key index while it is being written.
-  static func temporaryKeyIndex(of index: LogIndex) -> String {
-    temporary(String(hexadecimal: index.rawValue) + keyIndexSuffix)
-  }
-
-  static func isKeyIndex(_ name: String) -> Bool { name.hasSuffix(keyIndexSuffix) }
-
-  /// Returns the snapshot that a key index belongs to, or `nil` if the file isn't a key index.
-  static func parseKeyIndex(_ name: String) -> SnapshotFileReference? {
-    guard let (index, byteCount, checksum) = parseStem(in: name, before: keyIndexSuffix),
-      let byteCount = Int(exactly: byteCount), let checksum = UInt32(exactly: checksum)
-    else { return nil }
-    return SnapshotFileReference(index: index, byteCount: byteCount, checksum: checksum)
+  /// The name includes the checksum, so that late writes of an abandoned transfer can't reach the
+  /// file of another snapshot at the same index.
+  static func partial(_ snapshot: SnapshotDescriptor) -> String {
+    let fields = [snapshot.metadata.index.rawValue, snapshot.checksum]
+    return temporary(fields.map { String(hexadecimal: $0) }.joined(separator: "-") + snapshotSuffix)
   }
 
   /// Returns the name of a file while it is being written.

@@ -26,20 +26,12 @@ package struct JournalSettings: Equatable, Sendable {
   package var groupByteLimit: Int
   /// The maximum payload size of an appended entry.
   package var payloadLimit: Int
-  /// The size of a snapshot chunk, which is the unit of checksumming and of resuming a transfer.
+  /// The size of a snapshot chunk, which is the unit of checksumming.
   package var snapshotChunkByteCount = 262_144
-  /// The minimum state size, in bytes, at which a snapshot also gets a key index.
-  ///
-  /// The index speeds up startup and lets a node start when values in the snapshot are corrupt.
-  /// It is discarded if it exceeds `maxKeyIndexPercentage` of the snapshot's size.
-  package var keyIndexThreshold = 1 << 20
-  package var maxKeyIndexPercentage = 50
   /// Whether obsolete segments and snapshots are moved to the ``Archive`` instead of deleted.
   package var archivesLog = false
   /// The minimum number of bytes of applied entries that recovery keeps in memory.
   package var minRetainedLogBytes = 16 << 20
-  /// The maximum number of files that a snapshot consists of, counting itself and its bases.
-  package var maxSnapshotFiles = 16
   /// The number of bytes per second that the scrubber reads, or 0 to check only that files exist.
   package var scrubRate = 8 << 20
   /// A full segment is repacked if its records occupy less than `1 / repackDivisor` of it.
@@ -104,11 +96,6 @@ package struct JournalSettings: Equatable, Sendable {
     recordByteCount < byteCount / repackDivisor
   }
 
-  /// Returns whether a key index is small enough, relative to its snapshot, to speed up startup.
-  func shouldKeepKeyIndex(indexByteCount: Int, of byteCount: Int) -> Bool {
-    indexByteCount / max(maxKeyIndexPercentage, 1) <= byteCount / 100
-  }
-
   /// Settings with very small segments, so that tests reach boundary conditions quickly.
   package static let tiny = {
     var settings = JournalSettings(
@@ -121,7 +108,6 @@ package struct JournalSettings: Equatable, Sendable {
     settings.snapshotChunkByteCount = 20_000
     settings.maxRetainedLogBytes = 65536
     settings.reuseLimit = 6
-    settings.maxSnapshotFiles = 4
     settings.maxRecycledSegments = 1
     return settings
   }()

@@ -64,7 +64,6 @@ extension LeaderState {
       }
     }
     if let target = transfer?.target { transfer?.target = mapID(target) }
-    if snapshotWriter > .zero { snapshotWriter = mapID(snapshotWriter) }
     if let preferredID = preferred?.id { preferred?.id = mapID(preferredID) }
   }
 }

@@ -50,6 +50,8 @@ package struct Consensus: Hashable, Sendable {
   package var minFeatureLevel: UInt16 = 0
   /// Whether cluster time stands still while this node leads, because it can't renew any lease.
   package var isClockPaused = false
+  /// Whether the caller is loading a snapshot, which keeps this node from campaigning.
+  package var isLoadingState = false
 
   // Role-specific state. At most one is non-nil, and all are nil on a follower with no known
   // leader.
@@ -95,14 +97,6 @@ package struct Consensus: Hashable, Sendable {
     commitIndex = initialState.metadata.index
     memberships = IndexedMembership.all(in: initialState)
     snapshot = initialState.snapshot
-    precondition(
-      initialState.incoming.map {
-        $0.snapshot.metadata.index > initialState.metadata.index && !$0.isComplete
-      }
-        ?? true,
-      "incoming snapshot must be incomplete and newer than the current snapshot"
-    )
-    incoming = initialState.incoming
     lastPositionBeforeCorruption = initialState.lastPositionBeforeCorruption
     lastLeaderTime = log.lastTime
     lastLeaderTimeTerm = log.lastTerm
@@ -233,7 +227,7 @@ extension Consensus {
       handleSnapshotChunk(chunk, from: sender, now: now, into: &effects)
     case .snapshotReceived(let receipt):
       handleSnapshotReceipt(receipt, from: sender, now: now, into: &effects)
-    case .newerTerm, .stateCheck, .valueRepair:
+    case .newerTerm, .notice:
       break
     }
   }
@@ -264,7 +258,7 @@ extension Consensus {
     into effects: inout Effects
   ) -> Bool {
     switch message.body {
-    case .preVoteRequest:
+    case .preVoteRequest, .notice:
       return true
     case .voteRequest(let request) where ignoresVoteRequests(at: now) && !request.isTransfer:
       // Ignore disruptive candidates while the leader is active (thesis §4.2.3).
@@ -323,19 +317,9 @@ extension Consensus {
     startEarlyPreVoteIfDue(now: now, into: &effects)
   }
 
-  /// Sends a divergence detection message, which Raft carries without interpreting.
-  package func sendStateCheck(
-    _ check: StateCheck,
-    to recipient: NodeID,
-    into effects: inout Effects
-  ) {
-    send(.stateCheck(check), to: recipient, into: &effects)
-  }
-
-  /// Sends a value repair message, which is valid in any term and between any two members.
-  package func sendValueRepair(_ bytes: [UInt8], to recipient: NodeID, into effects: inout Effects)
-  {
-    send(.valueRepair(bytes), to: recipient, into: &effects)
+  /// Sends a message to another member's driver, which should check ``isFromCurrentPeer(_:from:)``.
+  package func sendNotice(_ bytes: [UInt8], to recipient: NodeID, into effects: inout Effects) {
+    send(.notice(bytes), to: recipient, into: &effects)
   }
 
   /// Returns whether `message` has the current term and comes from an expected sender.
@@ -358,9 +342,8 @@ extension Message {
   var isReply: Bool {
     switch body {
     case .preVoteReply, .voteReply, .accepted, .rejected, .newerTerm, .snapshotReceived: true
-    case .stateCheck(let check): [.response, .machineResponse].contains(check.step)
     case .preVoteRequest, .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk,
-      .readRequest, .readReply, .readRejected, .valueRepair:
+      .readRequest, .readReply, .readRejected, .notice:
       false
     }
   }

@@ -51,7 +51,7 @@ package struct Effects: Hashable, Sendable {
   /// A fully received snapshot to verify and fsync before calling ``Consensus/didReceiveSnapshot``.
   package internal(set) var snapshotToCheck: SnapshotDescriptor?
   /// A received snapshot that must replace the applied state.
-  package internal(set) var snapshotToLoad: SnapshotDescriptor?
+  package var snapshotToLoad: SnapshotDescriptor?
   /// Whether a follower needs a newer snapshot, either to repair its state or because the entries
   /// it lacks can't be read from disk.
   package internal(set) var needsSnapshot = false
@@ -142,6 +142,10 @@ package struct EntryRead: Hashable, Sendable {
   package let last: LogIndex
   /// A soft limit on the size of the result, which always includes at least one entry.
   package let byteLimit: Int
+
+  package init(follower: NodeID, first: LogIndex, last: LogIndex, byteLimit: Int) {
+    (self.follower, self.first, self.last, self.byteLimit) = (follower, first, last, byteLimit)
+  }
 }
 
 /// A prefix of the entries requested by an ``EntryRead``, and the position of the preceding entry.
@@ -161,4 +165,9 @@ package struct SnapshotRead: Hashable, Sendable {
   package let snapshot: SnapshotDescriptor
   package let offset: UInt64
   package let byteCount: Int
+
+  package init(follower: NodeID, snapshot: SnapshotDescriptor, offset: UInt64, byteCount: Int) {
+    (self.follower, self.snapshot) = (follower, snapshot)
+    (self.offset, self.byteCount) = (offset, byteCount)
+  }
 }

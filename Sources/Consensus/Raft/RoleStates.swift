@@ -23,8 +23,8 @@ struct LeaderState: Hashable, Sendable {
   var transfer: LeadershipTransfer?
   /// The local write being monitored for stalls, or `nil` if all entries are durable.
   var localWrite: LocalWrite?
-  /// The member currently allowed to write a snapshot, or 0 if there is none.
-  var snapshotWriter = NodeID.zero
+  /// The driver's value for heartbeats.
+  var attachment: UInt64 = 0
   /// The higher-priority voter that could take over, and the time it became eligible.
   var preferred: PreferredNode?
 
@@ -157,8 +157,8 @@ struct FollowerState: Hashable, Sendable {
   var acknowledgedIndex: LogIndex = .zero
   /// The latest heartbeat round received from the leader.
   var round: UInt64 = 0
-  /// The member that the leader currently allows to write a snapshot.
-  var snapshotWriter = NodeID.zero
+  /// The driver's value in the last heartbeat.
+  var attachment: UInt64 = 0
   /// The reads waiting for the leader's reply, in sequence order.
   var reads: [ForwardedRead] = []
   /// The time at which to retry the outstanding read index request.

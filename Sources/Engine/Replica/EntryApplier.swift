@@ -11,22 +11,26 @@ struct EntryApplier: Sendable {
   private var partialEntry: PartialEntry?
   /// The snapshot that must be loaded before any more entries are applied.
   private var pendingSnapshot: SnapshotDescriptor?
+  private var isLoadRequested = false
   /// The commit index at the time when the last snapshot finished loading.
   private var committedAtLoad = LogIndex.zero
+  /// The entry that this process must not apply, because it may have crashed earlier ones.
+  var haltIndex: LogIndex?
 
   init(applied: LogIndex) {
     self.applied = applied
     committed = applied
   }
 
-  var canApply: Bool { applied < committed && !isAwaitingSnapshot }
+  var canApply: Bool { applied < committed && !isAwaitingSnapshot && !isHalted }
+  var isHalted: Bool { haltIndex?.rawValue == applied.rawValue + 1 }
   var isAwaitingSnapshot: Bool { if case .some = pendingSnapshot { true } else { false } }
+  /// Whether the load of the awaited snapshot has yet to be requested.
+  var hasSnapshotToLoad: Bool { isAwaitingSnapshot && !isLoadRequested }
   /// Whether a snapshot is loading, or entries that were committed during the load are unapplied.
   var isRecoveringFromSnapshot: Bool { isAwaitingSnapshot || applied < committedAtLoad }
   /// The entry that has been started but not finished, if any.
   var currentEntry: LogEntry? { partialEntry?.entry }
-  /// The corrupt values that stopped the last step, of which the entry certainly needs the first.
-  var corruptValues: [ValueID] { partialEntry?.progress.corruptValues ?? [] }
   /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
   var hashBeforeCurrentEntry: UInt64? { partialEntry?.previousHash }
 
@@ -75,15 +79,22 @@ struct EntryApplier: Sendable {
     return true
   }
 
-  /// Suspends applying until `snapshot` is loaded.
-  mutating func awaitSnapshot(_ snapshot: SnapshotDescriptor) { pendingSnapshot = snapshot }
+  /// Abandons the current entry, and suspends applying until `snapshot` is loaded.
+  mutating func awaitSnapshot(_ snapshot: SnapshotDescriptor) {
+    (pendingSnapshot, isLoadRequested, partialEntry) = (snapshot, false, nil)
+  }
+
+  /// Returns the snapshot that is awaited, unless it has been returned before.
+  mutating func takeSnapshotToLoad() -> SnapshotDescriptor? {
+    defer { isLoadRequested = true }
+    return isLoadRequested ? nil : pendingSnapshot
+  }
 
   /// Skips ahead to a loaded snapshot, or returns `false` if it isn't the pending one.
   mutating func advance(to snapshot: SnapshotDescriptor) -> Bool {
     guard pendingSnapshot == snapshot else { return false }
     precondition(snapshot.metadata.index > applied, "snapshot index must exceed the applied index")
     pendingSnapshot = nil
-    partialEntry = nil
     applied = snapshot.metadata.index
     committedAtLoad = committed
     return true

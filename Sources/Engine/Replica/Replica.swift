@@ -41,6 +41,11 @@ package struct Replica: Sendable {
   package static let defaultSnapshotByteCount = 256 << 20
   /// The number of bytes of applied entries kept in memory for slightly lagging followers.
   static let retainedByteCount = 32 << 20
+  /// The backlog of committed but unapplied bytes at which replication to this node pauses.
+  ///
+  /// A backlog can build up while a snapshot loads, for example. Replication resumes at half this
+  /// size.
+  private static let maxUnappliedByteCount = 256 << 20
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
@@ -57,31 +62,24 @@ package struct Replica: Sendable {
   var snapshotCoordinator = SnapshotCoordinator()
   var disk = DiskSpaceMonitor()
   var clusterDisk = ClusterDiskSpace()
-  /// The value of the last ``StorageRequest/conserveSpace(_:)`` request.
-  var isConservingSpace = false
-  var evictor: ValueEvictor
-  var throttle: WriteThrottle
   var divergenceDetector = DivergenceDetector()
-  var halt = HaltState()
   /// The warnings to log at the end of the turn.
   var pendingWarnings: [String] = []
-  /// The backoff for incoming snapshots after one is rejected.
-  var snapshotBackoff = SnapshotBackoff()
   var pendingAdminRequests: [PendingAdminRequest] = []
-  var replacement = ReplacementState()
+  var replacement = ReplacementTracker()
   /// The watches of this node's clients, which aren't replicated.
   package var watches: WatchTable
   /// The time of the last turn that advanced the watches.
   var watchesAdvancedAt = Instant(nanoseconds: 0)
   package var admission = AdmissionControl()
-  /// The largest quotas that this node can support, from which the leader derives the defaults.
-  package var capacity = MemberCapacity()
+  /// The memory that this process may use.
+  package var memory = MemoryBudget.unlimited {
+    didSet { proposals.limitEntryWork(to: memory.bufferByteCount) }
+  }
   /// The driver's latest measurement of the process's memory.
   package var memoryPressure = MemoryPressure.normal
-  var quotaReview = QuotaReview()
-  /// The queries waiting for evicted values to be read from disk.
-  var coldQueries = ColdQueries()
-  var valueRepair = ValueRepair()
+  package var defragmenter = Defragmenter()
+  var quotaMonitor = QuotaMonitor()
   var leaderTracker: LeaderTracker
   /// The last entry that could change permissions and was still unapplied at startup, if any.
   var lastRecoveredAuthChange: LogPosition?
@@ -115,9 +113,7 @@ package struct Replica: Sendable {
     watches = WatchTable(state: state)
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)
-    throttle = WriteThrottle(baseline: state.memoryByteCount)
     leaderTracker = LeaderTracker(now: now)
-    evictor = ValueEvictor(reloading: state.snapshotsInUse)
     noteAuthChanges(in: initialState.entries)
   }
 
@@ -129,6 +125,11 @@ package struct Replica: Sendable {
   package var features: Features {
     get { state.features }
     set { state.features = newValue }
+  }
+  /// The changes to report in ``ReplicaEffects/auditRecords``.
+  package var auditLevel: AuditLevel {
+    get { applier.auditLevel }
+    set { applier.auditLevel = newValue }
   }
   /// The leader's ID, or 0 if no leader is known.
   package var leader: NodeID { consensus.leader }
@@ -146,14 +147,16 @@ package struct Replica: Sendable {
   /// The latest time at which to call ``tick(now:)`` and ``finishTurn(now:into:)``.
   package var nextDeadline: Instant {
     // Unapplied entries and undelivered watch events can be processed immediately.
-    let hasWork = canApplyEntries || watches.hasWork || needsTimeAdvance || evictor.isDefragmenting
+    let hasWork =
+      applier.canApply || watches.hasWork && !isLoadingState || needsTimeAdvance
+      || defragmenter.hasWork
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(
-      min(consensus.nextDeadline, electionHold.deadline ?? .distantFuture),
-      min(forwards.nextExpiry, valueRepair.nextDeadline)
+      consensus.nextDeadline,
+      electionHold.deadline ?? .distantFuture,
+      forwards.nextExpiry
     )
     guard proposals.hasBatch, consensus.isLeader else { return next }
-    if let resumeTime = throttle.pausedUntil { return min(next, resumeTime) }
     // If Raft rejected the previous batch, no write completion will start the next turn.
     let isReady = proposals.oldestUnsyncedWriteTime == nil && proposals.hasProposableRequests
     return isReady ? Instant(nanoseconds: 0) : next
@@ -183,18 +186,19 @@ package struct Replica: Sendable {
 
   /// Handles a Raft message from a member.
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
-    if case .valueRepair(let bytes) = message.body {
-      guard consensus.membership.contains(member, message.incarnation) else { return }
-      return handleValueRepair(bytes, from: member)
+    // Dropping a chunk is safe because the leader will resend it. Another snapshot must not replace
+    // the file of one whose load hasn't started.
+    if case .snapshotChunk = message.body,
+      now < snapshotScheduler.receiveBackoff.retryAt || applier.hasSnapshotToLoad
+    {
+      return
     }
-    // Dropping the chunk during backoff is safe because the leader will resend the snapshot.
-    if case .snapshotChunk = message.body, now < snapshotBackoff.retryAt { return }
     if case .append(let request) = message.body, proposesUnsupportedLevel(request) { return }
     step(message, from: member, now: now)
-    if case .stateCheck(let check) = message.body,
-      consensus.isFromCurrentPeer(message, from: member)
+    if case .notice(let bytes) = message.body, consensus.isFromCurrentPeer(message, from: member),
+      let check = try? StateCheck(decodingAll: bytes)
     {
-      handleStateCheck(check, from: member, now: now)
+      handle(check, from: member, now: now)
     }
     guard member == consensus.leader else { return }
     leaderTracker.didReceive(
@@ -205,55 +209,93 @@ package struct Replica: Sendable {
     )
   }
 
+  /// Passes a message to Raft, and warns if it reveals that a member lost acknowledged entries.
+  private mutating func step(_ message: Message, from member: NodeID, now: Instant) {
+    switch message.body {
+    case .rejected where !consensus.hasLostEntries(member):
+      consensus.step(message, from: member, now: now, into: &raftEffects)
+      guard consensus.hasLostEntries(member) else { return }
+      pendingWarnings.append(
+        "member \(member) lost log entries that it had acknowledged; sending them again"
+      )
+    case .heartbeat(let heartbeat) where heartbeat.lostThrough != nil && consensus.isLogComplete:
+      consensus.step(message, from: member, now: now, into: &raftEffects)
+      guard !consensus.isLogComplete else { return }
+      pendingWarnings.append(
+        """
+        this node lost log entries that it had acknowledged: its log ends at index \
+        \(consensus.lastIndex). Until the leader has sent them again, it will not campaign or vote \
+        for a candidate that lacks them. Check whether the disk was rolled back or ignores fsync
+        """
+      )
+    default: consensus.step(message, from: member, now: now, into: &raftEffects)
+    }
+  }
+
   /// Submits the turn's input to Raft and emits the resulting messages and writes.
   ///
   /// The driver should send the messages and start the writes before calling
   /// ``applyCommitted(now:budget:into:)``, so that I/O overlaps with applying entries.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     applyInjectedBug()
-    advanceRepair(now: now, into: &effects)
-    let retainedBytes = min(
-      snapshotScheduler.threshold,
-      Self.retainedByteCount,
-      max(memory.byteCount / 8, 1 << 20)
-    )
-    consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
-    discardUnapplied(keeping: retainedBytes * 8, now: now)
-    updateDiskSpace(now: now, into: &effects)
-    var report = PeerReport(
-      diskSpace: disk.level,
-      minRepairIndex: divergenceDetector.minRepairIndex,
-      isBacklogged: isBacklogged || isWaitingForMemory,
-      snapshot: snapshotProgress,
-      featureLevel: features.level.rawValue
-    )
-    if !admitsRequests { report.freeByteCount = UInt64(disk.usage.availableByteCount) }
-    report.capacity = capacity
-    report.isOutOfMemory = memoryPressure == .exhausted
-    report.isLoadingSnapshot = applier.isRecoveringFromSnapshot || raftEffects.snapshotToLoad != nil
-    consensus.updateReport(applyInjectedBug(to: report), into: &raftEffects)
-    if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
-    updateElectionHold(now: now, into: &effects)
-    expireForwards(now: now, into: &effects)
-    checkDiskSpace(now: now, into: &effects)
-    compareStates(now: now)
-    announceHalt(now: now)
-    coordinateSnapshots(now: now)
-    updateFeatureLevel(now: now, into: &effects)
-    reviewQuotas(now: now, into: &effects)
-    reviewClaims(now: now)
-    effects.warnings += divergenceDetector.warnings + pendingWarnings
-    divergenceDetector.warnings = []
-    pendingWarnings = []
+    // The leader's duties read this node's own report, so that comes first.
+    updateReport(now: now, into: &effects)
+    settleWaitingRequests(now: now, into: &effects)
+    superviseCluster(now: now, into: &effects)
+    // The previous phases may have added requests, or found a reason to reject them.
     proposeTimeAdvance(now: now)
     proposeBatch(now: now, into: &effects)
     requestReadIndex(now: now)
+    // Any phase may have ended this node's leadership.
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     drainRaftEffects(now: now, into: &effects)
     if consensus.isLeader {
       leaderTracker.didLead(now: now)
       recordOwnCommit(now: now)
     }
+  }
+
+  /// Releases old entries, measures this node's resources, and tells Raft about its condition.
+  private mutating func updateReport(now: Instant, into effects: inout ReplicaEffects) {
+    let retainedBytes = min(
+      snapshotScheduler.threshold,
+      Self.retainedByteCount,
+      memory.bufferByteCount / 2
+    )
+    consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
+    discardUnapplied(keeping: retainedBytes * 8, now: now)
+    updateDiskSpace(now: now, into: &effects)
+    var report = PeerReport(
+      minRepairIndex: divergenceDetector.minRepairIndex,
+      isBacklogged: isBacklogged,
+      featureLevel: features.level.rawValue
+    )
+    report.diskSpace = disk.level
+    report.isLoadingSnapshot = applier.isRecoveringFromSnapshot
+    let isOutOfMemory = memoryPressure == .exhausted
+    report.attach(snapshotProgress, isOutOfMemory: isOutOfMemory, supportedQuota: supportedQuota)
+    consensus.updateReport(applyInjectedBug(to: report), into: &raftEffects)
+  }
+
+  /// Fails the requests that waited for an old leader, and resubmits those held for a new one.
+  private mutating func settleWaitingRequests(now: Instant, into effects: inout ReplicaEffects) {
+    if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
+    updateElectionHold(now: now, into: &effects)
+    expireForwards(now: now, into: &effects)
+  }
+
+  /// Performs the periodic duties, most of which only a leader has.
+  private mutating func superviseCluster(now: Instant, into effects: inout ReplicaEffects) {
+    // The other duties propose entries only if a quorum has space for them.
+    checkDiskSpace(now: now, into: &effects)
+    checkStates(now: now)
+    coordinateSnapshots(now: now)
+    updateFeatureLevel(now: now, into: &effects)
+    reviewQuota(now: now, into: &effects)
+    reviewClaims(now: now)
+    guard !pendingWarnings.isEmpty else { return }
+    effects.warnings += pendingWarnings
+    pendingWarnings = []
   }
 
   /// Applies committed entries until the budget is exhausted, and replies to their waiters.
@@ -267,10 +309,10 @@ package struct Replica: Sendable {
   ) {
     if !isDiverged { applyEntries(budget: &budget, into: &effects) }
     reportStateHash(now: now)
-    startMachineHash(into: &effects)
     leaderTracker.didApply(through: applied)
-    advanceEviction(into: &effects)
     if applier.currentEntry == nil { saveSnapshotIfNeeded(now: now, into: &effects) }
+    loadSnapshotIfNeeded(into: &effects)
+    defragmenter.step(on: &state, isBusy: applier.currentEntry != nil, now: now)
     advanceWatches(now: now, into: &effects)
     // Release reads after emitting events, because a read may start a watch that replaces another.
     releaseReads(into: &effects)
@@ -283,8 +325,9 @@ package struct Replica: Sendable {
   /// A halted node must keep receiving entries, or a new leader could never commit its first one.
   private var isBacklogged: Bool {
     guard committed > applied, !isDiverged, !isHalted else { return false }
-    let limit = memory.maxUnappliedByteCount / (consensus.report.isBacklogged ? 2 : 1)
-    return consensus.committedByteCount(after: applied) > limit
+    let limit = min(Self.maxUnappliedByteCount, memory.bufferByteCount)
+    let backlog = consensus.committedByteCount(after: applied)
+    return backlog > limit / (consensus.report.isBacklogged ? 2 : 1)
   }
 
   /// Converts the accumulated Raft effects into replica effects and local updates.
@@ -293,10 +336,6 @@ package struct Replica: Sendable {
     for read in raftEffects.entryReads { effects.enqueue(.readEntries(read)) }
     for read in raftEffects.snapshotReads { effects.enqueue(.read(read)) }
     for chunk in raftEffects.snapshotChunks { effects.enqueue(.receive(chunk)) }
-    if let snapshot = raftEffects.snapshotToLoad {
-      applier.awaitSnapshot(snapshot)
-      effects.enqueue(.load(snapshot))
-    }
     if raftEffects.membershipChanged { effects.membershipChanged = true }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }
@@ -319,7 +358,7 @@ package struct Replica: Sendable {
 
   // MARK: Proposing
 
-  /// Proposes the batched requests, unless writes are throttled or too many are in flight.
+  /// Proposes the batched requests, unless too many writes are in flight.
   private mutating func proposeBatch(now: Instant, into effects: inout ReplicaEffects) {
     guard proposals.hasBatch else { return }
     guard consensus.isLeader else {
@@ -327,7 +366,6 @@ package struct Replica: Sendable {
     }
     guard hasSpaceToCommit else { return failBatch(noSpaceFailure, into: &effects) }
     guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    proposals.isThrottled = !throttle.admit(now: now)
     guard proposals.hasProposableRequests,
       proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
     else { return }
@@ -343,10 +381,6 @@ package struct Replica: Sendable {
       }
     }
     if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
-    if !proposals.isThrottled {
-      throttle.didPropose(byteCount: byteCount, memoryUsed: memoryLoad, limits: memory, now: now)
-      proposals.isThrottled = throttle.pausedUntil != nil
-    }
     // All chunks share one log write.
     guard !raftEffects.write.isEmpty else { return }
     proposals.didStartWrite(
@@ -376,10 +410,7 @@ package struct Replica: Sendable {
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
     let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
-    guard
-      isDue || consensus.needsEntryForSnapshot || needsEntryToFreeSpace || valueRepair.needsEntry
-    else { return }
-    valueRepair.needsEntry = false
+    guard isDue || consensus.needsEntryForSnapshot || needsEntryToFreeSpace else { return }
     guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
     proposals.didPropose(OpenBatch.Chunk(), at: position)
   }
@@ -400,41 +431,27 @@ package struct Replica: Sendable {
 
   // MARK: Applying
 
-  /// Whether a committed entry is ready and isn't waiting for an evicted value.
-  private var canApplyEntries: Bool {
-    applier.canApply && !coldQueries.isEntryBlocked && valueRepair.queue.blockingValue == nil
-      && !isApplyingPausedForMemory && !isHalted
-  }
-
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
-    defer { recordPendingStateHash() }
-    while canApplyEntries, !budget.isExhausted {
-      recordPendingStateHash()
+    defer { recordPendingStateHash(into: &effects) }
+    while applier.canApply, !budget.isExhausted {
+      recordPendingStateHash(into: &effects)
       let resumedEntry = applier.currentEntry
       guard let entry = resumedEntry ?? prepareNextEntry(into: &effects) else { return }
       // Allow twice the budget, so that an ordinary entry finishes without pausing.
       var stepBudget = WorkBudget(
         limit: budget.remaining + min(budget.limit, .max - budget.remaining)
       )
-      let writtenByteCount = state.writtenByteCount
       let isFinished = applier.step(entry, on: &state, budget: &stepBudget)
-      // An update copies its value, so an entry can take far more memory than log space.
-      let copiedByteCount =
-        Int(clamping: state.writtenByteCount &- writtenByteCount) - entry.byteCount
-      if copiedByteCount > 0, memoryLoad > memory.byteCount {
-        snapshotScheduler.didApply(byteCount: copiedByteCount)
-      }
       budget.charge(requests: 1)
       budget.spent += stepBudget.spent
       proposals.didApply(work: stepBudget.spent, at: entry.position, isFinished: isFinished)
       routeReplies(to: entry, isFinished: isFinished, into: &effects)
       if !applier.output.events.isEmpty { emitLockEvents(into: &effects) }
-      emitAuditRecords(of: entry, isFinished: isFinished, into: &effects)
-      guard isFinished else {
-        awaitRepair(of: applier.corruptValues)
-        if let value = applier.corruptValues.first { valueRepair.queue.blockEntry(on: value) }
-        return
+      if auditLevel != .off {
+        effects.auditRecords += applier.output.auditRecords
+        if isFinished, let record = entry.auditRecord { effects.auditRecords.append(record) }
       }
+      guard isFinished else { return }
       snapshotScheduler.didApply(byteCount: entry.byteCount)
       disk.didApply(byteCount: entry.byteCount)
       // Snapshots and backups need a turn that ends between two entries.
@@ -452,19 +469,18 @@ package struct Replica: Sendable {
     let entry = applyInjectedBug(to: storedEntry)
     if entry.kind == .level, !adoptLevel(of: entry, into: &effects) { return nil }
     if let reason = incompatibility(with: entry) {
-      effects.outdatedReason = reason
-      return nil
-    }
-    if coldQueries.lastBlockedIndex != index, let values = state.valuesToAwait(for: entry.requests)
-    {
-      effects.enqueue(.readValues(coldQueries.blockEntry(index, values)))
+      effects.exitError = .outdated(reason)
       return nil
     }
     return entry
   }
 
   /// The state hash at ``applied``, which ignores a partially applied entry.
-  package var appliedStateHash: UInt64 { applier.hashBeforeCurrentEntry ?? state.stateHash }
+  ///
+  /// The value is `nil` while a snapshot is loading.
+  package var appliedStateHash: UInt64? {
+    isLoadingState ? nil : applier.hashBeforeCurrentEntry ?? state.stateHash
+  }
 
   /// Whether watches must be advanced before the next entry compacts the history.
   private var shouldYieldToWatches: Bool { state.isHistoryOverLimit && watches.count > 0 }
@@ -519,8 +535,7 @@ package struct Replica: Sendable {
 
   /// Whether no reads, writes, or forwarded requests are in flight.
   package var isDataPathIdle: Bool {
-    proposals.isEmpty && forwards.isEmpty && reads.isEmpty && coldQueries.isEmpty
-      && electionHold.writes.isEmpty
+    proposals.isEmpty && forwards.isEmpty && reads.isEmpty && electionHold.writes.isEmpty
   }
 
   /// Starts a leadership transfer, returning `false` if this leader has no eligible target.
@@ -528,7 +543,7 @@ package struct Replica: Sendable {
   /// If the local disk is full, the target must have more space unless this node is shutting down.
   package mutating func transferLeadership(now: Instant) -> Bool {
     if consensus.isLeader, !admitsRequests, !admission.isStopping,
-      consensus.transferTargetWithDiskSpace(now) == nil
+      !consensus.hasBetterLeader(now)
     {
       return false
     }
@@ -552,129 +567,6 @@ package struct Replica: Sendable {
   ) throws(MembershipChangeError) {
     let version = consensus.membership.version
     try consensus.changeMembership(to: members, ifVersion: version, now: now, into: &raftEffects)
-  }
-
-  // MARK: Status
-
-  /// Returns the replica's status, leaving the server and driver fields empty.
-  package func status(now: Instant) -> NodeStatus {
-    var status = NodeStatus()
-    status.node = id
-    status.role =
-      switch consensus.role {
-      case .leader: .leader
-      case .candidate, .preCandidate: .candidate
-      case .follower: consensus.membership.isVoter(id) ? .follower : .learner
-      }
-    status.term = consensus.term
-    status.leader = leader
-    status.firstIndex = consensus.firstIndex
-    status.lastIndex = consensus.lastIndex
-    status.committed = committed
-    status.applied = applied
-    status.revision = state.revision
-    status.clusterTime = state.time
-    if isNonMember { status.role = .nonMember }
-    status[.membershipVersion] = consensus.membership.version
-    status[.membershipPhase] = UInt64(consensus.membership.phase.rawValue)
-    status[.incarnation] = consensus.incarnation.rawValue
-    status[.membershipCommitted] = consensus.isMembershipCommitted ? 1 : 0
-    status[.hasDiverged] = isDiverged ? 1 : 0
-    if divergenceDetector.isSplit { status[.isStateSplit] = 1 }
-    if let index = haltedEntry { status[.haltedEntry] = index.rawValue }
-    status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
-    status[.featureLevel] = UInt64(state.level.rawValue)
-    status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
-    status[.vote] = consensus.vote.rawValue
-    status[.fault] = UInt64(localFault(now: now)?.rawValue ?? 0)
-    describeState(in: &status)
-    status.nanosecondsSinceContact = nanosecondsSinceLeaderContact(now: now)
-    let progress = consensus.memberStatus
-    status.members = consensus.membership.members.map { member in
-      var summary = MemberSummary(
-        id: member.id,
-        isVoter: consensus.membership.isVoter(member.id),
-        address: String(
-          decoding: member.contact.prefix(MemberSummary.maxAddressLength),
-          as: UTF8.self
-        ),
-        matchIndex: progress.first { $0.id == member.id }?.match ?? .zero
-      )
-      summary.targetRole = MemberTargetRole(member.targetRole)
-      summary.priority = member.priority
-      summary.incarnation = member.incarnation.rawValue
-      if consensus.isLeader { summary.fault = fault(of: member.id, now: now) }
-      return summary
-    }
-    return status
-  }
-
-  /// The time a member may take to persist an entry before it is reported as lagging.
-  private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
-
-  private func localFault(now: Instant) -> MemberFault? {
-    if isReplaced { return .replacedData }
-    if isHalted { return .halted }
-    if !admitsRequests { return .diskFull }
-    if !consensus.isLogComplete { return .incompleteLog }
-    if writeMonitor.isStalled(for: maxLag, now: now) { return .lagging }
-    return isDiverged ? .diverged : nil
-  }
-
-  /// Returns a member's fault as observed by this leader, or `nil` if it is healthy.
-  ///
-  /// Only Raft responses from the member's current incarnation count. A node that lost its disk
-  /// still responds to probes and status requests.
-  func fault(of member: NodeID, now: Instant) -> MemberFault? {
-    guard member != id else { return localFault(now: now) }
-    guard consensus.isAlive(member, now),
-      let progress = consensus.memberStatus.first(where: { $0.id == member })
-    else {
-      guard let claim = activeClaim(to: member, now: now) else { return .notReplicating }
-      return claim.isEmpty ? .lostData : .replacedData
-    }
-    if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
-      if report.diskSpace != .available { return .diskFull }
-      if report.minRepairIndex != nil { return .diverged }
-    }
-    if consensus.hasLostEntries(member) { return .incompleteLog }
-    if progress.isReceivingSnapshot { return .lagging }
-    guard progress.match < consensus.lastIndex else { return nil }
-    guard let oldest = consensus.entry(at: LogIndex(progress.match.rawValue + 1)) else {
-      return .lagging
-    }
-    let deadline = oldest.time.rawValue + maxLag.wholeNanoseconds
-    return state.estimatedTime.rawValue > deadline ? .lagging : nil
-  }
-
-  /// Returns the applied index if it covered every committed entry within the last few heartbeats.
-  package func upToDateIndex(now: Instant) -> LogIndex? {
-    let limit = consensus.settings.heartbeatInterval * 3
-    return Duration.nanoseconds(leaderTracker.staleness(now: now)) <= limit ? applied : nil
-  }
-
-  /// Returns the nanoseconds since this node last heard from a leader or was the leader itself.
-  package func nanosecondsSinceLeaderContact(now: Instant) -> UInt64 {
-    now.nanoseconds(since: leaderTracker.lastContact)
-  }
-
-  private func describeState(in status: inout NodeStatus) {
-    let sizes = state.status
-    status[.stateHash] = appliedStateHash
-    status[.keys] = sizes.keys
-    status[.stateBytes] = sizes.keyBytes
-    status[.stateMemoryBytes] = UInt64(state.memoryByteCount)
-    status[.evictedValueBytes] = state.evictedByteCount
-    status[.isOutOfMemory] = memoryPressure == .exhausted ? 1 : 0
-    status[.supportedDiskQuotaBytes] = capacity.diskByteCount
-    state.describeStorage(in: &status)
-    status[.corruptValues] = UInt64(corruptValueCount)
-    status[.logBytes] = UInt64(disk.usage.logByteCount)
-    status[.snapshotFileBytes] = UInt64(disk.usage.snapshotByteCount)
-    status[.sessions] = sizes.sessions
-    let acquires = state.lockRequestCounts
-    status[.heldLocks] = UInt64(acquires.holding)
-    status[.waitingAcquires] = UInt64(acquires.waiting)
   }
 }
 

@@ -101,6 +101,20 @@ package struct LeaderReport: Equatable, Sendable, CustomStringConvertible {
   }
 }
 
+/// A condition under which a node can't keep applying the log, and the message for its operator.
+package enum ExitError: Equatable, Sendable {
+  /// The log requires a newer binary.
+  case outdated(String)
+  /// The state has outgrown this process's memory.
+  case outOfMemory(String)
+
+  package var message: String {
+    switch self {
+    case .outdated(let message), .outOfMemory(let message): message
+    }
+  }
+}
+
 /// The output of one or more ``Replica`` turns, for the driver to perform.
 ///
 /// Effects can be performed in any order, with two exceptions:
@@ -123,8 +137,6 @@ package struct ReplicaEffects: Sendable {
   /// The caller serves each one when its client has room for the reply. Any later state is also
   /// linearizable.
   package var readyQueries: [ReadyQueries] = []
-  /// The queries whose evicted values have been read from disk.
-  package var resumedQueries: [DeferredQuery] = []
   package var leaderChanges: [LeaderReport] = []
   /// Warnings for the server log.
   package var warnings: [String] = []
@@ -132,11 +144,9 @@ package struct ReplicaEffects: Sendable {
   package var auditRecords: [AuditRecord] = []
   /// State copies for backups, as requested through ``Replica/requestCopy(for:into:)``.
   package var copies: [(ticket: ClientTicket, copy: SnapshotToSave)] = []
-  /// Whether eviction freed memory that should be returned to the operating system.
-  package var hasFreedMemory = false
 
-  /// The error to log before exiting if this binary can't apply the log, or `nil` if it can.
-  package var outdatedReason: String?
+  /// The reason that the process must exit, or `nil` if it can continue.
+  package var exitError: ExitError?
 
   /// Whether the active membership changed or was committed.
   package var membershipChanged = false
@@ -156,7 +166,7 @@ package struct ReplicaEffects: Sendable {
   package var isEmpty: Bool {
     messages.isEmpty && storageRequests.isEmpty && forwards.isEmpty && replies.isEmpty
       && leaderChanges.isEmpty && warnings.isEmpty && events.isEmpty && copies.isEmpty
-      && readyQueries.isEmpty && resumedQueries.isEmpty && auditRecords.isEmpty
+      && readyQueries.isEmpty && auditRecords.isEmpty
   }
 
   /// Adds a storage request after all those of the same or a lower rank.

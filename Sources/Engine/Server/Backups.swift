@@ -7,21 +7,13 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// The contents of a backup in one of the supported formats.
-protocol BackupSource: Sendable {
-  /// The number of bytes emitted so far.
-  var byteCount: Int { get }
-  var isFinished: Bool { get }
-  var failure: String? { get }
+/// The remainder of a backup whose state was released, which tells the client why.
+private struct CanceledBackup: BackupSource {
+  let byteCount: Int
+  let failure: String?
+  let isFinished: Bool
 
-  /// Returns the next bytes, which may be empty if the budget ran out.
-  mutating func next(_ budget: inout WorkBudget) -> [UInt8]
-}
-
-extension EtcdSnapshotStream: BackupSource {}
-
-extension SnapshotStream: BackupSource {
-  mutating func next(_ budget: inout WorkBudget) -> [UInt8] { next() }
+  func next(_ budget: inout WorkBudget) -> [UInt8] { [] }
 }
 
 /// The backups and etcd snapshots in progress.
@@ -38,10 +30,10 @@ struct Backups: Sendable {
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: any BackupSource
+    /// The memory that the state used when the backup began.
+    let stateByteCount: Int
     /// The connection of an etcd client, which can't continue on another one.
     let owner: ConnectionID?
-    /// The corrupt values that made the stream fail.
-    let corruptValues: CorruptValueSet
     /// The most recent chunk, cached in case the client retries.
     var lastChunk: [UInt8] = []
     var lastOffset: UInt64 = 0
@@ -56,23 +48,18 @@ struct Backups: Sendable {
     _ id: UInt64,
     _ stream: any BackupSource,
     owner: ConnectionID?,
-    corruptValues: CorruptValueSet,
+    stateByteCount: Int,
     now: Instant
   ) {
     activeBackups.append(
       ActiveBackup(
         id: id,
         stream: stream,
+        stateByteCount: stateByteCount,
         owner: owner,
-        corruptValues: corruptValues,
         lastUsedAt: now
       )
     )
-  }
-
-  /// Returns the set to which a backup adds the corrupt values that it finds.
-  func corruptValues(of id: UInt64) -> CorruptValueSet? {
-    activeBackups.first { $0.id == id }?.corruptValues
   }
 
   /// Returns the chunk at `offset`, or `nil` if the backup is unknown or the offset is unexpected.
@@ -89,9 +76,8 @@ struct Backups: Sendable {
       activeBackups[index].lastOffset = offset
       activeBackups[index].lastChunk = activeBackups[index].stream.next(&budget)
       if let reason = activeBackups[index].stream.failure {
-        let hasCorruptValues = !activeBackups.remove(at: index).corruptValues.isEmpty
-        let message = Array(reason.utf8.prefix(Failure.byteLimit))
-        return .failure(Failure(hasCorruptValues ? .valueCorrupt : .unsupported, bytes: message))
+        activeBackups.remove(at: index)
+        return .failure(Failure(.unsupported, bytes: Array(reason.utf8.prefix(Failure.byteLimit))))
       }
     }
     return .part(
@@ -99,6 +85,18 @@ struct Backups: Sendable {
       isLast: activeBackups[index].stream.isFinished,
       bytes: activeBackups[index].lastChunk
     )
+  }
+
+  /// Releases the backups that began with a state of less than `byteCount`, so that they fail.
+  mutating func cancel(startedBelow byteCount: Int = .max, because reason: String) {
+    for index in activeBackups.indices where activeBackups[index].stateByteCount < byteCount {
+      let stream = activeBackups[index].stream
+      activeBackups[index].stream = CanceledBackup(
+        byteCount: stream.byteCount,
+        failure: reason,
+        isFinished: stream.isFinished
+      )
+    }
   }
 
   mutating func end(_ id: UInt64) { activeBackups.removeAll { $0.id == id } }
@@ -129,12 +127,10 @@ extension Server {
         replica.requestCopy(for: client, into: &effects)
       }
     case .part(let id, let offset):
-      let corruptValues = backups.corruptValues(of: id)
       // The backup may have expired or been lost in a restart.
       var budget = WorkBudget(limit: settings.backupPartWork)
       let reply = backups.part(of: id, from: offset, now: now, &budget)
       charge(budget.spent, to: ConnectionID(token: client.connection))
-      replica.scheduleRepair(of: corruptValues?.values ?? [])
       if case .failure(let failure)? = reply {
         let reason = String(decoding: failure.bytes, as: UTF8.self)
         log(.error, "backup failed: \(reason)")
@@ -169,7 +165,7 @@ extension Server {
       let id = context.random.next()
       let stream = makeStream(of: copy, inEtcdFormat: client.exportsSnapshot)
       let owner = client.exportsSnapshot ? ConnectionID(token: client.connection) : nil
-      backups.begin(id, stream, owner: owner, corruptValues: copy.corruptValues, now: now)
+      backups.begin(id, stream, owner: owner, stateByteCount: copy.state.memoryByteCount, now: now)
       let start = BackupStart(
         id: id,
         revision: copy.state.revision,
@@ -191,14 +187,10 @@ extension Server {
       return SnapshotStream(
         SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
         of: settings.cluster,
-        from: StateSource(encoder: StateEncoder(of: copy.state, reportingTo: copy.corruptValues))
+        from: StateEncoder(of: copy.state)
       )
     }
-    return EtcdSnapshotStream(
-      of: copy.state,
-      at: copy.mark.position,
-      in: settings.cluster,
-      reportingTo: copy.corruptValues
-    )
+    return settings.makeEtcdSnapshot?(copy, settings.cluster)
+      ?? CanceledBackup(byteCount: 0, failure: "the node has no etcd exporter", isFinished: true)
   }
 }

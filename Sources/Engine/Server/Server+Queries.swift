@@ -23,12 +23,9 @@ extension Server {
 
   /// Serves or defers the queries that the replica released.
   mutating func routeQueries() {
-    guard !effects.readyQueries.isEmpty || !effects.resumedQueries.isEmpty else { return }
-    let (groups, resumedQueries) = (effects.readyQueries, effects.resumedQueries)
-    (effects.readyQueries, effects.resumedQueries) = ([], [])
-    for query in resumedQueries where hasConnection(ConnectionID(token: query.client.connection)) {
-      postpone(query)
-    }
+    guard !effects.readyQueries.isEmpty else { return }
+    let groups = effects.readyQueries
+    effects.readyQueries = []
     for group in groups {
       for (index, client) in group.clients.enumerated() {
         let id = ConnectionID(token: client.connection)

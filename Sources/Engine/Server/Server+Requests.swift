@@ -149,9 +149,8 @@ extension Server {
     effects.messages = []
     for envelope in messages {
       var lane = Link.Lane.consensus
-      // Send snapshots and values on the bulk lane so that they don't delay heartbeats.
+      // Send snapshots on the bulk lane so that they don't delay heartbeats.
       if case .snapshotChunk = envelope.message.body { lane = .bulk }
-      if case .valueRepair = envelope.message.body { lane = .bulk }
       guard let id = peers.connection(to: envelope.recipient, lane),
         connections[id].outbox.pendingByteCount <= 2 * settings.outboxByteLimit
       else { continue }

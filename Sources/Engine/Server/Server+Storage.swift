@@ -12,22 +12,11 @@ extension Server {
       switch request {
       case .write(let write): metrics.didBeginWrite(write.ticket.rawValue, now: now)
       case .receive(let chunk): metrics.increment(\.snapshotBytes, by: UInt64(chunk.bytes.count))
-      case .readValues, .load: returnFreedMemory()
       default: break
       }
       steps.append(.store(request))
     }
     effects.storageRequests.removeAll(keepingCapacity: true)
-    returnFreedMemory()
-  }
-
-  /// Releases the memory freed by eviction to the operating system.
-  ///
-  /// Call this before loading more data, to limit peak memory usage.
-  private mutating func returnFreedMemory() {
-    guard effects.hasFreedMemory else { return }
-    effects.hasFreedMemory = false
-    steps.append(.returnMemory)
   }
 
   /// Asks storage to retain the log entries that followers still need.
@@ -41,6 +30,7 @@ extension Server {
       observe(result)
       let applied = replica.applied
       if let request = replica.handle(result, now: now) { steps.append(.store(request)) }
+      if replica.isLoadingState { backups.cancel(because: "it is loading a newer snapshot") }
       if replica.applied > applied { recordSkippedEntries(after: applied) }
     }
   }
@@ -49,13 +39,10 @@ extension Server {
   private mutating func observe(_ completion: StorageCompletion) {
     switch completion {
     case .persisted(let ticket): recordSyncs(through: ticket.rawValue)
-    case .saved(let snapshot, let isSelfContained):
-      log(
-        .info,
-        "saved a snapshot through index \(snapshot.metadata.index), \(snapshot.byteCount) bytes"
-          + (isSelfContained ? "" : " (incremental)")
-      )
-      steps.append(.notify(.savedSnapshot(through: snapshot.metadata.index)))
+    case .saved(let snapshot):
+      let index = snapshot.metadata.index
+      log(.info, "saved a snapshot through index \(index), \(snapshot.byteCount) bytes")
+      steps.append(.notify(.savedSnapshot(through: index)))
       didMeasure(.snapshotTime, UInt64(clamping: context.wallTime / 1000))
       recordEvent(.snapshotWritten, number: UInt64(snapshot.byteCount))
     case .saveFailed(let reason):
@@ -71,7 +58,7 @@ extension Server {
     case .rejected(let snapshot, let reason) where !replica.wasLastSnapshotRejected:
       // Scripts match "is not used" here and "received a snapshot" above.
       log(.warning, "the snapshot at index \(snapshot.metadata.index) is not used: \(reason)")
-    case .rejected, .diskSpace, .foundValues, .readValues, .readEntries, .wrotePart, .read, .loaded,
+    case .rejected, .diskSpace, .readEntries, .wrotePart, .read, .loaded,
       .hashedMachine:
       break
     }

@@ -245,9 +245,9 @@ package struct Server: Sendable {
     effects.leaderChanges.removeAll(keepingCapacity: true)
     for text in effects.warnings { log(.warning, text) }
     effects.warnings.removeAll()
-    if let reason = effects.outdatedReason {
-      log(.error, reason)
-      steps.append(.exitOutdated(reason))
+    if let error = effects.exitError.take() {
+      log(.error, error.message)
+      steps.append(.exit(error))
     }
     if effects.membershipChanged { membershipChanged() }
     connections.sendToMembers(into: &steps)
@@ -277,10 +277,8 @@ package enum Step: Sendable {
   case audit(AuditLine)
   /// Deliver an event to the embedding application.
   case notify(ServerNotice)
-  /// Exit because the log requires a newer binary.
-  case exitOutdated(String)
-  /// Return freed memory to the operating system.
-  case returnMemory
+  /// Exit because the node can't keep applying the log.
+  case exit(ExitError)
   /// Yield the CPU, because the next write may depend on another thread getting to run.
   case yield
 }

@@ -1,5 +1,7 @@
 package import RoostCodec
 package import RoostBase
+package import RoostReplica
+package import RoostStorage
 
 /// The configuration of a ``Server``.
 package struct ServerSettings: Sendable {
@@ -23,6 +25,9 @@ package struct ServerSettings: Sendable {
   /// The time for which an empty node waits before a leader replaces its member automatically, or
   /// `nil` if only an admin can replace members.
   package var autoReplaceDelay: Duration?
+
+  /// Creates the source of a backup in etcd's format, which the server itself doesn't know.
+  package var makeEtcdSnapshot: (@Sendable (SnapshotToSave, ClusterID) -> any BackupSource)?
 
   /// The timeout for connecting to a member and completing the handshake.
   package var dialTimeout = Duration.milliseconds(500)

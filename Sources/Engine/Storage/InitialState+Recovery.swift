@@ -1,7 +1,6 @@
 import RoostBase
 package import RoostJournal
 package import RoostRaft
-package import RoostReplica
 
 extension InitialState {
   /// Creates Raft's initial state from a recovered journal.
@@ -14,23 +13,8 @@ extension InitialState {
       hardState: recovered.hardState,
       metadata: metadata,
       entries: recovered.entries,
-      snapshot: recovered.snapshot.flatMap { $0.isSelfContained ? $0.descriptor : nil },
-      incoming: recovered.incomingSnapshot.flatMap {
-        $0.snapshot.metadata.index > metadata.index ? $0 : nil
-      },
+      snapshot: recovered.snapshot?.descriptor,
       lastPositionBeforeCorruption: recovered.lastPositionBeforeCorruption ?? .start
     )
-  }
-}
-
-extension Replica {
-  /// Records the snapshot found at startup and the number of log bytes applied after it.
-  package mutating func didStart(from recovered: RecoveryResult) {
-    didStart(
-      from: recovered.snapshot?.descriptor,
-      isSelfContained: recovered.snapshot?.isSelfContained ?? true,
-      appliedByteCount: recovered.appliedLog?.byteCount ?? 0
-    )
-    for case .corruptValues in recovered.findings { checkEvictedValues() }
   }
 }

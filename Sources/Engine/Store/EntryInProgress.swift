@@ -14,10 +14,6 @@ package struct EntryInProgress: Sendable {
   let initialWrittenBytes: UInt64
   /// The number of keys removed by incremental range deletions.
   var deletedCount = 0
-  /// The values that stopped the last step with ``ApplyProgress/blocked``.
-  ///
-  /// The request certainly needs the first one.
-  package fileprivate(set) var corruptValues: [ValueID] = []
 
   /// Adds the output that was appended after `start` to the checksums.
   fileprivate mutating func addToChecksums(_ output: AppliedOutput, from start: AppliedOutput.Mark)
@@ -40,10 +36,6 @@ package enum ApplyProgress: Sendable {
   ///
   /// Until the next step, which starts to change keys, reads may use a copy of the state.
   case executing
-  /// The entry paused before a request that needs a corrupt evicted value.
-  ///
-  /// Reads may use the state. The entry can resume once the value is repaired.
-  case blocked
 }
 
 /// A large transaction or a range deletion, which runs in steps after its request was admitted.
@@ -66,8 +58,6 @@ struct PendingOperation: Sendable {
   var shortageFailure: Failure?
   /// The audit to finish when the operation completes.
   var audit: PendingAudit?
-  /// The evicted values that were verified before the operation began.
-  var evictedValues: InsertOnlyMap<[UInt8]>?
 
   init(_ execution: Execution, range: KeyRange?, canPause: Bool) {
     self.execution = execution
@@ -113,7 +103,6 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) -> ApplyProgress {
     let start = output.mark
-    entry.corruptValues = []
     let progress = applyRequests(of: &entry, budget: &budget, into: &output)
     entry.addToChecksums(output, from: start)
     if progress == .finished { finish(entry, budget: &budget) }
@@ -141,41 +130,13 @@ extension ReplicatedState {
       let replyStart = output.replyBytes.count
       commandWork = .unlimited
       self.requestOffset = UInt32(truncatingIfNeeded: requestOffset)
-      if keyspace.evictedValues.isEmpty {
-        apply(entry.payload, request, into: &output)
-      } else if !applyIfValuesAreIntact(request, of: &entry, into: &output) {
-        entry.offset = requestOffset
-        return .blocked
-      }
+      apply(entry.payload, request, into: &output)
       output.recordIfDenied(request, replyStart: replyStart)
       budget.charge(requests: 1)
       budget.charge(bytes: request.count + output.replyBytes.count - replyStart + commandWork.spent)
     }
     applyInjectedBugAfterEntry(into: &output)
     return .finished
-  }
-
-  /// Applies a request, or changes nothing and returns `false` if it needs a corrupt value.
-  private mutating func applyIfValuesAreIntact(
-    _ request: Range<Int>,
-    of entry: inout EntryInProgress,
-    into output: inout AppliedOutput
-  ) -> Bool {
-    let entryCache = keyspace.evictedValues.cache
-    defer { keyspace.evictedValues.cache = entryCache }
-    let corruptValues = cacheValues(readBy: entry.payload.span.extracting(request))
-    guard corruptValues.isEmpty else {
-      entry.corruptValues = corruptValues
-      return false
-    }
-    apply(entry.payload, request, into: &output)
-    let cache = keyspace.evictedValues.cache
-    pendingOperation?.evictedValues = cache
-    precondition(
-      keyspace.evictedValues.cache == nil || keyspace.evictedValues.corruptValues.isEmpty,
-      "request read an evicted value that wasn't verified first"
-    )
-    return true
   }
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
@@ -210,9 +171,6 @@ extension ReplicatedState {
       pendingOperation = current
       return false
     }
-    let entryCache = keyspace.evictedValues.cache
-    defer { keyspace.evictedValues.cache = entryCache }
-    keyspace.evictedValues.cache = current.evictedValues
     while !advance(&current.execution, into: &current.reply) {
       budget.charge(bytes: current.execution.context.work.spent)
       current.execution.context.work = .unlimited

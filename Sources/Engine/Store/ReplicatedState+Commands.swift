@@ -56,7 +56,7 @@ extension ReplicatedState {
     by caller: Caller,
     into output: inout AppliedOutput
   ) {
-    // The leader doesn't retry its changes to the default quotas.
+    // The leader doesn't retry its changes to the supported quota.
     let isLeaderChange = CommandKind(of: bytes) == .configure && caller.credential == .owner
     guard CommandKind(of: bytes)?.traits.isRenewal == true || isLeaderChange else {
       return output.fail(.malformed)
@@ -92,7 +92,7 @@ extension ReplicatedState {
     keyspace.begin(at: time.rawValue)
     let result = keyspace.put(input.extracting(4..<(4 + keyLength)), value, lease: 0)
     if result.previousLease == 0 { keyspace.commit() } else { commit() }
-    result.encode(from: keyspace.evictedValues, into: &output)
+    result.encode(into: &output)
     return true
   }
 

@@ -37,7 +37,6 @@ extension ReplicatedState {
       if watch.matches(position, self) {
         changes[position].encode(
           withPrevious: watch.wantsPrevious,
-          from: keyspace.evictedValues,
           into: &output
         )
         count += 1

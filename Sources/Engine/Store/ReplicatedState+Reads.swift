@@ -57,7 +57,7 @@ extension ReplicatedState {
   func appendValue(_ record: KeyRecord?, at revision: UInt64, to output: inout [UInt8]) {
     ReplyWriter.beginValue(revision: revision, in: &output)
     output.append(record == nil ? 0 : 1)
-    record?.encode(into: &output, from: keyspace.evictedValues)
+    record?.encode(into: &output)
   }
 
   private func canGet(_ key: borrowing Span<UInt8>, _ principal: Principal) -> Bool {
@@ -230,7 +230,7 @@ extension ReplicatedState {
         }
         work.charge(keys: 1)
         applyInjectedBug(to: &allowance, afterScanning: newest)
-        return page.add(record, from: keyspace.evictedValues, to: &entries)
+        return page.add(record, to: &entries)
       }
     }
     output.append(littleEndian: page.count)
@@ -300,7 +300,6 @@ private struct PageBuilder {
   /// Adds the next key if it matches and fits, and returns whether the scan should continue.
   mutating func add(
     _ record: KeyRecord,
-    from values: borrowing EvictedValues,
     to entries: inout [UInt8]
   ) -> Bool {
     guard matchesFilter(record) else { return true }
@@ -314,7 +313,7 @@ private struct PageBuilder {
     if query.includesValueSizes {
       record.encodeWithValueSize(into: &entries)
     } else {
-      record.encode(into: &entries, from: values, withValue: !query.keysOnly)
+      record.encode(into: &entries, withValue: !query.keysOnly)
     }
     return true
   }

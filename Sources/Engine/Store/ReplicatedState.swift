@@ -93,6 +93,12 @@ package struct ReplicatedState: Sendable {
   /// The oldest revision that can still be read.
   package var oldestRevision: Revision { Revision(keyspace.oldestRevision) }
 
+  /// The memory allocated for keys, values, and their history, including what copies retain.
+  package var memoryByteCount: Int {
+    (keyspace.tree.allocator?.byteCount ?? 0)
+      + keyspace.changes.count * MemoryLayout<KeyChange>.stride
+  }
+
   /// A hash of the state, equal on all replicas that have applied the same entries.
   package var stateHash: UInt64 {
     var hash = StateHash.mix(keyspace.hash ^ StateHash.mix(outputHash))
@@ -127,7 +133,7 @@ package struct ReplicatedState: Sendable {
   /// Applies a committed entry, which contains a timestamp and zero or more requests.
   ///
   /// Every request gets exactly one reply, in order. A malformed request gets the same error on
-  /// every replica. The entry must not need a corrupt evicted value.
+  /// every replica.
   ///
   /// - Parameters:
   ///   - payload: Length-prefixed requests, as encoded by `RequestBatch`.
@@ -142,23 +148,17 @@ package struct ReplicatedState: Sendable {
   ) {
     var entry = begin(payload, at: index, time: timestamp, into: &output)
     var budget = WorkBudget.unlimited
-    while resume(with: &entry, budget: &budget, into: &output) != .finished {
-      precondition(entry.corruptValues.isEmpty, "entry needs a corrupt evicted value")
-    }
+    while resume(with: &entry, budget: &budget, into: &output) != .finished {}
   }
 
   /// Applies a committed entry in bounded memory, discarding its replies and events.
-  ///
-  /// - Returns: `false` if the entry needs a corrupt evicted value. The state is then partially
-  ///   updated and must be discarded. ``prepareToReplay(_:)`` rules this out in advance.
   package mutating func replay(
     _ payload: [UInt8],
     at index: LogIndex,
     time timestamp: ClusterTime,
     auditing auditLevel: AuditLevel = .off,
     _ record: (AuditRecord) -> Void = { _ in }
-  ) -> Bool {
-    defer { keyspace.evictedValues.cache = nil }
+  ) {
     var output = AppliedOutput()
     output.auditLevel = auditLevel
     var entry = begin(payload, at: index, time: timestamp, into: &output)
@@ -166,7 +166,7 @@ package struct ReplicatedState: Sendable {
       var budget = WorkBudget(limit: 1 << 20)
       let progress = resume(with: &entry, budget: &budget, into: &output)
       for change in output.auditRecords { record(change) }
-      if progress == .finished || progress == .blocked { return progress == .finished }
+      if progress == .finished { return }
       output.removeAll()
     }
   }
@@ -187,10 +187,11 @@ package struct ReplicatedState: Sendable {
   mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
     var bytesLeft = byteCount
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
-    let (byteLimit, retention) = (raisedHistoryByteLimit, historyRetention)
+    let (byteLimit, changeLimit) = (raisedHistoryByteLimit, historyChangeLimit)
+    let retention = historyRetention
     for _ in 0..<steps {
       guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
-      if keyspace.historyBytes <= byteLimit {
+      if keyspace.historyBytes <= byteLimit, keyspace.changes.count <= changeLimit {
         let change = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
         let isExpired =
           keyspace.revision - change.revision >= retention.revisions

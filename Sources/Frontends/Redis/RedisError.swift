@@ -108,7 +108,6 @@ struct RedisError: Error, Hashable, Sendable {
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {
     self == .readLimitExceeded || code == .permissionDenied || code == .quotaExceeded
-      || code == .valueCorrupt
   }
 }
 

@@ -1,7 +1,9 @@
 import RoostBase
+import RoostEtcdSnapshot
 import RoostJournal
 import RoostPlatform
-package import RoostStorage
+package import RoostRestore
+import RoostStorage
 package import RoostStore
 import RoostWire
 
@@ -60,7 +62,7 @@ public struct BackupFile: Sendable {
 
   /// Validates the backup by loading it, as a restore would.
   ///
-  /// Only the keys and the smallest values are held in memory.
+  /// Only the keys are held in memory.
   ///
   /// - Parameter progress: Called periodically with the number of bytes read and the file size.
   /// - Returns: A summary of the backup.
@@ -72,6 +74,7 @@ public struct BackupFile: Sendable {
   {
     let result = withoutActuallyEscaping(progress) { progress in
       var options = RestoreOptions()
+      options.omitsValues = true
       options.progress = { progress($0.completedBytes, $0.totalBytes) }
       return Result { () throws(ReadError) in try read(options: options) }
     }
@@ -91,17 +94,20 @@ public struct BackupFile: Sendable {
     machine: (any ReplicatedMachine)? = nil,
     options: RestoreOptions
   ) throws(ReadError) -> BackupContent {
-    let file: StandaloneFile
+    let (file, start): (StandaloneFile, [UInt8])
     do throws(SystemError) {
       file = try StandaloneFile(at: path)
+      start = try file.readStart()
     } catch {
       let message = "cannot read \(path): \(error.reason)"
       throw error.isMissing ? .unreadable(message) : .readFailed(message)
     }
     let machine = machine ?? OpaqueMachine()
-    if EtcdSnapshotFormat.matches(file) { return try readSnapshot(file, machine, options) }
+    if EtcdSnapshotFormat.matches(start) { return try readSnapshot(file, machine, options) }
     // A salvage may be able to correct the magic number.
-    try checkHeader(of: file, checksMagic: !options.salvages)
+    guard start.starts(with: "ROOSTSNP".utf8) || options.salvages else {
+      throw .unrecognized(path: path)
+    }
     do throws(JournalError) {
       return try BackupContent(of: path, in: file, machine: machine, options: options)
     } catch {
@@ -115,32 +121,14 @@ public struct BackupFile: Sendable {
     _ options: RestoreOptions
   ) throws(ReadError) -> BackupContent {
     do throws(EtcdSnapshotError) {
-      return try .load(etcdSnapshot: file, named: path, machine: machine, options: options)
+      return try .load(etcdSnapshot: path, in: file, machine: machine, options: options)
     } catch {
       switch error {
       case .corrupt(let reason): throw .damagedSnapshot(path: path, reason: reason)
+      case .readFailed(let reason): throw .readFailed(reason)
       case .unsupported(let reason):
         throw .unreadable("etcd snapshot \(path) cannot be restored: \(reason)")
       }
-    }
-  }
-
-  private func checkHeader(of file: StandaloneFile, checksMagic: Bool) throws(ReadError) {
-    let magic = Array("ROOSTSNP".utf8)
-    if let header = file.read(at: 0, byteCount: min(magic.count, file.byteCount), blocking: true),
-      header != magic, checksMagic
-    {
-      throw .unrecognized(path: path)
-    }
-    var reader = RoostJournal.SnapshotFileReader(path, on: file, of: nil)
-    _ = try? reader.nextChunk()
-    guard reader.header?.baseSnapshots.isEmpty ?? true else {
-      throw .unreadable(
-        """
-        \(path) is not a backup: it is a snapshot that depends on other files in its data \
-        directory. Create a backup with 'kvctl backup'
-        """
-      )
     }
   }
 
@@ -152,9 +140,9 @@ public struct BackupFile: Sendable {
 }
 
 /// A `ReadableFiles` adapter that resolves every name to the same file.
-private final class StandaloneFile: ReadableFiles, OpenFile {
+private final class StandaloneFile: ReadableFiles {
   private let file: File
-  let byteCount: Int
+  private let byteCount: Int
 
   init(at path: String) throws(SystemError) {
     let (directory, name) = Directory.split(path)
@@ -163,11 +151,10 @@ private final class StandaloneFile: ReadableFiles, OpenFile {
     file.dropCache()
   }
 
-  func open(_ name: String) throws(DiskError) -> any OpenFile { self }
+  /// Returns enough of the file to recognize its format.
+  func readStart() throws(SystemError) -> [UInt8] { try file.read(at: 0, byteCount: 20) }
 
-  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    file.read(at: offset, byteCount: byteCount, blocking: blocking)
-  }
+  func status(of name: String) -> FileStatus { FileStatus(byteCount: byteCount, identity: nil) }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
     do throws(SystemError) {

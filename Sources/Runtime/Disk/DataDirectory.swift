@@ -42,15 +42,6 @@ public struct DataDirectory {
       if let snapshot = recovered.snapshot {
         line("snapshot at index \(snapshot.header.index), \(snapshot.byteCount) bytes")
       }
-      if let partial = recovered.incomingSnapshot {
-        let snapshot = partial.snapshot
-        line(
-          """
-          partially received snapshot at index \(snapshot.metadata.index), \
-          \(partial.byteCount) of \(snapshot.byteCount) bytes
-          """
-        )
-      }
       let last = recovered.entries.last?.position ?? recovered.base
       line("\(recovered.entries.count) entries, last index \(last.index) in term \(last.term)")
       for finding in recovered.findings { line("\(finding)") }
@@ -127,8 +118,6 @@ private final class ReadOnlyFileDisk: Disk {
       throw DiskError("read", name, error)
     }
   }
-
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try files.open(name) }
 
   func identity(of name: String) throws(DiskError) -> FileIdentity {
     try files.identity(of: name)

@@ -95,14 +95,6 @@ package final class DataFiles: ReadableFiles, Sendable {
     }
   }
 
-  package func open(_ name: String) throws(DiskError) -> any OpenFile {
-    do throws(SystemError) {
-      return try DataFile(try open(name, for: .reading))
-    } catch {
-      throw DiskError("read", name, error)
-    }
-  }
-
   func perform(_ operation: DiskOperation) throws(DiskError) {
     do throws(SystemError) {
       switch operation {
@@ -254,23 +246,6 @@ final class FillProgress: Sendable {
     let unit = 64 << 10
     let ideal = previous * 16_000_000 / max(Int(clamping: nanoseconds), 1)
     return max(unit, min(ideal, 2 * previous, 1 << 20) / unit * unit)
-  }
-}
-
-/// An open file in a data directory.
-package final class DataFile: OpenFile {
-  private let file: File
-  package let byteCount: Int
-
-  package init(_ file: consuming File) throws(SystemError) {
-    byteCount = try file.byteCount()
-    self.file = file
-  }
-
-  deinit { file.freeInBackground() }
-
-  package func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    file.read(at: offset, byteCount: byteCount, blocking: blocking)
   }
 }
 

@@ -95,8 +95,6 @@ package final class FileDisk: Disk {
     try files.read(name, at: offset, byteCount: byteCount)
   }
 
-  package func open(_ name: String) throws(DiskError) -> any OpenFile { try files.open(name) }
-
   package func identity(of name: String) throws(DiskError) -> FileIdentity {
     try files.identity(of: name)
   }

@@ -148,9 +148,10 @@ final class ArchiveFiles: ReadableFiles {
     }
   }
 
-  func open(_ name: String) throws(DiskError) -> any OpenFile {
+  func status(of name: String) throws(DiskError) -> FileStatus {
     do throws(SystemError) {
-      return try DataFile(try directory.open(name, for: .reading))
+      let byteCount = try directory.open(name, for: .reading).byteCount()
+      return FileStatus(byteCount: byteCount, identity: nil)
     } catch {
       throw DiskError("read", name, error)
     }
@@ -281,11 +282,6 @@ final class ArchiveDisk: Disk {
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
     let (directory, name) = try locate(name)
     return try directory.read(name, at: offset, byteCount: byteCount)
-  }
-
-  func open(_ name: String) throws(DiskError) -> any OpenFile {
-    let (directory, name) = try locate(name)
-    return try directory.open(name)
   }
 
   func identity(of name: String) throws(DiskError) -> FileIdentity {

@@ -173,11 +173,11 @@ public struct NodeLimits: Sendable, Equatable {
   /// If this is 0, the node checks only that its files exist and have the right size.
   public var scrubBytesPerSecond = 8 << 20
 
-  /// The memory budget for keys, values, and history, in bytes.
+  /// An upper limit on the storage quota that this node supports, in bytes.
   ///
-  /// Above this limit, values of 128 bytes or more are evicted and read from snapshot files on
-  /// demand. If `nil`, the budget is about half of the memory available to the process, or less on
-  /// small machines.
+  /// All keys and values are in memory. By default, a node supports about 3/8 of the memory that
+  /// is available to the process. Lower that if the rest of the process needs much memory. The
+  /// voter that supports the least sets the quota for the whole cluster.
   public var maxMemoryBytes: Int?
 
   /// The time a busy node polls for more work before sleeping, or zero to disable busy polling.

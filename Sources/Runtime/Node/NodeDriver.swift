@@ -112,9 +112,7 @@ final class NodeDriver {
     self.inProcessClients = inProcessClients
     self.events = events
     faults = configuration.faultFile.map { NodeFaultInjector(in: $0) }
-    (server, storage, disk, audit) = try NodeError.attributingReadErrors { () throws(NodeError) in
-      try NodeStartup.recover(configuration, validated)
-    }
+    (server, storage, disk, audit) = try NodeStartup.recover(configuration, validated)
     application = ApplicationBridge(server.replica, events)
     do throws(SystemError) {
       archive = try configuration.logRetention.map { (duration) throws(SystemError) in
@@ -211,7 +209,10 @@ final class NodeDriver {
     let start = SystemClock.monotonicNanoseconds()
     if start >= nextMeasurement { sampleResourceUsage(now: start) }
     server.beginTurn(now: Instant(nanoseconds: start))
-    if let byteCount = memoryMonitor.measure(now: start) {
+    if let byteCount = memoryMonitor.measure(
+      now: start,
+      stateByteCount: server.replica.state.memoryByteCount
+    ) {
       server.didMeasureMemory(byteCount, of: memoryMonitor.budget)
     }
     let (seconds, milliseconds) = SystemClock.wallClock()
@@ -339,8 +340,8 @@ final class NodeDriver {
       let address = line.connection.flatMap { socketState($0)?.channel.peerHost }
       audit.add(line.record, isRejection: line.isRejection, from: address)
     case .notify(let notice): events.send(NodeEvent(notice))
-    case .exitOutdated(let reason): failure = .outdated(reason)
-    case .returnMemory: Memory.releaseFreeMemory()
+    case .exit(.outdated(let reason)): failure = .outdated(reason)
+    case .exit(.outOfMemory(let reason)): failure = .configuration(reason)
     case .yield: Thread.yield()
     }
   }
@@ -355,7 +356,7 @@ final class NodeDriver {
       for result in results { application.observe(result) }
       server.handleStorageCompletions(results)
     } catch {
-      fail(.disk("\(error)"))
+      fail(error.isPermanent ? .configuration("\(error)") : .disk("\(error)"))
     }
   }
 

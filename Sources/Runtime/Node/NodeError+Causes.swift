@@ -27,19 +27,6 @@ extension NodeError {
     }
   }
 
-  /// Calls `body`, and throws the error of a failed read instead of the damage that it resembles.
-  ///
-  /// The readers of evicted values and etcd snapshots can't tell the two apart.
-  static func attributingReadErrors<Result>(
-    _ body: () throws(NodeError) -> Result
-  ) throws(NodeError) -> Result {
-    _ = File.takeDiscardedReadError()
-    do { return try body() } catch {
-      guard case .storage = error, let cause = File.takeDiscardedReadError() else { throw error }
-      throw NodeError(cause, "\(cause)")
-    }
-  }
-
   init(_ cause: SystemError, _ message: String) {
     self.init(DiskError(cause.operation, "", cause), message)
   }

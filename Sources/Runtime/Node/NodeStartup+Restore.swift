@@ -4,6 +4,7 @@ import RoostJournal
 import RoostPlatform
 import RoostRaft
 import RoostReplica
+import RoostRestore
 import RoostStorage
 import RoostStore
 import RoostWire
@@ -69,8 +70,8 @@ extension NodeStartup {
       throw NodeError(error, "\(directory): \(error)")
     }
     let reporter = RestoreReporter { configuration.log?(.info, $0) }
-    var options = RestoreOptions(scratch: disk, salvages: configuration.salvages)
-    options.memoryLimits = configuration.limits.memoryBudget.limits
+    var options = RestoreOptions(budget: configuration.limits.memoryBudget)
+    options.salvages = configuration.salvages
     options.progress = reporter.update
     let seed = try seed(from: path, configuration, options)
     do throws(JournalError) {
@@ -330,8 +331,6 @@ extension JournalError {
     case .corruptSnapshot(let corruption), .inconsistentData(let corruption),
       .unrecoverableCorruption(let corruption):
       "\(corruption). \(Self.salvageAdvice)"
-    case .unusableState(let reason) where reason.hasSuffix("corrupt or unreadable"):
-      "\(reason). \(Self.salvageAdvice)"
     default: description
     }
   }

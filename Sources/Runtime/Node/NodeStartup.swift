@@ -1,5 +1,6 @@
 import RoostBase
 import RoostDisk
+import RoostEtcdSnapshot
 import RoostJournal
 import RoostPlatform
 import RoostRaft
@@ -30,7 +31,7 @@ enum NodeStartup {
     var configuration = configuration
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
     try restoreIfRequested(on: disk, isNewDirectory: isNewDirectory, configuration, audit)
-    var loader = StateLoader(machine: configuration.machine, memoryLimits: budget.limits)
+    var loader = StateLoader(machine: configuration.machine, budget: budget)
     if let index = recorder?.haltIndex { loader.replayEndIndex = index }
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
@@ -50,9 +51,12 @@ enum NodeStartup {
       now: now,
       snapshotByteCount: configuration.limits.snapshotBytes
     )
-    replica.didStart(from: recovered)
+    replica.didStart(
+      from: recovered.snapshot?.descriptor,
+      appliedByteCount: recovered.appliedLog?.byteCount ?? 0
+    )
     try configure(&replica, configuration, recorder)
-    replica.adopt(budget)
+    replica.memory = budget
     let addresses = replica.consensus.membership.members.map {
       String(decoding: $0.contact, as: UTF8.self)
     }
@@ -212,15 +216,6 @@ enum NodeStartup {
       \(disk.backend)
       """
     )
-    guard let partial = initialState.incoming else { return }
-    let snapshot = partial.snapshot
-    configuration.log?(
-      .info,
-      """
-      recovered \(partial.byteCount) of \(snapshot.byteCount) bytes of a partially received \
-      snapshot at index \(snapshot.metadata.index)
-      """
-    )
   }
 
   // MARK: Settings
@@ -251,6 +246,7 @@ enum NodeStartup {
     settings.allowsBootstrap = configuration.allowsBootstrap
     if configuration.replacesMembersAutomatically { settings.autoReplaceDelay = .seconds(5) }
     settings.frontends = configuration.frontends
+    settings.makeEtcdSnapshot = EtcdSnapshotStream.make
     settings.encryption =
       configuration.tls.map { $0.acceptsPlaintext ? .accepted : .required } ?? .off
     settings.requiresClientCertificate = configuration.tls?.requiresClientCertificate ?? false
@@ -276,11 +272,10 @@ enum NodeStartup {
 
   /// Returns the connection limit, capped by the number of available file descriptors.
   ///
-  /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections. A
-  /// backup or a state that is being replaced can hold a second set of snapshot files open.
+  /// Some descriptors are reserved for the log, for snapshots, and for rejecting connections.
   private static func connectionLimit(of configuration: NodeConfiguration) -> Int {
     let requested = configuration.limits.maxConnections
-    let reserved = 32 + 2 * JournalSettings().maxSnapshotFiles + Server.rejectionHeadroom
+    let reserved = 64 + Server.rejectionHeadroom
     let available = max(16, Process.descriptorLimit - reserved)
     guard available < requested else { return requested }
     configuration.log?(

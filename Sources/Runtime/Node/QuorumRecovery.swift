@@ -4,6 +4,7 @@ import RoostJournal
 import RoostPlatform
 import RoostRaft
 import RoostReplica
+import RoostRestore
 import RoostStorage
 import RoostStore
 public import RoostValues
@@ -52,8 +53,6 @@ public struct QuorumRecovery {
   ///     and the application applies the remaining commands at its next start.
   ///   - salvages: Whether to keep the readable parts of damaged files instead of throwing.
   ///     ``Finding/corruptions`` then lists what was lost.
-  ///   - maxMemoryBytes: The memory that values may use before they are moved to temporary files in
-  ///     the data directory, or `nil` for the same default as a node.
   ///   - progress: Called with a line of text at the start of each step, and every few seconds
   ///     during long ones. It is also called by ``perform(as:)``.
   /// - Throws: ``NodeError`` if the directory can't be read, is damaged, or contains no data.
@@ -61,33 +60,24 @@ public struct QuorumRecovery {
     of path: String,
     running machine: (any StateMachine.Type)? = nil,
     salvages: Bool = false,
-    maxMemoryBytes: Int? = nil,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(NodeError) {
     self.path = path
     disk = try Self.open(path)
     reporter = RestoreReporter(emit: progress)
-    var options = RestoreOptions(scratch: disk, salvages: salvages)
-    var limits = NodeLimits()
-    limits.maxMemoryBytes = maxMemoryBytes
-    options.memoryLimits = limits.memoryBudget.limits
+    var options = RestoreOptions(budget: NodeLimits().memoryBudget, salvages: salvages)
     options.progress = reporter.update
-    let survivor: SurvivingMember
-    (survivor, seed) = try NodeError.attributingReadErrors {
-      [disk] () throws(NodeError) -> (SurvivingMember, ClusterSeed) in
-      var member: SurvivingMember
-      do throws(JournalError) {
-        member = try SurvivingMember(
-          reading: try JournalInspection(of: disk),
-          machine: machine?.makeReplicated(),
-          options: options
-        )
-      } catch {
-        throw NodeError(error, "\(path): \(error.restoreDescription)")
-      }
-      let seed = try member.takeSeed(of: path)
-      return (member, seed)
+    var survivor: SurvivingMember
+    do throws(JournalError) {
+      survivor = try SurvivingMember(
+        reading: try JournalInspection(of: disk),
+        machine: machine?.makeReplicated(),
+        options: options
+      )
+    } catch {
+      throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
+    seed = try survivor.takeSeed(of: path)
     identity = survivor.identity
     let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
     // A salvage may have lost the membership.
@@ -124,14 +114,12 @@ public struct QuorumRecovery {
     let incarnation = Incarnation(SystemRandom.next() | 1)
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
     let journal = seed.journal(of: newIdentity, incarnation: incarnation, members: [soleMember])
-    try NodeError.attributingReadErrors { () throws(NodeError) in
-      do throws(JournalError) {
-        try Journal.replace(on: disk, with: journal) {
-          reporter.update(seed.progress(afterWriting: $0))
-        }
-      } catch {
-        throw NodeError(error, "\(path): \(error.restoreDescription)")
+    do throws(JournalError) {
+      try Journal.replace(on: disk, with: journal) {
+        reporter.update(seed.progress(afterWriting: $0))
       }
+    } catch {
+      throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
     try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
     return "\(path)/\(Journal.backupDirectory(for: newClusterID))"

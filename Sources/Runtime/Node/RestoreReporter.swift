@@ -1,4 +1,5 @@
 import RoostPlatform
+import RoostRestore
 import RoostStorage
 import RoostStore
 

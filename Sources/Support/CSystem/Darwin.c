@@ -49,11 +49,6 @@ void roost_retain_freed_memory(size_t byte_count) { (void)byte_count; }
 
 void roost_free_file(int file) { (void)file; }
 
-int roost_reopen_unlinked(int file) {
-  (void)file;
-  return -1;
-}
-
 void roost_release_free_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
 
 // macOS doesn't support subreapers.
@@ -164,10 +159,6 @@ int roost_sync(int descriptor) {
 int roost_sync_content(int descriptor) { return roost_sync(descriptor); }
 
 void roost_prefetch_file(int descriptor) { (void)descriptor; }
-
-long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset) {
-  return pread(descriptor, buffer, size, (off_t)offset);
-}
 
 void roost_drop_cache(int descriptor) { (void)descriptor; }
 

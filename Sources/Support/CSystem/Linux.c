@@ -101,14 +101,6 @@ void roost_free_file(int file) {
   }
 }
 
-int roost_reopen_unlinked(int file) {
-  struct stat status;
-  char path[32];
-  if (fstat(file, &status) != 0 || status.st_nlink > 0) return -1;
-  snprintf(path, sizeof path, "/proc/self/fd/%d", file);
-  return open(path, O_WRONLY | O_CLOEXEC);
-}
-
 int roost_adopt_orphans(void) { return prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); }
 
 // This link remains valid even if the executable is replaced on disk.
@@ -184,13 +176,6 @@ int roost_sync(int descriptor) { return fsync(descriptor); }
 void roost_prefetch_file(int descriptor) {
   posix_fadvise(descriptor, 0, 0, POSIX_FADV_SEQUENTIAL);
   posix_fadvise(descriptor, 0, 0, POSIX_FADV_WILLNEED);
-}
-
-long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset) {
-  struct iovec iov = {buffer, size};
-  long count = preadv2(descriptor, &iov, 1, (off_t)offset, RWF_NOWAIT);
-  if (count >= 0 || errno == EAGAIN) return count;
-  return pread(descriptor, buffer, size, (off_t)offset);
 }
 
 void roost_drop_cache(int descriptor) { posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED); }

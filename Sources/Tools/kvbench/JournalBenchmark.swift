@@ -169,9 +169,9 @@ struct JournalBenchmark {
     // SAFETY: The pointer refers to a single `pollfd`, matching the count of 1.
     _ = unsafe poll(&pollDescriptor, 1, -1)
     disk.clearNotification()
-    let report = journal.poll()
-    if let failure = report.failure { throw failure }
-    return report.durableTicket
+    var durableTicket: UInt64?
+    for case .persisted(let ticket) in try journal.poll() { durableTicket = ticket }
+    return durableTicket
   }
 
   /// Removes a directory and its files.

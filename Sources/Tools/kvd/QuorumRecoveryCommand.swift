@@ -10,7 +10,6 @@ enum QuorumRecoveryCommand {
     let cluster: UInt64
     let isConfirmed: Bool
     let salvages: Bool
-    let maxMemoryBytes: Int?
   }
 
   /// Runs the command and returns its exit code.
@@ -34,7 +33,6 @@ enum QuorumRecoveryCommand {
     let recovery = try QuorumRecovery(
       of: path,
       salvages: options.salvages,
-      maxMemoryBytes: options.maxMemoryBytes,
       progress: printMessage
     )
     printSummary(recovery.finding)

@@ -43,8 +43,7 @@ enum ServerArguments {
         path: try arguments.string("data-dir"),
         cluster: cluster,
         isConfirmed: arguments.flag("yes"),
-        salvages: arguments.flag("salvage"),
-        maxMemoryBytes: arguments.has("max-memory") ? try arguments.size("max-memory") : nil
+        salvages: arguments.flag("salvage")
       )
     }
   }

@@ -255,8 +255,8 @@ enum ServerOptions {
       "max-memory",
       mebibytes(upTo: 1 << 24),
       help: """
-        Memory for keys and values, above which values are evicted to disk (default: about \
-        half of the available memory)
+        Upper limit on the storage quota that this node supports (default: about 3/8 of the \
+        available memory)
         """
     ),
     Option(

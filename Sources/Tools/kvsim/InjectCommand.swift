@@ -25,7 +25,7 @@ enum InjectCommand: Subcommand {
 
     Searches for each bug with the simulator's compact plans and, for Raft bugs,
     with the model checker. Prints the CPU time and the first report. A crash
-    doesn't count as a report, and neither does a seed that also fails without the
+    doesn't count as a report, and neither does a run that also fails without the
     bug. Exits with 1 if a bug is missed. Requires a build with bug injection:
 
       swift build -c release --product kvsim --traits InjectedBugs
@@ -96,6 +96,9 @@ private struct BugSearch {
     var finding: String?
   }
 
+  /// The number of states to explore in one model before moving to the next.
+  private static let statesPerRound = 500
+
   let firstSeed: UInt64
   let seconds: UInt64
   let cpuSeconds: Int
@@ -127,11 +130,11 @@ private struct BugSearch {
 
   /// Alternates between the tools, giving them equal time, until one of them reports a violation.
   func run(bug name: String) {
-    var explorers: [Explorer] = []
+    var explorers: [(explorer: Explorer, rounds: Int)] = []
     if case .raft(let bug) = InjectedBug(name) {
       for var model in ExplorationModel.catalog {
         model.bug = bug
-        explorers.append(Explorer(model))
+        explorers.append((Explorer(model), 0))
       }
     }
     var exploredNanoseconds: UInt64 = 0
@@ -140,9 +143,10 @@ private struct BugSearch {
       if let finding = simulate(seed, bug: name) { return report("found", finding) }
       while !explorers.isEmpty, exploredNanoseconds < ResourceUsage.cpuNanoseconds / 2 {
         let start = ResourceUsage.cpuNanoseconds
-        var explorer = explorers.removeFirst()
-        if explorer.explore(atMost: 500) { explorers.append(explorer) }
-        if let violation = explorer.violation {
+        var (explorer, rounds) = explorers.removeFirst()
+        rounds += 1
+        if explorer.explore(atMost: Self.statesPerRound) { explorers.append((explorer, rounds)) }
+        if let violation = explorer.violation, passesWithoutBug(explorer.model, rounds: rounds) {
           return report("found", "model checker, \(explorer.model.name): \(violation.message)")
         }
         exploredNanoseconds += ResourceUsage.cpuNanoseconds - start
@@ -150,9 +154,24 @@ private struct BugSearch {
     }
   }
 
+  private func passesWithoutBug(_ model: ExplorationModel, rounds: Int) -> Bool {
+    var model = model
+    model.bug = nil
+    var explorer = Explorer(model)
+    _ = explorer.explore(atMost: rounds * Self.statesPerRound)
+    if explorer.violation != nil {
+      report("warning", "\(model.name) fails without an injected bug")
+    }
+    return explorer.violation == nil
+  }
+
   private func simulate(_ seed: UInt64, bug: String) -> String? {
     var recipe = SimulationRecipe(seed: seed, seconds: seconds)
     let baseline = recipe.plan
+    // A quorum recovery replays the log without the bug, and would differ for that reason alone.
+    if case .state = InjectedBug(bug), baseline.lifecycle.restores.contains(.survivor) {
+      return nil
+    }
     recipe.bug = bug
     let violations = SimulatedCluster(recipe.plan, frontends: allFrontends).run().violations
     guard let violation = violations.first else { return nil }

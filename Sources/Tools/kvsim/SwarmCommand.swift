@@ -86,8 +86,8 @@ struct SwarmJob {
       print("seed\t\(seed)")
       fflush(nil)
       let report = SimulatedCluster(plan(seed), frontends: allFrontends).run()
-      let crossed = report.passed ? takeCrossedLimit(from: &limits, plan(seed), report) : nil
-      print(resultLine(report) + (crossed.map { "\tmark=\($0.mark)=1" } ?? ""))
+      let crossed = report.passed ? takeCrossedLimits(from: &limits, plan(seed), report) : []
+      print(resultLine(report) + crossed.map { "\tmark=\($0.mark)=1" }.joined())
       for violation in report.violations { print("found\t\(violation.kind)\t\(violation.message)") }
       fflush(nil)
       if !report.passed {
@@ -100,20 +100,20 @@ struct SwarmJob {
     return exitCode
   }
 
-  /// Repeats a run with the default for one of `limits`, and removes that limit if the run differs.
-  private func takeCrossedLimit(
+  /// Repeats a run with the default for each lowered limit, and takes those that change the run.
+  private func takeCrossedLimits(
     from limits: inout [SimulatedLimit],
     _ plan: SimulationPlan,
     _ report: SimulationReport
-  ) -> SimulatedLimit? {
-    guard let index = limits.firstIndex(where: { $0.isLowered(plan) }) else { return nil }
-    let limit = limits.remove(at: index)
-    var plan = plan
-    limit.restoreDefault(&plan)
-    let baseline = SimulatedCluster(plan, frontends: allFrontends).run()
-    guard baseline.fingerprint == report.fingerprint else { return limit }
-    limits.append(limit)
-    return nil
+  ) -> [SimulatedLimit] {
+    let crossed = limits.filter { limit in
+      guard limit.isLowered(plan) else { return false }
+      var plan = plan
+      limit.restoreDefault(&plan)
+      return SimulatedCluster(plan, frontends: allFrontends).run().fingerprint != report.fingerprint
+    }
+    limits.removeAll { limit in crossed.contains { $0.name == limit.name } }
+    return crossed
   }
 
   private func resultLine(_ report: SimulationReport) -> String {

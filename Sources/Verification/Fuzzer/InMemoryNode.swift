@@ -1,5 +1,6 @@
 package import RoostBase
 import RoostCodec
+import RoostEtcdSnapshot
 package import RoostRaft
 import RoostReplica
 package import RoostServer
@@ -45,6 +46,8 @@ package struct InMemoryNode: Sendable {
       random: random.replica,
       now: now
     )
+    var settings = settings
+    settings.makeEtcdSnapshot = EtcdSnapshotStream.make
     server = Server(settings, replica: replica, random: random.server, now: now)
   }
 
@@ -116,7 +119,7 @@ package struct InMemoryNode: Sendable {
     case .store(.write(let write)): completions.append(.persisted(write.ticket))
     case .store(.save(let snapshot)):
       let descriptor = SnapshotDescriptor(metadata: snapshot.mark, byteCount: 1, checksum: 0)
-      completions.append(.saved(descriptor, isSelfContained: true))
+      completions.append(.saved(descriptor))
     case .pollStorage where !isDiskStalled:
       server.handleStorageCompletions(completions)
       completions = []

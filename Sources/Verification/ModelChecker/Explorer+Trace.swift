@@ -199,8 +199,7 @@ enum TraceFormatter {
     case .snapshotChunk(let chunk):
       "snapshot \(describe(chunk.snapshot.metadata.position)), \(chunk.bytes.count) bytes"
     case .snapshotReceived(let receipt): "received \(receipt.byteCount) snapshot bytes"
-    case .stateCheck(let check): "state check (\(check.step)) at index \(check.index)"
-    case .valueRepair(let bytes): "value repair (\(bytes.count) bytes)"
+    case .notice(let bytes): "notice of \(bytes.count) bytes"
     }
   }
 

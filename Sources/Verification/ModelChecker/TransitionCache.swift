@@ -56,7 +56,7 @@ struct PacketSummary {
     case .preVoteReply(let round, _): kind = .preVoteResponse(attempt: round - origin)
     case .preVoteRequest(let request): kind = .preVoteRequest(attempt: request.round - origin)
     case .voteRequest, .append, .heartbeat, .timeoutNow, .snapshotChunk, .readRequest, .readReply,
-      .readRejected, .stateCheck, .valueRepair:
+      .readRejected, .notice:
       kind = .request
     }
   }

@@ -65,6 +65,9 @@ package struct SimulatedLimit {
       Self("cleanup steps", \.stateLimits.cleanupSteps),
       Self("one-shot replies", \.stateLimits.oneShots),
       Self("bytes per page", \.stateLimits.pageBytes, 50...2000),
+      Self("history changes", \.stateLimits.historyChanges, 200...600),
+      Self("compaction bytes", \.stateLimits.minCompactionBytes, 1...100),
+      Self("large revision", \.stateLimits.largeRevisionBytes, 100...1000),
       Self("keys per step", \.keysPerStep, 1...16),
     ]
   }
@@ -101,6 +104,7 @@ package struct SimulatedLimit {
       ("changes per round", \.watches.maxChangesPerRevision, 1...3),
       ("misses per replay", \.watches.maxMissesPerReplay, 1...4),
       ("watchers per shared scan", \.watches.minSharedScanCount, 1...2),
+      ("unused memory", \.defragmenter.minUnusedByteCount, 1...2000),
       ("unsynced proposal bytes", \.proposals.unsyncedByteLimit, 100...2000),
       ("unapplied work", \.proposals.unappliedWorkTarget, 1000...100_000),
       ("bytes per entry", \.proposals.batch.maxChunkByteCount, 1...300),

@@ -57,8 +57,6 @@ package struct SimulationPlan: Sendable {
   var clientLimits = ReplicaLimits()
   /// The other lowered limits of each replica, keyed by the name of their ``SimulatedLimit``.
   var replicaLimits: [String: Int] = [:]
-  /// The memory limits above which values are evicted to disk.
-  package var memory = MemoryLimits()
   /// The settings that differ between nodes, or an empty array if all nodes use the defaults.
   package var tunings: [NodeTuning] = []
   /// The leadership priority of each node.
@@ -188,35 +186,13 @@ package struct SimulationPlan: Sendable {
 
   func tuning(of node: Int) -> NodeTuning { node < tunings.count ? tunings[node] : NodeTuning() }
 
-  /// Returns a node's own memory limits.
-  func memory(of node: Int) -> MemoryLimits {
-    var limits = memory
-    if limits.byteCount < .max { limits.byteCount *= tuning(of: node).scale }
-    return limits
-  }
-
   private mutating func randomizeStorage(_ random: inout SplitMix64) {
     journal.maxRetainedLogBytes = Int(random.below(8)) * journal.segmentByteCount
-    if random.chance(1, in: 3) {
-      memory.byteCount =
-        random.chance(1, in: 2) ? 0 : Int(random.draw(from: 100_000...400_000))
-      memory.minValueSize = Int(random.draw(from: 1...24))
-      // Simulated values are short, so most of a file is overhead.
-      memory.spaceAmplification = Int(random.draw(from: 2...200))
-    }
     journal.maxRecycledSegments = Int(random.below(6))
     if random.chance(1, in: 3) { journal.reuseLimit = random.below(12) }
     // Simulated requests are so small that by default every segment would be repacked and none
     // recycled.
     if random.chance(2, in: 3) { journal.repackDivisor = 1000 }
-    if random.chance(1, in: 2) {
-      memory.minHeadroom = Int(random.draw(from: 1000...100_000))
-    }
-    if random.chance(1, in: 2) {
-      journal.keyIndexThreshold = 0
-      journal.maxKeyIndexPercentage = 1000
-      if memory.byteCount == .max { memory.minValueSize = Int(random.draw(from: 1...24)) }
-    }
   }
 
   /// Replaces the plan with one that injects one fault at a time, to measure the resulting
@@ -328,6 +304,10 @@ package struct SimulationPlan: Sendable {
       // as one entry can create.
       stateLimits.historyRevisions = max(stateLimits.historyRevisions, 64)
     }
+    if random.chance(1, in: 4) {
+      stateLimits.requestWindow = random.draw(from: 30...200)
+      stateLimits.storedReplyBytes = Int(random.draw(from: 4000...40_000))
+    }
     if random.chance(1, in: 4) { stateLimits.cleanupSteps = Int(random.draw(from: 1...8)) }
     if random.chance(1, in: 6) { stateLimits.pageKeys = Int(random.draw(from: 5...12)) }
     if random.chance(1, in: 8) { stateLimits.oneShots = Int(random.draw(from: 8...60)) }
@@ -408,7 +388,7 @@ package struct SimulationPlan: Sendable {
 package struct NodeTuning: Sendable {
   /// The maximum number of keys in a leaf of the node's tree.
   let leafCapacity: Int
-  /// The factor for the plan's turn budget, snapshot threshold, and memory limit.
+  /// The factor for the plan's turn budget and snapshot threshold.
   let scale: Int
 
   package init(leafCapacity: Int = .max, scale: Int = 1) {

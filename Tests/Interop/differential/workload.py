@@ -13,8 +13,8 @@ KEYS = [PREFIX + bytes([letter]) + suffix for letter in b"abcdef"
 # Keys that the ordinary user may not access.
 FOREIGN_KEYS = [b"\0", b"a", PREFIX[:-1], PREFIX_END, b"\xff", b"\xff\xff"]
 
-# Sizes at which a value is handled differently: varints, eviction, small replies, allocator size
-# classes, HTTP/2 frames and windows, watch batches, and pages.
+# Sizes at which a value is handled differently: varints, small replies, allocator size classes,
+# HTTP/2 frames and windows, watch batches, and pages.
 SMALL_SIZES = [128, 256, KIB, 2 * KIB, 4 * KIB, 8 * KIB, 16 * KIB, 32 * KIB, 64 * KIB]
 LARGE_SIZES = [256 * KIB, MIB, limits.MAX_VALUE_SIZE, limits.MAX_REQUEST_SIZE, 2 * MIB]
 

@@ -27,8 +27,6 @@ final class FaultyDisk: Disk {
     try files.read(name, at: offset, byteCount: byteCount)
   }
 
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try files.open(name) }
-
   func identity(of name: String) throws(DiskError) -> FileIdentity {
     try files.identity(of: name)
   }
@@ -72,9 +70,11 @@ final class FaultyDisk: Disk {
       journal.append(ticket: next, entries: [FileDiskTests.entry(next, byteCount: 700)])
       next += 1
       FileDiskTests.wait(for: disk.files, atMost: 20)
-      let report = journal.poll()
-      acknowledged = report.durableTicket ?? acknowledged
-      if report.failure != nil { return acknowledged }
+      do {
+        acknowledged = try journal.pollDurableTicket() ?? acknowledged
+      } catch {
+        return acknowledged
+      }
       try #require(next - base < 10_000, "write failure was not reported")
     }
   }
@@ -131,9 +131,7 @@ final class FaultyDisk: Disk {
       var isDurable = false
       while !isDurable, journal.admitsWrites {
         FileDiskTests.wait(for: disk)
-        let report = journal.poll()
-        try #require(report.failure == nil)
-        isDurable = report.durableTicket == ticket
+        isDurable = try journal.pollDurableTicket() == ticket
       }
       try #require(ticket < 400, "full disk was not detected")
     }
@@ -142,7 +140,7 @@ final class FaultyDisk: Disk {
     while !journal.admitsWrites {
       journal.retry()
       FileDiskTests.wait(for: disk)
-      try #require(journal.poll().failure == nil)
+      _ = try journal.poll()
     }
     for _ in 0..<60 { try write() }
   }
@@ -150,9 +148,7 @@ final class FaultyDisk: Disk {
   private static func wait(for ticket: UInt64, _ journal: Journal, _ disk: FileDisk) throws {
     while true {
       FileDiskTests.wait(for: disk)
-      let report = journal.poll()
-      try #require(report.failure == nil)
-      if report.durableTicket == ticket { return }
+      if try journal.pollDurableTicket() == ticket { return }
     }
   }
 
@@ -177,13 +173,14 @@ final class FaultyDisk: Disk {
       )
       for ticket in UInt64(1)...3 {
         journal.append(ticket: ticket, entries: [FileDiskTests.entry(ticket, byteCount: 5000)])
-        while journal.poll().durableTicket != ticket { FileDiskTests.wait(for: disk) }
+        while try journal.pollDurableTicket() != ticket { FileDiskTests.wait(for: disk) }
       }
       var lines: [String] = []
       #expect(DataDirectory(at: scratch.path).check { lines.append($0) } == .refused)
       #expect(lines.first?.contains("another process") == true)
       // Wait for the spare segment to be preallocated before closing the directory.
-      while journal.poll().failure == nil, try !disk.list().contains("0000000000000002.log") {
+      while try !disk.list().contains("0000000000000002.log") {
+        _ = try journal.poll()
         FileDiskTests.wait(for: disk, atMost: 100)
       }
     }

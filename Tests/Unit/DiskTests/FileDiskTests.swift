@@ -102,7 +102,7 @@ extension Capability {
     var durable: UInt64 = 0
     while durable == 0 {
       Self.wait(for: disk)
-      durable = journal.poll().durableTicket ?? 0
+      durable = try journal.pollDurableTicket() ?? 0
     }
     #expect(durable == 1)
   }
@@ -132,9 +132,7 @@ extension Capability {
       var durable: UInt64 = 0
       while durable < 300 {
         Self.wait(for: disk)
-        let report = journal.poll()
-        try #require(report.failure == nil)
-        durable = max(durable, report.durableTicket ?? 0)
+        durable = max(durable, try journal.pollDurableTicket() ?? 0)
       }
     }
     let disk = try FileDisk(at: scratch.path, ring: ring)
@@ -168,7 +166,7 @@ extension Capability {
         var durable: UInt64?
         while durable == nil {
           Self.wait(for: disk)
-          durable = journal.poll().durableTicket
+          durable = try journal.pollDurableTicket()
         }
       } catch {
         Issue.record("\(error)")
@@ -283,7 +281,7 @@ extension Capability {
     try #require(disk.backend == .ring)
     let (journal, _) = try Journal.open(on: disk, as: Self.identity, settings: Self.settings)
     journal.append(ticket: 1, entries: [Self.entry(1, byteCount: 100)])
-    while journal.poll().durableTicket == nil { Self.wait(for: disk) }
+    while try journal.pollDurableTicket() == nil { Self.wait(for: disk) }
     let file = try Directory(at: scratch.path).open("0000000000000001.log", for: .reading)
     let error = #expect(throws: SystemError.self) { try file.lock(.exclusive) }
     #expect(error?.isLocked == true)
@@ -346,5 +344,12 @@ extension Capability {
   @Test func reportsDirectoryCreationFailure() throws {
     let error = #expect(throws: DiskError.self) { try FileDisk(at: "/proc/nowhere/data") }
     #expect(error?.reason == .notFound)
+  }
+}
+
+extension Journal {
+  /// Polls the journal, and returns the latest ticket that became durable.
+  func pollDurableTicket() throws(DiskError) -> UInt64? {
+    try poll().compactMap { if case .persisted(let ticket) = $0 { ticket } else { nil } }.last
   }
 }

@@ -14,9 +14,7 @@ import Testing
     var status = ClusterStatus.example.nodes[0]
     status.members[1].link.failureCount = 3
     status.members[1].link.roundTrips.add(2_000_000)
-    // The memory quota is half used, and the disk quota only a tenth.
-    (status[.memoryQuotaUsedBytes], status[.memoryQuotaBytes]) = (500, 1000)
-    (status[.diskQuotaUsedBytes], status[.diskQuotaBytes]) = (10_000, 100_000)
+    (status[.quotaUsedBytes], status[.quotaBytes]) = (10_000, 20_000)
     server.cluster = ClusterStatus(responder: status.node, nodes: [status])
     for body in [#"{"key":"aw=="}"#, #"{"key":"aw=="}"#, "{}"] {
       _ = server.sendRequest("POST /v3/kv/put", body: body)

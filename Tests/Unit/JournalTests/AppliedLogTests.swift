@@ -26,8 +26,8 @@ import Testing
       as: JournalHarness.identity,
       settings: settings,
       load: { reader throws(JournalError) in
-        while try reader.nextChunk() != nil {}
-        startup.snapshot = reader.header?.index ?? .zero
+        while try reader.nextChunk(from: disk) != nil {}
+        startup.snapshot = reader.header.index
         startup.applied = []
         startup.loadCount += 1
       },

@@ -344,7 +344,7 @@ struct JournalWorkload {
     let (journal, _) = try Journal.open(on: disk, as: identity, settings: settings)
     journal.saveSnapshot(header, from: SnapshotTests.ChunkSource([content]))
     disk.finish()
-    _ = journal.poll()
+    _ = journal.pollSummary()
     return (journal, disk)
   }
 
@@ -359,15 +359,7 @@ struct JournalWorkload {
       violations.append("snapshot contents differ from those saved")
     }
     harness.snapshotIndex = base
-    if let partial = harness.recovered.incomingSnapshot {
-      if partial.snapshot != peer?.journal.newestSnapshot?.descriptor {
-        violations.append("partial snapshot does not match the peer's snapshot")
-      }
-      // The partial snapshot covers committed entries, so the workload must not truncate them.
-      harness.snapshotIndex = partial.snapshot.metadata.index.rawValue
-    } else {
-      peer = nil
-    }
+    peer = nil
     harness.adoptRecoveredState()
   }
 }

@@ -88,10 +88,10 @@ import Testing
     let (header, footer) = (0..<24 + Int(valid.uint32(at: 20)) + 4, valid.count - 24..<valid.count)
     let limit = UInt32(SnapshotFormat.chunkLimit)
     let cases: [(offset: Int, value: UInt32, resealed: Range<Int>?, expected: String)] = [
-      (0, 0, header, "magic"), (8, 3, header, "version"),
+      (0, 0, header, "magic"), (8, 2, header, "version"),
       (20, 1 << 18, nil, "incomplete"), (20, 1 << 18 + 1, nil, "snapshot header"),
       (24, 1, nil, "checksum"), (header.count, limit, nil, "incomplete"),
-      (header.count, limit + 1, nil, "chunk"), (footer.lowerBound, 9, footer, "chunk count"),
+      (header.count, limit + 1, nil, "chunk"), (footer.lowerBound, 9, footer, "checksum"),
       (footer.lowerBound + 16, 0, footer, "checksum"), (valid.count - 4, 0, nil, "checksum"),
     ]
     for (offset, value, resealed, expected) in cases {
@@ -144,29 +144,21 @@ import Testing
         summary: .init()
       )
     }
-    let base = { SnapshotFileReference(index: LogIndex($0), byteCount: 1, checksum: 1).encoded() }
     let start = [UInt8](repeating: 0, count: 8) + SnapshotMetadata(bootstrap: .none).encoded()
     let decodes = [
       (try? GroupHeader(decodingAll: group(1).encoded())) != nil,
       (try? GroupHeader(decodingAll: group(2).encoded())) != nil,
       (try? group(1).decode([0])) != nil,
-      (try? SnapshotFileReference(decodingAll: base(1))) != nil,
-      (try? SnapshotFileReference(decodingAll: base(0))) != nil,
       (try? SnapshotFileHeader(decodingAll: start)) != nil,
     ]
-    #expect(decodes == [true, false, false, true, false, false])
+    #expect(decodes == [true, false, false, false])
   }
 
   @Test func recognizesOnlyCanonicalFileNames() {
     let (zero, ten) = ("0000000000000000", "000000000000000a")
-    let names = [
-      "\(ten).log", "\(ten).snapshot", "\(ten)-\(zero)-\(ten).partial", "\(ten)-\(ten)-\(ten).keys",
-      "last-segment-\(ten)",
-    ]
+    let names = ["\(ten).log", "\(ten).snapshot", "last-segment-\(ten)"]
     let parsers: [(String) -> UInt64?] = [
-      FileName.segmentNumber, { FileName.snapshotIndex($0)?.rawValue },
-      { FileName.parsePartial($0)?.0.rawValue }, { FileName.parseKeyIndex($0)?.index.rawValue },
-      FileName.markedSegment,
+      FileName.segmentNumber, { FileName.snapshotIndex($0)?.rawValue }, FileName.markedSegment,
     ]
     for (name, parse) in zip(names, parsers) {
       #expect(names.map(parse) == names.map { $0 == name ? 10 : nil }, "\(name)")

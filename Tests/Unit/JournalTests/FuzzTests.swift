@@ -103,36 +103,4 @@ import Testing
       _ = try? LogRecord(decodingAll: bytes)
     }
   }
-
-  /// The node must start and complete the transfer even if the partial file's name or contents are
-  /// corrupt.
-  @Test func transferCompletesDespiteMutatedPartialSnapshot() throws {
-    let sender = try PartialSnapshotTests.makeSender()
-    let original = try PartialSnapshotTests.makeReceiver(with: 45_000, of: sender)
-    let name = try #require(try PartialSnapshotTests.partialFiles(on: original.disk).first)
-    let partialBytes = try original.disk.read(name, at: 0, byteCount: 45_000)
-    var random = SplitMix64(seed: 13)
-    var resumeCount = 0
-    for round in 0..<Self.iterationCount {
-      let disk = original.disk.copy()
-      var (bytes, nameBytes) = (partialBytes, Array(name.utf8))
-      if round % 8 == 0 { Self.mutate(&nameBytes, &random) } else { Self.mutate(&bytes, &random) }
-      let scalars = nameBytes.map { UnicodeScalar($0 == 47 || $0 == 0 ? 45 : $0 & 0x7F) }
-      let mutatedName = String(String.UnicodeScalarView(scalars))
-      try disk.tamper(.remove(name))
-      try disk.tamper(
-        .write(mutatedName + (round % 16 == 0 ? ".partial" : ""), offset: 0, bytes: bytes)
-      )
-      try JournalInspection(of: disk).dump { _ in }
-      let receiver = try JournalHarness(settings: PartialSnapshotTests.settings, disk: disk)
-      // A mutated name may identify a different snapshot, in which case the transfer starts over.
-      let incoming = receiver.recovered.incomingSnapshot
-      let isSameSnapshot = incoming?.snapshot == (try PartialSnapshotTests.descriptor(sender))
-      let start = isSameSnapshot ? incoming?.byteCount ?? 0 : 0
-      if start > 0 { resumeCount += 1 }
-      guard round % 10 == 0 else { continue }
-      try PartialSnapshotTests.completeTransfer(receiver, from: sender, at: start)
-    }
-    #expect(resumeCount > Self.iterationCount / 10, "\(resumeCount)")
-  }
 }

@@ -92,13 +92,6 @@ import Testing
     Self.checkEntries(of: recovered)
   }
 
-  @Test func snapshotKeyIndexStaysReadable() throws {
-    let disk = try Self.loadFixture("keys") { try SnapshotKeyIndexTests.makeHarness() }
-    let (_, content, recovered) = try SnapshotKeyIndexTests.recover(disk)
-    #expect(recovered.findings.isEmpty)
-    #expect(content == [UInt8](1...9))
-  }
-
   private static func checkEntries(of recovered: RecoveryResult) {
     for entry in recovered.entries {
       let expected = JournalHarness.entry(

@@ -27,15 +27,15 @@ extension Journal {
     byteCount: Int,
     on disk: SimulatedDisk
   ) throws -> [UInt8]? {
-    startReading(snapshot, at: offset, byteCount: byteCount, tag: 0)
+    startReading(SnapshotRead(snapshot, at: offset, byteCount: byteCount))
     return try completeLastJob(on: disk).snapshotReads.first?.1
   }
 
   /// Runs the most recently submitted job to completion and leaves all other jobs pending.
-  private func completeLastJob(on disk: SimulatedDisk) throws -> JournalReport {
+  private func completeLastJob(on disk: SimulatedDisk) throws -> PollSummary {
     let job = try #require(disk.pendingJobIDs.last)
     while disk.pendingJobIDs.contains(job) { disk.step(job) }
-    return poll()
+    return pollSummary()
   }
 }
 

@@ -100,7 +100,7 @@ final class JournalHarness {
   }
 
   func poll() {
-    if let durable = journal.poll().durableTicket { acknowledged = max(acknowledged, durable) }
+    acknowledged = max(acknowledged, journal.pollSummary().durableTicket ?? 0)
   }
 
   /// Reopens the journal from the current disk contents.

@@ -110,7 +110,7 @@ import Testing
     func second(_ seconds: UInt64) -> Instant { Instant(nanoseconds: seconds * 1_000_000_000) }
     func durable(at time: Instant) -> UInt64? {
       harness.disk.advance(to: time)
-      return harness.journal.poll().durableTicket
+      return harness.journal.pollSummary().durableTicket
     }
     harness.append([10])
     harness.disk.stall(until: second(5))

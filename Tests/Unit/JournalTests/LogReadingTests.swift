@@ -31,13 +31,14 @@ import Testing
     _ range: ClosedRange<LogIndex>,
     _ byteLimit: Int
   ) -> EntryReadResult? {
-    harness.journal.startReadingLog(range, byteLimit: byteLimit, tag: 5)
+    let request = EntryRead(range, byteLimit: byteLimit)
+    harness.journal.startReading(request)
     while true {
       harness.disk.finish()
-      let report = harness.journal.poll()
+      let report = harness.journal.pollSummary()
       #expect(report.failure == nil)
       if let result = report.logReads.first {
-        #expect(result.tag == 5)
+        #expect(result.request == request)
         return result.found
       }
     }

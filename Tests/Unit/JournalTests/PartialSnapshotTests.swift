@@ -1,10 +1,10 @@
 import RoostBase
-import RoostJournal
+@testable import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Testing
 
-/// Tests that an interrupted snapshot transfer resumes from the last valid chunk after a restart.
+/// Tests snapshot transfers that are interrupted, replaced, or rejected.
 @Suite struct PartialSnapshotTests {
   static let settings = {
     var settings = JournalSettings.tiny
@@ -61,16 +61,8 @@ import Testing
     #expect(try partialFiles(on: receiver.disk).isEmpty)
   }
 
-  static func partialFileName(_ numbers: UInt64...) -> String {
-    let fields = numbers.map { number in
-      let digits = String(number, radix: 16)
-      return String(repeating: "0", count: 16 - digits.count) + digits
-    }
-    return fields.joined(separator: "-") + ".partial"
-  }
-
   static func partialFiles(on disk: SimulatedDisk) throws -> [String] {
-    try disk.list().filter { $0.hasSuffix(".partial") }
+    try disk.list().filter { $0.contains("-") && $0.hasSuffix(".snapshot.new") }
   }
 
   /// Returns a journal that has received and written the first `byteCount` bytes of the snapshot.
@@ -86,47 +78,29 @@ import Testing
     return receiver
   }
 
-  @Test func resumesSnapshotTransferAfterRestart() throws {
+  @Test func restartDiscardsPartialSnapshot() throws {
     let sender = try Self.makeSender()
     let receiver = try Self.makeReceiver(with: 30_000, of: sender)
-    for last: UInt64 in [30_000, 30_500, 47_000] {
-      let start = receiver.journal.receivedByteCount
-      try Self.send(start..<last, from: sender, to: receiver.journal)
-      receiver.runUntilIdle()
-      receiver.disk.kill()
-      try receiver.reopen()
-      let incoming = try #require(receiver.recovered.incomingSnapshot)
-      #expect(incoming.snapshot == (try Self.descriptor(sender)))
-      // Only the incomplete last chunk is lost.
-      #expect(incoming.byteCount <= last && incoming.byteCount > last - 1008)
-      #expect(receiver.recovered.snapshot == nil && receiver.recovered.findings.isEmpty)
-      #expect(receiver.recovered.entries.count == 2)
-      #expect(receiver.journal.receivedByteCount == incoming.byteCount)
-    }
-    try Self.completeTransfer(receiver, from: sender, at: receiver.journal.receivedByteCount)
+    #expect(try Self.partialFiles(on: receiver.disk).count == 1)
+    receiver.disk.kill()
     try receiver.reopen()
-    #expect(receiver.recovered.incomingSnapshot == nil)
+    #expect(try Self.partialFiles(on: receiver.disk).isEmpty)
+    #expect(receiver.recovered.snapshot == nil && receiver.recovered.findings.isEmpty)
+    #expect(receiver.recovered.entries.count == 2)
+    #expect(throws: SnapshotReceiveError.outOfOrder(expectedOffset: 0)) {
+      try Self.send(30_000..<31_000, from: sender, to: receiver.journal)
+    }
+    try Self.completeTransfer(receiver, from: sender, at: 0)
+    try receiver.reopen()
     #expect(receiver.recovered.snapshot?.header == SnapshotTests.makeHeader(50))
   }
 
-  /// Periodic syncs limit how many received chunks a power loss can discard.
-  @Test func powerLossDiscardsOnlyUnsyncedChunks() throws {
-    let sender = try Self.makeSender()
-    let receiver = try Self.makeReceiver(with: 48_100, of: sender)
-    receiver.disk.crash { false }
-    try receiver.reopen()
-    let incoming = try #require(receiver.recovered.incomingSnapshot)
-    #expect(incoming.byteCount + 32 * UInt64(Self.settings.snapshotChunkByteCount) + 4800 > 48_100)
-    try Self.completeTransfer(receiver, from: sender, at: incoming.byteCount)
-  }
-
-  @Test func resumesFromValidOffsetAtEveryCrashPoint() throws {
+  @Test func recoversWholeSnapshotOrNoneAtEveryCrashPoint() throws {
     var random = SplitMix64(seed: 11)
     let sender = try Self.makeSender()
     let totalByteCount = try Self.descriptor(sender).byteCount
     let receiver = try Self.makeReceiver(with: 0, of: sender)
-    var crashCount = 0
-    var resumeOffsets: Set<UInt64> = []
+    var (crashCount, installCount) = (0, 0)
     while receiver.journal.newestSnapshot == nil {
       let start = receiver.journal.receivedByteCount
       try Self.send(start..<min(totalByteCount, start + 3700), from: sender, to: receiver.journal)
@@ -136,80 +110,33 @@ import Testing
         try CrashConsistencyTests.forEachCrashOutcome(of: receiver.disk, random: &random) { disk in
           crashCount += 1
           let reopened = try JournalHarness(settings: Self.settings, disk: disk)
-          #expect(reopened.recovered.findings.isEmpty)
+          #expect(try reopened.recovered.findings.isEmpty && Self.partialFiles(on: disk).isEmpty)
           if let snapshot = reopened.recovered.snapshot {
+            installCount += 1
             #expect(snapshot.descriptor == (try Self.descriptor(sender)))
             #expect(try reopened.loadSnapshot() == Self.content)
-            return
+          } else if crashCount % 10 == 0 {
+            try Self.completeTransfer(reopened, from: sender, at: 0)
           }
-          let start = reopened.recovered.incomingSnapshot?.byteCount ?? 0
-          resumeOffsets.insert(start)
-          guard crashCount % 10 == 0 else { return }
-          try Self.completeTransfer(reopened, from: sender, at: start)
         }
       }
     }
-    #expect(crashCount > 100 && resumeOffsets.count > 10, "\(crashCount), \(resumeOffsets)")
+    #expect(crashCount > 100 && installCount > 0, "\(crashCount), \(installCount)")
   }
 
-  @Test func resumedTransferRefetchesCorruptChunk() throws {
+  @Test func rejectsSnapshotWhosePartialFileWasCorrupted() throws {
     let sender = try Self.makeSender()
-    for bit in stride(from: 3, to: 40_000 * 8, by: 7919) {
-      let receiver = try Self.makeReceiver(with: 40_000, of: sender)
-      let name = try #require(try Self.partialFiles(on: receiver.disk).first)
-      try receiver.disk.flipBit(bit, of: name)
-      try receiver.reopen()
-      let start = receiver.recovered.incomingSnapshot?.byteCount ?? 0
-      #expect(start <= UInt64(bit / 8))
-      try Self.completeTransfer(receiver, from: sender, at: start)
-    }
-  }
-
-  @Test func removesInvalidPartialSnapshots() throws {
-    let sender = try Self.makeSender()
-    let otherReceiver = try Self.makeReceiver(with: 20_000, of: sender)
-    let name = try #require(try Self.partialFiles(on: otherReceiver.disk).first)
-    let bytes = try otherReceiver.disk.read(name, at: 0, byteCount: 20_000)
     let descriptor = try Self.descriptor(sender)
-    func fileName(_ index: UInt64, _ byteCount: UInt64) -> String {
-      Self.partialFileName(index, byteCount, descriptor.checksum)
-    }
-    let names = [
-      // Older than the current snapshot, named for the wrong index, or larger than the total size.
-      fileName(30, descriptor.byteCount), fileName(51, descriptor.byteCount), fileName(50, 19_999),
-      // Malformed names.
-      "x.partial", "1-2-3.partial", "-" + name,
-    ]
-    for name in names {
-      let receiver = try Self.makeSender(40)
-      try receiver.disk.tamper(.write(name, offset: 0, bytes: bytes))
-      try receiver.reopen()
-      #expect(receiver.recovered.incomingSnapshot == nil, "\(name)")
-      #expect(try Self.partialFiles(on: receiver.disk).isEmpty, "\(name)")
+    let name = FileName.partial(descriptor)
+    for bit in stride(from: 3, to: 40_000 * 8, by: 79_190) {
+      let receiver = try Self.makeReceiver(with: 40_000, of: sender)
+      try receiver.disk.tamper(.sync(name))
+      try receiver.disk.flipBit(bit, of: name)
+      try Self.send(40_000..<descriptor.byteCount, from: sender, to: receiver.journal)
+      receiver.runUntilIdle()
+      #expect(receiver.journal.newestSnapshot == nil, "bit \(bit)")
       try Self.completeTransfer(receiver, from: sender, at: 0)
     }
-    // A partial snapshot from another cluster is also removed.
-    let other = JournalIdentity(cluster: ClusterID(1), node: NodeID(3))
-    let disk = SimulatedDisk()
-    _ = try Journal.open(on: disk, as: other, settings: Self.settings)
-    try disk.tamper(.write(name, offset: 0, bytes: bytes))
-    let (_, recovered) = try Journal.open(on: disk, as: other, settings: Self.settings)
-    #expect(recovered.incomingSnapshot == nil)
-    #expect(try Self.partialFiles(on: disk).isEmpty)
-  }
-
-  @Test func keepsOnlyNewestPartialSnapshot() throws {
-    let (sender, newer) = (try Self.makeSender(50), try Self.makeSender(60))
-    let receiver = try Self.makeReceiver(with: 20_000, of: newer)
-    let older = try Self.makeReceiver(with: 30_000, of: sender)
-    let name = try #require(try Self.partialFiles(on: older.disk).first)
-    let bytes = try older.disk.read(name, at: 0, byteCount: 30_000)
-    try receiver.disk.tamper(.write(name, offset: 0, bytes: bytes))
-    try receiver.reopen()
-    #expect(receiver.recovered.incomingSnapshot?.snapshot == (try Self.descriptor(newer)))
-    #expect(try Self.partialFiles(on: receiver.disk).count == 1)
-    // The older partial file was removed, so that transfer starts from offset 0.
-    try Self.completeTransfer(receiver, from: sender, at: 0)
   }
 
   @Test func newTransferReplacesPartialSnapshot() throws {
@@ -217,8 +144,7 @@ import Testing
     let receiver = try Self.makeReceiver(with: 20_000, of: sender)
     try Self.send(0..<10_000, from: newer, to: receiver.journal)
     receiver.runUntilIdle()
-    let descriptor = try Self.descriptor(newer)
-    let name = Self.partialFileName(60, descriptor.byteCount, descriptor.checksum)
+    let name = FileName.partial(try Self.descriptor(newer))
     #expect(try Self.partialFiles(on: receiver.disk) == [name])
     try Self.completeTransfer(receiver, from: newer, at: 10_000)
   }
@@ -253,10 +179,10 @@ import Testing
     receiver.disk.nextOperationFailure = .noSpace
     try Self.send(20_000..<21_000, from: sender, to: receiver.journal)
     for job in receiver.disk.pendingJobIDs where !saveJobs.contains(job) { receiver.disk.step(job) }
-    let report = receiver.journal.poll()
+    let report = receiver.journal.pollSummary()
     #expect(report.rejectedSnapshot == (try Self.descriptor(sender)))
     #expect(report.rejectionReason?.reason == .noSpace)
-    #expect(report.snapshotFailure == nil && receiver.journal.isSavingSnapshot)
+    #expect(report.saveFailure == nil && receiver.journal.isSavingSnapshot)
     receiver.runUntilIdle()
     #expect(receiver.journal.newestSnapshot?.header == SnapshotTests.makeHeader(2))
     try Self.completeTransfer(receiver, from: sender, at: 0)
@@ -275,7 +201,7 @@ import Testing
     try Self.send(0..<11_100, from: sender, to: receiver.journal)
     let writes = receiver.disk.pendingJobIDs
     receiver.disk.step(writes[0])
-    #expect(receiver.journal.poll().rejectedSnapshot == (try Self.descriptor(sender)))
+    #expect(receiver.journal.pollSummary().rejectedSnapshot == (try Self.descriptor(sender)))
     try Self.send(0..<3700, from: sender, to: receiver.journal)
     while let lateWrite = receiver.disk.pendingJobIDs.first(where: { writes.contains($0) }) {
       receiver.disk.step(lateWrite)

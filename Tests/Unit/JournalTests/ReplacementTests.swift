@@ -62,7 +62,7 @@ import Testing
     let entry = JournalHarness.entry(41, term: Term(7), byteCount: 100)
     journal.append(ticket: 1, entries: [entry])
     disk.finish()
-    #expect(journal.poll().durableTicket == 1)
+    #expect(journal.pollSummary().durableTicket == 1)
     let (_, reopened) = try Journal.open(on: disk, as: identity, settings: .tiny)
     #expect(reopened.entries == [entry])
   }
@@ -73,14 +73,6 @@ import Testing
     try Journal.replace(on: harness.disk, with: Self.seed(), settings: .tiny)
     #expect(try Self.oldFiles(of: harness.disk, in: "before-beef/") == originalFiles)
     try Self.verifyNewJournal(harness.disk)
-  }
-
-  @Test func movesOldKeyIndexToBackupDirectory() throws {
-    let disk = try Self.makeHarness().disk
-    let name = "0000000000000001-0000000000000002-0000000000000003.keys"
-    try disk.perform([.fill(name, byteCount: 4096), .sync(name), .syncDirectory])
-    try Journal.replace(on: disk, with: Self.seed(), settings: .tiny)
-    #expect(try disk.list().filter { $0.hasSuffix(name) } == ["before-beef/\(name)"])
   }
 
   /// After a crash, either the old journal is intact or repeating the call completes the

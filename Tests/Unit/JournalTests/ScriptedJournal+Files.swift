@@ -61,7 +61,6 @@ extension ScriptedJournal {
     switch line.command {
     case "files": print(try disk.files.list().joined(separator: " "))
     case "exists":
-      print("log of \(try Journal.logByteCount(on: disk)) bytes")
       print("unfinished replacement: \(try Journal.unfinishedReplacement(on: disk) != nil)")
       print("exists: \(try Journal.exists(on: disk))")
     case "dump": try JournalInspection(of: disk).dump(to: { print($0) }, progress: progress)
@@ -96,11 +95,6 @@ extension ScriptedJournal {
         from: Source(line)
       )
       try Journal.replace(on: disk, with: seed, settings: settings) { _ in }
-    case "scratch":
-      try ScratchSnapshot.write(Self.header(line), from: Source(line), on: disk) { chunk, payload in
-        print("\(Self.format(chunk)) of a file of \(payload.byteCount)")
-        return !line.has("stop")
-      }
     default: return false
     }
     return true
@@ -136,32 +130,26 @@ extension ScriptedJournal {
     let salvage = try SnapshotSalvage(file(line), in: disk, correctsChunks: corrects) { offset, _ in
       offsets.append(offset)
     }
-    let areIntact = salvage.validChunks.allSatisfy { range in
-      let expected = Source.bytes(range)
-      let offset = UInt64(range.lowerBound)
-      return salvage.readChunk(range) == expected
-        && salvage.payload.read(at: offset, byteCount: range.count, blocking: true) == expected
-        && salvage.payload.read(at: offset, byteCount: 0, blocking: true) == []
-    }
+    let contents = salvage.validChunks.map { salvage.read($0) ?? [] }
+    let ranges = zip(salvage.validChunks, contents).map { $0.offset..<$0.offset + $1.count }
+    let areIntact = contents == ranges.map(Source.bytes)
     let owner = salvage.owner.map { "\($0.rawValue)" } ?? "unknown"
     print("index \(salvage.header?.index ?? .zero), owner \(owner), progress \(offsets)")
     print(
-      "\(areIntact ? "intact" : "WRONG") \(salvage.validChunks), complete \(salvage.isComplete), "
+      "\(areIntact ? "intact" : "WRONG") \(ranges), complete \(salvage.isComplete), "
         + "corrected \(salvage.correctedBitCount), in chunks \(salvage.hasCorrectedChunks)"
     )
   }
 
   // MARK: Snapshots
 
-  /// The state of a snapshot, which has 250 bytes by default, and a key index of `keys` bytes.
+  /// The state of a snapshot, which has 250 bytes by default.
   struct Source: SnapshotSource {
     private var chunks: [[UInt8]]
-    private let keyByteCount: Int?
     private let fails: Bool
 
     init(_ line: Directive) {
       chunks = [Self.bytes(0..<Int(line["bytes"] ?? 250)), []]
-      keyByteCount = line["keys"].map { Int($0) }
       fails = line.has("failing")
     }
 
@@ -172,17 +160,14 @@ extension ScriptedJournal {
       return Array(bytes[range])
     }
 
-    var hasKeyIndex: Bool { keyByteCount != nil }
-    var failure: String? { fails && chunks.count < 2 ? "unreadable value" : nil }
+    var failure: String? { fails && chunks.count < 2 ? "unencodable state" : nil }
 
     mutating func nextChunk() -> [UInt8]? { chunks.isEmpty ? nil : chunks.removeFirst() }
-
-    func keyIndexData(for chunk: [UInt8]) -> [UInt8] { Array(chunk.prefix(keyByteCount ?? 0)) }
   }
 
   /// A consumer that records its calls, and that rejects the state if a directive says so.
   struct Sink: SnapshotSink, CustomStringConvertible {
-    private(set) var description = ""
+    private(set) var description = "chunks"
     private let error: WireError?
 
     init(_ line: Directive) {
@@ -190,13 +175,7 @@ extension ScriptedJournal {
         line.has("invalid") ? .invalid("state") : line.has("newer") ? .incompatible("newer") : nil
     }
 
-    mutating func begin(_ fileSet: SnapshotFileSet) {
-      description +=
-        "files \(fileSet.files.keys.sorted()), primary \(fileSet.primaryIndex ?? .zero)"
-      if fileSet.toleratesCorruptValues { description += ", tolerant" }
-    }
-
-    mutating func add(_ chunk: [UInt8]) { description += ", \(chunk.count)" }
+    mutating func add(_ chunk: [UInt8]) { description += " \(chunk.count)" }
 
     mutating func finish() throws(WireError) {
       if let error { throw error }
@@ -204,25 +183,21 @@ extension ScriptedJournal {
     }
   }
 
-  func load(_ reader: inout SnapshotFileReader) throws(JournalError) {
+  func load(_ reader: inout SnapshotReader) throws(JournalError) {
     var sink = Sink(Directive("load"))
-    while let chunk = try reader.nextChunk({ sink.begin($0) }) { sink.add(chunk) }
+    while let chunk = try reader.nextChunk(from: disk) { sink.add(chunk) }
     print("loaded \(reader.name): \(sink)")
   }
 
   /// Returns the header of the snapshot at the directive's first number.
-  static func header(_ line: Directive, bases: [SnapshotFileReference] = []) -> SnapshotFileHeader {
+  static func header(_ line: Directive) -> SnapshotFileHeader {
     let metadata = SnapshotMetadata(
       index: LogIndex(line.numbers[0]),
       term: Term(line["term"] ?? 1),
       time: ClusterTime(line.numbers[0] * 1000),
       membership: .none
     )
-    return SnapshotFileHeader(
-      metadata: metadata,
-      stateHash: line["hash"] ?? 0,
-      baseSnapshots: bases
-    )
+    return SnapshotFileHeader(metadata: metadata, stateHash: line["hash"] ?? 0)
   }
 
   /// Returns the file that `save` would write, and a descriptor that options can falsify.

@@ -21,7 +21,7 @@ import Testing
 /// A journal with tiny segments that a script drives, and whose disk operations it prints.
 ///
 /// After each directive, the disk runs all jobs that aren't held. The output repeats the directive,
-/// followed by the disk operations, the journal's reports, and the status lines that changed.
+/// followed by the disk operations, the journal's events, and the status lines that changed.
 ///
 ///     new [...] | open [...]      Open the journal on an empty disk | on the current one.
 ///     append 3 [bytes=] [each]    Append entries in one write [or in one write each].
@@ -53,7 +53,13 @@ final class ScriptedJournal {
 
   private func runJobs() {
     guard let journal else { return }
-    repeat { disk.trace += Self.lines(of: journal.poll()) } while disk.runNextJob()
+    repeat {
+      do {
+        disk.trace += try journal.poll().map(Self.format)
+      } catch {
+        print("fatal: \(error.reason) in '\(error.file)'")
+      }
+    } while disk.runNextJob()
   }
 
   private func run(_ line: Directive) throws {
@@ -111,8 +117,7 @@ final class ScriptedJournal {
     switch line.command {
     case "append": append(line, to: journal)
     case "save":
-      let bases = line.has("incremental") ? journal.availableBaseSnapshots : []
-      let header = Self.header(line, bases: bases)
+      let header = Self.header(line)
       guard journal.isNewer(header) else { return print("not newer") }
       journal.saveSnapshot(
         header,
@@ -126,19 +131,12 @@ final class ScriptedJournal {
       try journal.receive(Array(bytes[range]), at: UInt64(range.lowerBound), of: snapshot)
     case "send":
       let (offset, byteCount) = (line["from"] ?? 0, Int(line["count"] ?? 10_000))
-      journal.startReading(
-        Self.snapshot(line, settings).1,
-        at: offset,
-        byteCount: byteCount,
-        tag: 0
-      )
+      let snapshot = Self.snapshot(line, settings).1
+      journal.startReading(SnapshotRead(snapshot, at: offset, byteCount: byteCount))
     case "load": journal.startLoading(into: Sink(line))
-    case "iterate":
-      var iterator = journal.makeSnapshotIterator(at: LogIndex(number))
-      while let chunk = iterator?.nextChunk(from: disk) { print("chunk of \(chunk.count) bytes") }
     case "read":
       let range = LogIndex(number)...LogIndex(line.numbers[1])
-      journal.startReadingLog(range, byteLimit: Int(line["limit"] ?? 100_000), tag: 0)
+      journal.startReading(EntryRead(range, byteLimit: Int(line["limit"] ?? 100_000)))
     case "retain": journal.retainLog(from: number == 0 ? nil : LogIndex(number))
     case "retry": journal.retry()
     case "conserve": journal.conserveSpace(number == 1)
@@ -146,7 +144,7 @@ final class ScriptedJournal {
       now = now.advanced(by: .milliseconds(number))
       journal.scrub(now: now)
     case "check-files": journal.checkFiles()
-    case "job": journal.start(OperationList([.syncDirectory]), tag: number)
+    case "job": journal.start(OperationList([.syncDirectory]))
     case "free": journal.free([0])
     case "end":
       guard let end = journal.stableLogEnd else { return print("no stable end") }
@@ -190,7 +188,6 @@ final class ScriptedJournal {
       (journal.receivedByteCount > 0, "received \(journal.receivedByteCount)"),
       (journal.logSpace != .available, "space \(journal.logSpace)"),
       (journal.damagedFileCount > 0, "\(journal.damagedFileCount) damaged"),
-      (!journal.damagedSnapshots.isEmpty, "damaged snapshots \(journal.damagedSnapshots.sorted())"),
       (journal.repairIndex != nil, "needs snapshot at \(journal.repairIndex ?? .zero)"),
     ].filter(\.0).map(\.1)
     let space = journal.diskByteCount.map {
@@ -204,31 +201,25 @@ final class ScriptedJournal {
     ].compactMap { $0 }
   }
 
-  private static func lines(of report: JournalReport) -> [String] {
-    var lines: [String?] = [
-      report.durableTicket.map { "durable ticket \($0)" },
-      report.savedSnapshot.map { "saved \($0.header.index)" },
-      report.receivedSnapshot.map { "received \($0.header.index)" },
-      report.rejectedSnapshot.map { "rejected \($0.metadata.index)" },
-      report.rejectionReason.map { "because of \($0.reason)" },
-      report.snapshotFailure.map { "save failed: \($0.reason)" },
-      report.snapshotAbortReason.map { "save aborted: \($0)" },
-      report.archiveFailure,
-      report.loadResult.map { "loaded \($0.snapshot.metadata.index): \($0.sink)" },
-      report.loadFailure.map { "load failed: \($0)" },
-      report.failure.map { "fatal: \($0.reason) in '\($0.file)'" },
-    ]
-    for (_, found) in report.logReads {
-      lines.append(found.map { "read \(format($0.entries, after: $0.previous))" } ?? "read failed")
+  private static func format(_ event: JournalEvent) -> String {
+    switch event {
+    case .persisted(let ticket): "durable ticket \(ticket)"
+    case .readEntries(_, let found):
+      found.map { "read \(format($0.entries, after: $0.previous))" } ?? "read failed"
+    case .readSnapshot(_, let bytes): bytes.map { "sends \(format($0))" } ?? "sends nothing"
+    case .saved(let snapshot): "saved \(snapshot.header.index)"
+    case .saveFailed(let reason): "save failed: \(reason.prefix { $0 != ";" })"
+    case .wroteChunk(_, let byteCount): "wrote \(byteCount)"
+    case .received(let snapshot): "received \(snapshot.header.index)"
+    case .rejected(let snapshot, let error):
+      "rejected \(snapshot.metadata.index)" + (error.map { " because of \($0.reason)" } ?? "")
+    case .loaded(let snapshot, .success(let sink)): "loaded \(snapshot.metadata.index): \(sink)"
+    case .loaded(_, .failure(let error)): "load failed: \(error)"
+    case .finished(let work): "finished \(type(of: work))"
+    case .archiveFailed(let reason): reason
+    case .damaged(let corruption): "damaged: \(corruption)"
+    case .repaired(let file): "repaired: \(file)"
     }
-    for (_, bytes) in report.snapshotReads {
-      lines.append(bytes.map { "sends \(format($0))" } ?? "sends nothing")
-    }
-    for chunk in report.writtenChunks { lines.append("wrote \(chunk.byteCount)") }
-    for file in report.damagedFiles { lines.append("damaged: \(file)") }
-    for file in report.repairedFiles { lines.append("repaired: \(file)") }
-    for job in report.finishedJobs { lines.append("finished job \(job.tag)") }
-    return lines.compactMap { $0 }
   }
 
   static func format(_ bytes: [UInt8]) -> String {
@@ -246,7 +237,6 @@ final class ScriptedJournal {
       "term \(recovered.hardState.term), vote \(recovered.hardState.vote)",
       "commit \(recovered.commitHint)",
       recovered.snapshot.map { "snapshot \($0.header.index)" },
-      recovered.incomingSnapshot.map { "\($0.byteCount) bytes of \($0.snapshot.metadata.index)" },
       recovered.appliedLog.map { "applied \($0.byteCount) bytes through \($0.metadata.index)" },
       recovered.lastPositionBeforeCorruption.map { "lost through \($0.index)/\($0.term)" },
       recovered.wasCopied ? "copied" : nil,

@@ -8,18 +8,10 @@ import Testing
 /// Tests finding and repairing damaged files while the journal is running.
 @Suite struct ScrubTests {
   enum Target: CaseIterable {
-    case identity, marker, oldSegment, activeSegment, baseSnapshot, newestSnapshot, keyIndex, spare
+    case identity, marker, oldSegment, activeSegment, snapshot, spare
   }
 
   enum Damage: CaseIterable { case flippedBit, zeroedSector, removed, truncated, replaced }
-
-  private struct IndexedSource: SnapshotSource {
-    var chunks: ArraySlice<[UInt8]> = [[UInt8](repeating: 5, count: 50_000)]
-    var hasKeyIndex: Bool { true }
-
-    mutating func nextChunk() -> [UInt8]? { chunks.popFirst() }
-    func keyIndexData(for chunk: [UInt8]) -> [UInt8] { Array(chunk.prefix(2000)) }
-  }
 
   /// A journal whose scrubber is driven by a virtual clock.
   private final class Node {
@@ -30,8 +22,8 @@ import Testing
     var journal: Journal { harness.journal }
     var disk: SimulatedDisk { harness.disk }
 
-    /// Creates a journal with three segments and a snapshot at index 4 that has one base.
-    init(_ settings: JournalSettings = .tiny, isIncremental: Bool = true) throws {
+    /// Creates a journal with three segments and a snapshot at index 4.
+    init(_ settings: JournalSettings = .tiny) throws {
       harness = try JournalHarness(settings: settings)
       for _ in 0..<14 {
         harness.append([1400])
@@ -39,25 +31,20 @@ import Testing
       }
       save(at: 2)
       harness.runUntilIdle()
-      save(at: 4, isIncremental: isIncremental)
+      save(at: 4)
       harness.runUntilIdle()
     }
 
-    func save(at index: UInt64, isIncremental: Bool = false) {
-      let header = SnapshotFileHeader(
-        metadata: SnapshotTests.makeHeader(index).metadata,
-        stateHash: index,
-        baseSnapshots: isIncremental ? journal.availableBaseSnapshots : []
-      )
-      journal.saveSnapshot(header, from: IndexedSource())
+    func save(at index: UInt64) {
+      let source = SnapshotTests.ChunkSource([[UInt8](repeating: 5, count: 50_000)])
+      journal.saveSnapshot(SnapshotTests.makeHeader(index), from: source)
     }
 
-    @discardableResult func poll() -> JournalReport {
-      let report = journal.poll()
+    func poll() {
+      let report = journal.pollSummary()
       #expect(report.failure == nil)
       damage += report.damagedFiles
       repairs += report.repairedFiles
-      return report
     }
 
     func run(seconds: Int, savesSnapshots: Bool = true) {
@@ -76,9 +63,7 @@ import Testing
       case .marker: FileName.marker(journal.active.number)
       case .oldSegment: FileName.segment(2)
       case .activeSegment: FileName.segment(journal.active.number)
-      case .baseSnapshot: FileName.snapshot(LogIndex(2))
-      case .newestSnapshot: FileName.snapshot(LogIndex(4))
-      case .keyIndex: try #require(journal.snapshots.keyIndexName)
+      case .snapshot: FileName.snapshot(LogIndex(4))
       case .spare: FileName.segment(journal.active.number + 1)
       }
     }
@@ -154,7 +139,7 @@ import Testing
       harness.append([1450, 1450, 1450])
       repeat {
         harness.disk.finish()
-        let report = harness.journal.poll()
+        let report = harness.journal.pollSummary()
         try #require(report.failure == nil)
         damagedFiles += report.damagedFiles.map(\.file)
       } while !harness.disk.pendingJobIDs.isEmpty
@@ -167,8 +152,8 @@ import Testing
   }
 
   @Test func doesNotRetainDamagedSnapshotForMemberThatWasReceivingIt() throws {
-    let node = try Node(isIncremental: false)
-    let name = try node.name(of: .newestSnapshot)
+    let node = try Node()
+    let name = try node.name(of: .snapshot)
     let descriptor = try #require(node.journal.newestSnapshot).descriptor
     try node.inflict(.flippedBit, on: name)
     #expect(try node.harness.readChunk(of: descriptor, at: 0, byteCount: 1000) == nil)
@@ -177,16 +162,7 @@ import Testing
     #expect(try !node.disk.list().contains(name))
   }
 
-  @Test func replacesSelfContainedSnapshotAndKeepsItsKeyIndex() throws {
-    let node = try Node(isIncremental: false)
-    let (name, keyIndex) = (try node.name(of: .newestSnapshot), try node.name(of: .keyIndex))
-    try node.inflict(.flippedBit, on: name)
-    node.run(seconds: 14)
-    #expect(node.damage.map(\.file) == [name] && node.repairs == [name])
-    #expect(try node.disk.list().contains(keyIndex))
-  }
-
-  @Test(arguments: [Target.oldSegment, .baseSnapshot])
+  @Test(arguments: [Target.oldSegment, .snapshot])
   func keepsDamagedFileUntilReplacementIsDurable(target: Target) throws {
     let node = try Node()
     let name = try node.name(of: target)
@@ -198,7 +174,7 @@ import Testing
     node.disk.capacity = nil
     node.run(seconds: 2)
     #expect(node.repairs == [name])
-    #expect(try !node.disk.list().contains(name))
+    #expect(try node.disk.list().contains(name) == (target == .snapshot))
     try node.expectCleanRestart()
   }
 
@@ -218,31 +194,17 @@ import Testing
     #expect(corruption(errno: 24) == nil)
   }
 
-  @Test func saveFailsIfBaseWasRemoved() throws {
-    let node = try Node()
-    node.save(at: 6, isIncremental: true)
-    try node.inflict(.removed, on: node.name(of: .baseSnapshot))
-    node.disk.finish()
-    #expect(node.poll().snapshotAbortReason?.contains("missing") == true)
-    #expect(node.journal.repairIndex == LogIndex(4))
-    // Once the damage is known, saves succeed, so that memory is freed during a long repair.
-    node.save(at: 6, isIncremental: true)
-    node.disk.finish()
-    #expect(node.poll().savedSnapshot?.header.index == LogIndex(6))
-    #expect(node.journal.damagedFileCount == 1)
-  }
-
   /// The offsets are in the header, a chunk's length, its checksum, its content, and the footer.
   @Test(arguments: [30, 0, 4, 20_100, -26, -10])
   func doesNotSendCorruptSnapshotData(offset: Int) throws {
-    let node = try Node(isIncremental: false)
+    let node = try Node()
     let snapshot = try #require(node.journal.newestSnapshot)
     let start = SnapshotFormat.encodeHeader(snapshot.header, of: ClusterID(77)).count
     let position = offset < 0 ? snapshot.byteCount + offset : offset == 30 ? 30 : start + offset
     func read() throws -> [UInt8]? {
       try node.harness.readChunk(of: snapshot.descriptor, at: UInt64(position), byteCount: 1)
     }
-    let name = try node.name(of: .newestSnapshot)
+    let name = try node.name(of: .snapshot)
     #expect(try read() == node.disk.read(name, at: position, byteCount: 1))
     try node.disk.flipBit(8 * position, of: name)
     #expect(try read() == nil)
@@ -253,7 +215,7 @@ import Testing
     let node = try Node()
     node.run(seconds: 3)
     try node.inflict(.flippedBit, on: FileName.segment(2))
-    node.journal.startReadingLog(LogIndex(5)...LogIndex(7), byteLimit: 1000, tag: 1)
+    node.journal.startReading(EntryRead(LogIndex(5)...LogIndex(7), byteLimit: 1000))
     node.run(seconds: 1, savesSnapshots: false)
     #expect(node.damage.map(\.file) == [FileName.segment(2)])
   }
@@ -292,7 +254,7 @@ import Testing
     #expect(node.journal.scrubber.lastGroups.keys.min() == node.journal.segments.first?.number)
   }
 
-  /// Interleaves the checks with recycling, repacking, archiving, rewriting, and power failures.
+  /// Interleaves the checks with recycling, repacking, archiving, and power failures.
   @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
     var settings = JournalSettings.tiny
@@ -308,11 +270,7 @@ import Testing
         let newest = node.journal.newestSnapshot
       {
         let last = node.journal.summary.last.index.rawValue - 2
-        if !newest.isSelfContained {
-          node.save(at: newest.header.index.rawValue)
-        } else if last > newest.header.index.rawValue {
-          node.save(at: last, isIncremental: true)
-        }
+        if last > newest.header.index.rawValue { node.save(at: last) }
       }
       for job in node.disk.pendingJobIDs where random.chance(1, in: 2) { node.disk.step(job) }
       if random.chance(1, in: 2) { node.poll() }

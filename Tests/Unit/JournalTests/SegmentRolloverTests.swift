@@ -110,7 +110,7 @@ import Testing
     var durable: UInt64?
     for _ in 0..<200 where durable == nil {
       disk.finish()
-      durable = journal.poll().durableTicket
+      durable = journal.pollSummary().durableTicket
     }
     #expect(durable == 1)
   }

@@ -42,15 +42,15 @@ import Testing
   /// Steps disk jobs, oldest first, until a report satisfies `predicate`.
   private static func wait(
     for harness: JournalHarness,
-    until predicate: (JournalReport) -> Bool
-  ) throws -> JournalReport {
+    until predicate: (PollSummary) -> Bool
+  ) throws -> PollSummary {
     while let job = harness.disk.pendingJobIDs.first {
       harness.disk.step(job)
-      let report = harness.journal.poll()
+      let report = harness.journal.pollSummary()
       if predicate(report) { return report }
     }
     Issue.record("disk went idle without the expected report")
-    return JournalReport()
+    return PollSummary()
   }
 
   // Invariants: D25.
@@ -58,12 +58,15 @@ import Testing
     let harness = try Self.makeHarness()
     let snapshot = try #require(harness.journal.newestSnapshot).descriptor
     let fileBytes = try harness.readChunk(of: snapshot, at: 0, byteCount: .max / 2)
-    harness.journal.startReading(snapshot, at: 70_000, byteCount: 300, tag: 7)
-    harness.journal.startReading(snapshot, at: snapshot.byteCount - 5, byteCount: 5, tag: 8)
-    #expect(harness.journal.poll().snapshotReads.isEmpty)
+    let requests = [
+      SnapshotRead(snapshot, at: 70_000, byteCount: 300),
+      SnapshotRead(snapshot, at: snapshot.byteCount - 5, byteCount: 5),
+    ]
+    for request in requests { harness.journal.startReading(request) }
+    #expect(harness.journal.pollSummary().snapshotReads.isEmpty)
     harness.disk.finish()
-    let reads = harness.journal.poll().snapshotReads
-    #expect(reads.map(\.tag) == [7, 8])
+    let reads = harness.journal.pollSummary().snapshotReads
+    #expect(reads.map(\.request) == requests)
     #expect(reads.first?.bytes == fileBytes.map { Array($0[70_000..<70_300]) })
     #expect(reads.last?.bytes == fileBytes.map { Array($0.suffix(5)) })
   }
@@ -71,16 +74,17 @@ import Testing
   @Test func readOfDeletedSnapshotReturnsNil() throws {
     let harness = try Self.makeHarness()
     let first = try #require(harness.journal.newestSnapshot).descriptor
-    harness.journal.startReading(first, at: 0, byteCount: 10, tag: 1)
+    let request = SnapshotRead(first, at: 0, byteCount: 10)
+    harness.journal.startReading(request)
     // A snapshot that is being sent is kept when one newer snapshot is saved, and deleted when a
     // second is saved.
     for (index, isAvailable) in [(2, true), (3, false)] as [(UInt64, Bool)] {
       Self.save(index, on: harness)
       if index == 3 { Self.save(4, on: harness) }
-      harness.journal.startReading(first, at: 0, byteCount: 10, tag: index)
+      harness.journal.startReading(request)
       harness.disk.finish()
-      let reads = harness.journal.poll().snapshotReads
-      #expect(reads.map(\.tag) == [index])
+      let reads = harness.journal.pollSummary().snapshotReads
+      #expect(reads.map(\.request) == [request])
       #expect((reads.first?.bytes != nil) == isAvailable)
     }
   }
@@ -95,7 +99,7 @@ import Testing
       let previousTicket = harness.acknowledged
       harness.append([20])
       for job in harness.disk.pendingJobIDs { harness.disk.step(job) }
-      let report = harness.journal.poll()
+      let report = harness.journal.pollSummary()
       loaded = report.loadResult
       if report.durableTicket ?? previousTicket > previousTicket { acknowledged += 1 }
     }
@@ -153,7 +157,7 @@ import Testing
     #expect((report.loadResult?.sink as? Collector)?.chunks == [[5, 6]])
     while !harness.disk.pendingJobIDs.isEmpty {
       harness.disk.finish()
-      let report = harness.journal.poll()
+      let report = harness.journal.pollSummary()
       #expect(report.loadResult == nil && report.loadFailure == nil && report.failure == nil)
     }
     #expect(try harness.disk.list().filter { $0.hasSuffix(".snapshot") }.count == 1)

@@ -1,5 +1,5 @@
 import RoostBase
-import RoostJournal
+@testable import RoostJournal
 import RoostRaft
 import RoostSimulation
 import Testing
@@ -238,17 +238,17 @@ import Testing
     receiver.runUntilIdle()
     receiver.journal.saveSnapshot(Self.makeHeader(5), from: ChunkSource(Self.chunks))
     let localSaveJob = try #require(receiver.disk.pendingJobIDs.first)
-    var reports: [JournalReport] = []
+    var reports: [PollSummary] = []
     try Self.transfer(from: sender, to: receiver.journal) {
       while let job = receiver.disk.pendingJobIDs.first(where: { $0 != localSaveJob }) {
         receiver.disk.step(job)
-        reports.append(receiver.journal.poll())
+        reports.append(receiver.journal.pollSummary())
       }
     }
     #expect(receiver.journal.newestSnapshot?.header == Self.makeHeader(50))
     receiver.disk.finish()
-    reports.append(receiver.journal.poll())
-    #expect(reports.last?.snapshotAbortReason != nil)
+    reports.append(receiver.journal.pollSummary())
+    #expect(reports.last?.saveFailure != nil)
     receiver.disk.finish()
     #expect(try receiver.disk.list().count { $0.hasSuffix(".snapshot") } == 1)
   }
@@ -288,7 +288,7 @@ import Testing
     receiver.disk.nextOperationFailure = .noSpace
     try receiver.journal.receive(try #require(chunk), at: 0, of: descriptor)
     receiver.disk.finish()
-    let report = receiver.journal.poll()
+    let report = receiver.journal.pollSummary()
     #expect(report.rejectedSnapshot == descriptor)
     #expect(report.failure == nil)
     receiver.runUntilIdle()
@@ -326,6 +326,46 @@ import Testing
       Issue.record("no corruption reported in \(harness.recovered.findings)")
       return
     }
+  }
+
+  /// Regression test: the second startup after falling back to an older snapshot failed.
+  ///
+  /// If the log doesn't reach back to the older snapshot, group numbers restart at 1. The next
+  /// segment was a recycled file that still held a group with the expected number.
+  // Invariants: D2.
+  @Test func survivesRestartsAfterFallbackToOlderSnapshot() throws {
+    var count = 0
+    for writeCount in 2...30 {
+      let harness = try JournalHarness(settings: SegmentRolloverTests.settings)
+      for round in 1...writeCount {
+        harness.append([1450, 1450, 1450])
+        harness.runUntilIdle()
+        guard round == 1 || round == writeCount / 2 else { continue }
+        // The first snapshot outlives the second save because it is being sent.
+        if let first = harness.journal.newestSnapshot {
+          _ = try harness.readChunk(of: first.descriptor, at: 0, byteCount: 1)
+        }
+        let header = Self.makeHeader(UInt64(round) * 3 - 1)
+        harness.journal.saveSnapshot(header, from: ChunkSource([[1]]))
+        harness.runUntilIdle()
+      }
+      guard let newest = harness.journal.newestSnapshot?.header.index, newest > LogIndex(2) else {
+        continue
+      }
+      try harness.disk.flipBit(300, of: FileName.snapshot(newest))
+      for _ in 1...3 {
+        harness.disk.crash { false }
+        try harness.reopen()
+        #expect(harness.recovered.snapshot?.header == Self.makeHeader(2))
+      }
+      guard harness.recovered.entries.isEmpty else { continue }
+      #expect(
+        harness.recovered.lastPositionBeforeCorruption != nil,
+        "recovery should record the previous end of the log"
+      )
+      count += 1
+    }
+    #expect(count > 5, "only \(count) runs had a gap between the snapshot and the log")
   }
 
   // Invariants: B14, D23, K14.

@@ -116,11 +116,6 @@ final class TracingDisk: Disk {
     return try files.read(name, at: offset, byteCount: byteCount)
   }
 
-  func open(_ name: String) throws(DiskError) -> any OpenFile {
-    try injectFault("open \(name)")
-    return try files.open(name)
-  }
-
   func waitForEarlierWrites(to names: [String]) throws(DiskError) {
     if !names.isEmpty { try record("await \(names.joined(separator: " "))") }
   }

@@ -2,8 +2,10 @@ import Foundation
 import RoostBase
 import RoostClient
 import RoostDisk
+import RoostEtcdSnapshot
 import RoostNode
 import RoostRaft
+import RoostRestore
 import RoostStorage
 import RoostStore
 import RoostValues

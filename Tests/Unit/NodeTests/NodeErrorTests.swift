@@ -1,29 +1,66 @@
-@testable import RoostNode
-import RoostPlatform
+import Foundation
+import RoostBase
+import RoostJournal
+import RoostNode
+import RoostRaft
+import RoostStore
+import RoostWire
+import TestSupport
 import Testing
 
-@Suite struct NodeErrorTests {
-  /// Returns the error of a startup that finds damage, optionally after a read that failed.
-  private static func startupError(afterFailedRead: Bool) throws -> NodeError? {
-    // The first page of a process is unmapped, so reading it fails with EIO.
-    let file = try Directory(at: "/proc/self").open("mem", for: .reading)
-    do throws(NodeError) {
-      try NodeError.attributingReadErrors { () throws(NodeError) in
-        if afterFailedRead { _ = file.read(at: 0, byteCount: 1, blocking: true) }
-        throw .storage("corrupt")
-      }
-      return nil
-    } catch {
-      return error
+/// Tests the errors of restores that fail although the backup isn't damaged.
+@Suite(.realTime, .hangTimeout) struct NodeErrorTests {
+  /// A state of one key, whose header claims that it needs a pebibyte of memory.
+  private struct HugeState: SnapshotSource {
+    private var encoder: StateEncoder
+    private let footprint: [UInt8]
+
+    init() {
+      var importer = StateImporter(into: ReplicatedState(), omitsValues: false)
+      let (bytes, first) = ([UInt8](repeating: 7, count: 500), Revision(1))
+      let version = StateImporter.Version(created: first, modified: first, number: 1, lease: 0)
+      importer.put(bytes.span, bytes.span, version)
+      let state = importer.finish(at: first)
+      encoder = StateEncoder(of: state)
+      footprint = (0..<8).map { UInt8(truncatingIfNeeded: state.footprint >> (8 * $0)) }
+    }
+
+    mutating func nextChunk() -> [UInt8]? {
+      encoder.nextChunk()?.replacing(footprint, with: [0, 0, 0, 0, 0, 0, 4, 0], maxReplacements: 1)
     }
   }
 
-  /// This runs in its own process, because nodes that other tests start share the last read error.
-  @Test func failedReadIsNotReportedAsDamage() async {
-    await #expect(processExitsWith: .success) {
-      let error = try NodeErrorTests.startupError(afterFailedRead: true)
-      guard case .disk? = error else { return #expect(Bool(false), "\(String(describing: error))") }
-      #expect(try NodeErrorTests.startupError(afterFailedRead: false) == .storage("corrupt"))
+  /// Restores a file that must be refused, and checks that no data directory is left behind.
+  private static func restoreError(from path: String, salvages: Bool = false) async -> NodeError? {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    var configuration = NodeConfiguration.singleNode(in: directory)
+    configuration.startMode = .restore(from: path, salvages: salvages)
+    let error = await #expect(throws: NodeError.self) {
+      try await ClusterNode(configuration).stop()
     }
+    #expect(!FileManager.default.fileExists(atPath: directory))
+    return error
+  }
+
+  /// The first page of a process is unmapped, so reading it fails with EIO.
+  @Test func failedReadIsNotReportedAsDamage() async {
+    let error = await Self.restoreError(from: "/proc/self/mem")
+    guard case .disk? = error else { return #expect(Bool(false), "\(String(describing: error))") }
+  }
+
+  @Test(arguments: [false, true])
+  func restoreThatDoesNotFitFailsWithMemoryNeededAndLeavesNothing(salvages: Bool) async throws {
+    let members = Membership(voters: [NodeID(1)])
+    let mark = SnapshotMetadata(index: LogIndex(1), term: Term(1), time: .zero, membership: members)
+    let header = SnapshotFileHeader(metadata: mark, stateHash: 1)
+    var (stream, bytes) = (SnapshotStream(header, of: ClusterID(7), from: HugeState()), [UInt8]())
+    while !stream.isFinished { bytes += stream.next() }
+    let path = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    try Data(bytes).write(to: URL(fileURLWithPath: path))
+    defer { try? FileManager.default.removeItem(atPath: path) }
+    let error = try #require(await Self.restoreError(from: path, salvages: salvages))
+    let message = "about 1073741825 MiB of data and history need a node with 2863311662 MiB"
+    #expect("\(error)".contains(message), "\(error)")
   }
 }

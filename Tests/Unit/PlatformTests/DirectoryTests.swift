@@ -41,13 +41,8 @@ import Testing
       let bytes = (0..<3000).flatMap { [UInt8](repeating: UInt8($0 % 251), count: 1000) }
       try directory.open("large", for: .creating).write(bytes, at: 0)
       let reader = try directory.open("large", for: .reading)
-      let secondReader = try directory.open("large", for: .reading)
       try directory.remove("large")
       #expect(try directory.names() == [])
-      #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
-      // This must not truncate the file, because `reader` still has it open.
-      secondReader.freeInBackground()
-      usleep(100_000)
       #expect(try reader.read(at: 0, byteCount: bytes.count) == bytes)
       try directory.open("alone", for: .creating).write(bytes, at: 0)
       try directory.remove("alone")

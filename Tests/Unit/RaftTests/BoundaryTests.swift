@@ -78,8 +78,8 @@ import Testing
       (Self.chunk(at: 20, 0), nil), (Self.chunk(at: 12, 8), nil),
       (Self.chunk(at: 21, 0), "chunk offset"), (Self.chunk(at: 13, 8), "chunk offset"),
       (Self.chunk(at: 0, 8, index: 0), "snapshot index"),
-      (.stateCheck(StateCheck(.request, at: .zero)), nil),
-      (.stateCheck(StateCheck(.request, at: .zero, hash: 1)), "state check"),
+      (.notice(Array(repeating: 0, count: 256)), nil),
+      (.notice(Array(repeating: 0, count: 257)), "notice"),
     ]
     for (body, expected) in cases {
       let bytes = Message(term: Term(4), incarnation: .zero, body: body).encoded()
@@ -106,8 +106,9 @@ import Testing
       (Self.problem(Membership.self, members), nil),
       (Self.problem(Membership.self, zero + [0, 65, 0]), "members"),
       (Self.problem(AppendRequest.self, append + [2, 0, 0, 0] + entry), "entries"),
-      (Self.problem(PeerReport.self, [1, 0, 0, 3] + zero), "disk space level"),
-      (Self.problem(PeerReport.self, [32, 0, 0] + zero + zero), "member capacity"),
+      (Self.problem(PeerReport.self, [1, 0, 0, 0]), "member report"),
+      (Self.problem(PeerReport.self, [8, 0, 0]), "member report"),
+      (Self.problem(PeerReport.self, [32, 0, 0] + zero), "member report"),
     ]
     for (index, (actual, expected)) in cases.enumerated() {
       #expect(actual == expected, "case \(index)")
@@ -117,10 +118,9 @@ import Testing
 
   @Test func everyFieldOfReportRoundTrips() {
     let changes: [(inout PeerReport) -> Void] = [
-      { _ in }, { ($0.diskSpace, $0.freeByteCount) = (.low, 5) }, { $0.minRepairIndex = .zero },
-      { $0.isBacklogged = true }, { $0.snapshot = .due }, { $0.isLoadingSnapshot = true },
-      { $0.featureLevel = 2 }, { $0.isOutOfMemory = true }, { $0.capacity.memoryByteCount = 3 },
-      { $0.capacity.diskByteCount = 4 },
+      { _ in }, { $0.leadershipPenalty = 1 }, { $0.minRepairIndex = .zero },
+      { $0.isBacklogged = true }, { $0.isLoadingSnapshot = true }, { $0.featureLevel = 2 },
+      { $0.attachment = 1 },
     ]
     for change in changes {
       var report = PeerReport()
@@ -226,8 +226,8 @@ import Testing
   @Test func renamingSwapsNodesInEveryRole() {
     let scripts = [
       "from A heartbeat term=1", "from A vote term=1", "node voters=5;timeout;from A pre-voted",
-      "lead;from A read;snapshot-writer A;propose;from A ack round=0;transfer A",
-      "node priorities=1,2,2;lead;from B ack low;tick 50",
+      "lead;from A read;propose;from A ack round=0;transfer A",
+      "node priorities=1,2,2;lead;from B ack penalty=1;tick 50",
     ]
     let swap = { (id: NodeID) in [2, 3].contains(id.rawValue) ? NodeID(5 - id.rawValue) : id }
     for script in scripts {

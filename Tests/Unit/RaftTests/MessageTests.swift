@@ -12,6 +12,13 @@ import Testing
     ]
   )
 
+  /// A report with all of its optional fields.
+  private static let report = {
+    var report = PeerReport(minRepairIndex: LogIndex(9), isBacklogged: true, featureLevel: 3)
+    (report.leadershipPenalty, report.attachment) = (2, 5)
+    return report
+  }()
+
   /// One message of each kind, plus variants that set the optional fields.
   private static let bodies: [Message.Body] = {
     let position = LogPosition(term: Term(3), index: LogIndex(8))
@@ -46,7 +53,7 @@ import Testing
       .append(AppendRequest(previous: position, commit: LogIndex(7), entries: entries)),
       .append(AppendRequest(previous: .start, commit: .zero, entries: [])),
       .heartbeat(
-        Heartbeat(commit: LogIndex(7), round: 12, time: ClusterTime(70), snapshotWriter: NodeID(2))
+        Heartbeat(commit: LogIndex(7), round: 12, time: ClusterTime(70), attachment: 2)
       ),
       .accepted(AppendAck(match: LogIndex(7), received: LogIndex(8), round: 12)),
       .rejected(AppendRejection(previous: LogIndex(8), hint: position)),
@@ -57,14 +64,13 @@ import Testing
       .timeoutNow,
       .snapshotChunk(SnapshotChunk(snapshot: snapshot, offset: 10, bytes: [4, 5, 6])),
       .snapshotReceived(SnapshotReceipt(index: LogIndex(8), checksum: 77, byteCount: 10)),
-      .stateCheck(StateCheck(.verdict, at: LogIndex(8), hash: 77)),
-      .valueRepair([1, 2, 3]),
+      .notice([1, 2, 3]),
       .accepted(
         AppendAck(
           match: LogIndex(7),
           received: LogIndex(8),
           round: 12,
-          report: PeerReport(diskSpace: .low, minRepairIndex: LogIndex(9))
+          report: report
         )
       ),
     ]
@@ -74,7 +80,7 @@ import Testing
     Message(term: Term(4), incarnation: Incarnation(2), body: bodies[index])
   }
 
-  @Test(arguments: 0..<18)
+  @Test(arguments: bodies.indices)
   func raftMessageEncodingRoundTrips(index: Int) {
     EncodingChecks.expectRoundTrip(Self.message(index))
     EncodingChecks.expectBitFlipsChangeValue(Self.message(index))
@@ -97,19 +103,14 @@ import Testing
           match: LogIndex(7),
           received: LogIndex(8),
           round: 12,
-          report: PeerReport(
-            diskSpace: .critical,
-            isBacklogged: true,
-            snapshot: .inProgress,
-            featureLevel: 3
-          )
+          report: Self.report
         )
       )
     )
     let expected: [UInt8] =
       [4, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
-      + [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0, 21, 3, 0]
-      + [1, 0, 0, 0, 0, 0, 0, 0, 0]
+      + [7, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0, 39, 3, 0]
+      + [2, 9, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0]
     #expect(message.encoded() == expected)
   }
 

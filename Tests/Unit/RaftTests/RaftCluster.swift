@@ -43,8 +43,6 @@ struct RaftCluster {
     var entries: [LogEntry] = []
     var snapshot: SnapshotDescriptor?
     var lastPositionBeforeCorruption = LogPosition.start
-    /// The snapshot that was partially received when the node crashed.
-    var incoming: IncomingSnapshot?
     var canReadLog = true
 
     init(incarnation: Incarnation, metadata: SnapshotMetadata) {
@@ -62,7 +60,6 @@ struct RaftCluster {
       if let restart = write.restart {
         metadata = restart.metadata
         snapshot = restart
-        incoming = nil
         entries = []
       }
       if let first = write.truncateFrom { entries.removeAll { $0.index >= first } }
@@ -97,7 +94,6 @@ struct RaftCluster {
         metadata: metadata,
         entries: entries,
         snapshot: snapshot,
-        incoming: incoming.flatMap { $0.snapshot.metadata.index > metadata.index ? $0 : nil },
         lastPositionBeforeCorruption: lastPositionBeforeCorruption
       )
     }
@@ -135,8 +131,6 @@ struct RaftCluster {
     var writes: [Write] = []
     var applied: LogIndex
     var partialSnapshotBytes: [UInt8] = []
-    /// The snapshot that `partialSnapshotBytes` belongs to.
-    var incoming: SnapshotDescriptor?
 
     var isWriting: Bool { core != nil && !(writes.isEmpty && effects.write.isEmpty) }
 
@@ -248,23 +242,12 @@ struct RaftCluster {
     case nothing, randomPrefix
   }
 
-  /// Crashes a node, optionally truncating its partial snapshot to `limit` bytes.
-  mutating func crash(
-    _ id: NodeID,
-    keeping survivingWrites: SurvivingWrites = .randomPrefix,
-    snapshotByteLimit limit: UInt64? = nil
-  ) {
+  /// Crashes a node, which loses any partially received snapshot.
+  mutating func crash(_ id: NodeID, keeping survivingWrites: SurvivingWrites = .randomPrefix) {
     guard let slot = slot(id), nodes[slot].core != nil else { return }
     nodes[slot].core = nil
-    let receivedCount = UInt64(nodes[slot].partialSnapshotBytes.count)
-    var retainedCount = min(receivedCount, limit ?? receivedCount)
-    if survivingWrites == .randomPrefix {
-      persistRandomPrefix(of: nodes[slot].writes, on: slot)
-      if receivedCount > 0 { retainedCount = random.below(receivedCount + 1) }
-    }
-    nodes[slot].disk.incoming = nodes[slot].incoming.flatMap {
-      retainedCount > 0 ? IncomingSnapshot(snapshot: $0, byteCount: retainedCount) : nil
-    }
+    if survivingWrites == .randomPrefix { persistRandomPrefix(of: nodes[slot].writes, on: slot) }
+    nodes[slot].partialSnapshotBytes = []
     nodes[slot].writes = []
     nodes[slot].effects = Effects()
     checker.discardReads(of: id)
@@ -295,10 +278,6 @@ struct RaftCluster {
     if let bug { core = core.injecting(bug) }
     #endif
     nodes[slot].applied = nodes[slot].disk.metadata.index
-    let partial = nodes[slot].disk.initialState.incoming
-    nodes[slot].incoming = partial?.snapshot
-    nodes[slot].partialSnapshotBytes =
-      partial.map { Array(Self.bytes(of: $0.snapshot).prefix(Int($0.byteCount))) } ?? []
     nodes[slot].core = core
   }
 
@@ -343,7 +322,6 @@ struct RaftCluster {
     }
     for chunk in effects.snapshotChunks {
       if chunk.offset == 0 { nodes[slot].partialSnapshotBytes = [] }
-      nodes[slot].incoming = chunk.snapshot
       nodes[slot].partialSnapshotBytes += chunk.bytes
     }
     if effects.needsSnapshot, savesSnapshotsOnRequest { saveSnapshot(id) }

@@ -20,7 +20,7 @@ import RoostRaft
 ///     partition 1 3 | heal          Disconnect nodes 1 and 3 | restore all links.
 ///     snapshot 1 2 | trim 1 0       Snapshot, retaining 2 entries | trim the in-memory log.
 ///     unreadable 1                  Make node 1's log reads from disk fail.
-///     crash 1 [8] | restart 1       Lose unsynced writes [and partial snapshot data past byte 8].
+///     crash 1 | restart 1           Lose unsynced writes and any partial snapshot | start again.
 ///     time 1                        Print node 1's cluster time.
 ///     corrupt 1 2                   Lose the entries after index 2, recording the old log end.
 ///     status | log 1 | wire | check Print node states | a log | in-flight messages | violations.
@@ -71,12 +71,7 @@ struct ScenarioRunner {
     case "heal": partitions = []
     case "sync": cluster.sync(first)
     case "settle": settle(without: numbers.map { NodeID($0) })
-    case "crash":
-      cluster.crash(
-        first,
-        keeping: .nothing,
-        snapshotByteLimit: numbers.count > 1 ? numbers[1] : nil
-      )
+    case "crash": cluster.crash(first, keeping: .nothing)
     case "restart": cluster.restart(first)
     case "deliver", "drop", "repeat": return routeMessage(command, arguments, numbers)
     case "status", "log", "wire", "check", "progress": return inspect(command, first)

@@ -30,9 +30,9 @@ extension ScriptedNode {
       let entries = Self.entries(line, "terms", after: previous.index.rawValue)
       return .append(AppendRequest(previous: previous, commit: commit, entries: entries))
     case "heartbeat":
-      let writer = NodeID(line["writer"] ?? 0)
+      let attachment = line["attachment"] ?? 0
       let (round, time) = (line["round"] ?? 0, Self.time(line))
-      var heartbeat = Heartbeat(commit: commit, round: round, time: time, snapshotWriter: writer)
+      var heartbeat = Heartbeat(commit: commit, round: round, time: time, attachment: attachment)
       heartbeat.lostThrough = line.position("lost")
       return .heartbeat(heartbeat)
     case "ack": return .accepted(ack(line, match: number ?? core.lastIndex.rawValue))
@@ -55,8 +55,7 @@ extension ScriptedNode {
       return .snapshotReceived(
         SnapshotReceipt(index: index, checksum: checksum, byteCount: number ?? 0)
       )
-    case "state-check":
-      return .stateCheck(StateCheck(line.has("response") ? .response : .request, at: .zero))
+    case "notice": return .notice([1])
     default: preconditionFailure("unknown message '\(line.words[2])'")
     }
   }
@@ -74,15 +73,12 @@ extension ScriptedNode {
   }
 
   static func report(_ line: Directive) -> PeerReport {
-    let levels: [DiskSpaceLevel] = [.exhausted, .critical, .low]
     var report = PeerReport(
-      diskSpace: levels.first { line.has("\($0)") } ?? .available,
       minRepairIndex: line["repair"].map { LogIndex($0) },
       isBacklogged: line.has("backlogged"),
       featureLevel: UInt16(line["level"] ?? 0)
     )
-    report.freeByteCount = line["free"] ?? 0
-    report.capacity.diskByteCount = line["capacity"] ?? 0
+    report.leadershipPenalty = UInt8(line["penalty"] ?? 0)
     report.isLoadingSnapshot = line.has("loading")
     return report
   }

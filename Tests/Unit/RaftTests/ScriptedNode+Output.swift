@@ -11,7 +11,7 @@ extension ScriptedNode {
       (core.suspectsLeader, "suspects leader"), (!core.isLogComplete, "log incomplete"),
       (!core.isMember, "not a member"), (core.isDisplaced, "displaced"),
       (!core.isMembershipCommitted, "membership uncommitted"), (core.isNewCluster, "new cluster"),
-      (core.needsEntryForSnapshot, "needs entry"), (core.isAnyMemberShortOfSpace, "short of space"),
+      (core.needsEntryForSnapshot, "needs entry"), (core.isAnyMemberPenalized, "penalized"),
     ].filter(\.0).map(\.1)
     let snapshot = core.snapshot.map { ", snapshot \($0.metadata.index)" } ?? ""
     return [
@@ -25,7 +25,7 @@ extension ScriptedNode {
     let details = [
       (member.byteCountInFlight > 0, "\(member.byteCountInFlight) bytes in flight"),
       (progress.transfer != nil, member.isReceivingSnapshot ? "sending" : "repairing"),
-      (core.hasLostEntries(member.id), "lost entries"), (progress.isPausedForSpace, "paused"),
+      (core.hasLostEntries(member.id), "lost entries"),
       (progress.report.isLoadingSnapshot, "loading"),
     ].filter(\.0).map { ", " + $0.1 }
     return "peer \(member.id): \(progress.mode), match \(member.match), next \(member.next)"
@@ -48,7 +48,7 @@ extension ScriptedNode {
     case .heartbeat(let heartbeat):
       let round = rounds.firstIndex(of: heartbeat.round).map { $0 + 1 } ?? 0
       return ", round \(round), time \(format(heartbeat.time))"
-        + (heartbeat.snapshotWriter == .zero ? "" : ", writer \(heartbeat.snapshotWriter)")
+        + (heartbeat.attachment == 0 ? "" : ", attachment \(heartbeat.attachment)")
         + (heartbeat.lostThrough.map { ", lost \(TraceFormatter.format($0))" } ?? "")
     case .accepted(let ack):
       return (ack.round == 0 ? "" : ", round \(ack.round)")
@@ -72,10 +72,9 @@ extension ScriptedNode {
     case "reports":
       return core.reports.map { $0.report.map(format) ?? "none" }.joined(separator: "; ")
     case "quorum-contact": return core.lastQuorumContact.map(format) ?? "none"
-    case "quorum-space": return "\(core.quorumDiskSpace(now))"
-    case "roomier-target": return core.transferTargetWithDiskSpace(now).map { "\($0)" } ?? "none"
+    case "better-leader": return "\(core.hasBetterLeader(now))"
     case "follower-index": return core.minFollowerIndex(now).map { "\($0)" } ?? "none"
-    case "snapshot-writer": return "\(core.snapshotWriter)"
+    case "attachment": return "\(core.attachment)"
     case "bytes":
       return "\(core.committedByteCount(after: index)) committed after \(index), "
         + "\(core.uncommittedByteCount) uncommitted, "
@@ -93,7 +92,7 @@ extension ScriptedNode {
   }
 
   private func format(_ report: PeerReport) -> String {
-    "space \(report.diskSpace), level \(report.featureLevel)"
+    "penalty \(report.leadershipPenalty), level \(report.featureLevel)"
       + (report.isBacklogged ? ", backlogged" : "")
       + (report.minRepairIndex.map { ", repair \($0)" } ?? "")
   }

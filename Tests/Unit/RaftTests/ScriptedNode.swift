@@ -176,10 +176,9 @@ struct ScriptedNode {
       try core.replace(node, with: incarnation, contact: contact, now: now, into: &effects)
     case "require-level": core.minFeatureLevel = UInt16(number)
     case "pause-clock": core.isClockPaused = number == 1
-    case "snapshot-writer": core.snapshotWriter = node
-    case "state-check":
-      core.sendStateCheck(StateCheck(.request, at: .zero), to: node, into: &effects)
-    case "value-repair": core.sendValueRepair([1], to: node, into: &effects)
+    case "loading": core.isLoadingState = number == 1
+    case "attach": core.attachment = number
+    case "notice": core.sendNotice([1], to: node, into: &effects)
     default: runStorageDirective(line)
     }
   }
@@ -194,8 +193,7 @@ struct ScriptedNode {
       let count = line.has("one") ? 1 : writes.count
       core.didPersist(through: writes.prefix(count).last ?? .zero, now: now, into: &effects)
       writes.removeFirst(count)
-    case "save":
-      core.didSaveSnapshot(snapshot(line), isSelfContained: !line.has("incremental"))
+    case "save": core.didSaveSnapshot(snapshot(line))
     case "compact": core.compact(through: LogIndex(number))
     case "trim":
       core.trimLog(keeping: Int(number), through: LogIndex(line["applied"] ?? .max), now: now)
@@ -214,10 +212,6 @@ struct ScriptedNode {
     case "did-verify":
       let isValid = !line.has("invalid")
       core.didReceiveSnapshot(snapshot(line), isValid: isValid, now: now, into: &effects)
-    case "pause-full":
-      core.pauseFullFollowers(stateByteCount: number, isQuorumWritable: !line.has("unwritable"))
-    case "send-to-full":
-      core.sendSnapshotsToFullFollowers(stateByteCount: number, now: now, into: &effects)
     default: preconditionFailure("unknown directive '\(line.command)'")
     }
   }

@@ -111,8 +111,7 @@ enum TraceFormatter {
         "\(term) snapshot \(format(chunk.snapshot.metadata.position)) size \(chunk.snapshot.byteCount): \(detail)"
     case .snapshotReceived(let receipt):
       return "\(term) received \(receipt.byteCount) bytes of snapshot \(receipt.index)"
-    case .stateCheck(let check): return "\(term) state check \(check.step) at \(check.index)"
-    case .valueRepair(let bytes): return "\(term) value repair of \(bytes.count) bytes"
+    case .notice(let bytes): return "\(term) notice \(bytes)"
     }
   }
 }

@@ -1,4 +1,3 @@
-import RoostBase
 import RoostWire
 import Testing
 
@@ -13,13 +12,5 @@ import Testing
     #expect(admission.rejection == .noQuorum)
     admission.beginShutdown()
     #expect(admission.rejection == .shuttingDown)
-  }
-
-  @Test mutating func tracksHowLongQuorumHasLackedDiskSpace() {
-    let changes = [0, 500].map { admission.updateQuorum(isFull: true, now: .ms($0)) }
-    #expect(changes == [true, false])
-    #expect(admission.hasQuorumBeenFull(for: .seconds(1), now: .ms(1000)))
-    let didRecover = admission.updateQuorum(isFull: false, now: .ms(1000))
-    #expect(didRecover && !admission.hasQuorumBeenFull(for: .zero, now: .ms(1000)))
   }
 }

@@ -6,23 +6,14 @@ import Testing
 
 @testable import RoostReplica
 
-/// Tests how the leader derives quotas from the members' limits and reacts to their memory use.
+/// Tests how the leader derives the quota from the members' limits and reacts to their memory use.
 @Suite struct DefaultQuotaTests {
-  private static func makeCluster(memory: [UInt64], disks: [UInt64]) -> ReplicaCluster {
-    var cluster = ReplicaCluster()
-    for index in cluster.replicas.indices {
-      cluster.replicas[index].capacity.memoryByteCount = memory[index]
-      cluster.replicas[index].capacity.diskByteCount = disks[index]
-    }
+  /// Returns a cluster whose members have the memory for the given quotas.
+  private static func makeCluster(_ quotas: [Int], joining: Int = 0) -> ReplicaCluster {
+    var cluster = ReplicaCluster(quotas.count - joining, joining: joining)
+    for (index, quota) in quotas.enumerated() { cluster.setQuota(quota, at: index) }
     cluster.run(for: .seconds(2))
     return cluster
-  }
-
-  private static func quotas(of cluster: ReplicaCluster) -> Set<[UInt64]> {
-    let reachable = cluster.replicas.indices.filter { !cluster.isolated.contains($0) }
-    return Set(
-      reachable.map { cluster.replicas[$0].state.storageQuota }.map { [$0.memory, $0.disk] }
-    )
   }
 
   private static func request(_ command: Command, _ id: UInt64) -> [UInt8] {
@@ -33,29 +24,106 @@ import Testing
     return Request(identity, command).encoded()
   }
 
-  @Test func usesSmallestMemoryAndMajorityOfDisks() {
-    var cluster = Self.makeCluster(memory: [9000, 3000, 6000], disks: [10_000, 70_000, 40_000])
-    #expect(Self.quotas(of: cluster) == [[3000, 40_000]])
+  @Test func usesLowestMemoryOrDiskAndNamesItsMember() {
+    var cluster = Self.makeCluster([9000, 3000, 6000])
+    #expect(cluster.quotas == [[3000, 2]])
     let lastIndex = cluster.replicas[0].consensus.lastIndex
-    cluster.replicas[2].capacity.diskByteCount += 10
+    cluster.setQuota(3010, at: 1)
+    cluster.setQuota(6010, at: 2)
     cluster.run(for: .seconds(1))
     #expect(cluster.replicas[0].consensus.lastIndex == lastIndex, "a tiny change was proposed")
-    cluster.replicas[1].capacity.memoryByteCount = 20_000
+    cluster.setQuota(3000, at: 0)
+    cluster.setQuota(6000, at: 2)
     cluster.run(for: .seconds(1))
-    #expect(Self.quotas(of: cluster) == [[6000, 40_000]])
+    #expect(cluster.quotas == [[3000, 2]])
+    for index in 0...1 { cluster.setQuota(20_000, at: index) }
+    cluster.run(for: .seconds(1))
+    #expect(cluster.quotas == [[6000, 3]])
+    var usage = DiskUsage()
+    (usage.totalByteCount, usage.availableByteCount) = (20_000, 20_000)
+    cluster.replicas[0].handle(.diskSpace(usage), now: cluster.now)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.quotas == [[5000, 1]])
   }
 
-  @Test func keepsQuotaWhileSmallestVoterIsDown() throws {
-    var cluster = Self.makeCluster(memory: [9000, 9000, 9000], disks: [5000, 5000, 5000])
-    let leader = try #require(cluster.replicas.firstIndex { $0.consensus.isLeader })
-    cluster.replicas[leader].capacity.memoryByteCount = 3000
+  /// A store that fills up exceeds its quota by one write, which must not release the limit.
+  @Test(arguments: [false, true], [false, true])
+  func keepsQuotaWhileSmallestVoterIsDown(isLeader: Bool, isFull: Bool) throws {
+    var cluster = Self.makeCluster([9000, 9000, 9000])
+    let small = (try cluster.elect() + (isLeader ? 0 : 1)) % 3
+    cluster.setQuota(3000, at: small)
+    cluster.run(for: .seconds(1))
+    if isFull { cluster.write("a", byteCount: 4000, at: small) }
+    cluster.isolated = [small]
+    cluster.run(for: .seconds(3))
+    let leader = try cluster.elect()
+    #expect(cluster.quotas == [[3000, UInt64(small + 1)]])
+    #expect(
+      cluster.write("b", byteCount: 1, at: leader)?.code == (isFull ? .storageQuotaExceeded : nil)
+    )
+  }
+
+  @Test(arguments: [false, true])
+  func ignoresVoterThatIsDownIfUsageAlreadyExceededItsQuota(isLeader: Bool) throws {
+    var cluster = Self.makeCluster([9000, 9000, 9000])
+    let small = (try cluster.elect() + (isLeader ? 0 : 1)) % 3
+    cluster.write("a", byteCount: 4000, at: small)
+    cluster.setQuota(3000, at: small)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.quotas == [[3000, UInt64(small + 1)]])
+    cluster.isolated = [small]
+    cluster.run(for: .seconds(4))
+    let quota = try #require(cluster.quotas.first)
+    #expect(cluster.quotas.count == 1 && quota[0] == 9000 && quota[1] != small + 1)
+    cluster.isolated = []
+    cluster.run(for: .seconds(1))
+    #expect(cluster.quotas == [[3000, UInt64(small + 1)]])
+  }
+
+  /// Regression test: a new leader gave a silent voter the figure of the one that set the quota.
+  @Test(arguments: [0, 4000])
+  func keepsFigureOfVoterThatWasDownBeforeLeaderChange(byteCount: Int) throws {
+    var cluster = Self.makeCluster([90_000, 90_000, 90_000])
+    let leader = try cluster.elect()
+    let small = (leader + 1) % 3
+    cluster.write("a", byteCount: byteCount, at: leader)
+    cluster.setQuota(6000, at: leader)
+    cluster.setQuota(3000, at: small)
     cluster.run(for: .seconds(1))
     cluster.isolated = [leader]
-    cluster.run(for: .seconds(3))
-    #expect(
-      cluster.replicas.indices.contains { $0 != leader && cluster.replicas[$0].consensus.isLeader }
-    )
-    #expect(Self.quotas(of: cluster) == [[3000, 5000]])
+    cluster.run(for: .seconds(4))
+    cluster.setQuota(90_000, at: small)
+    cluster.run(for: .seconds(1))
+    #expect(cluster.quotas == [[6000, UInt64(leader + 1)]])
+  }
+
+  @Test func leaderChangeProposesNothingForQuota() throws {
+    var cluster = Self.makeCluster([9000, 3000, 3000])
+    let (leader, quotas) = (try cluster.elect(), cluster.quotas)
+    let lastIndex = cluster.replicas[leader].consensus.lastIndex.rawValue
+    _ = cluster.replicas[leader].transferLeadership(now: cluster.now)
+    cluster.run(for: .seconds(2))
+    #expect(try cluster.elect() != leader && cluster.quotas == quotas)
+    #expect(cluster.replicas[leader].consensus.lastIndex.rawValue == lastIndex + 1)
+  }
+
+  @Test(arguments: [false, true])
+  func followsVotersThroughMembershipChanges(isDownWhenRemoved: Bool) throws {
+    var cluster = Self.makeCluster([9000, 6000, 9000, 3000], joining: 1)
+    let leader = try cluster.elect()
+    let members = cluster.replicas[leader].consensus.membership.members
+    var quotas: [Set<[UInt64]>] = []
+    for role in [TargetRole.learner, .voter, .removed] {
+      var joiner = Member(NodeID(4), incarnation: ReplicaCluster.joinerIncarnation, contact: [4])
+      joiner.targetRole = role
+      if role == .removed, isDownWhenRemoved { cluster.isolated = [3] }
+      let target = role == .removed ? members : members + [joiner]
+      try cluster.replicas[leader].changeMembership(to: target, now: cluster.now)
+      cluster.run(for: .seconds(2))
+      if role == .removed { cluster.isolated = [3] }
+      quotas.append(cluster.quotas)
+    }
+    #expect(quotas == [[[6000, 2]], [[3000, 4]], [[6000, 2]]])
   }
 
   @Test func rejectsGrowthWhileReachableVoterIsOutOfMemory() throws {
@@ -82,89 +150,76 @@ import Testing
     #expect(cluster.replicas[other].state.revision == Revision(1))
   }
 
-  /// Regression test: an idle node that ran out of memory never evicted, so writes never resumed.
-  @Test func risingMemoryPressureStartsOneSnapshotWithoutWrites() throws {
+  @Test func memberExitsIfStateOutgrowsItsMemory() throws {
     var cluster = ReplicaCluster()
-    cluster.savesSnapshots = true
-    let follower = (try cluster.elect() + 1) % 3
-    cluster.replicas[follower].memory.byteCount = 64 << 20
-    var indexes: [LogIndex] = []
-    for pressure in [MemoryPressure.normal, .high, .high] {
-      cluster.replicas[follower].memoryPressure = pressure
-      cluster.run(for: .seconds(2))
-      indexes.append(cluster.replicas[follower].snapshotScheduler.newestIndex)
-    }
-    #expect(indexes[0] < indexes[1] && indexes[1] == indexes[2])
+    let leader = try cluster.elect()
+    cluster.write("a", byteCount: 500_000, at: leader)
+    cluster.replicas[1].memory = MemoryBudget(processByteCount: 1 << 20)
+    cluster.run(for: .milliseconds(100))
+    #expect(Array(cluster.exitReasons.keys) == [1])
+    #expect(cluster.exitReasons[1]?.contains("need a node with 6 MiB") == true)
   }
 
   /// Regression test: pipelined TTL changes copied large values until the node was killed.
-  @Test func appendsThatCopyValuesStartSnapshotAndPauseApplying() throws {
-    var cluster = ReplicaCluster(1)
-    cluster.savesSnapshots = true
-    _ = try cluster.elect()
-    _ = cluster.request(
-      ReplicaCluster.put("a", String(repeating: "v", count: 1 << 20), requestID: 1),
-      at: 0,
-      1
-    )
-    cluster.settle()
-    cluster.replicas[0].memory.byteCount = 8 << 20
-    cluster.replicas[0].memory.maxByteCount = 12 << 20
+  @Test func appendsThatCopyValuesStayWithinQuota() {
+    var cluster = Self.makeCluster([8 << 20])
+    cluster.write("a", byteCount: 1 << 20, at: 0)
     let append = Command.operation(.update(Update(key: Array("a".utf8), .append([]))))
     #expect(RequestHeader(Self.request(append, 2).span).worstCaseWork > 1 << 20)
-    // This harness never finishes an eviction, so applying stays paused.
-    for id in UInt64(2)...40 {
+    for id in UInt64(2)...20 {
       _ = cluster.request(Self.request(append, id), at: 0, id)
       cluster.run(for: .milliseconds(5))
     }
-    #expect(cluster.replicas[0].snapshotScheduler.newestIndex > .zero)
-    #expect(cluster.replicas[0].state.memoryByteCount < 14 << 20)
+    #expect(cluster.replicas[0].state.revision == Revision(20))
+    #expect(cluster.replicas[0].state.memoryByteCount < 8 << 20)
   }
 
-  @Test func proposesRenewalsWhileWritesAreThrottled() throws {
-    var cluster = ReplicaCluster()
-    let leader = try cluster.elect()
-    cluster.replicas[leader].memory.byteCount = 64 << 20
-    cluster.replicas[leader].memoryPressure = .high
-    let large = String(repeating: "v", count: 1 << 20)
-    _ = cluster.request(ReplicaCluster.put("a", large, requestID: 1), at: leader, 1)
-    cluster.run(for: .milliseconds(50))
-    let put = cluster.request(ReplicaCluster.put("b", "1", requestID: 2), at: leader, 2)
-    let renewal = cluster.request(Self.request(.renewLeases([7]), 3), at: leader, 3)
-    cluster.run(for: .milliseconds(50))
-    #expect(cluster.replies[renewal] == .renewed([false]) && cluster.replies[put] == nil)
-    cluster.run(for: .seconds(1))
-    #expect(cluster.replies[put] != nil)
+  @Test func idleClusterExpiresHistoryAndReturnsItsMemory() throws {
+    var limits = StateLimits()
+    (limits.historyAge, limits.historyRevisions) = (4_000_000_000, 1)
+    var cluster = ReplicaCluster(1, states: [0: ReplicatedState(limits: limits)])
+    cluster.replicas[0].defragmenter.minUnusedByteCount = 0
+    _ = try cluster.elect()
+    for round in 0..<20 {
+      let keys = ["cold \(round)"] + Array(repeating: "hot", count: 15)
+      for key in keys {
+        let put = Put(key: Array(key.utf8), value: [UInt8](repeating: 1, count: 4000))
+        let id = cluster.random.next()
+        _ = cluster.request(Self.request(.operation(.put(put)), id), at: 0, id)
+      }
+      cluster.settle()
+    }
+    #expect(cluster.replicas[0].state.memoryByteCount > 1 << 20)
+    cluster.run(for: .seconds(6))
+    #expect(cluster.replicas[0].state.oldestRevision == Revision(319))
+    #expect(cluster.replicas[0].state.memoryByteCount < 200_000)
+    #expect(cluster.replicas[0].nextDeadline > cluster.now, "the node must be able to sleep")
   }
 
-  @Test func warnsAtEightyPercentAndAtQuota() throws {
-    var cluster = Self.makeCluster(memory: [1 << 20, 1 << 20, 1 << 20], disks: [1000, 1000, 1000])
-    for (id, size) in [(1, 750), (2, 150)] {
-      let value = String(repeating: "v", count: size)
-      _ = cluster.request(
-        ReplicaCluster.put("\(id)", value, requestID: UInt64(id)),
-        at: 0,
-        UInt64(id)
-      )
+  @Test func warnsAtEightyPercentAndAtQuota() {
+    var cluster = Self.makeCluster([20_000, 10_000, 20_000])
+    for (key, byteCount) in [("a", 7024), ("b", 1699)] {
+      cluster.write(key, byteCount: byteCount, at: 0)
       cluster.run(for: .seconds(6))
     }
-    #expect(cluster.warnings[1].first == "the store uses 80% of its disk quota")
-    #expect(
-      cluster.warnings[1].last?.hasPrefix("the store uses 100% of its disk quota; rej") == true
-    )
+    cluster.perform(.operation(.deleteRange(DeleteRange(.all))), at: 0)
+    let source = "of its quota (the most that node 2 has room for)"
+    let rejection = "rejecting writes that add data until keys are deleted or the quota grows"
+    let expected = [
+      "80% \(source)", "100% \(source); \(rejection)", "0% \(source); resuming writes",
+    ]
+    #expect(cluster.warnings[2] == expected.map { "the store uses \($0)" })
+  }
+}
+
+extension ReplicaCluster {
+  /// The distinct pairs of a quota and its member's ID among the reachable members.
+  fileprivate var quotas: Set<[UInt64]> {
+    let states = replicas.indices.filter { !isolated.contains($0) }.map { replicas[$0].state }
+    return Set(states.map { [$0.storageQuota, $0.quotaMember?.rawValue ?? 0] })
   }
 
-  @Test(arguments: [128, 256, 512, 4096, 65_536])
-  func budgetFitsInProcessLimit(mebibytes: Int) {
-    let budget = MemoryBudget(processByteCount: mebibytes << 20)
-    let limits = budget.limits
-    #expect(limits.byteCount + 2 * limits.headroom <= budget.processByteCount / 5 * 3)
-    #expect(budget.quota < limits.byteCount)
-    let percent = budget.processByteCount / 100
-    let samples: [(percentage: Int, previous: MemoryPressure)] = [
-      (79, .normal), (80, .normal), (89, .high), (90, .high), (86, .exhausted),
-    ]
-    let pressures = samples.map { budget.pressure(at: $0.percentage * percent, after: $0.previous) }
-    #expect(pressures == [.normal, .high, .high, .exhausted, .exhausted])
+  fileprivate mutating func setQuota(_ quota: Int, at index: Int) {
+    replicas[index].memory = MemoryBudget(processByteCount: 1 << 30, maxQuota: quota)
   }
 }

@@ -7,9 +7,8 @@ extension Replica {
   {
     var budget = WorkBudget(limit: work)
     applyCommitted(now: now, budget: &budget, into: &effects)
-    let (groups, resumedQueries) = (effects.readyQueries, effects.resumedQueries)
-    (effects.readyQueries, effects.resumedQueries) = ([], [])
-    for query in resumedQueries { serve(query, now: now, into: &effects) }
+    let groups = effects.readyQueries
+    effects.readyQueries = []
     for group in groups {
       for index in group.clients.indices { serve(group, at: index, into: &effects) }
     }

@@ -32,8 +32,13 @@ struct ReplicaCluster {
   /// Whether loaded snapshots are added to `delayedLoads` instead of being delivered.
   var delaysLoads = false
   var delayedLoads: [StorageCompletion] = []
+  /// Whether saved snapshots are added to `delayedSaves` instead of being reported.
+  var delaysSaves = false
+  var delayedSaves: [(member: Int, completion: StorageCompletion)] = []
+  /// The credential of the requests and queries.
+  var credential = Credential.none
   private var savedStates: [SnapshotDescriptor: ReplicatedState] = [:]
-  /// The exit message of each member that stopped because it can't apply a log entry.
+  /// The exit message of each member that can't keep applying the log.
   var exitReasons: [Int: String] = [:]
   /// The warnings logged by each member.
   var warnings: [[String]]
@@ -129,7 +134,7 @@ struct ReplicaCluster {
       let bytes = [UInt8](pending.events.watches.bytes[event.bytes])
       if case .watch(let event)? = try? Event(decodingAll: bytes) { watchEvents.append(event) }
     }
-    exitReasons[index] = pending.outdatedReason ?? exitReasons[index]
+    exitReasons[index] = pending.exitError?.message ?? exitReasons[index]
     let sender = replicas[index].id
     for envelope in pending.messages {
       let target = Int(envelope.recipient.rawValue) - 1
@@ -181,14 +186,6 @@ struct ReplicaCluster {
       storedStates[index].apply(write)
       return nil
     case .save(let snapshot) where savesSnapshots:
-      if snapshot.isSelfContained, snapshot.state.evictedByteCount > 0 {
-        var encoder = StateEncoder(of: snapshot.state, reportingTo: snapshot.corruptValues)
-        while encoder.nextChunk() != nil {}
-        if let failure = encoder.failure {
-          failedSnapshots[index] += 1
-          return .saveFailed(reason: failure)
-        }
-      }
       let checksum = snapshot.state.stateHash
       let descriptor = SnapshotDescriptor(
         metadata: snapshot.mark,
@@ -196,12 +193,13 @@ struct ReplicaCluster {
         checksum: checksum
       )
       savedStates[descriptor] = snapshot.state
-      return .saved(descriptor, isSelfContained: true)
+      guard delaysSaves else { return .saved(descriptor) }
+      delayedSaves.append((index, .saved(descriptor)))
+      return nil
     case .save:
       failedSnapshots[index] += 1
       return .saveFailed(reason: "disk full")
     case .hashMachine(let machine): return .hashedMachine(machine.hashOfParts())
-    case .readValues(let read): return .readValues(read)
     // The test disks don't store log entries.
     case .readEntries(let read): return .readEntries(read, found: nil)
     case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))
@@ -235,7 +233,7 @@ struct ReplicaCluster {
       now: now
     )
     replicas[index].features = features
-    replicas[index].didStart(from: stored.snapshot, isSelfContained: true, appliedByteCount: 0)
+    replicas[index].didStart(from: stored.snapshot, appliedByteCount: 0)
     effects[index] = ReplicaEffects()
   }
 
@@ -278,8 +276,12 @@ struct ReplicaCluster {
     return try #require(leaders.first)
   }
 
+  func ticket(at index: Int, _ correlationID: UInt64) -> ClientTicket {
+    ClientTicket(connection: UInt64(index), correlationID: correlationID, credential: credential)
+  }
+
   mutating func request(_ bytes: [UInt8], at index: Int, _ correlationID: UInt64) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    let ticket = ticket(at: index, correlationID)
     replicas[index].handleRequest(bytes.span, from: ticket, now: now, into: &effects[index])
     return ticket
   }
@@ -290,7 +292,7 @@ struct ReplicaCluster {
     at index: Int,
     _ correlationID: UInt64
   ) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    let ticket = ticket(at: index, correlationID)
     var bytes = [level.rawValue]
     Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)
     replicas[index].handleQuery(bytes.span, from: ticket, now: now, into: &effects[index])
@@ -307,13 +309,29 @@ extension ReplicaCluster {
     return Request(.oneShot(id, expiry: expiry), .operation(.put(put))).encoded()
   }
 
+  /// Sends a command that has no earlier attempt, and returns its reply after 100 ms, if any.
+  @discardableResult
+  mutating func perform(_ command: Command, at index: Int) -> Reply? {
+    let expiry = ClusterTime(replicas[index].clusterTime(now: now).rawValue + 10_000_000_000)
+    let identity = RequestIdentity.oneShot(OneShotID(high: 3, low: now.nanoseconds), expiry: expiry)
+    let ticket = request(Request(identity, command).encoded(), at: index, now.nanoseconds)
+    run(for: .milliseconds(100))
+    return replies[ticket]
+  }
+
+  @discardableResult
+  mutating func write(_ key: String, byteCount: Int, at index: Int) -> Reply? {
+    let put = Put(key: Array(key.utf8), value: [UInt8](repeating: 1, count: byteCount))
+    return perform(.operation(.put(put)), at: index)
+  }
+
   mutating func boundedRead(
     _ key: String,
     _ bound: ReadBound,
     at index: Int,
     _ correlationID: UInt64
   ) -> ClientTicket {
-    let ticket = ClientTicket(connection: UInt64(index), correlationID: correlationID)
+    let ticket = ticket(at: index, correlationID)
     var bytes = [ReadLevel.bounded.rawValue]
     bound.encode(into: &bytes)
     Query.get(Get(key: Array(key.utf8))).encode(into: &bytes)
@@ -355,6 +373,11 @@ struct SlowDisk {
     }
     return completed
   }
+}
+
+extension Reply {
+  /// The error code, or `nil` if the request succeeded.
+  var code: ErrorCode? { if case .failure(let failure) = self { failure.code } else { nil } }
 }
 
 extension InitialState {

@@ -5,14 +5,13 @@ import Testing
 @testable import RoostReplica
 
 @Suite struct StorageRequestTests {
-  @Test func queuesWritesFirstAndPreservesScanOrder() {
-    let scans = [2, 1].map { ValueScanRequest(snapshot: LogIndex($0), isReload: false) }
+  @Test func queuesWritesFirstAndPreservesOrderOfLoads() {
     var effects = ReplicaEffects()
-    for scan in scans { effects.enqueue(.findValues(scan)) }
+    for index: UInt64 in [2, 1] { effects.enqueue(.load(.fixture(at: index))) }
     effects.enqueue(.write(Effects().write))
-    let order = effects.storageRequests.map { request -> ValueScanRequest? in
-      if case .findValues(let scan) = request { scan } else { nil }
+    let order = effects.storageRequests.map { request -> UInt64? in
+      if case .load(let snapshot) = request { snapshot.metadata.index.rawValue } else { nil }
     }
-    #expect(order == [nil, scans[0], scans[1]])
+    #expect(order == [nil, 2, 1])
   }
 }

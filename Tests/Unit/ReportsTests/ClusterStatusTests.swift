@@ -45,21 +45,36 @@ import Testing
     (
       800,
       """
-      attention: The store uses 80% of its 1000 B memory quota. Writes that add data are rejected \
-      at 100%.
+      attention: The store uses 80% of its 1000 B quota. Writes that add data are rejected at 100%.
       """
     ),
     (
       1000,
-      "attention: The store uses 100% of its 1000 B memory quota. Writes that add data are rejected."
+      "attention: The store uses 100% of its 1000 B quota. Writes that add data are rejected."
     ),
   ])
   func verdictWarnsAboutQuota(used: UInt64, expected: String) {
     var nodes = Self.cluster([1, 2, 3]).nodes
-    nodes[1][.memoryQuotaBytes] = 1000
-    nodes[1][.memoryQuotaUsedBytes] = used
+    nodes[1][.quotaBytes] = 1000
+    nodes[1][.quotaUsedBytes] = used
     let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
     #expect("\(verdict.level.rawValue): \(verdict.finding) \(verdict.outlook)" == expected)
+  }
+
+  @Test(
+    arguments: [
+      (0, 0, "An admin set the quota. Delete keys, or reset memory-quota."),
+      (2, 5000, "Node 2 sets the quota. Delete keys, or give that node more memory."),
+      (2, 1000, "Node 2 sets the quota. Delete keys, or give that node more disk space."),
+      (3, 0, "Node 3 sets the quota, and is unreachable. Delete keys, or start or remove it."),
+    ] as [(UInt64, UInt64, String)]
+  )
+  func quotaAdviceNamesMemberThatSetsQuota(member: UInt64, diskQuota: UInt64, advice: String) {
+    var nodes = Self.cluster([1, 2]).nodes
+    (nodes[1][.quotaBytes], nodes[1][.quotaUsedBytes]) = (1000, 1000)
+    (nodes[1][.quotaMember], nodes[1][.supportedDiskQuotaBytes]) = (member, diskQuota)
+    let warnings = ClusterStatus(responder: NodeID(1), nodes: nodes).storageWarnings
+    #expect(warnings.map(\.advice) == [advice])
   }
 
   @Test func verdictReportsHealthAndFaultTolerance() {
@@ -157,6 +172,12 @@ import Testing
     }
     let verdict = ClusterVerdict(ClusterStatus(responder: NodeID(1), nodes: nodes))
     #expect(verdict.finding == "Nodes 1, 2 and 3 have diverged.")
+  }
+
+  @Test func nodeWithoutStateHashHasNotDiverged() {
+    var nodes = Self.cluster([1, 2, 3]).nodes
+    (nodes[0][.stateHash], nodes[1][.stateHash]) = (2, 2)
+    #expect(ClusterStatus(responder: NodeID(1), nodes: nodes).divergentNodes == [])
   }
 
   @Test func formatsIntegersDurationsAndSizes() {

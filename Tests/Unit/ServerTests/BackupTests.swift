@@ -2,6 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostReplica
+import RoostRestore
 import RoostServer
 import RoostStorage
 import RoostStore
@@ -12,24 +13,6 @@ import Testing
 
 /// Tests streaming a backup from a server and restoring a new cluster from it.
 @Suite struct BackupTests {
-  private final class MemoryFiles: ReadableFiles, OpenFile {
-    let bytes: [UInt8]
-
-    init(bytes: [UInt8]) { self.bytes = bytes }
-
-    var byteCount: Int { bytes.count }
-
-    func open(_ name: String) throws(DiskError) -> any OpenFile { self }
-
-    func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-      Array(bytes.dropFirst(offset).prefix(byteCount))
-    }
-
-    func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
-      Array(bytes.dropFirst(offset).prefix(byteCount))
-    }
-  }
-
   /// Returns a leader that holds 300 keys, and a client connection to it.
   private static func makeServer() throws -> (ServerDriver, client: ConnectionID) {
     var node = ServerDriver()
@@ -130,7 +113,7 @@ import Testing
       keyIndex += 1
     }
     #expect(keyIndex > 1002 && node.server.replica.state.revision > state.revision)
-    let content = try BackupContent(of: "backup", in: MemoryFiles(bytes: bytes))
+    let content = try BackupContent(of: "backup", in: InMemoryFile(bytes))
     #expect(content.cluster == ClusterID(7) && content.state.revision == state.revision)
     #expect(content.state.status.keys == 300 && content.byteCount == bytes.count)
     #expect(content.header.stateHash == content.state.stateHash)
@@ -164,6 +147,53 @@ import Testing
     )
   }
 
+  @Test func memoryPressureCancelsOnlyBackupThatRetainsOldRecords() throws {
+    var node = try SingleNode()
+    let client = try node.connect()
+    try node.run(.put("k", byteCount: 500_000))
+    let old = try Self.begin(on: client, of: &node.driver)
+    for _ in 0..<24 { try node.run(.put("k", byteCount: 500_000)) }
+    let recent = try Self.begin(on: client, of: &node.driver)
+    let budget = MemoryBudget(processByteCount: 256 << 20)
+    node.driver.server.didMeasureMemory(190 << 20, of: budget)
+    let reply = try Self.send(.part(of: old.id, from: 0), on: client, of: &node.driver)
+    guard case .part(_, false, let bytes) = reply else { throw UnexpectedReply(reply: reply) }
+
+    node.driver.server.didMeasureMemory(210 << 20, of: budget)
+    let reason = "it is short of memory; retry on another node"
+    let failure = BackupReply.failure(Failure(.unsupported, bytes: Array(reason.utf8)))
+    let next = BackupRequest.part(of: old.id, from: UInt64(bytes.count))
+    try Self.expectReply(next, failure, on: client, of: &node.driver)
+    #expect(node.driver.logLines.contains("backup failed: \(reason)"))
+    let other = try Self.send(.part(of: recent.id, from: 0), on: client, of: &node.driver)
+    guard case .part = other else { throw UnexpectedReply(reply: other) }
+  }
+
+  @Test func loadingSnapshotCancelsAndRejectsBackups() throws {
+    var state = ReplicatedState()
+    try state.execute(.put("k"))
+    var node = ServerDriver(voters: [1, 2], state: state)
+    let (accepted, peer) = (node.connectClient(), node.server.didAccept())
+    let client = try #require(accepted)
+    let reply = try Self.send(.beginLocal, on: client, of: &node)
+    guard case .started(let start) = reply else { throw UnexpectedReply(reply: reply) }
+
+    let members = node.server.replica.consensus.membership
+    let mark = SnapshotMetadata(index: LogIndex(9), term: Term(1), time: .zero, membership: members)
+    let snapshot = SnapshotDescriptor(metadata: mark, byteCount: 1, checksum: 0)
+    let chunk = SnapshotChunk(snapshot: snapshot, offset: 0, bytes: [0])
+    let message = Message(term: Term(1), incarnation: .zero, body: .snapshotChunk(chunk))
+    let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
+    node.receive(hello.encoded() + .frame(.consensus, 0, message.encoded()), on: try #require(peer))
+    node.turn()
+    node.server.handleStorageCompletions([.received(snapshot)])
+    try #require(node.server.replica.isLoadingState)
+
+    let failure = Failure(.unsupported, bytes: Array("it is loading a newer snapshot".utf8))
+    try Self.expectReply(.part(of: start.id, from: 0), .failure(failure), on: client, of: &node)
+    try Self.expectReply(.beginLocal, .failure(Failure(.busy)), on: client, of: &node)
+  }
+
   @Test func backupMessagesRoundTrip() {
     for request in [BackupRequest.begin, .beginLocal, .part(of: 3, from: 4), .end(5)] {
       EncodingChecks.expectRoundTrip(request)
@@ -195,7 +225,7 @@ import Testing
       flipped[offset] ^= 1 << UInt8(iteration % 8)
       for corrupted in [flipped, Array(bytes[..<offset]), bytes + [0]] {
         #expect(throws: JournalError.self, "byte \(offset)") {
-          _ = try BackupContent(of: "backup", in: MemoryFiles(bytes: corrupted))
+          _ = try BackupContent(of: "backup", in: InMemoryFile(corrupted))
         }
       }
     }
@@ -208,7 +238,7 @@ import Testing
     let (server, client) = try Self.makeServer()
     var node = server
     let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)
-    let content = try BackupContent(of: "backup", in: MemoryFiles(bytes: bytes))
+    let content = try BackupContent(of: "backup", in: InMemoryFile(bytes))
     let seed = try content.seed()
     #expect(seed.state.revision.rawValue >= content.state.revision.rawValue + 1 << 32)
     #expect(seed.state.time > content.state.time && seed.state.status.keys == 300)

@@ -1,7 +1,9 @@
 import Foundation
 import RoostBase
+import RoostEtcdSnapshot
 import RoostRaft
 import RoostReplica
+import RoostRestore
 import RoostServer
 import RoostStorage
 import RoostStore
@@ -80,28 +82,11 @@ import Testing
     #expect(state.revision == Revision(8) && id >> 56 == 4)
   }
 
-  @Test func exportsEvictedValuesAndReportsCorruptOnes() throws {
+  @Test func exportsImportedValueThatExceedsPage() throws {
     var database = EtcdDatabase()
     database.put("a", at: 2, byteCount: 6000)
     let state = try BackupContent.load(database.pages, salvages: true).state
-    #expect(state.evictedByteCount == 6000)
     #expect(try BackupContent.load(state.etcdSnapshot()).state.entries() == state.entries())
-
-    let unreadable = ValueFile(byteCount: 0) { _, _, _ in nil }
-    var importer = StateImporter(into: ReplicatedState(), valuesIn: unreadable, minEvictedSize: 1)
-    let (bytes, revision, corruptValues) = ([97] as [UInt8], Revision(1), CorruptValueSet())
-    let version = StateImporter.Version(created: revision, modified: revision, number: 1, lease: 0)
-    importer.put(bytes.span, bytes.span, storedAt: 0, version)
-    var stream = EtcdSnapshotStream(
-      of: importer.finish(at: revision),
-      at: .start,
-      in: ClusterID(7),
-      reportingTo: corruptValues
-    )
-    var budget = WorkBudget.unlimited
-    while !stream.isFinished { _ = stream.next(&budget) }
-    let failure = stream.failure
-    #expect(failure == "evicted values are corrupt or unreadable" && !corruptValues.isEmpty)
   }
 
   /// bbolt panics when it rebalances a branch with one child.

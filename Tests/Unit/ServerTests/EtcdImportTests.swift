@@ -1,6 +1,8 @@
 import Foundation
 import RoostBase
+import RoostEtcdSnapshot
 import RoostJournal
+import RoostRestore
 import RoostStorage
 import RoostStore
 import RoostWire
@@ -24,7 +26,7 @@ import Testing
     database.put("b", at: 8, history: (created: 2, version: 5), byteCount: 9000)
     database.delete("gone", at: 9)
     let content = try BackupContent.load(database.file)
-    #expect(content.kind == .etcdSnapshot && content.state.evictedByteCount == 9000)
+    #expect(content.kind == .etcdSnapshot)
     #expect(!content.warnings.joined().contains("without a lease"))
     var state = try content.seed().reloadedState()
     let entries = try state.entries()
@@ -110,19 +112,31 @@ import Testing
     #expect(loadError(oversized.pages) == "loaded")
   }
 
-  @Test func rejectsKeysThatExceedMemoryLimit() {
+  /// The import stops after about 100 KB, and estimates the rest from the size of the file.
+  @Test func importThatDoesNotFitFailsWithMemoryNeeded() {
     var database = EtcdDatabase()
-    database.put("a", at: 2)
-    var options = RestoreOptions(salvages: true)
-    options.memoryLimits.maxByteCount = 0
-    let error = #expect(throws: EtcdSnapshotError.self) {
-      try BackupContent.load(
-        etcdSnapshot: InMemoryFile(database.pages),
-        named: "",
-        options: options
-      )
+    for revision in 2..<32 as Range<UInt64> {
+      database.put("k\(revision)", at: revision, byteCount: 50_000)
     }
-    #expect(error == .unsupported("its keys need more than this node's 0 MiB of memory"))
+    let file = InMemoryFile(database.pages)
+    let options = RestoreOptions(budget: MemoryBudget(processByteCount: 256 << 10), salvages: true)
+    let error = #expect(throws: EtcdSnapshotError.self) {
+      try BackupContent.load(etcdSnapshot: "db", in: file, options: options)
+    }
+    let message = """
+      not enough memory: about 2 MiB of data and history need a node with 12 MiB, but this process \
+      may use 0 MiB
+      """
+    #expect(error == .unsupported(message))
+  }
+
+  @Test(arguments: [0, 3 * 4096]) func failedReadIsNotReportedAsDamage(offset: Int) throws {
+    var file = InMemoryFile(twoLevelPages)
+    file.badOffset = offset
+    let error = #expect(throws: EtcdSnapshotError.self) {
+      try BackupContent.load(etcdSnapshot: "db", in: file, options: RestoreOptions(salvages: true))
+    }
+    #expect("\(try #require(error))".hasPrefix("readFailed"))
   }
 
   @Test func rejectsTruncatedOrCorruptFile() {

@@ -1,21 +1,28 @@
 import RoostBase
+import RoostEtcdSnapshot
 import RoostJournal
 import RoostRaft
+import RoostRestore
 import RoostStorage
 import RoostStore
 import RoostWire
 import Testing
 
-/// A file in memory.
-final class InMemoryFile: OpenFile {
-  let bytes: [UInt8]
+/// A file in memory, which has every name.
+struct InMemoryFile: ReadableFiles {
+  private let bytes: [UInt8]
+  /// The offset from which reads fail.
+  var badOffset = Int.max
 
   init(_ bytes: [UInt8]) { self.bytes = bytes }
 
-  var byteCount: Int { bytes.count }
+  func status(of name: String) -> FileStatus { FileStatus(byteCount: bytes.count, identity: nil) }
 
-  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    Array(bytes.dropFirst(offset).prefix(byteCount))
+  func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
+    guard offset + byteCount <= badOffset else {
+      throw DiskError(operation: "read", file: name, reason: .failed, code: 5)
+    }
+    return Array(bytes.dropFirst(offset).prefix(byteCount))
   }
 }
 
@@ -92,7 +99,7 @@ extension BackupContent {
   /// A salvage needs no hash, which is slow to compute in a debug build.
   static func load(_ bytes: [UInt8], salvages: Bool = false) throws(EtcdSnapshotError) -> Self {
     let options = RestoreOptions(salvages: salvages)
-    return try load(etcdSnapshot: InMemoryFile(bytes), named: "db", options: options)
+    return try load(etcdSnapshot: "db", in: InMemoryFile(bytes), options: options)
   }
 }
 

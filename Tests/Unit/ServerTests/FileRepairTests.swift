@@ -9,12 +9,11 @@ import RoostStore
 import RoostWire
 import Testing
 
-/// Tests repairing files from memory and bounding their number, on a replica that evicts values.
+/// Tests repairing files from the state in memory.
 @Suite struct FileRepairTests {
   /// A single-voter replica with real storage on a simulated disk.
   private struct Node {
     let disk: SimulatedDisk
-    let journal: Journal
     let storage: Storage
     var replica: Replica
     var effects = ReplicaEffects()
@@ -23,11 +22,8 @@ import Testing
     var failedSaveCount = 0
     private var requestID: UInt64 = 0
 
-    init(on disk: SimulatedDisk = SimulatedDisk(), isDamaged: Bool = false) throws {
-      var memory = MemoryLimits()
-      memory.byteCount = 1
-      memory.spaceAmplification = .max
-      let loader = StateLoader(memoryLimits: memory)
+    init(on disk: SimulatedDisk = SimulatedDisk()) throws {
+      let loader = StateLoader()
       let (journal, recovered, state) = try loader.openJournal(
         on: disk,
         as: JournalIdentity(cluster: ClusterID(7), node: NodeID(1)),
@@ -35,10 +31,8 @@ import Testing
         settings: .tiny,
         wasMoved: false
       )
-      #expect(isDamaged || recovered.findings.isEmpty)
+      #expect(recovered.findings.isEmpty)
       self.disk = disk
-      requestID = isDamaged ? 100 : 0
-      self.journal = journal
       storage = Storage(journal, loader)
       var initialState = InitialState(recovered)
       if recovered.snapshot == nil {
@@ -54,8 +48,10 @@ import Testing
         now: now,
         snapshotByteCount: 1000
       )
-      replica.didStart(from: recovered)
-      replica.memory = memory
+      replica.didStart(
+        from: recovered.snapshot?.descriptor,
+        appliedByteCount: recovered.appliedLog?.byteCount ?? 0
+      )
       try run(turns: 20)
     }
 
@@ -108,25 +104,27 @@ import Testing
       copy.crash { false }
       let restarted = try Node(on: copy)
       #expect(restarted.values == values)
-      #expect(restarted.replica.corruptValueCount == 0 && replica.corruptValueCount == 0)
     }
   }
 
-  @Test(arguments: [0, 1, 2]) func idleNodeReplacesRemovedSnapshot(position: Int) throws {
+  @Test(arguments: [false, true]) func idleNodeReplacesDamagedSnapshot(isRemoved: Bool) throws {
     var node = try Node()
     for key in UInt8(0)..<3 { try node.put(key) }
-    try #require(node.replica.state.evictedByteCount == 3600)
-    let name = try node.snapshotNames()[position]
-    try node.disk.tamper(.remove(name))
-    try node.run(turns: 20)
+    let name = try #require(try node.snapshotNames().last)
+    if isRemoved {
+      try node.disk.tamper(.remove(name))
+    } else {
+      try node.disk.flipBit(8 * 600, of: name)
+    }
+    // The scrubber reads the files every ten seconds.
+    try node.run(turns: isRemoved ? 20 : 120)
     #expect(node.repairs == [name])
     try node.expectSameValuesAfterRestart()
-    // Later snapshots must not refer to offsets in a file that has since been rewritten.
     for key in UInt8(3)..<8 {
       try node.put(key)
       try node.expectSameValuesAfterRestart()
     }
-    #expect(try node.snapshotNames().count >= node.replica.state.snapshotsInUse.count)
+    #expect(try node.snapshotNames().count == 1 && node.repairs == [name])
   }
 
   @Test func repairsFileOnceDiskHasSpace() throws {
@@ -140,66 +138,6 @@ import Testing
     try node.run(turns: 15)
     #expect(node.repairs.count == 1)
     try node.expectSameValuesAfterRestart()
-  }
-
-  /// Merging a base copies its values, which fails if one of them is unreadable.
-  @Test func keepsSavingSnapshotsWhileValueIsUnreadable() throws {
-    var node = try Node()
-    for key in UInt8(0)..<3 { try node.put(key) }
-    let name = try node.snapshotNames()[0]
-    let bytes = try node.disk.read(name, at: 0, byteCount: 1 << 20)
-    let value = try #require(bytes.firstRange(of: [UInt8](repeating: 1, count: 1200)))
-    try node.disk.flipBit(8 * (value.lowerBound + 600), of: name)
-    // An open simulated file doesn't see later damage, so restart the node.
-    node = try Node(on: node.disk.copy(), isDamaged: true)
-    try node.run(turns: 30)
-    try #require(node.journal.damagedFileCount == 1)
-    let evictedByteCount = node.replica.state.evictedByteCount
-    for key in UInt8(3)..<30 { try node.put(key) }
-    #expect(node.replica.state.evictedByteCount == evictedByteCount + 27 * 1200)
-    #expect(try node.snapshotNames().contains(name) && node.replica.corruptValueCount == 1)
-  }
-
-  /// With few distinct keys, only the history refers to the older files.
-  @Test(arguments: [UInt8(40), 2]) func boundsSnapshotFiles(keyCount: UInt8) throws {
-    var node = try Node()
-    var maxFileCount = 0
-    for step in UInt8(0)..<40 {
-      try node.put(step % keyCount)
-      maxFileCount = max(
-        maxFileCount,
-        node.replica.state.snapshotsInUse.count,
-        try node.snapshotNames().count
-      )
-    }
-    #expect(maxFileCount == node.journal.settings.maxSnapshotFiles)
-    #expect(node.repairs.isEmpty)
-    try node.expectSameValuesAfterRestart()
-  }
-
-  @Test func mergingCopiesEachValueOnlyFewTimes() {
-    var byteCounts: [LogIndex: UInt64] = [:]
-    var writtenByteCount: UInt64 = 0
-    for index in UInt64(1)...2000 {
-      let retained = SnapshotMergePolicy.retainedBases(of: byteCounts, limit: 15)
-      let size = byteCounts.filter { !retained.contains($0.key) }.values.reduce(1000, +)
-      byteCounts = byteCounts.filter { retained.contains($0.key) }
-      byteCounts[LogIndex(index)] = size
-      writtenByteCount += size
-      #expect(byteCounts.count <= 16)
-    }
-    #expect(writtenByteCount < 6 * 2000 * 1000)
-  }
-
-  @Test func mergesOnlyWhatLimitRequiresIfDiskSpaceIsShort() {
-    let byteCounts = Dictionary(uniqueKeysWithValues: (1...16).map { (LogIndex($0), UInt64(1000)) })
-    #expect(SnapshotMergePolicy.retainedBases(of: byteCounts, limit: 15).isEmpty)
-    let retained = SnapshotMergePolicy.retainedBases(
-      of: byteCounts,
-      limit: 15,
-      maxMergedByteCount: 0
-    )
-    #expect(retained.count == 15)
   }
 
   @Test(arguments: [false, true]) func shutdownWaitsForRepair(isRepaired: Bool) {

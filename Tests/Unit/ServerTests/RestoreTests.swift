@@ -1,13 +1,17 @@
 import RoostBase
+import RoostFuzzer
 import RoostJournal
 import RoostRaft
+import RoostReplica
+import RoostRestore
+import RoostServer
 import RoostSimulation
 import RoostStorage
 import RoostStore
 import RoostWire
 import Testing
 
-/// Tests rebuilding a state from a member's files: in bounded memory, after damage, and at startup.
+/// Tests rebuilding a state from a member's files: at startup, after damage, and in little memory.
 @Suite struct RestoreTests {
   /// A member whose entries each write one key with a 1,000-byte value in a session.
   private final class Fixture {
@@ -68,17 +72,18 @@ import Testing
       }
     }
 
-    func put(key: String, value: [UInt8]) throws {
-      let id = OneShotID(high: 2, low: state.appliedIndex.rawValue)
-      let put = Put(key: Array(key.utf8), value: value)
-      _ = try send(.oneShot(id, expiry: ClusterTime(1 << 30)), .operation(.put(put)))
+    /// Logs an anonymous request.
+    func run(_ command: Command) throws {
+      let id = OneShotID(high: 1, low: state.appliedIndex.rawValue)
+      _ = try send(.oneShot(id, expiry: ClusterTime(1 << 30)), command)
     }
 
-    /// Logs an anonymous request to change the users, which fails if authentication is enabled.
-    func changeUsers(_ change: UserChange) throws {
-      let id = OneShotID(high: 1, low: state.appliedIndex.rawValue)
-      _ = try send(.oneShot(id, expiry: ClusterTime(1 << 30)), .user(change))
+    func put(key: String, value: [UInt8]) throws {
+      try run(.operation(.put(Put(key: Array(key.utf8), value: value))))
     }
+
+    /// Logs a request to change the users, which fails if authentication is enabled.
+    func changeUsers(_ change: UserChange) throws { try run(.user(change)) }
 
     /// Enables authentication, and logs the denied requests of a client that wants to be an admin.
     func enableAuth() throws {
@@ -118,23 +123,15 @@ import Testing
     }
 
     /// Saves a snapshot and returns its file name.
-    func saveSnapshot(isIncremental: Bool = false) throws -> String {
-      // A state that was read from disk refers to the values in the previous snapshot.
-      let state = isIncremental ? try read().state : self.state
-      let bases = isIncremental ? journal.availableBaseSnapshots : []
+    func saveSnapshot() throws -> String {
       let metadata = SnapshotMetadata(
         index: state.appliedIndex,
         term: Term(1),
         time: state.time,
         membership: membership
       )
-      let header = SnapshotFileHeader(
-        metadata: metadata,
-        stateHash: state.stateHash,
-        baseSnapshots: bases
-      )
-      let encoder = StateEncoder(of: state, basedOn: Set(bases.map(\.index)))
-      journal.saveSnapshot(header, from: StateSource(encoder: encoder))
+      let header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
+      journal.saveSnapshot(header, from: StateEncoder(of: state))
       runUntilIdle()
       return try #require(try names(".snapshot").last)
     }
@@ -149,7 +146,7 @@ import Testing
     private func runUntilIdle() {
       repeat {
         disk.finish()
-        _ = journal.poll()
+        #expect(throws: Never.self) { try journal.poll() }
       } while !journal.isIdle || !disk.pendingJobIDs.isEmpty
     }
 
@@ -162,8 +159,25 @@ import Testing
       try disk.perform(.write(name, offset: offset, bytes: [UInt8](repeating: 0xEE, count: 16)))
     }
 
-    func read(salvages: Bool = false) throws -> SurvivingMember {
-      let options = RestoreOptions(salvages: salvages)
+    /// Opens the journal as a starting node would.
+    func restart(
+      in budget: MemoryBudget = .unlimited
+    ) throws -> (recovered: RecoveryResult, state: ReplicatedState?) {
+      let (_, recovered, state) = try StateLoader(budget: budget).openJournal(
+        on: disk,
+        as: Self.identity,
+        incarnation: .zero,
+        settings: settings,
+        wasMoved: false
+      )
+      return (recovered, state)
+    }
+
+    func read(
+      salvages: Bool = false,
+      in budget: MemoryBudget = .unlimited
+    ) throws -> SurvivingMember {
+      let options = RestoreOptions(budget: budget, salvages: salvages)
       return try SurvivingMember(reading: JournalInspection(of: disk), options: options)
     }
 
@@ -197,20 +211,71 @@ import Testing
     return entry
   }
 
-  @Test(arguments: [false, true])
-  func replayEvictsValuesOverMemoryLimit(hasSnapshot: Bool) throws {
+  /// Checks that `body` fails because a budget of 64 KiB is too small, and changes no file.
+  private static func expectShortage(
+    reading fixture: Fixture,
+    sourceLocation: SourceLocation = #_sourceLocation,
+    _ body: (MemoryBudget) throws -> Void
+  ) throws {
+    let names = try fixture.disk.list()
+    let error = #expect(throws: JournalError.self, sourceLocation: sourceLocation) {
+      try body(MemoryBudget(processByteCount: 64 << 10))
+    }
+    let message = "not enough memory: about 1 MiB of data and history need a node with 6 MiB"
+    #expect(error?.description.contains(message) == true, sourceLocation: sourceLocation)
+    #expect(try fixture.disk.list() == names, sourceLocation: sourceLocation)
+  }
+
+  @Test(arguments: [0, 10, 60], [false, true])
+  func recoveryThatDoesNotFitFailsWithMemoryNeeded(keysInSnapshot: Int, salvages: Bool) throws {
     let fixture = try Fixture()
-    try fixture.put(count: 10)
-    if hasSnapshot { _ = try fixture.saveSnapshot() }
-    try fixture.put(count: 80)
-    let scratch = SimulatedDisk()
-    var options = RestoreOptions(scratch: scratch)
-    (options.memoryLimits.byteCount, options.memoryLimits.minHeadroom) = (1, 1)
-    let inspection = try JournalInspection(of: fixture.disk)
-    let member = try SurvivingMember(reading: inspection, options: options)
-    #expect(member.state == fixture.state && member.state.evictedByteCount > 10_000)
-    #expect(try scratch.list().isEmpty)
+    try fixture.put(count: keysInSnapshot)
+    if keysInSnapshot > 0 { _ = try fixture.saveSnapshot() }
+    try fixture.put(count: 60 - keysInSnapshot)
+    try Self.expectShortage(reading: fixture) { _ = try fixture.read(salvages: salvages, in: $0) }
+    let member = try fixture.read(salvages: salvages, in: MemoryBudget(processByteCount: 6 << 20))
+    #expect(member.state == fixture.state)
     #expect(try Self.start(member.seed()) == fixture.state.restoredInNewEpoch())
+  }
+
+  /// The first offset damages the state's header, which records the memory that the state needs.
+  @Test(arguments: [1000, 18_000])
+  func salvageThatDoesNotFitFailsWithMemoryNeeded(offset: Int) throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    try fixture.damage(try fixture.saveSnapshot(), at: offset)
+    try Self.expectShortage(reading: fixture) { _ = try fixture.read(salvages: true, in: $0) }
+  }
+
+  /// The largest state is a full store whose history has the deletion of another full store.
+  @Test(arguments: [false, true])
+  func stateAtFullQuotaRestartsButNotInLessMemory(hasSnapshot: Bool) throws {
+    let (fixture, budget) = (try Fixture(), MemoryBudget(processByteCount: 256 << 10))
+    try fixture.run(.configure(.memoryQuota, UInt64(try #require(budget.quota))))
+    try fixture.put(count: 45)
+    try fixture.run(.operation(.deleteRange(DeleteRange(.all))))
+    try fixture.put(count: 45)
+    if hasSnapshot { _ = try fixture.saveSnapshot() }
+    // A short log is left to the running node.
+    fixture.settings.minRetainedLogBytes = 3000
+    try Self.expectShortage(reading: fixture) { _ = try fixture.restart(in: $0) }
+    let state = try #require(try fixture.restart(in: budget).state)
+    #expect(state.isStorageFull && state.revision == fixture.state.revision)
+  }
+
+  @Test func runningNodeExitsWithMemoryNeeded() throws {
+    var node = try SingleNode()
+    try node.run(.put("k", byteCount: 1_000_000))
+    node.driver.server.didMeasureMemory(0, of: MemoryBudget(processByteCount: 2 << 20))
+    var errors: [String] = []
+    node.driver.node.turn(after: .milliseconds(50)) { step, _ in
+      if case .exit(.outOfMemory(let message)) = step { errors.append(message) }
+    }
+    let message = """
+      not enough memory: about 2 MiB of data and history need a node with 12 MiB, but this process \
+      may use 2 MiB
+      """
+    #expect(errors == [message])
   }
 
   @Test(arguments: [false, true])
@@ -218,16 +283,8 @@ import Testing
     let fixture = try Fixture()
     if hasSnapshot { _ = try fixture.saveSnapshot() }
     try fixture.put(count: 40)
-    var limits = MemoryLimits()
-    limits.byteCount = 1
     fixture.settings.minRetainedLogBytes = 3000
-    let (_, recovered, state) = try StateLoader(memoryLimits: limits).openJournal(
-      on: fixture.disk,
-      as: Fixture.identity,
-      incarnation: .zero,
-      settings: fixture.settings,
-      wasMoved: false
-    )
+    let (recovered, state) = try fixture.restart()
     #expect(recovered.entries.count < 10 && recovered.findings.isEmpty)
     #expect(state?.status.keys == 39 && state?.appliedIndex == recovered.appliedLog?.metadata.index)
     #expect(InitialState(recovered).metadata.membership.isVoter(NodeID(1)))
@@ -258,14 +315,10 @@ import Testing
   }
 
   /// Regression test: the salvage kept a damaged value, and reported no loss.
-  @Test(arguments: [false, true]) func salvageRejectsWrongCorrection(isInBaseFile: Bool) throws {
+  @Test func salvageRejectsWrongCorrection() throws {
     let fixture = try Fixture()
     try fixture.put(count: 40)
     let name = try fixture.saveSnapshot()
-    if isInBaseFile {
-      try fixture.put(count: 1)
-      _ = try fixture.saveSnapshot(isIncremental: true)
-    }
     let offset = try #require(try fixture.offset(of: Array("k118".utf8), in: name))
     try fixture.damageLikeFlippedBit(name, at: offset + 20)
     let member = try fixture.read(salvages: true)
@@ -360,22 +413,6 @@ import Testing
     let report = try fixture.salvage(expecting: 27...27)
     #expect(report.contains(#"after "k114" and before "k133""#), "\(report)")
     #expect(!report.contains("authentication"), "\(report)")
-  }
-
-  @Test(arguments: [false, true]) func salvageNamesKeysLostWithBaseFile(isMissing: Bool) throws {
-    let fixture = try Fixture()
-    try fixture.put(count: 20)
-    let base = try fixture.saveSnapshot()
-    try fixture.put(count: 20)
-    _ = try fixture.saveSnapshot(isIncremental: true)
-    if isMissing {
-      try fixture.disk.perform(.remove(base))
-    } else {
-      try fixture.damage(base, at: 5000)
-    }
-    let report = try fixture.salvage(expecting: isMissing ? 20...20 : 39...39)
-    let expected = isMissing ? #"20 keys from "k101" through "k120""# : #"lost key "k105""#
-    #expect(report.contains(expected), "\(report)")
   }
 
   @Test func salvageSurvivesLossOfStateHeader() throws {

@@ -73,7 +73,7 @@ struct ServerDriver {
       case .close(let id): closed.append(id)
       case .log(let line): logLines.append(line.text)
       case .audit(let line): auditLines.append(line)
-      case .exitOutdated(let reason): logLines.append(reason)
+      case .exit(let error): logLines.append(error.message)
       default: break
       }
     }

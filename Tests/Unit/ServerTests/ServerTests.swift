@@ -91,7 +91,7 @@ import Testing
     let bulk = try #require(node.dialed.last?.id)
     node.completeHandshake(bulk, as: 2)
     let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(2), receiver: NodeID(1))
-    let heartbeat = Heartbeat(commit: .zero, round: 1, time: .zero, snapshotWriter: .zero)
+    let heartbeat = Heartbeat(commit: .zero, round: 1, time: .zero)
     let message = Message(term: Term(1), incarnation: .zero, body: .heartbeat(heartbeat))
     var input = hello.encoded()
     input.appendFrame(.consensus, correlationID: 0) { message.encode(into: &$0) }

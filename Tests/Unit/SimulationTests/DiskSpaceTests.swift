@@ -23,13 +23,10 @@ import Testing
 
   /// Regression test: a disk that was full of the store's own keys rejected deletes.
   // Invariants: D14.
-  @Test(arguments: [1, 3], scaled([false], full: [false, true]))
-  func deletingKeysResumesWritesOnFullDisk(nodeCount: Int, evictsValues: Bool) throws {
-    let disks = Array(repeating: 640, count: nodeCount)
-    let cluster = try SmallDiskCluster(diskKilobytes: disks, evictsValues: evictsValues)
+  @Test(arguments: [1, 3]) func deletingKeysResumesWritesOnFullDisk(nodeCount: Int) throws {
+    let cluster = try SmallDiskCluster(diskKilobytes: Array(repeating: 640, count: nodeCount))
     let count = try Self.fill(cluster)
-    let quota = Int(cluster.nodes[0].replica.capacity.diskByteCount)
-    #expect(quota > 0 && count * SmallDiskCluster.valueByteCount > quota)
+    #expect(count * SmallDiskCluster.valueByteCount > 160 << 10)
     try cluster.restart()
     // A restarted node admits writes again if it was between the stop and resume thresholds.
     _ = try Self.fill(cluster, from: count)
@@ -42,12 +39,12 @@ import Testing
     }
   }
 
-  @Test(arguments: [false, true])
-  func overwritesNeverFailWithinSupportedQuota(evictsValues: Bool) throws {
-    let cluster = try SmallDiskCluster(diskKilobytes: [1024], evictsValues: evictsValues)
+  @Test func overwritesNeverFailWithinSupportedQuota() throws {
+    let cluster = try SmallDiskCluster(diskKilobytes: [1024], areShared: false)
     let replica = { cluster.nodes[0].replica }
+    try #require(try cluster.put(0) == nil)
     // A fifth of the quota is left for the history.
-    let keyCount = Int(replica().capacity.diskByteCount) / SmallDiskCluster.valueByteCount * 4 / 5
+    let keyCount = Int(replica().state.storageQuota / replica().state.storageUsage) * 4 / 5
     for write in 0..<400 {
       try #require(try cluster.put(write % keyCount) == nil, "write \(write)")
       if write % 10 == 9 { #expect(try cluster.send(.compact(replica().state.revision)) == nil) }
@@ -72,20 +69,31 @@ import Testing
   @Test func deletingKeysResumesWritesAfterOtherFilesFillDisk() throws {
     let cluster = try SmallDiskCluster(diskKilobytes: [1024])
     let node = cluster.nodes[0]
-    let quota = node.replica.capacity.diskByteCount
+    let quota = node.replica.state.storageQuota
     for key in 0..<70 { try #require(try cluster.put(key) == nil) }
     node.disk.capacity = node.disk.usedByteCount
     try cluster.run(seconds: 5)
     #expect(try cluster.put(0) == .diskFull)
-    #expect(node.replica.capacity.diskByteCount == quota)
+    #expect(node.replica.state.storageQuota == quota)
     #expect(try cluster.deleteAll() == nil)
     try cluster.run(seconds: 4)
     #expect(try cluster.put(0) == nil)
     #expect(node.failedSaveCount == 0)
   }
 
+  @Test func smallestDiskSetsQuotaAndNeverFillsUp() throws {
+    let cluster = try SmallDiskCluster(diskKilobytes: [8192, 8192, 640], areShared: false)
+    var error: ErrorCode?
+    for key in 0..<100 where error == nil { error = try cluster.put(key) }
+    try cluster.run(seconds: 1)
+    let (large, small) = (cluster.nodes[0].replica, cluster.nodes[2].replica)
+    #expect(error == .storageQuotaExceeded && large.state.quotaMember == small.id)
+    #expect(small.diskSpace == .available && small.applied == large.applied)
+    #expect(try cluster.send(.configure(.memoryQuota, 1 << 20)) == .invalidSetting)
+  }
+
   // Invariants: D14.
-  @Test func memberWithSmallDiskRecoversAfterKeysAreDeleted() throws {
+  @Test func memberWithFullDiskCatchesUpOnceSpaceIsFreed() throws {
     let cluster = try SmallDiskCluster(diskKilobytes: [8192, 8192, 320])
     for key in 0..<100 where try cluster.put(key) != nil {
       // The small member may have been the leader.
@@ -97,7 +105,7 @@ import Testing
     #expect(try cluster.deleteAll() == nil)
     try cluster.run(seconds: 1)
     #expect(large.replica.state.oldestRevision == .zero, "a minority must not cause compaction")
-    #expect(try cluster.send(.compact(large.replica.state.revision)) == nil)
+    small.disk.capacity = nil
     try cluster.run(seconds: 10)
     #expect(small.replica.diskSpace == .available)
     #expect(small.replica.state.revision == large.replica.state.revision)

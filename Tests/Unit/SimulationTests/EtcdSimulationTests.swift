@@ -36,8 +36,6 @@ import Testing
     plan.hasUsers = true
     plan.stateLimits.pageKeys = 5
     plan.snapshotByteCount = 4000
-    plan.memory.byteCount = 0
-    plan.memory.minValueSize = 8
     plan.faults = (0..<3).map { node in
       let time = Self.second + UInt64(node) * Self.second / 2
       return Fault(time: time, action: .kill(node: node, downtime: Self.second / 10))
@@ -45,7 +43,7 @@ import Testing
     return plan
   }
 
-  @Test func survivesFailoverWithAuthEvictionAndSmallPages() {
+  @Test func survivesFailoverWithAuthAndSmallPages() {
     var unreached: [CoverageMark] = [
       .etcdTransactionCompleted, .etcdLeaseRenewed, .etcdWatchResumed, .etcdWatchProgressed,
     ]

@@ -8,7 +8,7 @@ import Testing
 
 /// Tests the simulated operator procedures and restores, and their checkers.
 @Suite struct LifecycleSimulationTests {
-  /// Returns a short plan without faults that has auth, eviction, and an application.
+  /// Returns a short plan without faults that has auth and an application.
   private static func makePlan(seed: UInt64 = 1, nodeCount: Int = 3) -> SimulationPlan {
     var plan = SimulationPlan(faultFreeSeed: seed, nodeCount: nodeCount, duration: 1_500_000_000)
     plan.settlingTime = 500_000_000
@@ -17,8 +17,6 @@ import Testing
     plan.hasUsers = true
     plan.workload.applicationCalls = 12
     plan.snapshotByteCount = 2000
-    plan.memory.byteCount = 0
-    plan.memory.minValueSize = 8
     return plan
   }
 
@@ -70,17 +68,23 @@ import Testing
 
   /// Regression test: a client that first reached a new member before it had loaded the users never
   /// received lock events on that connection.
-  @Test(arguments: UInt64(1)...scaled(1, full: 20))
-  func clientOfNewMemberReceivesLockEvents(seed: UInt64) {
-    var plan = Self.makePlan(seed: seed)
-    plan.workload.locks = 40
-    for index in plan.clients.indices {
-      (plan.clients[index].hasSession, plan.clients[index].usesSingleEndpoint) = (index > 0, true)
+  @Test func clientOfNewMemberReceivesLockEvents() {
+    let marks: [CoverageMark] = [.diskLost, .membershipChanged, .lockGrantedToWaiter]
+    var hasReachedMarks = false
+    for seed in UInt64(1)...20 where isFullTestRun || !hasReachedMarks {
+      var plan = Self.makePlan(seed: seed)
+      plan.workload.locks = 40
+      for index in plan.clients.indices {
+        (plan.clients[index].hasSession, plan.clients[index].usesSingleEndpoint) = (index > 0, true)
+      }
+      plan.diskLatency.background = 20_000_000...60_000_000
+      plan.faults = [Fault(time: 2_000_000_000, action: .diskLoss(node: 1, downtime: 1_000_000))]
+      (plan.duration, plan.settlingTime) = (3_500_000_000, 1_500_000_000)
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "seed \(seed): \(report)")
+      if marks.allSatisfy({ report.marks[$0.rawValue] != nil }) { hasReachedMarks = true }
     }
-    plan.diskLatency.background = 20_000_000...60_000_000
-    plan.faults = [Fault(time: 2_000_000_000, action: .diskLoss(node: 1, downtime: 1_000_000))]
-    (plan.duration, plan.settlingTime) = (3_500_000_000, 1_500_000_000)
-    Self.expect(.diskLost, .membershipChanged, .lockGrantedToWaiter, in: plan)
+    #expect(hasReachedMarks)
   }
 
   @Test func recoversQuorumAfterMemberReplacement() {
@@ -90,10 +94,9 @@ import Testing
     Self.expect(.quorumRecovered, in: plan)
   }
 
-  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
-  func writesResumeAfterDeletingFromFullStore(setting: ClusterSetting) {
+  @Test func writesResumeAfterDeletingFromFullStore() {
     var plan = Self.makeSmallPlan()
-    plan.lifecycle.procedures = [.fillQuota(setting)]
+    plan.lifecycle.procedures = [.fillQuota]
     Self.expect(.writesResumed, in: plan)
   }
 
@@ -136,12 +139,6 @@ import Testing
     #expect(Self.violation(in: plan, with: .recoveryIgnoresLog) == "restore lost entries")
   }
 
-  @Test func detectsRestoreThatIgnoresMemoryLimit() {
-    var plan = Self.makeSmallPlan()
-    plan.lifecycle.restores = [.backup]
-    #expect(Self.violation(in: plan, with: .restoreIgnoresMemoryLimit) == "memory limit exceeded")
-  }
-
   #if INJECTED_BUGS
   @Test(arguments: [StateBug.restoreDropsLeases, .restoreFreesLocks])
   func detectsRestoreThatEndsLeasesOrLocksEarly(bug: StateBug) {
@@ -153,7 +150,7 @@ import Testing
   @Test(arguments: [StateBug.quotaIgnored, .deleteRejectedAtQuota])
   func detectsWrongQuotaDecision(bug: StateBug) {
     var plan = Self.makeSmallPlan()
-    plan.lifecycle.procedures = [.fillQuota(.memoryQuota)]
+    plan.lifecycle.procedures = [.fillQuota]
     #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
   }
 
@@ -173,22 +170,11 @@ import Testing
     // Try several seeds, because later snapshots often make the damaged files obsolete.
     let isDetected = (2...9 as ClosedRange<UInt64>).contains { seed in
       var plan = Self.makeSmallPlan(seed: seed)
-      plan.memory = MemoryLimits()
       plan.snapshotByteCount = 1 << 20
       plan.lifecycle.procedures = [.damageFiles]
       return Self.violation(in: plan, with: .filesNotScrubbed) != nil
     }
     #expect(isDetected)
-  }
-
-  @Test func detectsUnboundedSnapshotFiles() {
-    var plan = Self.makeSmallPlan()
-    plan.duration *= 3
-    plan.snapshotByteCount = 500
-    plan.journal.maxSnapshotFiles = 2
-    plan.memory.spaceAmplification = 1000
-    Self.expect(.snapshotFileLimitReached, in: plan)
-    #expect(Self.violation(in: plan, with: .snapshotFilesUnbounded) == "too many files")
   }
 
   @Test func lifecycleChoicesLeaveOtherChoicesUnchanged() {

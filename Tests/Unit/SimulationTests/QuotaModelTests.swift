@@ -14,7 +14,7 @@ import Testing
     var status = StateStatus()
     (status.keys, status.keyBytes) = (10, 10_000)
     var model = QuotaModel()
-    _ = model.observe(.configure(.diskQuota, quota), .done)
+    _ = model.observe(.configure(.memoryQuota, quota), .done)
     model.beginEntry(byteCount: 50, before: status, after: status)
     return model.observe(command, reply)
   }
@@ -23,6 +23,15 @@ import Testing
     #expect(Self.violation(Self.put, Self.rejection, quota: 10_000) == nil)
     #expect(Self.violation(Self.put, Self.rejection, quota: 100_000) != nil)
     #expect(Self.violation(Self.put, Self.rejection, quota: 0) != nil)
+  }
+
+  @Test(arguments: [1000, 1001] as [UInt64])
+  func acceptsOnlyQuotaThatMembersSupport(quota: UInt64) {
+    var model = QuotaModel()
+    _ = model.observe(.configure(.supportedQuota, 1000), .done)
+    let replies = [Reply.failure(Failure(.invalidSetting)), .done]
+    let areValid = replies.map { model.observe(.configure(.memoryQuota, quota), $0) == nil }
+    #expect(areValid == [quota > 1000, quota <= 1000])
   }
 
   @Test func detectsRejectedDelete() {

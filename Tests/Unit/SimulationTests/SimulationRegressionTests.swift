@@ -71,22 +71,6 @@ import Testing
     Issue.record("no seed corrupted an acknowledged entry")
   }
 
-  /// A corrupt value used to make a node's entire snapshot unusable.
-  @Test(arguments: UInt64(1)...scaled(1, full: 10))
-  func repairsCorruptValuesOnMajorityOfNodes(seed: UInt64) {
-    var plan = SimulationPlan(faultFreeSeed: seed, duration: 4 * Self.second)
-    plan.snapshotByteCount = 500
-    plan.memory.byteCount = 0
-    plan.memory.minValueSize = 1
-    plan.memory.spaceAmplification = 1000
-    plan.journal.keyIndexThreshold = 0
-    plan.journal.maxKeyIndexPercentage = 1000
-    plan.faults = [Fault(time: 2 * Self.second, action: .valueRot(seed: seed, downtime: 1_000_000))]
-    let report = Self.run(plan)
-    #expect(report.passed, "\(report)")
-    #expect(report.marks[CoverageMark.valueRepairSent.rawValue, default: 0] > 0, "\(report)")
-  }
-
   /// A node that loses its disk restarts with a new incarnation and is added back to the cluster.
   // Invariants: B2.
   @Test func replacesMemberAfterDiskLoss() {
@@ -152,7 +136,7 @@ import Testing
     #expect(report.marks["two members write snapshots concurrently"] == nil)
   }
 
-  /// Once the missing entries were evicted from the leader's memory, a lagging follower received an
+  /// Once the missing entries were dropped from the leader's memory, a lagging follower received an
   /// endless series of snapshots, each already outdated on arrival.
   // Invariants: D26.
   @Test func laggingFollowerCatchesUpFromOnDiskLog() {
@@ -171,14 +155,11 @@ import Testing
 
   /// The cluster stalled when a follower that was required for a quorum needed a snapshot.
   ///
-  /// The restarted leader had only an incremental snapshot, which can't be sent. It deferred a new
-  /// one until it had reloaded its values or committed an entry, and both needed the follower.
-  @Test func leaderWithEvictedValuesSendsSnapshotToFollowerRequiredForQuorum() {
+  /// The restarted leader deferred the snapshot until it had committed an entry, which needed the
+  /// follower.
+  @Test func restartedLeaderSendsSnapshotToFollowerRequiredForQuorum() {
     var plan = SimulationPlan(faultFreeSeed: 1, duration: 7 * Self.second)
     plan.snapshotByteCount = 500
-    plan.memory.byteCount = 0
-    (plan.memory.minValueSize, plan.memory.spaceAmplification) = (1, 1000)
-    (plan.journal.keyIndexThreshold, plan.journal.maxKeyIndexPercentage) = (0, 1000)
     (plan.journal.maxRetainedLogBytes, plan.journal.blockSize) = (0, 4096)
     plan.faults = [
       Fault(time: Self.second, action: .kill(node: 2, downtime: 3 * Self.second)),
@@ -186,7 +167,7 @@ import Testing
       Fault(time: 4 * Self.second, action: .kill(node: 0, downtime: 1)),
     ]
     // The availability checker requires progress while the second node is still down.
-    Self.expect([.incrementalSnapshot, .startFromSnapshot, .snapshotLoaded], in: Self.run(plan))
+    Self.expect([.startFromSnapshot, .snapshotLoaded], in: Self.run(plan))
   }
 
   /// Tests initial members that restart during bootstrap or lose a disk as early as is survivable.

@@ -20,18 +20,10 @@ final class SmallDiskCluster {
     var savedCount = 0
     var failedSaveCount = 0
 
-    init(
-      _ id: NodeID,
-      on disk: SimulatedDisk,
-      of count: Int,
-      _ memory: MemoryLimits,
-      now: Instant
-    )
-      throws
-    {
+    init(_ id: NodeID, on disk: SimulatedDisk, of count: Int, now: Instant) throws {
       var settings = JournalSettings(segmentByteCount: 32768, blockSize: 512, payloadLimit: 10_000)
       settings.initialSegmentByteCount = 16384
-      let loader = StateLoader(memoryLimits: memory)
+      let loader = StateLoader()
       let (journal, recovered, state) = try loader.openJournal(
         on: disk,
         as: JournalIdentity(cluster: ClusterID(7), node: id),
@@ -58,38 +50,38 @@ final class SmallDiskCluster {
         random: SplitMix64(seed: id.rawValue),
         now: now
       )
-      replica.didStart(from: recovered)
-      replica.memory = memory
+      replica.didStart(
+        from: recovered.snapshot?.descriptor,
+        appliedByteCount: recovered.appliedLog?.byteCount ?? 0
+      )
     }
   }
 
   static let valueByteCount = 4000
 
   private(set) var nodes: [Node] = []
-  private let memory: MemoryLimits
   private(set) var now = Instant(nanoseconds: 1_000_000_000)
   private var requestCount: UInt64 = 0
   private var lastReply: Reply?
 
-  init(diskKilobytes: [Int], evictsValues: Bool = false) throws {
-    var memory = MemoryLimits()
-    if evictsValues { memory.byteCount = 200_000 }
-    self.memory = memory
+  /// Starts a node for each amount of disk space.
+  ///
+  /// The quota keeps a store from filling a disk of its own. A shared disk is larger, and other
+  /// files take up the difference.
+  init(diskKilobytes: [Int], areShared: Bool = true) throws {
     for (index, kilobytes) in diskKilobytes.enumerated() {
       let disk = SimulatedDisk()
-      (disk.size, disk.capacity) = (kilobytes << 10, kilobytes << 10)
+      (disk.size, disk.capacity) = (kilobytes << (areShared ? 15 : 10), kilobytes << 10)
       let id = NodeID(UInt64(index + 1))
-      nodes.append(try Node(id, on: disk, of: diskKilobytes.count, memory, now: now))
+      nodes.append(try Node(id, on: disk, of: diskKilobytes.count, now: now))
     }
     try run(seconds: 2)
-    // The default quota would reject writes long before the disks fill up.
-    try #require(try send(.configure(.diskQuota, 1 << 40)) == nil)
   }
 
   func restart() throws {
     nodes = try nodes.map { node in
       node.disk.crash()
-      return try Node(node.replica.id, on: node.disk, of: nodes.count, memory, now: now)
+      return try Node(node.replica.id, on: node.disk, of: nodes.count, now: now)
     }
     try run(seconds: 2)
   }

@@ -175,7 +175,8 @@ struct EveryCommandWorkload {
       let token = Credential(token: "admin \(requestCount)")
       return .user(.setAuthEnabled(random.chance(1, in: 2), initialAdmin: token))
     case 8:
-      let setting = ClusterSetting.configurable[Int(random.below(4))]
+      let settings = ClusterSetting.configurable
+      let setting = settings[Int(random.below(UInt64(settings.count)))]
       return .configure(setting, random.below(2) * (10_000 + random.below(40_000)))
     case 9:
       return .setAlarm(Alarm(.corrupt, member: random.below(2)), isActive: random.chance(1, in: 2))

@@ -32,6 +32,15 @@ import Testing
     #expect(difference == nil)
   }
 
+  // Invariants: S5.
+  @Test(arguments: seeds)
+  func repliesMatchModelWithFewChangesInHistory(seed: UInt64) throws {
+    var limits = Self.limits
+    limits.historyChanges = 9
+    let state = ReplicatedState(limits: limits)
+    #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
+  }
+
   /// Regression seeds for which `nextDeadline` differed from the model's.
   static let deadlineSeeds: [UInt64] = [3178, 6354, 3610, 4393, 7860, 8748, 11140, 11682]
 
@@ -138,8 +147,8 @@ import Testing
       .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
       // `PermissionModelTests` and `UserTests` cover the auth errors.
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
-      // `StorageQuotaTests` covers this one.
-      .storageQuotaExceeded,
+      // `StorageQuotaTests` covers these.
+      .storageQuotaExceeded, .invalidSetting,
       // `ReplyCacheScopeTests` covers this one.
       .idempotencyKeyReused,
     ]

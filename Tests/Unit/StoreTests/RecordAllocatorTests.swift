@@ -80,6 +80,7 @@ import Testing
       "3000 records of 738 bytes take 2.3 MB"
     )
     for key in 0..<3000 as Range<UInt64> { tree.remove(key.bigEndianBytes.span) }
+    tree.releaseEmptySegments()
     #expect(try #require(tree.allocator).byteCount < 2 << 20, "expected one segment per size class")
   }
 
@@ -96,6 +97,7 @@ import Testing
       tree.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
     }
     tree.trimMemory()
+    tree.releaseEmptySegments()
     #expect(try #require(tree.allocator).byteCount <= 1 << 16, "expected at most one segment")
   }
 
@@ -153,4 +155,9 @@ import Testing
       try ReplicatedState(chunks: [bytes])
     }
   }
+}
+
+extension RecordTree {
+  /// Releases the segments that are cached for reuse, without draining lists or moving records.
+  fileprivate mutating func releaseEmptySegments() { uniqueAllocator().endDefragmentation() }
 }

@@ -12,7 +12,7 @@ import Testing
     var events: [[UInt8]] = []
     var recipients: [[UInt64]] = []
     var status = StateStatus()
-    var usage = Footprint()
+    var usage: UInt64 = 0
     var quotas: [Int] = []
     var deadline: ClusterTime?
   }

@@ -51,7 +51,7 @@ import Testing
     let counts = [AuditLevel.off, .writes].map { level in
       var (state, count) = (driver.state, 0)
       let time = ClusterTime(driver.time + 10_000_000_000)
-      _ = state.replay([], at: LogIndex(9), time: time, auditing: level) { _ in count += 1 }
+      state.replay([], at: LogIndex(9), time: time, auditing: level) { _ in count += 1 }
       return count
     }
     #expect(counts == [0, 1])

@@ -3,11 +3,11 @@ import RoostBase
 import RoostWire
 import Testing
 
-/// Tests the memory and disk quotas, and the retention of history.
+/// Tests the storage quota and the retention of history.
 @Suite struct StorageQuotaTests {
   private static let quota: UInt64 = 20_000
 
-  /// A store with auth enabled, an ordinary user, and one of the quotas.
+  /// A store with auth enabled, an ordinary user, and one setting.
   private struct Store {
     var driver: Driver
     let user: Credential
@@ -21,6 +21,22 @@ import Testing
     mutating func configure(_ setting: ClusterSetting, _ value: UInt64) throws {
       let reply = try driver.applyOneShot(.configure(setting, value), as: .admin)
       try #require(reply == .done)
+    }
+
+    /// Applies the leader's decision that member 3 has room for `quota` bytes.
+    mutating func report(quota: UInt64) throws {
+      for command in [Command.configure(.supportedQuota, quota), .configure(.quotaMember, 3)] {
+        let reply = try driver.apply(.node, command, as: .owner)
+        try #require(reply == .done)
+      }
+    }
+
+    /// Fills the store, and returns the first clause of the error for another write.
+    mutating func rejection() throws -> String? {
+      try fill()
+      let reply = try driver.applyOneShot(.operation(write("new", 1)), as: user)
+      guard case .failure(let failure) = reply else { return nil }
+      return String(decoding: failure.bytes.prefix { $0 != UInt8(ascii: ",") }, as: UTF8.self)
     }
 
     /// Runs a command as the ordinary user, and returns its error code if it fails.
@@ -47,14 +63,13 @@ import Testing
   }
 
   // Invariants: S8.
-  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota], [1, 127, 128, 9000])
-  func rejectsGrowthAtQuotaAndResumesAfterDelete(setting: ClusterSetting, valueSize: Int) throws {
-    var store = try Store(setting)
+  @Test(arguments: [1, 128, 9000])
+  func rejectsGrowthAtQuotaAndResumesAfterDelete(valueSize: Int) throws {
+    var store = try Store(.memoryQuota)
     try store.fill(valueSize: valueSize)
     try store.driver.reload()
     let usage = store.driver.state.storageUsage
-    let used = setting == .memoryQuota ? usage.memory : usage.disk
-    #expect((Self.quota..<Self.quota + UInt64(valueSize) + 300).contains(used))
+    #expect((Self.quota..<Self.quota + UInt64(valueSize + valueSize / 8) + 110).contains(usage))
     let revision = store.driver.state.revision
     let growth: [Command] = [
       .operation(write("new", 0)), .grantLease(ttl: 1000),
@@ -69,22 +84,21 @@ import Testing
     #expect(try store.error(.operation(.delete(Delete(key: Array("k0".utf8))))) == nil)
     #expect(try store.error(.operation(write("new", 0))) == nil)
     #expect(try store.error(.operation(.deleteRange(DeleteRange(.all)))) == nil)
-    #expect(store.driver.state.storageUsage == Footprint())
+    #expect(store.driver.state.storageUsage == 0)
   }
 
-  @Test func evictableValuesDoNotCountAgainstMemory() throws {
+  @Test func valuesOfEverySizeCountTowardQuota() throws {
     var counts: [Int] = []
-    for valueSize in [16, 127, 128, 9000] {
+    for valueSize in [16, 128, 1000, 9000] {
       var store = try Store(.memoryQuota)
       counts.append(try store.fill(valueSize: valueSize))
     }
-    #expect(counts[1] < counts[0] && counts[2] == counts[0] && counts[3] == counts[0])
+    #expect(counts == [160, 80, 17, 2])
   }
 
   // Invariants: S8.
-  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
-  func locksAndRenewalsContinueAtQuota(setting: ClusterSetting) throws {
-    var store = try Store(setting)
+  @Test func locksAndRenewalsContinueAtQuota() throws {
+    var store = try Store(.memoryQuota)
     let lease = try store.driver.grantLease(as: store.user)
     let withTTL = WriteOptions(lifetime: .milliseconds(60_000))
     try store.fill(options: withTTL)
@@ -103,7 +117,7 @@ import Testing
     // Expiration frees space too.
     store.driver.time += 61_000_000_000
     for _ in 0..<5 { _ = try store.driver.apply([UInt8]()) }
-    #expect(store.driver.state.storageUsage == Footprint())
+    #expect(store.driver.state.storageUsage == 0)
   }
 
   @Test func retryOfAcceptedWriteIsNotRejectedAtQuota() throws {
@@ -115,20 +129,37 @@ import Testing
     #expect(try store.driver.apply(requestID(session, 1), command, as: store.user) == reply)
   }
 
-  @Test func onlyAdminsChangeSettingsAndOnlyLeaderChangesDefaults() throws {
+  @Test func onlyAdminsChangeSettingsAndOnlyLeaderChangesSupportedQuota() throws {
     var store = try Store(.memoryQuota)
     #expect(try store.error(.configure(.memoryQuota, 0)) == .permissionDenied)
-    let forged = try store.driver.applyOneShot(.configure(.defaultMemoryQuota, 1), as: .admin)
-    #expect(forged == .failure(Failure(.permissionDenied)))
+    for setting in [ClusterSetting.supportedQuota, .quotaMember, .isQuotaBelowUsage, .nextQuota] {
+      let forged = try store.driver.applyOneShot(.configure(setting, 1), as: .admin)
+      #expect(forged == .failure(Failure(.permissionDenied)))
+    }
     let hash = store.driver.state.settings.hash
-    #expect(
-      try store.driver.apply(.node, .configure(.defaultMemoryQuota, 999), as: .owner) == .done
-    )
-    #expect(store.driver.state.storageQuota.memory == Self.quota)
+    try store.report(quota: 99_999)
+    #expect(store.driver.state.storageQuota == Self.quota)
     #expect(store.driver.state.settings.hash != hash)
     try store.configure(.memoryQuota, 0)
     try store.driver.reload()
-    #expect(store.driver.state.storageQuota == Footprint(memory: 999, disk: .max))
+    #expect(store.driver.state.storageQuota == 99_999)
+  }
+
+  // Invariants: S8.
+  @Test func adminCanOnlyLowerQuota() throws {
+    var store = try Store(.memoryQuota)
+    try store.report(quota: 30_000)
+    #expect(try store.rejection() == "memory-quota is 20000 bytes (set by an admin)")
+    let reason = "memory-quota can't exceed the 30000 bytes that node 3 has room for"
+    let raised = try store.driver.applyOneShot(.configure(.memoryQuota, 30_001), as: .admin)
+    #expect(raised == .failure(Failure(.invalidSetting, detail: 30_000, bytes: Array(reason.utf8))))
+    #expect(store.driver.state.storageQuota == Self.quota)
+    try store.configure(.memoryQuota, 30_000)
+    // A setting that was valid doesn't outrank a member that shrinks later.
+    try store.report(quota: 25_000)
+    try store.driver.reload()
+    let expected = "memory-quota is 25000 bytes (the most that node 3 has room for)"
+    #expect(try store.rejection() == expected)
   }
 
   @Test func noSpaceAlarmRejectsWritesUntilAdminDisarmsIt() throws {
@@ -175,9 +206,9 @@ import Testing
   @Test func sharedTablesShrinkWithMemory() throws {
     var driver = Driver()
     #expect(driver.state.capacity(of: .storedReplyBytes) == 1 << 30)
-    _ = try driver.apply(.node, .configure(.defaultMemoryQuota, 128 << 20), as: .owner)
+    _ = try driver.apply(.node, .configure(.supportedQuota, 128 << 20), as: .owner)
     #expect(driver.state.capacity(of: .storedReplyBytes) == 16 << 20)
-    _ = try driver.apply(.node, .configure(.defaultMemoryQuota, 1 << 40), as: .owner)
+    _ = try driver.apply(.node, .configure(.supportedQuota, 1 << 40), as: .owner)
     #expect(
       Resource.allCases.allSatisfy { driver.state.capacity(of: $0) == $0.capacity(in: .init()) }
     )
@@ -186,9 +217,8 @@ import Testing
   // MARK: History
 
   // Invariants: S5.
-  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
-  func historyUsesQuarterOfQuotaAndGivesWayToLiveData(setting: ClusterSetting) throws {
-    var store = try Store(setting)
+  @Test func historyUsesQuarterOfQuotaAndGivesWayToLiveData() throws {
+    var store = try Store(.memoryQuota)
     for _ in 0..<200 { #expect(try store.error(.operation(write("hot", 100))) == nil) }
     #expect((4700...5000).contains(store.driver.state.keyspace.historyBytes))
     try store.fill()
@@ -227,24 +257,58 @@ import Testing
     #expect(store.driver.state.nextDeadline == nil)
   }
 
-  // MARK: Fragmentation
+  // Invariants: S5.
+  @Test(arguments: [nil, ClusterSetting.historyRetention, .historySize])
+  func limitsChangesInHistoryUnlessConfigured(setting: ClusterSetting?) throws {
+    #expect(StateLimits().historyChanges == 1 << 20)
+    var store = try Store(setting ?? .memoryQuota, 1 << 30)
+    store.driver.state.limits.historyChanges = 50
+    try store.driver.reload()
+    for _ in 0..<120 { _ = try store.error(.operation(write("hot", 1))) }
+    #expect(store.driver.state.keyspace.changes.count == (setting == nil ? 50 : 120))
+    // Resetting the setting restores the limit, without another write.
+    try store.configure(setting ?? .memoryQuota, 0)
+    #expect(store.driver.state.oldestRevision == Revision(70))
+  }
 
-  @Test func defragmentationFreesSparseRetiredSegments() throws {
-    var store = MVCCStore()
-    let value = [UInt8](repeating: 1, count: 100)
-    for index in 0..<4000 { store.put(Array("\(index)".utf8).span, value.span, lease: 0) }
-    store.commit()
-    store.tree.uniqueAllocator().retireSegments()
-    for index in 0..<4000 where index % 20 != 0 { store.remove(Array("\(index)".utf8).span) }
-    store.commit()
-    while store.changes.count > 0 { _ = store.discardOldestChange() }
-    let before = store.tree.uniqueAllocator().byteCount
-    var next: [UInt8]? = []
-    while let key = next { next = store.defragmentKeys(from: key, steps: 7) }
-    #expect(store.tree.uniqueAllocator().byteCount < before / 3)
-    for index in stride(from: 0, to: 4000, by: 20) {
-      #expect(store.find(Array("\(index)".utf8).span)?.value == value)
+  @Test func largeRevisionOutlastsChangeLimitOnlyWhileHeld() throws {
+    var driver = Driver()
+    (driver.state.limits.historyChanges, driver.state.limits.largeRevisionBytes) = (50, 10_000)
+    _ = try driver.transact((0..<300).map { write("k\($0)", 1) })
+    _ = try driver.transact([write("later", 1)])
+    #expect(driver.state.keyspace.changes.count == 301 && !driver.state.isHistoryOverLimit)
+    try driver.runUntilIdle()
+    #expect(driver.state.keyspace.changes.count <= 50)
+  }
+
+  // Invariants: S5.
+  @Test func idleClusterExpiresDefaultHistoryExceptForNewestRevisions() throws {
+    var driver = Driver()
+    (driver.state.limits.historyRevisions, driver.state.limits.cleanupSteps) = (10, 16)
+    let start = driver.time
+    for _ in 0..<100 {
+      driver.time += 10_000_000
+      _ = try driver.transact([write("hot", 1)])
     }
+    let entryCount = try driver.runUntilIdle()
+    #expect(driver.state.oldestRevision == Revision(90))
+    #expect((300..<330).contains((driver.time - start) / 1_000_000_000))
+    #expect(entryCount < 110, "one entry for each one-shot ID, and a few for the history")
+  }
+}
+
+extension Driver {
+  /// Applies an empty entry at each deadline, as an idle leader does, and returns their number.
+  @discardableResult
+  mutating func runUntilIdle() throws -> Int {
+    var entryCount = 0
+    while let deadline = state.nextDeadline {
+      time = max(time, deadline.rawValue)
+      _ = try apply([UInt8]())
+      entryCount += 1
+      try #require(entryCount < 1000, "the state never becomes idle")
+    }
+    return entryCount
   }
 }
 

@@ -264,15 +264,14 @@ import Testing
 
   // MARK: Limits
 
-  @Test(arguments: [ClusterSetting.memoryQuota, .diskQuota])
-  func queuesDrainAtStorageQuota(quota: ClusterSetting) async throws {
+  @Test func queuesDrainAtStorageQuota() async throws {
     try await Self.withCluster { test in
       let cluster = test.cluster
       for text in ["1", "x", "2"] {
         try await WorkQueue("q", in: cluster).add(text)
         try await Queue("q", in: cluster).add(text)
       }
-      try await cluster.configure(quota, to: 1)
+      try await cluster.configure(.memoryQuota, to: 1)
       let queue = WorkQueue<Int>("q", maxAttempts: 2, in: cluster)
       let error = await #expect(throws: ClientError.self) { try await queue.add(3) }
       #expect(error?.code == .storageFull)

@@ -5,48 +5,57 @@ package import RoostBase
 /// Each setting has a 64-bit value, and 0 selects the default. Raw values are part of the wire
 /// protocol and must never be reused.
 package enum ClusterSetting: UInt8, CaseIterable, Hashable, Sendable {
-  /// The limit on the data that must stay in memory, in bytes.
+  /// An operator's limit on the stored data in bytes, which applies if it is below
+  /// ``supportedQuota``.
   case memoryQuota = 1
-  /// The limit on the size of the stored data, in bytes.
-  case diskQuota = 2
   /// The time to retain history, in milliseconds.
   case historyRetention = 3
   /// The limit on the size of the history, in bytes.
   case historySize = 4
-  /// The default for ``memoryQuota``, which the leader derives from the voters' memory limits.
-  case defaultMemoryQuota = 5
-  /// The default for ``diskQuota``, which the leader derives from the voters' disk sizes.
-  case defaultDiskQuota = 6
+  /// The most data that every voter has room for, which the leader derives from their reports.
+  case supportedQuota = 5
+  /// The ID of the voter that determines ``supportedQuota``.
+  case quotaMember = 7
+  /// 1 if ``supportedQuota`` was lowered below the usage, and the usage has exceeded it since.
+  case isQuotaBelowUsage = 8
+  /// The most data that every voter but ``quotaMember`` has room for.
+  case nextQuota = 9
+
+  /// The share of the quota at which warnings start.
+  package static let quotaWarningPercentage: UInt64 = 80
 
   /// The settings that an operator can change.
   package static let configurable: [ClusterSetting] = [
-    .memoryQuota, .diskQuota, .historyRetention, .historySize,
+    .memoryQuota, .historyRetention, .historySize,
   ]
 
   /// The name used by `kvctl`, error messages, and the audit log.
   package var name: String {
     switch self {
     case .memoryQuota: "memory-quota"
-    case .diskQuota: "disk-quota"
     case .historyRetention: "history-retention"
     case .historySize: "history-size"
-    case .defaultMemoryQuota: "default-memory-quota"
-    case .defaultDiskQuota: "default-disk-quota"
+    case .supportedQuota: "supported-quota"
+    case .quotaMember: "quota-member"
+    case .isQuotaBelowUsage: "is-quota-below-usage"
+    case .nextQuota: "next-quota"
     }
   }
 
-  /// The status field that reports the setting's effective value.
-  package var statusField: StatusField {
+  /// The status fields that report the effective value of the setting's limit, and its usage.
+  package var statusFields: (limit: StatusField, usage: StatusField) {
     switch self {
-    case .memoryQuota, .defaultMemoryQuota: .memoryQuotaBytes
-    case .diskQuota, .defaultDiskQuota: .diskQuotaBytes
-    case .historyRetention: .historyRetentionMilliseconds
-    case .historySize: .historyLimitBytes
+    case .memoryQuota, .supportedQuota, .quotaMember, .isQuotaBelowUsage, .nextQuota:
+      (.quotaBytes, .quotaUsedBytes)
+    case .historyRetention: (.historyRetentionMilliseconds, .historyWindowMilliseconds)
+    case .historySize: (.historyLimitBytes, .historyBytes)
     }
   }
 
   /// The largest valid value, which leaves room for arithmetic without overflow.
-  package var maxValue: UInt64 { self == .historyRetention ? 3660 * 86_400_000 : 1 << 56 }
+  package var maxValue: UInt64 {
+    self == .historyRetention ? 3660 * 86_400_000 : self == .quotaMember ? .max : 1 << 56
+  }
 }
 
 extension ClusterSetting: WireCodable {

@@ -36,6 +36,7 @@ extension ErrorCode: CustomStringConvertible {
     case .nestedTooDeep: "nestedTooDeep"
     case .requestAborted: "requestAborted"
     case .permissionDenied: "permissionDenied"
+    case .invalidSetting: "invalidSetting"
     case .limitReached: "limitReached"
     case .storedReplyLimit: "storedReplyLimit"
     case .lockRevoked: "lockRevoked"
@@ -66,7 +67,6 @@ extension ErrorCode: CustomStringConvertible {
     case .memberUpgradeRequired: "memberUpgradeRequired"
     case .rateLimited: "rateLimited"
     case .outOfMemory: "outOfMemory"
-    case .valueCorrupt: "valueCorrupt"
     case .halted: "halted"
     }
   }

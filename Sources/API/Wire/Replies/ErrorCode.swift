@@ -4,7 +4,7 @@ package import RoostBase
 ///
 /// Codes below 100 come from the replicated state machine, so every replica returns the same error
 /// and the failed attempt has no effect. Codes 100 and above come from the node that handled the
-/// request. Codes 41 and 123 are reserved.
+/// request. Codes 41, 121, and 123 are reserved.
 package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case malformed = 1
   case unsupported = 2
@@ -47,6 +47,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case quotaExceeded = 39
   case storageQuotaExceeded = 40
   case idempotencyKeyReused = 42
+  case invalidSetting = 43
 
   case notLeader = 100
   case noQuorum = 101
@@ -69,7 +70,6 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case memberUpgradeRequired = 118
   case rateLimited = 119
   case outOfMemory = 120
-  case valueCorrupt = 121
   case halted = 122
 }
 
@@ -129,13 +129,14 @@ extension ErrorCode {
     case .requestAborted:
       "request aborted by an earlier outcome query and not applied"
     case .permissionDenied: "permission denied"
+    case .invalidSetting: "invalid value for a cluster setting"
     case .limitReached: "cluster resource limit reached"
     case .storedReplyLimit: "session reply cache is full; acknowledge earlier replies"
     case .leaseExists: "a lease or session with this ID already exists; use a different ID"
     case .notAuthenticated: "authentication required; provide a valid token or client certificate"
     case .invalidAuthConfiguration: "invalid auth configuration"
     case .quotaExceeded: "user quota exceeded"
-    case .storageQuotaExceeded: "storage quota exceeded; delete keys or raise the quota"
+    case .storageQuotaExceeded: "storage quota exceeded; delete keys or add capacity"
     case .idempotencyKeyReused: "idempotency key was already used for a different request"
     case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
@@ -161,7 +162,6 @@ extension ErrorCode {
       "a member's version is too old for this request; upgrade that member first"
     case .rateLimited: "rate limit exceeded; retry later"
     case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
-    case .valueCorrupt: "a stored value is corrupt and hasn't been repaired; see the node's log"
     case .halted: "node is halted before a command that may crash it; see the node's log"
     }
   }

@@ -58,12 +58,16 @@ package struct ClusterStatus: Equatable, Sendable {
     }
   }
 
+  /// The nodes that report a state hash, which they don't while they are loading a snapshot.
+  package var nodesWithStateHash: [NodeStatus] { nodes.filter { $0[.stateHash] != 0 } }
+
   /// The first group of nodes with the same applied index but conflicting state hashes.
   ///
   /// This is empty in a healthy cluster.
   package var divergentNodes: [NodeID] {
-    for (index, node) in nodes.enumerated() {
-      let nodesAtSameIndex = nodes[index...].filter { $0.applied == node.applied }
+    let hashed = nodesWithStateHash
+    for (index, node) in hashed.enumerated() {
+      let nodesAtSameIndex = hashed[index...].filter { $0.applied == node.applied }
       guard nodesAtSameIndex.contains(where: { $0[.stateHash] != node[.stateHash] }) else {
         continue
       }

@@ -93,18 +93,11 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case heldLocks = 67
   case waitingAcquires = 68
   /// The memory used by keys, values, and history.
-  ///
-  /// Values evicted to disk are counted in `evictedValueBytes` instead.
   case stateMemoryBytes = 69
-  case evictedValueBytes = 70
-  /// The effective memory quota, or 0 if there is none yet.
-  case memoryQuotaBytes = 71
-  /// The data that counts toward the memory quota.
-  case memoryQuotaUsedBytes = 72
-  /// The effective disk quota, or 0 if there is none yet.
-  case diskQuotaBytes = 73
-  /// The data that counts toward the disk quota.
-  case diskQuotaUsedBytes = 74
+  /// The effective storage quota, or 0 if there is none yet.
+  case quotaBytes = 71
+  /// The data that counts toward the quota.
+  case quotaUsedBytes = 72
   case historyBytes = 75
   /// The size that the history may currently reach.
   case historyLimitBytes = 76
@@ -133,8 +126,6 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case corruptFiles = 89
   /// The number of corrupt or missing files that have been repaired since startup.
   case repairedFiles = 90
-  /// The number of evicted values that are corrupt and waiting for a copy from a peer.
-  case corruptValues = 91
 
   /// The CPU time consumed by the process.
   case cpuNanoseconds = 96
@@ -147,12 +138,14 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case memoryLimitBytes = 101
   /// 1 if the process is so close to its memory limit that writes are rejected.
   case isOutOfMemory = 102
-  /// The disk quota that this node's own disk can support, or 0 if it is unknown.
+  /// The quota that this node's own disk can support, or 0 if it is unknown.
   case supportedDiskQuotaBytes = 103
   /// The index of the log entry before which the node is halted, or 0 if it isn't halted.
   case haltedEntry = 104
   /// 1 if this leader found that no majority of the members has the same state.
   case isStateSplit = 105
+  /// The member whose memory or disk sets the quota, or 0 if an operator has lowered it further.
+  case quotaMember = 106
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace,

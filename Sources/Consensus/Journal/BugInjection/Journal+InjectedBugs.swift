@@ -71,7 +71,6 @@ private final class BugInjectingDisk: Disk {
   func byteCount(of name: String) throws(DiskError) -> Int { try disk.byteCount(of: name) }
   func identity(of name: String) throws(DiskError) -> FileIdentity { try disk.identity(of: name) }
   func prefetch(_ name: String) { disk.prefetch(name) }
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try disk.open(name) }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
     try disk.read(name, at: offset, byteCount: byteCount)

@@ -84,9 +84,6 @@ package protocol ReadableFiles {
   /// Reads `byteCount` bytes at `offset`, or fewer at the end of the file.
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8]
 
-  /// Opens an immutable file for reading.
-  func open(_ name: String) throws(DiskError) -> any OpenFile
-
   /// Reads from the device, without using or filling the page cache.
   func readUncached(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8]
 
@@ -103,10 +100,6 @@ extension ReadableFiles {
   ) throws(DiskError) -> [UInt8] {
     try read(name, at: offset, byteCount: byteCount)
   }
-
-  package func status(of name: String) throws(DiskError) -> FileStatus {
-    FileStatus(byteCount: try open(name).byteCount, identity: nil)
-  }
 }
 
 /// The size and identity of a file.
@@ -119,17 +112,6 @@ package struct FileStatus: Sendable {
     self.byteCount = byteCount
     self.identity = identity
   }
-}
-
-/// A thread-safe file handle that remains readable after the file is unlinked.
-package protocol OpenFile: AnyObject, Sendable {
-  /// The file size in bytes.
-  var byteCount: Int { get }
-
-  /// Reads `byteCount` bytes at `offset`, or fewer at the end of the file.
-  ///
-  /// Returns `nil` if the read fails, or if it would block and `blocking` is `false`.
-  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]?
 }
 
 /// A background job that generates disk operations lazily on the thread that performs them.

@@ -112,3 +112,10 @@ package import RoostBase
     unsafe UnsafeMutableRawBufferPointer(rebasing: storage[..<byteCount])
   }
 }
+
+extension [UInt8] {
+  /// Returns the little-endian integer at `offset`, trapping if it is out of bounds.
+  func uint32(at offset: Int) -> UInt32 {
+    self[offset..<offset + 4].reversed().reduce(0) { $0 << 8 | UInt32($1) }
+  }
+}

@@ -25,8 +25,8 @@ struct BackgroundJobs {
     case readLog
     /// Loading a snapshot into a sink.
     case load(StoredSnapshot)
-    /// Running a caller-supplied job with the given tag.
-    case external(UInt64)
+    /// Running a caller-supplied job.
+    case external
     /// Moving files into the archive.
     case archiving([String])
     /// Replacing the marker file that names the last segment.
@@ -172,7 +172,7 @@ extension Journal {
     }
   }
 
-  func didCompleteJob(_ completion: DiskCompletion, into report: inout JournalReport) {
+  func didCompleteJob(_ completion: DiskCompletion) {
     didRewriteFiles(completion)
     let purpose = backgroundJobs.finish(completion.id)
     switch purpose {
@@ -187,29 +187,30 @@ extension Journal {
     case .reserve: didAllocateReserve(completion.error)
     case .repack(let number): didRepack(number, completion)
     case .save(let index):
-      didSave(index, completion, into: &report)
+      didSave(index, completion)
     case .receive(let descriptor, let byteCount):
-      report.writtenChunks.append((descriptor, byteCount))
-      didReceive(descriptor, completion.error, into: &report)
+      events.append(.wroteChunk(descriptor, byteCount: byteCount))
+      didReceive(descriptor, completion.error)
     case .install(let snapshot):
-      didInstall(snapshot, completion.error, into: &report)
+      didInstall(snapshot, completion.error)
     // If archiving fails, delete the files as if archiving were disabled.
     case .archiving(let names):
       guard let error = completion.error else { return }
-      report.archiveFailure = "deleting \(names.joined(separator: ", ")) instead: \(error)"
+      let reason = "deleting \(names.joined(separator: ", ")) instead: \(error)"
+      events.append(.archiveFailed(reason: reason))
       removeFiles(names)
     case .marker(let previous):
       // If the disk is full, the next log write retries the marker.
       guard completion.error?.reason != .noSpace else { return markers = previous }
       failure = failure ?? completion.error
-    case .read: didRead(completion, into: &report)
+    case .read: didRead(completion)
     case .stat: didStat(completion)
     case .verify: didVerify(completion)
     case .identity: didRewriteIdentity(completion)
-    case .readLog: didReadLog(completion, into: &report)
-    case .load(let snapshot): didLoad(snapshot, completion, into: &report)
-    case .external(let tag):
-      if let work = completion.work { report.finishedJobs.append((tag, work)) }
+    case .readLog: didReadLog(completion)
+    case .load(let snapshot): didLoad(snapshot, completion)
+    case .external:
+      if let work = completion.work { events.append(.finished(work)) }
       failure = failure ?? completion.error
     case .other, nil:
       failure = failure ?? completion.error

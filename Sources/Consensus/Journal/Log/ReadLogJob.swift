@@ -1,5 +1,5 @@
 package import RoostBase
-import RoostRaft
+package import RoostRaft
 
 // Background log reads for members that need entries that are no longer in memory.
 
@@ -19,9 +19,7 @@ struct ReadLogJob: DiskWork {
   /// The number of record bytes to scan before yielding to other jobs.
   private static let stepByteCount = 1 << 20
 
-  let tag: UInt64
-  let range: ClosedRange<LogIndex>
-  let byteLimit: Int
+  let request: EntryRead
   /// Whether this job resumed from an earlier job's cursor.
   let isResumed: Bool
   /// The position before the first requested entry, or `nil` if the log doesn't contain it.
@@ -36,28 +34,20 @@ struct ReadLogJob: DiskWork {
   /// The cursor from which a subsequent read can resume.
   private(set) var cursor: LogCursor?
 
-  init(
-    tag: UInt64,
-    _ range: ClosedRange<LogIndex>,
-    byteLimit: Int,
-    of journal: Journal,
-    from cursor: LogCursor?
-  ) {
-    self.tag = tag
-    self.byteLimit = byteLimit
-    self.range = range
+  init(_ request: EntryRead, of journal: Journal, from cursor: LogCursor?) {
+    self.request = request
     self.cursor = cursor
     isResumed = cursor != nil
-    nextIndex = range.lowerBound
+    nextIndex = request.first
     identity = journal.identity
     terms = journal.terms
-    let previousIndex = LogIndex(range.lowerBound.rawValue - 1)
+    let previousIndex = LogIndex(request.first.rawValue - 1)
     previous = journal.terms.term(at: previousIndex).map {
       LogPosition(term: $0, index: previousIndex)
     }
     // Skip segments whose contents were discarded by recovery.
     let validSegments = journal.segments.filter { $0.previousIndex < LogIndex(.max) }
-    let start = validSegments.lastIndex { $0.previousIndex < range.lowerBound }
+    let start = validSegments.lastIndex { $0.previousIndex < request.first }
     segments = start.map { validSegments[$0...].map(\.number)[...] } ?? []
     if let cursor { segments = segments.filter { $0 > cursor.iterator.number }[...] }
   }
@@ -88,7 +78,7 @@ struct ReadLogJob: DiskWork {
     return nil
   }
 
-  private var isDone: Bool { nextIndex > range.upperBound || byteCount >= byteLimit }
+  private var isDone: Bool { nextIndex > request.last || byteCount >= request.byteLimit }
 
   /// Collects the requested entries and buffers any surplus in the cursor.
   private mutating func collect(_ candidates: ArraySlice<LogEntry>) {
@@ -96,8 +86,8 @@ struct ReadLogJob: DiskWork {
     while !isDone, let entry = candidates.popFirst() {
       guard entry.index == nextIndex, terms.term(at: nextIndex) == entry.term else { continue }
       // Always return the first entry, even if it exceeds the limit.
-      if !entries.isEmpty, byteCount + entry.byteCount > byteLimit {
-        byteCount = byteLimit
+      if !entries.isEmpty, byteCount + entry.byteCount > request.byteLimit {
+        byteCount = request.byteLimit
         candidates = [entry] + candidates
         break
       }
@@ -131,27 +121,20 @@ extension Journal {
 
   /// Starts reading log entries for another member.
   ///
-  /// The result appears in ``JournalReport/logReads`` with the given tag. It contains as many
-  /// entries as fit in `byteLimit`, but at least one, unless the first entry is missing or
-  /// unreadable.
-  package func startReadingLog(_ range: ClosedRange<LogIndex>, byteLimit: Int, tag: UInt64) {
+  /// The result contains as many entries as fit in the request's limit, but at least one, unless
+  /// the first entry is missing or unreadable.
+  package func startReading(_ request: EntryRead) {
     guard failure == nil else { return }
-    let cursorIndex = logCursors.firstIndex { $0.nextIndex == range.lowerBound }
+    let cursorIndex = logCursors.firstIndex { $0.nextIndex == request.first }
     let cursor = cursorIndex.map { logCursors.remove(at: $0) }
-    readLog(range, byteLimit: byteLimit, tag: tag, from: cursor)
+    readLog(request, from: cursor)
   }
 
-  private func readLog(
-    _ range: ClosedRange<LogIndex>,
-    byteLimit: Int,
-    tag: UInt64,
-    from cursor: LogCursor?
-  ) {
-    let work = ReadLogJob(tag: tag, range, byteLimit: byteLimit, of: self, from: cursor)
-    disk.submit(work, id: backgroundJobs.start(.readLog))
+  private func readLog(_ request: EntryRead, from cursor: LogCursor?) {
+    disk.submit(ReadLogJob(request, of: self, from: cursor), id: backgroundJobs.start(.readLog))
   }
 
-  func didReadLog(_ completion: DiskCompletion, into report: inout JournalReport) {
+  func didReadLog(_ completion: DiskCompletion) {
     guard let job = completion.work as? ReadLogJob else {
       failure = failure ?? completion.error
       return
@@ -161,19 +144,12 @@ extension Journal {
       if logCursors.count > Self.maxCursors { logCursors.removeFirst() }
     }
     guard let previous = job.previous, !job.entries.isEmpty else {
-      if job.isResumed {
-        // Repacking may have invalidated the cursor's offset, so retry without it.
-        return readLog(
-          job.range,
-          byteLimit: job.byteLimit,
-          tag: job.tag,
-          from: nil
-        )
-      }
-      if job.previous != nil { verifySegment(containing: job.range.lowerBound) }
-      return report.logReads.append((job.tag, nil))
+      // Repacking may have invalidated the cursor's offset, so retry without it.
+      if job.isResumed { return readLog(job.request, from: nil) }
+      if job.previous != nil { verifySegment(containing: job.request.first) }
+      return events.append(.readEntries(job.request, nil))
     }
-    report.logReads.append((job.tag, EntryReadResult(after: previous, job.entries)))
+    events.append(.readEntries(job.request, EntryReadResult(after: previous, job.entries)))
   }
 
   /// Retains the log from `first` onward for lagging members, even if a snapshot covers it.

@@ -42,7 +42,7 @@ package enum Archive {
   package static func startTimes(on disk: any Disk) throws(DiskError) -> [ClusterTime] {
     try disk.list().compactMap { name -> ClusterTime? in
       if FileName.snapshotIndex(name) != nil {
-        return SnapshotFileHeader(in: name, on: disk)?.metadata.time
+        return (try? SnapshotReader(name, in: disk, of: nil))?.header.metadata.time
       }
       guard FileName.segmentNumber(name) != nil else { return nil }
       return header(of: name, in: disk)?.summary.last.index == .zero ? ClusterTime.zero : nil
@@ -189,7 +189,7 @@ extension JournalInspection {
     for name in names {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshots.append((index, name))
-      guard let header = SnapshotFileHeader(in: name, on: disk) else { continue }
+      guard let header = try? SnapshotReader(name, in: disk, of: nil).header else { continue }
       if header.metadata.time <= time {
         baseIndex = max(baseIndex ?? index, index)
       } else {
@@ -230,7 +230,6 @@ private final class DiskView: Disk {
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
     try disk.read(name, at: offset, byteCount: byteCount)
   }
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try disk.open(name) }
   func takeCompletions() -> [DiskCompletion] { [] }
 
   func perform(_ operation: DiskOperation) throws(DiskError) {

@@ -8,15 +8,4 @@ extension Journal {
     guard !names.contains(where: FileName.isRestored) else { throw .replacementInterrupted }
     return false
   }
-
-  /// Returns the total size of the segment files, an upper bound on the log that startup replays.
-  package static func logByteCount(on disk: any Disk) throws(JournalError) -> Int {
-    try mapDiskError { () throws(DiskError) in
-      var total = 0
-      for name in try disk.list() where FileName.segmentNumber(name) != nil {
-        total += try disk.byteCount(of: name)
-      }
-      return total
-    }
-  }
 }

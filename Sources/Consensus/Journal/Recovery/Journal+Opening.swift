@@ -24,7 +24,7 @@ extension Journal {
     incarnation: Incarnation = .zero,
     settings: JournalSettings = JournalSettings(),
     wasMoved: Bool = false,
-    load: @escaping (inout SnapshotFileReader) throws(JournalError) -> Void = { _ in },
+    load: @escaping (inout SnapshotReader) throws(JournalError) -> Void = { _ in },
     apply: ((LogEntry) -> Bool)? = nil
   ) throws(JournalError) -> (journal: Journal, recovered: RecoveryResult) {
     let disk = settings.applyInjectedBug(to: disk)
@@ -43,8 +43,6 @@ extension Journal {
     guard !isCopy || wasMoved else { throw .copiedDirectory }
     var recovery = Recovery(disk: disk, identityFile: identityFile, settings: settings)
     recovery.readSnapshot = load
-    recovery.usesKeyIndex = true
-    recovery.toleratesCorruptValues = true
     let initialRecovery = recovery
     recovery.applyEntry = apply
     try recovery.run()
@@ -162,9 +160,7 @@ extension Journal {
       repackQueue: recovery.repackCandidates,
       nextGroup: max(1, recovery.expectedGroup),
       snapshot: recovery.snapshot,
-      keyIndexName: recovery.keyIndexName,
-      snapshotFiles: recovery.snapshotFiles,
-      partialSnapshot: recovery.partialSnapshot
+      snapshotFiles: recovery.snapshotFiles
     )
   }
 }
@@ -179,13 +175,7 @@ extension Journal {
     for file in recovery.segments where file.header != nil && file.number <= recovery.end.segment {
       try disk.perform(.sync(file.name))
     }
-    let partialName = recovery.partialSnapshot.map { FileName.partial($0.descriptor) }
-    let keyIndexName = snapshots.keyIndexName
-    for name in names
-    where FileName.isTemporary(name) || FileName.isRestored(name)
-      || FileName.isPartial(name) && name != partialName
-      || FileName.isKeyIndex(name) && name != keyIndexName
-    {
+    for name in names where FileName.isTemporary(name) || FileName.isRestored(name) {
       try disk.perform(.remove(name))
     }
     if !isRepairing { try removeUnneededSegments(of: recovery) }
@@ -301,7 +291,6 @@ extension RecoveryResult {
       incarnation: incarnation,
       hardState: summary.hardState,
       snapshot: recovery.snapshot,
-      incomingSnapshot: recovery.partialSnapshot?.incoming,
       appliedLog: recovery.appliedLog,
       base: recovery.replay.base,
       entries: recovery.replay.entries,

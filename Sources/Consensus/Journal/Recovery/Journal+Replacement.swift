@@ -186,7 +186,6 @@ extension FileName {
   static func isJournalFile(_ name: String) -> Bool {
     guard !name.contains("/") else { return false }
     return name == identity || segmentNumber(name) != nil || snapshotIndex(name) != nil
-      || isPartial(name) || isKeyIndex(name)
       || isTemporary(name) || markedSegment(name) != nil
   }
 }

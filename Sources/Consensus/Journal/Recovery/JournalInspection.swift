@@ -65,8 +65,7 @@ package struct JournalInspection {
     for finding in recovered.findings {
       switch finding {
       case .tornTail: if verdict == .intact { verdict = .tornTail }
-      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot, .corruptValues,
-        .harmlessCorruption:
+      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot, .harmlessCorruption:
         verdict = .corrupt
       }
     }
@@ -87,7 +86,7 @@ package struct JournalInspection {
   package func replay(
     until endTime: ClusterTime?,
     progress: @escaping (String) -> Void,
-    load: @escaping (inout SnapshotFileReader) throws(JournalError) -> Void,
+    load: @escaping (inout SnapshotReader) throws(JournalError) -> Void,
     apply: @escaping (LogEntry) -> Void
   ) throws(JournalError) -> [RecoveryFinding] {
     var recovery = Recovery(disk: disk, identityFile: identityFile)
@@ -123,16 +122,6 @@ package struct JournalInspection {
     emit("node \(identity.node) of cluster \(identity.cluster), incarnation \(incarnation)")
     let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
     for name in names where FileName.snapshotIndex(name) != nil { dump(snapshot: name, to: emit) }
-    for name in names {
-      guard let snapshot = FileName.parseKeyIndex(name) else { continue }
-      var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
-      let suffix = (try? reader.verify()) == nil ? ", corrupt" : ""
-      emit("\(name): key index for snapshot \(snapshot.index)\(suffix)")
-    }
-    for name in names where FileName.isPartial(name) {
-      let partial = PartialSnapshot(name, on: disk, of: identity.cluster)
-      emit("\(name): partially received snapshot, \(partial?.byteCount ?? 0) usable bytes")
-    }
     var findings: [RecoveryFinding] = []
     for file in try SegmentFile.all(on: disk, of: identity, findings: &findings) {
       progress(file.name)
@@ -142,16 +131,15 @@ package struct JournalInspection {
   }
 
   private func dump(snapshot name: String, to emit: (String) -> Void) {
-    var reader = SnapshotFileReader(name, on: disk, of: identity.cluster)
     do throws(JournalError) {
-      let snapshot = try reader.verify()
+      var reader = try SnapshotReader(name, in: disk, of: identity.cluster)
+      let snapshot = try reader.verify(in: disk)
       let metadata = snapshot.header.metadata
       emit(
         """
         \(name): \(snapshot.byteCount) bytes, \
         state after entry \(metadata.index) of term \(metadata.term), \
-        hash \(snapshot.header.stateHash)\(snapshot.isSelfContained ? "" : "; base snapshots:")\
-        \(snapshot.header.baseSnapshots.map { " \($0.index)" }.joined())
+        hash \(snapshot.header.stateHash)
         """
       )
     } catch {

@@ -31,7 +31,7 @@ struct Recovery {
   ///
   /// If the snapshot is corrupt, the read throws partway through and recovery tries the previous
   /// one.
-  var readSnapshot: (inout SnapshotFileReader) throws(JournalError) -> Void = { _ in }
+  var readSnapshot: (inout SnapshotReader) throws(JournalError) -> Void = { _ in }
 
   /// Applies the next committed entry after the snapshot, or returns `false` to stop.
   ///
@@ -49,18 +49,9 @@ struct Recovery {
   var stopsAtNewerSnapshot = false
   private(set) var hasStoppedEarly = false
 
-  /// Whether to load a snapshot from its key index, verifying each value only when it is read.
-  var usesKeyIndex = false
-  /// Whether to use a snapshot whose keys are intact even if files with its values are damaged.
-  var toleratesCorruptValues = false
-  /// The name of the key index that the snapshot was loaded from, if any.
-  private(set) var keyIndexName: String?
-
   /// The newest valid snapshot, after which replay starts.
   private(set) var snapshot: StoredSnapshot?
   private(set) var snapshotFiles: Set<LogIndex> = []
-  /// A newer snapshot that was partially received before the restart.
-  private(set) var partialSnapshot: PartialSnapshot?
   private(set) var segments: [SegmentFile] = []
   /// The segment numbers from the `last-segment-*` marker files, in ascending order.
   ///
@@ -242,54 +233,14 @@ struct Recovery {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshotFiles.insert(index)
       guard snapshot == nil else { continue }
-      snapshot = try loadKeyIndex(of: index, among: names)
-      guard snapshot == nil else { continue }
-      var reader = makeReader(name)
       do throws(JournalError) {
-        let damage = try verifyBaseSnapshots(of: try reader.readHeader())
-        if let first = damage.first, !toleratesCorruptValues { throw .corruptSnapshot(first) }
-        snapshot = try reader.verify(readSnapshot)
-        findings += damage.map(RecoveryFinding.corruptValues)
+        var reader = try SnapshotReader(name, in: disk, of: identity.cluster)
+        try readSnapshot(&reader)
+        snapshot = try reader.verify(in: disk)
       } catch .corruptSnapshot(let corruption) {
         findings.append(.corruptSnapshot(corruption))
       }
     }
-    // Later snapshots keep referring to a missing base, so that it can still be put back.
-    snapshotFiles.formUnion(snapshot?.header.baseSnapshots.map(\.index) ?? [])
-    for name in names.reversed() where partialSnapshot == nil {
-      guard let (index, _, _) = FileName.parsePartial(name), index > snapshotPosition.index else {
-        continue
-      }
-      partialSnapshot = PartialSnapshot(name, on: disk, of: identity.cluster)
-    }
-  }
-
-  /// Loads a snapshot from its key index, or returns `nil` if no usable index exists.
-  private mutating func loadKeyIndex(
-    of index: LogIndex,
-    among names: [String]
-  ) throws(JournalError) -> StoredSnapshot? {
-    guard usesKeyIndex else { return nil }
-    for name in names {
-      guard let reference = FileName.parseKeyIndex(name), reference.index == index else { continue }
-      var reader = makeReader(name)
-      do throws(JournalError) {
-        let header = try reader.readHeader()
-        // The indexed snapshot may have been replaced by another snapshot of the same state.
-        guard let damage = checkFiles(of: header, indexing: reference) else { continue }
-        _ = try reader.verify(readSnapshot)
-        findings += damage.map(RecoveryFinding.corruptValues)
-        keyIndexName = name
-        return StoredSnapshot(
-          header: header,
-          byteCount: reference.byteCount,
-          checksum: reference.checksum
-        )
-      } catch .corruptSnapshot(let corruption) {
-        findings.append(.harmlessCorruption(corruption))
-      }
-    }
-    return nil
   }
 
   /// Handles a gap between the snapshot and the first usable segment.

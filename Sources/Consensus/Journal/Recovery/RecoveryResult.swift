@@ -8,8 +8,6 @@ package struct RecoveryResult: Equatable, Sendable {
   package let hardState: HardState
   /// The newest valid snapshot.
   package let snapshot: StoredSnapshot?
-  /// A newer, partially received snapshot that ``Journal/receive(_:at:of:)`` can resume.
-  package let incomingSnapshot: IncomingSnapshot?
   /// The portion of the log that was applied during recovery.
   package let appliedLog: AppliedLog?
   /// The position before the first of ``entries``.
@@ -36,7 +34,6 @@ package struct RecoveryResult: Equatable, Sendable {
     incarnation: Incarnation = .zero,
     hardState: HardState,
     snapshot: StoredSnapshot? = nil,
-    incomingSnapshot: IncomingSnapshot? = nil,
     appliedLog: AppliedLog? = nil,
     base: LogPosition,
     entries: [LogEntry],
@@ -48,7 +45,6 @@ package struct RecoveryResult: Equatable, Sendable {
     self.incarnation = incarnation
     self.hardState = hardState
     self.snapshot = snapshot
-    self.incomingSnapshot = incomingSnapshot
     self.appliedLog = appliedLog
     self.base = base
     self.entries = entries
@@ -76,49 +72,5 @@ package struct AppliedLog: Equatable, Sendable {
       membership: entry.membership ?? metadata.membership
     )
     byteCount += entry.byteCount
-  }
-}
-
-/// The results of the work that a ``Journal`` completed since the last poll.
-package struct JournalReport: Sendable {
-  /// The latest durable ticket, which implies that all earlier tickets are durable.
-  package var durableTicket: UInt64?
-  /// A local snapshot that was saved and replaced the previous one.
-  package var savedSnapshot: StoredSnapshot?
-  /// An incoming snapshot that was completely received, verified, and installed.
-  package var receivedSnapshot: StoredSnapshot?
-  /// An incoming snapshot that didn't match its descriptor or couldn't be written.
-  package var rejectedSnapshot: SnapshotDescriptor?
-  /// The disk error that caused `rejectedSnapshot`, if any.
-  package var rejectionReason: DiskError?
-  /// The disk error that prevented saving a local snapshot, which can be retried later.
-  package var snapshotFailure: DiskError?
-  /// The results of ``Journal/startReadingLog(_:byteLimit:tag:)``, with `nil` for unavailable
-  /// entries.
-  package var logReads: [(tag: UInt64, found: EntryReadResult?)] = []
-  /// The chunks of incoming snapshots whose writes have completed.
-  package var writtenChunks: [(snapshot: SnapshotDescriptor, byteCount: Int)] = []
-  /// The reason a local snapshot wasn't saved, if it wasn't a disk error.
-  package var snapshotAbortReason: String?
-  /// The results of ``Journal/startReading(_:at:byteCount:tag:)``, with `nil` for failed reads.
-  package var snapshotReads: [(tag: UInt64, bytes: [UInt8]?)] = []
-  /// The files that were deleted because they couldn't be archived, and the error.
-  package var archiveFailure: String?
-  /// The files that were newly found to be corrupt or missing.
-  package var damagedFiles: [Corruption] = []
-  /// The names of the damaged files that have been rewritten or are no longer needed.
-  package var repairedFiles: [String] = []
-  /// The snapshot that ``Journal/startLoading(into:)`` loaded, and the finished sink.
-  package var loadResult: (snapshot: SnapshotDescriptor, sink: any SnapshotSink)?
-  /// The completed jobs that were submitted with ``Journal/start(_:tag:)``.
-  package var finishedJobs: [(tag: UInt64, work: any DiskWork)] = []
-  /// The error from loading the newest snapshot.
-  package var loadFailure: JournalError?
-  /// A fatal error that leaves the on-disk state unknown, so the process must exit without
-  /// retrying.
-  package var failure: DiskError?
-
-  package init(durableTicket: UInt64? = nil) {
-    self.durableTicket = durableTicket
   }
 }

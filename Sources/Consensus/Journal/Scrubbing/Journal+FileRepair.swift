@@ -11,8 +11,7 @@ extension Journal {
   /// The number of files that are known to be corrupt or missing and haven't been repaired yet.
   package var damagedFileCount: Int { scrubber.damagedFiles.count }
 
-  /// The lowest index at which a self-contained snapshot would repair a damaged file, or `nil` if
-  /// no snapshot is needed.
+  /// The lowest index at which a snapshot would repair a damaged file, or `nil` if none is needed.
   ///
   /// The value is updated by ``poll()`` and may equal the index of the newest snapshot.
   package var repairIndex: LogIndex? { scrubber.repairIndex }
@@ -28,10 +27,6 @@ extension Journal {
         case .snapshot: index = snapshots.newest?.header.index
         case .segment(let number): index = retireDamagedSegment(number)
         case .spare(let number): discardSpare(number)
-        // The key index only speeds up startup, and the next snapshot gets a new one.
-        case .keyIndex(let name):
-          snapshots.keyIndexName = nil
-          discard(name)
         case .identity, .marker: break
         }
       }

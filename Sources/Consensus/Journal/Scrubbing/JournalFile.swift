@@ -10,7 +10,6 @@ enum JournalFile: Hashable, Sendable {
   /// A segment file that holds no live data and is waiting to be used.
   case spare(UInt64)
   case snapshot(LogIndex)
-  case keyIndex(String)
 
   var name: String {
     switch self {
@@ -18,23 +17,16 @@ enum JournalFile: Hashable, Sendable {
     case .marker(let number): FileName.marker(number)
     case .segment(let number), .spare(let number): FileName.segment(number)
     case .snapshot(let index): FileName.snapshot(index)
-    case .keyIndex(let name): name
     }
   }
 }
 
 extension Journal {
-  /// The newest snapshot's file and the files of its base snapshots.
-  var snapshotReferences: [SnapshotFileReference] {
-    snapshots.newest.map { $0.header.baseSnapshots + [$0.reference] } ?? []
-  }
-
   /// The files that the journal needs and isn't currently rewriting.
   var checkableFiles: [JournalFile] {
     var files = [JournalFile.identity] + markers.suffix(1).map { .marker($0) }
     files += segments.map { .segment($0.number) }
-    files += snapshotReferences.map { .snapshot($0.index) }
-    if let name = snapshots.keyIndexName { files.append(.keyIndex(name)) }
+    if let newest = snapshots.newest { files.append(.snapshot(newest.header.index)) }
     files += recycledSegments.map { .spare($0.number) }
     if case .ready(let next) = spare { files.append(.spare(next.number)) }
     return files.filter(isCheckable)
@@ -59,8 +51,7 @@ extension Journal {
     case .spare(let number):
       if case .ready(let next) = spare, next.number == number { return true }
       return recycledSegments.contains { $0.number == number }
-    case .snapshot(let index): return snapshotReferences.contains { $0.index == index }
-    case .keyIndex(let name): return name == snapshots.keyIndexName
+    case .snapshot(let index): return index == snapshots.newest?.header.index
     }
   }
 
@@ -72,11 +63,7 @@ extension Journal {
     // The file was a spare before it became a segment, and may be one again once it is retired.
     case .repack(let number): return [.segment(number), .spare(number)]
     case .install(let snapshot): return [.snapshot(snapshot.header.index)]
-    case .save(let index):
-      guard index == snapshots.newest?.header.index, let name = snapshots.keyIndexName else {
-        return [.snapshot(index)]
-      }
-      return [.snapshot(index), .keyIndex(name)]
+    case .save(let index): return [.snapshot(index)]
     default: return []
     }
   }
@@ -85,7 +72,7 @@ extension Journal {
   func expectedByteCount(of file: JournalFile) -> Int? {
     switch file {
     case .segment(active.number): return active.byteCount
-    case .snapshot(let index): return snapshotReferences.first { $0.index == index }?.byteCount
+    case .snapshot: return snapshots.newest?.byteCount
     default: return nil
     }
   }

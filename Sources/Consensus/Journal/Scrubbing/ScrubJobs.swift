@@ -25,19 +25,6 @@ extension Corruption {
   }
 }
 
-extension SnapshotFileReference {
-  /// Returns the damage if the file is missing or has the wrong size.
-  func checkFile(in files: any ReadableFiles) -> Corruption? {
-    let name = FileName.snapshot(index)
-    do throws(DiskError) {
-      let status = try files.status(of: name)
-      return Corruption(file: name, byteCount: status.byteCount, expected: byteCount)
-    } catch {
-      return Corruption(reading: name, error)
-    }
-  }
-}
-
 /// A job that looks up the size and identity of files without reading them.
 struct StatFilesJob: DiskWork {
   let files: [JournalFile]
@@ -73,9 +60,9 @@ struct VerifyFileJob: DiskWork {
 
   private let owner: JournalIdentity
   private let incarnation: Incarnation
-  private var snapshot: SnapshotFile
-  /// The size and checksum that the file must have, if it is a snapshot.
-  private let reference: SnapshotFileReference?
+  /// The newest snapshot when the job was created, which a snapshot file must match.
+  private let snapshot: StoredSnapshot?
+  private var reader: SnapshotReader?
   private var segment: SegmentIterator?
   /// The last group that was durable in the segment when the job was created, or 0 if none was.
   private var lastGroup: UInt64 = 0
@@ -89,8 +76,7 @@ struct VerifyFileJob: DiskWork {
     self.file = file
     owner = journal.identity
     incarnation = journal.scrubber.incarnation
-    snapshot = SnapshotFile(file.name, of: journal.identity.cluster)
-    reference = journal.snapshotReferences.first { .snapshot($0.index) == file }
+    snapshot = journal.snapshots.newest
     switch file {
     case .marker: return nil
     // Other recycled files are verified when they are reused.
@@ -105,7 +91,7 @@ struct VerifyFileJob: DiskWork {
         active.offset..<active.byteCount,
         of: active.reuse?.originalNumber ?? number
       )
-    case .identity, .snapshot, .keyIndex: break
+    case .identity, .snapshot: break
     }
   }
 
@@ -117,16 +103,11 @@ struct VerifyFileJob: DiskWork {
     )
   }
 
-  /// Whether the file is a snapshot or key index.
+  /// Whether the file is a snapshot.
   ///
   /// A read of the active segment can hold a file lock that log writes need, so segments must not
   /// be read on a thread that the scheduler may starve.
-  var isLongRunning: Bool {
-    switch file {
-    case .snapshot, .keyIndex: true
-    default: false
-    }
-  }
+  var isLongRunning: Bool { if case .snapshot = file { true } else { false } }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     let device = UncachedFiles(files)
@@ -169,11 +150,10 @@ struct VerifyFileJob: DiskWork {
   }
 
   private mutating func verifyChunk(on device: UncachedFiles) throws(JournalError) {
-    guard try snapshot.nextChunk(from: device) == nil else { return }
+    if reader == nil { reader = try SnapshotReader(file.name, in: device, of: owner.cluster) }
+    guard try reader?.nextChunk(from: device) == nil else { return }
     isFinished = true
-    if let reference, snapshot.storedSnapshot().reference != reference {
-      fail("the file was replaced")
-    }
+    if reader?.verifiedSnapshot != snapshot { fail("the file was replaced") }
   }
 
   private mutating func verifyGroup(
@@ -248,8 +228,6 @@ private final class UncachedFiles: ReadableFiles {
       throw error
     }
   }
-
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try files.open(name) }
 
   func status(of name: String) throws(DiskError) -> FileStatus { try files.status(of: name) }
 }

@@ -36,8 +36,8 @@ struct Scrubber {
   var repairIndex: LogIndex?
   /// The segment that must stop being the active one as soon as a spare is ready.
   var segmentToAbandon: UInt64?
-  private var unreportedDamage: [Corruption] = []
-  private var unreportedRepairs: [String] = []
+  /// The damage and repairs that the journal hasn't reported yet.
+  private(set) var findings: [JournalEvent] = []
 
   /// Returns the number of bytes that may be read now, or `nil` if it is too small for a job.
   mutating func availableByteCount(rate: Int, now: Instant) -> Int? {
@@ -70,20 +70,20 @@ struct Scrubber {
   mutating func markDamaged(_ file: JournalFile, _ corruption: Corruption) {
     guard !isDamaged(file) else { return }
     damagedFiles.append(file)
-    unreportedDamage.append(corruption)
+    findings.append(.damaged(corruption))
   }
 
   /// Records that a file was rewritten or is no longer needed, if it was damaged.
   mutating func markRepaired(_ file: JournalFile) {
     guard let index = damagedFiles.firstIndex(of: file) else { return }
     damagedFiles.remove(at: index)
-    unreportedRepairs.append(file.name)
+    findings.append(.repaired(file: file.name))
     invalidate(file)
   }
 
-  /// Moves the findings since the last call into `report`.
-  mutating func drain(into report: inout JournalReport) {
-    swap(&report.damagedFiles, &unreportedDamage)
-    swap(&report.repairedFiles, &unreportedRepairs)
+  /// Removes and returns the findings since the last call.
+  mutating func takeFindings() -> [JournalEvent] {
+    defer { findings = [] }
+    return findings
   }
 }

@@ -4,8 +4,6 @@ package import RoostRaft
 /// The state of a journal's stored and in-progress snapshots.
 struct SnapshotInventory {
   var newest: StoredSnapshot?
-  /// The name of the newest snapshot's key index, if any.
-  var keyIndexName: String?
   /// Whether a local snapshot is being saved.
   var isSaving = false
   var receiving: SnapshotReceiveState?
@@ -34,13 +32,6 @@ struct SnapshotReceiveState {
   init(_ descriptor: SnapshotDescriptor, of cluster: ClusterID) {
     self.descriptor = descriptor
     decoder = SnapshotDecoder(of: cluster)
-  }
-
-  /// Resumes a transfer that was interrupted by a restart.
-  init(_ partial: PartialSnapshot) {
-    descriptor = partial.descriptor
-    decoder = partial.decoder
-    receivedByteCount = partial.byteCount
   }
 
   /// The name of the partial file.
@@ -75,22 +66,6 @@ extension Journal {
   /// The newest complete and verified snapshot.
   package var newestSnapshot: StoredSnapshot? { snapshots.newest }
 
-  /// The snapshots that the next incremental snapshot can use as bases.
-  ///
-  /// Base files are retained while the newest snapshot depends on them. The list is empty if
-  /// archiving is enabled, because archived snapshots must be self-contained.
-  ///
-  /// Damaged files are included. If a corrupt value prevents their repair, incremental snapshots
-  /// still compact the log and free memory, and are no less recoverable than the current one.
-  package var availableBaseSnapshots: [SnapshotFileReference] {
-    settings.archivesLog ? [] : snapshotReferences
-  }
-
-  /// The indexes of the available base snapshots that are corrupt or missing.
-  package var damagedSnapshots: Set<LogIndex> {
-    Set(snapshotReferences.map(\.index).filter { scrubber.isDamaged(.snapshot($0)) })
-  }
-
   /// Whether a local snapshot is being saved.
   package var isSavingSnapshot: Bool { snapshots.isSaving }
 
@@ -98,9 +73,9 @@ extension Journal {
 
   /// Starts saving a snapshot in the background.
   ///
-  /// Only one save can be in progress. The snapshot must be newer than the current one, or be a
-  /// self-contained replacement for an incremental or damaged snapshot at the same index. On
-  /// completion, ``poll()`` reports the result and retires the segments that the snapshot covers.
+  /// Only one save can be in progress. The snapshot must be newer than the current one, or replace
+  /// a damaged one at the same index. On completion, ``poll()`` reports the result and retires the
+  /// segments that the snapshot covers.
   ///
   /// If `estimatedByteCount` is close to the free space, the save first releases the reserve.
   package func saveSnapshot(
@@ -118,50 +93,36 @@ extension Journal {
       from: source,
       settings: settings
     )
-    work.knownDamage = damagedSnapshots
     work.prepend(makeRoom(for: estimatedByteCount))
     disk.submit(work, id: backgroundJobs.start(.save(header.index)))
   }
 
   /// Returns whether a snapshot would supersede the newest one.
   package func isNewer(_ header: SnapshotFileHeader) -> Bool {
-    guard header.index == newestIndex, let newest = snapshots.newest else {
-      return header.index > newestIndex
-    }
-    return header.baseSnapshots.isEmpty
-      && (!newest.isSelfContained || scrubber.isDamaged(.snapshot(header.index)))
+    header.index > newestIndex
+      || header.index == newestIndex && scrubber.isDamaged(.snapshot(header.index))
   }
 
-  func didSave(
-    _ index: LogIndex,
-    _ completion: DiskCompletion,
-    into report: inout JournalReport
-  ) {
+  func didSave(_ index: LogIndex, _ completion: DiskCompletion) {
     snapshots.isSaving = false
-    let files = [
-      FileName.temporary(FileName.snapshot(index)), FileName.temporaryKeyIndex(of: index),
-    ]
+    let files = [FileName.temporary(FileName.snapshot(index))]
     if let error = completion.error {
-      report.snapshotFailure = error
+      events.append(.saveFailed(reason: "\(error)"))
       return didFailSnapshot(files, error)
     }
     guard let job = completion.work as? SaveSnapshotJob else { return }
     if let failure = job.failure {
-      for base in job.damagedBases { recordDamage(base.corruption, to: .snapshot(base.index)) }
-      report.snapshotAbortReason = failure
+      events.append(.saveFailed(reason: failure))
       return removeFiles(files)
     }
     let snapshot = job.snapshot
-    // A snapshot received during the save may have superseded this one or removed its bases.
-    guard isNewer(snapshot.header),
-      snapshot.header.baseSnapshots.allSatisfy({ snapshots.files.contains($0.index) })
-    else {
-      report.snapshotAbortReason = "superseded by a snapshot from the leader"
-      if let keyIndexName = job.keyIndexName { discard(keyIndexName) }
+    // A snapshot received during the save may have superseded this one.
+    guard isNewer(snapshot.header) else {
+      events.append(.saveFailed(reason: "superseded by a snapshot from the leader"))
       return index == newestIndex ? () : discard(FileName.snapshot(index))
     }
-    report.savedSnapshot = snapshot
-    supersede(with: snapshot, keyIndexName: job.keyIndexName)
+    events.append(.saved(snapshot))
+    supersede(with: snapshot)
   }
 
   /// Cleans up after a failed snapshot write.
@@ -181,13 +142,8 @@ extension Journal {
   func discard(_ file: String) { removeFiles([file]) }
 
   /// Makes a snapshot the newest one and removes the files that it makes obsolete.
-  private func supersede(with snapshot: StoredSnapshot, keyIndexName: String? = nil) {
-    // An identical snapshot that replaces a damaged file has a key index with the same name.
-    if let oldKeyIndex = snapshots.keyIndexName, oldKeyIndex != keyIndexName {
-      discard(oldKeyIndex)
-    }
+  private func supersede(with snapshot: StoredSnapshot) {
     scrubber.markRepaired(.snapshot(snapshot.header.index))
-    snapshots.keyIndexName = keyIndexName
     snapshots.previousLastSent = snapshots.lastSent.flatMap {
       scrubber.isDamaged(.snapshot($0)) ? nil : $0
     }
@@ -222,10 +178,7 @@ extension Journal {
       snapshots.newest?.header.index, snapshots.lastSent, snapshots.previousLastSent,
       snapshots.loading?.index,
     ]
-    let baseIndexes = Set(snapshots.newest?.header.baseSnapshots.map(\.index) ?? [])
-    let obsoleteIndexes = snapshots.files.filter {
-      !neededIndexes.contains($0) && !baseIndexes.contains($0)
-    }
+    let obsoleteIndexes = snapshots.files.filter { !neededIndexes.contains($0) }
     snapshots.files.subtract(obsoleteIndexes)
     // Don't archive a damaged snapshot, because a restore would prefer it to an intact older one.
     let damaged = obsoleteIndexes.filter { scrubber.isDamaged(.snapshot($0)) }
@@ -314,9 +267,9 @@ extension Journal {
   /// Accepts the next chunk of an incoming snapshot.
   ///
   /// Chunks must arrive in order. A chunk at offset 0 starts a new transfer and discards any
-  /// partial one. Partial transfers survive a restart (see ``RecoveryResult/incomingSnapshot``).
+  /// partial one. A restart discards it too.
   ///
-  /// ``JournalReport/receivedSnapshot`` reports when the snapshot is installed. The caller then
+  /// ``JournalEvent/received(_:)`` reports when the snapshot is installed. The caller then
   /// updates the log with
   /// ``append(ticket:hardState:restartAfter:truncateFrom:entries:committed:)``.
   package func receive(
@@ -351,8 +304,8 @@ extension Journal {
     state.receivedByteCount += bytes.count
     state.bytesSinceSync += bytes.count
     if state.bytesSinceSync >= settings.snapshotSyncInterval {
-      // Sync periodically to keep each fsync short and limit the data lost in a power failure.
-      operations += [.sync(state.name), .syncDirectory]
+      // Sync periodically to keep each fsync short.
+      operations += [.sync(state.name)]
       state.bytesSinceSync = 0
     }
     snapshots.receiving = state
@@ -362,11 +315,7 @@ extension Journal {
     )
   }
 
-  func didReceive(
-    _ descriptor: SnapshotDescriptor,
-    _ error: DiskError?,
-    into report: inout JournalReport
-  ) {
+  func didReceive(_ descriptor: SnapshotDescriptor, _ error: DiskError?) {
     guard let state = snapshots.receiving, state.descriptor == descriptor else {
       if let error { didFailSnapshot([FileName.partial(descriptor)], error) }
       return
@@ -374,8 +323,7 @@ extension Journal {
     if let error {
       // The partial file is discarded, so the sender must restart the transfer.
       snapshots.receiving = nil
-      report.rejectedSnapshot = state.descriptor
-      report.rejectionReason = error
+      events.append(.rejected(state.descriptor, error))
       return didFailSnapshot([state.name], error)
     }
     // Wait for all writes to the file, including those from an earlier transfer attempt.
@@ -384,7 +332,7 @@ extension Journal {
     else { return }
     guard state.isComplete, let header = state.decoder.header else {
       snapshots.receiving = nil
-      report.rejectedSnapshot = state.descriptor
+      events.append(.rejected(state.descriptor, nil))
       return discard(state.name)
     }
     snapshots.receiving?.isInstalling = true
@@ -393,28 +341,19 @@ extension Journal {
       byteCount: state.receivedByteCount,
       checksum: state.checksum
     )
-    let operations = SaveSnapshotJob.installOperations(
-      state.name,
-      FileName.snapshot(descriptor.metadata.index),
-      byteCount: snapshot.byteCount,
-      checksum: snapshot.checksum
-    )
+    let name = FileName.snapshot(header.index)
+    let operations = SaveSnapshotJob.operations(installing: snapshot, from: state.name, as: name)
     let work = OperationList(operations, isLongRunning: true)
     disk.submit(work, id: backgroundJobs.start(.install(snapshot)))
   }
 
-  func didInstall(
-    _ snapshot: StoredSnapshot,
-    _ error: DiskError?,
-    into report: inout JournalReport
-  ) {
+  func didInstall(_ snapshot: StoredSnapshot, _ error: DiskError?) {
     snapshots.receiving = nil
     if let error {
-      report.rejectedSnapshot = snapshot.descriptor
-      report.rejectionReason = error
+      events.append(.rejected(snapshot.descriptor, error))
       return didFailSnapshot([FileName.partial(snapshot.descriptor)], error)
     }
-    report.receivedSnapshot = snapshot
+    events.append(.received(snapshot))
     guard snapshot.header.index > newestIndex else { return }
     supersede(with: snapshot)
   }

@@ -5,9 +5,6 @@ package import RoostRaft
 
 /// A consumer that receives a snapshot's chunks in order on the thread that reads them.
 package protocol SnapshotSink: Sendable {
-  /// Provides the snapshot's backing files before the first chunk.
-  mutating func begin(_ fileSet: SnapshotFileSet)
-
   /// Consumes the next chunk, throwing if its contents are invalid.
   mutating func add(_ chunk: [UInt8]) throws(WireError)
 
@@ -15,20 +12,19 @@ package protocol SnapshotSink: Sendable {
   mutating func finish() throws(WireError)
 }
 
-extension SnapshotSink {
-  package mutating func begin(_ fileSet: SnapshotFileSet) {}
-}
-
 /// A job that loads a snapshot into a sink, yielding to other jobs between chunks.
 struct LoadSnapshotJob: DiskWork {
-  private var file: SnapshotFile
+  private let name: String
+  private let cluster: ClusterID
+  private var reader: SnapshotReader?
   /// The sink, or `nil` if it was released after a failure.
   private(set) var sink: (any SnapshotSink)?
   /// The error that stopped the load, if any.
   private(set) var failure: JournalError?
 
   init(_ name: String, of cluster: ClusterID, into sink: any SnapshotSink) {
-    file = SnapshotFile(name, of: cluster)
+    self.name = name
+    self.cluster = cluster
     self.sink = sink
   }
 
@@ -38,7 +34,10 @@ struct LoadSnapshotJob: DiskWork {
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
     do throws(JournalError) {
-      let chunk = try file.nextChunk(from: files) { sink?.begin($0) }
+      var reader =
+        if let reader { reader } else { try SnapshotReader(name, in: files, of: cluster) }
+      let chunk = try reader.nextChunk(from: files)
+      self.reader = reader
       do throws(WireError) {
         guard let chunk else {
           try sink?.finish()
@@ -48,7 +47,7 @@ struct LoadSnapshotJob: DiskWork {
         return .pause
       } catch {
         if case .incompatible(let reason) = error { throw JournalError.unusableState(reason) }
-        throw file.corruptionError("\(error)")
+        throw reader.corruption("\(error)")
       }
     } catch {
       failure = error
@@ -76,16 +75,10 @@ struct DeallocateJob: DiskWork {
 }
 
 extension Journal {
-  /// Starts a read-only background job, which ``JournalReport/finishedJobs`` reports with `tag`.
-  package func start(_ work: any DiskWork, tag: UInt64) {
+  /// Starts a read-only background job, which a later poll returns.
+  package func start(_ work: any DiskWork) {
     guard failure == nil else { return }
-    disk.submit(work, id: backgroundJobs.start(.external(tag)))
-  }
-
-  /// Returns an iterator over the snapshot at `index`, or `nil` if there is none.
-  package func makeSnapshotIterator(at index: LogIndex) -> SnapshotFileIterator? {
-    guard snapshots.files.contains(index) else { return nil }
-    return SnapshotFileIterator(FileName.snapshot(index), of: identity.cluster)
+    disk.submit(work, id: backgroundJobs.start(.external))
   }
 
   /// Deallocates a large value in the background.
@@ -97,25 +90,18 @@ extension Journal {
 
   /// Starts reading and verifying part of a snapshot file for another node.
   ///
-  /// The result appears in ``JournalReport/snapshotReads`` with the given tag. The file is retained
-  /// for one extra snapshot cycle so that a slow transfer can finish.
-  package func startReading(
-    _ snapshot: SnapshotDescriptor,
-    at offset: UInt64,
-    byteCount: Int,
-    tag: UInt64
-  ) {
+  /// The file is retained for one extra snapshot cycle so that a slow transfer can finish.
+  package func startReading(_ request: SnapshotRead) {
     guard failure == nil else { return }
-    let index = snapshot.metadata.index
+    let index = request.snapshot.metadata.index
     if snapshots.files.contains(index) { snapshots.lastSent = index }
-    let work = ReadSnapshotChunkJob(tag: tag, of: snapshot, at: offset, byteCount: byteCount)
-    disk.submit(work, id: backgroundJobs.start(.read))
+    disk.submit(ReadSnapshotChunkJob(request), id: backgroundJobs.start(.read))
   }
 
   /// Starts loading the newest snapshot into a sink.
   ///
-  /// The finished sink appears in ``JournalReport/loadResult``, and the file is retained until
-  /// then. Any load already in progress is abandoned and not reported.
+  /// The file is retained until the load has finished. Any load already in progress is abandoned
+  /// and not reported.
   package func startLoading(into sink: any SnapshotSink) {
     guard failure == nil else { return }
     guard let newest = snapshots.newest else {
@@ -129,31 +115,27 @@ extension Journal {
     disk.submit(LoadSnapshotJob(name, of: identity.cluster, into: sink), id: id)
   }
 
-  func didRead(_ completion: DiskCompletion, into report: inout JournalReport) {
+  func didRead(_ completion: DiskCompletion) {
     guard let job = completion.work as? ReadSnapshotChunkJob, let result = job.result else {
       failure = failure ?? completion.error
       return
     }
-    let index = job.snapshot.metadata.index
+    let index = job.request.snapshot.metadata.index
     // A different snapshot at the same index may have replaced the requested one.
     let newest = snapshots.newest?.descriptor
-    guard newest?.metadata.index != index || newest == job.snapshot else {
-      return report.snapshotReads.append((job.tag, nil))
+    guard newest?.metadata.index != index || newest == job.request.snapshot else {
+      return events.append(.readSnapshot(job.request, nil))
     }
     switch result {
-    case .success(let bytes): report.snapshotReads.append((job.tag, bytes))
+    case .success(let bytes): events.append(.readSnapshot(job.request, bytes))
     case .failure(let error):
-      report.snapshotReads.append((job.tag, nil))
-      guard newest == job.snapshot else { return }
+      events.append(.readSnapshot(job.request, nil))
+      guard newest == job.request.snapshot else { return }
       recordDamage(Corruption(verifying: job.name, error), to: .snapshot(index))
     }
   }
 
-  func didLoad(
-    _ snapshot: StoredSnapshot,
-    _ completion: DiskCompletion,
-    into report: inout JournalReport
-  ) {
+  func didLoad(_ snapshot: StoredSnapshot, _ completion: DiskCompletion) {
     guard completion.id == snapshots.loading?.id else { return }
     snapshots.loading = nil
     archiveOrDelete(takeUnneededSnapshots())
@@ -162,9 +144,9 @@ extension Journal {
       return
     }
     if let failure = job.failure {
-      report.loadFailure = failure
+      events.append(.loaded(snapshot.descriptor, .failure(failure)))
     } else if let sink = job.sink {
-      report.loadResult = (snapshot.descriptor, sink)
+      events.append(.loaded(snapshot.descriptor, .success(sink)))
     }
   }
 }

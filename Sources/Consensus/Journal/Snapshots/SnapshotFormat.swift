@@ -4,11 +4,10 @@ package import RoostBase
 ///
 ///     offset  size  field
 ///     0       8     magic      "ROOSTSNP"
-///     8       4     version    1; 2 if incremental
+///     8       4     version    1
 ///     12      8     cluster
 ///     20      4     length     of the header
-///     24      ...   header     state hash (8), last term, last index, time, membership; then the
-///                              last index (8), file size (8), and checksum (4) of each base
+///     24      ...   header     state hash (8), last term, last index, time, membership
 ///     ...     4     checksum   CRC-32C of all preceding bytes
 ///
 /// Chunks follow, numbered from 0:
@@ -26,10 +25,10 @@ package import RoostBase
 enum SnapshotFormat {
   static let magic: UInt64 = 0x504E_5354_534F_4F52
   static let version: UInt32 = 1
-  static let incrementalVersion: UInt32 = 2
   static let chunkLimit = 262_144
   static let chunkOverhead = 8
-  static let footerByteCount = 24
+  /// The size of the terminator and the footer.
+  static let trailerByteCount = 28
   static let headerLimit = 1 << 18
   /// The size of the fixed fields before the header.
   static let prefixByteCount = 24
@@ -37,11 +36,51 @@ enum SnapshotFormat {
   static func encodeHeader(_ header: SnapshotFileHeader, of cluster: ClusterID) -> [UInt8] {
     var bytes: [UInt8] = []
     bytes.append(littleEndian: magic)
-    bytes.append(littleEndian: header.baseSnapshots.isEmpty ? version : incrementalVersion)
+    bytes.append(littleEndian: version)
     cluster.encode(into: &bytes)
     bytes.append(prefixed: header.encoded())
     bytes.append(littleEndian: CRC32C(of: bytes.span).value)
     return bytes
+  }
+
+  /// Verifies and decodes a complete header, which must be from `cluster` unless that is `nil`.
+  static func decodeHeader(
+    _ bytes: borrowing Span<UInt8>,
+    of cluster: ClusterID?
+  ) throws(WireError) -> (header: SnapshotFileHeader, owner: ClusterID) {
+    var input = bytes.extracting(...)
+    guard try input.read(UInt64.self) == magic else { throw .invalid("magic") }
+    guard try input.read(UInt32.self) == version else { throw .invalid("version") }
+    let owner = try ClusterID(decoding: &input)
+    let header = try input.readPrefixedBytes("snapshot header", limit: headerLimit)
+    guard try input.read(UInt32.self) == CRC32C(of: bytes.extracting(droppingLast: 4)).value else {
+      throw .checksum
+    }
+    guard cluster == nil || owner == cluster else { throw .invalid("cluster") }
+    return (try SnapshotFileHeader(decodingAll: header), owner)
+  }
+
+  /// Returns the terminator and the footer, given the checksum of everything before them.
+  static func trailer(
+    chunkCount: UInt64,
+    contentByteCount: UInt64,
+    after checksum: CRC32C
+  ) -> [UInt8] {
+    var (bytes, checksum) = ([UInt8](repeating: 0, count: 4), checksum)
+    checksum.update(with: bytes.span)
+    bytes.append(littleEndian: chunkCount)
+    bytes.append(littleEndian: contentByteCount)
+    bytes.append(littleEndian: checksum.value)
+    let footerChecksum = CRC32C(of: bytes.span.extracting(droppingFirst: 4)).value
+    bytes.append(littleEndian: footerChecksum)
+    return bytes
+  }
+
+  /// Returns whether a terminator and footer are intact, regardless of what precedes them.
+  static func isIntactTrailer(_ bytes: [UInt8]) -> Bool {
+    let end = trailerByteCount - 4
+    return bytes.uint32(at: 0) == 0
+      && bytes.uint32(at: end) == CRC32C(of: bytes.span.extracting(4..<end)).value
   }
 
   /// Returns a chunk's stored checksum, which covers its number and its content.
@@ -96,16 +135,14 @@ struct SnapshotEncoder {
   mutating func finish() -> [UInt8] {
     var bytes: [UInt8] = []
     if !buffer.isEmpty { appendChunk(0..<buffer.count, to: &bytes) }
-    bytes.append(littleEndian: UInt32(0))
-    fileChecksum.update(with: bytes.span.extracting(last: 4))
-    var footer: [UInt8] = []
-    footer.append(littleEndian: chunkCount)
-    footer.append(littleEndian: contentByteCount)
-    footer.append(littleEndian: fileChecksum.value)
-    footer.append(littleEndian: CRC32C(of: footer.span).value)
-    fileChecksum.update(with: footer.span)
-    byteCount += bytes.count + footer.count
-    return bytes + footer
+    let trailer = SnapshotFormat.trailer(
+      chunkCount: chunkCount,
+      contentByteCount: contentByteCount,
+      after: fileChecksum
+    )
+    fileChecksum.update(with: trailer.span)
+    byteCount += bytes.count + trailer.count
+    return bytes + trailer
   }
 
   private mutating func appendChunk(_ range: Range<Int>, to bytes: inout [UInt8]) {
@@ -129,12 +166,11 @@ struct SnapshotEncoder {
   }
 }
 
-/// A streaming decoder that accepts arbitrarily split input and returns verified chunks.
+/// A decoder for a snapshot that arrives in arbitrary pieces, which returns verified chunks.
 package struct SnapshotDecoder: Sendable {
   private enum Stage {
     case header
     case chunks
-    case footer
     case done
   }
 
@@ -146,17 +182,12 @@ package struct SnapshotDecoder: Sendable {
   private var fileChecksum = CRC32C()
   /// The snapshot's header, or `nil` until it has been decoded.
   package private(set) var header: SnapshotFileHeader?
-  /// The cluster that wrote the snapshot, or `nil` until the header has been decoded.
-  package private(set) var owner: ClusterID?
 
   /// Creates a decoder that accepts snapshots from `cluster`, or from any cluster if it is `nil`.
   package init(of cluster: ClusterID?) { self.cluster = cluster }
 
   /// Whether the entire snapshot has been decoded and verified.
   package var isComplete: Bool { stage == .done }
-
-  /// The number of buffered bytes that belong to an incomplete item.
-  var bufferedByteCount: Int { buffer.count }
 
   /// Consumes `bytes` and returns any chunks that they complete.
   package mutating func decode(_ bytes: [UInt8]) throws(WireError) -> [[UInt8]] {
@@ -172,18 +203,6 @@ package struct SnapshotDecoder: Sendable {
   /// The checksum of all items decoded so far.
   var checksum: CRC32C { fileChecksum }
 
-  /// Decodes only the header or chunk at the start of `bytes` and returns its size.
-  ///
-  /// Returns `nil` if the item is incomplete or is the terminator. The decoder must have no
-  /// buffered input.
-  mutating func decodeFirstItem(of bytes: [UInt8]) throws(WireError) -> Int? {
-    if case .chunks = stage, bytes.prefix(4).allSatisfy({ $0 == 0 }) { return nil }
-    buffer = bytes
-    var chunks: [[UInt8]] = []
-    defer { buffer = [] }
-    return try decodeItem(from: 0, into: &chunks)
-  }
-
   /// Decodes a header, chunk, or footer and returns its size, or `nil` if more input is needed.
   private mutating func decodeItem(
     from start: Int,
@@ -193,37 +212,23 @@ package struct SnapshotDecoder: Sendable {
     switch stage {
     case .header: return try decodeHeader(from: start, available)
     case .chunks: return try decodeChunk(from: start, available, into: &chunks)
-    case .footer: return try decodeFooter(from: start, available)
     case .done: return nil
     }
   }
 
   private mutating func decodeHeader(from start: Int, _ available: Int) throws(WireError) -> Int? {
     guard available >= SnapshotFormat.prefixByteCount else { return nil }
-    let buffer = self.buffer
-    var input = buffer.span.extracting(droppingFirst: start)
-    let itemBytes = input.extracting(0..<input.count)
-    guard try input.read(UInt64.self) == SnapshotFormat.magic else { throw .invalid("magic") }
-    let version = try input.read(UInt32.self)
-    guard version == SnapshotFormat.version || version == SnapshotFormat.incrementalVersion else {
-      throw .invalid("version")
-    }
-    let owner = try ClusterID(decoding: &input)
-    let headerByteCount = Int(try input.read(UInt32.self))
+    let lengthOffset = start + SnapshotFormat.prefixByteCount - 4
+    let headerByteCount = Int(buffer.uint32(at: lengthOffset))
     let limit = SnapshotFormat.headerLimit
     guard headerByteCount <= limit else {
       throw .tooLarge(field: "snapshot header", byteCount: UInt64(headerByteCount), limit: limit)
     }
     let byteCount = SnapshotFormat.prefixByteCount + headerByteCount + 4
     guard available >= byteCount else { return nil }
-    let headerBytes = try input.readBytes(headerByteCount)
-    guard
-      try input.read(UInt32.self) == CRC32C(of: itemBytes.extracting(first: byteCount - 4)).value
-    else { throw .checksum }
-    guard cluster == nil || owner == cluster else { throw .invalid("cluster") }
-    self.owner = owner
-    header = try SnapshotFileHeader(decodingAll: headerBytes)
-    fileChecksum.update(with: itemBytes.extracting(first: byteCount))
+    let bytes = Array(buffer[start..<start + byteCount])
+    header = try SnapshotFormat.decodeHeader(bytes.span, of: cluster).header
+    fileChecksum.update(with: bytes.span)
     stage = .chunks
     return byteCount
   }
@@ -245,11 +250,7 @@ package struct SnapshotDecoder: Sendable {
         limit: SnapshotFormat.chunkLimit
       )
     }
-    if length == 0 {
-      fileChecksum.update(with: itemBytes.extracting(first: 4))
-      stage = .footer
-      return 4
-    }
+    if length == 0 { return try decodeTrailer(from: start, available) }
     let byteCount = SnapshotFormat.chunkOverhead + length
     guard available >= byteCount else { return nil }
     let checksum = try input.read(UInt32.self)
@@ -266,20 +267,16 @@ package struct SnapshotDecoder: Sendable {
     return byteCount
   }
 
-  private mutating func decodeFooter(from start: Int, _ available: Int) throws(WireError) -> Int? {
-    guard available >= SnapshotFormat.footerByteCount else { return nil }
-    let buffer = self.buffer
-    var input = buffer.span.extracting(droppingFirst: start)
-    let footer = input.extracting(first: SnapshotFormat.footerByteCount)
-    let checksummedBytes = footer.extracting(first: SnapshotFormat.footerByteCount - 4)
-    let counts = (try input.read(UInt64.self), try input.read(UInt64.self))
-    let storedFileChecksum = try input.read(UInt32.self)
-    guard try input.read(UInt32.self) == CRC32C(of: checksummedBytes).value,
-      storedFileChecksum == fileChecksum.value
-    else { throw .checksum }
-    guard counts == (chunkCount, contentByteCount) else { throw .invalid("chunk count") }
-    fileChecksum.update(with: footer)
+  private mutating func decodeTrailer(from start: Int, _ available: Int) throws(WireError) -> Int? {
+    guard available >= SnapshotFormat.trailerByteCount else { return nil }
+    let trailer = SnapshotFormat.trailer(
+      chunkCount: chunkCount,
+      contentByteCount: contentByteCount,
+      after: fileChecksum
+    )
+    guard buffer[start...].starts(with: trailer) else { throw .checksum }
+    fileChecksum.update(with: trailer.span)
     stage = .done
-    return SnapshotFormat.footerByteCount
+    return trailer.count
   }
 }

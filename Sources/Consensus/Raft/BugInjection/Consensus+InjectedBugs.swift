@@ -159,11 +159,14 @@ extension Consensus {
       self.leaderState?.progress[slot].didMatch(log.lastIndex)
       advanceCommit(now: now, into: &effects)
     case .commitOlderTerm:
-      commit(through: LogIndex(leaderState.quorumValue { $0.match.rawValue }), into: &effects)
+      let quorumIndex = LogIndex(leaderState.quorumValue { $0.match.rawValue })
+      guard quorumIndex > commitIndex else { return }
+      commitAsLeader(through: quorumIndex, now: now, into: &effects)
     case .countLearner:
       let matchIndexes = leaderState.progress.map(\.match).sorted(by: >)
       let quorumIndex = matchIndexes[leaderState.progress.count { $0.isCurrentVoter } / 2]
-      if log.term(at: quorumIndex) == term { commit(through: quorumIndex, into: &effects) }
+      guard quorumIndex > commitIndex, log.term(at: quorumIndex) == term else { return }
+      commitAsLeader(through: quorumIndex, now: now, into: &effects)
     case .ignoreOldVoters where membership.phase == .joint:
       for slot in leaderState.progress.indices {
         self.leaderState?.progress[slot].isCurrentVoter = leaderState.progress[slot].isIncomingVoter

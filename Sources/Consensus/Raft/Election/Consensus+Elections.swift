@@ -39,7 +39,9 @@ extension Consensus {
   /// A replaced incarnation is never eligible, because its vote and its copy of the log would count
   /// for its successor.
   var canCampaign: Bool {
-    guard isLogComplete, report.minRepairIndex == nil, !isDisplaced else { return false }
+    guard isLogComplete, report.minRepairIndex == nil, !isDisplaced, !isLoadingState else {
+      return false
+    }
     return possibleMemberships.contains { indexed in
       guard let member = indexed.membership[id], member.incarnation == incarnation else {
         return false

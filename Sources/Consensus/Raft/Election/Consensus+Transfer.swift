@@ -43,38 +43,39 @@ extension Consensus {
     guard transferee != id, let member = membership[transferee], member.priority > 0 else {
       return false
     }
-    // Exclude diverged members, and departing voters that would have to transfer leadership again.
+    // Exclude members without a usable state, and departing voters that would have to hand over.
     guard let slot = leaderState?.slot(of: transferee),
-      leaderState?.progress[slot].report.minRepairIndex == nil
+      let report = leaderState?.progress[slot].report, report.minRepairIndex == nil,
+      !report.isLoadingSnapshot
     else { return false }
     return membership.isVoter(transferee) && member.targetRole == .voter && isAlive(transferee, now)
   }
 
-  /// Returns the best eligible voter, ranked by disk space, then match index, then
-  /// priority.
+  /// Returns the best eligible voter, ranked by penalty, then match index, then priority.
   func bestTransferTarget(_ now: Instant) -> NodeID? {
     guard let leaderState else { return nil }
-    var best: (id: NodeID, space: DiskSpaceLevel, match: LogIndex, priority: UInt8)?
+    var best: (id: NodeID, rank: (UInt8, LogIndex, UInt8))?
     for progress in leaderState.progress where canTransfer(to: progress.id, now) {
       let priority = membership[progress.id]?.priority ?? 0
-      let space = progress.report.diskSpace
-      if let best,
-        (best.space, best.match, best.priority) >= (space, progress.match, priority)
-      {
-        continue
-      }
-      best = (progress.id, space, progress.match, priority)
+      let rank = (UInt8.max - progress.report.leadershipPenalty, progress.match, priority)
+      if let best, best.rank >= rank { continue }
+      best = (progress.id, rank)
     }
     return best?.id
   }
 
-  /// Returns the best transfer target, or `nil` if none has more disk space than this node.
-  package func transferTargetWithDiskSpace(_ now: Instant) -> NodeID? {
+  /// Returns whether this leader could hand over to a member with a lower penalty.
+  package func hasBetterLeader(_ now: Instant) -> Bool {
     guard let leaderState, let best = bestTransferTarget(now), let slot = leaderState.slot(of: best)
-    else {
-      return nil
-    }
-    return leaderState.progress[slot].report.diskSpace > report.diskSpace ? best : nil
+    else { return false }
+    return leaderState.progress[slot].report.leadershipPenalty < report.leadershipPenalty
+  }
+
+  /// Whether this node is the leader and any member, including itself, has a leadership penalty.
+  package var isAnyMemberPenalized: Bool {
+    guard let progress = leaderState?.progress else { return false }
+    return report.leadershipPenalty > 0
+      || progress.indices.contains { progress[$0].report.leadershipPenalty > 0 }
   }
 
   /// Sends `timeoutNow` to the transfer target once it has caught up.
@@ -153,7 +154,7 @@ extension Consensus {
       }
       // Require a nearly up-to-date target, because writes are blocked while it catches up.
       guard progress.mode == .replicate, progress.match >= commitIndex,
-        progress.report.diskSpace == .available
+        progress.report.leadershipPenalty == 0
       else { continue }
       best = (progress.id, priority)
     }

@@ -3,6 +3,7 @@ package import RoostBase
 extension Message {
   /// The maximum number of entries in a message.
   package static let entryLimit = 1 << 16
+  private static let noticeByteLimit = 256
 
   private enum Kind: UInt8 {
     case preVoteRequest = 1
@@ -20,8 +21,7 @@ extension Message {
     case timeoutNow = 13
     case snapshotChunk = 14
     case snapshotReceived = 15
-    case stateCheck = 16
-    case valueRepair = 17
+    case notice = 16
   }
 }
 
@@ -56,9 +56,7 @@ extension Message: WireCodable {
     case .timeoutNow: .timeoutNow
     case .snapshotChunk: .snapshotChunk(try SnapshotChunk(decoding: &input))
     case .snapshotReceived: .snapshotReceived(try SnapshotReceipt(decoding: &input))
-    case .stateCheck: .stateCheck(try StateCheck(decoding: &input))
-    case .valueRepair:
-      .valueRepair(try input.readPrefixedBytes("value repair", limit: SnapshotChunk.byteLimit))
+    case .notice: .notice(try input.readPrefixedBytes("notice", limit: noticeByteLimit))
     }
   }
 
@@ -83,8 +81,7 @@ extension Message: WireCodable {
       index.encode(into: &output)
     case .snapshotChunk(let chunk): chunk.encode(into: &output)
     case .snapshotReceived(let receipt): receipt.encode(into: &output)
-    case .stateCheck(let check): check.encode(into: &output)
-    case .valueRepair(let bytes): output.append(prefixed: bytes)
+    case .notice(let bytes): output.append(prefixed: bytes)
     case .newerTerm, .timeoutNow: break
     }
   }
@@ -106,8 +103,7 @@ extension Message: WireCodable {
     case .timeoutNow: .timeoutNow
     case .snapshotChunk: .snapshotChunk
     case .snapshotReceived: .snapshotReceived
-    case .stateCheck: .stateCheck
-    case .valueRepair: .valueRepair
+    case .notice: .notice
     }
   }
 }
@@ -192,7 +188,7 @@ extension Heartbeat: WireCodable {
     commit = try LogIndex(validating: &input)
     round = try input.read()
     time = try ClusterTime(decoding: &input)
-    snapshotWriter = try NodeID(decoding: &input)
+    attachment = try input.read()
     lostThrough = input.isEmpty ? nil : try LogPosition(decoding: &input)
   }
 
@@ -200,7 +196,7 @@ extension Heartbeat: WireCodable {
     commit.encode(into: &output)
     output.append(littleEndian: round)
     time.encode(into: &output)
-    snapshotWriter.encode(into: &output)
+    output.append(littleEndian: attachment)
     lostThrough?.encode(into: &output)
   }
 }
@@ -225,82 +221,39 @@ extension AppendAck: WireCodable {
 /// The wire format of a peer report.
 ///
 ///     size  field
-///     1     flags             bit 0: short of disk space
-///                             bit 1: state has diverged from the majority
-///                             bit 2: apply backlog is full, so replication should pause
-///                             bits 3-4: 1 snapshot due, 2 snapshot in progress;
-///                             bit 5: has a capacity; bit 6: out of memory
-///                             bit 7: loading a snapshot
-///     2     feature level     highest supported feature level
-///     9     disk space        level (0 to 2) and free bytes; only if bit 0 is set
-///     8     min repair index  lowest snapshot index that repairs the state; only if bit 1 is set
-///     16    capacity          memory and disk quotas in bytes; only if bit 5 is set
+///     1     flags             bit 2: backlogged; bit 7: loading a snapshot; others as below
+///     2     feature level
+///     1     penalty           only if bit 0 is set
+///     8     min repair index  only if bit 1 is set
+///     8     attachment        only if bit 5 is set
 extension PeerReport: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard let snapshot = Snapshot(rawValue: flags >> 3 & 3) else {
-      throw .invalid("member report")
-    }
-    self.snapshot = snapshot
     isBacklogged = flags & 4 != 0
     isLoadingSnapshot = flags & 128 != 0
     featureLevel = try input.read()
-    if flags & 1 != 0 {
-      guard let level = DiskSpaceLevel(rawValue: try input.read()), level != .available else {
-        throw .invalid("disk space level")
-      }
-      diskSpace = level
-      freeByteCount = try input.read()
-    }
+    if flags & 1 != 0 { leadershipPenalty = try input.read() }
     if flags & 2 != 0 { minRepairIndex = try LogIndex(validating: &input) }
-    isOutOfMemory = flags & 64 != 0
-    guard flags & 32 != 0 else { return }
-    capacity.memoryByteCount = try input.read()
-    capacity.diskByteCount = try input.read()
-    guard capacity != MemberCapacity() else { throw .invalid("member capacity") }
+    if flags & 32 != 0 { attachment = try input.read() }
+    guard flags == self.flags else { throw .invalid("member report") }
   }
 
-  package func encode(into output: inout [UInt8]) {
-    let hasCapacity = capacity != MemberCapacity()
-    var flags = snapshot.rawValue << 3
-    if diskSpace != .available { flags |= 1 }
+  private var flags: UInt8 {
+    var flags: UInt8 = 0
+    if leadershipPenalty > 0 { flags |= 1 }
     if minRepairIndex != nil { flags |= 2 }
     if isBacklogged { flags |= 4 }
+    if attachment > 0 { flags |= 32 }
     if isLoadingSnapshot { flags |= 128 }
-    if hasCapacity { flags |= 32 }
-    if isOutOfMemory { flags |= 64 }
-    output.append(flags)
-    output.append(littleEndian: featureLevel)
-    if diskSpace != .available {
-      output.append(diskSpace.rawValue)
-      output.append(littleEndian: freeByteCount)
-    }
-    minRepairIndex?.encode(into: &output)
-    guard hasCapacity else { return }
-    output.append(littleEndian: capacity.memoryByteCount)
-    output.append(littleEndian: capacity.diskByteCount)
-  }
-}
-
-/// The wire format of a state check.
-///
-///     size  field
-///     1     step    1 `request`, 2 `response`, 3 `verdict`
-///     8     index
-///     8     hash    0 for `request`
-extension StateCheck: WireCodable {
-  package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    guard let step = Step(rawValue: try input.read()) else { throw .invalid("state check") }
-    self.step = step
-    index = try LogIndex(validating: &input)
-    hash = try input.read()
-    guard step != .request || hash == 0 else { throw .invalid("state check") }
+    return flags
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(step.rawValue)
-    index.encode(into: &output)
-    output.append(littleEndian: hash)
+    output.append(flags)
+    output.append(littleEndian: featureLevel)
+    if leadershipPenalty > 0 { output.append(leadershipPenalty) }
+    minRepairIndex?.encode(into: &output)
+    if attachment > 0 { output.append(littleEndian: attachment) }
   }
 }
 

@@ -44,10 +44,8 @@ package struct Message: Hashable, Sendable {
     case timeoutNow
     case snapshotChunk(SnapshotChunk)
     case snapshotReceived(SnapshotReceipt)
-    /// A divergence detection message, which Raft carries without interpreting.
-    case stateCheck(StateCheck)
-    /// A request for copies of corrupt values or its reply, which Raft carries without decoding.
-    case valueRepair([UInt8])
+    /// A message between the members' drivers, which has no effect on Raft.
+    case notice([UInt8])
   }
 
   /// The leader's commit index, or `nil` if this message doesn't carry one.
@@ -108,17 +106,17 @@ package struct Heartbeat: Hashable, Sendable {
   package let round: UInt64
   /// The leader's cluster time, from which the next leader resumes.
   package let time: ClusterTime
-  /// The member currently allowed to write a snapshot, or 0 if there is none.
-  package let snapshotWriter: NodeID
+  /// A value from the leader's driver, which Raft carries without interpreting.
+  package let attachment: UInt64
   /// The last entry that the recipient acknowledged before losing entries, or `nil` if the leader
   /// knows of no loss.
   package var lostThrough: LogPosition?
 
-  package init(commit: LogIndex, round: UInt64, time: ClusterTime, snapshotWriter: NodeID = .zero) {
+  package init(commit: LogIndex, round: UInt64, time: ClusterTime, attachment: UInt64 = 0) {
     self.commit = commit
     self.round = round
     self.time = time
-    self.snapshotWriter = snapshotWriter
+    self.attachment = attachment
   }
 }
 
@@ -146,96 +144,30 @@ package struct AppendAck: Hashable, Sendable {
 
 /// The status that a member sends to the leader with every acknowledgment.
 package struct PeerReport: Hashable, Sendable {
-  /// The state of the member's next snapshot.
-  package enum Snapshot: UInt8, Sendable {
-    case notDue = 0
-    /// The member is waiting for the leader's permission to write a snapshot.
-    case due = 1
-    case inProgress = 2
-  }
-
-  package var diskSpace = DiskSpaceLevel.available
-  /// The size of the largest snapshot that the member can store, or 0 unless it is short of space.
-  package var freeByteCount: UInt64 = 0
-  /// The lowest snapshot index that can repair the member's state, or `nil` if it hasn't diverged.
-  package var minRepairIndex: LogIndex?
   /// Whether the member has reached its limit of unapplied entries, so replication should pause.
   package var isBacklogged = false
-  package var snapshot = Snapshot.notDue
   /// Whether the member is still loading a received snapshot or applying the entries that were
   /// committed during the load.
   package var isLoadingSnapshot = false
   /// The highest feature level that the member supports, or 0 if it hasn't reported one.
   package var featureLevel: UInt16 = 0
-  /// Whether the member's process is close to its memory limit.
-  package var isOutOfMemory = false
-  /// The largest quotas that the member can support.
-  package var capacity = MemberCapacity()
+  /// How unsuitable the member is as a leader.
+  ///
+  /// Transfers go to the member with the lowest penalty. A priority applies only without one.
+  package var leadershipPenalty: UInt8 = 0
+  /// The lowest snapshot index that can repair the member's state, or `nil` if it hasn't diverged.
+  package var minRepairIndex: LogIndex?
+  /// A value from the member's driver, which Raft carries without interpreting.
+  package var attachment: UInt64 = 0
 
   package init(
-    diskSpace: DiskSpaceLevel = .available,
     minRepairIndex: LogIndex? = nil,
     isBacklogged: Bool = false,
-    snapshot: Snapshot = .notDue,
     featureLevel: UInt16 = 0
   ) {
-    self.diskSpace = diskSpace
     self.minRepairIndex = minRepairIndex
     self.isBacklogged = isBacklogged
-    self.snapshot = snapshot
     self.featureLevel = featureLevel
-  }
-}
-
-/// The kinds of entries that a member has disk space for, from none to all.
-package enum DiskSpaceLevel: UInt8, Comparable, Sendable {
-  /// The member can persist only its term and vote.
-  case exhausted = 0
-  /// The rest of the log is reserved for requests that free space.
-  case critical = 1
-  /// There is space for everything except writes that grow the store.
-  case low = 2
-  case available = 3
-
-  package static func < (lhs: Self, rhs: Self) -> Bool { lhs.rawValue < rhs.rawValue }
-}
-
-/// The amount of data that a member has room for, which Raft carries without interpreting.
-package struct MemberCapacity: Hashable, Sendable {
-  /// The largest memory quota that the member can support, or 0 if it is unknown.
-  package var memoryByteCount: UInt64 = 0
-  /// The largest disk quota that the member can support, or 0 if it is unknown.
-  package var diskByteCount: UInt64 = 0
-
-  package init() {}
-}
-
-/// A message used to compare the members' states at a log index.
-package struct StateCheck: Hashable, Sendable {
-  package enum Step: UInt8, Sendable {
-    /// The leader requests the hash of the state at the index.
-    case request = 1
-    case response = 2
-    /// The leader sends the majority's hash to a member that reported a different one.
-    case verdict = 3
-    /// A request that also covers the application's state machine, whose version is in `hash`.
-    case machineRequest = 4
-    case machineResponse = 5
-    /// The sender is halted before the entry at the index.
-    case halted = 6
-    /// The sender has applied the entry before which the recipient is halted.
-    case applied = 7
-  }
-
-  package let step: Step
-  package let index: LogIndex
-  /// The state hash, a value that depends on the step, or 0.
-  package let hash: UInt64
-
-  package init(_ step: Step, at index: LogIndex, hash: UInt64 = 0) {
-    self.step = step
-    self.index = index
-    self.hash = hash
   }
 }
 

@@ -41,14 +41,20 @@ extension Consensus {
   }
 
   /// Updates this node's report, notifying the leader immediately if its ability to accept entries
-  /// changed.
+  /// or to lead changed.
   package mutating func updateReport(_ report: PeerReport, into effects: inout Effects) {
     guard report != self.report else { return }
     let isUrgent =
-      report.diskSpace != self.report.diskSpace
+      report.leadershipPenalty != self.report.leadershipPenalty
       || report.isBacklogged != self.report.isBacklogged
     self.report = report
     if isUrgent { sendAck(into: &effects) }
+  }
+
+  /// A value that the leader's driver sets and that heartbeats distribute, or 0 without a leader.
+  package var attachment: UInt64 {
+    get { leaderState?.attachment ?? followerState?.attachment ?? 0 }
+    set { leaderState?.attachment = newValue }
   }
 
   /// The last index that is both durable and known to match the current leader's log.

@@ -90,7 +90,7 @@ extension Consensus {
   ) {
     guard follow(sender, now: now, into: &effects), let followerState else { return }
     self.followerState?.round = max(followerState.round, heartbeat.round)
-    self.followerState?.snapshotWriter = heartbeat.snapshotWriter
+    self.followerState?.attachment = heartbeat.attachment
     if let position = heartbeat.lostThrough {
       handleLostEntries(through: position, from: sender, into: &effects)
     }

@@ -167,7 +167,7 @@ extension Consensus {
     case .snapshot:
       // Entries after the snapshot may no longer be in memory, but can be read from disk.
       let snapshotIndex = progress.transfer?.snapshot.metadata.index ?? .zero
-      if next >= log.firstIndex && !progress.isOutOfSpace || next > snapshotIndex {
+      if next >= log.firstIndex || next > snapshotIndex {
         self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
       }
     }
@@ -211,10 +211,15 @@ extension Consensus {
     let quorumIndex = LogIndex(leaderState.quorumValue { $0.match.rawValue })
     guard quorumIndex > commitIndex else { return }
     guard log.term(at: quorumIndex) == term else { return }
+    commitAsLeader(through: quorumIndex, now: now, into: &effects)
+  }
+
+  /// Advances the commit index, and starts whatever was waiting for it.
+  mutating func commitAsLeader(through index: LogIndex, now: Instant, into effects: inout Effects) {
     let wasMembershipCommitted = isMembershipCommitted
-    commit(through: quorumIndex, into: &effects)
-    if leaderState.commitNoticeDeadline == nil {
-      self.leaderState?.commitNoticeDeadline = now.advanced(by: settings.commitNoticeDelay)
+    commit(through: index, into: &effects)
+    if leaderState?.commitNoticeDeadline == nil {
+      leaderState?.commitNoticeDeadline = now.advanced(by: settings.commitNoticeDelay)
     }
     if !wasMembershipCommitted, isMembershipCommitted {
       didCommitMembership(now: now, into: &effects)
@@ -248,7 +253,7 @@ extension Consensus {
   }
 
   private func hasWindowCapacity(_ progress: Progress) -> Bool {
-    !progress.report.isBacklogged && !progress.isPausedForSpace
+    !progress.report.isBacklogged
       && progress.inFlight.count < settings.inFlightMessageLimit
       && progress.byteCountInFlight < settings.inFlightByteLimit
   }
@@ -391,12 +396,7 @@ extension Consensus {
     guard let round = leaderState?.round, let time = leaderState?.clock.time,
       let slots = leaderState?.progress.indices
     else { return }
-    var heartbeat = Heartbeat(
-      commit: commitIndex,
-      round: round,
-      time: time,
-      snapshotWriter: snapshotWriter
-    )
+    var heartbeat = Heartbeat(commit: commitIndex, round: round, time: time, attachment: attachment)
     for slot in slots {
       guard let follower = leaderState?.progress[slot].id, follower != id,
         leaderState.map({ shouldSend($0.progress[slot]) }) == true

@@ -35,11 +35,6 @@ struct Progress: Hashable, Sendable {
   var report = PeerReport()
   var transfer: SnapshotTransfer?
   var catchUp: CatchUp?
-  /// Whether the leader withholds entries so that the member keeps enough space for a snapshot.
-  var isPausedForSpace = false
-
-  /// Whether the member's disk keeps it from catching up through the log.
-  var isOutOfSpace: Bool { isPausedForSpace || report.diskSpace == .exhausted }
 
   enum Mode: UInt8, Sendable {
     /// The leader sends one append at a time to find where the logs match.

@@ -7,19 +7,14 @@ package import RoostBase
 // delay other traffic on the link.
 
 /// The state of a snapshot being received from the leader.
-package struct IncomingSnapshot: Hashable, Sendable {
-  package let snapshot: SnapshotDescriptor
+struct IncomingSnapshot: Hashable, Sendable {
+  let snapshot: SnapshotDescriptor
   /// The number of bytes passed to the driver so far.
-  package internal(set) var byteCount: UInt64
+  var byteCount: UInt64 = 0
   /// The number of those bytes that the driver hasn't written yet.
   var unwrittenByteCount = 0
   /// Whether a receipt is being withheld until the driver writes more bytes.
   var hasPendingReceipt = false
-
-  package init(snapshot: SnapshotDescriptor, byteCount: UInt64 = 0) {
-    self.snapshot = snapshot
-    self.byteCount = byteCount
-  }
 
   /// Whether all bytes have been received and the driver is verifying them.
   var isComplete: Bool { byteCount == snapshot.byteCount }
@@ -30,16 +25,11 @@ extension Consensus {
 
   /// Records that a snapshot of this node's state is durable.
   ///
-  /// Only a self-contained snapshot can be sent to followers. An incremental snapshot still
-  /// supersedes the previous snapshot, so the node then has no snapshot to send. A snapshot at the
-  /// same index replaces a damaged file.
-  package mutating func didSaveSnapshot(
-    _ descriptor: SnapshotDescriptor,
-    isSelfContained: Bool = true
-  ) {
+  /// A snapshot at the same index replaces a damaged file.
+  package mutating func didSaveSnapshot(_ descriptor: SnapshotDescriptor) {
     precondition(descriptor.metadata.index <= commitIndex, "snapshot index exceeds commit index")
     guard descriptor.metadata.index >= snapshot?.metadata.index ?? .zero else { return }
-    snapshot = isSelfContained ? descriptor : nil
+    snapshot = descriptor
   }
 
   /// Removes the entries up to and including `index` from memory.
@@ -51,13 +41,13 @@ extension Consensus {
     checkInvariants()
   }
 
-  /// Evicts applied entries from memory until about `byteCount` bytes remain, even if no snapshot
+  /// Drops applied entries from memory until about `byteCount` bytes remain, even if no snapshot
   /// covers them.
   ///
-  /// Recovery and lagging followers read evicted entries from disk (``Effects/entryReads``).
+  /// Recovery and lagging followers read dropped entries from disk (``Effects/entryReads``).
   /// Entries that an active follower still needs are retained, up to twice `byteCount`.
   package mutating func trimLog(keeping byteCount: Int, through applied: LogIndex, now: Instant) {
-    // Allow 25% slack so that eviction happens in batches.
+    // Allow 25% slack so that this happens in batches.
     guard log.totalByteCount > byteCount + byteCount / 4 else { return }
     var limit = min(applied, commitIndex, log.index(before: byteCount))
     if let minIndex = minFollowerIndex(now), minIndex < limit {
@@ -98,14 +88,6 @@ extension Consensus {
     guard let indexed = memberships.last(where: { $0.index <= index }) else { return nil }
     let time = log.entry(at: index)?.time ?? log.baseTime
     return SnapshotMetadata(index: index, term: term, time: time, membership: indexed.membership)
-  }
-
-  /// The member currently allowed to write a snapshot, or 0 if there is none.
-  ///
-  /// The caller sets this on the leader. Raft only distributes it in heartbeats.
-  package var snapshotWriter: NodeID {
-    get { leaderState?.snapshotWriter ?? followerState?.snapshotWriter ?? .zero }
-    set { leaderState?.snapshotWriter = newValue }
   }
 
   // MARK: Leader

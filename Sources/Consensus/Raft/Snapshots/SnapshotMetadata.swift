@@ -66,10 +66,8 @@ package struct InitialState: Hashable, Sendable {
   package var metadata: SnapshotMetadata
   /// Contiguous log entries, which may overlap the snapshot but must not leave a gap after it.
   package var entries: [LogEntry]
-  /// The latest snapshot, if it can be sent to followers.
+  /// The latest snapshot, if there is one.
   package var snapshot: SnapshotDescriptor?
-  /// A newer snapshot that was partially received before the node stopped.
-  package var incoming: IncomingSnapshot?
   /// The log's last position before entries were lost to corruption, or `.start` if none were lost.
   ///
   /// The node may have acknowledged entries up to this position. Until it catches up, it doesn't
@@ -82,7 +80,6 @@ package struct InitialState: Hashable, Sendable {
     metadata: SnapshotMetadata,
     entries: [LogEntry] = [],
     snapshot: SnapshotDescriptor? = nil,
-    incoming: IncomingSnapshot? = nil,
     lastPositionBeforeCorruption: LogPosition = .start
   ) {
     self.incarnation = incarnation
@@ -90,7 +87,6 @@ package struct InitialState: Hashable, Sendable {
     self.metadata = metadata
     self.entries = entries
     self.snapshot = snapshot
-    self.incoming = incoming
     self.lastPositionBeforeCorruption = lastPositionBeforeCorruption
   }
 }
@@ -142,7 +138,7 @@ extension SnapshotDescriptor: WireCodable {
 
 extension WireNumber {
   /// Whether the value is small enough that repeated increments can't realistically overflow.
-  var isInSafeRange: Bool { rawValue <= UInt64.max / 2 }
+  package var isInSafeRange: Bool { rawValue <= UInt64.max / 2 }
 
   var next: Self { Self(rawValue &+ 1) }
   /// The preceding value, saturating at 0.

@@ -1,7 +1,7 @@
 package import RoostBase
-import RoostRaft
+package import RoostRaft
 import RoostStore
-import RoostWire
+package import RoostWire
 
 /// An admin request that is waiting for its operation to complete.
 struct PendingAdminRequest: Sendable {
@@ -98,7 +98,9 @@ extension Replica {
     guard pendingAdminRequests.count < Self.maxPendingAdminRequests else {
       return respond(waiter, Failure(.busy), into: &effects)
     }
-    audit(request, by: credential, into: &effects)
+    if auditLevel != .off {
+      effects.auditRecords.append(request.auditRecord(by: state.auditActor(for: credential)))
+    }
     do throws(Failure) {
       switch request {
       case .change(let change):
@@ -142,7 +144,7 @@ extension Replica {
   ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
-    try checkCanAddMember()
+    guard hasSpaceToCommit else { throw noSpaceFailure }
     var members = membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
     let version = change.version == 0 ? membership.version : change.version
@@ -151,11 +153,6 @@ extension Replica {
     } catch {
       throw Self.failure(for: error)
     }
-  }
-
-  /// Throws if the replica can't start a change that may add a member.
-  func checkCanAddMember() throws(Failure) {
-    guard hasSpaceToCommit else { throw noSpaceFailure }
   }
 
   private static func applyUpdate(
@@ -173,15 +170,12 @@ extension Replica {
       member.targetRole = TargetRole(update.targetRole)
     } else {
       guard !update.address.isEmpty else {
-        throw Failure(
-          .invalidMembership,
-          bytes: Array("missing address for new member \(update.id)".utf8)
-        )
+        throw Failure.invalidMembership("missing address for new member \(update.id)")
       }
       // No node would ever match the member, which would block all later additions.
       guard update.incarnation != 0 else {
         let reason = "missing incarnation for new member \(update.id); add the node by its address"
-        throw Failure(.invalidMembership, bytes: Array(reason.utf8))
+        throw Failure.invalidMembership(reason)
       }
       member = Member(update.id, targetRole: TargetRole(update.targetRole))
     }
@@ -200,8 +194,90 @@ extension Replica {
     case .versionMismatch(let current): Failure(.membershipVersionMismatch, detail: current)
     case .wouldLoseQuorum: Failure(.wouldLoseQuorum)
     case .idInUse(let id): Failure(.memberInUse, detail: id.rawValue)
-    case .invalidMembership(let reason): Failure(.invalidMembership, bytes: Array(reason.utf8))
+    case .invalidMembership(let reason): Failure.invalidMembership(reason)
     case .nothingToChange: Failure(.membershipChangeInProgress)
+    }
+  }
+
+  // MARK: Replacing members that lost their data
+
+  /// The time for which an empty node must wait before this leader replaces its member, or `nil` if
+  /// only an admin can replace members.
+  package var autoReplaceDelay: Duration? {
+    get { replacement.automaticDelay }
+    set { replacement.automaticDelay = newValue }
+  }
+
+  /// Whether a peer has reported that this node's incarnation was replaced.
+  ///
+  /// The report applies until this node's own log has a later membership.
+  package var isReplaced: Bool {
+    guard let version = replacement.replacedAtVersion else { return false }
+    return consensus.membership.version <= version
+  }
+
+  /// Handles a peer's report of the incarnation that its committed membership has for this node.
+  package mutating func handleListing(of incarnation: Incarnation, atVersion version: UInt64) {
+    replacement.handleListing(of: incarnation, atVersion: version, in: consensus)
+  }
+
+  /// Records that a node is running under a member's ID, which it must repeat periodically.
+  package mutating func recordClaim(_ claim: MemberClaim, to member: NodeID, now: Instant) {
+    replacement.record(claim, to: member, in: consensus, now: now)
+  }
+
+  /// Starts a replacement unless it is in progress or complete, and returns the resulting member.
+  @discardableResult
+  package mutating func beginReplacement(
+    _ request: MemberReplacement,
+    now: Instant
+  ) throws(Failure) -> MemberUpdate {
+    guard let member = consensus.membership[request.id], member.targetRole != .removed else {
+      throw Failure.invalidMembership("member \(request.id) not found")
+    }
+    let incarnation = try replacement.successor(
+      of: member,
+      requested: request.incarnation,
+      isAlive: consensus.isAlive(member.id, now),
+      now: now
+    )
+    if incarnation != member.incarnation {
+      try replace(member.id, with: incarnation, contact: request.address, now: now)
+    }
+    let role = MemberTargetRole(member.targetRole)
+    return MemberUpdate(member.id, role, incarnation: incarnation.rawValue)
+  }
+
+  private mutating func replace(
+    _ member: NodeID,
+    with incarnation: Incarnation,
+    contact: [UInt8] = [],
+    now: Instant
+  ) throws(Failure) {
+    guard hasSpaceToCommit else { throw noSpaceFailure }
+    do throws(MembershipChangeError) {
+      try consensus.replace(
+        member,
+        with: incarnation,
+        contact: contact,
+        now: now,
+        into: &raftEffects
+      )
+    } catch {
+      throw Self.failure(for: error)
+    }
+  }
+
+  /// Replaces each member whose claim has qualified for long enough.
+  mutating func reviewClaims(now: Instant) {
+    guard replacement.hasClaims else { return }
+    let isHealthy =
+      consensus.isEstablished && consensus.membership.hasQuorum { fault(of: $0, now: now) == nil }
+    let due = replacement.review(in: consensus, leadsHealthyQuorum: isHealthy, now: now)
+    // If another change is in progress, a later turn tries again.
+    for (member, incarnation) in due
+    where (try? replace(member, with: incarnation, now: now)) != nil {
+      pendingWarnings.append("member \(member) lost its data; replacing it automatically")
     }
   }
 

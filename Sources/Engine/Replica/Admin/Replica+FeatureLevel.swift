@@ -81,7 +81,7 @@ extension Replica {
     let change = try? LevelChange(decodingAll: entry.payload)
     guard let change, features.level.covers(change.level) else {
       // Assume that an undecodable payload was written by a newer version.
-      effects.outdatedReason = upgradeMessage(for: change?.level ?? state.level)
+      effects.exitError = .outdated(upgradeMessage(for: change?.level ?? state.level))
       return false
     }
     state.applyLevelChange(change)
@@ -192,11 +192,5 @@ extension Replica {
       }
     }
     pendingAdminRequests = remainingRequests
-  }
-}
-
-extension PeerReport {
-  fileprivate func supports(_ level: FeatureLevel) -> Bool {
-    FeatureLevel(rawValue: self.featureLevel).covers(level)
   }
 }

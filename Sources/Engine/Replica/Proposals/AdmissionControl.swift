@@ -1,16 +1,12 @@
-import RoostBase
 import RoostWire
 
-/// Tracks the operational conditions that make a replica reject client work, such as shutdown,
-/// bootstrap, and full disks.
+/// Tracks the operational conditions that make a replica reject client work, such as shutdown
+/// and bootstrap.
 package struct AdmissionControl: Sendable {
   package var limits = ReplicaLimits()
   /// Whether the cluster is still bootstrapping and can't serve requests yet.
   package var isBootstrapping = false
   private(set) var isStopping = false
-  /// The time at which this leader found that too few members have disk space to form a quorum, or
-  /// `nil` if enough members have space.
-  private var quorumFullSince: Instant?
 
   /// The error for all new client work, or `nil` if the node is serving.
   var rejection: ErrorCode? {
@@ -26,17 +22,5 @@ package struct AdmissionControl: Sendable {
   /// Returns whether another watch fits, given the current numbers of watches.
   func canAddWatch(total: Int, onConnection: Int) -> Bool {
     total < limits.maxWatches && onConnection < limits.maxWatchesPerConnection
-  }
-
-  /// Records whether this leader can't commit because too many disks are full, and returns whether
-  /// that status changed.
-  mutating func updateQuorum(isFull: Bool, now: Instant) -> Bool {
-    guard isFull != (quorumFullSince != nil) else { return false }
-    quorumFullSince = isFull ? now : nil
-    return true
-  }
-
-  func hasQuorumBeenFull(for duration: Duration, now: Instant) -> Bool {
-    quorumFullSince.map { now >= $0.advanced(by: duration) } ?? false
   }
 }

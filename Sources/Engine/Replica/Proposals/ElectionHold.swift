@@ -1,6 +1,4 @@
 import RoostBase
-import RoostRaft
-import RoostWire
 
 /// Delays client requests for a short time after a node loses its leader.
 ///
@@ -26,22 +24,5 @@ struct ElectionHold: Sendable {
       deadline = now.advanced(by: timeout())
     }
     hadLeader = hasLeader
-  }
-}
-
-extension Replica {
-  /// Whether this node knows a leader and has no failure hint for it.
-  var hasUsableLeader: Bool { leader != .zero && !consensus.suspectsLeader }
-
-  /// Updates the hold, and resubmits the held writes once it has ended.
-  mutating func updateElectionHold(now: Instant, into effects: inout ReplicaEffects) {
-    let interval = consensus.settings.heartbeatInterval
-    electionHold.update(hasLeader: hasUsableLeader, timeout: interval * 3, now: now)
-    guard electionHold.deadline == nil, !electionHold.writes.isEmpty else { return }
-    let writes = electionHold.writes
-    electionHold.writes = []
-    for (bytes, client) in writes {
-      handleRequest(bytes.span, from: client, now: now, into: &effects)
-    }
   }
 }

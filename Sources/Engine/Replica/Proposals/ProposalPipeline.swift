@@ -42,14 +42,9 @@ package struct ProposalPipeline: Sendable {
   var hasBatch: Bool { !batch.isEmpty }
   /// Whether the batch has requests that don't have to wait for earlier entries to be applied.
   var hasProposableRequests: Bool {
-    batch.hasRenewals || hasBatch && !isThrottled && (batch.nextChunkWork == 0 || availableWork > 0)
+    batch.hasRenewals || hasBatch && (batch.nextChunkWork == 0 || availableWork > 0)
   }
 
-  /// Whether writes are paused, in which case only renewals are proposed.
-  var isThrottled: Bool {
-    get { batch.isThrottled }
-    set { batch.isThrottled = newValue }
-  }
   private var availableWork: Int {
     proposedBatches.reduce(unappliedWorkTarget * discount) { $0 - $1.worstCaseWork }
   }
@@ -105,7 +100,6 @@ package struct ProposalPipeline: Sendable {
   /// Removes all batched requests and returns their waiters.
   mutating func abandonBatch() -> [Waiter] {
     var waiters: [Waiter] = []
-    isThrottled = false
     while hasBatch { waiters += batch.take(maxWork: .max).flatMap(\.waiters) }
     return waiters
   }
@@ -239,22 +233,21 @@ package struct OpenBatch: Sendable {
   ///
   /// This flag is set only if the node runs an application-defined state machine.
   var hasAuthChange = false
-  /// Whether all requests except renewals have to wait.
-  var isThrottled = false
 
   var isEmpty: Bool { byteCount == 0 }
   var hasRenewals: Bool { !renewals.waiters.isEmpty }
   var nextChunkWork: Int { chunks.first?.worstCaseWork ?? 0 }
 
   /// Returns whether a request fits in the batch, which has extra space for renewals.
+  ///
+  /// An empty batch takes any request, so that the limit only ever delays one.
   func hasCapacity(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
-    byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
+    isEmpty || byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
       || isUrgent(header)
   }
 
   private func isUrgent(_ header: RequestHeader) -> Bool {
-    (isThrottled || byteCount > LogEntry.payloadLimit
-      || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
+    (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
       && renewals.bytes.count < LogEntry.payloadLimit / 4
       && header.isSmallRenewal
   }
@@ -294,7 +287,7 @@ package struct OpenBatch: Sendable {
     var takenByteCount = renewals.bytes.count
     renewals = Chunk()
     var (chunkCount, work) = (0, 0)
-    for chunk in chunks where !isThrottled {
+    for chunk in chunks {
       guard takenByteCount + chunk.bytes.count <= LogEntry.payloadLimit,
         chunk.worstCaseWork == 0 || work < maxWork
       else { break }

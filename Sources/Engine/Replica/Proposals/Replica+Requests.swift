@@ -168,9 +168,12 @@ extension Replica {
   }
 
   /// The error for all new client requests, or `nil` if the node is serving.
-  var rejection: ErrorCode? {
-    if let code = admission.rejection { return code }
+  var rejection: ErrorCode? { admission.rejection ?? stateError }
+
+  /// The reason that the state can't serve clients, or `nil` if it can.
+  var stateError: ErrorCode? {
     if isDiverged { return .diverged }
+    if isLoadingState { return .busy }
     // A non-member receives no updates, so its state is stale or empty.
     return isNonMember ? .notMember : nil
   }
@@ -183,7 +186,7 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     let header = RequestHeader(bytes)
-    if let failure = admit(header, bytes, of: credential, now: now) {
+    if let failure = admit(header, bytes) {
       respond(waiter, failure, into: &effects)
     } else if features.level.machine > 0 {
       validateAndAdd(header, bytes, of: credential, from: waiter, into: &effects)
@@ -193,19 +196,13 @@ extension Replica {
   }
 
   /// Returns the first reason why the leader can't propose a request, or `nil` if it can.
-  private mutating func admit(
-    _ header: RequestHeader,
-    _ request: borrowing Span<UInt8>,
-    of credential: Credential,
-    now: Instant
-  ) -> Failure? {
+  private func admit(_ header: RequestHeader, _ request: borrowing Span<UInt8>) -> Failure? {
     if isHalted { return Failure(.halted) }
     if let failure = featureLevelError(for: header, request) { return failure }
     if let failure = memoryError(for: header, request) { return failure }
     if let failure = diskSpaceError(for: header, request) { return failure }
     // A full batch is waiting for the disk, so apply backpressure.
     if !proposals.hasCapacity(for: header, request) { return Failure(.busy) }
-    if let code = corruptionError(for: request, of: credential, now: now) { return Failure(code) }
     return nil
   }
 
@@ -242,6 +239,21 @@ extension Replica {
     command.isRejected = true
     let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
     proposals.add(header, rejected.span, of: credential, from: waiter)
+  }
+
+  /// Whether this node knows a leader and has no failure hint for it.
+  var hasUsableLeader: Bool { leader != .zero && !consensus.suspectsLeader }
+
+  /// Updates the hold, and resubmits the held writes once it has ended.
+  mutating func updateElectionHold(now: Instant, into effects: inout ReplicaEffects) {
+    let interval = consensus.settings.heartbeatInterval
+    electionHold.update(hasLeader: hasUsableLeader, timeout: interval * 3, now: now)
+    guard electionHold.deadline == nil, !electionHold.writes.isEmpty else { return }
+    let writes = electionHold.writes
+    electionHold.writes = []
+    for (bytes, client) in writes {
+      handleRequest(bytes.span, from: client, now: now, into: &effects)
+    }
   }
 
   // MARK: Replies

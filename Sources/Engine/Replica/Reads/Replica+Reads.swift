@@ -41,16 +41,11 @@ package struct ReadyQueries: Sendable {
   }
 }
 
-/// A query that needs no read index and is waiting for the disk or for its client to read.
+/// A query that needs no read index and is waiting for its client to read.
 package struct DeferredQuery: Sendable {
   /// The consistency level, followed by the query.
   package let bytes: [UInt8]
   package let client: ClientTicket
-  /// The number of disk reads so far.
-  ///
-  /// A query may need several reads, because the kernel can drop the values from the page cache
-  /// before the query is retried.
-  var attempts = 0
 
   package init(_ bytes: [UInt8], from client: ClientTicket) {
     self.bytes = bytes
@@ -203,7 +198,7 @@ extension Replica {
     } else if let rejection {
       effects.reply(Failure(rejection), to: client)
     } else if Self.isLocal(query: bytes) {
-      return serveLocal(bytes, for: client, attempts: 0, now: now, into: &effects)
+      return serveLocal(bytes, for: client, now: now, into: &effects)
     } else {
       reads.add(bytes.extracting(droppingFirst: 1), from: client)
     }
@@ -217,18 +212,11 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
-    guard !isDiverged, !isNonMember else {
-      effects.reply(Failure(isDiverged ? .diverged : .notMember), to: query.client)
+    if let code = stateError {
+      effects.reply(Failure(code), to: query.client)
       return 0
     }
-    let attempts = query.attempts
-    return serveLocal(
-      query.bytes.span,
-      for: query.client,
-      attempts: attempts,
-      now: now,
-      into: &effects
-    )
+    return serveLocal(query.bytes.span, for: query.client, now: now, into: &effects)
   }
 
   /// Serves one of the ready queries, and returns the number of keys visited.
@@ -239,7 +227,12 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) -> Int {
     let client = ready.clients[index]
-    return serveQuery(client, attempts: 0, { ready.deferred(at: index).bytes }, into: &effects) {
+    // A snapshot may have arrived since the query became ready.
+    guard !isLoadingState else {
+      effects.reply(Failure(.busy), to: client)
+      return 0
+    }
+    return serveQuery(client, into: &effects) {
       $0.read(ready.batch, at: index, by: client.credential, into: &$1)
     }
   }
@@ -259,7 +252,6 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     if let rejection { return effects.reply(Failure(rejection), to: client) }
-    guard !applier.isAwaitingSnapshot else { return effects.reply(Failure(.busy), to: client) }
     // A node that restarts with a short log and no snapshot applies nothing until it has a leader.
     guard applied > .zero else {
       let reason = "it has had no leader since it started; stop it and copy its data directory"
@@ -286,7 +278,6 @@ extension Replica {
   private mutating func serveLocal(
     _ bytes: borrowing Span<UInt8>,
     for client: ClientTicket,
-    attempts: Int,
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
@@ -294,10 +285,9 @@ extension Replica {
       effects.reply(Failure(.noQuorum, detail: nanosecondsSinceLeaderContact(now: now)), to: client)
       return 0
     }
-    valueRepair.queue.now = now
     var input = bytes.extracting(droppingFirst: 1)
     guard bytes[0] == ReadLevel.bounded.rawValue else {
-      return serveQuery(client, attempts: attempts, { bytes.copied() }, into: &effects) {
+      return serveQuery(client, into: &effects) {
         $0.read(input, by: client.credential, into: &$1)
       }
     }
@@ -311,7 +301,7 @@ extension Replica {
       effects.reply(Failure(.replicaTooStale, detail: state.revision.rawValue), to: client)
       return 0
     }
-    return serveQuery(client, attempts: attempts, { bytes.copied() }, into: &effects) {
+    return serveQuery(client, into: &effects) {
       state,
       output in
       let start = output.count
@@ -346,11 +336,9 @@ extension Replica {
 
   /// Starts the watches and copies whose read index is applied, and emits the queries.
   mutating func releaseReads(into effects: inout ReplicaEffects) {
-    guard !isDiverged else {
-      for query in coldQueries.takeAll() { effects.reply(Failure(.diverged), to: query.client) }
-      return fail(reads.takeAll(), .diverged, into: &effects)
+    guard !isDiverged, !isLoadingState else {
+      return fail(reads.takeAll(), isDiverged ? .diverged : .busy, into: &effects)
     }
-    effects.resumedQueries += coldQueries.takeReady()
     for pending in reads.takeReady(at: applied) {
       var clients: [ClientTicket] = []
       clients.reserveCapacity(pending.batch.count)
@@ -367,7 +355,6 @@ extension Replica {
     // A member that is short of disk space may never get these entries, so send clients elsewhere.
     if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
     if isHalted { fail(reads.takeAll(), .halted, into: &effects) }
-    if let code = blockedLogError { fail(reads.takeAll(), code, into: &effects) }
     guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }
     reads.pendingCopies = []
@@ -381,40 +368,15 @@ extension Replica {
     for query in queries { respond(.client(query.client), Failure(code), into: &effects) }
   }
 
-  /// Serves a query, or defers it if it needs evicted values from disk or from a peer.
-  ///
-  /// A deferred query doesn't block other queries.
-  private mutating func serveQuery(
+  /// Appends the reply that `read` produces, and returns the number of keys visited.
+  private func serveQuery(
     _ client: ClientTicket,
-    attempts: Int,
-    _ copyQuery: () -> [UInt8],
     into effects: inout ReplicaEffects,
     _ read: (borrowing ReplicatedState, inout [UInt8]) -> Int
   ) -> Int {
     let start = effects.replyBytes.count
-    if attempts < Self.maxColdReadAttempts { state.beginNonblockingReads() }
     let keyCount = read(state, &effects.replyBytes)
-    let (missing, corruptValues) = (state.endNonblockingReads(), state.takeCorruptValues())
-    guard missing != nil || !corruptValues.isEmpty else {
-      effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))
-      return keyCount
-    }
-    effects.replyBytes.removeSubrange(start...)
-    awaitRepair(of: corruptValues)
-    var query = DeferredQuery(copyQuery(), from: client)
-    if let value = corruptValues.first {
-      if let code = valueRepair.queue.error(for: value) {
-        effects.reply(Failure(code), to: client)
-      } else {
-        valueRepair.blockedQueries.append((coldQueries.add(query), value))
-      }
-    } else if let missing {
-      query.attempts = attempts + 1
-      effects.enqueue(.readValues(ValueRead(query: coldQueries.add(query), values: missing)))
-    }
+    effects.replies.append(ReplyLocation(ticket: client, range: start..<effects.replyBytes.count))
     return keyCount
   }
-
-  /// The maximum number of background reads per query before falling back to a blocking read.
-  private static let maxColdReadAttempts = 3
 }

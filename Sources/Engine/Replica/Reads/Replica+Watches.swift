@@ -113,7 +113,7 @@ extension Replica {
   ///
   /// Only the first call in a turn gets a work budget, which bounds the work per turn.
   mutating func advanceWatches(now: Instant, into effects: inout ReplicaEffects) {
-    guard watches.count > 0, !isDiverged else { return }
+    guard watches.count > 0, !isDiverged, !isLoadingState else { return }
     let isFirstCallInTurn = now > watchesAdvancedAt
     watchesAdvancedAt = max(watchesAdvancedAt, now)
     watches.advance(
@@ -122,7 +122,6 @@ extension Replica {
       syncedSteps: isFirstCallInTurn ? admission.limits.watchDeliverySteps : 0,
       into: &effects.events.watches
     )
-    awaitRepair(of: watches.takeCorruptValues())
   }
 
   /// Adds the lock events of the last applied entry to `effects`.

@@ -6,8 +6,7 @@ package struct ScrubStatus: Equatable, Sendable {
   package var scrubbedByteCount: UInt64 = 0
   /// The number of corrupt or missing files that are waiting for repair.
   package var damagedFileCount = 0
-  /// The lowest index at which a self-contained snapshot would repair a file, or `nil` if no
-  /// snapshot is needed.
+  /// The lowest index at which a snapshot would repair a file, or `nil` if none is needed.
   package var repairIndex: LogIndex?
   /// A description of each newly found damaged file.
   package var newDamage: [String] = []

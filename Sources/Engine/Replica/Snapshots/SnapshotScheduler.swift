@@ -4,21 +4,20 @@ import RoostRaft
 /// Decides when this node saves a snapshot.
 struct SnapshotScheduler: Sendable {
   private enum Phase {
-    /// No save is running. The journal keeps the newest snapshot and its base snapshots on disk.
     case idle
-    /// A copy of the state is being written. The copy pins every file that held one of its evicted
-    /// values when the save began, even if the live state stops using that file.
     case saving
-    /// The last save failed, and its retry timer hasn't started. Pins the same files as `idle`.
+    /// The last save failed, and its retry timer hasn't started.
     case failed
   }
 
-  /// The minimum number of log bytes between snapshots while memory isn't full.
+  /// The minimum number of log bytes between snapshots.
   let threshold: Int
-  /// Whether a follower needs a new self-contained snapshot.
+  /// Whether a follower needs a new snapshot.
   private(set) var isRequested = false
-  /// The lowest index at which a self-contained snapshot would repair a damaged file, if any.
+  /// The lowest index at which a snapshot would repair a damaged file, if any.
   var repairIndex: LogIndex?
+  /// The backoff for incoming snapshots after one is rejected.
+  var receiveBackoff = SnapshotBackoff()
   private var phase = Phase.idle
   /// The number of saves that have failed since the last successful one.
   private var failureCount = 0
@@ -30,7 +29,9 @@ struct SnapshotScheduler: Sendable {
   private var retryByteCount = 0
   /// After a failure, the earliest time to retry a repair or a save that a follower requested.
   private var retryTime = Instant(nanoseconds: 0)
-  private var newest = (index: LogIndex.zero, byteCount: 0, isSelfContained: true)
+  private var newest = (index: LogIndex.zero, byteCount: 0)
+  /// Whether a save that is needed can't start, and that has been reported.
+  private var isPostponed = false
 
   init(threshold: Int) { self.threshold = threshold }
 
@@ -48,18 +49,8 @@ struct SnapshotScheduler: Sendable {
     max(threshold, min(4 * newest.byteCount, newest.byteCount / 2 + (256 << 20)))
   }
 
-  /// Returns whether enough log bytes have been applied since the last snapshot to justify a new
-  /// one.
-  ///
-  /// The threshold is lower while memory is full, because only values in a snapshot can be evicted.
-  func isDue(memoryUsed: Int, limit: Int) -> Bool {
-    let requiredBytes =
-      memoryUsed > limit ? max(min(threshold / 4, limit / 2), newest.byteCount / 4) : interval
-    return appliedByteCount >= max(requiredBytes, retryByteCount)
-  }
-
-  /// Returns whether at least `byteCount` log bytes have been applied since the last save began.
-  func hasApplied(byteCount: Int) -> Bool { appliedByteCount >= max(byteCount, retryByteCount) }
+  /// Whether enough log bytes have been applied since the last snapshot to justify a new one.
+  var isDue: Bool { appliedByteCount >= max(interval, retryByteCount) }
 
   /// Returns whether a follower's request should start a save now.
   func isRequestDue(now: Instant) -> Bool { isRequested && now >= retryTime }
@@ -71,36 +62,35 @@ struct SnapshotScheduler: Sendable {
 
   /// Returns whether no save is running and a snapshot at `index` would improve on the newest one.
   ///
-  /// An incremental snapshot can't be sent to a follower. If a follower needs a snapshot, a
-  /// self-contained one may therefore replace the incremental one at the same index. Waiting for a
-  /// new entry could deadlock, because committing that entry may require the same follower. A
-  /// damaged snapshot is also replaced at the same index, because the cluster may be idle.
+  /// A damaged snapshot is replaced at the same index, because the cluster may be idle.
   func canSave(at index: LogIndex) -> Bool {
-    guard !isSaving else { return false }
-    guard index == newest.index, index > .zero else { return index > newest.index }
-    return isRequested && !newest.isSelfContained || repairIndex == index
+    !isSaving && (index > newest.index || index == newest.index && repairIndex == index)
   }
 
   mutating func didApply(byteCount: Int) { appliedByteCount += byteCount }
 
-  /// Records that a follower needs a new self-contained snapshot.
+  /// Records that a follower needs a new snapshot.
   mutating func request() { isRequested = true }
+
+  /// Records that a save can't start, and returns whether that is news.
+  mutating func didPostpone() -> Bool {
+    defer { isPostponed = true }
+    return !isPostponed
+  }
 
   mutating func beginSave(isRepair: Bool = false) {
     byteCountBeforeRepair = isRepair ? appliedByteCount : nil
     phase = .saving
-    isRequested = false
+    (isRequested, isPostponed) = (false, false)
     appliedByteCount = 0
     retryByteCount = 0
   }
 
-  /// Records a completed save and returns whether its index is higher than any before.
-  mutating func didSave(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) -> Bool {
+  mutating func didSave(_ snapshot: SnapshotDescriptor) {
     if isSaving { phase = .idle }
     failureCount = 0
-    let (index, previous) = (snapshot.metadata.index, newest.index)
-    if index >= previous { newest = (index, Int(snapshot.byteCount), isSelfContained) }
-    return index > previous
+    let index = snapshot.metadata.index
+    if index >= newest.index { newest = (index, Int(snapshot.byteCount)) }
   }
 
   mutating func didFailToSave() {
@@ -114,8 +104,8 @@ struct SnapshotScheduler: Sendable {
 
   /// Starts the retry timer if a save has failed since the last call.
   ///
-  /// The first retries are quick, because a save that failed on a corrupt value succeeds as soon as
-  /// a peer has supplied that value. Later ones back off, since each may write the entire state.
+  /// The first retries are quick, because a damaged file may be waiting for repair. Later ones back
+  /// off, since each may write the entire state.
   mutating func tick(now: Instant) {
     guard phase == .failed else { return }
     phase = .idle
@@ -123,8 +113,25 @@ struct SnapshotScheduler: Sendable {
   }
 
   /// Records that the state was loaded from a snapshot, at startup or from the leader.
-  mutating func didLoad(_ snapshot: SnapshotDescriptor, isSelfContained: Bool) {
-    newest = (max(newest.index, snapshot.metadata.index), Int(snapshot.byteCount), isSelfContained)
+  mutating func didLoad(_ snapshot: SnapshotDescriptor) {
+    newest = (max(newest.index, snapshot.metadata.index), Int(snapshot.byteCount))
     appliedByteCount = 0
+  }
+}
+
+/// Exponential backoff for incoming snapshots after one is rejected, for example on a full disk.
+struct SnapshotBackoff: Sendable {
+  private static let minDelay = Duration.milliseconds(250)
+  private static let maxDelay = Duration.seconds(8)
+
+  private(set) var retryAt = Instant(nanoseconds: 0)
+  private var delay = Duration.zero
+
+  var hasFailed: Bool { delay != .zero }
+
+  /// Starts a delay that doubles with each consecutive failure.
+  mutating func didFail(now: Instant) {
+    delay = hasFailed ? min(delay * 2, Self.maxDelay) : Self.minDelay
+    retryAt = now.advanced(by: delay)
   }
 }

@@ -166,7 +166,7 @@ extension ErrorCode {
     switch self {
     case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
       .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead, .sessionExpired, .notAuthenticated,
-      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .valueCorrupt, .halted:
+      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .halted:
       true
     default: false
     }

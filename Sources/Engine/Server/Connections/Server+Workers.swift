@@ -45,7 +45,7 @@ extension Server {
 
   /// Updates ``CodecContext/mirroredKeys`` if the store has changed.
   mutating func refreshMirroredKeys() {
-    guard mirroredRevision != replica.state.revision else { return }
+    guard mirroredRevision != replica.state.revision, !replica.isLoadingState else { return }
     mirroredRevision = replica.state.revision
     guard let prefix = settings.frontends.lazy.compactMap(\.mirroredPrefix).first else { return }
     var query = RangeQuery(KeyRange(prefix: prefix))

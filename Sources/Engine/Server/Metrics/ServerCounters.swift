@@ -1,7 +1,8 @@
 package import RoostBase
 import RoostCodec
 import RoostRaft
-package import RoostReplica
+import RoostReplica
+package import RoostStore
 package import RoostWire
 
 /// Cumulative connection and traffic counters since startup.
@@ -63,8 +64,13 @@ extension Server {
   /// Adopts the process's current memory limit and the pressure that its size implies.
   package mutating func didMeasureMemory(_ byteCount: Int, of budget: MemoryBudget) {
     let previous = replica.memoryPressure
-    replica.adopt(budget)
+    replica.memory = budget
     replica.memoryPressure = budget.pressure(at: byteCount, after: previous)
+    if replica.memoryPressure >= .high {
+      // A backup keeps the records that were overwritten since it began in memory.
+      let limit = replica.state.memoryByteCount - budget.bufferByteCount / 2
+      backups.cancel(startedBelow: limit, because: "it is short of memory; retry on another node")
+    }
     didMeasure(.memoryLimitBytes, UInt64(budget.processByteCount))
     guard (previous == .exhausted) != (replica.memoryPressure == .exhausted) else { return }
     let usage = "the process uses \(byteCount >> 20) of \(budget.processByteCount >> 20) MiB"

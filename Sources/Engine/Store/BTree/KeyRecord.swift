@@ -13,18 +13,15 @@ import RoostBase
 ///     32      8     position   position in the change log
 ///     40      4     checksum   CRC-32C of the key and value
 ///     44      2     key length
-///     46      2     1 if the value is evicted, otherwise 0
+///     46      2     unused
 ///     48      4     value length
 ///     52      ...   key
-///     ...     ...   value or, if evicted, its snapshot index (8) and offset (8)
+///     ...     ...   value
 ///
 /// SAFETY: A record obtained from a tree remains valid while that copy of the tree is alive and
 /// unmodified.
 @safe struct KeyRecord: @unchecked Sendable {
   private static let headerByteCount = 52
-  /// The size of the ``ValueLocation`` that replaces an evicted value.
-  static let locationByteCount = 16
-  private static let evictedFlag: UInt64 = 1 << 48
 
   let start: UnsafeRawPointer
 
@@ -50,61 +47,41 @@ import RoostBase
     at slot: UnsafeMutableRawPointer,
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    _ metadata: Metadata
-  ) {
-    var checksum = CRC32C(of: key)
-    checksum.update(with: value)
-    unsafe self.init(at: slot, key, metadata, UInt64(checksum.value), valueByteCount: value.count)
-    unsafe value.withUnsafeBytes { value in
-      if let source = value.baseAddress {
-        // SAFETY: The caller guarantees that the slot is large enough.
-        unsafe (slot + Self.headerByteCount + key.count)
-          .copyMemory(from: source, byteCount: value.count)
-      }
-    }
-  }
-
-  /// Writes a record with an evicted value to `slot`, storing only the value's location.
-  init(
-    at slot: UnsafeMutableRawPointer,
-    _ key: borrowing Span<UInt8>,
     _ metadata: Metadata,
-    checksum: UInt32,
-    valueByteCount: Int,
-    storedAt location: ValueLocation
-  ) {
-    let flags = UInt64(checksum) | Self.evictedFlag
-    unsafe self.init(at: slot, key, metadata, flags, valueByteCount: valueByteCount)
-    let keyEnd = unsafe slot + Self.headerByteCount + key.count
-    // SAFETY: The caller guarantees that the slot is large enough.
-    unsafe keyEnd.storeBytes(of: location.snapshot, as: UInt64.self)
-    unsafe keyEnd.storeBytes(of: location.offset, toByteOffset: 8, as: UInt64.self)
-  }
-
-  private init(
-    at slot: UnsafeMutableRawPointer,
-    _ key: borrowing Span<UInt8>,
-    _ metadata: Metadata,
-    _ checksumAndFlags: UInt64,
-    valueByteCount: Int
+    checksum: UInt32
   ) {
     precondition(key.count <= Int(UInt16.max), "key length must fit in 16 bits")
     let header =
       [
         metadata.modified, metadata.created, metadata.version, metadata.lease, metadata.position,
-        checksumAndFlags | UInt64(key.count) << 32,
+        UInt64(checksum) | UInt64(key.count) << 32,
       ] as InlineArray<6, UInt64>
     // SAFETY: The caller guarantees that the slot is large enough.
     for index in 0..<6 {
       unsafe slot.storeBytes(of: header[index], toByteOffset: 8 * index, as: UInt64.self)
     }
-    unsafe slot.storeBytes(of: UInt32(valueByteCount), toByteOffset: 48, as: UInt32.self)
-    unsafe key.withUnsafeBytes { key in
-      if let source = key.baseAddress {
-        unsafe (slot + Self.headerByteCount).copyMemory(from: source, byteCount: key.count)
+    unsafe slot.storeBytes(of: UInt32(value.count), toByteOffset: 48, as: UInt32.self)
+    unsafe Self.copy(key, to: slot + Self.headerByteCount)
+    unsafe Self.copy(value, to: slot + Self.headerByteCount + key.count)
+    unsafe start = UnsafeRawPointer(slot)
+  }
+
+  @inline(__always)
+  private static func copy(_ bytes: borrowing Span<UInt8>, to address: UnsafeMutableRawPointer) {
+    // SAFETY: The address is in a slot that has room for the bytes.
+    unsafe bytes.withUnsafeBytes { bytes in
+      if let source = bytes.baseAddress {
+        unsafe address.copyMemory(from: source, byteCount: bytes.count)
       }
     }
-    unsafe start = UnsafeRawPointer(slot)
+  }
+
+  /// Returns the checksum that a record with the given key and value stores.
+  @inline(__always)
+  static func checksum(of key: borrowing Span<UInt8>, _ value: borrowing Span<UInt8>) -> UInt32 {
+    var checksum = CRC32C(of: key)
+    checksum.update(with: value)
+    return checksum.value
   }
 
   var modified: UInt64 { field(0) }
@@ -114,8 +91,6 @@ import RoostBase
   var position: UInt64 { field(32) }
 
   var isTombstone: Bool { version == 0 }
-  /// Whether the value is stored only on disk and must be read with ``withValue(from:_:)``.
-  var isEvicted: Bool { field(40) & Self.evictedFlag != 0 }
   /// The CRC-32C of the key and value.
   var checksum: UInt32 { UInt32(truncatingIfNeeded: field(40)) }
   var keyByteCount: Int { Int(field(40) >> 32 & 0xFFFF) }
@@ -135,24 +110,19 @@ import RoostBase
 
   /// This version's contribution to the keyspace hash.
   var hash: UInt64 {
-    // Eviction is local to each replica, so it must not affect the hash.
-    let checksum = field(40) & ~Self.evictedFlag
-    return StateHash.mix(checksum ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
+    StateHash.mix(field(40) ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
   }
 
   var key: [UInt8] { withKey { $0.copied() } }
-  /// A copy of the value, which must not be evicted.
   var value: [UInt8] { withValue { $0.copied() } }
 
-  /// The on-disk location of the value, which must be evicted.
-  var valueLocation: ValueLocation {
-    precondition(isEvicted, "value is not evicted, so it has no file location")
-    // SAFETY: An evicted record stores the location immediately after the key.
-    let keyEnd = unsafe start + Self.headerByteCount + keyByteCount
-    return unsafe ValueLocation(
-      snapshot: keyEnd.loadUnaligned(as: UInt64.self),
-      offset: keyEnd.loadUnaligned(fromByteOffset: 8, as: UInt64.self)
-    )
+  /// A description of the corruption if the key and value no longer match their checksum.
+  var corruption: String? {
+    let actual = withKey { key in withValue { Self.checksum(of: key, $0) } }
+    guard actual != checksum else { return nil }
+    return """
+      \(StateEncoder.memoryCorruption): checksum mismatch in a record from revision \(modified)
+      """
   }
 
   /// Calls `body` with the bytes of the key.
@@ -161,11 +131,10 @@ import RoostBase
     withBytes(from: 0, keyByteCount, body)
   }
 
-  /// Calls `body` with the bytes of the value, which must not be evicted.
+  /// Calls `body` with the bytes of the value.
   @inline(__always)
   func withValue<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result {
-    precondition(!isEvicted, "value is evicted; use withValue(from:_:)")
-    return withBytes(from: keyByteCount, valueByteCount, body)
+    withBytes(from: keyByteCount, valueByteCount, body)
   }
 
   @inline(__always)
@@ -183,15 +152,11 @@ import RoostBase
   }
 
   /// Appends the record in the `KeyValue` wire format.
-  func encode(
-    into output: inout [UInt8],
-    from values: borrowing EvictedValues,
-    withValue: Bool = true
-  ) {
+  func encode(into output: inout [UInt8], withValue: Bool = true) {
     output.append(littleEndian: UInt16(keyByteCount))
     withKey { output.append(contentsOf: $0) }
     output.append(littleEndian: UInt32(withValue ? valueByteCount : 0))
-    if withValue { self.withValue(from: values) { output.append(contentsOf: $0) } }
+    if withValue { self.withValue { output.append(contentsOf: $0) } }
     output.append(littleEndian: (created, modified, version, lease))
   }
 
@@ -204,7 +169,7 @@ import RoostBase
     output.append(littleEndian: (created, modified, version, lease))
   }
 
-  /// Returns the number of bytes that ``encode(into:from:withValue:)`` appends.
+  /// Returns the number of bytes that ``encode(into:withValue:)`` appends.
   func encodedByteCount(withValue: Bool) -> Int {
     38 + (withValue ? byteCount : keyByteCount)
   }

@@ -47,8 +47,8 @@ import Synchronization
     /// The previous segment in the list of all segments.
     var previous: UnsafeMutablePointer<Segment>?
     var next: UnsafeMutablePointer<Segment>?
-    /// A sequential ID assigned when the segment is created.
-    let id: UInt64
+    /// Whether the segment takes no new records, so that it can be emptied and released.
+    var isRetired = false
   }
 
   /// A doubly linked list of segments.
@@ -102,7 +102,7 @@ import Synchronization
   /// The head of the list of empty segments cached for reuse.
   ///
   /// malloc doesn't reuse the gap left by one aligned segment for another. Without this cache, new
-  /// records wouldn't reuse the memory freed by eviction.
+  /// records wouldn't reuse the memory freed by compaction.
   private var idleHead: UnsafeMutablePointer<Segment>?
   private var idleCount = 0
   /// The segments that have free slots, indexed by size class.
@@ -112,27 +112,24 @@ import Synchronization
   private var hasFreeLists = false
   /// The total size of the segments that this allocator owns.
   private var ownedByteCount = 0
-  private var nextSegmentID: UInt64
-  /// The lowest segment ID that can receive new records.
-  ///
-  /// Segments with lower IDs are retired: they are never allocated from again.
-  private var firstActiveID: UInt64
+  /// The total size of the free slots in those segments.
+  private var freeSlotByteCount = 0
+  /// Whether records are being moved out of retired segments, whose slots must not be reused.
+  private var isDefragmenting: Bool
   /// The size class of the most recent allocation.
   private var lastSizeClass = 0
 
   /// Creates an empty allocator, claiming the free slots of `parent` unless another child has them.
-  init(inheriting parent: RecordAllocator? = nil, claimsFreeSlots: Bool = true) {
+  init(inheriting parent: RecordAllocator? = nil) {
     generation = parent.map { $0.generation + 1 } ?? 0
     firstOwnedGeneration = generation
-    nextSegmentID = parent?.nextSegmentID ?? 0
-    firstActiveID = parent?.firstActiveID ?? 0
+    isDefragmenting = parent?.isDefragmenting ?? false
     self.parent = parent
     unsafe openSegments = .allocate(capacity: Self.sizeClassCount)
     unsafe openSegments.initialize(repeating: SegmentList(), count: Self.sizeClassCount)
     unsafe freeLists = .allocate(capacity: Self.sizeClassCount)
     unsafe freeLists.initialize(repeating: FreeList(), count: Self.sizeClassCount)
-    guard claimsFreeSlots, let parent, !parent.isClaimed.exchange(true, ordering: .acquiring)
-    else { return }
+    guard let parent, !parent.isClaimed.exchange(true, ordering: .acquiring) else { return }
     holdsParentClaim = true
     for sizeClass in 0..<Self.sizeClassCount {
       // SAFETY: Both allocators have `sizeClassCount` lists.
@@ -156,8 +153,13 @@ import Synchronization
     releaseIdleSegments()
   }
 
-  /// The total size of all segments in use, including those shared with copies.
-  var byteCount: Int { ownedByteCount + (parent?.byteCount ?? 0) }
+  /// The total size of all segments, including idle ones and those shared with copies.
+  var byteCount: Int { ownedByteCount + idleByteCount + (parent?.byteCount ?? 0) }
+
+  /// The size of the free slots and idle segments, which is exact only if there is no parent.
+  var unusedByteCount: Int { freeSlotByteCount + idleByteCount }
+
+  private var idleByteCount: Int { idleCount * Self.segmentByteCount }
 
   // MARK: Size classes
 
@@ -188,39 +190,32 @@ import Synchronization
   ) -> KeyRecord {
     let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, value.count))
     // SAFETY: The slot is at least as large as the record.
-    return unsafe KeyRecord(at: start, key, value, metadata)
+    return unsafe KeyRecord(
+      at: start,
+      key,
+      value,
+      metadata,
+      checksum: KeyRecord.checksum(of: key, value)
+    )
   }
 
-  /// Allocates a copy of `record` that stores the value's location instead of its bytes.
-  func make(evicting record: KeyRecord, to location: ValueLocation) -> KeyRecord {
-    record.withKey { key in
-      make(
-        key,
-        record.metadata,
-        checksum: record.checksum,
-        valueByteCount: record.valueByteCount,
-        storedAt: location
-      )
-    }
-  }
-
-  /// Allocates a record with an evicted value.
+  /// Allocates a record that has the checksum of `value`, and so the same hash, but no value.
+  ///
+  /// This lets a backup be verified in less memory than restoring it takes.
   func make(
     _ key: borrowing Span<UInt8>,
-    _ metadata: KeyRecord.Metadata,
-    checksum: UInt32,
-    valueByteCount: Int,
-    storedAt location: ValueLocation
+    omitting value: borrowing Span<UInt8>,
+    _ metadata: KeyRecord.Metadata
   ) -> KeyRecord {
-    let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, KeyRecord.locationByteCount))
+    let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, 0))
+    let checksum = KeyRecord.checksum(of: key, value)
     // SAFETY: The slot is at least as large as the record.
     return unsafe KeyRecord(
       at: start,
       key,
+      value.extracting(first: 0),
       metadata,
-      checksum: checksum,
-      valueByteCount: valueByteCount,
-      storedAt: location
+      checksum: checksum
     )
   }
 
@@ -253,38 +248,6 @@ import Synchronization
       deferredFrees.append(chunk)
     }
     deferredFrees[deferredFrees.count - 1].append(record)
-  }
-
-  /// Stops allocating from the existing segments, so that each is released once its records are
-  /// freed.
-  ///
-  /// Otherwise, the few records that remain after an eviction would pin most of the segments.
-  func retireSegments() {
-    adoptParentIfUnique()
-    drainFreeLists()
-    if holdsParentClaim {
-      releaseClaim()
-      holdsParentClaim = false
-    }
-    firstActiveID = nextSegmentID
-    for sizeClass in 0..<Self.sizeClassCount { unsafe openSegments[sizeClass] = SegmentList() }
-  }
-
-  /// Returns whether the record is in a retired segment that has multiple slots.
-  ///
-  /// Such a record prevents the entire segment from being released.
-  func isInRetiredSegment(_ record: KeyRecord) -> Bool {
-    // SAFETY: A segment outlives its records.
-    let segment = unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start))
-    return unsafe segment.pointee.id < firstActiveID && segment.pointee.slotCount > 1
-  }
-
-  /// Returns whether the record is in a retired segment that is at least a quarter empty.
-  func isInSparseRetiredSegment(_ record: KeyRecord) -> Bool {
-    // SAFETY: A segment outlives its records.
-    let segment = unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start))
-    return unsafe isInRetiredSegment(record)
-      && 4 * segment.pointee.usedCount <= 3 * segment.pointee.slotCount
   }
 
   /// Prefetches the next `count` free slots of the most recently used size class.
@@ -336,7 +299,7 @@ import Synchronization
     return unsafe UnsafeMutableRawPointer(segment) + offset
   }
 
-  func allocateSlot(_ byteCount: Int) -> UnsafeMutableRawPointer {
+  private func allocateSlot(_ byteCount: Int) -> UnsafeMutableRawPointer {
     if !reclaimable.isEmpty { reclaimDeferred() }
     guard byteCount <= Self.maxSlotByteCount else {
       let segment = unsafe addSegment(slotByteCount: byteCount, slotCount: 1)
@@ -355,6 +318,7 @@ import Synchronization
     unsafe segment.pointee.freeBitmap[word] = bits & (bits - 1)
     unsafe segment.pointee.firstFreeWord = UInt32(word)
     unsafe segment.pointee.usedCount += 1
+    freeSlotByteCount -= Int(unsafe segment.pointee.slotByteCount)
     if unsafe segment.pointee.usedCount == segment.pointee.slotCount {
       unsafe removeFromOpenList(segment, sizeClass)
     }
@@ -368,7 +332,8 @@ import Synchronization
     let byteCount = Int(unsafe segment.pointee.slotByteCount)
     guard byteCount <= Self.maxSlotByteCount else { return unsafe remove(segment) }
     assert(unsafe Self.poison(start, byteCount))
-    guard unsafe segment.pointee.id >= firstActiveID else {
+    freeSlotByteCount += byteCount
+    guard unsafe !segment.pointee.isRetired else {
       unsafe segment.pointee.usedCount -= 1
       return unsafe segment.pointee.usedCount == 0 ? remove(segment) : ()
     }
@@ -406,6 +371,7 @@ import Synchronization
     let count = (Self.segmentByteCount - Self.headerByteCount) / byteCount
     let segment = unsafe addSegment(slotByteCount: byteCount, slotCount: count)
     unsafe addToOpenList(segment, sizeClass)
+    freeSlotByteCount += count * byteCount
     return unsafe segment
   }
 
@@ -432,11 +398,9 @@ import Synchronization
         slotByteCount: UInt32(slotByteCount),
         freeBitmap: free,
         generation: generation,
-        previous: allSegments.last,
-        id: nextSegmentID
+        previous: allSegments.last
       )
     )
-    nextSegmentID += 1
     if let last = unsafe allSegments.last {
       unsafe last.pointee.next = segment
     } else {
@@ -452,6 +416,9 @@ import Synchronization
     unsafe ownedByteCount -=
       isShared
       ? Self.segmentByteCount : Self.dedicatedRecordOffset + Int(segment.pointee.slotByteCount)
+    if isShared {
+      freeSlotByteCount -= Int(unsafe segment.pointee.slotCount * segment.pointee.slotByteCount)
+    }
     let (previous, next) = unsafe (segment.pointee.previous, segment.pointee.next)
     if let previous = unsafe previous {
       unsafe previous.pointee.next = next
@@ -479,7 +446,7 @@ import Synchronization
   }
 
   /// Deallocates the empty segments cached for reuse.
-  func releaseIdleSegments() {
+  private func releaseIdleSegments() {
     while let segment = unsafe popIdleSegment() { unsafe segment.deallocate() }
   }
 
@@ -521,7 +488,7 @@ import Synchronization
   @inline(__always)
   func deallocate(_ record: KeyRecord, byteCount: Int) {
     let byteCount = KeyRecord.byteCount(0, byteCount)
-    guard parent == nil, firstActiveID == 0, byteCount <= Self.maxSlotByteCount else {
+    guard parent == nil, !isDefragmenting, byteCount <= Self.maxSlotByteCount else {
       return deallocate(record)
     }
     let sizeClass = Self.sizeClass(for: byteCount)
@@ -580,6 +547,63 @@ import Synchronization
     }
   }
 
+  // MARK: Defragmentation
+
+  /// Whether a copy of the tree may still read some of the records.
+  var hasParent: Bool { parent != nil }
+
+  /// Frees some of the records that copies of the tree have released, if there are any.
+  ///
+  /// Allocations free them too, but an idle tree makes none.
+  func reclaimReleasedRecords() -> Bool {
+    guard !reclaimable.isEmpty else { return false }
+    for record in reclaimable.removeLast() { deallocate(record) }
+    return true
+  }
+
+  /// Retires the segments that are at least an eighth empty, and returns whether there are any.
+  ///
+  /// The caller must ``relocate(_:)`` every record, and then call ``endDefragmentation()``.
+  func beginDefragmentation() -> Bool {
+    precondition(parent == nil, "cannot retire segments that a copy of the tree may allocate from")
+    drainFreeLists()
+    // SAFETY: This allocator owns every segment.
+    var next = unsafe allSegments.first
+    while let segment = unsafe next {
+      let header = unsafe segment.pointee
+      unsafe next = header.next
+      guard header.slotCount > 1, 8 * header.usedCount <= 7 * header.slotCount else { continue }
+      if !header.isRetired {
+        unsafe removeFromOpenList(segment, Self.sizeClass(for: Int(header.slotByteCount)))
+        unsafe segment.pointee.isRetired = true
+      }
+      if header.usedCount == 0 { unsafe remove(segment) } else { isDefragmenting = true }
+    }
+    return isDefragmenting
+  }
+
+  /// Returns whether a record keeps a retired segment from being released.
+  func isInRetiredSegment(_ record: KeyRecord) -> Bool {
+    // SAFETY: A segment outlives its records.
+    unsafe Self.segment(of: UnsafeMutableRawPointer(mutating: record.start)).pointee.isRetired
+  }
+
+  /// Frees a record and returns an exact copy, including its checksum.
+  func relocate(_ record: KeyRecord) -> KeyRecord {
+    let byteCount = KeyRecord.byteCount(0, record.byteCount)
+    // SAFETY: The slot is at least as large as the record, which contains no pointers.
+    let slot = unsafe allocateSlot(byteCount)
+    unsafe slot.copyMemory(from: record.start, byteCount: byteCount)
+    deallocate(record)
+    return unsafe KeyRecord(start: slot)
+  }
+
+  /// Deallocates the segments that have become empty.
+  func endDefragmentation() {
+    isDefragmenting = false
+    releaseIdleSegments()
+  }
+
   // MARK: Copy-on-write
 
   /// Takes ownership of the parent's segments if no other copy of the tree references them.
@@ -591,9 +615,9 @@ import Synchronization
       if !holdsParentClaim { swapFreeLists(with: ancestor) }
       firstOwnedGeneration = ancestor.firstOwnedGeneration
       ownedByteCount += ancestor.ownedByteCount
+      freeSlotByteCount += ancestor.freeSlotByteCount
       unsafe Self.join(&allSegments, &ancestor.allSegments, \.next, \.previous)
-      // Keep retired segments out of the open lists.
-      for sizeClass in 0..<Self.sizeClassCount where ancestor.firstActiveID == firstActiveID {
+      for sizeClass in 0..<Self.sizeClassCount {
         // SAFETY: Both allocators have `sizeClassCount` lists.
         unsafe Self.join(
           &openSegments[sizeClass],
@@ -610,7 +634,6 @@ import Synchronization
       holdsParentClaim = ancestor.holdsParentClaim
       ancestor.holdsParentClaim = false
     }
-    if firstActiveID > 0 { drainFreeLists() }
   }
 
   /// Releases the claim on the parent's free slots so that another child can use them.

@@ -30,11 +30,11 @@ struct RecordTree: Sendable {
     return allocator
   }
 
-  /// Prepares a copy that will be mutated and then discarded.
-  ///
-  /// Otherwise, the copy would allocate from the original's free slots and leak them.
-  mutating func makeDisposable() {
-    allocator = RecordAllocator(inheriting: allocator, claimsFreeSlots: false)
+  /// Returns the allocator, or `nil` if there is none or a copy of the tree shares any records.
+  mutating func exclusiveAllocator() -> RecordAllocator? {
+    guard isKnownUniquelyReferenced(&allocator), let allocator else { return nil }
+    allocator.adoptParentIfUnique()
+    return allocator.hasParent ? nil : allocator
   }
 
   /// Allocates a record from ``uniqueAllocator()``.

@@ -14,8 +14,6 @@ struct KeyChange: Sendable {
   let previousByteCount: UInt32
   /// Whether ``previous`` exists and isn't a tombstone.
   let replacesLiveRecord: Bool
-  /// Whether the value of ``previous`` is evicted.
-  fileprivate(set) var replacesEvicted: Bool
   /// Whether ``record`` is a tombstone.
   private(set) var isRemoval: Bool
   /// Whether the tree or a later change owns ``record``, tracked only while restoring a snapshot.
@@ -36,7 +34,6 @@ struct KeyChange: Sendable {
     isRemoval = record.isTombstone
     previousByteCount = UInt32(previous?.byteCount ?? 0)
     replacesLiveRecord = previous?.isTombstone == false
-    replacesEvicted = previous?.isEvicted ?? false
   }
 }
 
@@ -196,7 +193,6 @@ struct ChangeLog: Sendable {
     precondition(position >= firstPosition && position < nextPosition, "position out of range")
     let (group, chunk, index) = (group(of: position), chunk(of: position), offset(of: position))
     groups[group][chunk][index].previous = record
-    groups[group][chunk][index].replacesEvicted = record.isEvicted
     if record.position >= firstPosition { replaceRecord(at: record.position, with: record) }
   }
 
@@ -314,39 +310,15 @@ extension ChangeLog {
     return term == 1
   }
 
-  /// Returns the position of the change that superseded a key's version at `position`.
+  /// Returns the key's version or tombstone at `revision`.
   ///
-  /// `newest` is the position of the key's newest version. Returns `nil` if no retained change
-  /// superseded that version.
-  func successor(of position: UInt64, newest: UInt64) -> UInt64? {
-    var current = newest
-    while current > position, current >= firstPosition {
-      let change = self[current]
-      if let destination = target(ofJump: change.jump, from: current), destination > position {
-        current = destination
-        continue
-      }
-      guard let previous = change.previous?.position else { return nil }
-      if previous == position { return current }
-      current = previous
-    }
-    return nil
-  }
-
-  /// Returns the key's version or tombstone at `revision`, and the position of the owning change.
-  ///
-  /// The position is `nil` if the version is the newest one, which the tree owns. The number of
-  /// steps differs between replicas, because loading a snapshot builds different skip pointers.
+  /// The number of steps differs between replicas, because loading a snapshot builds different skip
+  /// pointers.
   @inline(__always)
-  func locateVersion(
-    of newest: KeyRecord,
-    at revision: UInt64,
-    _ work: inout WorkBudget
-  ) -> (record: KeyRecord?, successor: UInt64?) {
+  func version(of newest: KeyRecord, at revision: UInt64, _ work: inout WorkBudget) -> KeyRecord? {
     var record = newest
-    var successor: UInt64?
     while record.modified > revision {
-      guard record.position >= firstPosition else { return (nil, nil) }
+      guard record.position >= firstPosition else { return nil }
       work.charge(steps: 1)
       let change = self[record.position]
       if let destination = target(ofJump: change.jump, from: record.position),
@@ -355,10 +327,9 @@ extension ChangeLog {
         record = candidate
         continue
       }
-      guard let previous = change.previous else { return (nil, nil) }
-      successor = record.position
+      guard let previous = change.previous else { return nil }
       record = previous
     }
-    return (record, successor)
+    return record
   }
 }

@@ -166,7 +166,7 @@ extension ReplicatedState {
       else { continue }
       let entry = KeyValue(
         key: key,
-        value: record.isTombstone ? [] : record.value(from: keyspace.evictedValues),
+        value: record.isTombstone ? [] : record.value,
         revisions: (Revision(record.created), Revision(record.modified)),
         version: record.isTombstone ? 0 : record.version,
         lease: record.lease

@@ -25,7 +25,7 @@ extension MVCCStore {
     guard let hidden = view.firstHiddenChange else {
       return version(of: newest, at: view.revision, &work)
     }
-    guard let later = changes.locateVersion(of: newest, at: view.revision + 1, &work).record else {
+    guard let later = changes.version(of: newest, at: view.revision + 1, &work) else {
       return nil
     }
     let isVisible = later.modified <= view.revision || later.position < hidden

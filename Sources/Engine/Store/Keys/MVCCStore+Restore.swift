@@ -4,12 +4,9 @@ import RoostBase
 extension MVCCStore {
   /// Restores the complete record items at the start of `input` and returns the number of bytes
   /// consumed.
-  ///
-  /// `start` is the offset of `input` in the snapshot stream.
   mutating func restoreRecords(
     from input: borrowing Span<UInt8>,
-    startingAt start: UInt64,
-    values: SnapshotValues?,
+    omitsValues: Bool,
     indexingInto recordIndex: inout RestoredRecordIndex
   ) throws(WireError) -> Int {
     let allocator = tree.uniqueAllocator()
@@ -18,8 +15,7 @@ extension MVCCStore {
     var offset = 0
     while let body = SnapshotSection.records.itemBodyRange(at: offset, in: input) {
       var item = input.extracting(body)
-      let end = start + UInt64(body.upperBound)
-      let record = try makeRecord(decoding: &item, endingAt: end, from: values, in: allocator)
+      let record = try allocator.make(decoding: &item, omitsValue: omitsValues)
       try item.expectEnd()
       guard record.modified <= revision else { throw .invalid("key revision") }
       updateTotals(forRestored: record)
@@ -32,12 +28,9 @@ extension MVCCStore {
   }
 
   /// Decodes a change from a snapshot and appends it to the change log.
-  ///
-  /// `end` is the offset in the snapshot stream at which `input` ends.
   mutating func restoreChange(
     decoding input: inout Span<UInt8>,
-    endingAt end: UInt64,
-    from values: SnapshotValues?,
+    omitsValues: Bool,
     _ recordIndex: RestoredRecordIndex
   ) throws(WireError) {
     let time = try input.read(UInt64.self)
@@ -45,12 +38,7 @@ extension MVCCStore {
     guard flags < 8, flags & 6 != 4 else { throw .invalid("change flags") }
     let record: KeyRecord
     if flags & 1 == 0 {
-      record = try makeRecord(
-        decoding: &input,
-        endingAt: end,
-        from: values,
-        in: tree.uniqueAllocator()
-      )
+      record = try tree.uniqueAllocator().make(decoding: &input, omitsValue: omitsValues)
     } else {
       record = try decodeNewestRecord(from: &input, recordIndex)
     }
@@ -59,12 +47,7 @@ extension MVCCStore {
     }
     var previous: KeyRecord?
     if flags & 4 != 0 {
-      let olderRecord = try makeRecord(
-        decoding: &input,
-        endingAt: end,
-        from: values,
-        in: tree.uniqueAllocator()
-      )
+      let olderRecord = try tree.uniqueAllocator().make(decoding: &input, omitsValue: omitsValues)
       guard olderRecord.position < changes.firstPosition else { throw .invalid("change position") }
       previous = olderRecord
     } else if flags & 2 != 0 {

@@ -9,8 +9,6 @@ import RoostBase
 struct MVCCStore: Sendable {
   var tree = RecordTree()
   var changes = ChangeLog()
-  /// The snapshot files that hold evicted values.
-  var evictedValues = EvictedValues()
   /// The current revision, incremented by each transaction that changes a key.
   private(set) var revision: UInt64 = 0
   /// The oldest revision whose history is retained.
@@ -25,8 +23,8 @@ struct MVCCStore: Sendable {
   private(set) var hash: UInt64 = 0
   /// The total size of the live keys and values.
   private(set) var liveBytes: UInt64 = 0
-  /// The space that the live keys take up.
-  private(set) var footprint = Footprint()
+  /// The total footprint of the live keys.
+  private(set) var footprint: UInt64 = 0
   /// The approximate overhead of a change, excluding the key and value that it retains.
   static let changeByteCount: UInt64 = 128
   /// The size of the history: a fixed overhead per change, plus the superseded keys and values.
@@ -48,12 +46,6 @@ struct MVCCStore: Sendable {
   private(set) var replacedRecords: [KeyRecord] = []
 
   init() {}
-
-  /// Prepares a copy that will be mutated and then discarded.
-  mutating func makeDisposable() {
-    tree.makeDisposable()
-    attachments.makeDisposable()
-  }
 
   /// Begins a transaction at the given cluster time.
   mutating func begin(at time: UInt64) {
@@ -248,22 +240,22 @@ struct MVCCStore: Sendable {
   ) {
     var hashDelta: UInt64 = 0
     var liveDelta: UInt64 = 0
-    var footprintDelta = Footprint()
+    var footprintDelta: UInt64 = 0
     var historyDelta = Self.changeByteCount
     if !record.isTombstone {
       hashDelta &+= record.hash
       liveDelta &+= UInt64(record.byteCount)
-      footprintDelta.add(Footprint(of: record))
+      footprintDelta &+= record.footprint
     }
     if let previous, !previous.isTombstone {
       hashDelta &-= previous.hash
       liveDelta &-= UInt64(previous.byteCount)
-      footprintDelta.subtract(Footprint(of: previous))
+      footprintDelta &-= previous.footprint
       historyDelta &+= UInt64(previous.byteCount)
     }
     self.hash = isAdded ? self.hash &+ hashDelta : self.hash &- hashDelta
     liveBytes = isAdded ? liveBytes &+ liveDelta : liveBytes &- liveDelta
-    if isAdded { footprint.add(footprintDelta) } else { footprint.subtract(footprintDelta) }
+    footprint = isAdded ? footprint &+ footprintDelta : footprint &- footprintDelta
     historyBytes = isAdded ? historyBytes &+ historyDelta : historyBytes &- historyDelta
   }
 
@@ -312,7 +304,7 @@ struct MVCCStore: Sendable {
 
   /// Returns the key's version at `revision`, or `nil` if the key didn't exist.
   func version(of newest: KeyRecord, at revision: UInt64, _ work: inout WorkBudget) -> KeyRecord? {
-    let record = changes.locateVersion(of: newest, at: revision, &work).record
+    let record = changes.version(of: newest, at: revision, &work)
     return record?.isTombstone == true ? nil : record
   }
 
@@ -327,14 +319,7 @@ struct MVCCStore: Sendable {
     historyBytes &-= Self.changeByteCount
     let byteCount = Int(change.previousByteCount)
     if change.replacesLiveRecord { historyBytes &-= UInt64(byteCount) }
-    if let previous = change.previous {
-      if change.replacesEvicted {
-        evictedValues.remove(previous)
-        allocator.deallocate(previous)
-      } else {
-        allocator.deallocate(previous, byteCount: byteCount)
-      }
-    }
+    if let previous = change.previous { allocator.deallocate(previous, byteCount: byteCount) }
     guard change.isRemoval else { return byteCount }
     let tombstone = change.record
     let removed = tombstone.withKey { key -> KeyRecord? in
@@ -377,7 +362,7 @@ extension MVCCStore {
     if !record.isTombstone {
       hash &+= record.hash
       liveBytes &+= UInt64(record.byteCount)
-      footprint.add(Footprint(of: record))
+      footprint &+= record.footprint
     }
     if record.lease != 0 { reattach(from: nil, to: record) }
   }
@@ -403,7 +388,6 @@ extension MVCCStore {
   /// Releases all records, which must not be accessed afterward.
   mutating func releaseRecords() {
     tree = RecordTree()
-    evictedValues = EvictedValues()
     changes = ChangeLog(startingAt: changes.nextPosition)
   }
 

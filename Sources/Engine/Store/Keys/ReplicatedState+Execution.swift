@@ -26,9 +26,9 @@ struct Execution: Sendable {
   /// The position of the command's first change in the change log.
   let firstChange: UInt64
   /// The keys' footprint before the command.
-  let footprint: Footprint
+  let footprint: UInt64
   /// The storage usage before the command.
-  let usage: Footprint
+  let usage: UInt64
   /// The size of the history before the command.
   let historyBytes: UInt64
 }

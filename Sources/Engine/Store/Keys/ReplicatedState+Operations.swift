@@ -46,7 +46,7 @@ extension ReplicatedState {
     let previous =
       put.options.wantsPrevious ? inlineEntry(keyspace.find(put.key.span), &context, &output) : nil
     let result = keyspace.put(put.key.span, put.value.span, lease: lease)
-    result.encode(previous: previous, from: keyspace.evictedValues, into: &output)
+    result.encode(previous: previous, into: &output)
   }
 
   /// Validates the fence, condition, and lease of a write, and returns the key's lease ID or 0 for
@@ -97,7 +97,7 @@ extension ReplicatedState {
       case .present: record != nil
       case .version(let version): record?.version ?? 0 == version
       case .modified(let revision): record?.modified ?? 0 == revision.rawValue
-      case .value(let value): record?.hasValue(value, from: keyspace.evictedValues) ?? false
+      case .value(let value): record?.hasValue(value) ?? false
       }
     guard isSatisfied else {
       throw Failure(.conditionFailed, detail: record?.modified ?? 0)
@@ -114,7 +114,7 @@ extension ReplicatedState {
     var previous: [UInt8] = []
     if delete.options.wantsPrevious {
       let entry = inlineEntry(keyspace.find(delete.key.span), &context, &output)
-      entry?.encode(into: &previous, from: keyspace.evictedValues)
+      entry?.encode(into: &previous)
     }
     let removed = keyspace.remove(delete.key.span)
     appendDeleteReply(count: removed == nil ? 0 : 1, previous, hasMore: false, to: &output)
@@ -154,7 +154,7 @@ extension ReplicatedState {
       guard cursor.previous.count + byteCount <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))
       }
-      for record in removed { record.encode(into: &cursor.previous, from: keyspace.evictedValues) }
+      for record in removed { record.encode(into: &cursor.previous) }
     }
     if locks.bindings.count > 0 || delete.fence != nil {
       for record in removed { try checkFence(delete.fence, of: record.key, &context) }
@@ -235,11 +235,11 @@ extension ReplicatedState {
     let old = keyspace.find(update.key.span)
     try context.allowance.spend(copying: old)
     context.work.charge(bytes: old?.valueByteCount ?? 0)
-    let current = old?.value(from: keyspace.evictedValues)
+    let current = old?.value
     let (value, number) = try updatedValue(of: current, applying: update.change)
     let previous = update.options.wantsPrevious ? inlineEntry(old, &context, &output) : nil
     let result = keyspace.put(update.key.span, value.span, lease: lease)
-    result.encode(number: number, previous: previous, from: keyspace.evictedValues, into: &output)
+    result.encode(number: number, previous: previous, into: &output)
   }
 
   private func updatedValue(
@@ -305,7 +305,7 @@ extension ReplicatedState {
     case .value(let key, let value):
       let record = keyspace.find(key.span)
       guard context.allowance.spend(comparing: record) else { throw Failure(.tooManyOperations) }
-      let order = record?.compareValue(to: value, from: keyspace.evictedValues)
+      let order = record?.compareValue(to: value)
       return relation.evaluate(order ?? (value.isEmpty ? 0 : -1), 0)
     case .exists(let key, let exists):
       return relation.evaluate(keyspace.find(key.span) == nil ? 0 : 1, exists ? 1 : 0)
@@ -343,11 +343,11 @@ extension ReplicatedState {
       guard isComplete else { return false }
       context.work.charge(keys: 1)
       count += 1
-      allMatch = relation.evaluate(target, of: record, from: keyspace.evictedValues)
+      allMatch = relation.evaluate(target, of: record)
       return allMatch
     }
     guard isComplete else { throw Failure(.tooManyOperations) }
-    return count == 0 ? relation.evaluate(target, of: nil, from: keyspace.evictedValues) : allMatch
+    return count == 0 ? relation.evaluate(target, of: nil) : allMatch
   }
 }
 
@@ -371,8 +371,7 @@ extension Compare.Relation {
   /// For a missing key, numeric fields compare as 0 and value comparisons always fail.
   func evaluate(
     _ target: Compare.Attribute,
-    of record: KeyRecord?,
-    from values: borrowing EvictedValues
+    of record: KeyRecord?
   ) -> Bool {
     switch target {
     case .created(let operand): evaluate(record?.created ?? 0, operand)
@@ -380,20 +379,20 @@ extension Compare.Relation {
     case .version(let operand): evaluate(record?.version ?? 0, operand)
     case .lease(let operand): evaluate(record?.lease ?? 0, operand)
     case .value(let value):
-      if let record { evaluate(record.compareValue(to: value, from: values), 0) } else { false }
+      if let record { evaluate(record.compareValue(to: value), 0) } else { false }
     }
   }
 }
 
 extension KeyRecord {
-  func hasValue(_ value: [UInt8], from values: borrowing EvictedValues) -> Bool {
-    valueByteCount == value.count && compareValue(to: value, from: values) == 0
+  func hasValue(_ value: [UInt8]) -> Bool {
+    valueByteCount == value.count && compareValue(to: value) == 0
   }
 
   /// Compares this record's value with `other`, returning a negative, zero, or positive result like
   /// `memcmp`.
-  func compareValue(to other: [UInt8], from values: borrowing EvictedValues) -> Int {
-    withValue(from: values) { value in Self.compare(value, other.span) }
+  func compareValue(to other: [UInt8]) -> Int {
+    withValue { value in Self.compare(value, other.span) }
   }
 }
 
@@ -426,7 +425,6 @@ extension MVCCStore.PutResult {
   func encode(
     number: Int64? = nil,
     previous: KeyRecord? = nil,
-    from values: borrowing EvictedValues,
     into output: inout [UInt8]
   ) {
     // Every put takes this path, so write the status (0), reply kind (1), and flags as one word.
@@ -435,6 +433,6 @@ extension MVCCStore.PutResult {
     output.append(littleEndian: modified)
     output.append(littleEndian: version)
     if let number { output.append(littleEndian: number) }
-    previous?.encode(into: &output, from: values)
+    previous?.encode(into: &output)
   }
 }

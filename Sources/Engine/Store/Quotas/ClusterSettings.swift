@@ -3,9 +3,9 @@ import RoostWire
 
 /// The values of the replicated cluster settings, where 0 selects the default, and the alarms.
 struct ClusterSettings: Sendable {
-  private var values = InlineArray<6, UInt64>(repeating: 0)
-  /// The effective quotas, which are `UInt64.max` until they are configured or derived.
-  private(set) var quota = Footprint(memory: .max, disk: .max)
+  private var values = InlineArray<9, UInt64>(repeating: 0)
+  /// The effective quota, which is `UInt64.max` until it is configured or derived.
+  private(set) var quota = UInt64.max
   /// A hash of the values and alarms, or 0 if there are none.
   private(set) var hash: UInt64 = 0
   /// The active alarms, in the order in which they were raised.
@@ -16,8 +16,7 @@ struct ClusterSettings: Sendable {
     get { values[Int(setting.rawValue) - 1] }
     set {
       values[Int(setting.rawValue) - 1] = newValue
-      quota.memory = value(of: .memoryQuota) ?? value(of: .defaultMemoryQuota) ?? .max
-      quota.disk = value(of: .diskQuota) ?? value(of: .defaultDiskQuota) ?? .max
+      quota = min(value(of: .memoryQuota) ?? .max, value(of: .supportedQuota) ?? .max)
       updateHash()
     }
   }

@@ -13,7 +13,7 @@ struct ReplyShortage {
 
 /// Request execution while a reply cache is full.
 ///
-/// Replies are never evicted, because a retry would execute again. Instead, a request whose reply
+/// Replies are never dropped, because a retry would execute again. Instead, a request whose reply
 /// doesn't fit is rejected without having any effect.
 extension ReplicatedState {
   /// Returns the restrictions on a session's next reply, or `nil` if there are none.

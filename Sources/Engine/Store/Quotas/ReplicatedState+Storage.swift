@@ -1,28 +1,57 @@
-import RoostBase
+package import RoostBase
 package import RoostWire
 
-/// The storage quotas and the retention of history.
-///
-/// Once the live data reaches a quota, commands that would add to it fail. Testing the usage before
-/// a command, instead of after it, means that a full store rejects small writes as well as large
-/// ones. It also lets one command overshoot the quota.
-extension ReplicatedState {
-  /// The space that the live keys and the leases take up.
+extension KeyRecord {
+  /// A record's header, alignment, and share of a tree node.
+  private static let overhead = 104
+
+  /// The memory that a live key counts as using.
+  ///
+  /// This estimate must depend only on the replicated state, and not on how the allocator has
+  /// placed the record. Otherwise, the replicas would disagree on whether a write fits.
   @inline(__always)
-  package var storageUsage: Footprint {
-    let leaseCount = UInt64(leases.count)
-    var usage = keyspace.footprint
-    usage.memory &+= leaseCount &* Footprint.lease.memory
-    usage.disk &+= leaseCount &* Footprint.lease.disk
-    return usage
+  var footprint: UInt64 {
+    // The index of attached keys has a second copy of the key.
+    let (copies, bytes) = lease == 0 ? (1, byteCount) : (2, byteCount &+ keyByteCount)
+    // Size classes are an eighth apart.
+    return UInt64(truncatingIfNeeded: copies &* Self.overhead &+ bytes &+ bytes >> 3)
+  }
+}
+
+/// The storage quota and the retention of history.
+///
+/// Once the live data reaches the quota, commands that would add to it fail. Testing the usage
+/// before a command, instead of after it, means that a full store rejects small writes as well as
+/// large ones. It also lets one command overshoot the quota.
+extension ReplicatedState {
+  /// A lease's slot, timer, and entry in the index of client-assigned IDs.
+  private static let leaseFootprint: UInt64 = 160
+
+  /// The memory that the live keys and the leases count as using, which the quota limits.
+  @inline(__always)
+  package var storageUsage: UInt64 {
+    keyspace.footprint &+ UInt64(leases.count) &* Self.leaseFootprint
   }
 
-  /// The effective quotas, each of which is `UInt64.max` if it isn't known yet.
-  package var storageQuota: Footprint { settings.quota }
+  /// The ``storageUsage`` plus the size of the history.
+  package var footprint: UInt64 { storageUsage &+ keyspace.historyBytes }
+
+  /// The effective quota, or `UInt64.max` if it isn't known yet.
+  package var storageQuota: UInt64 { settings.quota }
+
+  /// The member whose memory or disk sets the quota, or `nil` if an operator has lowered it.
+  package var quotaMember: NodeID? {
+    settings.quota == settings[.supportedQuota] ? NodeID(settings[.quotaMember]) : nil
+  }
+
+  /// A phrase that says what sets the quota.
+  package var quotaSource: String {
+    quotaMember.map { "the most that node \($0) has room for" } ?? "set by an admin"
+  }
 
   /// Whether commands that grow the store are rejected.
   @inline(__always)
-  package var isStorageFull: Bool { storageUsage.reaches(settings.quota) }
+  package var isStorageFull: Bool { storageUsage >= settings.quota }
 
   /// Returns a setting's value, or 0 if it hasn't been set.
   package func value(of setting: ClusterSetting) -> UInt64 { settings[setting] }
@@ -30,29 +59,20 @@ extension ReplicatedState {
   /// Throws if the store is full or the NOSPACE alarm is active.
   func requireStorageSpace() throws(Failure) {
     if settings.hasNoSpaceAlarm { throw Self.noSpaceAlarmFailure }
-    guard isStorageFull else { return }
-    throw quotaFailure(isMemory: storageUsage.memory >= settings.quota.memory, usage: storageUsage)
+    if isStorageFull { throw quotaFailure(usage: storageUsage) }
   }
 
-  /// Throws if the keys now take more of an exhausted quota than they did before a command.
+  /// Throws if the store was full before a command, and its keys now take more memory.
   ///
   /// `usage` and `footprint` are the total usage and the keys' footprint before the command. Leases
   /// are left out of the comparison, so that a key's TTL can be replaced while the store is full.
-  func requireNoGrowth(since footprint: Footprint, usage: Footprint) throws(Failure) {
-    if usage.memory >= settings.quota.memory, keyspace.footprint.memory > footprint.memory {
-      throw quotaFailure(isMemory: true, usage: usage)
-    }
-    if usage.disk >= settings.quota.disk, keyspace.footprint.disk > footprint.disk {
-      throw quotaFailure(isMemory: false, usage: usage)
-    }
+  func requireNoGrowth(since footprint: UInt64, usage: UInt64) throws(Failure) {
+    if usage >= settings.quota, keyspace.footprint > footprint { throw quotaFailure(usage: usage) }
   }
 
-  private func quotaFailure(isMemory: Bool, usage: Footprint) -> Failure {
-    let (setting, used, quota): (ClusterSetting, UInt64, UInt64) =
-      isMemory
-      ? (.memoryQuota, usage.memory, settings.quota.memory)
-      : (.diskQuota, usage.disk, settings.quota.disk)
-    let message = "\(setting.name) is \(quota) bytes, and \(used) are in use"
+  private func quotaFailure(usage: UInt64) -> Failure {
+    let quota = settings.quota
+    let message = "memory-quota is \(quota) bytes (\(quotaSource)), and \(usage) are in use"
     return Failure(.storageQuotaExceeded, detail: quota, bytes: Array(message.utf8))
   }
 
@@ -65,17 +85,22 @@ extension ReplicatedState {
     guard ClusterSetting.configurable.contains(setting) || caller.credential == .owner else {
       throw Failure(.permissionDenied)
     }
+    if setting == .memoryQuota, let limit = settings.value(of: .supportedQuota), value > limit {
+      let member = settings[.quotaMember]
+      let message = "memory-quota can't exceed the \(limit) bytes that node \(member) has room for"
+      throw Failure(.invalidSetting, detail: limit, bytes: Array(message.utf8))
+    }
     settings[setting] = value
     output.reply(.done)
   }
 
   /// Returns the capacity of a shared table, reduced if the voters have little memory.
   ///
-  /// These tables don't count toward the memory quota, so that clients can still open sessions and
+  /// These tables don't count toward the quota, so that clients can still open sessions and
   /// acquire locks while the store is full.
   func capacity(of resource: Resource) -> Int {
     let capacity = resource.capacity(in: limits)
-    guard let quota = settings.value(of: .defaultMemoryQuota), let cost = resource.quotaPerUnit
+    guard let quota = settings.value(of: .supportedQuota), let cost = resource.quotaPerUnit
     else { return capacity }
     return min(capacity, max(Int(quota), 64 << 20) / cost)
   }
@@ -88,29 +113,34 @@ extension ReplicatedState {
   /// store, because watches and paged reads depend on it.
   package var historyByteLimit: UInt64 { historyByteLimit(raisedBy: 0) }
 
-  /// The size limit including the allowance for recent large revisions, as far as the quotas permit.
+  /// The size limit plus the allowance for recent large revisions, as far as the quota permits.
   var raisedHistoryByteLimit: UInt64 {
     historyByteLimit(raisedBy: keyspace.holds.isEmpty ? 0 : keyspace.holds.largeRevisionByteCount)
   }
 
   private func historyByteLimit(raisedBy extra: UInt64) -> UInt64 {
     let quota = settings.quota
-    let smallerQuota = min(quota.memory, quota.disk)
-    guard smallerQuota < .max else {
+    guard quota < .max else {
       return (settings.value(of: .historySize) ?? limits.historyBytes).addingSaturating(extra)
     }
-    let usage = storageUsage
-    let free = min(
-      quota.memory - min(quota.memory, usage.memory),
-      quota.disk - min(quota.disk, usage.disk)
-    )
-    let size = settings.value(of: .historySize) ?? smallerQuota / 4
-    return min(size.addingSaturating(extra), max(free, smallerQuota / 32))
+    let size = settings.value(of: .historySize) ?? quota / 4
+    return min(size.addingSaturating(extra), max(quota - min(quota, storageUsage), quota / 32))
   }
 
-  /// Whether the history exceeds its size limit, in which case every entry compacts part of it.
+  /// The number of changes that the history may currently have.
+  ///
+  /// The limit keeps a high write rate from inflating snapshots and restarts. It doesn't apply to
+  /// recent large revisions, or if an operator has asked for a specific time or size.
+  var historyChangeLimit: Int {
+    guard settings[.historyRetention] == 0, settings[.historySize] == 0 else { return .max }
+    let extra = keyspace.holds.isEmpty ? 0 : keyspace.holds.largeRevisionByteCount
+    return Int(clamping: limits.historyChanges.addingSaturating(extra / MVCCStore.changeByteCount))
+  }
+
+  /// Whether the history exceeds a limit, in which case every entry compacts part of it.
   package var isHistoryOverLimit: Bool {
-    keyspace.historyBytes > raisedHistoryByteLimit && !isOldestChangeHeld
+    (keyspace.historyBytes > raisedHistoryByteLimit || keyspace.changes.count > historyChangeLimit)
+      && !isOldestChangeHeld
   }
 
   /// The time to retain history in nanoseconds, and the number of revisions that outlive that time.
@@ -119,15 +149,15 @@ extension ReplicatedState {
       ?? (limits.historyAge, limits.historyRevisions)
   }
 
-  /// The time at which an idle cluster must compact history to honor a configured retention.
+  /// The time at which an idle cluster must compact expired history.
   ///
   /// The deadline includes some slack, so that one entry compacts many changes.
   var historyDeadline: UInt64? {
-    guard settings[.historyRetention] > 0, !isOldestChangeHeld, let oldest = oldestChangeTime else {
-      return nil
-    }
-    let age = historyRetention.age
-    return oldest.addingSaturating(age + max(age / 16, 1_000_000_000))
+    guard keyspace.changes.count > 0, !isOldestChangeHeld else { return nil }
+    let oldest = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
+    let (age, revisions) = historyRetention
+    guard keyspace.revision - oldest.revision >= revisions else { return nil }
+    return oldest.time.addingSaturating(age + max(age / 16, 1_000_000_000))
   }
 
   private var oldestChangeTime: UInt64? {
@@ -135,14 +165,12 @@ extension ReplicatedState {
     return keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition).time
   }
 
-  /// Adds the quotas, their usage, the alarms, and the history's limits to a node's status.
+  /// Adds the quota, its usage, the alarms, and the history's limits to a node's status.
   package func describeStorage(in status: inout NodeStatus) {
-    let (quota, usage) = (settings.quota, storageUsage)
     status.alarms = alarms
-    status[.memoryQuotaBytes] = quota.memory == .max ? 0 : quota.memory
-    status[.memoryQuotaUsedBytes] = usage.memory
-    status[.diskQuotaBytes] = quota.disk == .max ? 0 : quota.disk
-    status[.diskQuotaUsedBytes] = usage.disk
+    status[.quotaBytes] = settings.quota == .max ? 0 : settings.quota
+    status[.quotaUsedBytes] = storageUsage
+    status[.quotaMember] = quotaMember?.rawValue ?? 0
     status[.historyBytes] = keyspace.historyBytes
     status[.historyLimitBytes] = historyByteLimit
     status[.historyRetentionMilliseconds] = historyRetention.age / 1_000_000

@@ -36,7 +36,7 @@ enum Resource: Int, CaseIterable, Sendable {
     }
   }
 
-  /// The bytes of default memory quota that allow one unit, or `nil` if the quota counts the table.
+  /// The bytes of supported quota that allow one unit, or `nil` if the quota counts the table.
   ///
   /// Each table gets a sixteenth or an eighth of the quota, given the typical size of its elements.
   var quotaPerUnit: Int? {

@@ -136,6 +136,8 @@ package struct StateLimits: Hashable, Sendable {
   package var historyAge: UInt64 = 300_000_000_000
   /// The maximum size of the history in bytes, until the cluster has a storage quota.
   package var historyBytes: UInt64 = 64 << 20
+  /// The maximum number of changes in the history, unless its time or size is configured.
+  package var historyChanges: UInt64 = 1 << 20
   /// The default and maximum number of keys per page.
   package var pageKeys = 512
   package var pageBytes = 1 << 20

@@ -3,50 +3,25 @@ import RoostWire
 
 /// The parts of a snapshot that ``StateSalvager`` couldn't read.
 package struct SalvageLosses {
-  /// The maximum number of runs of lost keys to name.
-  private static let maxKeyRuns = 1000
-
   /// The sections that may be incomplete.
   var sections: Set<SnapshotSection> = []
   /// The surviving keys on either side of each gap, with `nil` for the ends of the keyspace.
   var keyGaps: [(after: [UInt8]?, before: [UInt8]?)] = []
   /// The number of leases that were recreated because only their keys survived.
   var recreatedLeaseCount = 0
-  /// The runs of adjacent keys whose values were in a missing or corrupt base file.
-  private var keyRuns: [(first: [UInt8], last: [UInt8], count: Int)] = []
-  private var lostValueCount = 0
 
   /// Whether the epoch and revision were lost.
   package var isHeaderLost: Bool { sections.contains(.header) }
   /// Whether the users and the auth setting may have been lost.
   package var areUsersLost: Bool { sections.contains(.users) }
 
-  mutating func addKey(_ key: [UInt8], after previous: [UInt8]?) {
-    lostValueCount += 1
-    if let run = keyRuns.last, run.last == previous {
-      keyRuns[keyRuns.count - 1] = (run.first, key, run.count + 1)
-    } else if keyRuns.count < Self.maxKeyRuns {
-      keyRuns.append((key, key, 1))
-    }
-  }
-
   /// An operator-facing description of each loss.
   package var descriptions: [String] {
-    var lines = keyGaps.map { after, before in
+    let lines = keyGaps.map { after, before in
       let start = after.map { "after \(Self.quoted($0))" } ?? "from the first key"
       let end = before.map { "before \(Self.quoted($0))" } ?? "up to the last key"
       return "lost any keys in the snapshot \(start) and \(end)"
     }
-    if lostValueCount > 0 {
-      lines.append("lost \(lostValueCount) keys whose values were in a missing or corrupt file")
-    }
-    lines += keyRuns.map { first, last, count in
-      count == 1
-        ? "lost key \(Self.quoted(first))"
-        : "lost \(count) keys from \(Self.quoted(first)) through \(Self.quoted(last))"
-    }
-    let unnamedCount = keyRuns.reduce(lostValueCount) { $0 - $1.count }
-    if unnamedCount > 0 { lines.append("lost \(unnamedCount) more keys after those") }
     return lines + sections.sorted().compactMap(description)
   }
 

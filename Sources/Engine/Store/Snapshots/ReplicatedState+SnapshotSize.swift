@@ -1,6 +1,6 @@
 /// The sizes that a replica needs to manage its disk space.
 extension ReplicatedState {
-  /// The approximate size of a self-contained snapshot, computed without scanning.
+  /// The approximate size of a snapshot, computed without scanning.
   ///
   /// The estimate omits sessions, locks, and the application's state machine.
   package var estimatedSnapshotByteCount: Int {

@@ -7,31 +7,6 @@ protocol SnapshotElement: SlotElement, WireCodable {}
 extension KeyRecord {
   /// Appends the record and its metadata in the snapshot format.
   func encodeForSnapshot(into output: inout [UInt8]) {
-    encodeHeader(into: &output)
-    output.append(littleEndian: UInt32(valueByteCount))
-    withValue { output.append(contentsOf: $0) }
-  }
-
-  /// Appends the record in the snapshot format, writing only a reference if its value is evicted to
-  /// one of `snapshots`.
-  func encodeForSnapshot(
-    into output: inout [UInt8],
-    from values: borrowing EvictedValues,
-    basedOn snapshots: Set<UInt64>
-  ) {
-    encodeHeader(into: &output)
-    if isEvicted, case let location = valueLocation, snapshots.contains(location.snapshot) {
-      output.append(littleEndian: UInt32(valueByteCount) | RecordImage.referenceFlag)
-      output.append(littleEndian: checksum)
-      output.append(littleEndian: location.snapshot)
-      output.append(littleEndian: location.offset)
-    } else {
-      output.append(littleEndian: UInt32(valueByteCount))
-      withValue(from: values) { output.append(contentsOf: $0) }
-    }
-  }
-
-  private func encodeHeader(into output: inout [UInt8]) {
     let header = metadata
     for field in [
       header.modified, header.created, header.version, header.lease, header.position,
@@ -40,6 +15,8 @@ extension KeyRecord {
     }
     output.append(littleEndian: UInt16(keyByteCount))
     withKey { output.append(contentsOf: $0) }
+    output.append(littleEndian: UInt32(valueByteCount))
+    withValue { output.append(contentsOf: $0) }
   }
 }
 
@@ -49,31 +26,18 @@ extension KeyRecord {
 ///     40    modified, created, version, lease, change position (8 bytes each)
 ///     2     key length
 ///     ...   key
-///     4     value length; the high bit is set if a reference follows instead of the value
-///     ...   value or reference
-///
-/// A reference points to a value in another snapshot file:
-///
-///     size  field
-///     4     checksum of the key and value
-///     8     last log index of that snapshot
-///     8     offset of the value in that snapshot's stream
+///     4     value length
+///     ...   value
 struct RecordImage {
-  static let referenceFlag: UInt32 = 1 << 31
-
   let metadata: KeyRecord.Metadata
   /// The byte range of the key, relative to the start of the record.
   let key: Range<Int>
-  let valueByteCount: Int
-  /// The byte range of the value, which is empty if the record holds a reference.
+  /// The byte range of the value.
   let value: Range<Int>
-  /// The record's checksum and the value's location, or `nil` if the value is inline.
-  let reference: (checksum: UInt32, location: ValueLocation)?
 
   /// The size of the metadata and key length that precede the key.
   private static let headerByteCount = 42
   private static let lengthByteCount = 4
-  private static let referenceByteCount = 20
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     var end = Self.headerByteCount
@@ -88,40 +52,32 @@ struct RecordImage {
     key = end..<end + Int(input.load(at: 40, as: UInt16.self))
     end = key.upperBound + Self.lengthByteCount
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
-    let length = input.load(at: key.upperBound, as: UInt32.self)
-    valueByteCount = Int(length & ~Self.referenceFlag)
-    let isReference = length & Self.referenceFlag != 0
-    value = end..<end + (isReference ? 0 : valueByteCount)
-    end = isReference ? end + Self.referenceByteCount : value.upperBound
+    value = end..<end + Int(input.load(at: key.upperBound, as: UInt32.self))
+    end = value.upperBound
     guard input.count >= end else { throw .truncated(needed: end, available: input.count) }
-    if isReference {
-      let start = value.upperBound
-      let location = ValueLocation(
-        snapshot: input.load(at: start + 4),
-        offset: input.load(at: start + 12)
-      )
-      reference = (input.load(at: start), location)
-    } else {
-      reference = nil
-    }
     input = input.extracting(droppingFirst: end)
   }
 }
 
 extension RecordAllocator {
   /// Decodes and allocates a record written by ``KeyRecord/encodeForSnapshot(into:)``.
-  func make(decodingInline input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
+  func make(
+    decoding input: inout Span<UInt8>,
+    omitsValue: Bool = false
+  ) throws(WireError) -> KeyRecord {
     let start = input.extracting(...)
     let image = try RecordImage(decoding: &input)
-    guard image.reference == nil else { throw .invalid("base snapshot reference") }
-    return make(start.extracting(image.key), start.extracting(image.value), image.metadata)
+    let key = start.extracting(image.key)
+    let value = start.extracting(image.value)
+    return omitsValue
+      ? make(key, omitting: value, image.metadata) : make(key, value, image.metadata)
   }
 }
 
 extension RecordTree {
   /// Decodes a record from a snapshot and inserts it.
   mutating func restore(decoding input: inout Span<UInt8>) throws(WireError) -> KeyRecord {
-    let record = try uniqueAllocator().make(decodingInline: &input)
+    let record = try uniqueAllocator().make(decoding: &input)
     record.withKey { key in update(key) { _ in record } }
     return record
   }

@@ -18,42 +18,18 @@ package struct StateDecoder: Sendable {
   private let machine: (any ReplicatedMachine)?
   /// The buffered bytes of a state machine part that spans items.
   var machineBuffer: [UInt8] = []
-  /// The files that hold the values, required to decode an incremental snapshot or keep values on
-  /// disk.
-  package var values: SnapshotValues?
+  /// The memory in which the state must fit.
+  package var budget = MemoryBudget.unlimited
+  /// Whether to verify the values without keeping them, in which case the state can't be used.
+  package var omitsValues = false
   /// The argument for ``ReplicatedState/setLeafCapacity(_:)``.
   package var leafCapacity = Int.max
-  /// The number of bytes decoded so far.
-  private var consumedByteCount: UInt64 = 0
-  private var itemEnd: UInt64 = 0
-  /// The minimum size of the values to report when scanning, or `nil` when restoring the full
-  /// state.
-  private var minScannedValueSize: Int?
-  private var scannedValues = ScannedValues()
-  /// The last section in which to scan for values.
-  var lastScannedSection = SnapshotSection.records
 
   /// Creates a decoder.
   ///
   /// - Parameter machine: The application's state machine in its initial state, or `nil` if there
   ///   is none.
   package init(machine: (any ReplicatedMachine)? = nil) { self.machine = machine }
-
-  /// Creates a decoder that scans for values of at least `minSize` bytes instead of restoring the
-  /// state.
-  init(minScannedValueSize minSize: Int, withValues: Bool) {
-    machine = nil
-    minScannedValueSize = minSize
-    scannedValues = ScannedValues(withValues: withValues)
-  }
-
-  /// Whether all sections in which to scan for values have been decoded.
-  var isScanFinished: Bool { section > lastScannedSection }
-
-  mutating func takeScannedValues() -> ScannedValues {
-    defer { scannedValues = ScannedValues(withValues: scannedValues.hasValues) }
-    return scannedValues
-  }
 
   /// Decodes the next chunk, which may begin or end in the middle of an item.
   package mutating func add(_ chunk: [UInt8]) throws(WireError) {
@@ -82,8 +58,8 @@ package struct StateDecoder: Sendable {
   private mutating func decodeItems(_ bytes: borrowing Span<UInt8>) throws(WireError) -> Int {
     var input = bytes.extracting(...)
     while !input.isEmpty {
-      if header != nil, section <= .records, minScannedValueSize == nil {
-        input = input.extracting(droppingFirst: try decodeRecords(input, of: bytes.count))
+      if header != nil, section <= .records {
+        input = input.extracting(droppingFirst: try decodeRecords(input))
         if input.isEmpty { break }
       }
       var lookahead = input
@@ -104,7 +80,6 @@ package struct StateDecoder: Sendable {
       if section != .marker { self.section = section }
       var item = input.extracting(first: byteCount)
       input = input.extracting(droppingFirst: byteCount)
-      itemEnd = consumedByteCount + UInt64(bytes.count - input.count)
       if section == .end {
         try decodeEnd(&item, bytes.extracting(droppingLast: input.count))
       } else {
@@ -114,22 +89,14 @@ package struct StateDecoder: Sendable {
     }
     let count = bytes.count - input.count
     checksum.update(with: bytes.extracting(first: count))
-    consumedByteCount += UInt64(count)
     return count
   }
 
   /// Decodes consecutive record items in one batch, since they make up most of a snapshot.
-  ///
-  /// `input` is a suffix of the current buffer, which is `count` bytes long.
-  private mutating func decodeRecords(
-    _ input: borrowing Span<UInt8>,
-    of count: Int
-  ) throws(WireError) -> Int {
-    let start = consumedByteCount + UInt64(count - input.count)
-    return try state?.keyspace.restoreRecords(
+  private mutating func decodeRecords(_ input: borrowing Span<UInt8>) throws(WireError) -> Int {
+    try state?.keyspace.restoreRecords(
       from: input,
-      startingAt: start,
-      values: values,
+      omitsValues: omitsValues,
       indexingInto: &recordIndex
     ) ?? 0
   }
@@ -151,26 +118,11 @@ package struct StateDecoder: Sendable {
     guard section != .header else { return try decodeHeader(&item) }
     // Check `header` because comparing the much larger `state` with `nil` would copy it.
     guard header != nil else { throw .invalid("snapshot: missing header") }
-    if let minScannedValueSize {
-      if section == .records {
-        try scannedValues.add(&item, endingAt: itemEnd, minSize: minScannedValueSize)
-      } else if section == .changes, lastScannedSection == .changes {
-        try scannedValues.add(change: &item, endingAt: itemEnd, minSize: minScannedValueSize)
-      } else {
-        item = item.extracting(droppingFirst: item.count)
-      }
-      return
-    }
     switch section {
     case .header: break
     case .records: preconditionFailure("record items must be handled by decodeRecords")
     case .changes:
-      try state?.keyspace.restoreChange(
-        decoding: &item,
-        endingAt: itemEnd,
-        from: values,
-        recordIndex
-      )
+      try state?.keyspace.restoreChange(decoding: &item, omitsValues: omitsValues, recordIndex)
     case .sessions: try state?.sessions.restoreSlot(decoding: &item)
     case .leases: try state?.leases.restoreSlot(decoding: &item)
     case .locks: try state?.locks.locks.restoreSlot(decoding: &item)
@@ -239,10 +191,11 @@ package struct StateDecoder: Sendable {
       throw .invalid("snapshot magic")
     }
     let version = try item.read(UInt32.self)
-    guard version == StateEncoder.version || version == StateEncoder.incrementalVersion else {
+    guard version == StateEncoder.version else {
       throw .incompatible("unsupported snapshot format \(version); use the version that wrote it")
     }
     let header = try SnapshotHeader(decoding: &item)
+    if let reason = budget.shortage(for: header.footprint) { throw .incompatible(reason) }
     var state = ReplicatedState(restoring: header)
     state.setLeafCapacity(leafCapacity)
     state.machine = machine
@@ -268,6 +221,18 @@ extension ReplicatedState {
       firstChange: header.firstChange
     )
     keyspace.holds = header.holds
+  }
+
+  /// Removes the data to make room for a newer state, and returns the original.
+  ///
+  /// What remains can authenticate clients, but must not serve them or apply entries. The
+  /// application's state machine stays, because the application may read it at any time.
+  package mutating func releaseData() -> ReplicatedState {
+    let original = self
+    self = ReplicatedState(restoring: SnapshotHeader(of: original))
+    (users, features, machine) = (original.users, original.features, original.machine)
+    rebuildQuotas()
+    return original
   }
 
   /// Rebuilds the derived indexes that snapshots omit, and validates the references between tables.

@@ -17,13 +17,8 @@ import RoostWire
 /// A chunk holds about ``chunkByteCount`` bytes of complete items, which bounds the buffering in
 /// both the encoder and the decoder. If the live state overwrites a record during encoding, the old
 /// record stays in memory until all key versions have been encoded.
-///
-/// An incremental snapshot refers to values in earlier snapshot files instead of copying them (see
-/// ``RecordImage``). It has a different format version, and its bytes depend on which values are
-/// evicted.
 package struct StateEncoder: Sendable {
-  package static let version: UInt32 = 4
-  static let incrementalVersion: UInt32 = 5
+  package static let version: UInt32 = 6
   static let magic: UInt64 = 0x4554_4154_5354_534F
   /// The target chunk size, which the items after the last marker in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
@@ -35,10 +30,9 @@ package struct StateEncoder: Sendable {
 
   private var state: ReplicatedState
   private let stateHash: UInt64
+  private let header: SnapshotHeader
   /// The sum of the hashes of the live records written so far.
   private var recordHash: UInt64 = 0
-  /// The earlier snapshots whose values this snapshot may reference.
-  private let baseSnapshots: Set<UInt64>
   private var records: RecordStream
   private var section: SnapshotSection? = .header
   /// The index of the next element in the current section.
@@ -56,35 +50,18 @@ package struct StateEncoder: Sendable {
   private var machineParts: (any SnapshotPartIterator)?
   /// The unwritten bytes of the current state machine part.
   private var pendingPart: ArraySlice<UInt8> = []
-  private var abortReason: String?
-  private let corruptValues: CorruptValueSet
+  /// The reason that encoding failed, or `nil` if it hasn't failed.
+  package private(set) var failure: String?
 
   /// Creates an encoder for a point-in-time copy of `state`.
-  ///
-  /// The files of `baseSnapshots` must be retained for as long as the new snapshot exists.
-  /// Evicted values that turn out to be corrupt are added to `corruptValues`.
-  package init(
-    of state: ReplicatedState,
-    basedOn baseSnapshots: Set<LogIndex> = [],
-    reportingTo corruptValues: CorruptValueSet = CorruptValueSet()
-  ) {
+  package init(of state: ReplicatedState) {
     self.state = state
     stateHash = state.stateHash
-    self.state.keyspace.evictedValues.corruptValues = corruptValues
-    self.corruptValues = corruptValues
-    self.baseSnapshots = Set(baseSnapshots.map(\.rawValue))
+    header = SnapshotHeader(of: state)
     records = self.state.keyspace.takeRecords()
   }
 
-  /// The reason that encoding failed, or `nil` if it hasn't failed.
-  package var failure: String? {
-    abortReason ?? (corruptValues.isEmpty ? nil : "evicted values are corrupt or unreadable")
-  }
-
   /// Returns the next chunk, or `nil` at the end of the stream or after a ``failure``.
-  ///
-  /// After finding a corrupt value, the encoder returns empty chunks while it checks the remaining
-  /// values, so that all of them can be repaired before the next attempt.
   package mutating func nextChunk() -> [UInt8]? {
     guard section != nil else { return nil }
     var chunk: [UInt8] = []
@@ -111,8 +88,7 @@ package struct StateEncoder: Sendable {
         case .end: writeEnd(into: &chunk)
         case .marker: preconditionFailure("markers don't have a section of their own")
         }
-      let hasCheckedValues = section == .changes && isFinished || corruptValues.isFull
-      guard abortReason == nil, corruptValues.isEmpty || !hasCheckedValues else {
+      guard failure == nil else {
         self.section = nil
         return nil
       }
@@ -122,7 +98,7 @@ package struct StateEncoder: Sendable {
       self.section = section.next
     }
     checksum.update(with: chunk.span)
-    return corruptValues.isEmpty ? chunk : []
+    return chunk
   }
 
   private static func appendItem(
@@ -142,8 +118,8 @@ package struct StateEncoder: Sendable {
       .header,
       { body in
         body.append(littleEndian: Self.magic)
-        body.append(littleEndian: baseSnapshots.isEmpty ? Self.version : Self.incrementalVersion)
-        SnapshotHeader(of: state).encode(into: &body)
+        body.append(littleEndian: Self.version)
+        header.encode(into: &body)
       },
       to: &chunk
     )
@@ -161,45 +137,22 @@ package struct StateEncoder: Sendable {
   }
 
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
-    let (values, baseSnapshots) = (state.keyspace.evictedValues, baseSnapshots)
     while chunk.count < runEnd {
       var (hash, corruption): (UInt64, String?) = (0, nil)
       let hasRecord = records.next { record in
         if !record.isTombstone { hash = record.hash }
-        corruption = Self.corruption(in: record)
-        Self.appendItem(
-          .records,
-          { record.encodeForSnapshot(into: &$0, from: values, basedOn: baseSnapshots) },
-          to: &chunk
-        )
+        // The file's checksums would cover the wrong bytes, so it would look valid but not load.
+        corruption = record.corruption
+        Self.appendItem(.records, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
       }
       recordHash &+= hash
-      abortReason = corruption
+      failure = corruption
       if !hasRecord, recordHash != state.keyspace.hash {
-        abortReason = "\(Self.memoryCorruption): the keys do not match the state hash"
+        failure = "\(Self.memoryCorruption): the keys do not match the state hash"
       }
-      guard hasRecord, abortReason == nil else { return true }
+      guard hasRecord, failure == nil else { return true }
     }
     return false
-  }
-
-  /// Returns the reason to fail if a record in memory doesn't match its checksum.
-  ///
-  /// The file's checksums would cover the wrong bytes, so it would look valid but fail to load.
-  private static func corruption(in record: KeyRecord) -> String? {
-    guard !record.isEvicted else { return nil }
-    var checksum = record.withKey { CRC32C(of: $0) }
-    record.withValue { checksum.update(with: $0) }
-    guard checksum.value != record.checksum else { return nil }
-    return "\(memoryCorruption): checksum mismatch in a record from revision \(record.modified)"
-  }
-
-  private func encode(_ record: KeyRecord, into body: inout [UInt8]) {
-    record.encodeForSnapshot(
-      into: &body,
-      from: state.keyspace.evictedValues,
-      basedOn: baseSnapshots
-    )
   }
 
   private mutating func write(_ tree: RecordTree, into chunk: inout [UInt8]) -> Bool {
@@ -240,8 +193,8 @@ package struct StateEncoder: Sendable {
     while index < count, chunk.count < runEnd {
       let change = state.keyspace.changes[first + UInt64(index)]
       // Every version that isn't the newest is the previous version in a later change.
-      abortReason = change.previous.flatMap(Self.corruption)
-      guard abortReason == nil else { return true }
+      failure = change.previous?.corruption
+      guard failure == nil else { return true }
       let isNewest = !supersededFlags[index]
       Self.appendItem(.changes, { encode(change, isNewest: isNewest, into: &$0) }, to: &chunk)
       index += 1
@@ -267,11 +220,11 @@ package struct StateEncoder: Sendable {
     if isNewest {
       body.append(short: change.record.key)
     } else {
-      encode(change.record, into: &body)
+      change.record.encodeForSnapshot(into: &body)
     }
     guard let previous = change.previous else { return }
     if needsPrevious {
-      encode(previous, into: &body)
+      previous.encodeForSnapshot(into: &body)
     } else {
       body.append(littleEndian: previous.position)
     }
@@ -334,7 +287,7 @@ package struct StateEncoder: Sendable {
       }
       return false
     } catch {
-      abortReason = "failed to encode the application's state machine: \(error)"
+      failure = "failed to encode the application's state machine: \(error)"
       return true
     }
   }
@@ -354,20 +307,20 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   case oneShots
   case timers
   /// The users and their permissions, encoded as a ``UserTable``.
-  case users = 13
+  case users
   /// The parts of the application's state machine.
   ///
   /// Each item starts with a flag byte that is 1 if the part continues in the next item. The
   /// first item has a flag of 2 if it holds the writer's `MachineIdentity`.
-  case machine = 12
+  case machine
   /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
-  case deferredCommands = 14
-  case end = 11
+  case deferredCommands
+  case end
   /// An item that holds the state hash, and can appear between any two others.
   ///
   /// After a gap, a salvage resumes at a marker. A client can store a value that looks like any
   /// other item, but not one that contains the hash of a later state.
-  case marker = 15
+  case marker
 
   /// Returns the complete marker item of a state.
   static func marker(stateHash: UInt64) -> [UInt8] {
@@ -377,19 +330,8 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
     return item
   }
 
-  /// The section's index in ``allCases``.
-  private var sortOrder: Int {
-    switch self {
-    case .users: 11
-    case .machine: 12
-    case .deferredCommands: 13
-    case .end: 14
-    default: Int(rawValue)
-    }
-  }
-
   /// The next section, or `nil` after the last one.
-  var next: SnapshotSection? { self == .end ? nil : Self.allCases[sortOrder + 1] }
+  var next: SnapshotSection? { self == .end ? nil : Self(rawValue: rawValue + 1) }
 
   /// Returns the body range of the item at `offset`, or `nil` unless it's a complete item of this
   /// section.
@@ -412,20 +354,19 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   static let itemByteLimit = 16 << 20
 
   static func < (left: SnapshotSection, right: SnapshotSection) -> Bool {
-    left.sortOrder < right.sortOrder
+    left.rawValue < right.rawValue
   }
 }
 
 /// The scalar fields of the replicated state.
 ///
 ///     size  field
-///     64    epoch, time, applied index, transcript, revision, oldest revision,
-///           first change position, last fencing token (8 bytes each)
+///     80    epoch, time, applied index, transcript, revision, oldest revision, compacted revision,
+///           first change position, last fencing token, footprint (8 bytes each)
 ///     ...   ``StateLimits`` (8 bytes per limit)
-///     3     feature level, as a `LevelChange`; defaults to 1 and not held if omitted
-///     8     compacted revision; defaults to 0 if omitted
-///     ...   ``ClusterSettings``; none are set if omitted
-///     ...   ``HistoryHolds``; there are none if omitted
+///     3     feature level, as a `LevelChange`
+///     ...   ``ClusterSettings``
+///     ...   ``HistoryHolds``
 struct SnapshotHeader {
   var epoch: UInt64
   var time: UInt64
@@ -435,6 +376,8 @@ struct SnapshotHeader {
   var oldestRevision: UInt64
   var firstChange: UInt64
   var lastToken: UInt64
+  /// The state's ``ReplicatedState/footprint``, which shows in advance whether it fits in memory.
+  var footprint: UInt64
   var limits: StateLimits
   var level: LevelChange
   var compactedRevision: UInt64
@@ -450,6 +393,7 @@ struct SnapshotHeader {
     oldestRevision = state.keyspace.oldestRevision
     firstChange = state.keyspace.changes.firstPosition
     lastToken = state.locks.lastToken
+    footprint = state.footprint
     limits = state.limits
     level = LevelChange(state.level, isHeld: state.isLevelHeld)
     compactedRevision = state.keyspace.compactedRevision
@@ -466,28 +410,27 @@ extension SnapshotHeader: WireCodable {
     transcript = try input.read()
     revision = try input.read()
     oldestRevision = try input.read()
+    compactedRevision = try input.read()
     firstChange = try input.read()
     lastToken = try input.read()
+    footprint = try input.read()
     limits = try StateLimits(decoding: &input)
-    level = input.isEmpty ? LevelChange(.first) : try LevelChange(decoding: &input)
-    compactedRevision = input.isEmpty ? 0 : try input.read()
-    settings = input.isEmpty ? ClusterSettings() : try ClusterSettings(decoding: &input)
-    holds = input.isEmpty ? HistoryHolds() : try HistoryHolds(decoding: &input)
+    level = try LevelChange(decoding: &input)
+    settings = try ClusterSettings(decoding: &input)
+    holds = try HistoryHolds(decoding: &input)
   }
 
   func encode(into output: inout [UInt8]) {
     for field in [
-      epoch, time, appliedIndex, transcript, revision, oldestRevision, firstChange, lastToken,
+      epoch, time, appliedIndex, transcript, revision, oldestRevision, compactedRevision,
+      firstChange, lastToken, footprint,
     ] {
       output.append(littleEndian: field)
     }
     limits.encode(into: &output)
-    let needsSettings = settings.hash != 0 || !holds.isEmpty
-    let needsRevision = compactedRevision > 0 || needsSettings
-    if level != LevelChange(.first) || needsRevision { level.encode(into: &output) }
-    if needsRevision { output.append(littleEndian: compactedRevision) }
-    if needsSettings { settings.encode(into: &output) }
-    if !holds.isEmpty { holds.encode(into: &output) }
+    level.encode(into: &output)
+    settings.encode(into: &output)
+    holds.encode(into: &output)
   }
 }
 
@@ -511,11 +454,14 @@ extension StateLimits: WireCodable {
       \.storedReplyBytes, \.sessions, \.leases, \.lockRequests, \.bindings, \.oneShots,
       \.replyBytes,
       \.oneShotBytes, \.totalStoredReplyBytes,
-      \.scanKeys, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems,
+      \.scanKeys, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems, \.minCompactionBytes,
     ]
   }
 
   private static var uint64Fields: [WritableKeyPath<StateLimits, UInt64>] {
-    [\.requestWindow, \.maxOneShotTTL, \.historyRevisions, \.historyAge, \.historyBytes]
+    [
+      \.requestWindow, \.maxOneShotTTL, \.historyRevisions, \.historyAge, \.historyBytes,
+      \.historyChanges, \.largeRevisionBytes,
+    ]
   }
 }

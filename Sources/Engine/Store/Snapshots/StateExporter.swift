@@ -20,9 +20,6 @@ package struct StateExporter: Sendable {
 
   private enum Section { case keys, leases, otherState }
 
-  /// The work that is charged for reading an evicted value, which may need a disk seek.
-  private static let diskReadCost = 32 << 10
-
   /// Whether keys include their values, which aren't needed to measure the output.
   package var includesValues = true
   /// The reason that the export failed, or `nil` if it hasn't failed.
@@ -32,7 +29,6 @@ package struct StateExporter: Sendable {
   private let otherState: ReplicatedState
   private let allRecords: RecordStream
   private let attachments: RecordTree
-  private let values: EvictedValues
   private var encoder: StateEncoder
   private var section = Section.keys
   private var sorter: BatchSorter
@@ -43,22 +39,13 @@ package struct StateExporter: Sendable {
   private var remainingHash: UInt64
 
   /// Creates an exporter that sorts at least `minBatchSize` items at a time.
-  ///
-  /// Evicted values that turn out to be corrupt are added to `corruptValues`.
-  package init(
-    of state: ReplicatedState,
-    reportingTo corruptValues: CorruptValueSet,
-    minBatchSize: Int
-  ) {
+  package init(of state: ReplicatedState, minBatchSize: Int) {
     var keyspace = state.keyspace
     // Each batch needs a scan, so limiting their number keeps the total work linear.
     let itemCount = max(keyspace.tree.count, state.leases.count)
     sorter = BatchSorter(capacity: max(minBatchSize, itemCount / 16))
     remainingHash = keyspace.hash
     attachments = keyspace.attachments
-    keyspace.evictedValues.corruptValues = corruptValues
-    keyspace.evictedValues.cache = nil
-    values = keyspace.evictedValues
     allRecords = keyspace.takeRecords()
     unscannedRecords = allRecords
     var otherState = state
@@ -138,7 +125,9 @@ package struct StateExporter: Sendable {
 
   private mutating func item(for record: KeyRecord, _ budget: inout WorkBudget) -> Item? {
     if !record.isTombstone { remainingHash &-= record.hash }
-    guard let value = includesValues ? self.value(of: record, &budget) : [] else { return nil }
+    if includesValues { failure = record.corruption }
+    guard failure == nil else { return nil }
+    let value = includesValues ? record.value : []
     budget.charge(bytes: record.keyByteCount + value.count)
     let entry = KeyValue(
       key: record.key,
@@ -148,23 +137,6 @@ package struct StateExporter: Sendable {
       lease: record.lease
     )
     return .key(entry, valueByteCount: record.valueByteCount)
-  }
-
-  /// Returns a record's value, or sets ``failure`` if it doesn't match its checksum.
-  private mutating func value(of record: KeyRecord, _ budget: inout WorkBudget) -> [UInt8]? {
-    if record.isEvicted {
-      budget.charge(bytes: Self.diskReadCost)
-      if let value = values.verifiedValue(of: record) { return value }
-      failure = "evicted values are corrupt or unreadable"
-    } else {
-      let value = record.value
-      if record.matchesValue(value) { return value }
-      failure = """
-        \(StateEncoder.memoryCorruption): checksum mismatch in a record from revision \
-        \(record.modified)
-        """
-    }
-    return nil
   }
 
   private mutating func nextStateChunk(_ budget: inout WorkBudget) -> Item? {

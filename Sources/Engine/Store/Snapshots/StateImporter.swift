@@ -4,7 +4,7 @@ package import RoostWire
 /// Builds a state from keys that already have revisions, such as those in an etcd snapshot.
 ///
 /// Add the writes and deletions in revision order, and then call ``finish(at:)``. Only the newest
-/// version of each key is kept. Large values stay in the source file, as if they were evicted.
+/// version of each key is kept.
 package struct StateImporter {
   /// The metadata of an imported key.
   package struct Version {
@@ -22,19 +22,22 @@ package struct StateImporter {
   }
 
   private var state: ReplicatedState
-  private let file: ValueFile
-  private let minEvictedSize: Int
+  private let omitsValues: Bool
   private var nextPosition: UInt64 = 0
 
   /// Creates an importer that adds to a state without keys.
-  package init(into state: ReplicatedState, valuesIn file: ValueFile, minEvictedSize: Int) {
+  ///
+  /// If `omitsValues` is `true`, the resulting state can only be inspected.
+  package init(into state: ReplicatedState, omitsValues: Bool) {
     self.state = state
-    self.file = file
-    self.minEvictedSize = minEvictedSize
+    self.omitsValues = omitsValues
   }
 
-  /// The memory used by the keys and small values.
-  package var memoryByteCount: Int { state.memoryByteCount }
+  /// An upper bound on the footprint of the state so far.
+  package var footprint: UInt64 {
+    let byteCount = state.memoryByteCount
+    return UInt64(byteCount + byteCount / 8 + 64 * state.keyspace.tree.count) + state.storageUsage
+  }
 
   package func hasLease(_ id: UInt64) -> Bool { state.leases.slot(of: id) != nil }
 
@@ -54,11 +57,10 @@ package struct StateImporter {
     return true
   }
 
-  /// Sets a key to a value that is stored at `offset` in the source file.
+  /// Sets a key, replacing any earlier version.
   package mutating func put(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    storedAt offset: Int,
     _ version: Version
   ) {
     let metadata = KeyRecord.Metadata(
@@ -69,20 +71,7 @@ package struct StateImporter {
       position: nextPosition
     )
     nextPosition += 1
-    guard value.count >= minEvictedSize else {
-      return state.keyspace.tree.set(key, value, metadata)
-    }
-    var checksum = CRC32C(of: key)
-    checksum.update(with: value)
-    remove(key)
-    let record = state.keyspace.tree.uniqueAllocator().make(
-      key,
-      metadata,
-      checksum: checksum.value,
-      valueByteCount: value.count,
-      storedAt: ValueLocation(snapshot: 1, offset: UInt64(offset))
-    )
-    state.keyspace.tree.update(key) { _ in record }
+    state.keyspace.tree.set(key, value.extracting(first: omitsValues ? 0 : value.count), metadata)
   }
 
   package mutating func remove(_ key: borrowing Span<UInt8>) { state.keyspace.tree.remove(key) }
@@ -90,10 +79,9 @@ package struct StateImporter {
   /// Returns the state at `revision`, which must not be before that of any key.
   package func finish(at revision: Revision) -> ReplicatedState {
     var state = self.state
-    let (tree, file, start) = (state.keyspace.tree, self.file, [UInt8]())
+    let (tree, start) = (state.keyspace.tree, [UInt8]())
     tree.visit(from: start.span, to: nil) { record in
       state.keyspace.updateTotals(forRestored: record)
-      if record.isEvicted { state.keyspace.evictedValues.add(record, in: file) }
       return true
     }
     state.resume(at: revision.rawValue, position: nextPosition)

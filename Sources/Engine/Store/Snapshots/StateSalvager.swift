@@ -9,7 +9,6 @@ package struct StateSalvager {
   private static let itemHeaderByteCount = 5
 
   private var decoder: StateDecoder
-  private let values: SnapshotValues
   private let machine: any ReplicatedMachine
   /// The stream's marker item, or `nil` if it is unknown and nothing after a gap can be trusted.
   private let marker: [UInt8]?
@@ -31,12 +30,12 @@ package struct StateSalvager {
   private var strayLeases: [LeaseRecord] = []
   private var losses = SalvageLosses()
 
-  /// Creates a salvager that reads referenced values from `values`.
-  package init(machine: any ReplicatedMachine, values: SnapshotValues, stateHash: UInt64?) {
+  /// Creates a salvager for a state that must fit in `budget`.
+  package init(machine: any ReplicatedMachine, budget: MemoryBudget, stateHash: UInt64?) {
     marker = stateHash.map(SnapshotSection.marker)
     decoder = StateDecoder(machine: machine)
+    decoder.budget = budget
     self.machine = machine
-    self.values = values
   }
 
   /// Returns the state hash in a stream's end item, or `nil` if the chunk doesn't end with one.
@@ -50,7 +49,7 @@ package struct StateSalvager {
 
   /// Decodes the bytes at `offset` in the stream, treating any bytes skipped before them as lost.
   ///
-  /// Throws only if the application's state machine is incompatible with the data.
+  /// Throws only if the data doesn't fit in memory or is incompatible with the state machine.
   package mutating func add(_ bytes: [UInt8], at offset: Int) throws(WireError) {
     if offset != bufferOffset + buffer.count {
       beginGap()
@@ -93,7 +92,7 @@ package struct StateSalvager {
       if !isAtBoundary { offset += 1 }
     }
     while isAtBoundary, let (section, end) = Self.item(at: offset, in: bytes), end <= bytes.count {
-      try decode(bytes.span.extracting(offset..<end), of: section, at: bufferOffset + offset)
+      try decode(bytes.span.extracting(offset..<end), of: section)
       offset = end
     }
     if !isAtBoundary, marker == nil { offset = bytes.count }
@@ -117,11 +116,10 @@ package struct StateSalvager {
 
   private mutating func decode(
     _ item: borrowing Span<UInt8>,
-    of section: SnapshotSection,
-    at offset: Int
+    of section: SnapshotSection
   ) throws(WireError) {
     guard section != .marker else { return }
-    guard section != .records else { return try decodeRecord(item, at: offset) }
+    guard section != .records else { return try decodeRecord(item) }
     endGap(at: section, key: nil)
     // The header and the users are single items.
     self.section = section == .header || section == .users ? section.next ?? .end : section
@@ -143,10 +141,7 @@ package struct StateSalvager {
     }
   }
 
-  private mutating func decodeRecord(
-    _ item: borrowing Span<UInt8>,
-    at offset: Int
-  ) throws(WireError) {
+  private mutating func decodeRecord(_ item: borrowing Span<UInt8>) throws(WireError) {
     let body = item.extracting(droppingFirst: Self.itemHeaderByteCount)
     var input = body.extracting(...)
     let image = try RecordImage(decoding: &input)
@@ -157,21 +152,10 @@ package struct StateSalvager {
     maxRevision = max(maxRevision, image.metadata.modified)
     nextPosition = max(nextPosition, image.metadata.position.addingSaturating(1))
     guard image.metadata.version != 0 else { return }
-    if let (checksum, location) = image.reference {
-      let file = try? values.file(of: location.snapshot)
-      let value = file?.read(location.offset, image.valueByteCount, true) ?? []
-      var actual = CRC32C(of: key.span)
-      actual.update(with: value.span)
-      guard value.count == image.valueByteCount, actual.value == checksum else {
-        return losses.addKey(key, after: lastKey)
-      }
-    }
     var recordIndex = RestoredRecordIndex(from: .max)
-    let values = values
     _ = try decoder.state?.keyspace.restoreRecords(
       from: item,
-      startingAt: UInt64(offset),
-      values: values,
+      omitsValues: false,
       indexingInto: &recordIndex
     )
   }

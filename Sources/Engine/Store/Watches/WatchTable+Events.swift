@@ -65,7 +65,7 @@ extension WatchTable {
     _ state: ReplicatedState,
     _ output: inout WatchOutput
   ) -> Int {
-    let (changes, values) = (state.keyspace.changes, state.keyspace.evictedValues)
+    let changes = state.keyspace.changes
     let initialByteCount = output.bytes.count
     var remaining = batch.positions
     while !remaining.isEmpty {
@@ -92,11 +92,7 @@ extension WatchTable {
         appendShared(fragment, withPrevious: recipients.wantsPrevious, state, &output)
       } else {
         for position in fragment {
-          changes[position].encode(
-            withPrevious: recipients.wantsPrevious,
-            from: values,
-            into: &output.bytes
-          )
+          changes[position].encode(withPrevious: recipients.wantsPrevious, into: &output.bytes)
         }
       }
       didAppend(from: start, to: recipients, &output)
@@ -115,7 +111,6 @@ extension WatchTable {
       for position in positions {
         state.keyspace.changes[position].encode(
           withPrevious: withPrevious,
-          from: state.keyspace.evictedValues,
           into: &cachedBody.bytes
         )
       }
@@ -172,7 +167,7 @@ extension [UInt8] {
 extension KeyChange {
   private var previousLiveRecord: KeyRecord? { previous.flatMap { $0.isTombstone ? nil : $0 } }
 
-  /// Returns the number of bytes that ``encode(withPrevious:from:into:)`` appends.
+  /// Returns the number of bytes that ``encode(withPrevious:into:)`` appends.
   func eventByteCount(withPrevious: Bool) -> Int {
     1 + record.encodedByteCount(withValue: true)
       + (withPrevious ? previousLiveRecord?.encodedByteCount(withValue: true) ?? 0 : 0)
@@ -181,12 +176,11 @@ extension KeyChange {
   /// Appends the change as a `WatchEvent.Change`.
   func encode(
     withPrevious: Bool,
-    from values: borrowing EvictedValues,
     into output: inout [UInt8]
   ) {
     let previous = withPrevious ? previousLiveRecord : nil
     output.append((record.isTombstone ? 1 : 0) | (previous == nil ? 0 : 2))
-    record.encode(into: &output, from: values)
-    previous?.encode(into: &output, from: values)
+    record.encode(into: &output)
+    previous?.encode(into: &output)
   }
 }

@@ -23,11 +23,8 @@ extension WatchTable {
       guard let slot = connections[connection]?.unsyncedSlots.popFirst() else { continue }
       // The slot may have been freed or reused since it was queued.
       if let watcher = watchers[slot], watcher.id.connection == connection, !watcher.isSynced {
-        let blockedCount = blockedWatchers.count
         replay(slot, watcher, state, &steps, into: &output)
-        if watchers[slot]?.isSynced == false, blockedWatchers.count == blockedCount {
-          connections[connection]?.unsyncedSlots.append(slot)
-        }
+        if watchers[slot]?.isSynced == false { connections[connection]?.unsyncedSlots.append(slot) }
       }
       scheduleReplay(connection)
     }
@@ -64,9 +61,6 @@ extension WatchTable {
     }
     guard position <= changes.nextPosition else { return }
     let (matchingPositions, isSparse) = findMatches(slot, watcher, &position, state, &steps)
-    guard let state = cacheValues(at: matchingPositions, for: watcher, in: slot, state) else {
-      return
-    }
     finishReplay(slot, watcher, matchingPositions, position, state, &output)
     scan.didReplay(slot, upTo: position)
     if isSparse { steps -= joinScan(slot, state) }

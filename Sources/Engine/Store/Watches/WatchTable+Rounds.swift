@@ -177,8 +177,8 @@ extension WatchTable {
 
   private enum Outcome {
     case delivered
-    /// History replay must deliver the event, because it is too large, it has evicted values, or
-    /// the client is reading too slowly.
+    /// History replay must deliver the event, because it is too large or the client is reading too
+    /// slowly.
     case needsReplay
     case permissionDenied
   }
@@ -193,15 +193,8 @@ extension WatchTable {
     guard let first = batch.positions.first else { return .delivered }
     let changes = state.keyspace.changes
     var byteCount = 8 * group.members.count
-    let (wantsPrevious, hasEvictedValues) = (
-      group.request.wantsPrevious, !state.keyspace.evictedValues.isEmpty
-    )
     for position in batch.positions {
-      let change = changes[position]
-      byteCount += change.eventByteCount(withPrevious: wantsPrevious)
-      if hasEvictedValues, !change.evictedRecords(withPrevious: wantsPrevious).isEmpty {
-        return .needsReplay
-      }
+      byteCount += changes[position].eventByteCount(withPrevious: group.request.wantsPrevious)
     }
     guard byteCount <= fragmentByteCount, hasCapacity(group.connection, for: byteCount) else {
       return .needsReplay

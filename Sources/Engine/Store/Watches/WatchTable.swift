@@ -71,8 +71,6 @@ package struct WatchTable: Sendable {
     var unsyncedSlots = FIFOQueue<Int>()
     /// Whether the connection is in `replayQueue`.
     var isQueued = false
-    /// The number of the connection's entries in `blockedWatchers`.
-    var blockedCount = 0
   }
 
   /// The number of unsent bytes at which a connection's watchers become unsynced.
@@ -112,10 +110,6 @@ package struct WatchTable: Sendable {
   var replayQueue = FIFOQueue<UInt64>()
   /// The pass over the history that lets unsynced watchers skip the changes to other keys.
   var scan = HistoryScan()
-  /// The unsynced watchers that are waiting for a corrupt value, possibly including canceled ones.
-  var blockedWatchers: [BlockedWatcher] = []
-  /// The corrupt values that replay has found and the caller hasn't taken yet.
-  var corruptValues: [ValueID] = []
   /// The most recently encoded changes, which the next group in the round can often reuse.
   var cachedBody = CachedEventBody()
   /// The closed connections whose watches are being removed incrementally.
@@ -367,8 +361,7 @@ package struct WatchTable: Sendable {
   package func deliveredRevision(of connection: UInt64, on state: ReplicatedState) -> Revision? {
     guard count(of: connection) > 0 else { return state.revision }
     guard round == nil, nextPosition == state.keyspace.changes.nextPosition,
-      connections[connection]?.unsyncedSlots.isEmpty == true,
-      connections[connection]?.blockedCount == 0
+      connections[connection]?.unsyncedSlots.isEmpty == true
     else { return nil }
     return Revision(revision)
   }

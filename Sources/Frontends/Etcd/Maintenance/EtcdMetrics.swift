@@ -4,22 +4,10 @@ import RoostHTTP
 import RoostWire
 
 extension NodeStatus {
-  /// The database size that etcd's tools see, which is the data that counts toward the disk quota.
+  /// The database size that etcd's tools see, which is the data that counts toward the quota.
   ///
   /// It includes one page for an empty store, because `etcdctl` divides by it.
-  var etcdDatabaseSize: UInt64 { max(self[.diskQuotaUsedBytes], 4096) }
-
-  /// The database size at which writes are expected to fail, or 0 if there is no quota yet.
-  ///
-  /// etcd has only one quota. If the memory quota will be reached first, it is converted to a
-  /// database size at the current ratio, so that alerts on the fraction in use cover both quotas.
-  var etcdQuota: UInt64 {
-    let (memoryQuota, memoryUsage) = (self[.memoryQuotaBytes], self[.memoryQuotaUsedBytes])
-    let diskQuota = self[.diskQuotaBytes]
-    guard memoryQuota > 0, memoryUsage > 0 else { return diskQuota > 0 ? diskQuota : memoryQuota }
-    let converted = UInt128(etcdDatabaseSize) * UInt128(memoryQuota) / UInt128(memoryUsage)
-    return min(UInt64(Int64(clamping: converted)), diskQuota > 0 ? diskQuota : .max)
-  }
+  var etcdDatabaseSize: UInt64 { max(self[.quotaUsedBytes], 4096) }
 }
 
 extension EtcdMethod {
@@ -87,12 +75,12 @@ extension MetricsPage {
   }
 
   private mutating func appendDatabaseMetrics() {
-    let help = "Data that counts toward the disk quota in bytes."
+    let help = "Data that counts toward the quota in bytes."
     append("etcd_mvcc_db_total_size_in_bytes", .gauge, help, status.etcdDatabaseSize)
     append("etcd_mvcc_db_total_size_in_use_in_bytes", .gauge, help, status.etcdDatabaseSize)
-    if status.etcdQuota > 0 {
-      let help = "Database size at which the memory or disk quota is reached."
-      append("etcd_server_quota_backend_bytes", .gauge, help, status.etcdQuota)
+    if status[.quotaBytes] > 0 {
+      let help = "Database size at which the quota is reached."
+      append("etcd_server_quota_backend_bytes", .gauge, help, status[.quotaBytes])
     }
     let histograms: [(name: String, help: String, operation: OperationKind)] = [
       ("etcd_disk_wal_fsync_duration_seconds", "Latency of log writes with fsync.", .diskSync),

@@ -88,7 +88,7 @@ struct SnapshotCall: EtcdCall {
     switch failure.code {
     case .alreadyAcknowledged:
       EtcdError(.unavailable, "roost: snapshot timed out because the client stopped reading it")
-    case .valueCorrupt, .unsupported:
+    case .unsupported:
       EtcdError(
         .internalError,
         "roost: snapshot failed: \(String(decoding: failure.bytes, as: UTF8.self))"

@@ -248,18 +248,6 @@ package struct MetricsPage {
       "Memory used by keys, values, and history in bytes.",
       .stateMemoryBytes
     )
-    appendMetric(
-      "roost_state_file_bytes",
-      .gauge,
-      "Total size of values evicted from memory to disk in bytes.",
-      .evictedValueBytes
-    )
-    appendMetric(
-      "roost_corrupt_values",
-      .gauge,
-      "Number of evicted values that are corrupt and waiting for a copy from a peer.",
-      .corruptValues
-    )
     appendMetric("roost_sessions", .gauge, "Number of open sessions.", .sessions)
     appendLabeledMetric(
       "roost_locks",
@@ -271,19 +259,17 @@ package struct MetricsPage {
   }
 
   private mutating func appendQuotaMetrics() {
-    appendLabeledMetric(
+    appendMetric(
       "roost_quota_bytes",
       .gauge,
       "Storage quota in bytes, or 0 if there is none yet.",
-      "resource",
-      ["memory": .memoryQuotaBytes, "disk": .diskQuotaBytes]
+      .quotaBytes
     )
-    appendLabeledMetric(
+    appendMetric(
       "roost_quota_used_bytes",
       .gauge,
       "Data that counts toward the storage quota in bytes.",
-      "resource",
-      ["memory": .memoryQuotaUsedBytes, "disk": .diskQuotaUsedBytes]
+      .quotaUsedBytes
     )
     appendMetric(
       "roost_memory_limit_bytes",

@@ -145,11 +145,11 @@ extension ErrorCode {
     case .tooManySessions, .overloaded, .limitReached, .storedReplyLimit, .windowExceeded,
       .notLeader, .noQuorum, .shuttingDown, .replicaTooStale, .diverged, .busy, .notMember,
       .wrongCluster,
-      .versionMismatch, .oneShotTooFarAhead, .valueCorrupt, .halted:
+      .versionMismatch, .oneShotTooFarAhead, .halted:
       .unavailable
     case .malformed, .unsupported, .sessionRequired, .invalidTTL, .tooManyOperations,
       .nestedTooDeep, .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum,
-      .memberInUse,
+      .memberInUse, .invalidSetting,
       .invalidMembership, .noTransferTarget, .memberUpgradeRequired, .invalidAuthConfiguration:
       .badRequest
     }

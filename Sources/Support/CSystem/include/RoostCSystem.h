@@ -42,9 +42,6 @@ void roost_release_free_memory(void);
 /// Incrementally truncates an unlinked file unless it's open elsewhere. `file` must be writable.
 void roost_free_file(int file);
 
-/// Reopens an unlinked file for writing. Returns -1 if it's still linked or can't be reopened.
-int roost_reopen_unlinked(int file);
-
 /// Makes this process a subreaper for its orphaned descendants, where supported.
 int roost_adopt_orphans(void);
 
@@ -136,10 +133,6 @@ int roost_sync(int descriptor);
 
 /// Starts reading a file into the page cache in the background.
 void roost_prefetch_file(int descriptor);
-
-/// Reads from the page cache without blocking, returning a short count or -1 on a cache miss. Falls
-/// back to a blocking read where cache-only reads aren't supported.
-long roost_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset);
 
 /// Evicts a file from the page cache.
 void roost_drop_cache(int descriptor);

@@ -123,57 +123,6 @@ package struct File: ~Copyable, Sendable {
     return bytes
   }
 
-  /// Reads up to `byteCount` bytes starting at `offset`, or returns `nil` on failure.
-  ///
-  /// If `blocking` is `false`, the read succeeds only if all `byteCount` bytes are in the page
-  /// cache. It still blocks on systems that don't support cache-only reads.
-  package func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    if blocking {
-      do { return try read(at: offset, byteCount: byteCount) } catch {
-        Self.discardedReadError.withLock { $0 = error }
-        return nil
-      }
-    }
-    var result = 0
-    // SAFETY: the call writes at most `byteCount` bytes, which is the buffer's capacity.
-    let bytes = unsafe [UInt8](unsafeUninitializedCapacity: byteCount) { buffer, bytesRead in
-      unsafe result = roost_read_cached(
-        fd,
-        buffer.baseAddress,
-        byteCount,
-        UInt64(offset)
-      )
-      bytesRead = max(0, result)
-    }
-    return result == byteCount ? bytes : nil
-  }
-
-  private static let discardedReadError = Mutex<SystemError?>(nil)
-
-  /// Removes and returns the last error for which a blocking read in this process returned `nil`.
-  package static func takeDiscardedReadError() -> SystemError? {
-    discardedReadError.withLock { $0.take() }
-  }
-
-  /// Frees an unlinked file's disk space, using a background thread because freeing can be slow.
-  ///
-  /// This has no effect if the file is still linked or is open elsewhere.
-  package func freeInBackground() {
-    let file = roost_reopen_unlinked(fd)
-    guard file >= 0 else { return }
-    let free: @Sendable () -> Void = {
-      // Give the caller time to close its descriptor.
-      usleep(10_000)
-      roost_free_file(file)
-      close(file)
-    }
-    do throws(SystemError) {
-      try Thread.start(named: "roost-free", free)
-    } catch {
-      free()
-    }
-  }
-
   /// Reads into `buffer` from the given file offset and returns the number of bytes read.
   package func read(
     into buffer: UnsafeMutableRawBufferPointer,

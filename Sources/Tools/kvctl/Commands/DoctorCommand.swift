@@ -126,7 +126,6 @@ private struct HealthChecks {
     }
     record(divergence)
     for warning in status.storageWarnings { record(storage(warning)) }
-    for node in status.nodes { if let finding = smallDisk(of: node) { record(finding) } }
     record(frequentElections)
     record(evenVoterCount)
     record(missingEndpoint)
@@ -137,7 +136,6 @@ private struct HealthChecks {
       record(damagedFiles(of: node))
       record(openFiles(of: node))
       record(divergedState(of: node))
-      record(corruptValues(of: node))
       record(expiringCertificate(of: node))
     }
   }
@@ -220,33 +218,10 @@ private struct HealthChecks {
   }
 
   private func storage(_ warning: StorageWarning) -> Finding {
-    let title = "\(warning.finding) \(warning.outlook)"
-    guard !warning.isAlarm else {
-      return Finding(title: title, detail: "An admin raised it.", hint: "etcdctl alarm disarm")
-    }
-    return Finding(
-      title: title,
-      detail: warning.setting == .diskQuota
-        ? "Delete keys, or enlarge the disks. The default quota grows with them."
-        : "Delete keys, or give every node more memory. The default quota grows with it.",
-      hint: target.hint("settings")
-    )
-  }
-
-  /// Reports a node that will run out of disk space before the rest of the cluster does.
-  private func smallDisk(of node: NodeStatus) -> Finding? {
-    let (supported, used) = (node[.supportedDiskQuotaBytes], node[.diskQuotaUsedBytes])
-    guard supported > 0, supported < node[.diskQuotaBytes] / 16 * 15,
-      used / StorageWarning.percentage >= supported / 100
-    else { return nil }
-    return Finding(
-      title: """
-        Node \(node.node)'s disk has room for about \(HumanFormat.bytes(supported)) of data, and \
-        the store has \(HumanFormat.bytes(used)).
-        """,
-      detail:
-        "Enlarge its disk or lower the disk quota. It stops replicating if its disk fills up.",
-      hint: target.hint("settings")
+    Finding(
+      title: "\(warning.finding) \(warning.outlook)",
+      detail: warning.advice,
+      hint: warning.isAlarm ? "etcdctl alarm disarm" : target.hint("settings")
     )
   }
 
@@ -355,18 +330,6 @@ private struct HealthChecks {
       level: .failed,
       title: "Node \(node.node) has diverged from the cluster and is not serving requests.",
       detail: "It recovers automatically from the leader's snapshot. Check its disk and memory."
-    )
-  }
-
-  private func corruptValues(of node: NodeStatus) -> Finding? {
-    let count = node[.corruptValues]
-    guard count > 0 else { return nil }
-    return Finding(
-      title: "Node \(node.node) has \(count) corrupt \(count == 1 ? "value" : "values") on disk.",
-      detail: """
-        It fetches intact copies from the other members. If the count doesn't drop to 0, start any \
-        stopped members and see the node's log for the affected keys. Check its disk.
-        """
     )
   }
 

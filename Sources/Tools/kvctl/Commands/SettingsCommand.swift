@@ -9,20 +9,19 @@ enum SettingsCommand {
   static let command = CLICommand(
     name: "settings",
     aliases: ["quota"],
-    summary: "Show or change the storage quotas and history retention",
+    summary: "Show or change the storage quota and history retention",
     argumentKinds: [.oneOf(["set", "reset"]), .oneOf(names), .other],
     help: """
       usage: kvctl settings                  Show each setting and how much is in use
              kvctl settings set NAME VALUE   Change a setting for the whole cluster
              kvctl settings reset NAME       Return a setting to its default
 
-      memory-quota       Keys and small values, which can't be evicted from memory
-                         (default: derived from the smallest voter's memory)
-      disk-quota         All keys and values (default: derived from the disk sizes)
+      memory-quota       Memory for keys, values, and leases (default and maximum:
+                         what the voter with the least memory or disk has room for)
       history-retention  Time to keep old revisions (default: 5m)
-      history-size       Size of old revisions (default: 1/4 of the smaller quota)
+      history-size       Size of old revisions (default: 1/4 of the quota)
 
-      At a quota, writes that add data fail until keys are deleted. For
+      At the quota, writes that add data fail until keys are deleted. For
       history-retention, USED is the time for which history is currently available.
       Changing a setting requires the admin permission.
       """,
@@ -40,11 +39,10 @@ enum SettingsCommand {
       // A read reports a missing quorum with the usual error.
       _ = try await cluster.inspect(.status)
       let response = await cluster.status()
-      guard let status = response.status, let node = status.newestNode else {
+      guard let node = response.status?.newestNode else {
         return target.report(.unreachable(response.failures))
       }
       printSettings(of: node, target.format)
-      if let change, change.value > 0 { warnIfUnsupported(change.setting, change.value, status) }
       return ExitCode.success
     }
   }
@@ -67,30 +65,13 @@ enum SettingsCommand {
   private static func printSettings(of node: NodeStatus, _ format: Format) {
     var rows = Rows(["SETTING", "VALUE", "USED", "SOURCE"], format)
     for (setting, json) in zip(ClusterSetting.configurable, JSONReport.settings(of: node)) {
-      let (value, used) = (node[setting.statusField], node[JSONReport.usageField(of: setting)])
+      let (value, used) = (node[setting.statusFields.limit], node[setting.statusFields.usage])
       let isTime = setting == .historyRetention
       let amounts: [Field] = [value, used].map { isTime ? .time($0 &* 1_000_000) : .size($0) }
-      let source = node.isConfigured(setting) ? "configured" : "default"
+      var source = node.isConfigured(setting) ? "configured" : "default"
+      if setting == .memoryQuota, node[.quotaMember] > 0 { source = "node \(node[.quotaMember])" }
       rows.add([.text(setting.name)] + amounts + [.text(source)], json)
     }
     rows.finish("settings")
-  }
-
-  private static func warnIfUnsupported(
-    _ setting: ClusterSetting,
-    _ value: UInt64,
-    _ status: ClusterStatus
-  ) {
-    for node in status.nodes {
-      let supported =
-        switch setting {
-        case .memoryQuota: node[.memoryLimitBytes] / 2
-        case .diskQuota: node[.supportedDiskQuotaBytes]
-        default: UInt64.max
-        }
-      guard supported > 0, value > supported else { continue }
-      let resource = setting == .memoryQuota ? "memory" : "disk space"
-      Diagnostic.note("node \(node.node) may run out of \(resource) before this quota is reached")
-    }
   }
 }

@@ -52,11 +52,6 @@ package enum InjectedBug: Equatable, Sendable {
   static func settings(_ bug: InjectedBug?, _ settings: JournalSettings) -> JournalSettings {
     #if INJECTED_BUGS
     if case .journal(let bug) = bug { return settings.injecting(bug) }
-    if bug == .lifecycle(.snapshotFilesUnbounded) {
-      var settings = settings
-      settings.maxSnapshotFiles = .max
-      return settings
-    }
     #endif
     return settings
   }

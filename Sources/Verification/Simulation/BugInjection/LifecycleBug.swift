@@ -8,12 +8,8 @@ package enum LifecycleBug: String, CaseIterable, Sendable {
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
-  /// Loads all of a backup's values into memory.
-  case restoreIgnoresMemoryLimit
   /// Never verifies files in the background.
   case filesNotScrubbed
-  /// Lets a snapshot depend on any number of earlier snapshots.
-  case snapshotFilesUnbounded
   /// Counts every member that responds as healthy.
   case healthIgnoresFaults
 }

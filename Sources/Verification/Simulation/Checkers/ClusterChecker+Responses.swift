@@ -33,7 +33,8 @@ extension ClusterChecker {
     let isRejection = Self.isNodeFailure(bytes) || Self.isAdmissionFailure(bytes)
     guard let execution else {
       // A request isn't sent if its client can't open a session.
-      if isRejection || failure?.code == .tooManySessions && call.identity == nil { return nil }
+      let lacksSession = failure?.code == .tooManySessions && call.identity == nil
+      if isRejection || lacksSession && limits.sessions < StateLimits().sessions { return nil }
       return Finding(kind: "acknowledged write lost", text: "\(call) is not in the log")
     }
     if execution.reply == bytes || isRejection && Self.isFailure(execution.reply) { return nil }
@@ -86,9 +87,14 @@ extension ClusterChecker {
     )
   }
 
-  /// Returns whether the log shows that a session's limits kept a call from executing.
+  /// Returns whether the log shows that a lowered session limit kept a call from executing.
   func exceededSessionLimit(_ call: RecordedCall) -> Bool {
-    guard let identity = call.identity, case .session = identity else { return false }
+    let defaults = StateLimits()
+    guard let identity = call.identity, case .session = identity,
+      limits.requestWindow < defaults.requestWindow
+        || limits.storedReplyBytes < defaults.storedReplyBytes
+        || limits.totalStoredReplyBytes < defaults.totalStoredReplyBytes
+    else { return false }
     return execution(of: identity) == nil && requestsOverLimit.contains(RequestKey(identity))
   }
 

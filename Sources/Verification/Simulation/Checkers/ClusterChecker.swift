@@ -83,6 +83,8 @@ struct ClusterChecker {
   private var hashes: [UInt64] = []
   private var leaders: [Term: NodeID] = [:]
   private var allowsOversizedRequests = false
+  /// The limits of the state, which excuse some rejections if they are below the defaults.
+  var limits = StateLimits()
 
   init(_ oracle: ReplicatedState, checksTime: Bool) {
     self.oracle = oracle

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// A reference model of the storage quotas.
+/// A reference model of the storage quota.
 ///
 /// It doesn't repeat the store's accounting. Instead, it derives upper and lower bounds on usage
 /// from the number and size of the keys, and reports decisions that no usage in between justifies.
@@ -44,6 +44,10 @@ struct QuotaModel {
     upperBound += itemCount * Self.overhead.upperBound
     if case .configure(let setting, let value) = command {
       if reply.code == .unsupported { return "\(setting.name) can't be configured" }
+      let isTooHigh = setting == .memoryQuota && value > limit(.supportedQuota)
+      if reply.code == (isTooHigh ? nil : .invalidSetting) {
+        return "\(command) got \(reply), but the supported quota is \(limit(.supportedQuota))"
+      }
       if reply.code == nil { settings[setting] = value }
     }
     if case .setAlarm(let alarm, let isActive) = command, alarm.kind == .noSpace, reply == .done {
@@ -52,11 +56,8 @@ struct QuotaModel {
     guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply) }
     rejectionCount += 1
     guard Self.mayGrowStore(command) else { return "\(command) was rejected because of a quota" }
-    guard noSpaceAlarms.isEmpty, upperBound < min(memoryQuota, diskQuota) else { return nil }
-    return """
-      a write was rejected with at most \(upperBound) bytes in use, but the quotas are \
-      \(memoryQuota) (memory) and \(diskQuota) (disk)
-      """
+    guard noSpaceAlarms.isEmpty, upperBound < quota else { return nil }
+    return "a write was rejected with at most \(upperBound) bytes in use, but the quota is \(quota)"
   }
 
   /// Returns a violation if a write succeeded despite an alarm, or created a key despite a quota.
@@ -68,24 +69,20 @@ struct QuotaModel {
     else { return nil }
     // Whatever the entry added is at most as large as the entry, whose requests take more bytes
     // than the minimum overhead of the keys that they create.
-    let memoryUsage = statusAfterEntry.keys * Self.overhead.lowerBound
-    let diskUsage = statusAfterEntry.keyBytes
-    guard
-      memoryUsage - min(memoryUsage, entryByteCount) >= memoryQuota
-        || diskUsage - min(diskUsage, entryByteCount) >= diskQuota
-    else { return nil }
+    let usage = statusAfterEntry.keyBytes
+    let minUsage = max(usage, statusAfterEntry.keys * Self.overhead.lowerBound)
+    guard minUsage - min(minUsage, entryByteCount) >= quota else { return nil }
     return """
-      a key was created with \(statusAfterEntry.keys) keys of \(statusAfterEntry.keyBytes) bytes \
-      stored, but the quotas are \(memoryQuota) (memory) and \(diskQuota) (disk)
+      a key was created with \(statusAfterEntry.keys) keys of \(usage) bytes stored, but the quota \
+      is \(quota)
       """
   }
 
-  private var memoryQuota: UInt64 { quota(.memoryQuota, or: .defaultMemoryQuota) }
-  private var diskQuota: UInt64 { quota(.diskQuota, or: .defaultDiskQuota) }
+  /// The effective quota, or `UInt64.max` if there is none.
+  private var quota: UInt64 { min(limit(.memoryQuota), limit(.supportedQuota)) }
 
-  /// Returns the effective quota, or `UInt64.max` if there is none.
-  private func quota(_ setting: ClusterSetting, or fallback: ClusterSetting) -> UInt64 {
-    [setting, fallback].compactMap { settings[$0] }.first { $0 > 0 } ?? .max
+  private func limit(_ setting: ClusterSetting) -> UInt64 {
+    settings[setting].flatMap { $0 > 0 ? $0 : nil } ?? .max
   }
 
   private static func mayGrowStore(_ command: Command) -> Bool {

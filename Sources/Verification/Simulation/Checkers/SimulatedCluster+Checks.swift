@@ -33,8 +33,7 @@ extension SimulatedCluster {
       }
     }
     report.committedCount = checker.entries.count
-    let hash = process.withReplica { $0.appliedStateHash }
-    if node.divergence == nil,
+    if node.divergence == nil, let hash = process.withReplica({ $0.appliedStateHash }),
       let problem = checker.checkStateHash(hash, at: process.checkedIndex)
     {
       reportViolation("states differ", "node \(node.id): \(problem)")
@@ -53,7 +52,6 @@ extension SimulatedCluster {
     return nodes.allSatisfy { node in
       guard let process = node.process else { return false }
       return process.withReplica({ $0.applied == committed && $0.isDataPathIdle })
-        && process.withReplica({ $0.corruptValueCount == 0 || $0.isNonMember })
         && process.storage.isIdle
         && process.connections.values.allSatisfy { $0.pendingResponses.isEmpty }
     }

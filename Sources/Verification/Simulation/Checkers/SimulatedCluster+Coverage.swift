@@ -16,8 +16,6 @@ extension SimulatedCluster {
     let last = process.withReplica { $0.consensus.lastIndex }
     process.lastStagedIndex = last
     if recovered.snapshot != nil { hit(.startFromSnapshot) }
-    process.partialSnapshot = recovered.incomingSnapshot?.snapshot
-    if recovered.incomingSnapshot != nil { hit(.startWithPartialSnapshot) }
     if recovered.lastPositionBeforeCorruption != nil { hit(.logIncomplete) }
     if last < node.lastIndexAtCrash { hit(.entriesLost) }
     if recovered.hardState.vote != .zero { hit(.voteRestored) }
@@ -83,7 +81,6 @@ extension SimulatedCluster {
     case .readRequest: hit(.readIndexRequested)
     case .readRejected: hit(.readIndexRejected)
     case .snapshotChunk: hit(.snapshotSent)
-    case .valueRepair: hit(.valueRepairSent)
     case .timeoutNow: hit(.leadershipTransferred)
     default: break
     }

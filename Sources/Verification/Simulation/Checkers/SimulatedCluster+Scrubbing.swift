@@ -9,7 +9,6 @@ extension SimulatedCluster {
       switch fault.action {
       case .badReads(let index, _), .bitRot(let index, _, _), .missingFile(let index, _, _):
         index == node.index
-      case .valueRot: true
       default: false
       }
     }

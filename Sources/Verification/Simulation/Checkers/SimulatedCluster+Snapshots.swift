@@ -1,24 +1,9 @@
 import RoostBase
-import RoostJournal
 import RoostRaft
 import RoostReplica
 
-/// Checks of the files that a snapshot depends on and of promotions that depend on a snapshot.
+/// Checks of promotions that depend on a snapshot.
 extension SimulatedCluster {
-  /// Checks the number of files in the node's newest snapshot.
-  func checkSnapshotFileCount(of node: SimulatedNode) {
-    let names = (try? node.disk.list()) ?? []
-    guard let name = names.last(where: { $0.hasSuffix(".snapshot") && !$0.contains("/") }) else {
-      return
-    }
-    var reader = SnapshotFileReader(name, on: node.disk, of: clusterID)
-    _ = try? reader.nextChunk()
-    let fileCount = 1 + (reader.header?.baseSnapshots.count ?? 0)
-    if fileCount == plan.journal.maxSnapshotFiles { hit(.snapshotFileLimitReached) }
-    guard fileCount > plan.journal.maxSnapshotFiles else { return }
-    reportViolation("too many files", "\(name) on node \(node.id) consists of \(fileCount) files")
-  }
-
   /// Checks that a leader's write doesn't promote a learner that is loading its first state.
   ///
   /// A learner that already has a state may start loading a newer one after its last report.

@@ -33,8 +33,7 @@ extension Message {
           + " at offset \(chunk.offset)"
       case .snapshotReceived(let receipt):
         "snapshot \(receipt.index): received \(receipt.byteCount) bytes"
-      case .stateCheck(let check): "state check (\(check.step)) at index \(check.index)"
-      case .valueRepair(let bytes): "value repair (\(bytes.count) bytes)"
+      case .notice(let bytes): "notice of \(bytes.count) bytes"
       }
     return "[term \(term)] \(summary)"
   }

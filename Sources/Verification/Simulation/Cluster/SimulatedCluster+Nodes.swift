@@ -1,4 +1,5 @@
 import RoostBase
+import RoostEtcdSnapshot
 import RoostJournal
 import RoostRaft
 import RoostReplica
@@ -30,7 +31,7 @@ extension SimulatedCluster {
     if node.disk.size == nil, plan.faults.contains(where: { $0.action.kind == "full disk" }) {
       node.disk.size = node.disk.capacity ?? 1 << 30
     }
-    var loader = StateLoader(machine: machine(of: node), memoryLimits: plan.memory(of: node.index))
+    var loader = StateLoader(machine: machine(of: node))
     loader.leafCapacity = plan.tuning(of: node.index).leafCapacity
     // The loader would replay the log without the bug, and the node would differ for that reason.
     if case .state? = plan.bug { loader.replayEndIndex = .zero }
@@ -120,10 +121,13 @@ extension SimulatedCluster {
       now: localTime,
       snapshotByteCount: plan.snapshotByteCount * plan.tuning(of: node.index).scale
     )
-    replica.didStart(from: recovery)
-    replica.memory = plan.memory(of: node.index)
+    replica.didStart(
+      from: recovery.snapshot?.descriptor,
+      appliedByteCount: recovery.appliedLog?.byteCount ?? 0
+    )
     if !plan.lifecycle.memoryCapacities.isEmpty {
-      replica.capacity.memoryByteCount = plan.lifecycle.memoryCapacities[node.index]
+      let quota = plan.lifecycle.memoryCapacities[node.index]
+      replica.memory = MemoryBudget(processByteCount: .max, maxQuota: Int(quota))
     }
     plan.applyLimits(to: &replica)
     limitWatches(of: &replica)
@@ -198,6 +202,7 @@ extension SimulatedCluster {
   /// documentation requires, it doesn't bootstrap again after its disk is replaced.
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
     var settings = plan.server
+    settings.makeEtcdSnapshot = EtcdSnapshotStream.make
     (settings.id, settings.cluster) = (node.id, clusterID)
     settings.frontends = frontends
     if node.index < plan.bootstrapMemberCount {

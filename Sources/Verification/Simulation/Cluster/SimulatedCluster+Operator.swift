@@ -133,7 +133,6 @@ extension SimulatedCluster {
     let (last, applied) = process.withReplica { ($0.consensus.lastPosition, $0.applied) }
     guard isMember || targetRoles[impairedNode] == nil,
       applied >= checker.commitIndex,
-      !isMember || process.withReplica({ $0.corruptValueCount == 0 }),
       (last.term, last.index) >= (
         process.lastPositionBeforeCorruption.term, process.lastPositionBeforeCorruption.index
       )

@@ -97,9 +97,7 @@ extension Message {
         )
       case .snapshotReceived(let receipt):
         format("snapshotReceived", ("index", "\(receipt.index)"), ("bytes", "\(receipt.byteCount)"))
-      case .stateCheck(let check):
-        format("stateCheck", ("step", "\"\(check.step)\""), ("index", "\(check.index)"))
-      case .valueRepair(let bytes): format("valueRepair", ("bytes", "\(bytes.count)"))
+      case .notice(let bytes): format("notice", ("bytes", "\(bytes.count)"))
       }
     return "\"term\":\(term),\"incarnation\":\(incarnation),\(bodyFields)"
   }

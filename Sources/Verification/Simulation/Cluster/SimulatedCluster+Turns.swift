@@ -127,8 +127,8 @@ extension SimulatedCluster {
     case .inspect(let id):
       let count = process.connections[id.token]?.outgoing(at: node.index).pendingByteCount ?? 0
       process.server.didInspect(id, unacknowledgedByteCount: count)
-    case .exitOutdated(let reason): reportViolation("outdated", "node \(node.id) exited: \(reason)")
-    case .listen, .notify, .yield, .audit, .returnMemory: break
+    case .exit(let error): reportViolation("exited", "node \(node.id): \(error.message)")
+    case .listen, .notify, .yield, .audit: break
     }
     return true
   }
@@ -348,16 +348,13 @@ extension SimulatedCluster {
       process.pendingWrites.removeAll { $0 <= ticket.rawValue }
       hit(.writeSynced, on: node)
       return didPersist(ticket, node, process)
-    case .saved(_, let isSelfContained):
+    case .saved:
       process.isSavingSnapshot = false
-      hit(isSelfContained ? .snapshotSaved : .incrementalSnapshot)
-      if !isSelfContained { checkSnapshotFileCount(of: node) }
+      hit(.snapshotSaved)
     case .saveFailed:
       process.isSavingSnapshot = false
       hit(.snapshotFailed)
-    case .received(let snapshot):
-      hit(.snapshotReceived, on: node)
-      if snapshot == process.partialSnapshot { hit(.snapshotResumed) }
+    case .received: hit(.snapshotReceived, on: node)
     case .rejected: hit(.snapshotFailed)
     case .loaded(let snapshot, var state):
       trace("node \(node.id)", "loaded snapshot at index \(snapshot.metadata.index)")
@@ -370,10 +367,7 @@ extension SimulatedCluster {
       return checkTurn(node, process)
     case .diskSpace(let usage): if usage.logSpace != .available { hit(.diskFull) }
     case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
-    case .foundValues(let values, let request):
-      if values != nil { hit(request.isReload ? .valuesReloaded : .valuesEvicted) }
     case .scrubbed(let status): if plan.bug == nil { check(status, of: node) }
-    case .readValues: hit(.valuesReadFromFile)
     case .wrotePart: hit(.snapshotChunkWritten, on: node)
     case .read, .archiveFailed, .hashedMachine: break
     }

@@ -118,6 +118,7 @@ package final class SimulatedCluster {
         InjectedBug.initialState(plan),
         checksTime: !plan.faults.contains { $0.action.kind == "clock jump" }
       )
+    checker.limits = plan.stateLimits
     if plan.hasExternalClients {
       checker.allowArbitraryRequests()
       isReconcilingMembership = false

@@ -123,8 +123,6 @@ final class NodeProcess {
   var nextTurn: UInt64 = .max
   /// The end of the log before corruption truncated it, or `.start` if it wasn't truncated.
   let lastPositionBeforeCorruption: LogPosition
-  /// The snapshot that was partially received before this process started, if any.
-  var partialSnapshot: SnapshotDescriptor?
   /// Whether a snapshot is being saved.
   var isSavingSnapshot = false
   /// Whether the process has started loading a snapshot that it received.

@@ -76,11 +76,8 @@ package final class SimulatedDisk: Disk {
   package var syncsToDrop = 0 { didSet { isDamaged = isDamaged || syncsToDrop > 0 } }
   /// The number of read faults left to inject into background work.
   ///
-  /// Each fault affects either one log read or one newly opened file. An affected read fails or
-  /// returns corrupt data. An affected file returns corrupt data at some offsets.
+  /// Each fault makes one read of the log fail or return corrupt data.
   package var readFaultCount = 0 { didSet { isDamaged = isDamaged || readFaultCount > 0 } }
-  /// Whether a file affected by ``readFaultCount`` stays corrupt when a read is retried.
-  package var hasPermanentReadFaults = true
   private var isRunningJob = false
   /// Whether any fault so far may have affected synced data.
   private(set) var isDamaged = false
@@ -144,13 +141,6 @@ package final class SimulatedDisk: Disk {
     }
     bytes[Int(random.below(UInt64(bytes.count)))] ^= 1 << UInt8(random.below(8))
     return bytes
-  }
-
-  package func open(_ name: String) throws(DiskError) -> any OpenFile {
-    let content = try contents.file(name).current
-    guard isRunningJob, readFaultCount > 0 else { return SimulatedOpenFile(content) }
-    readFaultCount -= 1
-    return SimulatedOpenFile(content, isFailing: true, isPermanent: hasPermanentReadFaults)
   }
 
   /// Immediately completes all writes that killed processes left pending.

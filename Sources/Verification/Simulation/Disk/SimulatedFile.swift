@@ -98,31 +98,3 @@ struct SimulatedFile: Equatable {
     }
   }
 }
-
-/// A read handle for an immutable file, holding its contents as of the time it was opened.
-///
-/// Nonblocking reads at some offsets always miss the page cache. If `isFailing` is set, reads at
-/// some offsets return corrupt data. Blocking reads are affected only if `isPermanent` is set.
-final class SimulatedOpenFile: OpenFile {
-  private let content: [UInt8]
-  private let isFailing: Bool
-  private let isPermanent: Bool
-
-  init(_ content: [UInt8], isFailing: Bool = false, isPermanent: Bool = false) {
-    self.isPermanent = isPermanent
-    self.content = content
-    self.isFailing = isFailing
-  }
-
-  var byteCount: Int { content.count }
-
-  func read(at offset: Int, byteCount: Int, blocking: Bool) -> [UInt8]? {
-    if !blocking, offset / 64 % 4 == 0 { return nil }
-    guard offset < content.count else { return [] }
-    var bytes = [UInt8](content[offset..<min(content.count, offset + byteCount)])
-    if isFailing, isPermanent || !blocking, offset / 64 % 8 == 4, !bytes.isEmpty {
-      bytes[bytes.count / 2] ^= 4
-    }
-    return bytes
-  }
-}

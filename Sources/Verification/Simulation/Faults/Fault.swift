@@ -64,8 +64,6 @@ package enum FaultAction: Equatable, Sendable {
   case badReads(node: Int, count: Int)
   /// Cuts power and corrupts the disk in a way that `seed` determines.
   case bitRot(node: Int, seed: UInt64, downtime: UInt64)
-  /// Cuts power to all nodes and corrupts values in the snapshot files of all but one.
-  case valueRot(seed: UInt64, downtime: UInt64)
   /// Restarts a node with one snapshot or segment file missing.
   ///
   /// The file is then put back, and the node restarts a second time.
@@ -141,7 +139,6 @@ extension FaultAction {
     case .droppedSync: "dropped fsync"
     case .badReads: "bad reads"
     case .bitRot: "bit rot"
-    case .valueRot: "value rot"
     case .missingFile: "missing file"
     case .diskLoss: "disk loss"
     case .staleBackup: "stale backup"
@@ -203,8 +200,6 @@ extension FaultAction {
       "next \(count) log reads on node \(node + 1) fail or return corrupt data"
     case .bitRot(let node, _, let downtime):
       "node \(node + 1) loses power for \(milliseconds(downtime)), and its disk is corrupted"
-    case .valueRot(_, let downtime):
-      "all nodes lose power for \(milliseconds(downtime)), and their snapshots are corrupted"
     case .missingFile(let node, _, let downtime):
       "node \(node + 1) loses power for \(milliseconds(downtime)) and restarts with a file missing"
     case .diskLoss(let node, let downtime):

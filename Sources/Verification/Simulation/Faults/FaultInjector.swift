@@ -70,7 +70,7 @@ final class FaultInjector {
       node.disk.stall(until: Instant(nanoseconds: now + duration))
       cluster.wake(node)
     case .writeFailure, .operationFailure, .fullDisk, .droppedSync, .badReads, .bitRot, .diskLoss,
-      .powerLossAtStart, .staleBackup, .missingFile, .valueRot:
+      .powerLossAtStart, .staleBackup, .missingFile:
       injectDiskFault(action)
     case .leadershipTransfer, .membershipChange: cluster.injectOperatorAction(action)
     case .garbage(let from, let to, let seed): sendGarbage(from: from, to: to, seed)
@@ -235,11 +235,7 @@ final class FaultInjector {
       nodes[node].disk.capacity = nodes[node].disk.usedByteCount + freeBytes
       cluster.queue.add(.faultExpired(.restoreDiskSpace(node)), at: now + duration)
     case .droppedSync(let node): nodes[node].disk.syncsToDrop = 1
-    case .badReads(let node, let count):
-      nodes[node].disk.readFaultCount = count
-      // A value can be repaired only if some member has a readable copy.
-      nodes[node].disk.hasPermanentReadFaults = node == 0 && plan.alwaysHasThreeMembers
-    case .valueRot(let seed, let downtime): corruptValues(SplitMix64(seed: seed), downtime)
+    case .badReads(let node, let count): nodes[node].disk.readFaultCount = count
     case .powerLossAtStart(let node, let operations, let downtime):
       guard nodes[node].process != nil else { return }
       cluster.losePower(nodes[node], downtime: downtime)
@@ -265,28 +261,6 @@ final class FaultInjector {
       cluster.kill(nodes[node], downtime: downtime)
       backUpOrRestoreDirectory(of: nodes[node], action, downtime)
     default: break
-    }
-  }
-
-  /// Cuts power to every node and flips bits throughout the snapshots of all nodes but one.
-  ///
-  /// The fault also skips any node whose newest snapshot holds the only copy of its keys.
-  private func corruptValues(_ random: SplitMix64, _ downtime: UInt64) {
-    var random = random
-    guard plan.alwaysHasThreeMembers, nodes.allSatisfy(canTolerateDataLoss) else { return }
-    let intactNode = Int(random.below(UInt64(nodes.count)))
-    for node in nodes {
-      cluster.losePower(node, downtime: downtime)
-      let names = (try? node.disk.list()) ?? []
-      let snapshots = names.filter { $0.hasSuffix(".snapshot") }
-      guard node.index != intactNode, let newest = snapshots.max()?.prefix(while: { $0 != "." }),
-        names.contains(where: { $0.hasPrefix(newest) && $0.hasSuffix(".keys") })
-      else { continue }
-      for name in snapshots {
-        guard let byteCount = try? node.disk.byteCount(of: name) else { continue }
-        try? node.disk.corrupt(name, 0..<byteCount) { random.chance(1, in: 16) ? $0 ^ 1 : $0 }
-      }
-      cluster.trace("node \(node.id)", "flipped bits in \(snapshots)")
     }
   }
 

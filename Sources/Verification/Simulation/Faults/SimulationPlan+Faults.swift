@@ -13,12 +13,6 @@ extension SimulationPlan {
     case diskStall, cpuContention, staleBackup, badReads, rejectingFirewall, falseFailureHint
   }
 
-  /// Whether the cluster starts with at least three members and never removes one.
-  var alwaysHasThreeMembers: Bool {
-    bootstrapMemberCount >= 3
-      && !faults.contains { if case .membershipChange = $0.action { true } else { false } }
-  }
-
   /// Schedules a random subset of the fault kinds, each at a random frequency.
   mutating func generateFaults(_ random: inout SplitMix64) {
     for kind in FaultKind.allCases {

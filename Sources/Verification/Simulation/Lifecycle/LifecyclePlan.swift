@@ -2,7 +2,7 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostStore
-package import RoostWire
+import RoostWire
 
 /// The storage limits of a run and the operator procedures that follow its fault phase.
 package struct LifecyclePlan: Equatable, Sendable {
@@ -14,8 +14,8 @@ package struct LifecyclePlan: Equatable, Sendable {
     case replaceMember
     /// Impairs a member, and kills each voter if the cluster reports that it can lose one.
     case probeHealth(Impairment)
-    /// Sets the memory or disk quota, fills the store, and deletes keys again.
-    case fillQuota(ClusterSetting)
+    /// Lowers the quota, fills the store, and deletes keys again.
+    case fillQuota
     /// Damages a file on every node, waits for the scrubber, and cuts power to all nodes.
     case damageFiles
     /// Takes disks away from members, replaces the members, and brings old disks back.
@@ -62,9 +62,9 @@ package struct LifecyclePlan: Equatable, Sendable {
   package var replacementMode = ReplacementMode.removeAndAdd
   /// The restores to perform, each from the cluster that the previous one created.
   package var restores: [RestoreSource] = []
-  /// The largest memory quota that each node can support, or an empty array if it is unknown.
+  /// The largest quota that each node can support, or an empty array if it is unknown.
   package var memoryCapacities: [UInt64] = []
-  /// Whether the first client changes the quotas and the history retention during the run.
+  /// Whether the first client changes the quota and the history retention during the run.
   package var changesSettings = false
 
   package init() {}
@@ -82,9 +82,6 @@ extension SimulationPlan {
         limitRandom.draw(from: 2000...4000) << limitRandom.below(10)
       }
     }
-    if limitRandom.chance(1, in: 2) {
-      journal.maxSnapshotFiles = Int(limitRandom.draw(from: 2...4))
-    }
     var restoreRandom = random.split()
     for source in [LifecyclePlan.RestoreSource.backup, .survivor]
     where restoreRandom.chance(1, in: 5) {
@@ -95,7 +92,7 @@ extension SimulationPlan {
     let candidates: [LifecyclePlan.Procedure] = [
       .upgrade, .replaceMember,
       .probeHealth(impairments[Int(procedureRandom.below(UInt64(impairments.count)))]),
-      .fillQuota(procedureRandom.chance(1, in: 2) ? .memoryQuota : .diskQuota), .damageFiles,
+      .fillQuota, .damageFiles,
     ]
     for procedure in candidates where procedureRandom.chance(1, in: 6) {
       let position = procedureRandom.below(UInt64(lifecycle.procedures.count + 1))
@@ -126,7 +123,7 @@ extension SimulationPlan {
     let allocatorThresholds = [1024, 8192]
     let thresholds =
       allocatorThresholds + [
-        memory.minValueSize, MemoryLimits().minValueSize, StateLimits.smallReplyBytes,
+        StateLimits.smallReplyBytes,
         journal.snapshotChunkByteCount, journal.groupByteLimit, settings.messageByteLimit,
       ]
     workload.valueSizeThresholds = thresholds.filter { $0 <= journal.payloadLimit / 20 + 8192 }

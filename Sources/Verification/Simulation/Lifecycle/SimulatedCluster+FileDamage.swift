@@ -17,9 +17,7 @@ extension SimulatedCluster {
 
   func damageFiles() {
     let repairCounts = nodes.map { $0.status?[.repairedFiles] ?? 0 }
-    // An evicted value can be repaired only if some node has a readable copy.
-    let keeper = randomNode()
-    let damagedNodes = nodes.filter { damageFile(of: $0, keepingValues: $0 === keeper) }
+    let damagedNodes = nodes.filter { damageFile(of: $0) }
     let deadline = now + Self.scrubTime
     func isRepaired(_ node: SimulatedNode) -> Bool {
       node.status?[.repairedFiles] ?? 0 > repairCounts[node.index]
@@ -28,7 +26,7 @@ extension SimulatedCluster {
     let didFinish = wait(for: "the damaged files to be repaired") {
       (now >= deadline || damagedNodes.allSatisfy(isRepaired))
         && nodes.allSatisfy { node in
-          node.status.map { $0[.corruptFiles] == 0 && $0[.corruptValues] == 0 } ?? false
+          node.status.map { $0[.corruptFiles] == 0 } ?? false
         }
     }
     guard didFinish else { return }
@@ -44,17 +42,14 @@ extension SimulatedCluster {
   }
 
   /// Damages a snapshot or a segment, and returns whether the node had a suitable file.
-  private func damageFile(of node: SimulatedNode, keepingValues: Bool) -> Bool {
+  private func damageFile(of node: SimulatedNode) -> Bool {
     let damage = FileDamage.allCases[Int(operatorRandom.below(3))]
     let names = (try? node.disk.list())?.filter { !$0.contains("/") } ?? []
     var segments = names.filter { $0.hasSuffix(".log") }
     // Unlike a real process, a simulated one can't keep writing to a removed file. The active
     // segment is followed only by the spare and the recycled segments.
     if damage == .removal { segments = segments.dropLast(plan.journal.maxRecycledSegments + 2) }
-    let mayEvict = plan.memory.byteCount < .max || plan.journal.keyIndexThreshold == 0
-    // A removed snapshot remains readable while it is open.
-    let sparesSnapshots = keepingValues && mayEvict && damage != .removal
-    let snapshots = sparesSnapshots ? [] : names.filter { $0.hasSuffix(".snapshot") }
+    let snapshots = names.filter { $0.hasSuffix(".snapshot") }
     let candidates = snapshots + segments.prefix(2)
     guard !candidates.isEmpty else { return false }
     let name = candidates[Int(operatorRandom.below(UInt64(candidates.count)))]
@@ -73,7 +68,7 @@ extension SimulatedCluster {
     return true
   }
 
-  /// Compares a node's keys, including the evicted values, with the model.
+  /// Compares a node's keys with the model.
   private func checkKeys(of node: SimulatedNode) {
     guard let state = node.process?.withReplica({ $0.state }),
       state.allEntries != checker.record.entries(in: .all, at: state.revision)

@@ -20,7 +20,7 @@ extension SimulatedCluster {
       case .upgrade: upgrade()
       case .replaceMember: replaceMember()
       case .probeHealth(let impairment): probeHealth(with: impairment)
-      case .fillQuota(let setting): fillQuota(setting)
+      case .fillQuota: fillQuota()
       case .damageFiles: damageFiles()
       case .swapDisks(let scenario): swapDisks(scenario)
       }

@@ -4,20 +4,18 @@ import RoostWire
 /// Fills the store until it rejects writes, and checks that deleting keys lets them resume.
 extension SimulatedCluster {
   private static let fillerPrefix = "fill"
-  /// The length of a filler's key, which is long because keys always count toward memory usage.
+  /// The length of a filler's key.
   private static let fillerKeyLength = 2000
   /// The amount by which the quota exceeds the initial usage, in bytes.
   private static let headroom: UInt64 = 16_000
 
-  func fillQuota(_ setting: ClusterSetting) {
+  func fillQuota() {
     let client = OperatorClient(of: self)
-    // Lift any other limit, so that only this quota rejects writes.
-    for other in [ClusterSetting.memoryQuota, .diskQuota] {
-      guard configure(other, to: other.maxValue, client) else { return }
-    }
-    guard waitUntilStable() else { return }
-    let quota = usage(of: setting) + Self.headroom
-    guard configure(setting, to: quota, client), fill(setting, to: quota, client) else { return }
+    guard configure(quota: 0, client), waitUntilStable() else { return }
+    // An admin can only lower the quota, and a node may support even less.
+    let supported = status(.quotaBytes)
+    let quota = min(status(.quotaUsedBytes) + Self.headroom, supported > 0 ? supported : .max)
+    guard configure(quota: quota, client), fill(to: quota, client) else { return }
     hit(.quotaFilled)
     let fillers = KeyRange(prefix: Array((OperatorClient.keyPrefix + Self.fillerPrefix).utf8))
     guard case .deleted? = client.execute(.operation(.deleteRange(DeleteRange(fillers)))) else {
@@ -26,10 +24,10 @@ extension SimulatedCluster {
     // The workload's own keys may keep the store full, which `QuotaModel` checks.
     if case .written? = client.put("resumed") {
       hit(.writesResumed)
-    } else if usage(of: setting) + maxCommandSize < quota {
+    } else if status(.quotaUsedBytes) + maxCommandSize < quota {
       return reportViolation("quota", "writes didn't resume after keys were deleted")
     }
-    for other in [ClusterSetting.memoryQuota, .diskQuota] { _ = configure(other, to: 0, client) }
+    _ = configure(quota: 0, client)
     if report.passed { exerciseAlarm(client) }
   }
 
@@ -52,37 +50,34 @@ extension SimulatedCluster {
   }
 
   /// Writes keys until one is rejected, and returns whether the quota was enforced.
-  private func fill(_ setting: ClusterSetting, to quota: UInt64, _ client: OperatorClient) -> Bool {
+  private func fill(to quota: UInt64, _ client: OperatorClient) -> Bool {
     let padding = String(repeating: ".", count: Self.fillerKeyLength)
+    // The quota may have been lowered after the store had grown beyond it.
+    let limit = max(quota + maxCommandSize, status(.quotaUsedBytes))
     for index in 0...quota / UInt64(Self.fillerKeyLength) + 1 {
       let reply = client.put(Self.fillerPrefix + "\(index)" + padding)
-      let usage = usage(of: setting)
-      guard usage <= quota + maxCommandSize else {
-        reportViolation("quota", "usage of \(usage) bytes exceeds the \(setting.name) of \(quota)")
+      let usage = status(.quotaUsedBytes)
+      guard usage <= limit else {
+        reportViolation("quota", "usage of \(usage) bytes exceeds the quota of \(quota)")
         return false
       }
       if reply?.code == .storageQuotaExceeded { return true }
     }
-    if report.passed { reportViolation("quota", "the \(setting.name) of \(quota) is not enforced") }
+    if report.passed { reportViolation("quota", "the quota of \(quota) is not enforced") }
     return false
   }
 
-  private func configure(
-    _ setting: ClusterSetting,
-    to value: UInt64,
-    _ client: OperatorClient
-  ) -> Bool {
-    let reply = client.execute(.configure(setting, value))
+  private func configure(quota: UInt64, _ client: OperatorClient) -> Bool {
+    let reply = client.execute(.configure(.memoryQuota, quota))
     if reply != .done, report.passed {
       let outcome = reply?.traceDescription ?? "timed out"
-      reportViolation("quota", "failed to set \(setting.name): \(outcome)")
+      reportViolation("quota", "failed to set the quota: \(outcome)")
     }
     return report.passed
   }
 
-  /// Returns the usage of a quota as reported by the most up-to-date node.
-  private func usage(of setting: ClusterSetting) -> UInt64 {
-    let status = nodes.compactMap(\.status).max { $0.applied < $1.applied }
-    return status?[setting == .memoryQuota ? .memoryQuotaUsedBytes : .diskQuotaUsedBytes] ?? 0
+  /// Returns a field as reported by the most up-to-date node.
+  private func status(_ field: StatusField) -> UInt64 {
+    nodes.compactMap(\.status).max { $0.applied < $1.applied }?[field] ?? 0
   }
 }

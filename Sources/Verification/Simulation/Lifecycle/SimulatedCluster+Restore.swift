@@ -1,8 +1,10 @@
 import RoostBase
 import RoostClientCore
+import RoostEtcdSnapshot
 import RoostJournal
 import RoostRaft
 import RoostReplica
+import RoostRestore
 import RoostStorage
 import RoostStore
 import RoostWire
@@ -30,7 +32,7 @@ private struct SimulatedBackupFile: ReadableFiles {
     try disk.read(Self.name, at: offset, byteCount: byteCount)
   }
 
-  func open(_ name: String) throws(DiskError) -> any OpenFile { try disk.open(Self.name) }
+  func status(of name: String) throws(DiskError) -> FileStatus { try disk.status(of: Self.name) }
 }
 
 /// The starting point of a cluster that was restored from another one.
@@ -224,7 +226,6 @@ extension SimulatedCluster {
     let contact = Array(address(of: Int(identity.node.rawValue) - 1).utf8)
     let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
     let seed = try loadSeed(from: input)
-    checkMemory(of: seed, from: input.source)
     let journal = seed.journal(
       of: identity,
       incarnation: incarnation,
@@ -236,8 +237,7 @@ extension SimulatedCluster {
   private func loadSeed(from input: RestoreInput) throws -> ClusterSeed {
     var machine = plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
     if plan.bug == .lifecycle(.restoreDropsMachine) { machine = DiscardingMachine() }
-    var options = RestoreOptions(scratch: input.source == .survivor ? input.disk : nil)
-    options.memoryLimits = plan.memory
+    let options = RestoreOptions()
     switch input.source {
     case .backup:
       let file = SimulatedBackupFile(disk: input.disk)
@@ -246,11 +246,6 @@ extension SimulatedCluster {
       // A snapshot in etcd's format must restore to the same state as a backup.
       if plan.bug == nil, content.header.index.rawValue % 2 == 0 {
         content = try convertedToEtcdSnapshot(content, machine, options)
-      }
-      if plan.bug == .lifecycle(.restoreIgnoresMemoryLimit) {
-        var reader = SnapshotFileReader(name, on: file, of: nil)
-        let state = try StateLoader(machine: machine).load(&reader)
-        return try ClusterSeed(state, at: content.header.metadata.position)
       }
       guard case .state? = plan.bug else { return try content.takeSeed() }
       let state = InjectedBug.injected(plan.bug, in: content.state)
@@ -283,24 +278,7 @@ extension SimulatedCluster {
     while !stream.isFinished { bytes += stream.next(&budget) }
     let (disk, name) = (SimulatedDisk(), SimulatedBackupFile.name)
     try disk.tamper(.write(name, offset: 0, bytes: Array(bytes.dropFirst(8))))
-    return try .load(etcdSnapshot: disk.open(name), named: name, machine: machine, options: options)
-  }
-
-  /// Checks that the loader kept no more evictable values in memory than the budget allows.
-  ///
-  /// `memoryByteCount` can't show this, because it grows in steps that exceed a simulated store.
-  private func checkMemory(of seed: ClusterSeed, from source: LifecyclePlan.RestoreSource) {
-    guard plan.memory.byteCount < .max else { return }
-    let sizes = seed.state.allEntries.map(\.value.count)
-    let evictable = sizes.filter { $0 >= MemoryLimits().minValueSize }.reduce(0, +)
-    let resident = evictable - Int(seed.state.evictedByteCount)
-    // Values that are replayed from a log are evicted in batches.
-    let headroom = source == .survivor ? plan.memory.minHeadroom : 0
-    guard resident > plan.memory.byteCount + headroom, report.passed else { return }
-    reportViolation(
-      "memory limit exceeded",
-      "a restore loaded \(resident) bytes of values with a budget of \(plan.memory.byteCount)"
-    )
+    return try .load(etcdSnapshot: name, in: disk, machine: machine, options: options)
   }
 
   /// Compares a restored data directory with the model, and returns the new cluster's checker.

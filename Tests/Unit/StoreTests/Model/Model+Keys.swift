@@ -483,7 +483,18 @@ extension Model {
     }
   }
 
-  var isHistoryOverLimit: Bool { historyBytes > limits.historyBytes }
+  var isHistoryOverLimit: Bool {
+    historyBytes > limits.historyBytes || log.count - discardedCount > limits.historyChanges
+  }
+
+  /// The time at which an idle cluster compacts its history, or `nil` if it can keep all of it.
+  var historyDeadline: UInt64? {
+    guard !isHistoryOverLimit else { return time }
+    guard let oldest = log[discardedCount...].first,
+      revision - oldest.revision >= limits.historyRevisions
+    else { return nil }
+    return oldest.time + limits.historyAge + max(limits.historyAge / 16, 1_000_000_000)
+  }
 
   private var historyBytes: UInt64 {
     log[discardedCount...].reduce(0) { sum, change in

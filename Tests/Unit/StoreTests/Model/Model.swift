@@ -503,7 +503,7 @@ struct Model {
       sessions.map { $0.deadline } + leases.map { $0.deadline }
       + lockRequests.filter { $0.token == 0 && $0.deadline < .max }.map { $0.deadline }
       + locks.map { $0.delayDeadline }.filter { $0 > time } + oneShots.map { $0.expiry + 1 }
-    return (isHistoryOverLimit ? deadlines + [time] : deadlines).min()
+    return (deadlines + [historyDeadline].compactMap(\.self)).min()
   }
 }
 
