@@ -168,6 +168,7 @@ extension Driver {
     #expect(try driver.read(.get(Get(key: [1], revision: Revision(2)))).code == .compacted)
     let deadline = try #require(driver.state.nextDeadline).rawValue
     #expect(deadline > driver.time, "held history must not cause an endless series of entries")
+    #expect(!driver.state.hasCompactedChanges, "nor may a leader that is short of disk space")
     driver.time = deadline
     _ = try driver.apply([Request]())
     #expect(driver.state.status.historyBytes == 0)

@@ -14,7 +14,8 @@ extension ReplicatedState {
 
   /// Whether the history holds compacted changes, which the next entries will discard.
   package var hasCompactedChanges: Bool {
-    guard keyspace.changes.count > 0 else { return false }
+    // No entry can discard a held change, so a leader must not keep proposing entries for it.
+    guard keyspace.changes.count > 0, !isOldestChangeHeld else { return false }
     let (revision, _) = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
     return revision <= keyspace.oldestRevision
   }
