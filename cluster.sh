@@ -166,16 +166,16 @@ launch() {
   if ((n > size)); then
     # Nodes added after bootstrap get their peer list from the cluster.
     flags=(--join --listen "$(address "$n")")
-  elif [ ! -e "$state/n$n/founded" ]; then
-    # Bootstrap only on the first start. A node that lost its log must not reuse its ID.
+  elif [ -z "$backup" ]; then
     flags+=(--bootstrap)
-    [ -n "$backup" ] && flags+=(--restore "$backup")
+  elif [ -d "$state/tls" ]; then
+    # Otherwise, a node with TLS refuses a backup in which auth is off.
+    flags+=(--tls-clients require)
   fi
   if [ -d "$state/tls" ]; then
     create_certificates
     flags+=(--tls-certificate "$state/tls/hosts/all/node.pem" --tls-key "$state/tls/hosts/all/node.key" --tls-ca "$state/tls/ca.pem")
   fi
-  : >"$state/n$n/founded"
   : >"$state/n$n/faults"
   (
     # The node outlives this script and its terminal, so ignore their signals and close inherited
@@ -289,6 +289,7 @@ start() {
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
+    [ -z "$backup" ] || load_backup
   fi
   for n in $(nodes); do
     if pid=$(pid_of "$n"); then
@@ -488,8 +489,21 @@ restore() {
   backup=${1:-}
   [ -f "$backup" ] || die "backup file '$backup' not found" "$program restore FILE --name copy" 2
   load_cluster && die "cluster '$name' already exists; restore requires a new cluster name" "$program restore $backup --name copy"
-  [ "${backup:0:1}" = / ] || backup=$PWD/$backup
   start
+}
+
+# Restores the backup onto the empty nodes, or deletes them if that fails.
+load_backup() {
+  local n admin=()
+  [ -d "$state/tls" ] && admin=(--tls-certificate "$state/tls/clients/admin.pem" --tls-key "$state/tls/clients/admin.key")
+  for n in $(nodes); do launch "$n"; done
+  if ! kvctl init --restore "$backup" --timeout 30s "${admin[@]}"; then
+    clean >/dev/null
+    die "can't restore $backup; see the output above"
+  fi
+  backup=''
+  # The nodes restart without requiring client certificates.
+  if [ -d "$state/tls" ]; then for n in $(nodes); do stop_node "$n"; done; fi
 }
 
 upgrade() {

@@ -1,11 +1,13 @@
 # Runs a local three-node cluster without TLS: docker compose -f Docs/deploy/compose.yaml up
+# The first time, create the cluster:
+#   docker compose -f Docs/deploy/compose.yaml exec roost-1 kvctl init
 # Each node derives its ID from its host name. Ports are published only on loopback.
 x-node: &node
   build:
     context: ../..
     dockerfile: Docs/deploy/Dockerfile
   image: roost
-  command: --cluster compose --bootstrap --allow-remote --peers roost-1,roost-2,roost-3
+  command: --cluster compose --allow-remote --peers roost-1,roost-2,roost-3
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:

@@ -1,5 +1,5 @@
-# A three-node cluster with mutual TLS. Docs/operations/CONTAINERS.md explains how to build the
-# image and create the secrets.
+# A three-node cluster with TLS. Docs/operations/CONTAINERS.md explains how to build the image,
+# create the secrets, and run `kvctl init` once. Until then, the pods are live but not ready.
 apiVersion: v1
 kind: Service
 metadata:

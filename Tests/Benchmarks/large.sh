@@ -63,7 +63,7 @@ endpoints=$(endpoint 1),$(endpoint 2),$(endpoint 3)
 
 start_nodes() {
   for node in 1 2 3; do
-    run $node "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" $bootstrap_flag
+    run $node "$bin/kvd" --id $node --cluster-id be9c --peers "$peers" --data-dir "$DATA_DIR/n$node" --bootstrap
   done
 }
 
@@ -97,9 +97,7 @@ join() {
   cat "$DATA_DIR/load"
 }
 
-bootstrap_flag=--bootstrap
 start_nodes
-bootstrap_flag=''
 "$KVBENCH" fill --endpoints "$endpoints" --keys "$keys" --quiet >&2
 for workload in "${workloads[@]}"; do
   case $workload in

@@ -152,9 +152,8 @@ wait_until_ready() {
 }
 
 start_roost() {
-  local peers='' n flags=()
+  local peers='' n flags=(--bootstrap)
   for n in 1 2 3; do peers+=${peers:+,}$n=$(endpoint $n); done
-  [ -e "$DATA_DIR/n$2/data" ] || flags=(--bootstrap)
   [ -z "$TLS_DIR" ] || flags+=(--tls-certificate "$TLS_DIR/node.pem" --tls-key "$TLS_DIR/node.key"
     --tls-ca "$TLS_DIR/ca.pem")
   run "$2" "$ROOST_BIN/kvd" --id "$2" --cluster-id be9c --peers "$peers" \

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostClient
 import RoostWire
 import Foundation
@@ -115,32 +116,28 @@ import Testing
     await loadTask.value
     let acknowledged = await writes.keys
     let path = "\(servers.directory)/d\(survivor)"
-    let recover = ["--force-new-cluster", "--data-dir", path, "--cluster-id"]
-    let whileRunning = try Self.kvd(recover + ["e2e2", "--yes"])
+    let recover = ["--force-new-cluster", "--data-dir", path]
+    let whileRunning = try Self.kvd(recover + ["--yes"])
     #expect(whileRunning.code == 74, "\(whileRunning)")
     #expect(whileRunning.standardError.contains("still running"), "\(whileRunning)")
     servers.crash(survivor)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(leader)")
 
-    let unconfirmed = try Self.kvd(recover + ["e2e2"])
+    let unconfirmed = try Self.kvd(recover)
     #expect(unconfirmed.code == 64, "\(unconfirmed)")
     #expect(unconfirmed.standardError.contains("Nothing was changed"), "\(unconfirmed)")
-    let sameClusterID = try Self.kvd(recover + ["e2e0", "--yes"])
-    #expect(sameClusterID.code == 64, "\(sameClusterID)")
-    #expect(sameClusterID.standardError.contains("differ from the old"), "\(sameClusterID)")
-    let recovery = try Self.kvd(recover + ["e2e2", "--yes"])
+    let recovery = try Self.kvd(recover + ["--yes"])
     #expect(recovery.code == 0, "\(recovery)")
-    #expect(recovery.standardError.contains("\(path)/before-e2e2"), "\(recovery)")
+    let oldFiles = recovery.standardError.firstMatch(of: /Old files: (.*)/)?.1 ?? ""
     #expect(recovery.standardError.contains("missing from this log will be lost"), "\(recovery)")
 
-    servers.clusterID = "e2e2"
     try servers.start(survivor)
     let survivorClient = try servers.client(of: [survivor])
     #expect(try await Self.missingKeys(acknowledged, in: survivorClient).isEmpty)
     try await survivorClient.put([1], [2])
     try await Self.expectOldMemberIsRejected(firstVictim, survivor, servers)
     // The original files are preserved as a data directory of the old cluster.
-    let journalCheck = try Kvctl(["journal", "check", "\(path)/before-e2e2"], endpoints: [])
+    let journalCheck = try Kvctl(["journal", "check", "\(oldFiles)"], endpoints: [])
     #expect([0, 8].contains(journalCheck.code), "\(journalCheck)")
     #expect(journalCheck.output.contains("of cluster e2e0"), "\(journalCheck)")
     // The recovered cluster can add new members.
@@ -160,10 +157,8 @@ import Testing
     _ survivor: Int,
     _ servers: Servers
   ) async throws {
-    servers.clusterID = "e2e0"
     try servers.start(oldMember)
     try await servers.waitForStatus(of: survivor) { $0[.rejectedHandshakes] > 0 }
-    servers.clusterID = "e2e2"
     let states = try await servers.states(of: [oldMember, survivor])
     #expect(states[0].role != .leader && states[1].role == .leader)
     #expect(states[1].members.map(\.id.rawValue) == [UInt64(survivor)])
@@ -219,6 +214,53 @@ import Testing
     #expect(tooEarly.code == 65 && tooEarly.standardError.contains("begins after"), "\(tooEarly)")
   }
 
+  @Test func quorumRecoveryCanChangeClusterID() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    try await servers.client().put([1], [2])
+    servers.crash(1)
+    let recovery = try Self.kvd([
+      "--force-new-cluster", "--data-dir", servers.directory + "/d1", "--cluster-id", "e2e2",
+      "--yes",
+    ])
+    #expect(recovery.code == 0, "\(recovery)")
+    servers.clusterID = "e2e2"
+    try servers.start(1)
+    #expect(try await servers.client().get([1])?.value == [2])
+  }
+
+  @Test(.slow) func refusesRestoreTimeThatWallClockShowedTwice() async throws {
+    let servers = try Servers(1, ["--log-retention", "7d"])
+    defer { servers.shutDown() }
+    let cluster = try servers.client()
+    func put(_ key: UInt8, _ value: UInt8) async throws -> UInt64 {
+      try await cluster.put([key], [value])
+      return try WireClient(to: servers.endpoint(1)).hello.clusterTime.rawValue
+    }
+    let first = try await put(1, 1)
+    // Times that are close together count as one.
+    try await eventually { try await put(2, 0) > first + 2_000_000_000 }
+    let second = try await put(1, 2)
+    let end = try await eventually({ try await put(2, 0) }) { $0 > second }
+    servers.crash(1)
+    // The wall clock shows the same time after both writes.
+    let path = servers.directory + "/d1"
+    try "1800000000000 \(first)\n1800000000000 \(second)\n1800000000001 \(end)\n"
+      .write(toFile: path + "/archive/clock", atomically: false, encoding: .utf8)
+    try Data().write(to: URL(filePath: path + "/archive/clock-latest"))
+
+    let (restore, time) = (["--restore", path, "--restore-until"], "2027-01-15T08:00:00Z")
+    let node = ["--cluster-id", "1", "--peers", "1=unix:\(path)-x", "--data-dir", path + "-new"]
+    let refusal = try Self.kvd(node + ["--id", "1", "--bootstrap"] + restore + [time])
+    #expect(refusal.code == 64 && refusal.standardError.contains("is ambiguous"), "\(refusal)")
+    for choice: UInt8 in [1, 2] {
+      #expect(refusal.standardError.contains("\(time)/\(choice)"), "\(refusal)")
+      let restored = try Servers(1, restore + ["\(time)/\(choice)"])
+      defer { restored.shutDown() }
+      #expect(try await restored.client().get([1])?.value == [choice], "\(restored.log(1))")
+    }
+  }
+
   @Test func reportsActionableBackupAndRestoreErrors() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
@@ -258,11 +300,6 @@ import Testing
     #expect(corrupt.0 == 65 && corrupt.1.contains("is corrupt at byte"), "\(corrupt)")
     let noFile = try restore(file + "-none", ["--bootstrap", "--cluster-id", "e2e1"])
     #expect(noFile.0 == 65 && noFile.1.contains("No such file"), "\(noFile)")
-    let sameClusterID = try restore(file, ["--bootstrap", "--cluster-id", "e2e0"])
-    #expect(
-      sameClusterID.0 == 78 && sameClusterID.1.contains("different --cluster-id"),
-      "\(sameClusterID)"
-    )
     let withoutBootstrap = try restore(file, ["--cluster-id", "e2e1"])
     #expect(
       withoutBootstrap.0 == 78 && withoutBootstrap.1.contains("--bootstrap"),

@@ -1,3 +1,4 @@
+import RoostClient
 import Foundation
 import TestSupport
 import Testing
@@ -123,18 +124,57 @@ import Testing
   }
 
   @Test func backupKeepsFileWithHigherRevisionOfSameCluster() async throws {
+    let source = try Servers(1)
+    defer { source.shutDown() }
+    _ = try await source.leader()
+    try KvctlSession(servers: source).require("kvctl backup seed")
+    // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
+    let servers = try Servers(3, ["--restore", source.directory + "/seed"])
+    defer { servers.shutDown() }
+    _ = try await servers.client(of: [3]).get([1])
+    servers.crash(3)
+    let session = KvctlSession(servers: servers)
+    try session.require("kvctl put k v && kvctl backup file && kvctl backup file")
+    for node in 1...2 { servers.crash(node) }
+    try servers.start(3, ["--bootstrap"])
+    let stale = try session.run("kvctl backup --local file", through: ["unix:d3/admin.socket"])
+    #expect(stale.code == 4 && stale.standardError.contains("has only revision"), "\(stale)")
+    #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
+  }
+
+  @Test func backupOmitsDeletedValues() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    try session.require(
+      """
+      kvctl put a secret-1 && kvctl put a visible && kvctl put b secret-2 &&
+      kvctl txn 'then get b' 'then del b' | grep secret-2 && kvctl put c secret-3 && kvctl rm c &&
+      kvctl backup file && grep -a visible file && ! grep -a secret file
+      """
+    )
+  }
+
+  @Test func backupKeepsFileWithAnotherIdentity() async throws {
     let (full, empty, other) = (try Servers(1), try Servers(1), try Servers(1, clusterID: "e2e1"))
     defer { for servers in [full, empty, other] { servers.shutDown() } }
     for servers in [full, empty, other] { _ = try await servers.leader() }
     let session = KvctlSession(servers: full)
     try session.require("kvctl put k v && kvctl backup file && kvctl backup file")
+    // A higher revision doesn't make another cluster's backup a successor.
+    try session.require("kvctl put a 1 && kvctl put b 2", through: other.endpoints)
     for command in ["kvctl backup file", "kvctl backup --local file"] {
-      let result = try session.run(command, through: empty.endpoints)
-      #expect(result.code == 4 && result.standardError.contains("refusing to replace"), "\(result)")
+      for servers in [empty, other] {
+        let result = try session.run(command, through: servers.endpoints)
+        #expect(result.code == 4 && result.standardError.contains("has identity"), "\(result)")
+      }
     }
     #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
     #expect(try !session.require("ls").output.contains("partial"))
-    try session.require("kvctl backup file", through: other.endpoints)
+    // A damaged backup may be the only one left to salvage.
+    try session.require("head -c -9 file > cut")
+    #expect(try session.run("kvctl backup cut", through: empty.endpoints).code == 4)
 
     try session.require("echo 'not a backup' > file")
     #expect(try session.run("kvctl backup check file").code == 9)

@@ -51,6 +51,44 @@ import Testing
     }
   }
 
+  /// Regression test: both clusters elect their first leader in the same term, so their logs seemed
+  /// to match, and the second cluster overwrote the original directories as they returned.
+  @Test(.slow) func secondClusterNeverOverwritesReturningDisks() async throws {
+    let servers = try Servers(3)
+    defer { servers.shutDown() }
+    let session = KvctlSession(servers: servers)
+    func returnDisk(of node: Int) throws {
+      servers.crash(node)
+      try session.require("rm -r d\(node) && mv volumes/d\(node) .")
+      try servers.start(node, ["--bootstrap"])
+    }
+    for key in 0..<20 { try await servers.client(of: [key % 3 + 1]).put([UInt8(key)], [7]) }
+    for node in 1...3 { servers.crash(node) }
+    try session.require("mkdir volumes && mv d? volumes")
+    for node in 1...3 { try servers.start(node, ["--bootstrap"]) }
+    for node in 1...3 { try await servers.client(of: [node]).put([99], [1]) }
+
+    try returnDisk(of: 2)
+    let doctor = try await eventually({ try session.run("kvctl doctor") }) {
+      $0.output.contains("different clusters")
+    }
+    #expect(doctor.code == 4 && doctor.output.contains("): node 2 at"), "\(doctor)")
+    // A new leader of the second cluster tries to replicate to node 2.
+    servers.crash(1)
+    try servers.start(1, ["--bootstrap"])
+    try await servers.client(of: [1, 3]).put([99], [2])
+    try await eventually({ try session.run("kvctl doctor", through: [servers.endpoint(1)]) }) {
+      $0.output.contains("another cluster") || $0.output.contains("different clusters")
+    }
+
+    for node in [1, 3] { try returnDisk(of: node) }
+    for node in 1...3 {
+      let client = try servers.client(of: [node])
+      for key: UInt8 in 0..<20 { #expect(try await client.get([key])?.value == [7]) }
+      #expect(try await client.get([99])?.value == nil)
+    }
+  }
+
   @Test(.slow) func replacesAutomaticallyAndRejectsOldDisk() async throws {
     let servers = try Servers(3, ["--auto-replace"])
     defer { servers.shutDown() }
@@ -70,13 +108,13 @@ import Testing
     let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
     #expect(refusal.code == 4 && refusal.standardError.contains("was replaced"), "\(refusal)")
     let doctor = try Kvctl(["doctor"], endpoints: servers.endpoints)
-    #expect(doctor.output.contains("Keep this directory"), "\(doctor)")
+    #expect(doctor.output.contains("with the directory that replaced it"), "\(doctor)")
 
     let survivors = (1...2).map(servers.endpoint)
     #expect(try Kvctl(["member", "remove", "3"], endpoints: survivors).code == 0)
     for arguments in [["member", "add", servers.endpoint(3)], arguments] {
       let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
-      #expect(refusal.code == 4 && refusal.standardError.contains("was replaced"), "\(refusal)")
+      #expect(refusal.code == 4 && refusal.standardError.contains("removed member"), "\(refusal)")
     }
     await #expect(throws: ClientError.self) {
       try await servers.client(of: [1, 2]).admin.addMember(at: servers.endpoint(3))

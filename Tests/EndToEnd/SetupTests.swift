@@ -5,139 +5,84 @@ import Testing
 /// Tests `kvctl setup`, `kvctl auth on`, and `kvd --dev` as an operator would run them.
 @Suite(.realTime, .hangTimeout, Security.skipInSecureMode)
 struct SetupTests {
-  /// A temporary working directory with its own saved clusters and loopback addresses.
-  private final class Workspace {
-    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-    private let subnet = "127.\(Int.random(in: 1...254)).\(Int.random(in: 0...255))"
-    private var processes: [TestProcess] = []
-
-    init() throws {
-      try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
-    }
-
-    deinit {
-      for process in processes {
-        process.signal(SIGKILL)
-        process.waitForExit()
-      }
-      try? FileManager.default.removeItem(atPath: directory)
-    }
-
-    func host(_ number: Int) -> String { "\(subnet).\(number)" }
-
-    func run(_ line: String) throws -> ShellCommand {
-      let environment = ["ROOST_HOME": directory + "/home"]
-      return try ShellCommand("cd \(directory); \(line)", endpoints: [], environment: environment)
-    }
-
-    /// Runs a command and checks its exit code and that its output contains `text`.
-    func expect(
-      _ line: String,
-      code: Int32 = 0,
-      _ text: String = "",
-      sourceLocation: SourceLocation = #_sourceLocation
-    ) throws {
-      let result = try run(line)
-      let output = result.output + result.standardError
-      try #require(
-        result.code == code && (text.isEmpty || output.contains(text)),
-        "\(line): exit code \(result.code): \(output)",
-        sourceLocation: sourceLocation
-      )
-    }
-
-    @discardableResult
-    func startNode(_ options: String, variables: String = "") throws -> TestProcess {
-      let kvd = Servers.binaryDirectory + "/kvd --no-busy-poll --segment-size 16MiB"
-      let line = "cd \(directory); \(variables) exec \(kvd) \(options)"
-      let process = try TestProcess("/bin/bash", ["-c", line])
-      processes.append(process)
-      return process
-    }
-
-    func waitFor(_ line: String) async throws {
-      _ = try await eventually({ try run("unset KVCTL_TIMEOUT; " + line) }) { $0.code == 0 }
-    }
-  }
-
   @Test(.slow, .requires(.tls))
   func setupSecuresClusterAddsHostAndRenewsCertificates() async throws {
     let workspace = try Workspace()
-    let hosts = (1...3).map { "\(workspace.host($0)):17101" }
-    func start(_ node: Int) throws {
-      let config = "roost-setup/hosts/\(workspace.host(node))_17101/roost.conf"
-      try workspace.startNode("--config \(config) --data-dir d\(node) --election-timeout 1s")
-    }
-    try workspace.expect("kvctl setup \(hosts[0]) \(hosts[1])")
-    for node in 1...2 { try start(node) }
-    try await workspace.waitFor("kvctl put greeting hello")
-    try workspace.expect("kvctl auth on && rm home/tokens/roost && kvctl auth status", "as admin")
+    try workspace.createCluster(of: 2)
+    try workspace.expect("kvctl auth status", "as admin")
 
     try workspace.expect("kvctl user set billing 'read greeting' && kvctl setup --client billing")
-    let billing = """
-      kvctl --tls-ca roost-setup/ca.pem --tls-certificate roost-setup/clients/billing.pem \
-      --tls-key roost-setup/clients/billing.key
-      """
+    let billing = Workspace.kvctl(as: "billing")
     try workspace.expect("\(billing) put greeting bye", code: 11)
 
-    try workspace.expect("kvctl setup --add \(hosts[2])")
-    try start(3)
-    try await workspace.waitFor("kvctl member add \(hosts[2]) || kvctl status | grep ^3.*follower")
+    try await workspace.addMembers([3])
 
     try workspace.expect("cp -r roost-setup old && kvctl setup --renew --days 30")
     try workspace.expect("diff -r -x 'node.*' -x clients old roost-setup")
     try workspace.expect("cmp -s {old,roost-setup}/clients/billing.key", code: 1)
-    let node = "hosts/\(workspace.host(3))_17101/node.pem"
+    let node = workspace.files(of: 3) + "/node.pem"
     try workspace.expect("cmp -s {old,roost-setup}/\(node)", code: 1)
     try workspace.expect("openssl verify -x509_strict -CAfile old/ca.pem roost-setup/\(node)")
     try workspace.expect("\(billing) get greeting", "hello")
   }
 
   @Test(.slow, .requires(.tls))
-  func grownSingleHostClusterDoesNotSplitUnnoticed() async throws {
+  func soleInitialHostWaitsAfterLosingDisk() async throws {
     let workspace = try Workspace()
-    func start(_ node: Int, from setup: String = "roost-setup") throws -> TestProcess {
-      let config = "\(setup)/hosts/\(workspace.host(node))/roost.conf"
-      return try workspace.startNode(
-        "--config \(config) --data-dir d\(node) --election-timeout 1s 2> log\(node)"
-      )
-    }
-    func wipe(_ founder: TestProcess) throws {
-      founder.signal(SIGKILL)
-      founder.waitForExit()
-      try workspace.expect("rm -r d1")
-    }
-    try workspace.expect("kvctl setup \(workspace.host(1)) && cp -r roost-setup old")
-    let original = try start(1, from: "old")
-    try await workspace.waitFor("kvctl put greeting hello")
-    let hosts = [2, 3].map(workspace.host)
-    try workspace.expect("kvctl setup --add \(hosts[0]) \(hosts[1])", "copy the new roost.conf")
-    for node in 2...3 { _ = try start(node) }
-    for host in hosts { try await workspace.waitFor("kvctl member add \(host)") }
-    try await workspace.waitFor("grep 'will create a second cluster' log1")
-
-    try wipe(original)
-    let impostor = try start(1, from: "old")
-    try await workspace.waitFor("kvctl status 2> error; test $? = 1 && grep 'Two separate' error")
-    try await workspace.waitFor("kvctl doctor | grep 'Two separate'")
-
-    try wipe(impostor)
-    _ = try start(1)
+    try workspace.createCluster(of: 1)
+    try await workspace.addMembers([2, 3])
+    try workspace.wipe([1])
+    try workspace.start([1])
     try await workspace.waitFor("kvctl status | grep '^1.*lost its data'")
+    try workspace.expect("kvctl init --endpoints unix:d1/admin.socket", code: 4, "already has data")
     try await workspace.waitFor("kvctl member replace 1 --yes")
     try await workspace.waitFor("kvctl get greeting --endpoints unix:d1/admin.socket | grep hello")
   }
 
   @Test(.requires(.tls))
-  func addingHostDisablesBootstrapOnlyForSoleInitialHost() throws {
+  func configsNeverBootstrapOrChangeWhenHostIsAdded() throws {
     let workspace = try Workspace()
-    let config = "roost-setup/hosts/all/roost.conf"
-    try workspace.expect("kvctl setup --shared kv-0 && echo '# edited' >> \(config)")
-    try workspace.expect("kvctl setup --add kv-1 && grep -x join \(config)")
-    try workspace.expect("grep edited \(config) && ! grep bootstrap \(config)")
-    try workspace.expect("rm \(config) && kvctl setup --renew && grep -x join \(config)")
-    try workspace.expect("kvctl setup --dir two --name two a b && kvctl setup --dir two --add c")
-    try workspace.expect("grep -x bootstrap two/hosts/a/roost.conf")
+    try workspace.expect("kvctl setup a && kvctl setup --dir pods --name pods --shared kv-0")
+    try workspace.expect("mkdir old && cp -r roost-setup pods old")
+    try workspace.expect("kvctl setup --add b && kvctl setup --dir pods --add kv-1")
+    try workspace.expect("cmp {old,.}/roost-setup/hosts/a/roost.conf")
+    try workspace.expect("cmp {old,.}/pods/hosts/all/roost.conf")
+    try workspace.expect("grep -E '^(bootstrap|join)' */hosts/*/roost.conf", code: 1)
+  }
+
+  @Test(.slow, .requires(.tls))
+  func rotatesAuthorityOfRunningCluster() async throws {
+    let workspace = try Workspace()
+    try workspace.createCluster(of: 3)
+    func waitForEveryNode(_ command: (String) -> String) async throws {
+      for node in 1...3 { try await workspace.waitFor(command(workspace.address(node))) }
+    }
+    let oldAdmin = """
+      kvctl --tls-ca roost-setup/ca.pem --tls-certificate old/clients/admin.pem \
+      --tls-key old/clients/admin.key
+      """
+    try workspace.expect("cp -r roost-setup old && kvctl setup --rotate-ca begin")
+    try workspace.expect("kvctl setup --rotate-ca finish", code: 1, "--renew")
+    // The nodes read their files from the setup directory.
+    workspace.reloadCertificates([1, 2, 3])
+    for node in 1...3 { try await workspace.waitFor("grep 'reloaded TLS' log\(node)") }
+    try workspace.expect("kvctl setup --renew && openssl x509 -in roost-setup/ca.pem -out new.pem")
+    workspace.reloadCertificates([1, 2, 3])
+    try await waitForEveryNode { "kvctl --endpoints \($0) get greeting" }
+    try await waitForEveryNode { "\(oldAdmin) --endpoints \($0) get greeting" }
+    try await waitForEveryNode {
+      "openssl s_client -connect \($0) -CAfile new.pem -verify_return_error"
+    }
+
+    try workspace.expect("kvctl setup --rotate-ca finish && cmp new.pem roost-setup/ca.pem")
+    for node in 1...3 {
+      workspace.crash([node])
+      try workspace.start([node])
+      let endpoint = "--endpoints \(workspace.address(node))"
+      try await workspace.waitFor("kvctl \(endpoint) put greeting \(node)")
+      let rejection = try workspace.run("KVCTL_TIMEOUT= \(oldAdmin) \(endpoint) get greeting")
+      #expect([5, 11].contains(rejection.code) && rejection.output.isEmpty, "\(rejection)")
+    }
   }
 
   @Test(arguments: [

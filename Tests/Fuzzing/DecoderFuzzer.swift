@@ -11,6 +11,7 @@ import RoostJournal
 import RoostLibc
 import RoostRaft
 import RoostRedis
+import RoostServer
 import RoostSimulation
 import RoostWire
 
@@ -40,6 +41,7 @@ enum DecoderFuzzer {
     fuzzJournalRecovery, roundTrip(ClusterStatus.self), fuzzHTTP, decodeJSON, fuzzHTTP2,
     decodeHeaders,
     fuzzEtcdCall, HTTPServerFuzzer.run, fuzzRedis, fuzzLuaScript,
+    roundTrip(InitRequest.self), roundTrip(InitReply.self), roundTrip(BootstrapNotice.self),
   ]
 
   /// The decoders for the protocol named by `ROOST_FUZZ`, or all decoders if it isn't set.

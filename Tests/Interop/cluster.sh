@@ -100,7 +100,9 @@ expect 0 "000 unchanged" kvctl import "$ROOST_HOME/import.jsonl"
 # Restore a backup into a new cluster.
 expect 0 "Backup verified" cluster backup "$ROOST_HOME/backup"
 expect 1 "restore requires a new cluster name" cluster restore "$ROOST_HOME/backup"
-restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $build; }
+restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $build $tls; }
+head -c 1000 "$ROOST_HOME/backup" >"$ROOST_HOME/truncated"
+expect 1 "is corrupt at byte" restored_cluster restore "$ROOST_HOME/truncated"
 expect 0 "nodes agree" restored_cluster restore "$ROOST_HOME/backup"
 expect 0 "again" kvctl get greeting -c copy
 expect 0 "deleted cluster" restored_cluster clean

@@ -97,8 +97,10 @@ def start_etcd(snapshot=None, secure_url=None, flags=()):
 
 @contextlib.contextmanager
 def start_roost(snapshot, *flags, size=1):
-    flags = ["--restore", snapshot, *flags, *(STABLE_LEADER if size > 1 else [])]
-    with RoostCluster(size, flags, BIN_DIR) as cluster:
+    """Restores a snapshot with `kvctl init`."""
+    init_flags = ["--restore", snapshot, *flags]
+    flags = STABLE_LEADER if size > 1 else []
+    with RoostCluster(size, flags, BIN_DIR, init_flags=init_flags) as cluster:
         yield [Server(cluster, index) for index in range(size)]
 
 
@@ -141,7 +143,7 @@ def test_import():
     with start_roost(uncompacted, size=3) as nodes:
         for node in nodes:
             check(node.contents() == expected, f"contents of {node.address}")
-            check("--bump-revision" in node.log.read_text(), "warning about the revision")
+        check("--bump-revision" in nodes[0].log.read_text(), "warning about the revision")
         check_compacted(nodes[1], expected[0] - 1)
         check(nodes[2].put("k/5", "changed") == expected[0] + 1, "first revision after the import")
         nodes[0].call("kv/deleterange", key=encode("k/6"))
@@ -185,7 +187,8 @@ def test_damaged_files(snapshot):
         (WORK / "damaged.db").write_bytes(data)
         with RoostCluster(1, bin_dir=BIN_DIR, autostart=False) as cluster:
             output = run(*cluster.command(0), "--restore", WORK / "damaged.db", code=None)
-            check(message in output and not cluster.data(0).exists(), f"{message}: {output}")
+            snapshots = list(cluster.data(0).glob("*.snapshot*"))
+            check(message in output and not snapshots, f"{message}: {output}")
 
 
 def test_auth():

@@ -162,7 +162,7 @@ def restore(spare, backup, options):
     status = spare.nodes.processes.pop(0).wait(120)
     log = spare.nodes.log(0).read_text()
     assert status > 0 and "need a node with" in log, (status, log)
-    assert not list(spare.nodes.data(0).glob("*")), "the failed restore left files behind"
+    assert not list(spare.nodes.data(0).glob("*.snapshot*")), "the failed restore left a snapshot"
     spare.limit_memory(options.memory)
     spare.start("--restore", backup)
 

@@ -22,6 +22,7 @@ port, cluster, authority, certificate, key, version = sys.argv[1:]
 context = ssl.create_default_context(cafile=authority)
 context.load_cert_chain(certificate, key)
 context.maximum_version = ssl.TLSVersion[version]
+# Like an empty node, send the cluster ID instead of an identity.
 hello = b"\x89ROOST\r\n" + struct.pack("<HHB3xQQQ", 1, 1, 2, int(cluster, 16), 2, 0)
 plain = socket.create_connection(("127.0.0.1", int(port)), timeout=120)
 with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:

@@ -183,10 +183,15 @@ class Cluster(Servers):
 
 
 class RoostCluster(Cluster):
-    """kvd processes. With `is_secure`, `kvctl setup` configures them to require certificates."""
+    """kvd processes, which bootstrap a cluster unless `init_flags` has options for `kvctl init`.
 
-    def __init__(self, size=3, flags=(), bin_dir=BIN, is_secure=False, **options):
+    With `is_secure`, `kvctl setup` configures them, auth is on, and clients need certificates.
+    """
+
+    def __init__(self, size=3, flags=(), bin_dir=BIN, is_secure=False, init_flags=None, **options):
         super().__init__(size, flags, **options)
+        self.bootstraps = init_flags is None and not is_secure
+        self.needs_init, self.init_flags = not self.bootstraps, init_flags or []
         self.bin_dir, self.id, self.setup = Path(bin_dir).resolve(), next(_cluster_ids), None
         if is_secure:
             self.kvctl("setup", *self.endpoints, "--san", "roost.example")
@@ -200,12 +205,19 @@ class RoostCluster(Cluster):
         command = [self.bin_dir / "kvd", "--data-dir", self.data(index)]
         if self.setup:
             host = self.endpoints[index].replace(":", "_")
-            return [*command, "--config", self.setup / "hosts" / host / "roost.conf"]
+            config = self.setup / "hosts" / host / "roost.conf"
+            return [*command, "--config", config, "--tls-clients", "require"]
         command += ["--id", index + 1, "--cluster-id", self.id, "--peers", ",".join(self.endpoints)]
         if self.tls:
             command += ["--tls-ca", self.tls.ca, "--tls-certificate", self.tls.certificate,
                         "--tls-key", self.tls.key, "--tls-clients", "require"]
-        return command if self.data(index).exists() else [*command, "--bootstrap"]
+        return [*command, "--bootstrap"] if self.bootstraps else command
+
+    def wait_until_ready(self, timeout=120):
+        if self.needs_init:
+            self.kvctl("init", *self.init_flags, "--timeout", f"{timeout}s")
+            self.needs_init = False
+        super().wait_until_ready(timeout)
 
     def kvctl(self, *arguments):
         """Runs kvctl as the admin and returns its output."""

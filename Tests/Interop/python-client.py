@@ -294,8 +294,7 @@ def check_probes(nodes, options):
 
 
 def user_options(nodes):
-    """Enables auth, and creates an ordinary user and a certificate that belongs to no user."""
-    nodes.enable_auth()
+    """Creates an ordinary user and a certificate that belongs to no user."""
     nodes.kvctl("setup", "--client", "nobody")
     return {
         "token": nodes.add_user("app", "write app/", "lock app/"),

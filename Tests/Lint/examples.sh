@@ -146,7 +146,7 @@ for id in 1 2 3; do
   kill "${banks[id]}"
   wait "${banks[id]}" || fail "member $id did not stop cleanly"
   grep -q "saved a snapshot" "bank$id.txt" || fail "member $id saved no snapshot"
-  serve "$id" v2 existing
+  serve "$id" v2 join
   bank deposit ann 1 || fail "could not deposit during the upgrade"
 done
 # The leader enables the new command once it has heard from every upgraded member.
@@ -156,7 +156,7 @@ expect_balance 103 1 2 3
 echo "the bank changed its schema in a rolling upgrade"
 
 for id in 1 2 3; do crash "${banks[id]}"; done
-for id in 1 2 3; do serve "$id" v2 existing; done
+for id in 1 2 3; do serve "$id" v2 join; done
 expect_balance 103 1 2 3
 echo "the bank survived kill -9 of every member"
 
@@ -164,7 +164,7 @@ bank backup bank.backup || fail "could not take a backup"
 bank deposit ann 1000 || fail "could not deposit after the backup"
 for id in 1 2 3; do crash "${banks[id]}"; done
 rm -rf bank1 bank2 bank3
-BANK_CLUSTER=2 serve 1 v2 bank.backup
+serve 1 v2 bank.backup
 expect_balance 103 1
 expect_error frozen deposit bob 1
 crash "${banks[1]}"

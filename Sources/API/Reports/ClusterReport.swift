@@ -211,7 +211,9 @@ package struct ClusterReport {
       let names = HumanFormat.list(divergent.map { "\($0)" })
       return Check(name: "Replicas", finding: "nodes \(names) have diverged", level: .failed)
     }
-    let dataFaults: [MemberFault] = [.lostData, .replacedData, .incompleteLog, .diverged]
+    let dataFaults: [MemberFault] = [
+      .lostData, .replacedData, .otherCluster, .incompleteLog, .diverged,
+    ]
     if let (id, fault) = cluster.faultyVoters.first(where: { dataFaults.contains($0.fault) }) {
       return Check(name: "Replicas", finding: "node \(id) \(fault.summary)", level: .attention)
     }

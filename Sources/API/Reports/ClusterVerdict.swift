@@ -55,7 +55,9 @@ package struct ClusterVerdict: Equatable, Sendable {
     }
     // This includes a replacement that failed again before it was promoted.
     for member in cluster.members where !member.isVoter {
-      guard let fault = cluster.fault(of: member), [.lostData, .replacedData].contains(fault) else {
+      guard let fault = cluster.fault(of: member),
+        [.lostData, .replacedData, .otherCluster].contains(fault)
+      else {
         continue
       }
       let outlook = Self.outlook(spare: spareVoters) + Self.fix(for: [(member.id, fault)])
@@ -98,13 +100,19 @@ package struct ClusterVerdict: Equatable, Sendable {
     guard voterCount > 0 else {
       let fault = cluster[cluster.responder]?.fault
       let fix = fault.map { Self.fix(for: [(cluster.responder, $0)]) } ?? ""
-      return ClusterVerdict(
-        .failed,
-        "Node \(cluster.responder) \(fault?.summary ?? "is not a member of a cluster yet").",
-        fault == .incompleteLog
-          ? "If no leader repairs it, restore its missing files and restart it."
-          : "Ask another node for the cluster's status." + fix
-      )
+      let outlook =
+        switch fault {
+        case .incompleteLog: "If no leader repairs it, restore its missing files and restart it."
+        case nil:
+          """
+          If it should have data, check its data directory. Otherwise, run kvctl init to create a \
+          cluster, or kvctl member add to join one.
+          """
+        default: "Ask another node for the cluster's status." + fix
+        }
+      let finding =
+        "Node \(cluster.responder) \(fault?.summary ?? "is not a member of a cluster yet")."
+      return ClusterVerdict(.failed, finding, outlook)
     }
     let timeSinceContact = cluster.nodes.map(\.nanosecondsSinceContact).min() ?? 0
     let finding =

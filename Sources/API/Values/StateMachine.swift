@@ -158,9 +158,10 @@ public struct ApplyContext: Sendable, Hashable {
   ///
   /// Commands that were batched together share an index.
   public let index: UInt64
-  /// The cluster time, measured from when the cluster was bootstrapped.
+  /// The cluster time, measured from when the cluster was first created.
   ///
-  /// Cluster time is monotonic and doesn't advance while there is no leader.
+  /// Cluster time is monotonic and doesn't advance while there is no leader. After a restore or a
+  /// quorum recovery, it continues from the time of the restored state.
   public let time: Duration
   /// The state machine version that all members support.
   ///

@@ -201,6 +201,7 @@ extension CallKind {
     case .query(_, let query), .recent(let query, _): query.name
     case .status, .cluster: "status"
     case .backup: "backup"
+    case .initialize: "init"
     case .admin(.change): "change_membership"
     case .admin(.transferLeadership): "transfer_leadership"
     case .admin(.holdLevel): "pin_feature_level"

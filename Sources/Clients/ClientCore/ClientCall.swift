@@ -33,6 +33,8 @@ package enum CallKind: Hashable, Sendable {
   case status(endpoint: Int)
   /// A backup request to one endpoint, which responds with a `BackupReply`.
   case backup(endpoint: Int, BackupRequest)
+  /// A request to one endpoint to create the cluster, which responds with an `InitReply`.
+  case initialize(endpoint: Int, InitRequest)
   /// A request for the cluster status as seen by one endpoint.
   case cluster(endpoint: Int)
   /// An administrative request, which is idempotent because it specifies the desired state.
@@ -41,7 +43,7 @@ package enum CallKind: Hashable, Sendable {
 
 /// The response to a call, or the reason it didn't get one.
 package enum CallResult: Equatable, Sendable {
-  /// An encoded `Reply`, `NodeStatus`, `ClusterStatus`, or `BackupReply`, depending on the call.
+  /// An encoded `Reply`, `NodeStatus`, `ClusterStatus`, `BackupReply`, or `InitReply`.
   case replied([UInt8])
   case failed(CallFailure)
 }

@@ -124,7 +124,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id] else { return }
-    // Status and backup responses aren't encoded as `Reply`, so pass them through unparsed.
+    // The responses of a particular endpoint aren't encoded as `Reply`, so pass them through.
     if call.pinnedEndpoint != nil {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }

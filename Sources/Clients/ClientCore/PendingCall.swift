@@ -57,7 +57,9 @@ struct PendingCall: Sendable {
 
   var pinnedEndpoint: Int? {
     switch kind {
-    case .status(let endpoint), .cluster(let endpoint), .backup(let endpoint, _): endpoint
+    case .status(let endpoint), .cluster(let endpoint), .backup(let endpoint, _),
+      .initialize(let endpoint, _):
+      endpoint
     case .command, .query, .recent, .admin: nil
     }
   }
@@ -72,7 +74,7 @@ struct PendingCall: Sendable {
   var isMutation: Bool {
     switch kind {
     case .command, .admin: true
-    case .query, .recent, .status, .cluster, .backup: false
+    case .query, .recent, .status, .cluster, .backup, .initialize: false
     }
   }
 
@@ -108,6 +110,7 @@ struct PendingCall: Sendable {
     case .cluster: .clusterStatus
     case .admin: .admin
     case .backup: .backup
+    case .initialize: .initialize
     }
   }
 
@@ -127,6 +130,7 @@ struct PendingCall: Sendable {
       command.encode(into: &output)
     case .admin(let request): request.encode(into: &output)
     case .backup(_, let request): request.encode(into: &output)
+    case .initialize(_, let request): request.encode(into: &output)
     }
   }
 

@@ -34,6 +34,7 @@ extension Replica {
     status[.supportedFeatureLevel] = UInt64(features.level.rawValue)
     status[.featureLevel] = UInt64(state.level.rawValue)
     status[.isLevelHeld] = state.isLevelHeld ? 1 : 0
+    status[.clusterIdentity] = consensus.membership.identity.rawValue
     status[.vote] = consensus.vote.rawValue
     status[.fault] = UInt64(localFault(now: now)?.rawValue ?? 0)
     describeState(in: &status)

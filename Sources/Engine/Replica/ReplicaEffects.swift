@@ -107,10 +107,16 @@ package enum ExitError: Equatable, Sendable {
   case outdated(String)
   /// The state has outgrown this process's memory.
   case outOfMemory(String)
+  /// The node was configured to restore a backup that it must not use.
+  case unusableBackup(String)
+  /// The node was configured to restore a backup, but couldn't write it to disk.
+  case restoreFailed(String)
 
   package var message: String {
     switch self {
-    case .outdated(let message), .outOfMemory(let message): message
+    case .outdated(let message), .outOfMemory(let message), .unusableBackup(let message),
+      .restoreFailed(let message):
+      message
     }
   }
 }

@@ -172,7 +172,7 @@ extension Server {
         contentByteCount: copy.state.status.keyBytes
       )
       let action = client.exportsSnapshot ? "snapshot" : "backup"
-      recordExport(action, to: client)
+      recordAction(action, to: client)
       log(
         .info,
         "starting \(client.exportsSnapshot ? "etcd " : "")\(action) at index \(copy.mark.index)"
@@ -184,11 +184,13 @@ extension Server {
 
   private func makeStream(of copy: SnapshotToSave, inEtcdFormat: Bool) -> any BackupSource {
     guard inEtcdFormat else {
-      return SnapshotStream(
-        SnapshotFileHeader(metadata: copy.mark, stateHash: copy.state.stateHash),
-        of: settings.cluster,
-        from: StateEncoder(of: copy.state)
+      let encoder = StateEncoder(backupOf: copy.state)
+      let header = SnapshotFileHeader(
+        metadata: copy.mark,
+        stateHash: encoder.stateHash,
+        epoch: copy.state.epoch
       )
+      return SnapshotStream(header, of: settings.cluster, from: encoder)
     }
     return settings.makeEtcdSnapshot?(copy, settings.cluster)
       ?? CanceledBackup(byteCount: 0, failure: "the node has no etcd exporter", isFinished: true)

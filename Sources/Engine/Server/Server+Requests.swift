@@ -86,6 +86,7 @@ extension Server {
       if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
     case .backup:
       if !rejectIfDenied(.backup, to: ticket) { try handleBackup(body, from: ticket) }
+    case .initialize: try handleInitRequest(body, from: ticket)
     case .authenticate: sendReply(Reply.done.encoded().span, to: ticket)
     default: throw .invalid("frame kind on this connection")
     }
@@ -127,10 +128,13 @@ extension Server {
       try input.expectEnd()
       guard admit(message, from: member, on: id) else { return }
       replica.receive(message, from: member, now: now)
+      finishBootstrapIfMember()
     case .forward: replica.receiveForward(body, from: ticket, now: now, into: &effects)
     case .forwardAdmin: replica.receiveForwardAdmin(body, from: ticket, now: now, into: &effects)
     case .forwardReply: replica.receiveForwardReply(body, for: ticket, into: &effects)
     case .bootstrap: try handleBootstrapNotice(body, from: member, on: id)
+    case .forwardInit: try handleForwardedInit(body, correlationID: request.correlationID, on: id)
+    case .forwardInitReply: handleForwardedInitReply(body, correlationID: request.correlationID)
     case .probe: append(to: id) { $0.appendFrame(.probeReply, correlationID: 0) { _ in } }
     case .probeReply: peers.didReceiveProbeReply(member, on: id, now: now)
     case .memberStatus: handleStatusRequest(from: member)

@@ -30,6 +30,7 @@ extension Server {
       observe(result)
       let applied = replica.applied
       if let request = replica.handle(result, now: now) { steps.append(.store(request)) }
+      finishBootstrapIfMember()
       if replica.isLoadingState { backups.cancel(because: "it is loading a newer snapshot") }
       if replica.applied > applied { recordSkippedEntries(after: applied) }
     }
@@ -48,6 +49,7 @@ extension Server {
     case .saveFailed(let reason):
       log(.warning, "failed to save snapshot: \(reason)")
       didFailToEncodeState(reason)
+      didFailToSaveInitialData(reason)
     case .archiveFailed(let reason):
       log(.error, "archiving failed, so point-in-time restores will have a gap; \(reason)")
     case .scrubbed(let status): recordScrubStatus(status)

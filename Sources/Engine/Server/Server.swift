@@ -270,6 +270,8 @@ package enum Step: Sendable {
   /// Start or stop accepting connections.
   case listen(Bool)
   case store(StorageRequest)
+  /// Receive or load the backup from which the cluster with the given identity will start.
+  case restore(RestoreStep, for: ClusterIdentity)
   /// Pass completed disk operations to ``Server/handleStorageCompletions(_:)``.
   case pollStorage
   case log(LogLine)

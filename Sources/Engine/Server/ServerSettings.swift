@@ -16,12 +16,23 @@ package struct ServerSettings: Sendable {
     }
   }
 
+  /// The way in which the initial members create a cluster if they are all empty.
+  package enum CreationMode: UInt8, Sendable {
+    /// They wait for an operator's `InitRequest`.
+    case onRequest
+    /// They create an empty cluster by themselves.
+    case bootstrap
+    /// They create a cluster from the backup that the founder's driver loads at startup.
+    case restore
+  }
+
   package var id: NodeID
   package var cluster: ClusterID
   /// The initial members, sorted by ID.
+  ///
+  /// The first one is the *founder*, which is the only node that can create the cluster.
   package var peers: [Peer] = []
-  /// Whether a node with an empty log may bootstrap a new cluster.
-  package var allowsBootstrap = false
+  package var creationMode = CreationMode.onRequest
   /// The time for which an empty node waits before a leader replaces its member automatically, or
   /// `nil` if only an admin can replace members.
   package var autoReplaceDelay: Duration?
@@ -85,6 +96,8 @@ package struct ServerSettings: Sendable {
   package var encryption = Encryption.off
   /// Whether TLS clients need a certificate for everything but health probes.
   package var requiresClientCertificate = false
+  /// Whether TLS clients need a certificate while authentication is off.
+  package var rejectsAnonymousClients = false
   /// The names of this node in addition to the host of its member address.
   package var hostNames: [String] = []
   /// Returns an address's host as it appears in certificates, or `nil` if the address is invalid.

@@ -1,6 +1,6 @@
 import RoostBase
 package import RoostJournal
-import RoostRaft
+package import RoostRaft
 package import RoostReplica
 package import RoostStore
 import RoostWire
@@ -70,7 +70,7 @@ package final class Storage {
   }
 
   private func save(_ snapshot: SnapshotToSave) {
-    let header = SnapshotFileHeader(metadata: snapshot.mark, stateHash: snapshot.state.stateHash)
+    let header = SnapshotFileHeader(of: snapshot.state, at: snapshot.mark)
     guard journal.isNewer(header) else {
       return results.append(.saveFailed(reason: "superseded by a snapshot from the leader"))
     }
@@ -180,3 +180,9 @@ private struct HashMachineJob: DiskWork {
 }
 
 extension StateEncoder: SnapshotSource {}
+
+extension SnapshotFileHeader {
+  package init(of state: ReplicatedState, at metadata: SnapshotMetadata) {
+    self.init(metadata: metadata, stateHash: state.stateHash, epoch: state.epoch)
+  }
+}

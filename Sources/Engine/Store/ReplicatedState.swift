@@ -13,7 +13,7 @@ package import RoostWire
 package struct ReplicatedState: Sendable {
   var limits: StateLimits
   /// A counter that increases with each restore from a backup, invalidating all earlier IDs.
-  var epoch: UInt64
+  package internal(set) var epoch: UInt64
 
   var keyspace = MVCCStore()
   var sessions: SlotTable<Session>

@@ -1,7 +1,7 @@
 package import RoostBase
 package import RoostJournal
 package import RoostRaft
-import RoostReplica
+package import RoostReplica
 import RoostStorage
 package import RoostStore
 import RoostWire
@@ -27,6 +27,8 @@ package struct ClusterSeed: Sendable {
   package private(set) var state: ReplicatedState
   /// The last entry included in the state, after which the new log starts.
   package let position: LogPosition
+  /// The membership of the old cluster, if it is known.
+  package private(set) var formerMembership = Membership.none
   /// The keys, leases, and locks that the restore affected.
   package let summary: RestoreSummary
 
@@ -37,7 +39,11 @@ package struct ClusterSeed: Sendable {
   }
 
   /// Creates a seed by converting a state in place, which leaves `oldState` empty.
-  init(taking oldState: inout ReplicatedState, at position: LogPosition) throws(SeedError) {
+  init(
+    taking oldState: inout ReplicatedState,
+    at position: LogPosition,
+    of membership: Membership = .none
+  ) throws(SeedError) {
     guard oldState.canBeRestored else { throw .restoreLimitReached }
     // An older version of the application's machine would drop the fields that it doesn't know.
     let supportedLevel = oldState.features.level.with(machine: oldState.machine?.version ?? 0)
@@ -47,6 +53,7 @@ package struct ClusterSeed: Sendable {
     summary = oldState.beginNewEpoch()
     state = oldState
     oldState = ReplicatedState()
+    formerMembership = membership
     self.position = position
   }
 
@@ -61,27 +68,36 @@ package struct ClusterSeed: Sendable {
   /// Skips `count` revisions, which then count as compacted.
   package mutating func bumpRevision(by count: UInt64) { state.bumpRevision(by: count) }
 
-  /// Creates the journal seed for a member of the new cluster.
+  /// The data from which the founder creates the new cluster.
+  package var initialData: InitialData {
+    var data = InitialData(state)
+    // A later salvage may use the term as an upper bound on the epoch.
+    data.position = LogPosition(term: max(position.term, Term(state.epoch)), index: position.index)
+    data.formerMembership = formerMembership
+    return data
+  }
+
+  /// Creates the journal of a new cluster that has a single member.
   ///
   /// - Parameters:
-  ///   - identity: The cluster and node that will own the journal.
-  ///   - incarnation: An incarnation that no previous journal has used.
-  ///   - members: The initial members, or an empty array to agree on them during bootstrap.
+  ///   - member: The member, with an incarnation that no previous journal has used.
+  ///   - cluster: The new cluster's ID.
+  ///   - identity: A new, random identity.
   /// - Returns: The journal's initial contents.
   package func journal(
-    of identity: JournalIdentity,
-    incarnation: Incarnation,
-    members: [Member] = []
+    of member: Member,
+    in cluster: ClusterID,
+    identity: ClusterIdentity
   ) -> JournalSeed {
-    let metadata = SnapshotMetadata(
-      index: position.index,
-      term: position.term,
-      time: state.time,
-      membership: members.isEmpty ? .none : Membership(bootstrap: members)
+    JournalSeed(
+      of: JournalIdentity(cluster: cluster, node: member.id),
+      incarnation: member.incarnation,
+      SnapshotFileHeader(
+        of: state,
+        at: initialData.snapshot(members: [member], identity: identity).mark
+      ),
+      from: StateEncoder(of: state)
     )
-    let header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
-    let source = StateEncoder(of: state)
-    return JournalSeed(of: identity, incarnation: incarnation, header, from: source)
   }
 
   /// Returns the progress after `byteCount` bytes of the seed's snapshot have been written.
@@ -131,7 +147,7 @@ package struct BackupContent: Sendable {
     )
     kind = cluster == nil ? .etcdSnapshot : .exportedSnapshot
     self.cluster = cluster ?? .zero
-    header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
+    header = SnapshotFileHeader(of: state, at: metadata)
     self.state = state
     self.byteCount = byteCount
     salvageReport = []
@@ -181,7 +197,7 @@ package struct BackupContent: Sendable {
   package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     let position = header.metadata.position
     guard kind != .etcdSnapshot else { return ClusterSeed(importing: &state, at: position) }
-    return try ClusterSeed(taking: &state, at: position)
+    return try ClusterSeed(taking: &state, at: position, of: header.metadata.membership)
   }
 }
 
@@ -283,7 +299,7 @@ package struct SurvivingMember: Sendable {
   /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
   package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     guard !isTruncated else { throw .damaged(damage) }
-    return try ClusterSeed(taking: &state, at: last)
+    return try ClusterSeed(taking: &state, at: last, of: membership)
   }
 }
 

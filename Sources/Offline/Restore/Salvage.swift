@@ -10,6 +10,10 @@ struct Salvage {
   private(set) var report: [String] = []
   /// Whether the state's epoch was lost, so that it must be estimated after the replay.
   private var isEpochUnknown = false
+  /// The highest term in the log, which is known even if no entry follows a damaged snapshot.
+  private var maxTerm = Term.zero
+  /// Whether cached replies were lost, so that their requests could run again.
+  private var areRepliesLost = false
   /// Whether authentication was off after a loss that may have included enabling it.
   private var isAuthUnknown = false
   private let replayer: LogReplayer
@@ -47,6 +51,7 @@ struct Salvage {
       if hasLostEntries, !replayer.state.isAuthEnabled { isAuthUnknown = true }
       return replayer.apply(entry)
     }
+    maxTerm = log.maxTerm
     if log.correctedBitCount > 0 {
       report.append("corrected \(log.correctedBitCount) flipped bits in the log")
     }
@@ -72,7 +77,11 @@ struct Salvage {
   /// Removes and returns the replayer's state, with safe values for the settings that were lost.
   mutating func takeState() throws(JournalError) -> ReplicatedState {
     var state = try replayer.takeState()
-    if isEpochUnknown { state.assumeHighestPossibleEpoch() }
+    // Every restore is followed by an election, so the term is an upper bound on the epoch. Leave
+    // room for the epoch of this restore.
+    let term = max(maxTerm, replayer.last.term)
+    if isEpochUnknown { state.replaceLostEpoch(with: min(term.rawValue, 254)) }
+    if areRepliesLost { state.expireOneShotRequests() }
     guard isAuthUnknown else { return state }
     state.denyAccess()
     report.append(
@@ -159,12 +168,10 @@ struct Salvage {
     return unhashed == expected
   }
 
-  /// Returns the state hash from a file's header, or else from the end of its encoded state.
-  private static func stateHash(of file: SnapshotSalvage) -> UInt64? {
-    file.header?.stateHash
-      ?? file.validChunks.last.flatMap(file.read).flatMap(
-        StateSalvager.stateHash(inLastChunk:)
-      )
+  /// Returns the state hash and epoch from a file's header, or else from the end of its state.
+  private static func summary(of file: SnapshotSalvage) -> (stateHash: UInt64, epoch: UInt64)? {
+    file.header.map { ($0.stateHash, $0.epoch) }
+      ?? file.validChunks.last.flatMap(file.read).flatMap(StateSalvager.summary(inLastChunk:))
   }
 
   /// Starts the replayer from an opened snapshot.
@@ -190,19 +197,21 @@ struct Salvage {
     if let reason = loader.budget.shortage(for: UInt64(file.fileByteCount)) {
       throw .unusableState(reason)
     }
+    let summary = Self.summary(of: file)
     var salvager = StateSalvager(
       machine: loader.machine,
       budget: loader.budget,
-      stateHash: Self.stateHash(of: file)
+      stateHash: summary?.stateHash
     )
     try forEachChunk(of: file, name) { chunk, offset throws(WireError) in
       try salvager.add(chunk, at: offset)
     }
     let (state, losses) = try StateLoader.mapDecodingError { () throws(WireError) in
-      try salvager.finish(time: metadata.time)
+      try salvager.finish(time: metadata.time, epoch: summary?.epoch)
     }
     report += losses.descriptions
-    isEpochUnknown = losses.isHeaderLost
+    isEpochUnknown = losses.isHeaderLost && summary == nil
+    areRepliesLost = losses.areRepliesLost
     isAuthUnknown = losses.areUsersLost
     replayer.start(from: state, at: metadata)
     replayer.isIncomplete = true

@@ -2,6 +2,7 @@ import RoostBase
 import RoostEtcdSnapshot
 import RoostJournal
 import RoostPlatform
+import RoostRaft
 package import RoostRestore
 import RoostStorage
 package import RoostStore
@@ -15,6 +16,9 @@ public struct BackupFile: Sendable {
   public struct Content: Equatable, Sendable {
     /// The ID of the cluster that was backed up, or 0 for a snapshot of etcd.
     public let cluster: UInt64
+    /// The identity of that cluster's data, which changes with every restore, or 0 if the file has
+    /// etcd's format.
+    public let identity: UInt64
     /// The number of keys in the backup.
     public let keys: Int
     /// The store revision at the time of the backup.
@@ -55,10 +59,14 @@ public struct BackupFile: Sendable {
     }
   }
 
+  private let location: String
+  /// The file's name in messages.
   private let path: String
 
   /// Creates a handle to the backup at `path` without opening the file.
-  public init(at path: String) { self.path = path }
+  public init(at path: String) { self.init(at: path, named: path) }
+
+  package init(at location: String, named name: String) { (self.location, path) = (location, name) }
 
   /// Validates the backup by loading it, as a restore would.
   ///
@@ -82,11 +90,20 @@ public struct BackupFile: Sendable {
     let status = content.state.status
     return Content(
       cluster: content.cluster.rawValue,
+      identity: content.header.metadata.membership.identity.rawValue,
       keys: Int(clamping: status.keys),
       revision: status.revision,
       bytes: content.byteCount,
       warnings: content.warnings
     )
+  }
+
+  /// The ``Content/identity`` in the file's header, or `nil` if that is unreadable.
+  ///
+  /// The rest of the file may be damaged.
+  package var identity: UInt64? {
+    guard let file = try? StandaloneFile(at: location) else { return nil }
+    return try? SnapshotReader(path, in: file, of: nil).header.metadata.membership.identity.rawValue
   }
 
   /// Loads the backed-up state and its position in the source cluster's log.
@@ -96,7 +113,7 @@ public struct BackupFile: Sendable {
   ) throws(ReadError) -> BackupContent {
     let (file, start): (StandaloneFile, [UInt8])
     do throws(SystemError) {
-      file = try StandaloneFile(at: path)
+      file = try StandaloneFile(at: location)
       start = try file.readStart()
     } catch {
       let message = "cannot read \(path): \(error.reason)"

@@ -28,7 +28,7 @@ final class ArchiveManager {
   private let copier: RecentLogCopier
   private var nextCopyAt: UInt64 = 0
   private let path: String
-  private let retentionSeconds: Int
+  private let retention: Duration
   private let log: (@Sendable (NodeLogLevel, String) -> Void)?
   private var nextSampleAt: UInt64 = 0
   private var lastSample = (wallTime: 0, time: ClusterTime.zero)
@@ -44,7 +44,7 @@ final class ArchiveManager {
     log: (@Sendable (NodeLogLevel, String) -> Void)?
   ) throws(SystemError) {
     path = "\(dataDirectory)/\(Archive.directoryName)"
-    retentionSeconds = Int(duration.components.seconds)
+    retention = duration
     self.log = log
     copier = RecentLogCopier(in: dataDirectory, log: log)
     worker = try Worker(named: "archive", drainsOnShutdown: true)
@@ -94,12 +94,14 @@ final class ArchiveManager {
     guard now >= nextSampleAt || drift > Self.driftTolerance && !isTooSoon else { return }
     nextSampleAt = now + Self.interval
     lastSample = (wallTime, time)
-    let (path, retentionSeconds, log) = (path, retentionSeconds, log)
+    // Unlike the wall clock, cluster time can't jump ahead and expire the whole archive.
+    let cutoff = ClusterTime(time.rawValue - min(time.rawValue, retention.wholeNanoseconds))
+    let (path, log) = (path, log)
     worker.queue.perform {
       do throws(SystemError) {
         let files = try ArchiveFiles(at: path)
         // Prune first, because the sample can't be written to a full disk.
-        try files.prune(before: wallTime / 1000 - retentionSeconds, leaving: Self.minFreeBytes, log)
+        try files.prune(before: cutoff, leaving: Self.minFreeBytes, log)
         try files.appendClockSample(wallTime, time, applied: applied)
       } catch {
         log?(.warning, "archive maintenance failed: \(error)")
@@ -124,7 +126,7 @@ final class ArchiveManager {
       // If the directory can't be created, the disk is full and there is nothing to delete.
       guard let files = try? ArchiveFiles(at: path) else { return }
       do throws(SystemError) {
-        try files.prune(before: 0, leaving: UInt64(byteCount), log)
+        try files.prune(before: .zero, leaving: UInt64(byteCount), log)
       } catch {
         log?(.warning, "archive maintenance failed: \(error)")
       }
@@ -185,23 +187,16 @@ final class ArchiveFiles: ReadableFiles {
   ///
   /// While free disk space is below `freeBytes`, this also deletes the oldest remaining files.
   func prune(
-    before cutoff: Int,
+    before cutoff: ClusterTime,
     leaving freeBytes: UInt64,
     _ log: (@Sendable (NodeLogLevel, String) -> Void)?
   ) throws(SystemError) {
     let clockFiles = [Archive.clockFileName, Archive.latestSampleFileName]
     let names = try directory.names().filter { !clockFiles.contains($0) }.sorted()
-    var modificationTimes: [String: Int] = [:]
-    for name in names {
-      modificationTimes[name] = try directory.open(name, for: .reading).modificationTime()
-    }
-    let expired = Archive.expiredFiles(among: names, in: self) {
-      modificationTimes[$0, default: .max] < cutoff
-    }
+    let expired = Archive.expiredFiles(among: names, in: self, before: cutoff)
     for name in expired { try directory.remove(name) }
-    var remaining = names.filter { !expired.contains($0) }.sorted {
-      modificationTimes[$0, default: 0] < modificationTimes[$1, default: 0]
-    }
+    guard ResourceUsage.freeByteCount(at: directory.path) ?? .max < freeBytes else { return }
+    var remaining = Archive.oldestFirst(names.filter { !expired.contains($0) }, in: self)
     var removedCount = 0
     while let name = remaining.first, let free = ResourceUsage.freeByteCount(at: directory.path),
       free < freeBytes

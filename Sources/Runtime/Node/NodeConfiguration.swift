@@ -1,5 +1,6 @@
 import RoostBase
 import RoostPlatform
+import RoostRaft
 import RoostStore
 public import RoostValues
 package import RoostWire
@@ -8,7 +9,9 @@ package import RoostWire
 public struct NodeConfiguration: Sendable {
   /// This member's ID, which must be nonzero and unique within the cluster.
   public var id: MemberID
-  /// The cluster's unique ID, which must be nonzero and the same on every member.
+  /// The cluster's ID, which must be nonzero and the same on every member.
+  ///
+  /// It keeps a node from using another cluster's directory, and needn't change in a restore.
   public var cluster: UInt64
   /// The addresses of the initial members, including this one, keyed by member ID.
   ///
@@ -20,8 +23,8 @@ public struct NodeConfiguration: Sendable {
   ///
   /// The directory is created if it doesn't exist. Each node needs its own.
   public var dataDirectory: String
-  /// The way to start if the data directory is empty, which is an error by default.
-  public var startMode = StartMode.existing
+  /// The way to start if the data directory is empty, which is to wait by default.
+  public var startMode = StartMode.join
   /// The time to retain old log segments and snapshots for point-in-time restores.
   ///
   /// The files are kept in the `archive` subdirectory of the data directory. If this is `nil`, they
@@ -36,10 +39,10 @@ public struct NodeConfiguration: Sendable {
   /// The TLS settings for encrypting connections and authenticating members, or `nil` to use
   /// plaintext.
   public var tls: NodeTLS?
-  /// Whether the node may listen on a non-loopback address without requiring client certificates.
+  /// Whether the node may serve anonymous clients on a non-loopback address.
   ///
-  /// Without ``tls``, connections are unencrypted and peers aren't authenticated. Enable this only
-  /// on a trusted network.
+  /// By default, such an address requires ``tls``, and clients need a certificate while
+  /// authentication is off. Enable this only on a trusted network.
   public var allowsRemote = false
   /// The protocols served in addition to the native one.
   ///
@@ -237,7 +240,7 @@ extension NodeConfiguration {
     guard cluster > 0 else { throw .configuration("cluster ID must not be 0") }
     guard !dataDirectory.isEmpty else { throw .configuration("data directory path is empty") }
     try checkStateMachine()
-    guard peers[id] != nil || allowsJoin else {
+    guard peers[id] != nil || startMode == .join else {
       throw .configuration(
         "member ID \(id) is not among the peers \(peers.keys.sorted())"
       )
@@ -260,6 +263,9 @@ extension NodeConfiguration {
       throw .configuration(
         "invalid segment size \(limits.segmentBytes): expected a multiple of 1MiB, 16MiB to 4GiB"
       )
+    }
+    guard peers.count <= Membership.memberLimit else {
+      throw .configuration("too many peers (limit \(Membership.memberLimit))")
     }
     let members = try members()
     guard let listenAddress = listen ?? peers[id] else {
@@ -312,21 +318,16 @@ extension NodeConfiguration {
     }
   }
 
-  /// Rejects a non-loopback address unless every client must present a certificate.
+  /// Rejects a non-loopback address unless every connection must use TLS.
   private func checkRemoteAccess(at address: String) throws(NodeError) {
-    let requiresCertificates =
-      tls.map { $0.requiresClientCertificate && !$0.acceptsPlaintext } ?? false
-    guard !requiresCertificates else { return }
+    guard tls?.acceptsPlaintext ?? true else { return }
+    let (state, fix) =
+      tls == nil ? ("disabled", "configure TLS") : ("optional", "use --tls require")
     throw .configuration(
-      tls == nil
-        ? """
-        \(address) can be reached from other machines, but TLS is disabled; configure TLS, \
-        or pass --allow-remote if the network is trusted
-        """
-        : """
-        \(address) can be reached from other machines, but client certificates are optional; \
-        pass --tls-clients require and --tls require, or --allow-remote on a trusted network
-        """
+      """
+      \(address) can be reached from other machines, but TLS is \(state); \(fix), \
+      or pass --allow-remote if the network is trusted
+      """
     )
   }
 

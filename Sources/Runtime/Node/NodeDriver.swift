@@ -1,6 +1,7 @@
 import RoostBase
 import RoostDisk
 import RoostPlatform
+import RoostRaft
 import RoostReplica
 import RoostServer
 import RoostStorage
@@ -72,6 +73,8 @@ final class NodeDriver {
   /// The peer address of each connection that is waiting for a DNS lookup.
   private var awaitingDNS: [ConnectionID: String] = [:]
   private let archive: ArchiveManager?
+  /// The receiver of a backup, from the first attempt to restore one until the cluster exists.
+  private var backupReceiver: BackupReceiver?
   /// The TLS certificates, or `nil` if TLS is disabled.
   private var certificates: NodeCertificates?
   private var handshakeBudget = (members: 0, others: 0)
@@ -224,6 +227,7 @@ final class NodeDriver {
       archive.recordClockSample(server.clusterTime, at: wallTime, applied: applied, now: start)
     }
     archive?.copyRecentLog(through: storage.stableLogEnd, now: start)
+    if backupReceiver != nil { pollBackupReceiver() }
     if faults != nil { applyFaults(now: start) }
     handshakeBudget = (Self.handshakeLimit, Self.handshakeLimit)
     for id in deferredHandshakes { server.markReadable(id) }
@@ -243,6 +247,13 @@ final class NodeDriver {
     guard let next, failure == nil else { return nil }
     guard deferredHandshakes.isEmpty else { return start }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)
+  }
+
+  private func pollBackupReceiver() {
+    for (event, identity) in backupReceiver?.takeEvents() ?? [] {
+      server.didLoadBackup(event, for: identity)
+    }
+    if !server.replica.consensus.isNewCluster { backupReceiver = nil }
   }
 
   /// Disconnects partitioned peers and submits storage requests whose injected delay has elapsed.
@@ -334,6 +345,11 @@ final class NodeDriver {
       if case .save = work { audit.sync() }
       let isDelayed = faults?.delayIfNeeded(work, now: SystemClock.monotonicNanoseconds()) ?? false
       if !isDelayed { storage.perform(work) }
+    case .restore(let step, let identity):
+      var configuration = configuration
+      configuration.machine = server.replica.state.machine
+      backupReceiver = backupReceiver ?? BackupReceiver(configuration)
+      backupReceiver?.perform(step, for: identity)
     case .pollStorage: pollStorage()
     case .log(let message): configuration.log?(NodeLogLevel(message.severity), message.text)
     case .audit(let line):
@@ -341,7 +357,9 @@ final class NodeDriver {
       audit.add(line.record, isRejection: line.isRejection, from: address)
     case .notify(let notice): events.send(NodeEvent(notice))
     case .exit(.outdated(let reason)): failure = .outdated(reason)
-    case .exit(.outOfMemory(let reason)): failure = .configuration(reason)
+    case .exit(.outOfMemory(let reason)), .exit(.unusableBackup(let reason)):
+      failure = .configuration(reason)
+    case .exit(.restoreFailed(let reason)): failure = .disk(reason)
     case .yield: Thread.yield()
     }
   }

@@ -25,12 +25,10 @@ enum NodeStartup {
       budget.bufferByteCount
     )
     configuration.log?(.info, "opening the data directory \(configuration.dataDirectory)")
-    let isNewDirectory = (try? Directory(at: configuration.dataDirectory)) == nil
     let disk = try openDisk(configuration)
     let audit = try openAuditLog(in: configuration.dataDirectory, log: configuration.log)
     var configuration = configuration
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
-    try restoreIfRequested(on: disk, isNewDirectory: isNewDirectory, configuration, audit)
     var loader = StateLoader(machine: configuration.machine, budget: budget)
     if let index = recorder?.haltIndex { loader.replayEndIndex = index }
     let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
@@ -70,7 +68,30 @@ enum NodeStartup {
     if let time = journal.newestSnapshotName.flatMap(disk.modificationTime) {
       server.didMeasure(.snapshotTime, UInt64(clamping: time))
     }
+    try loadConfiguredBackup(into: &server, configuration)
     return (server, Storage(journal, loader), disk, audit)
+  }
+
+  /// Loads the backup that the node is configured to restore, unless another node or nobody does.
+  private static func loadConfiguredBackup(
+    into server: inout Server,
+    _ configuration: NodeConfiguration
+  ) throws(NodeError) {
+    guard case .restore(let path, let time, let salvages, let bump) = configuration.startMode else {
+      return
+    }
+    guard server.awaitsConfiguredBackup else {
+      let reason =
+        server.replica.consensus.isNewCluster
+        ? "the initial member with the lowest ID restores it for all"
+        : "\(configuration.dataDirectory) is already initialized"
+      configuration.log?(.warning, "skipping restore of \(path): \(reason)")
+      return
+    }
+    var loader = BackupLoader(configuration, revisionBump: bump, salvages: salvages) {
+      configuration.log?(.info, $0)
+    }
+    server.didLoadBackup(.loaded(try loader.load(from: path, until: time)))
   }
 
   /// Instantiates the application's state machine, if there is one, and returns its monitor.
@@ -128,9 +149,7 @@ enum NodeStartup {
     }
   }
 
-  /// Opens the journal and loads its snapshot.
-  ///
-  /// Creates the journal if it doesn't exist and the node is allowed to bootstrap or join.
+  /// Opens or creates the journal, and loads its snapshot.
   private static func open(
     _ disk: FileDisk,
     _ configuration: NodeConfiguration,
@@ -138,10 +157,8 @@ enum NodeStartup {
     _ audit: AuditLog
   ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
     let path = configuration.dataDirectory
-    let canCreateJournal = configuration.allowsBootstrap || configuration.allowsJoin
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
-      guard exists || canCreateJournal else { throw JournalError.identityMissing }
       if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "create log") }
       configuration.log?(.info, exists ? "loading the snapshot and log" : "creating a new log")
       var loader = loader
@@ -173,23 +190,12 @@ enum NodeStartup {
       }
       return (journal, recovered, state)
     } catch {
-      throw startupError(path: path, error: error, canCreateJournal: canCreateJournal)
+      throw startupError(path: path, error: error)
     }
   }
 
-  private static func startupError(
-    path: String,
-    error: JournalError,
-    canCreateJournal: Bool
-  ) -> NodeError {
+  private static func startupError(path: String, error: JournalError) -> NodeError {
     switch error {
-    case .identityMissing where !canCreateJournal:
-      .storage(
-        """
-        \(path) contains no log. To create a new cluster, pass --bootstrap. If this member lost \
-        its data, pass --join, and then replace it with kvctl member replace ID
-        """
-      )
     case .copiedDirectory:
       .storage(
         """
@@ -243,13 +249,14 @@ enum NodeStartup {
     }
     settings.isLoopback = { SocketAddress($0)?.isLoopback ?? false }
     settings.listenAddress = "\(validated.listen)"
-    settings.allowsBootstrap = configuration.allowsBootstrap
+    settings.creationMode = configuration.startMode.creationMode
     if configuration.replacesMembersAutomatically { settings.autoReplaceDelay = .seconds(5) }
     settings.frontends = configuration.frontends
     settings.makeEtcdSnapshot = EtcdSnapshotStream.make
     settings.encryption =
       configuration.tls.map { $0.acceptsPlaintext ? .accepted : .required } ?? .off
     settings.requiresClientCertificate = configuration.tls?.requiresClientCertificate ?? false
+    settings.rejectsAnonymousClients = !validated.listen.isLoopback && !configuration.allowsRemote
     let listenHost = configuration.listen.flatMap { NodeConfiguration.host(of: $0) }
     settings.hostNames = [Process.hostName, listenHost].compactMap(\.self)
     settings.auditsWrites = configuration.auditsWrites

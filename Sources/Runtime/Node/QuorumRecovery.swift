@@ -13,7 +13,7 @@ import RoostWire
 /// Turns a surviving member into a new single-node cluster after permanent loss of quorum.
 ///
 /// The new cluster starts with every entry in the member's log, including uncommitted ones. It has
-/// a new cluster ID, so old members can't connect to it if they return. The original files are
+/// a new identity, so old members can't connect to it if they return. The original files are
 /// moved to a subdirectory unmodified.
 public struct QuorumRecovery {
   /// A summary of the surviving member's data directory.
@@ -99,45 +99,43 @@ public struct QuorumRecovery {
 
   /// Converts the member into a single-node cluster.
   ///
-  /// - Parameter cluster: A unique, nonzero ID for the new cluster.
+  /// - Parameter cluster: A nonzero ID for the new cluster, or `nil` to keep the ID.
   /// - Returns: The path of the directory that now contains the original files.
   /// - Throws: ``NodeError`` if the ID is invalid or a disk operation fails. The original files
-  ///   stay intact, and ``resume(at:as:)`` completes an interrupted recovery.
-  public func perform(as cluster: UInt64) throws(NodeError) -> String {
-    let newClusterID = ClusterID(cluster)
-    guard newClusterID != .zero, newClusterID != identity.cluster else {
-      throw .usage(
-        "invalid cluster ID \(newClusterID): must be nonzero and differ from the old cluster ID"
-      )
-    }
-    let newIdentity = JournalIdentity(cluster: newClusterID, node: identity.node)
-    let incarnation = Incarnation(SystemRandom.next() | 1)
-    let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
-    let journal = seed.journal(of: newIdentity, incarnation: incarnation, members: [soleMember])
+  ///   stay intact, and ``resume(at:)`` completes an interrupted recovery.
+  public func perform(as cluster: UInt64? = nil) throws(NodeError) -> String {
+    guard cluster != 0 else { throw .usage("cluster ID must not be 0") }
+    var random = SplitMix64(seed: SystemRandom.next())
+    let journal = seed.journal(
+      of: Member(
+        identity.node,
+        incarnation: Incarnation(SystemRandom.next() | 1),
+        contact: contact
+      ),
+      in: cluster.map { ClusterID($0) } ?? identity.cluster,
+      identity: ClusterIdentity(random: &random)
+    )
+    let oldFiles: String
     do throws(JournalError) {
-      try Journal.replace(on: disk, with: journal) {
+      oldFiles = try Journal.replace(on: disk, with: journal) {
         reporter.update(seed.progress(afterWriting: $0))
       }
     } catch {
       throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
     try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
-    return "\(path)/\(Journal.backupDirectory(for: newClusterID))"
+    return "\(path)/\(oldFiles)"
   }
 
   /// Completes an interrupted quorum recovery.
   ///
-  /// - Parameters:
-  ///   - path: The data directory.
-  ///   - cluster: The new cluster ID that was passed to ``perform(as:)``.
+  /// - Parameter path: The data directory.
   /// - Returns: Whether an interrupted recovery was found and completed.
   /// - Throws: ``NodeError`` if the directory can't be opened or the recovery can't be completed.
-  public static func resume(at path: String, as cluster: UInt64) throws(NodeError) -> Bool {
+  public static func resume(at path: String) throws(NodeError) -> Bool {
     let disk = try open(path)
     do throws(JournalError) {
-      guard let identity = try Journal.unfinishedReplacement(on: disk) else { return false }
-      let newIdentity = JournalIdentity(cluster: ClusterID(cluster), node: identity.node)
-      return try Journal.finishReplacement(on: disk, as: newIdentity)
+      return try Journal.finishReplacement(on: disk)
     } catch {
       throw NodeError(error, "\(path): \(error)")
     }

@@ -58,8 +58,10 @@ final class RecentLogCopier: Sendable {
     for name in snapshots + segments where !copies.contains(name) || name == newestCopy {
       guard let source = try openUnlessArchived(name, in: data) else { continue }
       let size = try source.byteCount()
+      // The age is negative if the wall clock has stepped back.
+      let age = SystemClock.wallClock().seconds - (try source.modificationTime())
       if snapshots.contains(name), size > Self.largeSnapshotByteCount,
-        try source.modificationTime() + Self.minLargeSnapshotAge > SystemClock.wallClock().0
+        abs(age) < Self.minLargeSnapshotAge
       {
         return true
       }

@@ -50,7 +50,7 @@ enum BenchMember {
       peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
       dataDirectory: try arguments.string("data-dir")
     )
-    configuration.startMode = arguments.flag("bootstrap") ? .bootstrap : .existing
+    configuration.startMode = arguments.flag("bootstrap") ? .bootstrap : .join
     configuration.stateMachine = Values.self
     try await ClusterNode(configuration).run()
   }

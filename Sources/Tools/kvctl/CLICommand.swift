@@ -50,7 +50,7 @@ struct CLICommand: Sendable {
     (
       "Cluster",
       [
-        SetupCommand.command,
+        SetupCommand.command, InitCommand.command,
         StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
         MembersCommand.command, MemberCommand.command, ClustersCommand.command,
         ClusterCommand.command, SettingsCommand.command, BackupCommand.command,

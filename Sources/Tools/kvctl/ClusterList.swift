@@ -56,6 +56,20 @@ struct ClusterList {
     return WholeFile.exists(path) ? path : nil
   }
 
+  /// Copies a token to the file from which commands read it when they use the cluster.
+  static func saveToken(from path: String, for name: String) throws(UsageError) {
+    guard let directory = tokenDirectory, !name.contains("/") else {
+      throw UsageError("cannot save the token: set HOME or ROOST_HOME, and use a name without /")
+    }
+    do throws(SystemError) {
+      let token = try File.contents(of: path, limit: 4096)
+      try WholeFile.makeDirectory(directory)
+      try WholeFile.write(token, to: "\(directory)/\(name)")
+    } catch {
+      throw UsageError("cannot save the token: \(error)")
+    }
+  }
+
   static func read() throws(UsageError) -> ClusterList {
     var list = ClusterList()
     guard let configDirectory else { return list }

@@ -23,7 +23,7 @@ enum CommandSuggestion {
     ("move-leader, operator raft transfer-leader", "kvctl member lead ID"),
     ("snapshot, snapshot save, bgsave", "kvctl backup FILE"),
     ("snapshot status, snapshot inspect", "kvctl backup check FILE"),
-    ("snapshot restore, restore", "kvd --restore FILE; see Docs/operations/OPERATING.md"),
+    ("snapshot restore, restore", "kvctl init --restore FILE; see Docs/operations/OPERATING.md"),
     ("check perf", "kvbench --help"),
     ("make-mirror, kv export", "kvctl export PREFIX"),
     ("auth enable", "kvctl auth on"),

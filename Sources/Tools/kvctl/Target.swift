@@ -9,10 +9,16 @@ import RoostWire
 struct Target {
   static let options = connectionOptions + tlsOptions + formatOptions
 
+  static let tokenOption = Option(
+    "token-file",
+    .text("FILE"),
+    help: "File that contains your access token"
+  )
+
   private static let connectionOptions = [
     Option("cluster", .text("NAME"), short: "c", help: "A saved cluster (see 'kvctl clusters')"),
     Option("endpoints", .text("A,B,C"), help: "Node addresses: HOST:PORT, HOST, or a URL"),
-    Option("token-file", .text("FILE"), help: "File that contains your access token"),
+    tokenOption,
     Option(
       "timeout",
       .time,

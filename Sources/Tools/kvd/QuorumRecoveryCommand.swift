@@ -7,7 +7,8 @@ import RoostPlatform
 enum QuorumRecoveryCommand {
   struct RecoveryArguments {
     let path: String
-    let cluster: UInt64
+    /// The new cluster's ID, or `nil` to keep the ID.
+    let cluster: UInt64?
     let isConfirmed: Bool
     let salvages: Bool
   }
@@ -25,9 +26,15 @@ enum QuorumRecoveryCommand {
   private static func recover(_ arguments: Arguments) throws(NodeError) -> Int32 {
     let options = try ServerArguments.parseRecovery(arguments)
     let (path, cluster) = (options.path, options.cluster)
-    if try QuorumRecovery.resume(at: path, as: cluster) {
+    do throws(SystemError) {
+      // The service couldn't use files that belong to root.
+      try Process.becomeOwner(of: path)
+    } catch {
+      throw .system("\(error)")
+    }
+    if try QuorumRecovery.resume(at: path) {
       printMessage("Completed the interrupted quorum recovery.")
-      printNextSteps(path, cluster)
+      printNextSteps()
       return 0
     }
     let recovery = try QuorumRecovery(
@@ -36,18 +43,15 @@ enum QuorumRecoveryCommand {
       progress: printMessage
     )
     printSummary(recovery.finding)
-    if !options.isConfirmed, !confirm(cluster) {
+    if !options.isConfirmed, !confirm() {
       printMessage("Nothing was changed.")
       return NodeExitCode.usage
     }
     let oldFilesPath = try recovery.perform(as: cluster)
     printMessage(
-      """
-      Member \(recovery.finding.member) now forms cluster \(hex(cluster)). Old files: \
-      \(oldFilesPath)
-      """
+      "Member \(recovery.finding.member) now forms a cluster. Old files: \(oldFilesPath)"
     )
-    printNextSteps(path, cluster)
+    printNextSteps()
     return 0
   }
 
@@ -60,7 +64,9 @@ enum QuorumRecoveryCommand {
     )
     for line in finding.corruptions + finding.droppedKeys { printMessage("warning: \(line)") }
     guard !finding.otherMembers.isEmpty else { return }
-    let others = finding.otherMembers.map { "\($0)" }.joined(separator: " and ")
+    let others = finding.otherMembers.map { "\($0)" }.joined(
+      separator: finding.otherMembers.count == 2 ? " and " : ", "
+    )
     let isSingular = finding.otherMembers.count == 1
     printMessage(
       """
@@ -72,26 +78,24 @@ enum QuorumRecoveryCommand {
     )
   }
 
-  private static func confirm(_ cluster: UInt64) -> Bool {
+  private static func confirm() -> Bool {
     guard Process.isInteractive else {
       printMessage("error: cannot ask for confirmation without a terminal; pass --yes")
       return false
     }
-    Process.prompt("Create single-node cluster \(hex(cluster))? [y/N] ")
+    Process.prompt("Create a single-node cluster? [y/N] ")
     return ["y", "yes"].contains(readLine()?.lowercased())
   }
 
-  private static func printNextSteps(_ path: String, _ cluster: UInt64) {
+  private static func printNextSteps() {
     printMessage(
       """
-      Restart the node with --cluster-id \(hex(cluster)). A single-node cluster has no fault
-      tolerance, so add two members with empty data directories (old IDs can be reused):
-        kvd --id ID --cluster-id \(hex(cluster)) --join --listen ADDRESS --data-dir DIRECTORY
-        kvctl member add ADDRESS
+      Start the node. A single-node cluster has no fault tolerance, so also start the other nodes
+      with empty data directories, and add them:
+        kvctl member add ADDRESS...
       """
     )
   }
 
-  private static func hex(_ cluster: UInt64) -> String { String(cluster, radix: 16) }
   private static func printMessage(_ text: String) { Process.printError(text) }
 }

@@ -38,7 +38,8 @@ enum ServerArguments {
       guard !arguments.has("bump-revision") else {
         throw UsageError("--bump-revision requires --restore")
       }
-      let cluster = try readClusterID(&arguments)
+      let hasCluster = arguments.has("cluster") || arguments.has("cluster-id")
+      let cluster = hasCluster ? try readClusterID(&arguments) : nil
       return QuorumRecoveryCommand.RecoveryArguments(
         path: try arguments.string("data-dir"),
         cluster: cluster,
@@ -70,7 +71,8 @@ enum ServerArguments {
     _ arguments: inout Arguments,
     into configuration: inout NodeConfiguration
   ) throws(NodeError) {
-    if configuration.startMode == .join, !arguments.has("peers") {
+    let joins = arguments.flag("join")
+    if joins, !arguments.has("peers") {
       guard arguments.has("id") else { throw .usage("--join requires --id or --peers") }
       return
     }
@@ -84,9 +86,10 @@ enum ServerArguments {
         .find(listeningOn: configuration.listen.flatMap { HostAddress($0) })
       (configuration.id, address) = (match.id, match.address)
       // A host beyond the initial members shares their options, but must wait to be added.
-      if configuration.peers[match.id] == nil, configuration.startMode != .existing {
-        configuration.startMode = .join
-      }
+      if configuration.peers[match.id] == nil { configuration.startMode = .join }
+    } else if configuration.peers[configuration.id] == nil, !joins {
+      let ids = configuration.peers.keys.sorted()
+      throw .configuration("member ID \(configuration.id) is not among the peers \(ids)")
     }
     if configuration.listen == nil, let address, !address.isIPAddress {
       configuration.listen = address.wildcard
@@ -150,7 +153,7 @@ enum ServerArguments {
     if let backup {
       guard bootstraps else {
         throw .configuration(
-          "--restore creates a new cluster and requires --bootstrap on every initial member"
+          "--restore requires --bootstrap; to restore onto waiting nodes, run kvctl init --restore"
         )
       }
       return .restore(from: backup, until: time, salvages: salvages, revisionBump: bump ?? 0)
@@ -162,7 +165,7 @@ enum ServerArguments {
     guard time == nil else {
       throw .configuration("--restore-until requires --restore with the path of an archive")
     }
-    return bootstraps ? .bootstrap : joins ? .join : .existing
+    return bootstraps ? .bootstrap : .join
   }
 
   private static func readFrontends(_ arguments: inout Arguments) throws(UsageError) -> [Frontend] {

@@ -12,9 +12,9 @@ enum ServerOptions {
   static let usage = """
     usage: kvd --dev [OPTIONS]
            kvd --config FILE [OPTIONS]
-           kvd --cluster NAME --data-dir DIR --peers LIST --bootstrap [OPTIONS]
+           kvd --cluster NAME --data-dir DIR --peers LIST [OPTIONS]
            kvd --cluster NAME --data-dir DIR --id N --join --listen ADDRESS
-           kvd --force-new-cluster --cluster NAME --data-dir DIR [OPTIONS]
+           kvd --force-new-cluster --data-dir DIR [OPTIONS]
     """
 
   /// The text to print if there are no options.
@@ -34,6 +34,7 @@ enum ServerOptions {
 
     Runs one node of a Roost cluster and logs to standard error. SIGTERM and SIGINT
     shut it down gracefully. Durations and sizes need a unit, as in 300ms or 64MiB.
+    A node without data waits for 'kvctl init' or 'kvctl member add'.
 
     Each option can also be set with an environment variable, such as KVD_DATA_DIR
     for --data-dir. Flags take true or false. The command line takes precedence over
@@ -56,7 +57,7 @@ enum ServerOptions {
     Exit codes:
       0   clean shutdown
       64  usage error
-      65  data is missing, corrupt, or belongs to another node
+      65  data is incomplete, corrupt, or belongs to another node
       69  address unavailable
       71  out of threads or file descriptors
       74  disk I/O error, or the data directory is locked or inaccessible
@@ -102,11 +103,11 @@ enum ServerOptions {
       .text("NAME"),
       help: "Name to look for in --peers (default: this machine's host name)"
     ),
-    Option("bootstrap", help: "Allow creating a new cluster if the data directory is empty"),
     Option(
-      "join",
-      help: "With an empty data directory, wait for 'kvctl member add' or 'kvctl member replace'"
+      "bootstrap",
+      help: "For development: create a cluster without 'kvctl init' whenever all peers are empty"
     ),
+    Option("join", help: "Run a node that isn't listed in --peers, which is then optional"),
     Option(
       "auto-replace",
       help: """
@@ -127,7 +128,7 @@ enum ServerOptions {
     ),
     Option(
       "allow-remote",
-      help: "Allow listening on a non-loopback address without requiring client certificates"
+      help: "Allow plaintext and anonymous clients on a non-loopback address"
     ),
     Option(
       "protocols",
@@ -184,7 +185,7 @@ enum ServerOptions {
       .text("PATH"),
       help: """
         With --bootstrap, start from a backup file, an etcd snapshot, or a data directory's \
-        archive. Use the same one on every initial member
+        archive. Pass it to every initial member; the one with the lowest ID reads it
         """
     ),
     Option(
@@ -312,8 +313,7 @@ enum ServerOptions {
     Option(
       "force-new-cluster",
       help: """
-        After permanent loss of quorum, turn this member into a single-node cluster with a new \
-        cluster ID, and exit
+        After permanent loss of quorum, turn this member into a single-node cluster, and exit
         """
     ),
     Option(

@@ -21,7 +21,7 @@ extension InputGenerator {
   }
 
   private func controlFrame() -> (kind: FrameKind, body: [UInt8]) {
-    switch below(8) {
+    switch below(9) {
     case 0, 1: return (pick([.status, .clusterStatus]), [])
     case 2: return (.authenticate, expand("token"))
     case 3, 4:
@@ -39,9 +39,13 @@ extension InputGenerator {
         .replaceMember(MemberReplacement(member)),
       ])
       return (.admin, request.encoded())
+    case 7:
+      var request = InitRequest()
+      (request.backupByteCount, request.offset, request.part) = (number(), number(), key())
+      return (.initialize, request.encoded())
     default:
       // Clients must not be able to send the frames that members exchange.
-      return (FrameKind(rawValue: UInt8(16 + below(9))) ?? .event, request().encoded())
+      return (FrameKind(rawValue: UInt8(16 + below(11))) ?? .event, request().encoded())
     }
   }
 

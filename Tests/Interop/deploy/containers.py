@@ -63,17 +63,19 @@ class Walkthrough:
             "EXEC_DIR": network.directory, "IMAGE": "roost:old", "NEW_IMAGE": "roost:new"}
         self.start_control_plane()
         self.kubelet = Kubelet(network, image, self.kubectl)
-        self.writer = self.backup_started = None
+        self.writer = self.backup_started = self.backup_blocks = None
 
     def deploy_on_kubernetes(self, blocks):
-        self.follow(blocks)
+        self.follow(blocks[:1])
+        self.check_pods_wait()
+        self.follow(blocks[1:])
         context = tls_context(self.setup_dir, "billing")
         assert request(HOSTS[1], context, "PUT", "/v1/keys/invoices/1", "x")[0] == 403
-        assert request(HOSTS[1], tls_context(self.setup_dir), "GET", "/metrics")[0] == 403
+        assert request(HOSTS[1], tls_context(self.setup_dir), "GET", "/metrics")[0] == 401
         self.writer = Writer(HOSTS, context, "orders/")
 
     def take_a_backup(self, blocks):
-        self.backup_started = time.time()
+        self.backup_started, self.backup_blocks = time.time(), blocks
         self.follow(blocks)
         [backup] = self.kubelet.claim_dir("roost-backups").glob("*.roost")
         shutil.copy(backup, self.home / "restore.roost")
@@ -107,10 +109,18 @@ class Walkthrough:
         assert images.split() == ["roost:new"] * 3, images
 
     def restore_a_backup(self, blocks):
-        self.follow(blocks[:2])
+        self.follow(blocks[:1])
         self.writer.allow_loss(self.backup_started, time.time())
-        self.follow(blocks[2:])
+        self.follow(blocks[1:])
         assert self.check_writes(), "nothing was restored"
+        self.kubectl("delete", "job", "first-backup")
+        self.follow(self.backup_blocks)
+        assert len(list(self.kubelet.claim_dir("roost-backups").rglob("*.roost"))) == 2
+
+    def check_pods_wait(self):
+        wait_until("all pods are live", lambda: all(map(self.kubelet.is_live.get, PODS)))
+        for host in HOSTS:
+            assert request(host, tls_context(self.setup_dir), "GET", "/readyz")[0] == 503
 
     def start_control_plane(self):
         self.shell("""openssl genrsa -out accounts.key; echo secret,admin,1,system:masters >tokens
@@ -176,6 +186,9 @@ def check_compose(network, image):
         command = image.entrypoint + shlex.split(service["command"])
         workload.launch(command, {path: (directory, True)})
         workloads.append((workload, service["healthcheck"]["test"][1:]))
+    first = workloads[0][0]
+    wait_until(f"{first.name} is listening", (network.directory / "data-1/admin.socket").exists)
+    first.execute(*first.launcher, "kvctl", "init", "--timeout", "1m")
     for workload, health_check in workloads:
         wait_until(f"{workload.name} is healthy", lambda: not workload.execute(
             *workload.launcher, *health_check, check=False).returncode)

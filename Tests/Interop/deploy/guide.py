@@ -17,6 +17,10 @@ class Block:
         expected, masked = (re.sub(r"\d+", "#", text).strip() for text in (self.output, actual))
         assert masked.endswith(expected), f"expected:\n{self.output}got:\n{actual}"
 
+    def replacing(self, old, new):
+        """Returns the block as a reader with other hosts or files would type it."""
+        return Block(self.script.replace(old, new), self.output)
+
     def count_commands(self):
         """Counts commands, including chained and nested ones. A loop's body counts once."""
         lines = [line.strip() for line in self.script.replace("\\\n", " ").splitlines()]

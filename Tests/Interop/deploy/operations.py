@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Follows Docs/operations/OPERATING.md in order, on four containers that run systemd.
+"""Follows Docs/operations/OPERATING.md in order, on containers that run systemd.
 
 usage: operations.py DEBIAN_ROOT BIN_DIR
 
-DEBIAN_ROOT is the root file system that `.ci/run deploy` creates. Needs root and systemd-nspawn.
+DEBIAN_ROOT is the root file system that `.ci/run deploy` creates. Needs root, systemd-nspawn,
+Chromium, and certutil.
 """
 
 import json
@@ -15,24 +16,34 @@ import shutil
 import ssl
 import sys
 import time
+from pathlib import Path
 
-from guide import Block, read_sections, run_blocks
+from guide import read_sections, run_blocks
 from machines import PATH, ROOT, Machine, Network, isolate, run, step, wait_until
 from writer import Writer, request, tls_context
 
-HOSTS = ["node1", "node2", "node3"]
-SETUP_SECTIONS = ["Install the package", "Start a secure cluster"]
-MAX_SETUP_COMMANDS = 10
+sys.path.append(str(Path(__file__).parent.parent))
+from chromium import Browser  # noqa: E402
+
+INITIAL_HOSTS = ["node1", "node2", "node3"]
+ADDED_HOSTS = ["node4", "node5"]
+# The maximum number of commands in each procedure, and the sections that it consists of.
+COMMAND_LIMITS = {
+    "setup": (10, ["Install the package", "Start a secure cluster"]),
+    "quorum recovery": (5, ["Recover from quorum loss"]),
+    "restore": (5, ["Restore a backup"]),
+}
 
 
 class Walkthrough:
     """Has a method for each section, which stages its failure, runs it, and checks the result."""
 
-    def __init__(self, network, bin_dir):
-        self.network, self.bin_dir = network, bin_dir
+    def __init__(self, network, bin_dir, sections):
+        self.network, self.bin_dir, self.sections = network, bin_dir, sections
+        self.hosts = list(INITIAL_HOSTS)
         self.admin = Machine(network, "admin")
         self.servers = {}
-        self.provision(HOSTS)
+        self.provision(self.hosts)
         self.setup_dir = self.admin.path("/root/roost-setup")
         self.writer = None
 
@@ -52,11 +63,15 @@ class Walkthrough:
         self.output("kvd --config /usr/share/roost/roost.conf --check-config")
 
     def start_a_secure_cluster(self, blocks):
-        self.follow(blocks)
+        self.follow(blocks[:1])
+        assert not any(map(self.is_ready, self.hosts)), "the nodes didn't wait"
+        assert request("node1", tls_context(self.setup_dir), "GET", "/v1/status")[0] == 403
+        self.follow(blocks[1:])
+        assert self.admin.shell("kvctl init", check=False).returncode == 4
         for server in self.servers.values():
             assert server.shell("ps -o user= -C kvd").stdout == "roost\n"
             assert server.shell("runuser -u nobody cat /etc/roost/node.key", check=False).returncode
-        assert request("node1", tls_context(self.setup_dir), "GET", "/v1/keys/a")[0] == 403
+        assert request("node1", tls_context(self.setup_dir), "GET", "/v1/keys/a")[0] == 401
         self.output("kvctl setup --client stranger")
         self.check_authentication()
 
@@ -64,7 +79,31 @@ class Walkthrough:
         self.follow(blocks)
         context = tls_context(self.setup_dir, "billing")
         assert request("node2", context, "PUT", "/v1/keys/invoices/1", "x")[0] == 403
-        self.writer = Writer(HOSTS, context, "orders/")
+        self.writer = Writer(self.hosts, context, "orders/")
+
+    def open_the_dashboard(self, blocks):
+        wait_until("the writer is past orders/17", lambda: len(self.writer.writes) > 17)
+        value = self.output("kvctl get orders/17").strip()
+        self.follow(blocks[:1])
+        # The real machine is the workstation, because only it has Chromium.
+        home = self.network.directory / "workstation"
+        home.mkdir()
+        for path in ("alice.token", "roost-setup/ca.pem"):
+            shutil.copy(self.admin.path("/root") / path, home)
+        environment = {"PATH": f"{self.bin_dir}:{PATH}", "HOME": str(home)}
+        outputs = run_blocks(
+            blocks[1:], lambda script: run("bash", "-ec", script, cwd=home, env=environment))
+        assert outputs[-1].strip() == value, outputs
+        os.environ["HOME"] = str(home)
+        with Browser() as browser:
+            browser.open("https://node1:7401/")
+            browser.fill(".sign-in input", (home / "alice.token").read_text().strip())
+            browser.click(".sign-in button")
+            browser.expect("#account", "alice")
+            browser.expect(".tag.leader")
+            browser.go("key/orders/17")
+            browser.expect(".key pre", value)
+            assert not browser.console_errors, browser.console_errors
 
     def monitor_the_cluster(self, blocks):
         self.follow(blocks)
@@ -76,6 +115,13 @@ class Walkthrough:
         self.output(r"sed -i 's/^0 \* /* * /' /etc/cron.d/roost-backup")
         wait_until("cron has taken a backup", self.last_backup_time)
 
+    def prepare_a_server(self, blocks):
+        self.output("kvctl member lead 2")
+        self.provision(["node2"])
+        self.follow(blocks)
+        # The next section needs a server that has only lost its disk.
+        self.output("kvctl member replace 2 --yes")
+
     def replace_a_member(self, blocks):
         self.output("kvctl member lead 2")
         server = self.servers["node2"]
@@ -83,6 +129,7 @@ class Walkthrough:
         shutil.rmtree(server.path("/var/lib/roost"))
         server.boot()
         self.wait_for_alert('alertname="RoostMemberAwaitingReplacement",member="2"')
+        assert self.query('ALERTS{alertname="RoostNodeWaiting",instance="node2:7401"}')
         self.writer.wait_for_progress()
         self.follow(blocks)
         wait_until("the alert has cleared", lambda: self.query('ALERTS{alertstate="firing"}') == [])
@@ -90,10 +137,10 @@ class Walkthrough:
 
     def rotate_certificates(self, blocks):
         pids = self.pids()
-        old_certificates = {host: ssl.get_server_certificate((host, 7401)) for host in HOSTS}
+        old_certificates = {host: ssl.get_server_certificate((host, 7401)) for host in self.hosts}
         self.follow(blocks)
         self.writer.context = tls_context(self.setup_dir, "billing")
-        for host in HOSTS:
+        for host in self.hosts:
             new = (self.setup_dir / f"hosts/{host}/node.pem").read_text()
             assert new != old_certificates[host]
             wait_until(f"{host} serves its new certificate",
@@ -101,6 +148,20 @@ class Walkthrough:
         assert self.pids() == pids, "a node restarted"
         self.output("""cmp roost-setup/clients/prometheus.pem /etc/prometheus/roost/prometheus.pem
             cmp roost-setup/clients/backup.pem /etc/roost-backup/backup.pem""")
+
+    def replace_the_ca(self, blocks):
+        distribute = self.sections["Rotate certificates"][0]
+        self.output("cp roost-setup/clients/billing.pem roost-setup/clients/billing.key .")
+        for block in blocks:
+            self.follow([distribute, block])
+            self.writer.context = tls_context(self.setup_dir, "billing")
+            self.writer.wait_for_progress()
+        stolen = tls_context(self.setup_dir)
+        stolen.load_cert_chain(*(self.admin.path(f"/root/billing.{end}") for end in ("pem", "key")))
+        for host in self.hosts:
+            status, body = request(host, stolen, "GET", "/v1/keys/orders/17")
+            assert status == 0, f"a certificate from the old CA got {status} {body}"
+        self.wait_for_scrapes()
 
     def upgrade(self, blocks):
         self.output("""cp roost.deb old.deb
@@ -119,35 +180,65 @@ class Walkthrough:
                 # The link ends in "(deleted)" while the previous binary is running.
                 assert server.shell("readlink /proc/$(pidof kvd)/exe").stdout == "/usr/bin/kvd\n"
 
+    def undo_a_mistake(self, blocks):
+        self.output("kvctl put config/mailer right")
+        revision = json.loads(self.output("kvctl get config/mailer -o json"))["revision"]
+        self.output("kvctl put config/mailer wrong")
+        self.follow([block.replacing("--at 41", f"--at {revision}") for block in blocks])
+        assert self.output("kvctl get config/mailer").strip() == "right"
+
     def recover_from_quorum_loss(self, blocks):
+        survivor, others = self.hosts[-1], self.hosts[:-1]
+        lost = self.hosts[:len(self.hosts) // 2 + 1]
+        recover, add = blocks
         self.output("kvctl member lead 1")
         # A linearizable read shows that all earlier writes have reached the survivor.
         replicated = time.time()
-        wait_until("node3 has caught up", lambda: self.is_ready("node3"))
-        self.provision(["node1", "node2"])
-        self.wait_for_alert('alertname="RoostNoLeader"')
+        wait_until(f"{survivor} has caught up", lambda: self.is_ready(survivor))
+        self.provision(lost)
         self.writer.allow_loss(replicated, time.time())
-        assert request("node3", self.writer.context, "PUT", "/v1/keys/orders/x", "x")[0] != 200
-        self.follow(blocks)
-        self.output("kvctl backup check before-recovery.roost")
+        # The new servers start together and early, and must not form a cluster of their own.
+        self.prepare(lost)
+        self.wait_for_alert('alertname="RoostNoLeader"')
+        for host in self.hosts:
+            assert request(host, self.writer.context, "PUT", "/v1/keys/orders/x", "x")[0] != 200
+        empty = self.sections["Restore a backup"][0]
+        self.follow([empty.replacing("node1 node2 node3", " ".join(others[len(lost):]))])
+        self.follow([recover.replacing("node3", survivor)])
+        self.writer.wait_for_progress()
+        self.check_backups_are_kept()
+        self.follow([add.replacing("node1 node2", " ".join(others))])
         self.check_authentication()
-        self.check_fault_tolerance("node3")
+        self.check_fault_tolerance(survivor)
 
     def restore_a_backup(self, blocks):
-        for servers_are_lost in (True, False):
-            started = self.wait_for_next_backup()
-            finished = time.time()
-            self.writer.wait_for_progress()
-            if servers_are_lost:
-                self.provision(HOSTS)
-            # The old cluster acknowledges writes until the second block has stopped it.
-            marked = [*blocks[:2], Block("date +%s.%N\n", ""), *blocks[2:]]
-            stopped = float(self.follow(marked)[2])
-            self.writer.allow_loss(started, stopped)
-            missing = self.check_writes()
-            assert any(write.acknowledged > finished for write in missing), "nothing was restored"
-            self.check_authentication()
-            self.check_fault_tolerance("node2")
+        empty, restore = blocks
+        started = self.wait_for_next_backup()
+        finished = time.time()
+        backup = self.output("ls -t /var/backups/roost/*.roost").split()[0]
+        self.writer.wait_for_progress()
+        # Restore the small cluster onto new servers, and the large one in place.
+        if self.hosts == INITIAL_HOSTS:
+            self.provision(self.hosts)
+            self.prepare(self.hosts)
+        else:
+            self.follow([empty.replacing("node1 node2 node3", " ".join(self.hosts))])
+        self.writer.allow_loss(started, time.time())
+        self.follow([restore.replacing("/var/backups/roost/14.roost", backup)])
+        missing = self.check_writes()
+        assert any(write.acknowledged > finished for write in missing), "nothing was restored"
+        self.check_authentication()
+        self.check_fault_tolerance("node2")
+
+    def grow_to_five_nodes(self, blocks):
+        self.provision(ADDED_HOSTS)
+        self.follow(blocks)
+        # The writer shares this list.
+        self.hosts += ADDED_HOSTS
+        self.wait_for_scrapes()
+        assert f"={','.join(self.hosts)}\n" in self.output("cat /etc/cron.d/roost-backup")
+        self.check_fault_tolerance("node1")
+        self.wait_for_next_backup()
 
     def remove_package(self):
         server = self.servers["node1"]
@@ -160,6 +251,10 @@ class Walkthrough:
             self.servers[host].kill()
         for host in hosts:
             self.servers[host] = Machine(self.network, host, disabled_services=["prometheus"])
+
+    def prepare(self, hosts):
+        [block] = self.sections["Prepare a server"]
+        self.follow([block.replacing("node2", " ".join(hosts))])
 
     def follow(self, blocks):
         """Runs blocks in a terminal, because the guide shows kvctl's output for terminals."""
@@ -189,7 +284,8 @@ class Walkthrough:
 
     def wait_for_scrapes(self):
         expression = f"timestamp(roost_has_leader) > {time.time()} and roost_has_leader == 1"
-        wait_until("all nodes are scraped", lambda: len(self.query(expression) or []) == 3)
+        wait_until("all nodes are scraped",
+                   lambda: len(self.query(expression) or []) == len(self.hosts))
 
     def last_backup_time(self):
         backups = self.admin.path("/var/backups/roost").glob("*.roost")
@@ -207,6 +303,11 @@ class Walkthrough:
         self.output("systemctl stop cron")
         return next_minute
 
+    def check_backups_are_kept(self):
+        backup = self.output("ls -t /var/backups/roost/*.roost").split()[0]
+        result = self.admin.shell(f"kvctl backup --timeout 1m {backup}", check=False)
+        assert result.returncode == 4, result.stdout
+
     def check_authentication(self):
         context = tls_context(self.setup_dir, "stranger")
         status, body = request("node1", context, "GET", "/v1/keys/a")
@@ -219,18 +320,28 @@ class Walkthrough:
             assert "Failed with result" not in log, log
 
     def check_writes(self):
-        for host in HOSTS:
+        for host in self.hosts:
             wait_until(f"{host} is ready", lambda: self.is_ready(host))
             command = f"kvctl get -r orders/ --endpoints {host} --timeout 1m"
             missing = self.writer.check(lambda: self.output(command))
         return missing
 
     def check_fault_tolerance(self, host):
-        """Checks that the other members are a quorum, and that the node returns after a reboot."""
-        self.servers[host].kill()
+        """Checks that the cluster survives the loss of a minority that includes `host`."""
+        minority = [host, *(other for other in self.hosts if other != host)][:len(self.hosts) // 2]
+        for name in minority:
+            self.servers[name].kill()
         self.writer.wait_for_progress()
-        self.servers[host].boot()
-        wait_until(f"{host} is ready", lambda: self.is_ready(host))
+        for name in minority:
+            self.servers[name].boot()
+            wait_until(f"{name} is ready", lambda: self.is_ready(name))
+
+
+def check_command_counts(sections):
+    for name, (limit, titles) in COMMAND_LIMITS.items():
+        count = sum(block.count_commands() for title in titles for block in sections[title])
+        assert count <= limit, f"{name} takes {count} commands"
+        step(f"{name} takes {count} commands")
 
 
 def main():
@@ -239,21 +350,21 @@ def main():
     isolate()
     base, bin_dir = map(os.path.abspath, sys.argv[1:])
     sections = read_sections("OPERATING.md")
-    assert list(sections)[:2] == SETUP_SECTIONS and list(sections)[-1] == "Restore a backup"
-    count = sum(block.count_commands() for title in SETUP_SECTIONS for block in sections[title])
-    assert count <= MAX_SETUP_COMMANDS, f"secure setup takes {count} commands"
+    check_command_counts(sections)
+    assert list(sections)[-1] == "Grow to five nodes"
 
-    with Network(base, ["admin", *HOSTS], bin_dir) as network:
-        walkthrough = Walkthrough(network, bin_dir)
-        for title, blocks in sections.items():
+    with Network(base, ["admin", *INITIAL_HOSTS, *ADDED_HOSTS], bin_dir) as network:
+        walkthrough = Walkthrough(network, bin_dir, sections)
+        for title in [*sections, "Recover from quorum loss", "Restore a backup"]:
             step(title)
-            getattr(walkthrough, title.lower().replace(" ", "_"))(blocks)
+            getattr(walkthrough, title.lower().replace(" ", "_"))(sections[title])
             walkthrough.check_no_crashes()
             missing = walkthrough.check_writes() if walkthrough.writer else []
+        walkthrough.wait_for_next_backup()
         walkthrough.wait_for_scrapes()
         walkthrough.remove_package()
-        step(f"passed: setup took {count} commands; of {len(walkthrough.writer.writes)} "
-             f"acknowledged writes, the {len(missing)} missing ones were not promised")
+        step(f"passed: of {len(walkthrough.writer.writes)} acknowledged writes, "
+             f"the {len(missing)} missing ones were not promised")
 
 
 if __name__ == "__main__":

@@ -45,7 +45,8 @@ class Writer(threading.Thread):
         self.start()
 
     def run(self):
-        for number, host in enumerate(itertools.cycle(self.hosts)):
+        for number in itertools.count():
+            host = self.hosts[number % len(self.hosts)]
             key, value = f"{self.prefix}{number}", f"{number}-at-{host}"
             if request(host, self.context, "PUT", f"/v1/keys/{key}", value)[0] == 200:
                 self.writes.append(Write(key, value, time.time()))

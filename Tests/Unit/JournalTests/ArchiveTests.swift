@@ -79,9 +79,7 @@ import Testing
   @Test func removingExpiredFilesKeepsRetentionWindowReadable() throws {
     let disk = try Self.copy(of: try Self.makeHarness().disk)
     let names = try disk.list()
-    let expiredFiles = Archive.expiredFiles(among: names, in: disk) { name in
-      name.hasSuffix(".log") || name < "0000000000000030"
-    }
+    let expiredFiles = Archive.expiredFiles(among: names, in: disk, before: ClusterTime(48_000))
     #expect(
       expiredFiles.contains { $0.hasSuffix(".log") }
         && expiredFiles.contains { $0.hasSuffix(".snapshot") }
@@ -117,10 +115,54 @@ import Testing
     bytes += ClockSamples.line(timestamp: 61_000, ClusterTime(35_000_000_000))
     bytes += ClockSamples.line(timestamp: 121_000, ClusterTime(95_000_000_000)).dropLast(4)
     let samples = ClockSamples(bytes)
-    #expect(samples.time(at: 999) == nil)
-    #expect(samples.time(at: 3_000) == ClusterTime(7_000_000_000))
+    #expect(samples.times(at: 999) == [])
+    #expect(samples.times(at: 3_000) == [ClusterTime(7_000_000_000)])
     // Cluster time paused for 30 seconds while there was no leader.
-    #expect(samples.time(at: 60_000) == ClusterTime(35_000_000_000))
-    #expect(samples.time(at: 62_500) == ClusterTime(36_500_000_000))
+    #expect(samples.times(at: 60_000) == [ClusterTime(35_000_000_000)])
+    #expect(samples.times(at: 62_500) == [ClusterTime(36_500_000_000)])
+  }
+
+  /// Returns samples of the wall clock in seconds, which were taken every 60 s of cluster time.
+  private static func clock(_ seconds: [UInt64]) -> ClockSamples {
+    var samples = ClockSamples()
+    for (index, second) in seconds.enumerated() {
+      let time = ClusterTime(UInt64(index + 1) * 60_000_000_000)
+      samples.append(ClockSamples(ClockSamples.line(timestamp: second * 1000, time)))
+    }
+    return samples
+  }
+
+  private static func seconds(at wallTime: UInt64, of clock: ClockSamples) -> [UInt64] {
+    clock.times(at: wallTime * 1000).map { $0.rawValue / 1_000_000_000 }
+  }
+
+  @Test func wallClockThatSteppedBackMapsToEveryCandidate() {
+    let clock = Self.clock([1000, 1060, 1120, 1030, 1090, 1150, 1210])
+    let times = [999, 1010, 1070, 1090, 1200].map { Self.seconds(at: $0, of: clock) }
+    #expect(times == [[], [70], [130, 280], [150, 300], [410]])
+  }
+
+  @Test func timeBeforeArchiveHasNoCandidateAfterClockWasBrieflyBehind() {
+    #expect(Self.seconds(at: 500, of: Self.clock([1000, 1060, 100, 1180])) == [])
+  }
+
+  @Test func wallClockThatSteppedForwardAndBackMapsToTimeThatItShowed() {
+    let clock = Self.clock([1000, 1060, 90_000, 90_060, 1240, 1300])
+    let times = [1030, 1250, 50_000, 90_030].map { Self.seconds(at: $0, of: clock) }
+    #expect(times[0] == [90] && times[1] == [310] && times[3] == [210])
+    #expect(times[2].first == 180, "a skipped time maps to the step")
+  }
+
+  // Invariants: K10.
+  @Test func expiresByClusterTimeAndKeepsReadableSnapshotBeforeWindow() throws {
+    let disk = try Self.copy(of: try Self.makeHarness().disk)
+    func expiredSnapshots(before time: UInt64) throws -> [UInt64] {
+      Archive.expiredFiles(among: try disk.list(), in: disk, before: ClusterTime(time))
+        .filter { $0.hasSuffix(".snapshot") }.compactMap { UInt64($0.prefix(16), radix: 16) }
+    }
+    let expired = try [0, 40_000, 40_001, 60_001, .max].map(expiredSnapshots)
+    #expect(expired == [[], [], [20], [20, 40], [20, 40, 60]])
+    try disk.perform(.write("000000000000003c.snapshot", offset: 24, bytes: [0xEE, 0xEE]))
+    #expect(try expiredSnapshots(before: 60_001) == [20])
   }
 }

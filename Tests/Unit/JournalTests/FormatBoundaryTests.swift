@@ -196,8 +196,8 @@ import Testing
     #expect(
       clock == ClockSamples(Array("10 1000000\n20 5000000 3\n".utf8)) && clock != ClockSamples()
     )
-    let times = [9, 10, 12, 19, 21, .max].map { clock.time(at: $0)?.rawValue }
-    #expect(times == [nil, 1_000_000, 3_000_000, 5_000_000, 6_000_000, .max])
+    let times = [9, 10, 12, 19, 21, .max].map { clock.times(at: $0).map(\.rawValue) }
+    #expect(times == [[], [1_000_000], [3_000_000], [5_000_000], [6_000_000], [.max]])
     let timestamps = [0, 3, 5, 7].map { clock.timestamp(at: ClusterTime($0 * 1_000_000)) }
     #expect(timestamps == [10, 12, 20, 22])
   }

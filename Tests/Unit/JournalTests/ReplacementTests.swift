@@ -7,6 +7,8 @@ import Testing
 /// Tests replacing a directory's journal with one seeded for a different cluster.
 @Suite struct ReplacementTests {
   private static let identity = JournalIdentity(cluster: ClusterID(0xBEEF), node: NodeID(3))
+  private static let incarnation = Incarnation(0xABCD_EF12_0000_0005)
+  private static let oldDirectory = "before-abcdef12/"
 
   private struct ChunkSource: SnapshotSource {
     var remainingCount = 3
@@ -27,7 +29,7 @@ import Testing
     )
     return JournalSeed(
       of: identity,
-      incarnation: Incarnation(5),
+      incarnation: incarnation,
       SnapshotFileHeader(metadata: metadata, stateHash: 1),
       from: ChunkSource()
     )
@@ -55,7 +57,7 @@ import Testing
   private static func verifyNewJournal(_ disk: SimulatedDisk) throws {
     let (journal, recovered) = try Journal.open(on: disk, as: identity, settings: .tiny)
     #expect(recovered.snapshot?.header == seed().header && recovered.findings.isEmpty)
-    #expect(recovered.entries.isEmpty && recovered.incarnation == Incarnation(5))
+    #expect(recovered.entries.isEmpty && recovered.incarnation == incarnation)
     #expect(recovered.base == LogPosition(term: Term(6), index: LogIndex(40)))
     #expect(recovered.hardState == HardState(term: Term(6), vote: .zero))
     // An entry appended after the snapshot must survive reopening.
@@ -70,13 +72,13 @@ import Testing
   @Test func replacesJournalAndBacksUpOldFiles() throws {
     let harness = try Self.makeHarness()
     let originalFiles = try Self.oldFiles(of: harness.disk)
-    try Journal.replace(on: harness.disk, with: Self.seed(), settings: .tiny)
-    #expect(try Self.oldFiles(of: harness.disk, in: "before-beef/") == originalFiles)
+    let directory = try Journal.replace(on: harness.disk, with: Self.seed(), settings: .tiny)
+    #expect(directory + "/" == Self.oldDirectory)
+    #expect(try Self.oldFiles(of: harness.disk, in: Self.oldDirectory) == originalFiles)
     try Self.verifyNewJournal(harness.disk)
   }
 
-  /// After a crash, either the old journal is intact or repeating the call completes the
-  /// replacement.
+  /// After a crash, either the old journal is intact or the replacement can be finished.
   // Invariants: K11.
   @Test func survivesCrashDuringJournalReplacement() throws {
     var random = SplitMix64(seed: 3)
@@ -98,11 +100,13 @@ import Testing
         } else {
           interruptedCount += 1
         }
-        if owner != Self.identity {
+        let didFinish = try Journal.finishReplacement(on: disk)
+        #expect(didFinish == (owner == nil))
+        if owner == JournalHarness.identity {
           try Journal.replace(on: disk, with: Self.seed(), settings: .tiny)
         }
         #expect(
-          try Self.oldFiles(of: disk, in: "before-beef/") == originalFiles,
+          try Self.oldFiles(of: disk, in: Self.oldDirectory) == originalFiles,
           "after operation \(operation)"
         )
         try Self.verifyNewJournal(disk)

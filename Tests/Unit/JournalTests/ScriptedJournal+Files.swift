@@ -60,9 +60,8 @@ extension ScriptedJournal {
     let progress = { [self] (name: String) in print("reading \(name)") }
     switch line.command {
     case "files": print(try disk.files.list().joined(separator: " "))
-    case "exists":
-      print("unfinished replacement: \(try Journal.unfinishedReplacement(on: disk) != nil)")
-      print("exists: \(try Journal.exists(on: disk))")
+    case "exists": print("exists: \(try Journal.exists(on: disk))")
+    case "finish-replacement": print("finished: \(try Journal.finishReplacement(on: disk))")
     case "dump": try JournalInspection(of: disk).dump(to: { print($0) }, progress: progress)
     case "check":
       let result = try inspection(line).check(
@@ -82,15 +81,15 @@ extension ScriptedJournal {
       print("applied \(indexes), found \(findings)")
     case "start-times": print("\(try Archive.startTimes(on: disk))")
     case "expired":
-      let isOld = { FileName.snapshotIndex($0).map { $0.rawValue <= line.numbers[0] } ?? true }
-      print("\(Archive.expiredFiles(among: try disk.list(), in: disk, isOld: isOld))")
+      let start = ClusterTime(line["before"] ?? 0)
+      print("\(Archive.expiredFiles(among: try disk.list(), in: disk, before: start))")
     case "salvage-log": try salvageLog(line)
     case "salvage-snapshot": try salvageSnapshot(line)
     case "replace":
-      let identity = JournalIdentity(cluster: ClusterID(line["cluster"] ?? 77), node: NodeID(3))
+      let identity = JournalIdentity(cluster: ClusterID(77), node: NodeID(3))
       let seed = JournalSeed(
         of: identity,
-        incarnation: .zero,
+        incarnation: Incarnation(line["incarnation"] ?? 0),
         Self.header(line),
         from: Source(line)
       )

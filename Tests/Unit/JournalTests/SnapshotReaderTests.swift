@@ -46,7 +46,7 @@ import Testing
   }
 
   /// The offset of the first chunk.
-  private static let start = 71
+  private static let start = 89
 
   @Test(arguments: [0, 1, 99, 100, 101, 200, 250])
   func readsContentAndEveryByteRange(contentByteCount: Int) throws {

@@ -54,9 +54,9 @@ import Testing
     let name = "0000000000000001.log"
     try Data([1]).write(to: URL(filePath: "\(path)/\(name)"))
     let archive = try ArchiveFiles(at: path)
-    try archive.prune(before: 0, leaving: 0, nil)
+    try archive.prune(before: .zero, leaving: 0, nil)
     #expect(try Directory(at: path).names() == [name])
-    try archive.prune(before: 0, leaving: .max, nil)
+    try archive.prune(before: .zero, leaving: .max, nil)
     #expect(try Directory(at: path).names() == [])
   }
 

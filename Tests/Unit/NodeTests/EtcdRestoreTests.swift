@@ -32,7 +32,8 @@ import Testing
       try await ClusterNode(configuration).stop()
       Issue.record("the node started from a truncated snapshot")
     } catch { #expect("\(error)".contains("is corrupt and cannot be restored: it is truncated")) }
-    #expect(try FileManager.default.contentsOfDirectory(atPath: root) == ["snapshot.db"])
+    let names = try FileManager.default.contentsOfDirectory(atPath: root + "/data")
+    #expect(!names.contains { $0.contains(".snapshot") })
 
     try file.write(to: URL(fileURLWithPath: path))
     #expect(try BackupFile(at: path).check().cluster == 0xC1)

@@ -118,7 +118,10 @@ import Testing
     // A binary that lacks the state machine can restore the backup, but can't serve the data.
     var tool = configuration(nil, directory: "by-tool", cluster: 3)
     tool.startMode = restored.startMode
-    #expect(await startupError(tool).contains("application state machine"))
+    do {
+      try await ClusterNode(tool).run()
+      Issue.record("the node ran without the state machine")
+    } catch { #expect("\(error)".contains("application state machine")) }
     try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
   }
 
@@ -153,7 +156,7 @@ import Testing
   @Test(arguments: [false, true])
   func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
     let contents = try await populate(withSnapshot: withSnapshot)
-    for cluster in [2, 3] as [UInt64] {
+    for cluster in [nil, 3, nil] as [UInt64?] {
       _ = try QuorumRecovery(of: root + "/original").perform(as: cluster)
     }
     #expect(await startupError(configuration(ChangedCommand.self, cluster: 3)).contains("entry"))

@@ -30,7 +30,7 @@ import Testing
     }
   }
 
-  /// Restores a file that must be refused, and checks that no data directory is left behind.
+  /// Restores a file that must be refused, and checks that no snapshot is left behind.
   private static func restoreError(from path: String, salvages: Bool = false) async -> NodeError? {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
@@ -39,7 +39,8 @@ import Testing
     let error = await #expect(throws: NodeError.self) {
       try await ClusterNode(configuration).stop()
     }
-    #expect(!FileManager.default.fileExists(atPath: directory))
+    let names = try? FileManager.default.contentsOfDirectory(atPath: directory)
+    #expect(names?.contains { $0.contains(".snapshot") } == false)
     return error
   }
 

@@ -174,7 +174,7 @@ import Testing
         salvages: source == "salvage"
       )
       _ = try recovery.perform(as: 2)
-      configuration = embeddedNode("1", .existing, cluster: 2)
+      configuration = embeddedNode("1", .join, cluster: 2)
     }
     let node = try await ClusterNode(configuration)
     #expect(

@@ -133,7 +133,7 @@ struct TLSSessionTests {
     )
     let node = try peerCA.issueCertificate(
       "node 1",
-      hosts: ["IP:127.0.0.1", "DNS:KV.example.org", "IP:::1"]
+      hosts: ["IP:127.0.0.1", "DNS:KV.example.org", "IP:::1", "DNS:10.0.0.9"]
     )
     let user = try authority.issueCertificate("billing", hosts: ["IP:127.0.0.1"])
     let server = try Self.context(

@@ -24,6 +24,8 @@ import Testing
       ]
       bytes.append(prefixed: [])
     }
+    ClusterIdentity.zero.encode(into: &bytes)
+    bytes.append(littleEndian: UInt16(0))
     return try? Membership(decodingAll: bytes)
   }
 
@@ -85,7 +87,13 @@ import Testing
       Member(NodeID(3), incarnation: Incarnation(5), priority: 0, contact: [1, 2]),
       Member(NodeID(1), targetRole: .learner), Member(NodeID(9), priority: 255),
     ]
-    let membership = Membership(bootstrap: initialMembers)
+    let former = Membership(bootstrap: [Member(NodeID(3), contact: [7])])
+    let membership = Membership(
+      bootstrap: initialMembers,
+      identity: ClusterIdentity(11),
+      after: former
+    )
+    #expect(membership.identity == ClusterIdentity(11) && membership.removedContacts == [[7]])
     #expect(membership.members.map(\.id.rawValue) == [1, 3, 9])
     EncodingChecks.expectRoundTrip(membership)
     EncodingChecks.expectBitFlipsChangeValue(membership)
@@ -97,7 +105,7 @@ import Testing
     #expect(Self.membership(.joint, old: Self.flags(0), new: Self.flags(0b0111)) == nil)
     #expect(Self.membership(.joint, old: Self.flags(0b0111), new: Self.flags(0)) == nil)
     var duplicateIDBytes = Membership(voters: [NodeID(1), NodeID(2)]).encoded()
-    duplicateIDBytes.overwrite(at: duplicateIDBytes.count - 23, littleEndian: UInt64(1))
+    duplicateIDBytes.overwrite(at: duplicateIDBytes.count - 33, littleEndian: UInt64(1))
     #expect(throws: WireError.invalid("member order")) {
       try Membership(decodingAll: duplicateIDBytes)
     }

@@ -166,6 +166,8 @@ struct ScriptedNode {
     case "resign": core.stepDown(now: now, into: &effects)
     case "diverge": core.didDiverge(minRepairIndex: LogIndex(number), now: now, into: &effects)
     case "report": core.updateReport(Self.report(line), into: &effects)
+    case "bootstrap" where line.position("snapshot") != nil:
+      core.bootstrap(from: snapshot(line), now: now, into: &effects)
     case "bootstrap": core.bootstrap(Membership(bootstrap: members(line)), now: now, into: &effects)
     case "change":
       let (members, version) = (members(line), core.membership.version)

@@ -234,16 +234,63 @@ import Testing
   /// The restored cluster must not reuse any revision, fencing token, session ID, or lease ID that
   /// the original cluster issued before or after the backup.
   // Invariants: K9.
-  @Test func restoreAdvancesRevisionAndClusterTime() throws {
+  @Test func restoreAdvancesRevisionAndKeepsClusterTime() throws {
     let (server, client) = try Self.makeServer()
     var node = server
     let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)
     let content = try BackupContent(of: "backup", in: InMemoryFile(bytes))
     let seed = try content.seed()
     #expect(seed.state.revision.rawValue >= content.state.revision.rawValue + 1 << 32)
-    #expect(seed.state.time > content.state.time && seed.state.status.keys == 300)
+    #expect(seed.state.time == content.state.time && seed.state.status.keys == 300)
     #expect(seed.position == content.header.metadata.position)
-    // Every bootstrapping member must derive the same state from the backup.
     #expect(try content.seed().state == seed.state)
+  }
+
+  /// Returns a restored state that has each secret in another place, but none in a live key.
+  private static func stateWithDeletedSecrets() throws -> ReplicatedState {
+    var state = ReplicatedState().restoredInNewEpoch()
+    func put(_ key: String, _ value: String) throws {
+      try state.execute(.operation(.put(Put(key: Array(key.utf8), value: Array(value.utf8)))))
+    }
+    func delete(_ key: String, wantsPrevious: Bool) -> Command {
+      let options = WriteOptions(wantsPrevious: wantsPrevious)
+      return .operation(.delete(Delete(key: Array(key.utf8), options: options)))
+    }
+    for value in ["secret history", "live value"] { try put("a", value) }
+    try put("secret tombstone", "")
+    try state.execute(delete("secret tombstone", wantsPrevious: false))
+    try put("b", "secret one-shot reply")
+    try state.execute(delete("b", wantsPrevious: true))
+    guard case .sessionOpened(let reply) = try state.execute(.openSession(OpenSession(ttl: 60_000)))
+    else { throw Failure(.sessionExpired) }
+    try put("c", "secret session reply")
+    let first = SequenceNumber(1)
+    let identity = RequestIdentity.session(reply.session, first, firstIncomplete: first)
+    try state.execute(delete("c", wantsPrevious: true), as: identity)
+    return state
+  }
+
+  @Test(arguments: [false, true]) func backupOmitsDeletedValues(isEtcdFormat: Bool) throws {
+    let state = try Self.stateWithDeletedSecrets()
+    func texts(in bytes: [UInt8]) -> [String] {
+      ["live value", "secret history", "secret tombstone", "secret one-shot", "secret session"]
+        .filter { bytes.firstRange(of: Array($0.utf8)) != nil }
+    }
+    var (encoder, snapshot) = (StateEncoder(of: state), [UInt8]())
+    while let chunk = encoder.nextChunk() { snapshot += chunk }
+    #expect(texts(in: snapshot).count == 5)
+
+    var node = ServerDriver(voters: [1, 2], state: state)
+    let accepted = node.connectClient()
+    let client = try #require(accepted)
+    let reply = try Self.send(.beginLocal, on: client, of: &node)
+    guard case .started(let start) = reply else { throw UnexpectedReply(reply: reply) }
+    let bytes =
+      try isEtcdFormat ? state.etcdSnapshot() : Self.download(start, on: client, of: &node)
+    #expect(texts(in: bytes) == ["live value"])
+    let content =
+      try isEtcdFormat ? BackupContent.load(bytes) : BackupContent(of: "b", in: InMemoryFile(bytes))
+    #expect(content.header.stateHash == content.state.stateHash && content.header.epoch == 1)
+    #expect(try content.seed().reloadedState().entries() == state.entries())
   }
 }

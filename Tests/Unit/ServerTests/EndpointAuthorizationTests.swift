@@ -138,6 +138,9 @@ import Testing
     .forward: (.member, []), .forwardReply: (.member, []), .forwardAdmin: (.member, []),
     .bootstrap: (.member, []), .probe: (.member, []), .probeReply: (.member, []),
     .memberStatus: (.member, []), .memberStatusReply: (.member, []),
+    .forwardInit: (.member, []), .forwardInitReply: (.member, []),
+    // `ClusterCreationTests` covers who may create a cluster, which has no users until then.
+    .initialize: (.authenticated, InitRequest().encoded()),
   ]
 
   // Invariants: U1.

@@ -49,7 +49,7 @@ import Testing
   // MARK: Certificates
 
   // Invariants: I12.
-  @Test(arguments: [[], [1], [1, 2, 3]] as [[UInt64]], [2, 99] as [UInt64])
+  @Test(arguments: [[1], [1, 2, 3]] as [[UInt64]], [2, 99] as [UInt64])
   func rejectsUnrelatedCertificate(voters: [UInt64], member: UInt64) throws {
     var node = ServerDriver(voters: voters, incarnation: Self.incarnation) {
       $0.encryption = .required
@@ -60,9 +60,8 @@ import Testing
     #expect(node.auditLines.last?.isRejection == true)
   }
 
-  @Test(arguments: [[], [1, 2, 3]] as [[UInt64]])
-  func acceptsUnknownLeaderThatKnowsIncarnation(voters: [UInt64]) throws {
-    var node = ServerDriver(voters: voters, incarnation: Self.incarnation) {
+  @Test func acceptsUnknownLeaderThatKnowsIncarnation() throws {
+    var node = ServerDriver(voters: [1, 2, 3], incarnation: Self.incarnation) {
       $0.encryption = .required
     }
     let wrong = try connect(to: &node, as: 9, host: "m9", receiver: Self.incarnation + 1)
@@ -70,21 +69,19 @@ import Testing
     #expect(wrong.result == .wrongCertificate && right.result == .accepted)
   }
 
-  @Test(arguments: [[], [1, 2, 3]] as [[UInt64]])
-  func onlyEmptyNodeOffersItsIncarnationToRejectedPeer(voters: [UInt64]) throws {
-    var node = ServerDriver(voters: voters, incarnation: Self.incarnation) {
+  // Invariants: I12.
+  @Test(arguments: [false, true])
+  func emptyNodeChecksAddressesIfItHasPeers(hasPeers: Bool) throws {
+    var node = ServerDriver(voters: [], incarnation: Self.incarnation) {
       $0.encryption = .required
+      $0.peers = (hasPeers ? [1, 2] : []).map {
+        ServerSettings.Peer(id: NodeID($0), address: "m\($0)")
+      }
     }
-    let accepted = node.server.didAccept()
-    let id = try #require(accepted)
-    let certificate = PeerCertificate(commonName: "m9", canBeMember: true, hosts: ["m9"])
-    node.server.didCompleteTLSHandshake(id, certificate)
-    let hello = Hello(role: .member, cluster: ClusterID(7), sender: NodeID(9), receiver: NodeID(5))
-    node.receive(hello.encoded(), on: id)
-    node.turn()
-    let reply = try HelloReply(decodingAll: node.takeSent(on: id))
-    #expect(reply.result == .wrongCertificate)
-    #expect(reply.leader.rawValue == (voters.isEmpty ? Self.incarnation : 0))
+    let known = try connect(to: &node, as: 2, host: "m9", receiver: Self.incarnation)
+    let unknown = try connect(to: &node, as: 9, host: "m9", receiver: Self.incarnation + 1)
+    let expected: HandshakeResult = hasPeers ? .wrongCertificate : .accepted
+    #expect([known.result, unknown.result] == [expected, expected])
   }
 
   @Test func automaticReplacementRequiresTLSForRemoteMembers() {

@@ -21,12 +21,15 @@ import Testing
     var settings = JournalSettings.tiny
     private let journal: Journal
     private let membership = Membership(voters: [NodeID(1)])
+    private let term: Term
     private(set) var state = ReplicatedState()
     private var session = SessionID.zero
     private var keyCount: UInt64 = 0
 
-    init() throws {
-      settings.snapshotChunkByteCount = 4000
+    init(epoch: Int = 0, term: UInt64 = 1, chunkByteCount: Int = 4000) throws {
+      self.term = Term(term)
+      for _ in 0..<epoch { state.beginNewEpoch() }
+      settings.snapshotChunkByteCount = chunkByteCount
       settings.maxRetainedLogBytes = 0
       settings.repackDivisor = 1000
       journal = try Journal.open(on: disk, as: Self.identity, settings: settings).journal
@@ -45,8 +48,8 @@ import Testing
       state.apply(kind == .requests ? payload : [], at: index, time: time, into: &output)
       journal.append(
         ticket: index.rawValue,
-        hardState: HardState(term: Term(1), vote: NodeID(1)),
-        entries: [LogEntry(term: Term(1), index: index, time: time, kind: kind, payload: payload)],
+        hardState: HardState(term: term, vote: NodeID(1)),
+        entries: [LogEntry(term: term, index: index, time: time, kind: kind, payload: payload)],
         committed: LogIndex(index.rawValue - 1)
       )
       runUntilIdle()
@@ -64,7 +67,7 @@ import Testing
         keyCount += 1
         let put = Put(
           key: Array("k\(100 + keyCount)".utf8),
-          value: [UInt8](repeating: UInt8(keyCount), count: 1000),
+          value: [UInt8](repeating: UInt8(truncatingIfNeeded: keyCount), count: 1000),
           options: WriteOptions(lifetime: lifetime)
         )
         let sequence = SequenceNumber(keyCount)
@@ -126,11 +129,11 @@ import Testing
     func saveSnapshot() throws -> String {
       let metadata = SnapshotMetadata(
         index: state.appliedIndex,
-        term: Term(1),
+        term: term,
         time: state.time,
         membership: membership
       )
-      let header = SnapshotFileHeader(metadata: metadata, stateHash: state.stateHash)
+      let header = SnapshotFileHeader(of: state, at: metadata)
       journal.saveSnapshot(header, from: StateEncoder(of: state))
       runUntilIdle()
       return try #require(try names(".snapshot").last)
@@ -138,7 +141,7 @@ import Testing
 
     /// Skips ahead as if the leader had sent a snapshot.
     func restartLog(after index: LogIndex) {
-      let position = LogPosition(term: Term(1), index: index)
+      let position = LogPosition(term: term, index: index)
       journal.append(ticket: index.rawValue, restartAfter: position, entries: [])
       runUntilIdle()
     }
@@ -195,7 +198,11 @@ import Testing
   private static func start(_ seed: ClusterSeed) throws -> ReplicatedState {
     let disk = SimulatedDisk()
     let identity = JournalIdentity(cluster: ClusterID(8), node: NodeID(1))
-    let journal = seed.journal(of: identity, incarnation: Incarnation(1))
+    let journal = seed.journal(
+      of: Member(identity.node, incarnation: Incarnation(1)),
+      in: identity.cluster,
+      identity: ClusterIdentity(9)
+    )
     try Journal.replace(on: disk, with: journal, settings: .tiny)
     let (_, _, state) = try StateLoader()
       .openJournal(on: disk, as: identity, incarnation: .zero, settings: .tiny, wasMoved: false)
@@ -333,7 +340,7 @@ import Testing
     try inner.put(key: "forged", value: [1])
     try inner.changeUsers(.set(Array("intruder".utf8), [.admin]))
     var encoder = StateEncoder(of: inner.state)
-    var value = [UInt8](repeating: 0xFF, count: 5000) + (encoder.nextChunk() ?? []).dropLast(21)
+    var value = [UInt8](repeating: 0xFF, count: 5000) + (encoder.nextChunk() ?? []).dropLast(29)
     // This starts an item that extends past the end of the file.
     value += [14, 0, 0, 0x7F, 0]
     let fixture = try Fixture()
@@ -434,6 +441,45 @@ import Testing
     let report = try fixture.salvage(expecting: 41...45)
     #expect(report.contains("authentication is on") && report.contains("lease"), "\(report)")
     #expect(report.contains("0 of their requests were rejected"), "\(report)")
+  }
+
+  /// The keys were written in epoch 3, and the term of 5 is the only other bound on it.
+  // Invariants: K9.
+  @Test(arguments: ["state header", "first sector", "both ends", "whole file"], [0, 5])
+  func salvageNeverLowersEpoch(loss: String, laterWriteCount: Int) throws {
+    // Without the first sector, a salvage finds the second chunk only at its usual offset.
+    let isLarge = loss == "first sector"
+    let chunkByteCount = isLarge ? JournalSettings().snapshotChunkByteCount : 4000
+    let fixture = try Fixture(epoch: 3, term: 5, chunkByteCount: chunkByteCount)
+    try fixture.put(count: isLarge ? chunkByteCount / 1000 + 20 : 40)
+    let name = try fixture.saveSnapshot()
+    try fixture.put(count: laterWriteCount)
+    let end = try fixture.disk.byteCount(of: name)
+    let zeros = [UInt8](repeating: 0, count: 512)
+    switch loss {
+    case "state header": try fixture.damage(name, at: 1000)
+    case "whole file": try fixture.disk.perform(.remove(name))
+    default: try fixture.disk.perform(.write(name, offset: 0, bytes: zeros))
+    }
+    if loss == "both ends" { try fixture.damage(name, at: end - 100) }
+    let seed = try fixture.read(salvages: true).seed()
+    let state = try Self.start(seed)
+    #expect(seed.initialData.position.term.rawValue >= state.epoch)
+    #expect(state.epoch == (["state header", "first sector"].contains(loss) ? 4 : 6))
+    #expect(state.revision.rawValue > fixture.state.revision.rawValue + 1 << 31)
+  }
+
+  @Test func salvageThatLosesCachedReplyDoesNotRunRetry() throws {
+    let fixture = try Fixture()
+    try fixture.put(count: 40)
+    let id = OneShotID(high: 1, low: fixture.state.appliedIndex.rawValue)
+    try fixture.run(.put("once"))
+    let name = try fixture.saveSnapshot()
+    try fixture.damage(name, at: try fixture.disk.byteCount(of: name) - 100)
+    var state = try Self.start(fixture.read(salvages: true).seed())
+    let revision = state.revision
+    let reply = try state.execute(.put("once"), as: .oneShot(id, expiry: ClusterTime(1 << 30)))
+    #expect(reply.errorCode != nil && state.revision == revision)
   }
 
   @Test func salvageContinuesAfterCorruptLogGroup() throws {

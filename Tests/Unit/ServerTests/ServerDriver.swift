@@ -30,6 +30,8 @@ struct ServerDriver {
   init(
     voters: [UInt64] = [1],
     incarnation: UInt64 = 0,
+    identity: ClusterIdentity = .zero,
+    lostLogEnd: LogPosition = .start,
     state: ReplicatedState = ReplicatedState(),
     configure: (inout ServerSettings) -> Void = { _ in }
   ) {
@@ -47,8 +49,9 @@ struct ServerDriver {
         index: state.appliedIndex,
         term: term,
         time: state.time,
-        membership: members.isEmpty ? .none : Membership(bootstrap: members)
-      )
+        membership: members.isEmpty ? .none : Membership(bootstrap: members, identity: identity)
+      ),
+      lastPositionBeforeCorruption: lostLogEnd
     )
     node = InMemoryNode(settings, initialState: initialState, state: state)
   }
@@ -96,11 +99,16 @@ struct ServerDriver {
   }
 
   /// Completes the handshake of an outbound connection on behalf of the remote member.
-  mutating func completeHandshake(_ id: ConnectionID, as member: UInt64) {
+  mutating func completeHandshake(
+    _ id: ConnectionID,
+    as member: UInt64,
+    identity: ClusterIdentity = .zero
+  ) {
     server.didConnect(id)
     let reply = HelloReply(
       result: .accepted,
       cluster: ClusterID(7),
+      identity: identity,
       node: NodeID(member),
       leader: .zero,
       clusterTime: .zero

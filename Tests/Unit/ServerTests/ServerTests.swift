@@ -47,9 +47,9 @@ import Testing
     let bulk = try #require(node.dialed.last?.id)
     node.completeHandshake(bulk, as: 2)
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
-    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount).isEmpty)
+    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount) == [.bootstrap])
     node.turn(after: .seconds(5))
-    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount) == [.probe])
+    #expect(node.sentFrameKinds(on: bulk, after: Hello.byteCount) == [.bootstrap, .probe])
   }
 
   // Invariants: I3.
@@ -130,19 +130,6 @@ import Testing
   }
 
   // MARK: Limits
-
-  /// If the cluster grows and this node then loses its disk, restarting it with `--bootstrap` would
-  /// create a second cluster.
-  // Invariants: B2.
-  @Test func singleNodeBootstrapLogsReminderToRemoveFlag() {
-    var node = ServerDriver(voters: [], incarnation: 5) { settings in
-      settings.allowsBootstrap = true
-      settings.peers = [ServerSettings.Peer(id: NodeID(1), address: "m1")]
-    }
-    for _ in 0..<10 { node.turn(after: .milliseconds(100)) }
-    #expect(node.server.replica.consensus.membership.members.count == 1)
-    #expect(node.logLines.contains { $0.contains("remove --bootstrap") }, "\(node.logLines)")
-  }
 
   // Invariants: K17.
   @Test func throttlesRepeatedConnectionErrorLogs() {

@@ -49,16 +49,63 @@ import Testing
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.upgrade]
     plan.lifecycle.restores = [.backup]
-    Self.expect(.backupRestored, in: plan)
+    Self.expect(.backupRestored, .retryAfterRestore, in: plan)
   }
 
-  /// Regression test: a power failure while a failed restore removed its files left the staged
+  @Test func restoresBackupThroughInit() {
+    var plan = Self.makePlan()
+    (plan.lifecycle.usesInit, plan.lifecycle.restores) = (true, [.backup])
+    Self.expect(.clusterInitialized, .backupStreamed, in: plan)
+  }
+
+  @Test func interruptedAndConcurrentInitsCreateOneCluster() {
+    var missing: [CoverageMark] = [.initForwarded, .initContended, .initInterrupted]
+    for seed in UInt64(1)...30 where isFullTestRun || !missing.isEmpty {
+      var plan = Self.makePlan(seed: seed)
+      plan.lifecycle.usesInit = true
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "seed \(seed): \(report)")
+      missing.removeAll { report.marks[$0.rawValue] != nil }
+    }
+    #expect(missing == [])
+  }
+
+  // Invariants: B14.
+  @Test(arguments: [true, false]) func oldDisksSurviveSecondCluster(usesInit: Bool) {
+    var plan = Self.makePlan()
+    plan.lifecycle.usesInit = usesInit
+    plan.lifecycle.procedures = [.startOnEmptyDisks([0, 1, 2])]
+    Self.expect(.secondClusterElected, .survivedSecondCluster, in: plan)
+  }
+
+  @Test func grownClusterSurvivesSoleFounderOnEmptyDisk() {
+    var plan = Self.makePlan()
+    plan.bootstrapMemberCount = 1
+    plan.lifecycle.procedures = [.startOnEmptyDisks([0])]
+    Self.expect(.secondClusterElected, .survivedSecondCluster, in: plan)
+  }
+
+  // Invariants: B2.
+  @Test func emptyMajorityCannotCreateCluster() {
+    var plan = Self.makePlan()
+    plan.lifecycle.usesInit = true
+    plan.lifecycle.procedures = [.startOnEmptyDisks([0, 1])]
+    Self.expect(.secondClusterPrevented, in: plan)
+  }
+
+  @Test func detectsMembersThatIgnoreIdentities() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.startOnEmptyDisks([0, 1, 2])]
+    #expect(Self.violation(in: plan, with: .identityIgnored) == "clusters mixed")
+  }
+
+  /// Regression test: a power failure while a failed recovery removed its files left the staged
   /// identity behind, so the next attempt installed a journal without a snapshot.
   @Test func restoreSurvivesPowerFailureDuringCleanup() {
     var interruptionCount = 0
     for seed in UInt64(1)...100 where isFullTestRun || interruptionCount == 0 {
       var plan = Self.makePlan(seed: seed, nodeCount: 1)
-      plan.lifecycle.restores = [.backup]
+      plan.lifecycle.restores = [.survivor]
       let report = SimulatedCluster(plan, frontends: allFrontends).run()
       #expect(report.passed, "seed \(seed): \(report)")
       interruptionCount += report.marks[CoverageMark.restoreInterrupted.rawValue, default: 0]

@@ -17,6 +17,7 @@ extension SimulationPlan {
     let plan = SimulationPlan(seed: seed, duration: duration)
     let isCheap =
       plan.isCompact && plan.lifecycle.procedures.isEmpty && plan.lifecycle.restores.isEmpty
+      && !plan.lifecycle.usesInit
     return isCheap ? plan : compact(from: seed + 1, duration: duration)
   }
 

@@ -101,4 +101,58 @@ import Testing
     while encoder.nextChunk() != nil {}
     #expect(encoder.failure?.hasPrefix(StateEncoder.memoryCorruption) == true)
   }
+
+  // Invariants: K9.
+  @Test func restoreKeepsClusterTimeAndDeduplicatesOneShotRequest() throws {
+    var driver = Driver()
+    let expiry = ClusterTime(driver.time + 10 * Self.second)
+    let id = RequestIdentity.oneShot(OneShotID(high: 1, low: 1), expiry: expiry)
+    let reply = try driver.apply(id, Self.put("k", .unbounded))
+    let time = driver.state.time
+    driver.state = try ReplicatedState(chunks: Self.backup(of: driver.state))
+    _ = try Self.restore(&driver)
+    let revision = driver.state.revision
+    #expect(driver.state.time == time)
+    #expect(try driver.apply(id, Self.put("k", .unbounded)) == reply && reply.code == nil)
+    #expect(driver.state.revision == revision)
+    _ = try Self.keyCount(of: &driver, after: 11)
+    #expect(driver.state.replyCache.isEmpty && driver.state.hasAccurateQuotas)
+  }
+
+  private static func backup(of state: ReplicatedState) -> [[UInt8]] {
+    var (encoder, chunks) = (StateEncoder(backupOf: state), [[UInt8]]())
+    while let chunk = encoder.nextChunk() { chunks.append(chunk) }
+    return chunks
+  }
+
+  @Test func retryAfterRestoreDoesNotRunAgainIfBackupOmitsItsReply() throws {
+    var driver = Driver()
+    _ = try driver.applyOneShot(Self.put("k", .unbounded), as: .none)
+    let expiry = ClusterTime(driver.time + 10 * Self.second)
+    let id = RequestIdentity.oneShot(OneShotID(high: 1, low: 1), expiry: expiry)
+    let delete = Delete(key: Array("k".utf8), options: WriteOptions(wantsPrevious: true))
+    #expect(try driver.apply(id, .operation(.delete(delete))).code == nil)
+    _ = try driver.applyOneShot(Self.put("k", .unbounded), as: .none)
+    driver.state = try ReplicatedState(chunks: Self.backup(of: driver.state))
+    _ = try Self.restore(&driver)
+    #expect(try driver.apply(id, .operation(.delete(delete))).code == .alreadyAcknowledged)
+    #expect(driver.state.status.keys == 1)
+  }
+
+  @Test(arguments: UInt64(1)...2)
+  func backupOfRandomStateRestoresSameKeys(seed: UInt64) throws {
+    var (driver, workload) = (Driver(limits: .tiny), RandomWorkload(seed: seed))
+    for step in 1...300 {
+      let batch = workload.batch()
+      driver.time = workload.time
+      for reply in try driver.apply(batch) { workload.observe(reply) }
+      guard step % 30 == 0 else { continue }
+      var backup = driver
+      backup.state = try ReplicatedState(chunks: Self.backup(of: driver.state))
+      #expect(backup.state.stateHash == StateEncoder(backupOf: driver.state).stateHash)
+      var expected = driver
+      #expect(try Self.restore(&backup) == Self.restore(&expected))
+      #expect(try backup.read(.range(RangeQuery(.all))) == expected.read(.range(RangeQuery(.all))))
+    }
+  }
 }

@@ -29,6 +29,22 @@ import Testing
   }
 
   // Invariants: U2.
+  @Test func firstAdminHasOnlyCertificateAndOwnerCanAddToken() throws {
+    var driver = Driver()
+    driver.state.createFirstAdmin()
+    try driver.reload()
+    let certificate = Credential(commonName: bytes("admin").span)
+    #expect(try driver.applyOneShot(put("a", "1"), as: .none).code == .notAuthenticated)
+    #expect(try driver.applyOneShot(.user(.set(bytes("anna"), [])), as: certificate) == .done)
+    #expect(try driver.applyOneShot(.user(.set(bytes("bert"), [])), as: .owner) == .done)
+    let removal = Command.user(.remove(bytes("admin")))
+    #expect(try driver.applyOneShot(removal, as: certificate).code == .invalidAuthConfiguration)
+    let add = UserChange.addToken(user: bytes("admin"), label: bytes("a"), ttl: 0, .admin)
+    #expect(try driver.applyOneShot(.user(add), as: .owner) == .done)
+    #expect(try driver.applyOneShot(put("a", "1"), as: .admin).code == nil)
+  }
+
+  // Invariants: U2.
   @Test func rejectsRemovalOfLastAdmin() throws {
     var driver = try Driver.withAuthEnabled()
     let name = bytes("admin")

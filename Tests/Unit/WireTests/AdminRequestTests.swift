@@ -33,4 +33,30 @@ import Testing
     #expect(throws: WireError.self) { try MembershipChange(decodingAll: empty) }
     #expect(Self.change.updates.map(\.id) == [NodeID(1), NodeID(4)], "updates must be sorted")
   }
+
+  @Test func initMessagesRoundTrip() {
+    var request = InitRequest()
+    EncodingChecks.expectRoundTrip(request)
+    request.identity = ClusterIdentity(5)
+    request.members = [NodeID(4): "d:1", NodeID(2): "b:1"]
+    (request.backupByteCount, request.offset, request.part) = (9, 6, [1, 2, 3])
+    (request.revisionBump, request.salvages) = (InitRequest.maxRevisionBump, true)
+    EncodingChecks.expectRoundTrip(request)
+    EncodingChecks.expectBitFlipsChangeValue(request)
+    for stage in [InitReply.Stage.blocked, .refused, .receiving, .loading, .creating, .exists] {
+      let reply = InitReply(stage, "text", identity: ClusterIdentity(5), offset: 6)
+      EncodingChecks.expectRoundTrip(reply)
+      EncodingChecks.expectBitFlipsChangeValue(reply)
+    }
+  }
+
+  @Test func rejectsInvalidInitRequests() {
+    var requests = [InitRequest](repeating: InitRequest(), count: 4)
+    requests[0].revisionBump = InitRequest.maxRevisionBump + 1
+    requests[1].part = [UInt8](repeating: 0, count: InitRequest.maxPartSize + 1)
+    requests[2].members = [.zero: "a"]
+    for id in 0...InitRequest.maxMemberCount { requests[3].members[NodeID(UInt64(id + 1))] = "a" }
+    #expect(requests.compactMap { try? InitRequest(decodingAll: $0.encoded()) }.count == 0)
+    #expect((try? InitReply(decodingAll: Failure(.permissionDenied).encoded())) == nil)
+  }
 }

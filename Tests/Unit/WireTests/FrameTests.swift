@@ -90,6 +90,34 @@ import Testing
     EncodingChecks.expectBitFlipsRejected(Self.reply)
   }
 
+  @Test func identityReplacesClusterIDInMemberHandshake() {
+    // The identity equals the cluster ID, so only the flag tells the encodings apart.
+    let (cluster, identity) = (ClusterID(0xC1), ClusterIdentity(0xC1))
+    let hello = Hello(
+      role: .member,
+      cluster: cluster,
+      identity: identity,
+      sender: NodeID(2),
+      receiver: NodeID(3)
+    )
+    let reply = HelloReply(
+      result: .otherCluster,
+      cluster: cluster,
+      identity: identity,
+      node: NodeID(3),
+      leader: NodeID(1),
+      clusterTime: ClusterTime(77)
+    )
+    #expect(hello.identity == identity && hello.cluster == .zero && hello != Self.member)
+    #expect(reply.identity == identity && reply.cluster == .zero)
+    #expect(hello.encoded().count == Hello.byteCount)
+    #expect(reply.encoded().count == HelloReply.byteCount)
+    EncodingChecks.expectRoundTrip(hello)
+    EncodingChecks.expectRoundTrip(reply)
+    EncodingChecks.expectBitFlipsRejected(hello)
+    EncodingChecks.expectBitFlipsRejected(reply)
+  }
+
   @Test func handshakeHasDocumentedSizeAndMagic() {
     #expect(Self.client.encoded().count == Hello.byteCount)
     #expect(Self.reply.encoded().count == HelloReply.byteCount)

@@ -76,7 +76,7 @@ import Testing
     #expect(initial.peers == [1: "roost-0.roost:7401", 2: "roost-1.roost:7401"])
     let later = try parse("\(Self.pods) --bootstrap --restore r --host-name roost-2")
     #expect(later.id == 3 && later.startMode == .join && later.listen == "0.0.0.0:7401")
-    #expect(try parse("\(Self.pods) --host-name roost-1").startMode == .existing)
+    #expect(try parse("\(Self.pods) --host-name roost-1").startMode == .join)
   }
 
   @Test func clusterNameHasStableID() throws {
@@ -126,6 +126,7 @@ import Testing
     "--dev --join", "--dev --peers a", "--dev --cluster a --cluster-id 1", "--dev --cluster 0",
     "--cluster a --data-dir d --join", "--cluster a --data-dir d --id 1 --peers 1=a,b",
     "--cluster a --data-dir d --id 1 --peers 7401",
+    "--cluster a --data-dir d --id 2 --peers 1=a",
   ])
   func rejectsConflictingOrIncompleteOptions(commandLine: String) {
     #expect(throws: NodeError.self) { try parse(commandLine) }

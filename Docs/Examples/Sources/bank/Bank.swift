@@ -34,7 +34,7 @@ import RoostNode
       default:
         print(
           """
-          usage: bank serve ID v1|v2 bootstrap|join|existing|BACKUP
+          usage: bank serve ID v1|v2 bootstrap|join|BACKUP
                  bank add ID | deposit NAME AMOUNT | freeze NAME | balance ID NAME | backup FILE
           """
         )
@@ -54,14 +54,11 @@ import RoostNode
   static func serve(_ id: MemberID, release: String, mode: String) async throws {
     var configuration = NodeConfiguration(
       id: id,
-      // A restored cluster needs a new ID.
-      cluster: ProcessInfo.processInfo.environment["BANK_CLUSTER"].flatMap { UInt64($0) } ?? 1,
+      cluster: 1,
       peers: [id: address(id)],
       dataDirectory: "bank\(id)"
     )
-    let modes: [String: StartMode] = [
-      "bootstrap": .bootstrap, "join": .join, "existing": .existing,
-    ]
+    let modes: [String: StartMode] = ["bootstrap": .bootstrap, "join": .join]
     configuration.startMode = modes[mode] ?? .restore(from: mode)
     configuration.stateMachine = release == "v1" ? BankV1.self : BankV2.self
     configuration.log = { FileHandle.standardError.write(Data("\($0): \($1)\n".utf8)) }

@@ -11,6 +11,8 @@ package import RoostBase
 ///           all zeros if unauthenticated; all ones for the owner of the data directory
 package struct Credential: Hashable, Sendable {
   package static let byteCount = 16
+  /// The name of the first admin, which is also the common name of the admin certificate.
+  package static let adminName = "admin"
   /// The credential of an unauthenticated connection.
   package static let none = Credential(high: 0, low: 0)
   /// The credential of a connection to the admin socket in the node's data directory.

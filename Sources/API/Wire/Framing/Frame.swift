@@ -31,6 +31,8 @@ package enum FrameKind: UInt8, Sendable {
   ///
   /// Use `Query.currentUser` to find out which user the token belongs to.
   case authenticate = 12
+  /// An `InitRequest` from an operator, to which the node responds with an `InitReply`.
+  case initialize = 13
 
   /// A Raft message between members.
   case consensus = 16
@@ -40,7 +42,7 @@ package enum FrameKind: UInt8, Sendable {
   case forwardReply = 18
   /// An admin request that a member forwards to the leader, which responds with `forwardReply`.
   case forwardAdmin = 19
-  /// A `BootstrapNotice` exchanged between the initial members of a cluster.
+  /// A `BootstrapNotice`, in which a node tells a peer what it knows about the cluster.
   case bootstrap = 20
   /// An empty liveness probe, to which the peer replies on the same connection.
   case probe = 21
@@ -52,6 +54,9 @@ package enum FrameKind: UInt8, Sendable {
   ///
   /// The peer sends the reply over the connection that it dialed.
   case memberStatusReply = 24
+  /// An `InitRequest` that a node forwards to the founder, which responds with `forwardInitReply`.
+  case forwardInit = 25
+  case forwardInitReply = 26
 }
 
 /// The 20-byte header that precedes every frame body.

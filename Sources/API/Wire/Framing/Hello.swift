@@ -13,7 +13,8 @@ package enum ConnectionRole: UInt8, Sendable {
 ///     8       2     min version   oldest protocol version that the sender supports
 ///     10      2     max version   newest protocol version that the sender supports
 ///     12      1     role          1 client, 2 member
-///     13      3     reserved      0
+///     13      1     has identity  1 if a member sends its cluster's identity in place of the ID
+///     14      2     reserved      0
 ///     16      8     cluster       expected cluster ID; clients may send 0 to accept any
 ///     24      8     sender        the sender's member ID, or 0 for a client
 ///     32      8     receiver      expected member ID, or 0 to accept any
@@ -32,13 +33,16 @@ package struct Hello: Equatable, Sendable {
   package let minVersion: UInt16
   package let maxVersion: UInt16
   package let role: ConnectionRole
+  /// The cluster ID, or 0 if there is an ``identity``.
   package let cluster: ClusterID
+  package let identity: ClusterIdentity
   package let sender: NodeID
   package let receiver: NodeID
 
   package init(
     role: ConnectionRole,
     cluster: ClusterID,
+    identity: ClusterIdentity = .zero,
     sender: NodeID = .zero,
     receiver: NodeID = .zero
   ) {
@@ -46,7 +50,8 @@ package struct Hello: Equatable, Sendable {
     minVersion = Self.version
     maxVersion = Self.version
     self.role = role
-    self.cluster = cluster
+    self.cluster = identity == .zero ? cluster : .zero
+    self.identity = identity
     self.sender = sender
     self.receiver = receiver
   }
@@ -62,10 +67,7 @@ extension Hello: WireCodable {
     minVersion = try input.read()
     maxVersion = try input.read()
     let role = try input.read(UInt8.self)
-    guard try input.read(UInt8.self) == 0, try input.read(UInt16.self) == 0 else {
-      throw .invalid("reserved bytes")
-    }
-    cluster = try ClusterID(decoding: &input)
+    (cluster, identity) = try input.readCluster(afterReservedBytes: 2)
     sender = try NodeID(decoding: &input)
     receiver = try NodeID(decoding: &input)
     guard try input.read(UInt32.self) == CRC32C(of: checksummedBytes).value else { throw .checksum }
@@ -81,9 +83,7 @@ extension Hello: WireCodable {
     output.append(littleEndian: minVersion)
     output.append(littleEndian: maxVersion)
     output.append(role.rawValue)
-    output.append(littleEndian: UInt8(0))
-    output.append(littleEndian: UInt16(0))
-    cluster.encode(into: &output)
+    output.append(cluster, identity, afterReservedBytes: 2)
     sender.encode(into: &output)
     receiver.encode(into: &output)
     output.append(littleEndian: CRC32C(of: output.span.extracting(start...)).value)
@@ -95,7 +95,7 @@ package enum HandshakeResult: UInt8, Sendable {
   case accepted = 0
   /// There is no common protocol version. The reply contains the node's newest supported version.
   case unknownVersion = 1
-  /// The node belongs to a different cluster.
+  /// The node has a different cluster ID or identity.
   case otherCluster = 2
   /// The node's ID doesn't match the expected receiver.
   case otherMember = 3
@@ -119,21 +119,21 @@ package enum HandshakeResult: UInt8, Sendable {
 ///     8       2     version       negotiated protocol version
 ///     10      1     result        0 accepted, 1 unknown version, 2 wrong cluster, 3 wrong member,
 ///                                 4 unknown member, 5 busy, 6 not encrypted, 7 wrong certificate
-///     11      5     reserved      0
+///     11      1     has identity  1 if a member gets the cluster's identity in place of the ID
+///     12      4     reserved      0
 ///     16      8     cluster       the node's cluster ID
 ///     24      8     node          the node's ID
 ///     32      8     leader        the leader's ID, or 0 if unknown
 ///     40      8     cluster time  timestamp of the last applied entry
 ///     48      4     checksum      CRC-32C of bytes 0..<48
-///
-/// If an empty node can't match a member certificate to a known address, it rejects the handshake
-/// and sends its own incarnation in place of the leader.
 package struct HelloReply: Equatable, Sendable {
   package static let byteCount = 52
 
   package let version: UInt16
   package let result: HandshakeResult
+  /// The cluster ID, or 0 if there is an ``identity``.
   package let cluster: ClusterID
+  package let identity: ClusterIdentity
   package let node: NodeID
   package let leader: NodeID
   package let clusterTime: ClusterTime
@@ -141,13 +141,15 @@ package struct HelloReply: Equatable, Sendable {
   package init(
     result: HandshakeResult,
     cluster: ClusterID,
+    identity: ClusterIdentity = .zero,
     node: NodeID,
     leader: NodeID,
     clusterTime: ClusterTime
   ) {
     version = Hello.version
     self.result = result
-    self.cluster = cluster
+    self.cluster = identity == .zero ? cluster : .zero
+    self.identity = identity
     self.node = node
     self.leader = leader
     self.clusterTime = clusterTime
@@ -166,8 +168,7 @@ extension HelloReply: WireCodable {
       throw .invalid("handshake result")
     }
     self.result = result
-    guard try input.readBytes(5) == [0, 0, 0, 0, 0] else { throw .invalid("reserved bytes") }
-    cluster = try ClusterID(decoding: &input)
+    (cluster, identity) = try input.readCluster(afterReservedBytes: 4)
     node = try NodeID(decoding: &input)
     leader = try NodeID(decoding: &input)
     clusterTime = try ClusterTime(decoding: &input)
@@ -179,11 +180,35 @@ extension HelloReply: WireCodable {
     output.append(littleEndian: Hello.magic)
     output.append(littleEndian: version)
     output.append(result.rawValue)
-    output.append(contentsOf: [0, 0, 0, 0, 0])
-    cluster.encode(into: &output)
+    output.append(cluster, identity, afterReservedBytes: 4)
     node.encode(into: &output)
     leader.encode(into: &output)
     clusterTime.encode(into: &output)
     output.append(littleEndian: CRC32C(of: output.span.extracting(start...)).value)
+  }
+}
+
+extension Span<UInt8> {
+  /// Reads a handshake's identity flag, reserved bytes, and cluster field.
+  fileprivate mutating func readCluster(
+    afterReservedBytes count: Int
+  ) throws(WireError) -> (ClusterID, ClusterIdentity) {
+    let hasIdentity = try readFlag("identity flag")
+    guard try readBytes(count).allSatisfy({ $0 == 0 }) else { throw .invalid("reserved bytes") }
+    let value = try read(UInt64.self)
+    guard !hasIdentity || value != 0 else { throw .invalid("identity") }
+    return hasIdentity ? (.zero, ClusterIdentity(value)) : (ClusterID(value), .zero)
+  }
+}
+
+extension [UInt8] {
+  fileprivate mutating func append(
+    _ cluster: ClusterID,
+    _ identity: ClusterIdentity,
+    afterReservedBytes count: Int
+  ) {
+    append(identity == .zero ? 0 : 1)
+    append(contentsOf: repeatElement(0, count: count))
+    append(littleEndian: identity == .zero ? cluster.rawValue : identity.rawValue)
   }
 }

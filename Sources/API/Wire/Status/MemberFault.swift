@@ -19,6 +19,8 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
   case halted = 8
   /// The node runs on a data directory whose incarnation has been replaced.
   case replacedData = 9
+  /// The node at the member's address has the data of another cluster.
+  case otherCluster = 10
 
   /// A phrase to append to a node's name, as in "Node 3 is unreachable".
   package var summary: String {
@@ -32,12 +34,13 @@ package enum MemberFault: UInt8, CaseIterable, Sendable {
     case .lagging: "is lagging"
     case .halted: "is halted before a command that may crash it"
     case .replacedData: "is running on a data directory that was replaced"
+    case .otherCluster: "has the data of another cluster"
     }
   }
 
   /// Whether a member with this fault still responds to the leader's heartbeats.
   package var isResponsive: Bool {
-    ![.unreachable, .notReplicating, .lostData, .replacedData].contains(self)
+    ![.unreachable, .notReplicating, .lostData, .replacedData, .otherCluster].contains(self)
   }
 }
 
@@ -68,6 +71,8 @@ extension ClusterStatus {
   package func fault(of member: MemberSummary) -> MemberFault? {
     let observed = leader?.members.first { $0.id == member.id }?.fault
     guard let node = self[member.id] else {
+      let reports = nodes.flatMap(\.members).filter { $0.id == member.id }
+      if reports.contains(where: { $0.fault == .otherCluster }) { return .otherCluster }
       return unresponsiveMembers.contains { $0.id == member.id } ? .unreachable : observed
     }
     if node[.incarnation] != member.incarnation {

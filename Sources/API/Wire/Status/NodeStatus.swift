@@ -44,6 +44,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case fault = 13
   /// 1 if the node is waiting for the other initial members in order to bootstrap the cluster.
   case isBootstrapping = 14
+  /// The `ClusterIdentity` of the node's data, or 0 if it has none.
+  case clusterIdentity = 15
 
   /// The number of open client and peer connections.
   case connections = 16
@@ -172,7 +174,7 @@ package struct MemberSummary: Equatable, Sendable {
   package var nanosecondsSinceContact = UInt64.max
   /// The member's fault as observed by the leader.
   ///
-  /// Always `nil` in a follower's status.
+  /// A follower reports only ``MemberFault/otherCluster``.
   package var fault: MemberFault?
   /// The measurements of the reporting node's connections to the member.
   package var link = LinkStatistics()

@@ -27,12 +27,6 @@ extension Admin {
     }
     let node = try await state(ofNodeAt: address)
     let states = await status().compactMap(\.status).filter { $0.role != .outsider }
-    if let known = states.first, known.cluster != node.cluster {
-      throw ClientError(
-        .membershipRefused,
-        "the node at \(address) has cluster ID \(node.cluster); expected \(known.cluster)"
-      )
-    }
     if let member = states.first?.members.first(where: { $0.address.hasSuffix(":0") }) {
       throw ClientError(
         .membershipRefused,
@@ -45,26 +39,29 @@ extension Admin {
     return node.id
   }
 
-  /// Throws unless a node is empty or its ID is in use, in which case the leader checks it.
+  /// Throws unless a node is empty, or has this cluster's data and an ID that is in use.
   ///
-  /// The membership doesn't record former incarnations, so a replaced data directory can't be told
-  /// apart from a removed one, or from that of another cluster with the same ID.
+  /// In the second case, the leader checks whether that data is the member's.
   package func checkCanJoin(_ node: MemberState, at address: String) async throws {
-    guard !node.members.isEmpty else { return }
-    let response = await cluster.status()
-    guard let status = response.status else { throw ClientError.unreachable(response.failures) }
-    let isMember = status.members.contains {
-      $0.id.rawValue == node.id.rawValue && $0.targetRole != .gone
+    let states = await status().compactMap(\.status).filter { $0.role != .outsider }
+    // The endpoints may include the node itself, even if it belongs to another cluster.
+    let others = states.filter { $0.incarnation != node.incarnation }
+    guard let known = others.max(by: { $0.membershipVersion < $1.membershipVersion }) else {
+      return
     }
-    guard !isMember else { return }
-    throw ClientError(
-      .membershipRefused,
-      """
-      the node at \(address) has a data directory that was replaced, was removed, or belongs to \
-      another cluster; move the directory aside and restart the node, but keep the directory until \
-      you have verified the cluster's data
-      """
-    )
+    let problem: String
+    if known.cluster != node.cluster {
+      problem = "has cluster ID \(node.cluster); expected \(known.cluster)"
+    } else if node.members.isEmpty {
+      return
+    } else if node.identity != known.identity {
+      problem = "\(MemberFault.otherCluster.summary); move its data directory aside and restart it"
+    } else if !known.members.contains(where: { $0.id == node.id && $0.targetRole != "removed" }) {
+      problem = "has the data of a removed member; restart it with an empty data directory"
+    } else {
+      return
+    }
+    throw ClientError(.membershipRefused, "the node at \(address) \(problem)")
   }
 
   /// Removes a member from the cluster, or does nothing if there is no such member.

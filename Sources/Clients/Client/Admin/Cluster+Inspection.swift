@@ -36,6 +36,17 @@ extension Cluster {
     _ = try await run(.configure(setting, value))
   }
 
+  /// Sends one step of creating the cluster to an endpoint.
+  package func send(_ request: InitRequest, at endpoint: Int) async throws -> InitReply {
+    let call = CallKind.initialize(endpoint: endpoint, request)
+    switch await engine.call(call, within: .seconds(5)).result {
+    case .failed(let failure): throw ClientError.error(for: failure)
+    case .replied(let bytes):
+      if let reply = try? InitReply(decodingAll: bytes) { return reply }
+      throw (try? Failure(decodingAll: bytes)).map { ClientError($0) } ?? .unexpectedReply
+    }
+  }
+
   /// Queries every endpoint for its node and cluster status, and merges the responses.
   package func status(within timeout: Duration = .seconds(2)) async -> ClusterStatusResult {
     let responses = await withTaskGroup(of: (Int, CallResult, CallResult).self) { group in

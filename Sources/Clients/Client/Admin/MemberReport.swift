@@ -77,6 +77,7 @@ public struct MemberState: Sendable, Equatable {
   /// Whether the node is a leader that found no majority with the same state.
   let isStateSplit: Bool
   let cluster: ClusterID
+  let identity: ClusterIdentity
   /// The highest feature level that the node's binary supports.
   public let supportedFeatureLevel: UInt64
   /// The log's active feature level.
@@ -142,6 +143,7 @@ public struct MemberState: Sendable, Equatable {
     haltedEntry = status[.haltedEntry] == 0 ? nil : status[.haltedEntry]
     isStateSplit = status[.isStateSplit] != 0
     cluster = status.cluster
+    identity = ClusterIdentity(status[.clusterIdentity])
     supportedFeatureLevel = status[.supportedFeatureLevel]
     featureLevel = status[.featureLevel]
     isFeatureLevelPinned = status[.isLevelHeld] != 0

@@ -36,25 +36,23 @@ struct StatusMerger {
     return ClusterStatus(responder: responder.node.node, nodes: best.values.map { $0.node })
   }
 
-  /// A sentence that describes how the statuses come from separate clusters, if they do.
+  /// A description of the separate clusters that the statuses come from, if there are several.
   var conflict: String? {
-    let nodes = reports.map(\.node).filter { !$0.members.isEmpty }
-    if let first = nodes.first, let other = nodes.first(where: { $0.cluster != first.cluster }) {
+    let groups = Dictionary(grouping: reports.filter { !$0.node.members.isEmpty }) {
+      [$0.node.cluster.rawValue, $0.node[.clusterIdentity]]
+    }
+    guard groups.count > 1 else { return nil }
+    let sentences = groups.values.map { group in
+      let names = Set(group.map { Self.describe($0.node) }).sorted()
+      let node = group.map(\.node).max { $0.lastIndex < $1.lastIndex } ?? NodeStatus()
+      // Without a leader, a node may not have applied its log, so it would seem to have no keys.
+      let keys = node.leader == .zero ? "no leader" : "\(node[.keys]) keys"
       return """
-        The endpoints belong to different clusters: node \(first.node) has cluster ID \
-        \(first.cluster), and node \(other.node) has \(other.cluster).
+        Identity \(ClusterIdentity(node[.clusterIdentity])) (cluster \(node.cluster), \
+        \(node.lastIndex) log entries, \(keys)): \(names.joined(separator: ", ")).
         """
     }
-    // A node that bootstrapped alone may learn that it was replaced before it elects itself.
-    let leaders = nodes.filter { $0.role == .leader || $0.members.map(\.id) == [$0.node] }
-    for leader in leaders {
-      guard let other = leaders.first(where: { Self.areStrangers(leader, $0) }) else { continue }
-      return """
-        Two separate clusters have the same ID: one is led by \(Self.describe(leader)), and the \
-        other by \(Self.describe(other)).
-        """
-    }
-    return nil
+    return "The nodes belong to different clusters. " + sentences.sorted().joined(separator: " ")
   }
 
   /// Returns whether a report comes from a replaced node at an address that the member has left.
@@ -76,25 +74,8 @@ struct StatusMerger {
     return criteria.reduce(0) { $0 * 2 + ($1 ? 1 : 0) }
   }
 
-  /// Returns whether two statuses come from different nodes, neither of which lists the other.
-  ///
-  /// A node that just restarted masks the incarnations that it relays, so nodes that agree on each
-  /// other's addresses also count as acquainted.
-  private static func areStrangers(_ first: NodeStatus, _ second: NodeStatus) -> Bool {
-    func lists(_ node: NodeStatus, _ other: NodeStatus) -> Bool {
-      node.members.contains { $0.id == other.node && $0.incarnation == other[.incarnation] }
-    }
-    return !lists(first, second) && !lists(second, first)
-      && [first.node, second.node].contains {
-        address(of: $0, in: first) != address(of: $0, in: second)
-      }
-  }
-
-  private static func address(of member: NodeID, in status: NodeStatus) -> String? {
-    status.members.first { $0.id == member }?.address
-  }
-
-  private static func describe(_ leader: NodeStatus) -> String {
-    "node \(leader.node) at \(address(of: leader.node, in: leader) ?? "an unknown address")"
+  private static func describe(_ status: NodeStatus) -> String {
+    let address = status.members.first { $0.id == status.node }?.address
+    return "node \(status.node)" + (address.map { " at \($0)" } ?? "")
   }
 }

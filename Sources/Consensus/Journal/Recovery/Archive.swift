@@ -49,22 +49,29 @@ package enum Archive {
     }.sorted()
   }
 
-  /// Returns the files that aren't needed to restore to any time in the retention period.
+  /// Returns the files that aren't needed to restore to any cluster time from `start` on.
   ///
-  /// The archive must keep the newest snapshot written before that period and everything after it.
+  /// The archive must keep the newest snapshot before that time and everything after it.
   ///
   /// - Parameters:
   ///   - names: The names of all files in the archive.
   ///   - files: The directory that contains them.
-  ///   - isOld: Returns whether a file was last modified before the retention period.
+  ///   - start: The beginning of the retention period.
   /// - Returns: The file names, in a safe order for removal.
   package static func expiredFiles(
     among names: [String],
     in files: any ReadableFiles,
-    isOld: (String) -> Bool
+    before start: ClusterTime
   ) -> [String] {
     let snapshots = names.compactMap { name in FileName.snapshotIndex(name).map { ($0, name) } }
-    guard let firstNeededIndex = snapshots.filter({ isOld($0.1) }).map(\.0).max() else { return [] }
+    var firstNeededIndex = LogIndex.zero
+    for (index, name) in snapshots.sorted(by: { $0.0 < $1.0 }) {
+      // A snapshot whose header is unreadable can't be the starting point of a restore.
+      guard let header = try? SnapshotReader(name, in: files, of: nil).header else { continue }
+      guard header.metadata.time < start else { break }
+      firstNeededIndex = index
+    }
+    guard firstNeededIndex > .zero else { return [] }
     let segments = names.filter { FileName.segmentNumber($0) != nil }.sorted()
     var expiredNames = snapshots.filter { $0.0 < firstNeededIndex }.map(\.1)
     for (name, next) in zip(segments, segments.dropFirst()) {
@@ -75,6 +82,16 @@ package enum Archive {
       expiredNames.append(name)
     }
     return expiredNames
+  }
+
+  /// Sorts files by the index at which they start, with the copies of files in use last.
+  package static func oldestFirst(_ names: [String], in files: any ReadableFiles) -> [String] {
+    let indexes = names.map { name -> LogIndex in
+      guard !name.hasPrefix(copyPrefix) else { return LogIndex(.max) }
+      return FileName.snapshotIndex(name) ?? header(of: name, in: files)?.summary.last.index
+        ?? .zero
+    }
+    return zip(indexes, names).sorted { $0 < $1 }.map(\.1)
   }
 
   static func header(of segment: String, in files: any ReadableFiles) -> SegmentHeader? {
@@ -102,6 +119,9 @@ extension Journal {
 /// Each line of the file contains decimal numbers: Unix time in milliseconds, cluster time in
 /// nanoseconds, and the member's applied index if it was up to date. The last line may be cut off.
 package struct ClockSamples: Equatable, Sendable {
+  /// The nanoseconds by which neighboring samples can disagree although the clock didn't step.
+  private static let resolution: UInt64 = 1_500_000_000
+
   package private(set) var samples: [(timestamp: UInt64, time: ClusterTime, applied: LogIndex?)] =
     []
 
@@ -131,8 +151,8 @@ package struct ClockSamples: Equatable, Sendable {
 
   /// Appends the samples of `other` that are newer than all of these.
   package mutating func append(_ other: ClockSamples) {
-    let newest = samples.last?.timestamp ?? 0
-    samples += other.samples.filter { $0.timestamp > newest }
+    let newest = samples.last?.time
+    samples += other.samples.filter { sample in newest.map { sample.time > $0 } ?? true }
   }
 
   /// Returns the latest cluster time at which no entry after `index` had been committed.
@@ -150,16 +170,38 @@ package struct ClockSamples: Equatable, Sendable {
     return sample.timestamp + (time.rawValue - sample.time.rawValue) / 1_000_000
   }
 
-  /// Returns the cluster time at a Unix time in milliseconds, or `nil` if it precedes all samples.
-  package func time(at timestamp: UInt64) -> ClusterTime? {
-    guard let index = samples.lastIndex(where: { $0.timestamp <= timestamp }) else { return nil }
-    let elapsed = (timestamp - samples[index].timestamp).multipliedReportingOverflow(by: 1_000_000)
-    let start = samples[index].time.rawValue
-    let end = start.addingReportingOverflow(elapsed.overflow ? .max : elapsed.partialValue)
-    let time = end.overflow ? .max : end.partialValue
-    // Cluster time doesn't advance without a leader, so clamp the estimate to the next sample.
-    let next = index + 1 < samples.count ? samples[index + 1].time.rawValue : .max
-    return ClusterTime(max(start, min(time, next)))
+  /// Returns the cluster times at which the wall clock showed a Unix time in milliseconds.
+  ///
+  /// The result is in ascending order. It has several elements if the wall clock stepped back, and
+  /// none if the timestamp precedes all samples.
+  ///
+  /// The wall clock can pass a timestamp while cluster time stands still, either during an outage
+  /// or in a forward step. That counts only if it never showed the timestamp at another time.
+  package func times(at timestamp: UInt64) -> [ClusterTime] {
+    var (shown, skipped) = ([UInt64](), [UInt64]())
+    for (index, sample) in samples.enumerated() where sample.timestamp <= timestamp {
+      let elapsed = (timestamp - sample.timestamp).multipliedReportingOverflow(by: 1_000_000)
+      let sum = sample.time.rawValue.addingReportingOverflow(elapsed.partialValue)
+      let time = elapsed.overflow || sum.overflow ? .max : sum.partialValue
+      guard index + 1 < samples.count else {
+        skipped.append(time)
+        break
+      }
+      let next = samples[index + 1]
+      if time <= next.time.rawValue {
+        shown.append(time)
+      } else if timestamp < next.timestamp {
+        skipped.append(max(sample.time, next.time).rawValue)
+      }
+    }
+    var times: [ClusterTime] = []
+    // A clock that was briefly behind skips timestamps from before the archive on its way back.
+    let usesSkipped = shown.isEmpty && timestamp >= samples.first?.timestamp ?? 0
+    for time in (usesSkipped ? skipped : shown).sorted()
+    where times.last.map({ time - $0.rawValue > Self.resolution }) ?? true {
+      times.append(ClusterTime(time))
+    }
+    return times
   }
 
   package static func == (lhs: ClockSamples, rhs: ClockSamples) -> Bool {

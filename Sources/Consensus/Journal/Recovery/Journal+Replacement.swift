@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostRaft
 
 /// The initial contents of a journal that is restored from another cluster's data.
@@ -26,7 +26,7 @@ package struct JournalSeed: Sendable {
 /// 1. Write the new files with a `.restored` suffix, `identity.restored` last. The old journal is
 ///    still intact, and a restart would use it.
 /// 2. Move the old files into a subdirectory, `identity` first. From this point, a node can't start
-///    until ``finishReplacement(on:as:)`` completes the replacement.
+///    until ``finishReplacement(on:)`` completes the replacement.
 /// 3. Rename `identity.restored` to `identity.ready.restored` to record that all old files are
 ///    gone, so any file without the suffix is new.
 /// 4. Rename the new files into place, `identity` last.
@@ -34,25 +34,29 @@ extension Journal {
   private static let readyMarker = FileName.identity + ".ready"
 
   /// Returns the name of the subdirectory that receives the old journal's files.
-  package static func backupDirectory(for cluster: ClusterID) -> String { "before-\(cluster)" }
+  private static func backupDirectory(for identityFile: IdentityFile) -> String {
+    "before-\(String(hexadecimal: identityFile.incarnation.rawValue).prefix(8))"
+  }
 
   /// Creates a journal from `seed`, replacing any existing journal in the directory.
   ///
-  /// If this method throws, either the old journal is intact or a retry finishes the replacement.
-  /// `progress` is called with the number of snapshot bytes written.
+  /// If this method throws, either the old journal is intact or ``finishReplacement(on:)`` must be
+  /// called. `progress` is called with the number of snapshot bytes written.
+  ///
+  /// - Returns: The name of the subdirectory that contains the old journal's files.
+  @discardableResult
   package static func replace(
     on disk: any Disk,
     with seed: JournalSeed,
     settings: JournalSettings = JournalSettings(),
     progress: (Int) -> Void = { _ in }
-  ) throws(JournalError) {
-    if try finishReplacement(on: disk, as: seed.identity) { return }
+  ) throws(JournalError) -> String {
+    let identityFile = IdentityFile(owner: seed.identity, incarnation: seed.incarnation)
     do throws(JournalError) {
       try mapDiskError { () throws(DiskError) in try removeStagedFiles(on: disk) }
       try writeSnapshot(of: seed, on: disk, settings, progress)
       try mapDiskError { () throws(DiskError) in
         try writeFirstSegment(of: seed, on: disk, settings)
-        let identityFile = IdentityFile(owner: seed.identity, incarnation: seed.incarnation)
         try write(identityFile, on: disk, as: FileName.restored(FileName.identity))
       }
     } catch {
@@ -60,7 +64,8 @@ extension Journal {
       try? removeStagedFiles(on: disk)
       throw error
     }
-    try moveIntoPlace(on: disk, as: seed.identity)
+    try moveIntoPlace(on: disk, as: identityFile)
+    return backupDirectory(for: identityFile)
   }
 
   /// Removes the files of a replacement that has not touched the old journal yet.
@@ -72,28 +77,14 @@ extension Journal {
     try disk.perform(names.map { .remove($0) } + [.syncDirectory])
   }
 
-  /// Returns the new identity if a replacement was interrupted after it began moving the old
-  /// journal.
-  package static func unfinishedReplacement(
-    on disk: any Disk
-  ) throws(JournalError) -> JournalIdentity? {
+  /// Resumes a replacement that was interrupted after it began moving the old journal, and returns
+  /// whether there was one.
+  package static func finishReplacement(on disk: any Disk) throws(JournalError) -> Bool {
     let names = try mapDiskError { () throws(DiskError) in try disk.list() }
-    guard !names.contains(FileName.identity) else { return nil }
     let markers = [readyMarker, FileName.identity].map(FileName.restored)
-    guard let marker = markers.first(where: { names.contains($0) }) else { return nil }
-    return try readIdentityFile(of: disk, in: marker).owner
-  }
-
-  /// Resumes an interrupted replacement and returns whether there was one.
-  ///
-  /// Throws if the replacement was for a different cluster or node.
-  package static func finishReplacement(
-    on disk: any Disk,
-    as identity: JournalIdentity
-  ) throws(JournalError) -> Bool {
-    guard let owner = try unfinishedReplacement(on: disk) else { return false }
-    guard owner == identity else { throw .ownerMismatch(file: FileName.identity, owner: owner) }
-    try moveIntoPlace(on: disk, as: identity)
+    guard !names.contains(FileName.identity), let marker = markers.first(where: names.contains)
+    else { return false }
+    try moveIntoPlace(on: disk, as: try readIdentityFile(of: disk, in: marker))
     return true
   }
 
@@ -141,9 +132,9 @@ extension Journal {
 
   private static func moveIntoPlace(
     on disk: any Disk,
-    as identity: JournalIdentity
+    as identityFile: IdentityFile
   ) throws(JournalError) {
-    let directory = backupDirectory(for: identity.cluster)
+    let directory = backupDirectory(for: identityFile)
     try mapDiskError { () throws(DiskError) in
       let isReady = try disk.list().contains(FileName.restored(readyMarker))
       if !isReady {

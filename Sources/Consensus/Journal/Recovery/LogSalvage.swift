@@ -14,6 +14,8 @@ package struct LogSalvage {
   package private(set) var correctedBitCount = 0
   /// The index of the last entry that was returned, or of the entry to start after.
   package private(set) var lastIndex: LogIndex
+  /// The highest term that the log has reached, including in entries that weren't returned.
+  package private(set) var maxTerm = Term.zero
 
   private let disk: any Disk
   private let identity: JournalIdentity
@@ -109,6 +111,7 @@ package struct LogSalvage {
 
   private mutating func recordEnd(_ summary: DurableSummary) {
     knownEnd = max(summary.last.index, summary.lastPositionBeforeCorruption.index)
+    maxTerm = max(maxTerm, summary.last.term)
   }
 
   private mutating func replay(

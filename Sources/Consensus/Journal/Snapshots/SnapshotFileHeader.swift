@@ -1,16 +1,19 @@
 package import RoostBase
 package import RoostRaft
 
-/// The header of a snapshot file, which holds its metadata and state hash.
+/// The header of a snapshot file, which holds its metadata, state hash, and epoch.
 package struct SnapshotFileHeader: Hashable, Sendable {
   package let metadata: SnapshotMetadata
   /// The hash of the state after the last entry.
   package let stateHash: UInt64
+  /// The number of restores that the state has been through, in case a salvage loses its own copy.
+  package let epoch: UInt64
 
-  package init(metadata: SnapshotMetadata, stateHash: UInt64) {
+  package init(metadata: SnapshotMetadata, stateHash: UInt64, epoch: UInt64 = 0) {
     precondition(metadata.index > .zero, "snapshot index must be positive")
     self.metadata = metadata
     self.stateHash = stateHash
+    self.epoch = epoch
   }
 
   package var index: LogIndex { metadata.index }
@@ -19,12 +22,14 @@ package struct SnapshotFileHeader: Hashable, Sendable {
 extension SnapshotFileHeader: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     stateHash = try input.read(UInt64.self)
+    epoch = try input.read(UInt64.self)
     metadata = try SnapshotMetadata(decoding: &input)
     guard metadata.index > .zero else { throw .invalid("snapshot position") }
   }
 
   package func encode(into output: inout [UInt8]) {
     output.append(littleEndian: stateHash)
+    output.append(littleEndian: epoch)
     metadata.encode(into: &output)
   }
 }

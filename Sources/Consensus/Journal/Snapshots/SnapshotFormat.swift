@@ -7,7 +7,7 @@ package import RoostBase
 ///     8       4     version    1
 ///     12      8     cluster
 ///     20      4     length     of the header
-///     24      ...   header     state hash (8), last term, last index, time, membership
+///     24      ...   header     state hash (8), epoch (8), last term, last index, time, membership
 ///     ...     4     checksum   CRC-32C of all preceding bytes
 ///
 /// Chunks follow, numbered from 0:

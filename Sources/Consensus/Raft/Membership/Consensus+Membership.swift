@@ -171,7 +171,9 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) -> LogPosition {
-    appendAsLeader(.membership, next.encoded(), now: now, into: &effects)
+    var next = next
+    next.succeed(membership)
+    return appendAsLeader(.membership, next.encoded(), now: now, into: &effects)
   }
 
   // MARK: Phase transitions

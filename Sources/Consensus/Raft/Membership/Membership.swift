@@ -83,13 +83,23 @@ package enum MembershipPhase: UInt8, Sendable {
 ///     9       2     count     number of members, at most 64; sorted by unique ID
 ///     11      ...   members   ID 8, incarnation 8, priority 1, is voter 1, target role 1,
 ///                             contact 4 + length
+///     ...     8     identity
+///     ...     2     count     number of removed contacts, at most 256
+///     ...     ...   contacts  4 + length each, oldest first
 package struct Membership: Hashable, Sendable {
   package static let memberLimit = 64
+  package static let removedContactLimit = 256
 
   package internal(set) var version: UInt64
   package internal(set) var phase: MembershipPhase
   /// The members, sorted by ID.
   package internal(set) var members: [Member]
+  /// The identity that the first membership gave the cluster, which never changes.
+  package private(set) var identity = ClusterIdentity.zero
+  /// The most recent contacts that members had before they were removed, moved, or replaced.
+  ///
+  /// A contact leaves this list when a member has it again.
+  package private(set) var removedContacts: [[UInt8]] = []
 
   /// The empty membership of a node that is waiting to join a cluster.
   package static let none = Membership(version: 0, phase: .settled, members: [])
@@ -101,18 +111,35 @@ package struct Membership: Hashable, Sendable {
   }
 
   /// Creates the initial membership of a cluster, in which target roles take effect immediately.
-  package init(bootstrap members: [Member]) {
+  ///
+  /// If the data comes from another cluster, `former` is that cluster's membership.
+  package init(
+    bootstrap members: [Member],
+    identity: ClusterIdentity = .zero,
+    after former: Membership = .none
+  ) {
     precondition(members.count <= Self.memberLimit, "member count exceeds \(Self.memberLimit)")
     self.init(version: 1, phase: .settled, members: members.sorted { $0.id < $1.id })
     for index in self.members.indices {
       self.members[index].isCurrentVoter = self.members[index].targetRole == .voter
     }
+    succeed(former)
+    self.identity = identity
     precondition(validationError == nil, "invalid bootstrap membership: \(validationError ?? "")")
   }
 
   /// Creates an initial membership of voters with default settings.
   package init(voters: [NodeID]) {
     self.init(bootstrap: voters.map { Member($0) })
+  }
+
+  /// Inherits the identity of the previous membership, and records the contacts that it had.
+  mutating func succeed(_ previous: Membership) {
+    identity = previous.identity
+    let contacts = previous.removedContacts + previous.members.map(\.contact)
+    removedContacts = contacts.filter { contact in
+      !contact.isEmpty && !members.contains { $0.contact == contact }
+    }.suffix(Self.removedContactLimit)
   }
 
   package subscript(id: NodeID) -> Member? {
@@ -212,6 +239,12 @@ extension Membership: WireCodable {
     }
     members = []
     for _ in 0..<count { members.append(try Member(decoding: &input)) }
+    identity = try ClusterIdentity(decoding: &input)
+    let removedCount = Int(try input.read(UInt16.self))
+    guard removedCount <= Self.removedContactLimit else { throw .invalid("removed contact count") }
+    for _ in 0..<removedCount {
+      removedContacts.append(try input.readPrefixedBytes("contact", limit: Member.contactLimit))
+    }
     if let validationError { throw .invalid(validationError) }
   }
 
@@ -220,5 +253,8 @@ extension Membership: WireCodable {
     output.append(phase.rawValue)
     output.append(littleEndian: UInt16(members.count))
     for member in members { member.encode(into: &output) }
+    identity.encode(into: &output)
+    output.append(littleEndian: UInt16(removedContacts.count))
+    for contact in removedContacts { output.append(prefixed: contact) }
   }
 }

@@ -347,11 +347,16 @@ extension Consensus {
       effects.snapshotToLoad = descriptor
       return commit(through: metadata.index, into: &effects)
     }
+    restart(after: descriptor, into: &effects)
+  }
+
+  /// Replaces the log and the state with a durable snapshot.
+  mutating func restart(after descriptor: SnapshotDescriptor, into effects: inout Effects) {
     stageRestart(after: descriptor, into: &effects)
-    commitIndex = metadata.index
+    commitIndex = descriptor.metadata.index
     snapshot = descriptor
-    followerState?.verify(through: metadata.index)
-    effects.commitIndex = metadata.index
+    followerState?.verify(through: commitIndex)
+    effects.commitIndex = commitIndex
     effects.snapshotToLoad = descriptor
   }
 }

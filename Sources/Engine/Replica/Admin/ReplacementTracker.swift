@@ -83,7 +83,7 @@ struct ReplacementTracker: Sendable {
       requested == 0 ? !isAlive : requested == claim.incarnation.rawValue
     {
       throw Failure.invalidMembership(
-        "node \(member.id) \(MemberFault.replacedData.summary); keep it, and run kvctl doctor"
+        "node \(member.id) \(MemberFault.replacedData.summary); restart it with an empty one"
       )
     }
     guard requested == 0 else { return Incarnation(requested) }
@@ -96,8 +96,7 @@ struct ReplacementTracker: Sendable {
     case (_, true): return member.incarnation
     case (nil, false):
       throw Failure.invalidMembership(
-        "node \(member.id) is not responding; start it with its usual configuration, "
-          + "including --bootstrap or --join"
+        "node \(member.id) is not responding; start it with its usual configuration"
       )
     }
   }

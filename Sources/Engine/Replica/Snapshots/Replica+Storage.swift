@@ -9,6 +9,30 @@ package struct SnapshotToSave: Sendable {
   package let state: ReplicatedState
 }
 
+/// The data with which a new cluster starts.
+package struct InitialData: Sendable {
+  package var state: ReplicatedState
+  /// The last entry included in the state, after which the new log starts.
+  package var position = LogPosition(term: Term(1), index: LogIndex(1))
+  /// The membership of the cluster that the data comes from, if any.
+  package var formerMembership = Membership.none
+  /// Operator-facing descriptions of what a restore kept and lost.
+  package var notes: [String] = []
+
+  package init(_ state: ReplicatedState) { self.state = state }
+
+  /// Returns the first snapshot of a cluster with the given members.
+  package func snapshot(members: [Member], identity: ClusterIdentity) -> SnapshotToSave {
+    let mark = SnapshotMetadata(
+      index: position.index,
+      term: position.term,
+      time: state.time,
+      membership: Membership(bootstrap: members, identity: identity, after: formerMembership)
+    )
+    return SnapshotToSave(mark: mark, state: state)
+  }
+}
+
 /// The results of storage requests, and snapshot saving and loading.
 extension Replica {
   /// Handles the result of a storage request.
@@ -22,6 +46,10 @@ extension Replica {
       proposals.didPersist(through: ticket)
       writeMonitor.didPersist(through: ticket, now: now)
       consensus.didPersist(through: ticket, now: now, into: &raftEffects)
+    case .saved(let snapshot) where consensus.isNewCluster:
+      // The snapshot holds the `InitialData`, which this node loads like any other member.
+      consensus.bootstrap(from: snapshot, now: now, into: &raftEffects)
+      if let snapshot = raftEffects.snapshotToLoad.take() { return .free(prepareToLoad(snapshot)) }
     case .saved(let snapshot): didSaveSnapshot(snapshot)
     case .saveFailed:
       snapshotScheduler.didFailToSave()

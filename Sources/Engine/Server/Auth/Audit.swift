@@ -20,8 +20,8 @@ extension Server {
     effects.auditRecords = []
   }
 
-  /// Records that a client has started to download a copy of the data.
-  mutating func recordExport(_ action: String, to client: ClientTicket) {
+  /// Records a client's action that doesn't go through the log, such as starting a backup.
+  mutating func recordAction(_ action: String, to client: ClientTicket) {
     let record = AuditRecord(by: replica.state.auditActor(for: client.credential), action)
     let id = ConnectionID(token: client.connection)
     steps.append(.audit(AuditLine(record: record, connection: id)))

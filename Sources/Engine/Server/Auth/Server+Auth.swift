@@ -9,8 +9,16 @@ import RoostWire
 /// The server attaches a credential to each request. The replicated state maps that credential to a
 /// user and a set of permissions.
 extension Server {
-  static let missingCertificateMessage =
-    "rejected client: peer sent no certificate, but --tls-clients is set to require"
+  static let missingCertificateMessage = """
+    rejected client: peer sent no certificate, which is required with --tls-clients require and \
+    while authentication is off
+    """
+
+  /// Whether TLS clients currently need a certificate for everything but health probes.
+  var requiresClientCertificate: Bool {
+    settings.requiresClientCertificate
+      || settings.rejectsAnonymousClients && !replica.state.isAuthEnabled
+  }
 
   /// Returns the request's own credential, falling back to the connection's.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {

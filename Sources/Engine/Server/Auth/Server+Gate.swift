@@ -20,7 +20,13 @@ extension Server {
         || replica.state.time >= gateVersion.until
     else { return }
     gateVersion = (replica.state.userVersion, replica.state.nextTokenExpiry)
+    let wasAuthEnabled = context.gate.isValid != nil
     context.gate.isValid = replica.state.credentialValidator
+    guard wasAuthEnabled != replica.state.isAuthEnabled else { return }
+    for id in connections.ids where connections[id].isEncrypted {
+      connections[id].gate.isMissingCertificate =
+        requiresClientCertificate && connections[id].certificate == nil
+    }
   }
 
   /// Checks the credential of a native connection.

@@ -1,61 +1,81 @@
 package import RoostBase
+package import RoostRaft
 
-/// The message with which nodes compare incarnations, to bootstrap a cluster or detect a lost disk.
+/// The message in which a node tells a peer what it knows about the cluster.
 ///
-///     offset  size  field
-///     0       8     incarnation           the incarnation of the sender's journal
-///     8       1     knows membership      1 if the sender's log has a membership, otherwise 0
-///     9       8     receiver incarnation  from that membership or the last notice; 0 if unknown
-///     17      2     member count          at most 64, followed by 8-byte IDs in ascending order
-///     ...     8     state ID              with a membership, its committed version; otherwise the
-///                                         hash of the restored state, or 0 if starting empty
+/// Notices let the founder see that all initial members are empty, an empty node see that it lost
+/// its disk, and a lagging node learn the members' new addresses.
+///
+///     size  field
+///     8     incarnation           of the sender's journal
+///     1     condition
+///     8     identity              of the sender's cluster, or 0 if it has no membership
+///     8     receiver incarnation  from the sender's membership, or 0 if it isn't listed
+///     1     creation mode
+///     1     admits anonymous      1 if the sender has TLS, but serves clients without certificates
+///     2     initial member count  at most 64, followed by 8-byte IDs in ascending order
+///     ...   membership            the sender's committed one
 package struct BootstrapNotice: Equatable, Sendable {
-  package static let maxInitialMembers = 64
-
-  package var incarnation: UInt64
-  package var knowsMembership: Bool
-  package var receiverIncarnation: UInt64
-  package var initialMembers: [NodeID]
-  package var stateID: UInt64
-
-  package init(
-    incarnation: UInt64,
-    knowsMembership: Bool,
-    receiverIncarnation: UInt64,
-    initialMembers: [NodeID],
-    stateID: UInt64 = 0
-  ) {
-    precondition(initialMembers.count <= Self.maxInitialMembers, "too many initial members")
-    self.incarnation = incarnation
-    self.knowsMembership = knowsMembership
-    self.receiverIncarnation = receiverIncarnation
-    self.initialMembers = initialMembers
-    self.stateID = stateID
+  package enum Condition: UInt8, Sendable {
+    /// The sender has no data, and knows of no cluster.
+    case empty
+    /// The sender has no data, but is in contact with a member of an existing cluster.
+    case expected
+    /// The sender has lost its whole log to corruption, and is waiting for a repair.
+    case damaged
+    /// The sender has a membership.
+    case member
   }
+
+  package var incarnation: Incarnation
+  package var condition: Condition
+  package var identity = ClusterIdentity.zero
+  package var receiverIncarnation = Incarnation.zero
+  package var creationMode = ServerSettings.CreationMode.onRequest
+  package var admitsAnonymousClients = false
+  package var initialMembers: [NodeID] = []
+  package var membership = Membership.none
+
+  package init(incarnation: Incarnation, condition: Condition) {
+    self.incarnation = incarnation
+    self.condition = condition
+  }
+
+  var hasData: Bool { condition == .damaged || condition == .member }
 }
 
 extension BootstrapNotice: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    incarnation = try input.read()
-    knowsMembership = try input.readFlag("membership flag")
-    receiverIncarnation = try input.read()
+    incarnation = try Incarnation(decoding: &input)
+    guard let condition = Condition(rawValue: try input.read()) else { throw .invalid("condition") }
+    self.condition = condition
+    identity = try ClusterIdentity(decoding: &input)
+    receiverIncarnation = try Incarnation(decoding: &input)
+    guard let mode = ServerSettings.CreationMode(rawValue: try input.read()) else {
+      throw .invalid("creation mode")
+    }
+    creationMode = mode
+    admitsAnonymousClients = try input.readFlag("anonymous clients flag")
     let count = Int(try input.read(UInt16.self))
-    guard count <= Self.maxInitialMembers else { throw .invalid("initial member count") }
-    initialMembers = []
+    guard count <= Membership.memberLimit else { throw .invalid("initial member count") }
     for _ in 0..<count {
       let id = try NodeID(decoding: &input)
       guard id > initialMembers.last ?? .zero else { throw .invalid("initial member order") }
       initialMembers.append(id)
     }
-    stateID = try input.read()
+    membership = try Membership(decoding: &input)
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: incarnation)
-    output.append(knowsMembership ? 1 : 0)
-    output.append(littleEndian: receiverIncarnation)
+    precondition(initialMembers.count <= Membership.memberLimit, "too many initial members")
+    incarnation.encode(into: &output)
+    output.append(condition.rawValue)
+    identity.encode(into: &output)
+    receiverIncarnation.encode(into: &output)
+    output.append(creationMode.rawValue)
+    output.append(admitsAnonymousClients ? 1 : 0)
     output.append(littleEndian: UInt16(initialMembers.count))
     for id in initialMembers { id.encode(into: &output) }
-    output.append(littleEndian: stateID)
+    membership.encode(into: &output)
   }
 }

@@ -1,218 +1,201 @@
 import RoostBase
+import RoostCodec
 import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
 
-/// The state of a node that has no membership and is waiting to bootstrap, join, or be replaced.
+/// The state of a node that has no membership and is waiting to be included in a cluster.
 ///
-/// A node with an empty disk can't tell whether it is new or has lost its data, regardless of its
-/// command-line flags, so it checks with its peers:
+/// A node with an empty disk can't tell whether it is new or has lost its data, so it does nothing
+/// until a peer's membership lists it:
 ///
-/// 1. Each node starts with an empty log, no membership, and a unique incarnation, which it sends
-///    to its peers periodically.
-/// 2. An initial member acknowledges the incarnations of the other initial members.
-/// 3. Once every peer has acknowledged the member with the lowest ID and none has a membership,
-///    that member writes the first entry and campaigns. The entry lists every initial member with
-///    its incarnation.
-/// 4. A peer that already has a membership replies with the incarnation recorded for the sender. A
+/// 1. Each empty node has a unique incarnation, which it sends to its connected peers periodically.
+/// 2. A peer that has a membership replies with the incarnation that it lists for the sender. A
 ///    mismatch means that the sender lost its disk and must wait to be replaced.
-/// 5. The node ignores a peer's Raft messages until that peer reports the node's own incarnation.
+/// 3. The node ignores a peer's Raft messages until that peer reports the node's own incarnation.
+/// 4. The node's first entry or snapshot has a membership, and with it the cluster's identity.
 ///
-/// When restoring a backup, all initial members must start from the same restored state.
-///
-/// As a result, a node that lost its disk doesn't vote, acknowledge entries, or bootstrap the
-/// cluster again. Its log stays empty until its replacement is committed.
+/// The node is first listed when the founder creates a cluster (see ``CreationAttempt``), or when a
+/// leader adds it or replaces a member with it. Until then, it doesn't vote or acknowledge entries.
 struct BootstrapState: Sendable {
-  /// The interval between bootstrap notices.
-  static let interval = Duration.milliseconds(50)
-
-  /// The most recently reported state of a peer.
-  struct Peer {
-    let incarnation: Incarnation
-    let knowsMembership: Bool
-    /// The incarnation that the peer expects this node to have, or 0 if there is none.
-    let expectedIncarnation: Incarnation
-  }
-
   /// This node's incarnation.
   let incarnation: Incarnation
-  /// The initial member with the lowest ID, or `nil` if none are configured.
-  let firstMember: NodeID?
-  /// Whether this node is an initial member and hasn't found a cluster that excludes it.
-  var canBootstrap = false
-  var peers: [NodeID: Peer] = [:]
-  var nextNoticeAt = Instant(nanoseconds: 0)
+  /// The founder's attempt to create a cluster, if there is one.
+  var attempt: CreationAttempt?
+  /// The client whose `InitRequest` was last forwarded to the founder, and the ID of that frame.
+  var forwardedRequest: (client: ClientTicket, correlationID: UInt64)?
+  /// The latest notice from each peer that has sent one recently.
+  private var notices: [NodeID: (notice: BootstrapNotice, expiresAt: Instant)] = [:]
+
+  init(incarnation: Incarnation) { self.incarnation = incarnation }
+
+  subscript(peer: NodeID) -> BootstrapNotice? { notices[peer]?.notice }
+
+  /// The lowest ID among the peers that have data, or `nil` if there is no such peer.
+  var peerWithData: NodeID? { notices.filter(\.value.notice.hasData).keys.min() }
 
   /// Whether the peers' memberships list only other incarnations under this node's ID.
   var hasLostDisk: Bool {
-    let listed = peers.values.filter(\.knowsMembership).map(\.expectedIncarnation)
+    let listed = notices.values.map(\.notice.receiverIncarnation)
     return listed.contains { $0 != .zero } && !listed.contains(incarnation)
   }
 
-  /// Returns whether a peer has no membership and has acknowledged this node's incarnation.
-  func isReady(_ member: NodeID) -> Bool {
-    peers[member].map { !$0.knowsMembership && $0.expectedIncarnation == incarnation } ?? false
+  mutating func record(_ notice: BootstrapNotice, from peer: NodeID, until deadline: Instant) {
+    notices[peer] = (notice, deadline)
   }
 
-  /// Returns whether a message comes from a peer that expects this node's incarnation.
+  mutating func discardExpiredNotices(now: Instant) {
+    notices = notices.filter { now < $0.value.expiresAt }
+  }
+
+  /// Returns whether a message comes from the only cluster that lists this node's incarnation.
   ///
-  /// The first member's acknowledgment is enough, because it writes the initial membership.
-  func accepts(_ message: Message, from member: NodeID) -> Bool {
-    guard let peer = peers[member], peer.knowsMembership || member == firstMember else {
-      return false
+  /// Two clusters can list it if the first one was lost before it reached this node.
+  func accepts(_ message: Message, from peer: NodeID) -> Bool {
+    guard attempt?.isSaving != true, let notice = self[peer],
+      notice.incarnation == message.incarnation, notice.receiverIncarnation == incarnation
+    else { return false }
+    return notices.values.allSatisfy {
+      $0.notice.receiverIncarnation != incarnation || $0.notice.identity == notice.identity
     }
-    return peer.incarnation == message.incarnation && peer.expectedIncarnation == incarnation
   }
 }
 
 extension Server {
-  /// Whether this node has no membership and is configured as one of the initial members.
-  var isWaitingInitialMember: Bool {
-    bootstrap != nil && settings.allowsBootstrap && settings.peers.contains { $0.id == settings.id }
+  /// The identity of this node's cluster, or 0 if it has no membership.
+  var identity: ClusterIdentity { replica.consensus.membership.identity }
+
+  /// Whether this node has no data and is the one that would create the cluster.
+  var isWaitingFounder: Bool {
+    bootstrap != nil && replica.consensus.isNewCluster && settings.peers.first?.id == settings.id
   }
 
-  /// Starts the bootstrap protocol if the log is empty.
+  /// Starts waiting if the node has no membership.
   mutating func beginBootstrap() {
     let consensus = replica.consensus
-    guard consensus.incarnation != .zero, consensus.isNewCluster else { return }
-    bootstrap = BootstrapState(
-      incarnation: consensus.incarnation,
-      firstMember: settings.peers.first?.id
-    )
-    guard isWaitingInitialMember else { return }
-    bootstrap?.canBootstrap = true
-    replica.admission.isBootstrapping = true
-    log(.info, "waiting for all initial members (\(settings.peers.count)) before bootstrapping")
-  }
-
-  /// Advances the bootstrap protocol, which ends once this node has a membership.
-  mutating func advanceBootstrap() {
-    guard let bootstrap else { return }
-    guard replica.consensus.membership.members.isEmpty else {
-      self.bootstrap = nil
-      replica.admission.isBootstrapping = false
-      return reconcileLinks()
-    }
-    if now >= bootstrap.nextNoticeAt {
-      let next = now.advanced(by: BootstrapState.interval)
-      self.bootstrap?.nextNoticeAt = next
-      broadcastBootstrapNotice()
-    }
-    guard bootstrap.canBootstrap, settings.peers.allSatisfy({ $0.id >= settings.id }),
-      settings.peers.filter({ $0.id != settings.id }).allSatisfy({
-        bootstrap.isReady($0.id) && peers.connection(to: $0.id, .consensus) != nil
-      })
-    else { return }
-    bootstrapCluster(bootstrap)
-  }
-
-  /// The hash of the state restored from a backup, or 0 if there is none.
-  private var initialStateHash: UInt64 {
-    replica.consensus.isNewCluster && replica.applied > .zero ? replica.state.stateHash : 0
-  }
-
-  private mutating func bootstrapCluster(_ bootstrap: BootstrapState) {
-    let members = settings.peers.map { peer in
-      Member(
-        peer.id,
-        incarnation: bootstrap.peers[peer.id]?.incarnation ?? replica.consensus.incarnation,
-        contact: Array(peer.address.utf8)
+    guard consensus.incarnation != .zero, consensus.membership.members.isEmpty else { return }
+    bootstrap = BootstrapState(incarnation: consensus.incarnation)
+    guard consensus.isNewCluster else { return }
+    guard settings.creationMode != .onRequest else {
+      return log(
+        .warning,
+        """
+        the data directory is empty, so this node is waiting. If it should have data, stop it and \
+        check the directory. Otherwise, run 'kvctl init' to create a cluster, or \
+        'kvctl member add' to join one
+        """
       )
     }
-    log(
-      .info,
-      settings.peers.count > 1
-        ? "bootstrapping the cluster: all initial members responded"
-        : """
-        bootstrapping a single-node cluster; remove --bootstrap after adding members, or this \
-        node will create a new cluster if it loses its data
-        """
-    )
-    replica.bootstrap(Membership(bootstrap: members), now: now)
-    self.bootstrap = nil
+    replica.admission.isBootstrapping = true
+    log(.info, "waiting for all initial members (\(settings.peers.count)) before bootstrapping")
+    guard isWaitingFounder else { return }
+    let identity = ClusterIdentity(random: &context.random)
+    let stage: CreationAttempt.Stage = settings.creationMode == .restore ? .loading("") : .empty
+    bootstrap?.attempt = CreationAttempt(identity, members: settings.peers, stage: stage)
+  }
+
+  /// Sends this node's periodic notices, and creates the cluster if that needs no request.
+  mutating func advanceBootstrap() {
+    guard bootstrap != nil else { return }
+    bootstrap?.discardExpiredNotices(now: context.now)
+    broadcastBootstrapNotice()
+    advanceUnrequestedAttempt()
+  }
+
+  /// Stops waiting if the node has just got a membership.
+  ///
+  /// Handshakes on the open connections couldn't compare identities, so this method must be called
+  /// before the node reads or sends another Raft message.
+  mutating func finishBootstrapIfMember() {
+    guard bootstrap != nil, !replica.consensus.membership.members.isEmpty else { return }
+    let client = bootstrap?.forwardedRequest?.client
+    bootstrap = nil
     replica.admission.isBootstrapping = false
+    log(.info, "the cluster's identity is \(identity)")
+    if let client { sendReply(existingClusterReply.encoded().span, to: client) }
+    for id in connections.ids where hasConnection(id) && connections[id].isMember {
+      if closeIfOtherCluster(id) { continue }
+      sendBootstrapNotice(on: id)
+    }
     reconcileLinks()
   }
 
-  /// Sends this node's bootstrap state to every connected peer.
+  /// Closes a member connection and returns `true` if the peer has another identity.
+  mutating func closeIfOtherCluster(_ id: ConnectionID) -> Bool {
+    let other = connections[id].peerEvidence.identity
+    guard other != .zero, identity != .zero, other != identity else { return false }
+    close(id, because: otherClusterReason(other))
+    return true
+  }
+
+  func otherClusterReason(_ other: ClusterIdentity) -> String {
+    guard other != .zero, identity != .zero else { return "the peer has another cluster ID" }
+    return """
+      the peer has the data of another cluster (identity \(other) instead of \(identity)); run \
+      kvctl doctor
+      """
+  }
+
+  // MARK: Notices
+
+  /// Sends a notice to every connected peer.
   mutating func broadcastBootstrapNotice() {
     for id in peers.consensusConnections { sendBootstrapNotice(on: id) }
   }
 
-  /// Sends this node's bootstrap state to a peer.
   mutating func sendBootstrapNotice(on id: ConnectionID) {
     guard case .member(let member) = connections[id].peer else { return }
-    let knowsMembership = !replica.consensus.membership.members.isEmpty
-    var receiver = replica.consensus.admittedIncarnation(of: member)
-    if !knowsMembership, let bootstrap, bootstrap.canBootstrap {
-      receiver = bootstrap.peers[member]?.incarnation
-    }
-    let notice = BootstrapNotice(
-      incarnation: replica.consensus.incarnation.rawValue,
-      knowsMembership: knowsMembership,
-      receiverIncarnation: receiver?.rawValue ?? 0,
-      initialMembers: settings.peers.map(\.id),
-      stateID: knowsMembership ? replica.consensus.committedMembership.version : initialStateHash
-    )
+    var notice = ownNotice
+    notice.receiverIncarnation = replica.consensus.admittedIncarnation(of: member) ?? .zero
     append(to: id) { output in
       output.appendFrame(.bootstrap, correlationID: 0) { notice.encode(into: &$0) }
     }
   }
 
-  /// Handles a peer's bootstrap notice.
+  /// This node's notice, without the incarnation of a receiver.
+  var ownNotice: BootstrapNotice {
+    let condition: BootstrapNotice.Condition =
+      if !replica.consensus.membership.members.isEmpty {
+        .member
+      } else if !replica.consensus.isNewCluster {
+        .damaged
+      } else {
+        bootstrap?.peerWithData == nil ? .empty : .expected
+      }
+    var notice = BootstrapNotice(incarnation: replica.consensus.incarnation, condition: condition)
+    notice.identity = identity
+    notice.creationMode = settings.creationMode
+    notice.admitsAnonymousClients =
+      settings.encryption == .accepted
+      || settings.encryption == .required && !settings.requiresClientCertificate
+    notice.initialMembers = settings.peers.map(\.id)
+    notice.membership = replica.consensus.committedMembership
+    return notice
+  }
+
   mutating func handleBootstrapNotice(
     _ body: borrowing Span<UInt8>,
     from member: NodeID,
     on id: ConnectionID
   ) throws(WireError) {
     let notice = try BootstrapNotice(decodingAll: body)
-    guard let bootstrap else { return compareIncarnations(in: notice, from: member, on: id) }
-    let peer = BootstrapState.Peer(
-      incarnation: Incarnation(notice.incarnation),
-      knowsMembership: notice.knowsMembership,
-      expectedIncarnation: Incarnation(notice.receiverIncarnation)
-    )
-    if notice.knowsMembership { return recordExistingCluster(reportedBy: member, peer) }
-    guard bootstrap.canBootstrap else { return }
-    guard notice.initialMembers == settings.peers.map(\.id) else {
-      return logThrottled(
-        .error,
-        """
-        initial member list mismatch: member \(member) has \(notice.initialMembers), but this \
-        node has \(settings.peers.map(\.id)); configure the same list on every node
-        """
-      )
+    connections[id].peerEvidence.identity = notice.identity
+    guard !closeIfOtherCluster(id) else { return }
+    if bootstrap == nil {
+      compareIncarnations(in: notice, from: member, on: id)
+    } else {
+      recordWhileWaiting(notice, from: member)
     }
-    guard notice.stateID == initialStateHash else {
-      return logThrottled(
-        .error,
-        """
-        initial state mismatch with member \(member): start all initial members with the same \
-        --restore FILE, or all without it. Only the members with the wrong data need to be \
-        restarted with an empty data directory
-        """
-      )
-    }
-    self.bootstrap?.peers[member] = peer
-    if bootstrap.peers[member]?.incarnation != peer.incarnation {
-      sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
-    }
-    advanceBootstrap()
+    learnAddresses(from: notice.membership)
   }
 
-  /// Records the state of a peer that has a membership.
-  private mutating func recordExistingCluster(
-    reportedBy member: NodeID,
-    _ peer: BootstrapState.Peer
-  ) {
+  private mutating func recordWhileWaiting(_ notice: BootstrapNotice, from member: NodeID) {
     let hadLostDisk = bootstrap?.hasLostDisk
-    bootstrap?.peers[member] = peer
-    guard peer.expectedIncarnation != replica.consensus.incarnation else { return }
-    if bootstrap?.canBootstrap == true, peer.expectedIncarnation == .zero {
-      log(.warning, "the cluster already exists without this node; run kvctl member add ADDRESS")
-    }
-    bootstrap?.canBootstrap = false
+    let deadline = now.advanced(by: max(.seconds(1), settings.probeTimeout))
+    bootstrap?.record(notice, from: member, until: deadline)
+    guard notice.hasData else { return advanceUnrequestedAttempt() }
+    guard notice.receiverIncarnation != replica.consensus.incarnation else { return }
     replica.admission.isBootstrapping = false
     guard hadLostDisk == false, bootstrap?.hasLostDisk == true else { return }
     log(

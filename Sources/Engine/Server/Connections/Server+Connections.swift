@@ -56,8 +56,7 @@ extension Server {
     connections[id].isEncrypted = true
     connections[id].gate.isPrivate = true
     connections[id].certificate = certificate
-    connections[id].gate.isMissingCertificate =
-      settings.requiresClientCertificate && certificate == nil
+    connections[id].gate.isMissingCertificate = requiresClientCertificate && certificate == nil
     if let name = certificate?.commonName, !name.isEmpty {
       connections[id].gate.credential = Credential(commonName: Array(name.utf8).span)
     }

@@ -22,6 +22,9 @@ import RoostWire
 struct Link: Sendable {
   enum Lane: Sendable { case consensus, bulk }
 
+  /// The sender ID of an introduction, which a peer treats like that of any unknown member.
+  static let introducer = NodeID(.max)
+
   /// The connection, backoff, and probe state of one lane.
   struct LaneState: Sendable {
     var connection: ConnectionID?
@@ -30,6 +33,8 @@ struct Link: Sendable {
     var isOpen = false
     /// Whether the last connection attempt was refused.
     var wasRefused = false
+    /// The peer's reason for rejecting the last connection attempt, if it did.
+    var rejection: HandshakeResult?
     var nextAttempt = Instant(nanoseconds: 0)
     var failures = 0
     /// Whether anything was sent since the last probe.
@@ -68,10 +73,13 @@ struct Link: Sendable {
   var bulk = LaneState()
   /// The last logged failure reason, used to avoid repeating the warning on every attempt.
   var lastFailureReason: String?
-  /// Whether the peer runs a version that doesn't accept an incarnation in the handshake.
-  var rejectsIncarnation = false
-  /// The incarnation that the peer offered when it last rejected a handshake, if any.
-  var offeredIncarnation: Incarnation?
+  /// Whether the node at the member's address had another cluster's data at the last attempt.
+  var isOtherCluster = false
+  /// Whether the consensus lane's current or next attempt is an introduction.
+  ///
+  /// A peer that missed this node's move to a new address rejects its certificate. The node then
+  /// connects once as ``Link/introducer``, only to send a notice with the current membership.
+  var isIntroducing = false
   /// The failures and round-trip times of the consensus lane.
   var statistics = LinkStatistics()
 
@@ -134,16 +142,16 @@ extension Server {
     // The incarnation proves membership to a peer that doesn't know this node yet. It is a secret,
     // so it is sent only after the peer's certificate has been verified.
     var receiver = member
-    if connections[id].isEncrypted, !peers.rejectsIncarnation(member),
-      let listed = replica.consensus.membership[member]?.incarnation,
-      case let incarnation = peers.offeredIncarnation(of: member) ?? listed, incarnation != .zero
+    if connections[id].isEncrypted,
+      let incarnation = replica.consensus.membership[member]?.incarnation, incarnation != .zero
     {
       receiver = NodeID(incarnation.rawValue)
     }
     let hello = Hello(
       role: .member,
       cluster: settings.cluster,
-      sender: settings.id,
+      identity: identity,
+      sender: peers.isIntroduction(id) ? Link.introducer : settings.id,
       receiver: receiver
     )
     append(to: id) { hello.encode(into: &$0) }
@@ -153,39 +161,48 @@ extension Server {
   mutating func handleHelloReply(_ reply: HelloReply, on id: ConnectionID) {
     guard let member = peers.member(dialedOn: id) else { return }
     guard reply.result == .accepted else {
-      peers.didReceiveRejection(reply, from: member)
-      return close(id, because: reason(for: reply.result))
+      let hasMoved = !replica.consensus.membership.removedContacts.isEmpty
+      if reply.result != .wrongCertificate || hasMoved { peers.didReject(id, reply.result) }
+      return close(id, because: reason(for: reply))
     }
-    guard reply.cluster == settings.cluster, reply.node == member else {
-      return close(
-        id,
-        because: "the address belongs to node \(reply.node) of cluster \(reply.cluster)"
-      )
+    guard matches(reply.cluster, reply.identity) else {
+      return close(id, because: otherClusterReason(reply.identity))
     }
-    // The driver has verified the certificate against the address that it dialed.
-    connections[id].peerEvidence.matchesAddress = connections[id].isEncrypted
+    guard reply.node == member else {
+      return close(id, because: "the address belongs to node \(reply.node)")
+    }
+    connections[id].peerEvidence.identity = reply.identity
+    updateEvidence(on: id, for: member)
     if let rejection = authenticationError(on: id, as: member) {
       return close(id, because: rejection.reason)
     }
     connections[id].phase = .open
     connections[id].peer = .member(member)
-    guard peers.didOpen(id, now: now) == .consensus, let addresses = peers.addresses(of: member)
+    sendBootstrapNotice(on: id)
+    connections[id].isClosing = peers.isIntroduction(id)
+    guard !connections[id].isClosing, peers.didOpen(id, now: now) == .consensus,
+      let addresses = peers.addresses(of: member)
     else { return }
     log(.info, "connected to member \(member) at \(addresses[0])")
     replica.didConnect(to: member)
     if !peers.hasDialed(member, .bulk) { dial(member, .bulk) }
-    if bootstrap != nil { sendBootstrapNotice(on: id) }
   }
 
-  private func reason(for result: HandshakeResult) -> String {
-    switch result {
+  private func reason(for reply: HelloReply) -> String {
+    switch reply.result {
+    case .otherCluster: otherClusterReason(reply.identity)
+    case .unknownMember where bootstrap != nil:
+      "the peer is in a cluster without member \(settings.id); run kvctl member add ADDRESS"
     case .unknownMember:
-      "the peer doesn't recognize member \(settings.id); stop this node if it was removed"
+      """
+      the peer doesn't recognize member \(settings.id); stop this node if it was removed, or \
+      replace the peer if it stays behind
+      """
     case .notEncrypted:
       "the peer requires TLS; start this node with --tls-certificate, --tls-key, and --tls-ca"
     case .wrongCertificate:
       "the peer rejected the certificate for member \(settings.id); see the peer's log for details"
-    default: "handshake rejected: \(result)"
+    default: "handshake rejected: \(reply.result)"
     }
   }
 

@@ -13,6 +13,10 @@ struct PeerEvidence: Sendable {
   var matchesAnyAddress = false
   /// Whether the handshake contained this node's incarnation.
   var knowsIncarnation = false
+  /// Whether the certificate covers the address of a removed member, but of no current one.
+  var isRemoved = false
+  /// The identity of the peer's cluster, or 0 if it has reported none.
+  var identity = ClusterIdentity.zero
 }
 
 /// The cached facts that peer authentication depends on.
@@ -24,6 +28,8 @@ struct PeerPolicy: Sendable {
   var wasAuthEnabled = false
   /// Whether the state has been up to date at some point since startup.
   var hasCaughtUp = false
+  /// The newest committed membership that a peer has reported, which this node's log may lack.
+  var reportedMembership = Membership.none
 }
 
 /// Peer authentication.
@@ -33,10 +39,14 @@ struct PeerPolicy: Sendable {
 /// - With auth enabled, peers must use TLS, unless all members are on loopback.
 /// - A peer's certificate must cover the address of the member that the peer claims to be. A
 ///   certificate from the right CA isn't enough, because the CA may also serve other services.
-/// - A joining or lagging node may not know its leader's ID or address. It accepts Raft messages
-///   from such a peer if the certificate covers another member's address, or if the peer knows the
-///   node's incarnation. The incarnation is a random number that is recorded in the membership and
-///   shown only to admins, so every current member knows it and other services don't.
+/// - A certificate that covers only removed addresses is never accepted.
+/// - A node without a leader may not know that leader's ID. It accepts a peer with an unknown ID if
+///   the certificate covers another member's address, or if the peer knows the node's incarnation.
+///   The incarnation is a random number that is recorded in the membership and shown only to
+///   admins, so members know it and other services don't. An empty node without configured peers
+///   has neither way to recognize a member, so it accepts any member certificate.
+/// - A lagging node may have an outdated address for a known ID. It doesn't waive the check, but
+///   takes the current addresses from the notice of any peer that it has accepted.
 /// - Only current members may forward requests or read this node's status.
 extension Server {
   /// The reason for rejecting a peer.
@@ -77,6 +87,9 @@ extension Server {
   func authenticationError(on id: ConnectionID, as member: NodeID) -> PeerRejection? {
     guard connections[id].isEncrypted else { return plaintextError(on: id) }
     let evidence = connections[id].peerEvidence
+    if evidence.isRemoved {
+      return PeerRejection(result: .unknownMember, reason: "its address was removed")
+    }
     if evidence.matchesAddress { return nil }
     guard let certificate = connections[id].certificate else {
       return PeerRejection(result: .wrongCertificate, reason: "no certificate was presented")
@@ -88,14 +101,14 @@ extension Server {
         """
       return PeerRejection(result: .wrongCertificate, reason: reason)
     }
-    // With another leader active, the local membership is current or about to be.
-    let couldBeLeader = replica.leader == member || !replica.hasActiveLeader(now: now)
     let address = knownAddresses(of: member).first
-    if address == nil, !couldBeLeader {
-      return PeerRejection(result: .unknownMember, reason: "not a cluster member")
-    }
-    if couldBeLeader, evidence.knowsIncarnation || address == nil && evidence.matchesAnyAddress {
-      return nil
+    if address == nil {
+      // With another leader active, the local membership is current or about to be.
+      guard replica.leader == member || !replica.hasActiveLeader(now: now) else {
+        return PeerRejection(result: .unknownMember, reason: "not a cluster member")
+      }
+      let knowsNoAddress = bootstrap != nil && settings.peers.isEmpty
+      if evidence.knowsIncarnation || evidence.matchesAnyAddress || knowsNoAddress { return nil }
     }
     let expected = address.map { "the member's address \($0)" } ?? "any known member's address"
     return PeerRejection(
@@ -123,21 +136,66 @@ extension Server {
     (connections[id].source != .network || peers.isLink(id)) && peerPolicy.remoteAddress == nil
   }
 
-  /// Compares an inbound connection's certificate with the current membership.
+  /// Compares a connection's certificate with the newest known membership.
   mutating func updateEvidence(on id: ConnectionID, for member: NodeID) {
+    // The driver has verified an outbound connection against the address that it dialed.
+    let isOutbound = peers.isLink(id)
+    if isOutbound { connections[id].peerEvidence.matchesAddress = connections[id].isEncrypted }
     guard let certificate = connections[id].certificate, certificate.canBeMember else { return }
     let host = settings.host
     let isCovered = { (address: String) in host(address).map(certificate.isValid(for:)) ?? false }
+    let coversContact = { (contact: [UInt8]) in isCovered(String(decoding: contact, as: UTF8.self))
+    }
     let ownAddresses = settings.listenAddress.map { [$0] } ?? []
-    let matchesAddress = knownAddresses(of: member).contains(where: isCovered)
-    let matchesAnyAddress = (memberAddresses + ownAddresses).contains(where: isCovered)
-    connections[id].peerEvidence.matchesAddress = matchesAddress
-    connections[id].peerEvidence.matchesAnyAddress = matchesAnyAddress
+    var evidence = connections[id].peerEvidence
+    if !isOutbound {
+      evidence.matchesAddress = knownAddresses(of: member).contains(where: isCovered)
+    }
+    evidence.matchesAnyAddress = (memberAddresses + ownAddresses).contains(where: isCovered)
+    // A member is needed until its removal is committed, because it may be the leader.
+    let members =
+      newest(replica.consensus.membership).members
+      + newest(replica.consensus.committedMembership).members
+    evidence.isRemoved =
+      removedContacts.contains(where: coversContact)
+      && !members.contains { coversContact($0.contact) }
+    connections[id].peerEvidence = evidence
   }
+
+  /// Adopts the addresses in a peer's committed membership, if it is newer than the known ones.
+  mutating func learnAddresses(from membership: Membership) {
+    let known = peerPolicy.reportedMembership
+    guard settings.encryption != .off, needsReportedMembership,
+      membership.version > replica.consensus.committedMembership.version,
+      membership.version > known.version || membership.identity != known.identity
+    else { return }
+    peerPolicy.reportedMembership = membership
+    recheckPeers()
+  }
+
+  /// Whether this node is lagging behind a cluster, which is the only reason to take a peer's word.
+  private var needsReportedMembership: Bool {
+    guard let bootstrap else { return replica.upToDateIndex(now: now) == nil }
+    return bootstrap.peerWithData != nil
+  }
+
+  /// Returns the membership that a peer has reported, unless `local` is newer.
+  private func newest(_ local: Membership) -> Membership {
+    let reported = peerPolicy.reportedMembership
+    let isComparable = local.members.isEmpty || local.identity == reported.identity
+    return isComparable && reported.version >= local.version ? reported : local
+  }
+
+  var removedContacts: [[UInt8]] { newest(replica.consensus.committedMembership).removedContacts }
 
   /// Returns a member's addresses, or an empty array if this node doesn't know the member.
   private func knownAddresses(of member: NodeID) -> [String] {
-    if let known = replica.consensus.membership[member] { return addresses(of: known) }
+    let local = replica.consensus.membership
+    if let known = newest(local)[member] ?? local[member] {
+      // The old address applies until a move is committed.
+      let committed = newest(replica.consensus.committedMembership)[member]
+      return addresses(of: known) + (committed.map { addresses(of: $0) } ?? [])
+    }
     if let addresses = peers.addresses(of: member) { return addresses }
     // Once this node is a member, other configured peers have been removed.
     guard !replica.consensus.isMember else { return [] }
@@ -158,13 +216,18 @@ extension Server {
     if let reason = peerConfigurationError { logThrottled(.error, reason) }
     for id in connections.ids {
       guard case .member(let member) = connections[id].peer else { continue }
-      if !peers.isLink(id) { updateEvidence(on: id, for: member) }
+      updateEvidence(on: id, for: member)
+      // The link to a removed member stays open until the member sends anything on it, so that the
+      // member can learn of its removal.
+      if peers.isLink(id), replica.consensus.membership[member] == nil { continue }
       closeIfUnauthenticated(id, member)
     }
   }
 
   mutating func updatePeerPolicy() {
-    if isAuthEnabledForPeers != peerPolicy.wasAuthEnabled { recheckPeers() }
+    let dropsReport = peerPolicy.reportedMembership.version > 0 && !needsReportedMembership
+    if dropsReport { peerPolicy.reportedMembership = .none }
+    if dropsReport || isAuthEnabledForPeers != peerPolicy.wasAuthEnabled { recheckPeers() }
     guard !peerPolicy.hasCaughtUp, replica.consensus.isMember, replica.leader != .zero else {
       return
     }
@@ -233,22 +296,21 @@ extension Server {
       replica.willProposeAuthChange()
       return nil
     }
-    return Failure(.invalidAuthConfiguration, bytes: Self.peerTLSMessage(address))
+    return Failure(.invalidAuthConfiguration, bytes: Array(Self.peerTLSMessage(address).utf8))
   }
 
   /// Returns an error if a member at `address` would need peer TLS that this node doesn't require.
   func peerTLSError(forNewAddress address: String) -> Failure? {
     guard settings.encryption != .required, !settings.isLoopback(address) else { return nil }
     guard isAuthEnabledForPeers else { return replica.hasPendingAuthChange ? Failure(.busy) : nil }
-    return Failure(.invalidMembership, bytes: Self.peerTLSMessage(address))
+    return Failure(.invalidMembership, bytes: Array(Self.peerTLSMessage(address).utf8))
   }
 
-  private static func peerTLSMessage(_ address: String) -> [UInt8] {
-    let message = """
-      auth requires TLS between members, because \(address) isn't on loopback; first configure \
-      TLS on every node, without --tls accept
-      """
-    return Array(message.utf8)
+  static func peerTLSMessage(_ address: String) -> String {
+    """
+    auth requires TLS between members, because \(address) isn't on loopback; first configure \
+    TLS on every node, without --tls accept
+    """
   }
 
   // MARK: Hiding incarnations

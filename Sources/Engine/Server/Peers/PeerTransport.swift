@@ -47,10 +47,12 @@ struct PeerTransport: Sendable {
     linkIndex(to: member).map { links[$0].addresses }
   }
 
-  /// Adds each link's measurements to `status`.
+  /// Adds each link's measurements and findings to `status`.
   func report(into status: inout NodeStatus) {
     for (index, member) in status.members.enumerated() {
-      if let link = linkIndex(to: member.id) { status.members[index].link = links[link].statistics }
+      guard let link = linkIndex(to: member.id) else { continue }
+      status.members[index].link = links[link].statistics
+      if links[link].isOtherCluster { status.members[index].fault = .otherCluster }
     }
   }
 
@@ -141,6 +143,7 @@ struct PeerTransport: Sendable {
     links[index][lane].connection = id
     links[index][lane].address = address
     links[index][lane].wasRefused = false
+    links[index][lane].rejection = nil
     return address
   }
 
@@ -159,24 +162,17 @@ struct PeerTransport: Sendable {
     links[index].bulk.failures = 0
   }
 
-  func offeredIncarnation(of member: NodeID) -> Incarnation? {
-    linkIndex(to: member).flatMap { links[$0].offeredIncarnation }
+  func lastFailureReason(of member: NodeID) -> String? {
+    linkIndex(to: member).flatMap { links[$0].lastFailureReason }
   }
 
-  func rejectsIncarnation(_ member: NodeID) -> Bool {
-    linkIndex(to: member).map { links[$0].rejectsIncarnation } ?? false
+  func isIntroduction(_ id: ConnectionID) -> Bool {
+    locate(id).map { $0.lane == .consensus && links[$0.index].isIntroducing } ?? false
   }
 
   /// Records a failed handshake, which determines the form of the next one.
-  mutating func didReceiveRejection(_ reply: HelloReply, from member: NodeID) {
-    guard let index = linkIndex(to: member) else { return }
-    links[index].rejectsIncarnation = reply.result == .otherMember
-    // A node with a membership sends its leader in the same field. If that is mistaken for an
-    // offer, the next attempt fails too, so never use offers twice in a row.
-    let isOffer =
-      reply.result == .wrongCertificate && reply.leader != .zero
-      && links[index].offeredIncarnation == nil
-    links[index].offeredIncarnation = isOffer ? Incarnation(reply.leader.rawValue) : nil
+  mutating func didReject(_ id: ConnectionID, _ result: HandshakeResult) {
+    if let (index, lane) = locate(id) { links[index][lane].rejection = result }
   }
 
   /// Records a completed handshake and returns its lane, or `nil` if `id` isn't part of a link.
@@ -186,6 +182,7 @@ struct PeerTransport: Sendable {
     links[index][lane].nextProbe = now
     links[index][lane].failures = 0
     links[index].lastFailureReason = nil
+    links[index].isOtherCluster = false
     return lane
   }
 
@@ -209,12 +206,21 @@ struct PeerTransport: Sendable {
     let wasOpen = links[index][lane].isOpen
     links[index][lane].didFail(now: now)
     if lane == .bulk { return .bulk(member) }
+    let retryAt = links[index].consensus.nextAttempt
+    guard !links[index].isIntroducing else {
+      links[index].isIntroducing = false
+      return .consensus(retryAt: retryAt, warning: nil)
+    }
+    links[index].isOtherCluster = links[index].consensus.rejection == .otherCluster
+    links[index].isIntroducing = links[index].consensus.rejection == .wrongCertificate
+    // The introduction must go to the same address.
+    if links[index].isIntroducing { links[index].consensus.failures -= 1 }
     links[index].statistics.failureCount += 1
     let text = reason ?? "connection closed by peer"
     let isRepeat = !wasOpen && links[index].lastFailureReason == text
     links[index].lastFailureReason = text
     return .consensus(
-      retryAt: links[index].consensus.nextAttempt,
+      retryAt: retryAt,
       warning: isRepeat ? nil : "no connection to member \(member) at \(address): \(text)"
     )
   }

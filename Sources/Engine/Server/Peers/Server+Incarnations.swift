@@ -35,32 +35,30 @@ extension Server {
     on id: ConnectionID
   ) {
     // Reply only to peers that have no membership yet, to avoid an endless exchange.
-    if !notice.knowsMembership {
+    if notice.condition != .member {
       sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
     }
     // A peer that only knows this node's incarnation hasn't proved which member it is.
     guard connections[id].peerEvidence.matchesAddress || !connections[id].isEncrypted else {
       return
     }
-    let incarnation = Incarnation(notice.incarnation)
-    if isUnexpected(incarnation, of: member) {
+    if isUnexpected(notice.incarnation, of: member) {
       let claim = MemberClaim(
-        incarnation,
-        isEmpty: !notice.knowsMembership,
+        notice.incarnation,
+        isEmpty: !notice.hasData,
         isAuthenticated: connections[id].isEncrypted || isLoopbackPeer(id)
       )
       replica.recordClaim(claim, to: member, now: now)
       redialAdvertisedAddress(of: member)
     }
-    guard notice.knowsMembership, !replica.isReplaced else { return }
-    replica.handleListing(of: Incarnation(notice.receiverIncarnation), atVersion: notice.stateID)
+    guard notice.condition == .member, !replica.isReplaced else { return }
+    replica.handleListing(of: notice.receiverIncarnation, atVersion: notice.membership.version)
     guard replica.isReplaced else { return }
     log(
       .error,
       """
       member \(member) reports that this data directory was replaced, so this node can't vote or \
-      serve requests. Keep the directory: if the cluster was bootstrapped again, it may hold the \
-      only copy of your data. Run kvctl doctor for the next steps
+      serve requests. Run kvctl doctor for the next steps
       """
     )
     reconcileLinks()

@@ -22,8 +22,9 @@ extension Server {
     let reply = HelloReply(
       result: result,
       cluster: settings.cluster,
+      identity: hello.role == .member ? identity : .zero,
       node: settings.id,
-      leader: offeredIncarnation(after: result, on: id) ?? replica.leader,
+      leader: replica.leader,
       clusterTime: context.clusterTime
     )
     if result == .accepted {
@@ -36,25 +37,13 @@ extension Server {
       } else {
         metrics.increment(\.rejectedHandshakes)
       }
-      if hello.role == .member { recordRejectedMember(hello.sender, result, on: id) }
+      if hello.role == .member { recordRejectedMember(hello, result, on: id) }
     }
     append(to: id) { reply.encode(into: &$0) }
     guard hello.role == .member, result == .accepted else { return }
     peers.didAccept(id, from: hello.sender)
     // The member may be replacing a dead connection on which it replied to forwarded requests.
     replica.didLoseLink(to: hello.sender, into: &effects)
-  }
-
-  /// Returns this node's incarnation if a rejected peer may use it for another attempt.
-  ///
-  /// A node that lost its disk may not know the members' addresses, and they don't know its new
-  /// incarnation. Without the offer, neither side could detect the loss. The offer discloses
-  /// nothing new, because a node without users shows its incarnation to any client.
-  private func offeredIncarnation(after result: HandshakeResult, on id: ConnectionID) -> NodeID? {
-    guard result == .wrongCertificate, connections[id].certificate?.canBeMember == true,
-      !replica.state.isAuthEnabled
-    else { return nil }
-    return bootstrap.map { NodeID($0.incarnation.rawValue) }
   }
 
   private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {
@@ -67,7 +56,7 @@ extension Server {
       return .wrongCertificate
     }
     let isAnyCluster = hello.role == .client && hello.cluster == .zero
-    guard isAnyCluster || hello.cluster == settings.cluster else { return .otherCluster }
+    guard isAnyCluster || matches(hello.cluster, hello.identity) else { return .otherCluster }
     // Over TLS, a member sends the incarnation that it expects in place of the ID. The two differ
     // if this node lost its disk. The sender checks the ID in the reply.
     let mayHaveIncarnation = hello.role == .member && connections[id].isEncrypted
@@ -75,6 +64,7 @@ extension Server {
       return .otherMember
     }
     guard hello.role == .member else { return reserveClientCapacity(for: id) ? .accepted : .busy }
+    connections[id].peerEvidence.identity = hello.identity
     connections[id].peerEvidence.knowsIncarnation =
       hello.receiver != .zero && hello.receiver.rawValue == replica.consensus.incarnation.rawValue
     updateEvidence(on: id, for: hello.sender)
@@ -82,17 +72,28 @@ extension Server {
     return isAcceptedPeer(hello) ? .accepted : .unknownMember
   }
 
+  /// Returns whether a handshake's cluster ID or identity is compatible with this node.
+  ///
+  /// An empty node can't judge an identity. It sends its cluster ID, which the peer checks instead.
+  func matches(_ cluster: ClusterID, _ other: ClusterIdentity) -> Bool {
+    other == .zero ? cluster == settings.cluster : identity == .zero || identity == other
+  }
+
   private mutating func recordRejectedMember(
-    _ member: NodeID,
+    _ hello: Hello,
     _ result: HandshakeResult,
     on id: ConnectionID
   ) {
+    let member = hello.sender
     let isTLSError = [.notEncrypted, .wrongCertificate].contains(result)
     let code: ErrorCode = isTLSError ? .notAuthenticated : .notMember
     // The peer chooses the ID, so the log's own throttling can't recognize repeats.
     guard recordRejection(action: "connect as \(member)", code: code, credential: .none, on: id)
     else { return }
-    let reason = isTLSError ? authenticationError(on: id, as: member)?.reason : nil
+    var reason = result == .otherCluster ? otherClusterReason(hello.identity) : nil
+    if isTLSError || result == .unknownMember {
+      reason = authenticationError(on: id, as: member)?.reason
+    }
     logThrottled(.warning, "rejected member \(member): \(reason ?? "\(result)")")
   }
 
@@ -130,32 +131,25 @@ extension Server {
     effects.membershipChanged = false
     reconcileLinks()
     let membership = replica.consensus.membership
-    guard replica.consensus.isMembershipCommitted, membership.phase == .settled,
+    guard replica.consensus.isMembershipCommitted else { return }
+    // A peer that has missed this change may reject the leader because of it.
+    if settings.encryption != .off { broadcastBootstrapNotice() }
+    guard membership.phase == .settled,
       let line = membershipReporter.report(membership, isNonMember: replica.isNonMember)
     else { return }
     steps.append(.notify(.members(membership.members.map(\.id))))
     if membership.version > 1 { recordEvent(.membershipChanged, number: membership.version) }
     steps.append(.log(line))
-    guard settings.allowsBootstrap, settings.peers.map(\.id) == [settings.id],
-      membership.members.count > 1
-    else { return }
-    log(
-      .warning,
-      """
-      this node has --bootstrap and no other peers, so it will create a second cluster if it loses \
-      its data; replace --bootstrap with --join in its configuration
-      """
-    )
   }
 
-  /// Updates the links to match the current membership, or the initial members during bootstrap.
+  /// Updates the links to match the current membership, or the initial members on a founder.
   ///
   /// Links to removed members are kept for a grace period. A node that isn't a member needs no
   /// links.
   mutating func reconcileLinks() {
     var desiredLinks: [(id: NodeID, addresses: [String])] = []
-    if isWaitingInitialMember {
-      desiredLinks = settings.peers.map { ($0.id, [$0.address]) }
+    if isWaitingFounder {
+      desiredLinks = (bootstrap?.attempt?.members ?? settings.peers).map { ($0.id, [$0.address]) }
     } else if !replica.isNonMember {
       desiredLinks = replica.consensus.membership.members.map { ($0.id, addresses(of: $0)) }
     }
@@ -180,9 +174,12 @@ extension Server {
     context.node.hostNames = (hosts + settings.hostNames).map { $0.lowercased() }
   }
 
+  /// Returns a member's advertised address, followed by its configured one if that still applies.
   func addresses(of member: Member) -> [String] {
     let advertisedAddress = String(decoding: member.contact, as: UTF8.self)
-    let configuredAddress = settings.peers.first { $0.id == member.id }?.address
+    let configuredAddress = settings.peers.first {
+      $0.id == member.id && !removedContacts.contains(Array($0.address.utf8))
+    }?.address
     return [advertisedAddress, configuredAddress == advertisedAddress ? nil : configuredAddress]
       .compactMap { $0 }
       .filter { settings.host($0) != nil }

@@ -42,6 +42,12 @@ extension ReplicatedState {
     ClusterTime(users.credentials.nextExpiry(after: time.rawValue))
   }
 
+  /// Enables authentication in a new cluster's state, for the holder of the admin certificate.
+  package mutating func createFirstAdmin() {
+    users.createFirstAdmin()
+    rebuildQuotas()
+  }
+
   /// Returns the ID of the credential's user, or 0 if there is none.
   ///
   /// This also works while auth is disabled, so users keep their sessions and leases once it is

@@ -240,7 +240,11 @@ struct UserTable: Sendable {
     if let edit, byteCount + growth(from: edit) > Self.byteLimit {
       throw Failure(.limitReached, detail: UInt64(Self.byteLimit))
     }
-    guard !enablesAuth || hasUsableAdmin(after: edit, caller: caller, at: time) else {
+    // The owner of the data directory may change users even if no admin has a token.
+    guard
+      !enablesAuth || hasUsableAdmin(after: edit, caller: caller, at: time)
+        || isAuthEnabled && !hasUsableAdmin(after: nil, caller: caller, at: time)
+    else {
       throw Self.invalidConfiguration(
         "this change would leave no admin; give another user a token and the 'admin' rule first"
       )
@@ -352,7 +356,7 @@ struct UserTable: Sendable {
 
   /// Returns the edit that adds a token to the `admin` user, creating the user if necessary.
   private func makingAdmin(_ credential: Credential) throws(Failure) -> Edit {
-    var edit = try findOrCreate(Array("admin".utf8))
+    var edit = try findOrCreate(Array(Credential.adminName.utf8))
     if !edit.user.rules.contains(.admin) { edit.user.rules.append(.admin) }
     edit.user.permissions = Permissions(edit.user.rules)
     // This is how the owner recovers access, so it must succeed even at the token limit.
@@ -398,15 +402,13 @@ struct UserTable: Sendable {
     (isAuthEnabled, lastUserID, lastChangeIndex) = (true, lastID, max(index, 1))
   }
 
-  /// Shifts token expirations to preserve their remaining TTLs when cluster time jumps forward.
-  mutating func shiftExpirations(by nanoseconds: UInt64) {
-    for user in users.indices {
-      for token in users[user].tokens.indices {
-        let expiry = users[user].tokens[token].expiry
-        users[user].tokens[token].expiry = expiry.addingSaturating(nanoseconds)
-      }
-    }
-    rebuildCredentials()
+  /// Enables authentication in an unused table, with an admin who has only a client certificate.
+  mutating func createFirstAdmin() {
+    precondition(isUnused, "the user table is in use")
+    var user = User(id: 1, name: Array(Credential.adminName.utf8))
+    (user.rules, user.permissions) = ([.admin], Permissions([.admin]))
+    commit(Edit(index: 0, user: user))
+    (isAuthEnabled, lastChangeIndex) = (true, 1)
   }
 
   private mutating func rebuildCredentials() {

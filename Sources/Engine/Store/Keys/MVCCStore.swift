@@ -391,6 +391,15 @@ extension MVCCStore {
     changes = ChangeLog(startingAt: changes.nextPosition)
   }
 
+  /// Forgets the history in constant time, in a copy of the store that is about to be encoded.
+  ///
+  /// The tombstones stay in the tree, so the encoder must skip them.
+  mutating func releaseHistory() {
+    changes = ChangeLog(startingAt: changes.nextPosition)
+    (oldestRevision, compactedRevision, historyBytes) = (revision, 0, 0)
+    holds = HistoryHolds()
+  }
+
   /// Frees the change log chunk that ends just before `position`, if there is one.
   mutating func releaseChanges(before position: UInt64) { changes.releaseChunk(before: position) }
 }

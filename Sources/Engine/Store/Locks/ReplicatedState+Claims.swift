@@ -12,11 +12,6 @@ extension ReplicatedState {
   /// A timer can't be removed when an earlier key supersedes it, so this bounds their number.
   private static let maxDueTimerDelay: UInt64 = 60_000_000_000
 
-  /// The clock of key stamps, which is cluster time without the jumps that restores add.
-  ///
-  /// A restore therefore doesn't make delayed keys due early.
-  private var stampTime: UInt64 { time.rawValue - min(time.rawValue, epoch &* Self.timeJump) }
-
   // MARK: Operations
 
   /// Returns the put that creates the key for `enqueue`.
@@ -28,7 +23,7 @@ extension ReplicatedState {
       throw Failure(.tooManyOperations)
     }
     let stamp = KeyStamp.bytes(
-      dueTime: stampTime.addingSaturating(enqueue.delay * 1_000_000),
+      dueTime: time.rawValue.addingSaturating(enqueue.delay * 1_000_000),
       revision: keyspace.pendingRevision,
       index: index
     )
@@ -161,12 +156,12 @@ extension ReplicatedState {
     }
     stepsLeft -= liveCount / 4
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),
-      dueTime > stampTime,
-      // No delay is this long, but a salvage that overestimates the epoch sets the clock back.
-      dueTime - stampTime <= StateLimits.maxTTL * 1_000_000
+      dueTime > time.rawValue,
+      // No delay is this long, but a salvage that lost the cluster time sets the clock back.
+      dueTime - time.rawValue <= StateLimits.maxTTL * 1_000_000
     else { return candidate }
     if let queue = locks.lock(named: prefix) {
-      scheduleClaims(in: queue, after: dueTime - stampTime)
+      scheduleClaims(in: queue, after: dueTime - time.rawValue)
     }
     return nil
   }

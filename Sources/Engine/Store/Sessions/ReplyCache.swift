@@ -93,6 +93,19 @@ struct ReplyCache: Sendable {
     return otherKey.user == 0 ? nil : reply(for: otherKey, at: time)
   }
 
+  /// Encodes a record of the cache without any stored values, which may have been deleted since.
+  ///
+  /// If the reply has any, a retry is told that its outcome is unknown. It still doesn't execute.
+  static func encodeWithoutValues(_ record: KeyRecord, into output: inout [UInt8]) {
+    guard record.withValue({ try? Reply(decodingAll: $0) })?.containsValues == true else {
+      return record.encodeForSnapshot(into: &output)
+    }
+    var cache = ReplyCache()
+    let (key, reply) = (record.key, Failure(.alreadyAcknowledged).encoded())
+    cache.insert(reply.span, at: key, fingerprint: record.requestFingerprint)
+    withExtendedLifetime(cache) { $0.replies.find(key.span)?.encodeForSnapshot(into: &output) }
+  }
+
   /// Adds a key to the expiry index if its ID is standalone.
   private mutating func indexExpiry(ofKey key: borrowing Span<UInt8>) {
     guard key.count >= OneShotKey.baseByteCount, key[15] >> 7 == 1 else { return }
@@ -151,4 +164,19 @@ struct ReplyCache: Sendable {
 extension KeyRecord {
   /// The ``OneShotID/fingerprint`` of the request that a record in the reply cache belongs to.
   var requestFingerprint: UInt64 { created }
+}
+
+extension Reply {
+  /// Whether the reply to a command contains the value of a key, or refers to one in the history.
+  fileprivate var containsValues: Bool {
+    switch self {
+    case .written(let reply): reply.previous != nil
+    case .deleted(let reply): !reply.previous.isEmpty
+    case .value(_, let entry): entry != nil
+    case .page, .deferred: true
+    case .transaction(let reply):
+      !reply.superseded.isEmpty || reply.results.contains(where: \.containsValues)
+    default: false
+    }
+  }
 }

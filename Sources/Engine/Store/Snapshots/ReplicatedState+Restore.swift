@@ -17,10 +17,6 @@ package struct RestoreSummary: Equatable, Sendable {
 
 /// Seeding a new cluster from a backup or from a surviving member of an old cluster.
 extension ReplicatedState {
-  /// The number of nanoseconds that a restore adds to cluster time.
-  ///
-  /// The jump passes every expiration time that the old cluster granted.
-  static let timeJump: UInt64 = 400 * 86_400 * 1_000_000_000
   /// The amount that a restore adds to the revision.
   ///
   /// It exceeds the number of revisions that the old cluster could have created since the backup.
@@ -44,7 +40,7 @@ extension ReplicatedState {
   /// - Leases keep their IDs and restart with their full TTL, because they may have been renewed.
   /// - Held locks become available after their holders' session TTL plus lock delay.
   /// - The epoch is incremented, so new IDs and fencing tokens exceed all old ones.
-  /// - Cluster time advances past every expiration that the old cluster could have granted.
+  /// - Cluster time continues, so the reply cache still deduplicates one-shot requests.
   /// - The revision jumps ahead and history is discarded, which forces old watches to restart.
   @discardableResult
   package mutating func beginNewEpoch() -> RestoreSummary {
@@ -54,30 +50,27 @@ extension ReplicatedState {
     let revision = keyspace.revision.addingSaturating(Self.revisionJump)
     removeOrphanedKeys(&summary)
     keyspace.restartHistory(at: revision)
-    let now = time.rawValue.addingSaturating(Self.timeJump)
     epoch += 1
     timers = TimerHeap()
-    restartLeases(at: now)
-    restartLocks(at: now)
+    restartLeases(at: time.rawValue)
+    restartLocks(at: time.rawValue)
     sessions = SlotTable(kind: 0, epoch: epoch)
-    replyCache = ReplyCache()
     storedReplyBytes = 0
-    time = ClusterTime(now)
     outputHash = StateHash.mix(outputHash)
-    users.shiftExpirations(by: Self.timeJump)
     rebuildQuotas()
     summary.leaseCount = leases.count
     summary.delayedLockCount = locks.locks.count
     return summary
   }
 
-  /// Raises the epoch and revision to upper bounds, for a state whose real values were lost.
+  /// Replaces an epoch that was lost, and raises the revision to the lowest one of that epoch.
   ///
-  /// Every restore advances cluster time and the revision, so both limit the number of restores.
-  package mutating func assumeHighestPossibleEpoch() {
-    let restoreCount = max(time.rawValue / Self.timeJump, keyspace.revision / Self.revisionJump)
-    epoch = min(max(epoch, restoreCount), Self.maxEpoch)
+  /// `estimate` may be too high, but not too low.
+  package mutating func replaceLostEpoch(with estimate: UInt64) {
+    epoch = min(estimate, Self.maxEpoch)
     keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.revisionJump))
+    sessions.advance(toEpoch: epoch)
+    leases.advance(toEpoch: epoch)
   }
 
   /// Returns the IDs that have keys attached to them but don't belong to a live lease.

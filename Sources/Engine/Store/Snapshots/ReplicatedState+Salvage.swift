@@ -14,6 +14,8 @@ package struct SalvageLosses {
   package var isHeaderLost: Bool { sections.contains(.header) }
   /// Whether the users and the auth setting may have been lost.
   package var areUsersLost: Bool { sections.contains(.users) }
+  /// Whether any cached replies to one-shot requests may have been lost.
+  package var areRepliesLost: Bool { sections.contains(.oneShots) }
 
   /// An operator-facing description of each loss.
   package var descriptions: [String] {
@@ -39,6 +41,8 @@ package struct SalvageLosses {
       """
     case .locks: "lost the lock table, so locks that were held can be granted immediately"
     case .bindings: "may have lost prefix bindings, so their keys no longer require a fencing token"
+    case .oneShots:
+      "may have lost cached replies, so cluster time skips the period of their retries"
     case .users: "lost all users and the auth setting, if there were any"
     case .machine: "lost part of the application state machine's data, if there was any"
     case .deferredCommands: "lost application commands from an earlier recovery, if there were any"
@@ -54,12 +58,19 @@ package struct SalvageLosses {
 
 /// Repairs of a state that was only partly readable.
 extension ReplicatedState {
-  /// Replaces a lost epoch with the one in the session IDs, or with an upper bound.
-  mutating func inferEpoch() {
-    let session = sessions.firstUsed(from: 0).flatMap { sessions[UInt32($0)] }
-    if let session { epoch = session.id >> 56 } else { assumeHighestPossibleEpoch() }
-    sessions.advance(toEpoch: epoch)
-    leases.advance(toEpoch: epoch)
+  /// Expires every one-shot request that may have run, because its cached reply was lost.
+  ///
+  /// This skips cluster time ahead, but doesn't expire leases or shorten lock delays.
+  package mutating func expireOneShotRequests() {
+    let (now, skip) = (time.rawValue, limits.maxOneShotTTL.addingSaturating(1))
+    for slot in 0..<UInt32(locks.locks.slotCount) {
+      _ = locks.locks.update(slot) { lock in
+        guard lock.lockDelayDeadline > now else { return }
+        lock.lockDelayDeadline = lock.lockDelayDeadline.addingSaturating(skip)
+      }
+    }
+    time = ClusterTime(now.addingSaturating(skip))
+    assumeRenewals(at: time)
   }
 
   /// Discards or rebuilds the tables that are incomplete, and then rebuilds the derived indexes.

@@ -182,6 +182,7 @@ package struct StateDecoder: Sendable {
     _ bytesThroughItem: borrowing Span<UInt8>
   ) throws(WireError) {
     expectedHash = try item.read()
+    guard try item.read(UInt64.self) == header?.epoch else { throw .invalid("snapshot epoch") }
     checksum.update(with: bytesThroughItem.extracting(droppingLast: item.count))
     guard try item.read(UInt64.self) == checksum.value else { throw .checksum }
   }

@@ -4,8 +4,8 @@ import RoostWire
 /// A streaming encoder that serializes the replicated state as a sequence of snapshot chunks.
 ///
 /// Equal states produce identical streams. A stream consists of items in ``SnapshotSection`` order.
-/// It starts with a header and finishes with an end item, which holds the 8-byte state hash and
-/// then the 8-byte `StreamHash` of all preceding bytes. Each item has this layout:
+/// It starts with a header and finishes with an end item, which holds the state hash, the epoch,
+/// and the `StreamHash` of all preceding bytes, with 8 bytes each. Each item has this layout:
 ///
 ///     size  field
 ///     1     section
@@ -18,7 +18,7 @@ import RoostWire
 /// both the encoder and the decoder. If the live state overwrites a record during encoding, the old
 /// record stays in memory until all key versions have been encoded.
 package struct StateEncoder: Sendable {
-  package static let version: UInt32 = 6
+  package static let version: UInt32 = 7
   static let magic: UInt64 = 0x4554_4154_5354_534F
   /// The target chunk size, which the items after the last marker in a chunk may exceed.
   package static let chunkByteCount = 1 << 18
@@ -29,7 +29,10 @@ package struct StateEncoder: Sendable {
   package static let memoryCorruption = "memory corruption detected"
 
   private var state: ReplicatedState
-  private let stateHash: UInt64
+  /// The hash of the state that the stream decodes to.
+  package let stateHash: UInt64
+  /// Whether to leave out everything that could reveal a deleted value.
+  private var isBackup = false
   private let header: SnapshotHeader
   /// The sum of the hashes of the live records written so far.
   private var recordHash: UInt64 = 0
@@ -61,6 +64,17 @@ package struct StateEncoder: Sendable {
     records = self.state.keyspace.takeRecords()
   }
 
+  /// Creates an encoder that omits deleted and overwritten values.
+  ///
+  /// These can be in the history and in stored replies. A restore discards the history and ends all
+  /// sessions anyway.
+  package init(backupOf state: ReplicatedState) {
+    var state = state
+    state.keyspace.releaseHistory()
+    self.init(of: state)
+    isBackup = true
+  }
+
   /// Returns the next chunk, or `nil` at the end of the stream or after a ``failure``.
   package mutating func nextChunk() -> [UInt8]? {
     guard section != nil else { return nil }
@@ -74,7 +88,7 @@ package struct StateEncoder: Sendable {
         case .header: writeHeader(into: &chunk)
         case .records: writeRecords(into: &chunk)
         case .changes: writeChanges(into: &chunk)
-        case .sessions: write(state.sessions, into: &chunk)
+        case .sessions: writeSessions(into: &chunk)
         case .leases: write(state.leases.slots, into: &chunk)
         case .locks: write(state.locks.locks, into: &chunk)
         case .lockRequests: write(state.locks.lockRequests, into: &chunk)
@@ -130,6 +144,7 @@ package struct StateEncoder: Sendable {
     chunk.append(SnapshotSection.end.rawValue)
     chunk.append(littleEndian: UInt32(SnapshotSection.endByteCount))
     chunk.append(littleEndian: stateHash)
+    chunk.append(littleEndian: header.epoch)
     var checksum = checksum
     checksum.update(with: chunk.span)
     chunk.append(littleEndian: checksum.value)
@@ -139,7 +154,8 @@ package struct StateEncoder: Sendable {
   private mutating func writeRecords(into chunk: inout [UInt8]) -> Bool {
     while chunk.count < runEnd {
       var (hash, corruption): (UInt64, String?) = (0, nil)
-      let hasRecord = records.next { record in
+      let hasRecord = records.next { [isBackup] record in
+        guard !isBackup || !record.isTombstone else { return }
         if !record.isTombstone { hash = record.hash }
         // The file's checksums would cover the wrong bytes, so it would look valid but not load.
         corruption = record.corruption
@@ -165,12 +181,27 @@ package struct StateEncoder: Sendable {
         isFinished = false
         return false
       }
-      Self.appendItem(section, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
+      if isBackup, section == .oneShots {
+        Self.appendItem(section, { ReplyCache.encodeWithoutValues(record, into: &$0) }, to: &chunk)
+      } else {
+        Self.appendItem(section, { record.encodeForSnapshot(into: &$0) }, to: &chunk)
+      }
       last = record
       return true
     }
     lastKey = last?.key ?? lastKey
     return isFinished
+  }
+
+  private mutating func writeSessions(into chunk: inout [UInt8]) -> Bool {
+    while index <= state.sessions.slotCount, chunk.count < runEnd {
+      if isBackup, index < state.sessions.slotCount {
+        _ = state.sessions.update(UInt32(index)) { $0.replies = StoredReplies() }
+      }
+      Self.appendItem(.sessions, { state.sessions.encodeSlot(index, into: &$0) }, to: &chunk)
+      index += 1
+    }
+    return index > state.sessions.slotCount
   }
 
   private mutating func write<Element: SnapshotElement>(
@@ -347,7 +378,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   /// The size of an item's section tag and length.
   private static let headerByteCount = 5
   /// The size of the end item's body.
-  static let endByteCount = 16
+  static let endByteCount = 24
   /// The maximum size of an item.
   ///
   /// The largest is a node's session, whose last reply can take it past its limit of 8 MiB.

@@ -52,7 +52,7 @@ package struct StateExporter: Sendable {
     let revision = keyspace.revision
     otherState.keyspace = MVCCStore(revision: revision, oldestRevision: revision, firstChange: 0)
     self.otherState = otherState
-    encoder = StateEncoder(of: otherState)
+    encoder = StateEncoder(backupOf: otherState)
   }
 
   package var revision: Revision { otherState.revision }

@@ -97,10 +97,7 @@ extension ReplicatedState {
   package static func forImport(after previousEpoch: UInt64?) -> ReplicatedState? {
     guard let previousEpoch else { return ReplicatedState() }
     guard ReplicatedState(epoch: previousEpoch).canBeRestored else { return nil }
-    var state = ReplicatedState(epoch: previousEpoch + 1)
-    // A salvage estimates a lost epoch from the time.
-    state.time = ClusterTime(state.epoch * timeJump)
-    return state
+    return ReplicatedState(epoch: previousEpoch + 1)
   }
 
   /// Raises the revision of a state that has no history, and makes the skipped ones unreadable.

@@ -38,13 +38,13 @@ package struct StateSalvager {
     self.machine = machine
   }
 
-  /// Returns the state hash in a stream's end item, or `nil` if the chunk doesn't end with one.
-  package static func stateHash(inLastChunk chunk: [UInt8]) -> UInt64? {
+  /// Returns the contents of a stream's end item, or `nil` if the chunk doesn't end with one.
+  package static func summary(inLastChunk chunk: [UInt8]) -> (stateHash: UInt64, epoch: UInt64)? {
     let body = chunk.count - SnapshotSection.endByteCount
     guard body >= itemHeaderByteCount,
       case (.end, chunk.count)? = item(at: body - itemHeaderByteCount, in: chunk)
     else { return nil }
-    return chunk.load(at: body)
+    return (chunk.load(at: body), chunk.load(at: body + 8))
   }
 
   /// Decodes the bytes at `offset` in the stream, treating any bytes skipped before them as lost.
@@ -61,9 +61,10 @@ package struct StateSalvager {
 
   /// Returns the salvaged state and its losses.
   ///
-  /// `time` is used if the state's own header was lost.
+  /// `time` and `epoch` are used if the state's own header was lost.
   package mutating func finish(
-    time: ClusterTime
+    time: ClusterTime,
+    epoch: UInt64?
   ) throws(WireError) -> (state: ReplicatedState, losses: SalvageLosses) {
     beginGap()
     if !hasReachedEnd { endGap(at: .end, key: nil) }
@@ -72,7 +73,7 @@ package struct StateSalvager {
     if isHeaderLost { state.time = time }
     let revision = isHeaderLost ? maxRevision : state.keyspace.revision
     state.keyspace.restartHistory(at: revision, position: nextPosition)
-    if isHeaderLost { state.inferEpoch() }
+    if isHeaderLost, let epoch { state.replaceLostEpoch(with: epoch) }
     try state.rebuildTables(adding: strayLeases, &losses)
     return (state, losses)
   }

@@ -230,14 +230,14 @@ struct HealthCheck: HTTPExchange {
       let fix =
         switch fault {
         case .lostData: "; run kvctl member replace \(status.node)"
-        case .replacedData: "; keep the directory, and run kvctl doctor"
+        case .replacedData: "; run kvctl doctor"
         default: ""
         }
       return "this node \(fault.summary)\(fix)"
     }
     if status[.isBootstrapping] != 0 { return "this node is waiting for the other initial members" }
     return status.members.isEmpty
-      ? "this node is waiting to be added; run kvctl member add ADDRESS"
+      ? "this node has no data; run kvctl init, or kvctl member add ADDRESS"
       : "this node was removed or replaced, or is still catching up after being added"
   }
 

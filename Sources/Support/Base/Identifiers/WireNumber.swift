@@ -36,7 +36,9 @@ package struct NodeID: WireNumber {
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// The unique identifier of a cluster, or 0 if unset.
+/// The configured identifier of a cluster, or 0 if unset.
+///
+/// It stays the same when the cluster is created again. See ``ClusterIdentity``.
 @usableFromInline
 package struct ClusterID: WireNumber {
   @usableFromInline
@@ -48,6 +50,20 @@ package struct ClusterID: WireNumber {
   /// The ID in hexadecimal, the format that `kvd --cluster-id` accepts.
   @inlinable
   package var description: String { String(rawValue, radix: 16) }
+}
+
+/// A random number that distinguishes each creation of a cluster, or 0 if there is none yet.
+///
+/// Two logs have a common history only if they have the same identity. Otherwise, entries with the
+/// same index and term are unrelated, so their nodes must not exchange Raft messages.
+package struct ClusterIdentity: WireNumber {
+  package let rawValue: UInt64
+
+  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+
+  package init(random: inout SplitMix64) { rawValue = random.next() | 1 }
+
+  package var description: String { String(hexadecimal: rawValue) }
 }
 
 /// A Raft term, which has at most one leader and is numbered from 1.

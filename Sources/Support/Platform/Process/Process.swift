@@ -11,6 +11,15 @@ package enum Process {
     RoostLibc.exit(code)
   }
 
+  /// Switches a process that runs as root to the user and group that own `path`, if it exists.
+  package static func becomeOwner(of path: String) throws(SystemError) {
+    var status = stat()
+    // SAFETY: `stat` writes only to `status`.
+    guard geteuid() == 0, unsafe stat(path, &status) == 0, status.st_uid != 0 else { return }
+    guard setgroups(0, nil) == 0, setgid(status.st_gid) == 0, setuid(status.st_uid) == 0
+    else { throw SystemError("switch to the owner of \(path)") }
+  }
+
   /// The command-line arguments as raw bytes, excluding the program name.
   ///
   /// Unlike `CommandLine.arguments`, this preserves invalid UTF-8.

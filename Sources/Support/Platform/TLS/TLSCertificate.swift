@@ -65,7 +65,11 @@ package struct TLSCertificate: Equatable, Sendable {
         kind == Name.address
         ? SocketAddress.host(of: bytes)
         : String(validating: bytes, as: UTF8.self).map { $0.lowercased() }
-      if let host { hosts.append(host) }
+      // A DNS name that looks like an IP address must not count as that address.
+      guard let host,
+        kind == Name.address || !host.contains(":") && host.contains(where: \.isLetter)
+      else { continue }
+      hosts.append(host)
     }
     return hosts
   }

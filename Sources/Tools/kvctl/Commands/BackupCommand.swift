@@ -21,8 +21,9 @@ enum BackupCommand {
       loading it, as a restore would. Standard output is not verified; run 'check' on
       the result.
 
-      If FILE is a backup of the same cluster at a higher revision, it is kept and the
-      exit code is 4. To replace it anyway, move or delete it first.
+      If FILE has a higher revision, or is from another cluster or from before a
+      restore, it is kept and the exit code is 4. To replace it anyway, move or delete
+      it first.
 
       Requires the 'backup' permission. A backup contains every key and value, and all
       users with the hashes of their tokens.
@@ -32,7 +33,7 @@ enum BackupCommand {
 
       'check' verifies a backup and summarizes its contents. Exits with 9 if the file
       is corrupt. It also accepts the output of 'etcdctl snapshot save'. To restore a
-      backup, use 'kvd --restore FILE'.
+      backup, use 'kvctl init --restore FILE'.
       See Docs/operations/OPERATING.md.
       """,
     options: [
@@ -148,15 +149,15 @@ enum BackupCommand {
     }
   }
 
-  /// Throws if the file at `path` has writes that `new` lacks.
-  ///
-  /// A cluster's revision never decreases, unless it lost all disks and bootstrapped again. A
-  /// restored cluster has another ID, or a higher revision than the backup that it started from.
+  /// Throws if the file at `path` may have writes that `new` lacks.
   private static func requireNoNewerBackup(
     at path: String,
     than new: BackupFile.Content
   ) throws(NewerBackupError) {
     guard WholeFile.exists(path) else { return }
+    if let identity = BackupFile(at: path).identity, identity != new.identity {
+      throw .otherCluster(path, identity: identity, new)
+    }
     let old: BackupFile.Content
     do throws(BackupFile.ReadError) {
       old = try verify(path)
@@ -164,8 +165,10 @@ enum BackupCommand {
       if case .unrecognized = error { return }
       return Diagnostic.note("warning: replacing a file that failed verification: \(error)")
     }
-    guard old.cluster == new.cluster, old.revision > new.revision else { return }
-    throw NewerBackupError(path: path, oldRevision: old.revision, newRevision: new.revision)
+    guard old.identity == new.identity else {
+      throw .otherCluster(path, identity: old.identity, new)
+    }
+    if old.revision > new.revision { throw .higherRevision(path, revision: old.revision, new) }
   }
 
   private static func warnAboutMissingWrites(of backup: BackupStream) {
@@ -230,60 +233,33 @@ enum BackupCommand {
   }
 }
 
-/// A refusal to replace a backup with one of the same cluster at a lower revision.
-private struct NewerBackupError: Error {
-  let path: String
-  let oldRevision: UInt64
-  let newRevision: UInt64
+/// A refusal to replace a backup with one that may lack some of its writes.
+private enum NewerBackupError: Error {
+  case otherCluster(_ path: String, identity: UInt64, _ new: BackupFile.Content)
+  case higherRevision(_ path: String, revision: UInt64, _ new: BackupFile.Content)
 
   var diagnostic: Diagnostic {
-    Diagnostic(
-      """
-      refusing to replace \(path): it has revision \(HumanFormat.count(oldRevision)) of this \
-      cluster, but the new backup has only revision \(HumanFormat.count(newRevision))
-      """,
-      details: [
-        "The cluster may have lost its data, or a --local backup came from a stale node.",
-        "No backup was created. Choose another name, or move or delete the file first.",
-      ]
-    )
-  }
-}
-
-/// A progress bar for a byte count, which prints a line every few seconds if there is no terminal.
-private struct ByteProgress {
-  private let activity: String
-  private let line = ProgressLine()
-  private let start = ContinuousClock.now
-  private var nextUpdate = ContinuousClock.now + .milliseconds(500)
-
-  init(_ activity: String) {
-    self.activity = activity
-    if !line.isVisible { nextUpdate = start + .seconds(5) }
-  }
-
-  mutating func show(_ completed: Int, of total: Int) {
-    let now = ContinuousClock.now
-    guard now >= nextUpdate, total > 0 else { return }
-    nextUpdate = now + .seconds(line.isVisible ? 1 : 5)
-    let fraction = Double(completed) / Double(total)
-    guard line.isVisible else {
-      let size = HumanFormat.bytes(UInt64(total))
-      return Process.printError("\(activity): \(Int(fraction * 100))% of \(size)")
+    let outcome = "No backup was created. Choose another name, or move or delete the file first."
+    switch self {
+    case .otherCluster(let path, let identity, let new):
+      let cause = "It is from another cluster, or from before this one was restored."
+      return Diagnostic(
+        """
+        refusing to replace \(path): it has identity \(ClusterIdentity(identity)), but this \
+        cluster has identity \(ClusterIdentity(new.identity))
+        """,
+        details: [cause, outcome]
+      )
+    case .higherRevision(let path, let revision, let new):
+      return Diagnostic(
+        """
+        refusing to replace \(path): it has revision \(HumanFormat.count(revision)) of this \
+        cluster, but the new backup has only revision \(HumanFormat.count(new.revision))
+        """,
+        details: ["A --local backup may have come from a stale node.", outcome]
+      )
     }
-    let rate = Double(completed) / max((now - start) / .seconds(1), 0.001)
-    let remainingSeconds = rate > 0 ? Double(total - completed) / rate : 0
-    line.show(
-      """
-      \(activity) \(ProgressMeter.bar(fraction, width: 12))  \(Int(fraction * 100)) %  \
-      \(HumanFormat.bytes(UInt64(completed))) of \(HumanFormat.bytes(UInt64(total)))  \
-      \(HumanFormat.bytes(UInt64(rate)))/s  \(HumanFormat.time(UInt64(remainingSeconds * 1e9))) \
-      left
-      """
-    )
   }
-
-  func clear() { line.clear() }
 }
 
 /// A temporary file that atomically replaces its destination when committed.

@@ -89,9 +89,10 @@ enum ClusterCommand {
              kvctl cluster remove NAME
 
       Edits your list of saved clusters without changing the clusters themselves.
-      'use' sets the current cluster. 'add' also saves the paths of any TLS files.
+      'use' sets the current cluster. 'add' also saves the paths of any TLS files, and
+      a copy of the token in --token-file.
       """,
-    options: Target.tlsOptions,
+    options: Target.tlsOptions + [Target.tokenOption],
     usesCluster: false,
     run: { (arguments) async throws(UsageError) in
       var list = try ClusterList.read()
@@ -99,6 +100,7 @@ enum ClusterCommand {
       let name = try arguments.next("NAME")
       let endpoints = EndpointList(action == "add" ? try arguments.next("ADDRESS") : "")
       let tls = action == "add" ? try Target.tls(&arguments) : nil
+      let tokenFile = action == "add" ? try arguments.value(of: "token-file") : nil
       try arguments.finish()
       if action == "add" {
         guard !endpoints.addresses.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" })
@@ -108,6 +110,7 @@ enum ClusterCommand {
           )
         }
         try endpoints.validate(usesTLS: (tls ?? list[name]?.tls) != nil)
+        if let tokenFile { try ClusterList.saveToken(from: tokenFile, for: name) }
         try list.add(name, endpoints.addresses, tls)
         return ExitCode.success
       }

@@ -47,9 +47,9 @@ enum DoctorCommand {
       // The other checks assume a single cluster, so their advice could destroy data.
       if let conflict = response.conflict {
         let detail = """
-          Check the endpoints. If a node bootstrapped again after losing its disk, stop it now and \
-          keep its directory, which may hold writes that the original cluster lacks. See \
-          Docs/operations/MEMBERS.md.
+          Check the endpoints and each node's data directory. Stop the nodes of the cluster that \
+          you don't want, and keep their directories. Restart them with the right directory, or \
+          with an empty one and replace them. See Docs/operations/MEMBERS.md.
           """
         let finding = Finding(level: .failed, title: conflict, detail: detail)
         printFindings([finding], of: 1, target.format)
@@ -124,6 +124,7 @@ private struct HealthChecks {
     for member in status.members {
       if let finding = fault(of: member) { record(finding) }
     }
+    if let finding = waitingNodes { record(finding) }
     record(divergence)
     for warning in status.storageWarnings { record(storage(warning)) }
     record(frequentElections)
@@ -183,9 +184,13 @@ private struct HealthChecks {
       finding.hint = target.hint("member replace \(member.id)")
     case .replacedData:
       finding.detail = """
-        Keep this directory: if the cluster was bootstrapped again, it may hold the only copy of \
-        your data. If the other members have the right data, restart the node with the directory \
-        that replaced it, or move this one aside and replace the member again.
+        Restart the node with the directory that replaced it, or with an empty one and replace the \
+        member again.
+        """
+    case .otherCluster:
+      finding.detail = """
+        The two clusters don't replicate to each other. Restart the node with the right data \
+        directory, or move this one aside and replace the member.
         """
     case .notReplicating: finding.detail = "Check its log and its connection to the leader."
     case .incompleteLog:
@@ -202,6 +207,19 @@ private struct HealthChecks {
     case .lagging: finding.detail = "If it doesn't catch up, check its disk and network."
     }
     return finding
+  }
+
+  /// The endpoints that are empty and haven't been added, such as after a quorum recovery.
+  private var waitingNodes: Finding? {
+    let ids = status.nodes.filter(\.members.isEmpty).map(\.node).filter { id in
+      !status.members.contains { $0.id == id }
+    }
+    guard !status.members.isEmpty, !ids.isEmpty else { return nil }
+    let names = HumanFormat.list(ids.map { "\($0)" })
+    return Finding(
+      title: "\(ids.count == 1 ? "Node \(names) is" : "Nodes \(names) are") waiting to be added.",
+      hint: target.hint("member add ADDRESS...")
+    )
   }
 
   private var divergence: Finding? {

@@ -67,7 +67,7 @@ enum MemberCommand {
     argumentKinds: [.oneOf(actions), .member, .other],
     help: """
       usage: kvctl member list                 Same as 'kvctl members'
-             kvctl member add ADDRESS          Add a node started with 'kvd --join'
+             kvctl member add ADDRESS...       Add nodes that are empty and waiting
              kvctl member remove ID            Remove a member
              kvctl member replace ID           Replace a member that lost its data
              kvctl member replace ID ADDRESS   Replace a member with another machine
@@ -109,6 +109,7 @@ enum MemberCommand {
     let address =
       ["add", "move"].contains(action) || action == "replace" && arguments.hasPositional
       ? HostAddress.addingDefaultPort(to: try arguments.next("ADDRESS")) : nil
+    let moreAddresses = action == "add" ? arguments.takeRemaining() : []
     let priority = action == "priority" ? try arguments.nextNumber("N") : nil
     try arguments.finish()
     if let priority, priority > 254 { throw UsageError("priority \(priority) must be 0 to 254") }
@@ -121,13 +122,13 @@ enum MemberCommand {
     return await target.run(reportsDelay: false) { (cluster) async throws in
       let change = MemberChange(cluster, timeout, target)
       do {
-        return try await change.perform(
-          action,
-          id: id,
-          address: address,
-          priority: priority.map { UInt8($0) },
-          role: isLearner ? .learner : .voter
-        )
+        guard action == "add", let address else {
+          let priority = priority.map { UInt8($0) }
+          return try await change.perform(action, id: id, address: address, priority: priority)
+        }
+        let addresses = [address] + moreAddresses.map(HostAddress.addingDefaultPort)
+        try await change.add(nodesAt: addresses, as: isLearner ? .learner : .voter)
+        return ExitCode.success
       } catch let error as ClientError where error.code == .membershipRefused {
         Diagnostic.note("\(error); nothing was changed")
         return ExitCode.checkFailed
@@ -182,8 +183,7 @@ private struct MemberChange {
     _ action: String,
     id: MemberID?,
     address: String?,
-    priority: UInt8?,
-    role: MembershipRole
+    priority: UInt8?
   ) async throws -> Int32 {
     var members: [MemberSummary] = []
     var existing: MemberSummary?
@@ -198,7 +198,6 @@ private struct MemberChange {
     }
     let currentRole: MembershipRole = existing?.targetRole == .learner ? .learner : .voter
     switch (action, id, address) {
-    case ("add", _, let address?): try await add(nodeAt: address, as: role)
     case ("replace", let id?, let address?): try await replace(id, withNodeAt: address, in: members)
     case ("replace", _, nil): if let existing { try await replace(existing) }
     case ("move", let id?, let address?):
@@ -231,13 +230,14 @@ private struct MemberChange {
     )
   }
 
-  private func add(nodeAt address: String, as role: MembershipRole) async throws {
-    let member = try await resolveMember(at: address, role)
-    try await apply([member.update], member.id)
-    printResult(
-      member.id,
-      "Node \(member.id) has joined as a \(role == .voter ? "voter" : "learner")."
-    )
+  /// Adds nodes in a single membership change.
+  func add(nodesAt addresses: [String], as role: MembershipRole) async throws {
+    var members: [(id: MemberID, update: MembershipUpdate)] = []
+    for address in addresses { members.append(try await resolveMember(at: address, role)) }
+    try await apply(members.map(\.update), members[0].id)
+    for (id, _) in members {
+      printResult(id, "Node \(id) has joined as a \(role == .voter ? "voter" : "learner").")
+    }
   }
 
   /// Replaces a member with the node at `address`, which may have the same ID or a new one.
@@ -276,7 +276,7 @@ private struct MemberChange {
     guard node.members.isEmpty || node.incarnation == existing.incarnation else {
       throw ClientError(
         .membershipRefused,
-        "the node at \(address) \(MemberFault.replacedData.summary); keep it, and run kvctl doctor"
+        "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
       )
     }
     let request = MemberReplacement(

@@ -13,6 +13,7 @@ enum SetupCommand {
              kvctl setup --add HOST[:PORT]... [OPTIONS]
              kvctl setup --renew [HOST[:PORT]...] [OPTIONS]
              kvctl setup --client USER [OPTIONS]
+             kvctl setup --rotate-ca begin|finish [OPTIONS]
 
       Writes a CA, a certificate and config file for each host, and a client
       certificate for the user admin. Then saves the cluster and makes it the current
@@ -20,8 +21,8 @@ enum SetupCommand {
       \(HostAddress.defaultPort).
 
       Copy the files in DIR/hosts/HOST to /etc/roost on each host, start the nodes,
-      and run 'kvctl auth on'. Keep DIR for later runs, and keep DIR/ca.key secret.
-      An existing CA is never replaced.
+      and run 'kvctl init'. Keep DIR for later runs, and keep DIR/ca.key secret.
+      Only --rotate-ca replaces an existing CA.
       """,
     options: [
       Option("dir", .text("DIR"), default: defaultDirectory, help: "Where to keep the files"),
@@ -45,6 +46,11 @@ enum SetupCommand {
         "renew",
         help: "Replace the keys and certificates of the given hosts, or of all hosts and clients"
       ),
+      Option(
+        "rotate-ca",
+        .choice(["begin", "finish"]),
+        help: "begin: create a new CA and trust both; finish, after --renew: trust only the new CA"
+      ),
       Option("client", .text("USER"), help: "Write a client certificate for USER"),
     ],
     usesCluster: false,
@@ -56,14 +62,15 @@ enum SetupCommand {
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     do {
       let directory = try SetupDirectory(arguments.string("dir"), days: arguments.integer("days"))
-      let modes = ["add", "renew", "client"].filter { arguments.has($0) }
+      let modes = ["add", "renew", "client", "rotate-ca"].filter { arguments.has($0) }
       guard modes.count <= 1 else {
-        throw UsageError("--add, --renew, and --client are mutually exclusive")
+        throw UsageError("--add, --renew, --client, and --rotate-ca are mutually exclusive")
       }
       switch modes.first {
       case "add": try add(&arguments, in: directory)
       case "renew": try renew(&arguments, in: directory)
       case "client": try issueClient(&arguments, in: directory)
+      case "rotate-ca": try rotateAuthority(&arguments, in: directory)
       default: try create(&arguments, in: directory)
       }
       return ExitCode.success
@@ -111,7 +118,7 @@ enum SetupCommand {
     }
     try directory.write(plan)
     Diagnostic.note(
-      "\nCopy each host's files to its /etc/roost, start the nodes, and run 'kvctl auth on'."
+      "\nCopy each host's files to its /etc/roost, start the nodes, and run 'kvctl init'."
     )
   }
 
@@ -142,16 +149,6 @@ enum SetupCommand {
     try plan.add(hosts)
     try CertificateAuthority.checkOpenSSL()
     try directory.writeHosts(hosts, of: plan, replacingConfig: false)
-    if let founder = plan.soleFounder, try directory.disableBootstrap(of: founder, in: plan) {
-      Diagnostic.note(
-        """
-
-        warning: copy the new roost.conf to \(founder.host), where it says 'join' instead of
-        'bootstrap'. With the old one, that node creates a second cluster if it loses its disk.
-        If it has never run, start it with --bootstrap the first time.
-        """
-      )
-    }
     try directory.write(plan)
     var list = try ClusterList.read()
     if let saved = list[plan.name], saved.tls?.authority == directory.authority.certificatePath {
@@ -162,7 +159,7 @@ enum SetupCommand {
     if plan.isShared {
       Diagnostic.note("Unless its name continues the others' numbering, pass --id and --join.")
     }
-    for host in hosts { Diagnostic.hint("kvctl member add \(host)") }
+    Diagnostic.hint("kvctl member add \(hosts.map(\.description).joined(separator: " "))")
   }
 
   private static func renew(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
@@ -180,6 +177,24 @@ enum SetupCommand {
     if hosts.isEmpty { for user in try directory.clients() { try directory.writeClient(user) } }
     try directory.write(plan)
     Diagnostic.note("\nCopy the new files over the old ones. Nodes reload them without a restart.")
+  }
+
+  private static func rotateAuthority(
+    _ arguments: inout Arguments,
+    in directory: SetupDirectory
+  ) throws {
+    let begins = try arguments.string("rotate-ca") == "begin"
+    try arguments.finish()
+    let plan = try requirePlan(in: directory)
+    try CertificateAuthority.checkOpenSSL()
+    if begins {
+      try directory.authority.beginRotation(name: plan.name)
+    } else {
+      try directory.authority.finishRotation(verifying: try directory.certificates(of: plan))
+    }
+    try directory.writeAuthority(of: plan)
+    let next = begins ? "run 'kvctl setup --renew'" : "restart the nodes one at a time"
+    Diagnostic.note("\nCopy ca.pem to every node and client, and then \(next).")
   }
 
   private static func issueClient(

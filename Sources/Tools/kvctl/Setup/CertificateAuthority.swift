@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostPlatform
 
@@ -21,14 +22,52 @@ struct CertificateAuthority {
   func createIfMissing(name: String) throws -> Bool {
     guard !WholeFile.exists(certificatePath), !WholeFile.exists(keyPath) else { return false }
     try WholeFile.makeDirectory(directory)
+    try generateAuthority(directory + "/ca", commonName: "\(name) CA")
+    return true
+  }
+
+  /// Creates a new CA that signs from now on, and keeps trusting the previous ones.
+  func beginRotation(name: String) throws {
+    let stem = directory + "/ca-next"
+    // Some TLS libraries confuse two CAs that have the same name.
+    let suffix = String(hexadecimal: SystemRandom.next()).prefix(8)
+    try generateAuthority(stem, commonName: "\(name.prefix(52)) CA \(suffix)")
+    let bundle = try certificates(in: stem + ".pem") + certificates(in: certificatePath)
+    try WholeFile.write(bundle, to: certificatePath)
+    try Directory(at: directory).rename("ca-next.key", to: "ca.key")
+    WholeFile.remove(stem + ".pem")
+  }
+
+  /// Stops trusting every CA but the one that signs, provided that it has signed `certificates`.
+  func finishRotation(verifying certificates: [String]) throws {
+    let current = directory + "/ca-next.pem"
+    defer { WholeFile.remove(current) }
+    try Self.openssl(["x509", "-in", certificatePath, "-out", current])
+    for path in certificates where (try? Self.openssl(["verify", "-CAfile", current, path])) == nil
+    {
+      throw SetupError(
+        description: "the new CA didn't sign \(path); run 'kvctl setup --renew' first"
+      )
+    }
+    try WholeFile.write(try self.certificates(in: current), to: certificatePath)
+  }
+
+  func copyCertificates(to folder: String) throws {
+    try WholeFile.write(try certificates(in: certificatePath), to: folder + "/ca.pem")
+  }
+
+  private func certificates(in path: String) throws -> [UInt8] {
+    try File.contents(of: path, limit: 4 << 20)
+  }
+
+  private func generateAuthority(_ stem: String, commonName: String) throws {
     try generate(
-      directory + "/ca",
-      commonName: "\(name) CA",
+      stem,
+      commonName: commonName,
       days: Self.lifetimeDays,
       extensions: ["basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign"],
       isSelfSigned: true
     )
-    return true
   }
 
   /// Writes a new key and a member certificate for the given subject alternative names.

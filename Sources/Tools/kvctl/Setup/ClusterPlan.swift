@@ -24,13 +24,6 @@ struct ClusterPlan {
   /// All hosts, in order of member ID starting at 1.
   var hosts: [HostAddress] { initialHosts + addedHosts }
 
-  /// The only initial host of a cluster that has grown, or `nil` if there is no such host.
-  ///
-  /// It has no peers to consult, so it would bootstrap a second cluster after losing its disk.
-  var soleFounder: HostAddress? {
-    initialHosts.count == 1 && !addedHosts.isEmpty ? initialHosts[0] : nil
-  }
-
   /// Creates the plan of a new cluster with a random cluster ID.
   init(name: String, hosts: [HostAddress], isShared: Bool) {
     self.name = name
@@ -57,7 +50,7 @@ struct ClusterPlan {
   /// The contents of `setup.conf`.
   var text: String {
     """
-    # The state of 'kvctl setup'. After a restore or quorum recovery, update cluster-id.
+    # The state of 'kvctl setup'.
     name = \(name)
     cluster-id = \(clusterID)
     initial-hosts = \(initialHosts.map(\.description).joined(separator: ","))
@@ -123,7 +116,9 @@ struct ClusterPlan {
 
   /// Returns the subject alternative names of a host's certificate.
   func alternativeNames(of host: HostAddress) -> [String] {
-    let names = (isShared ? hosts : [host]).map(\.host) + extraNames + ["localhost", "127.0.0.1"]
+    // A certificate that covered another member's address could pose as that member.
+    let localNames = ["localhost", "127.0.0.1"].filter { !hosts.map(\.host).contains($0) }
+    let names = (isShared ? hosts : [host]).map(\.host) + extraNames + localNames
     var seen: Set<String> = []
     return names.compactMap(Self.alternativeName).filter { seen.insert($0).inserted }
   }
@@ -133,21 +128,15 @@ struct ClusterPlan {
     var lines = ["# A member of the cluster '\(name)'. See 'kvd --help' for all options."]
     if !isShared, let index = hosts.firstIndex(of: host) { lines.append("id = \(index + 1)") }
     lines.append("cluster-id = \(clusterID)")
-    if isShared || initialHosts.contains(host) {
-      let peers = initialHosts.enumerated().map { "\($0.offset + 1)=\($0.element)" }
-      lines += [
-        "peers = \(peers.joined(separator: ","))", soleFounder == nil ? "bootstrap" : "join",
-      ]
-    } else {
-      lines.append("join")
-    }
+    // An added host lists itself too, so that it can be an initial member of a restored cluster.
+    let peers = hosts.enumerated().filter { initialHosts.contains($1) || $1 == host && !isShared }
+    lines.append("peers = " + peers.map { "\($0 + 1)=\($1)" }.joined(separator: ","))
     // Without this line, kvd derives the address from its own entry in the peer list.
     let listen = Set((isShared ? hosts : [host]).map { $0.isLoopback ? "\($0)" : $0.wildcard })
     if listen.count == 1 { lines += listen.map { "listen = \($0)" } }
     lines += [
       "data-dir = /var/lib/roost", "", "# These paths are relative to this file.",
-      "tls-ca = ca.pem", "tls-certificate = node.pem", "tls-key = node.key",
-      "tls-clients = require", "",
+      "tls-ca = ca.pem", "tls-certificate = node.pem", "tls-key = node.key", "",
     ]
     return lines.joined(separator: "\n")
   }

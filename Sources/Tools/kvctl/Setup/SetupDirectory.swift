@@ -50,8 +50,7 @@ struct SetupDirectory {
       let folder = "\(path)/\(name)"
       let names = plan.alternativeNames(of: host)
       try authority.issueMember(folder + "/node", names: names, days: days)
-      let bundle = try File.contents(of: authority.certificatePath, limit: 4 << 20)
-      try WholeFile.write(bundle, to: folder + "/ca.pem")
+      try authority.copyCertificates(to: folder)
       let writesConfig = replacingConfig || !WholeFile.exists(folder + "/roost.conf")
       if writesConfig {
         try WholeFile.write(Array(plan.configuration(of: host).utf8), to: folder + "/roost.conf")
@@ -60,21 +59,20 @@ struct SetupDirectory {
     }
   }
 
-  /// Changes `bootstrap` to `join` in a host's config file, and returns whether the file changed.
-  func disableBootstrap(of host: HostAddress, in plan: ClusterPlan) throws -> Bool {
-    let name = plan.directory(of: host) + "/roost.conf"
-    guard WholeFile.exists("\(path)/\(name)") else { return false }
-    let bytes = try File.contents(of: "\(path)/\(name)", limit: 1 << 20)
-    let lines = String(decoding: bytes, as: UTF8.self)
-      .split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
-    let updated = lines.map { line -> Substring in
-      let option = line.drop(while: \.isWhitespace).prefix { $0.isLetter || $0 == "-" }
-      return option == "bootstrap" ? "join" : line
+  /// Returns the paths of all host and client certificates.
+  func certificates(of plan: ClusterPlan) throws -> [String] {
+    plan.hosts.map { "\(path)/\(plan.directory(of: $0))/node.pem" }.filter(WholeFile.exists)
+      + (try clients()).map { "\(path)/clients/\($0).pem" }
+  }
+
+  /// Copies the CA certificates to each host's directory.
+  func writeAuthority(of plan: ClusterPlan) throws {
+    report("ca.pem")
+    for name in Set(plan.hosts.map(plan.directory)).sorted() {
+      try WholeFile.makeDirectory("\(path)/\(name)")
+      try authority.copyCertificates(to: "\(path)/\(name)")
+      report(name + "/ca.pem")
     }
-    guard updated != lines else { return false }
-    try WholeFile.write(Array(updated.joined(separator: "\n").utf8), to: "\(path)/\(name)")
-    report(name)
-    return true
   }
 
   func writeClient(_ user: String) throws {

@@ -2,12 +2,14 @@ import RoostBase
 import RoostStore
 import RoostWire
 
-/// Bugs in restores, file maintenance, and the health report.
+/// Bugs in restores, identities, file maintenance, and the health report.
 package enum LifecycleBug: String, CaseIterable, Sendable {
   /// Discards the application's state during a restore or a quorum recovery.
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
+  /// Omits the identity from handshakes and notices, so that members never compare it.
+  case identityIgnored
   /// Never verifies files in the background.
   case filesNotScrubbed
   /// Counts every member that responds as healthy.

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostServer
 import RoostWire
 
 /// Rewrites frames to simulate client and driver bugs.
@@ -63,6 +64,31 @@ enum RequestForgery {
       request = Request(.oneShot(newID, expiry: expiry), request.command)
     }
     return request.encoded()
+  }
+
+  /// Returns a member's handshake with the cluster ID in place of the identity.
+  static func anonymousHandshake(_ bytes: [UInt8], in cluster: ClusterID) -> [UInt8] {
+    if let hello = try? Hello(decodingAll: bytes), hello.identity != .zero {
+      return Hello(role: .member, cluster: cluster, sender: hello.sender, receiver: hello.receiver)
+        .encoded()
+    }
+    guard let reply = try? HelloReply(decodingAll: bytes) else { return bytes }
+    return HelloReply(
+      result: reply.result,
+      cluster: cluster,
+      node: reply.node,
+      leader: reply.leader,
+      clusterTime: reply.clusterTime
+    ).encoded()
+  }
+
+  /// Returns a frame that contains a bootstrap notice without its identity.
+  static func anonymousNotice(_ body: [UInt8]) -> [UInt8] {
+    guard var notice = try? BootstrapNotice(decodingAll: body) else { return [] }
+    notice.identity = .zero
+    var frame: [UInt8] = []
+    frame.appendFrame(.bootstrap, correlationID: 0) { notice.encode(into: &$0) }
+    return frame
   }
 
   private static func acknowledgingAllReplies(_ body: [UInt8]) -> [UInt8] {

@@ -56,6 +56,8 @@ struct ClusterChecker {
   /// The committed log, starting after `baseIndex`.
   private(set) var entries: [LogEntry] = []
   private(set) var executions: [RequestKey: Execution] = [:]
+  /// The one-shot requests that have executed, as they appear in the log.
+  private(set) var oneShots: [(request: [UInt8], expiry: ClusterTime)] = []
   private(set) var keys: [[UInt8]: [KeyVersion]] = [:]
   private(set) var oracle: ReplicatedState
   private(set) var locks = LockModel()
@@ -146,7 +148,7 @@ struct ClusterChecker {
     guard index == entries.count else {
       return Finding(kind: "log gap", text: "entry \(entry.index) applied after \(commitIndex)")
     }
-    if let last = entries.last, entry.term < last.term || entry.time < last.time {
+    if entry.term < entries.last?.term ?? .zero || entry.time < oracle.time {
       let text = "entry \(entry.index) has a lower term or timestamp than the previous entry"
       return Finding(kind: "entry out of order", text: text)
     }
@@ -317,6 +319,7 @@ struct ClusterChecker {
     }
     guard !Self.isNotAdmitted(decoded) else { return nil }
     executions[requestKey] = Execution(appliedAt: time, reply: reply)
+    if case .oneShot(_, let expiry) = request.identity { oneShots.append((bytes, expiry)) }
     if case .operation(.put(let put)) = request.command {
       putIdentities[[put.key, put.value], default: []].append(request.identity)
     }
@@ -483,14 +486,14 @@ struct ClusterChecker {
 // MARK: Restores
 
 extension ClusterChecker {
-  /// Creates the checker for a cluster that was restored with the entries through `index`.
+  /// Creates the checker for a cluster that is restored at the simulated time `time`.
   ///
   /// `latest` is the old cluster's checker at the end of its run.
-  init(continuing restore: RestoreChecker, at index: LogIndex, after latest: ClusterChecker) {
+  init(continuing restore: RestoreChecker, after latest: ClusterChecker, at time: UInt64) {
     self.init(restore.restored, checksTime: true)
     let entries = oracle.allEntries
-    baseIndex = index
-    logChecker = LogChecker(firstIndex: index.next)
+    baseIndex = restore.model.commitIndex
+    timeChecker.resume(from: oracle.time, at: time)
     record = ChangeRecord(observing: oracle, containing: entries)
     locks = LockModel(restoring: restore, after: latest.locks)
     permissions = restore.model.permissions

@@ -12,11 +12,6 @@ struct LogChecker {
   /// The term in which each entry was first observed to be committed.
   private var commitTerms: [Term] = []
 
-  /// The index of the entry that bootstraps the cluster.
-  private let firstIndex: LogIndex
-
-  init(firstIndex: LogIndex = LogIndex(1)) { self.firstIndex = firstIndex }
-
   /// Returns the entry that was written at `position`, and the position before it if it is known.
   func entry(at position: LogPosition) -> (entry: LogEntry, previous: LogPosition?)? {
     guard let written = writtenEntries[position] else { return nil }
@@ -31,7 +26,7 @@ struct LogChecker {
     var previousTerm = term
     for entry in entries {
       // The bootstrap entry is recreated if power fails before any node has persisted it.
-      if entry.index == firstIndex, entry.kind == .membership {
+      if entry.index == LogIndex(1), entry.kind == .membership {
         writtenEntries[entry.position] = nil
       }
       if let other = writtenEntries[entry.position] {

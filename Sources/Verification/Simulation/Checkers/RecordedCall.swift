@@ -73,6 +73,8 @@ extension CallKind {
     case .query(let level, let query): "\(level) \(query)"
     case .status(let endpoint), .cluster(let endpoint): "status of endpoint \(endpoint)"
     case .backup(let endpoint, let request): "\(request) for a backup from endpoint \(endpoint)"
+    case .initialize(let endpoint, let request):
+      "init \(request.identity) at offset \(request.offset) through endpoint \(endpoint)"
     case .admin(let request): "\(request)"
     }
   }

@@ -17,6 +17,9 @@ struct RestoreChecker {
     guard restored.status.sessions == 0 else {
       return "\(restored.status.sessions) sessions survived the restore"
     }
+    guard restored.time == model.oracle.time else {
+      return "cluster time is \(restored.time), expected \(model.oracle.time)"
+    }
     guard restored.level == model.oracle.level else {
       return "feature level is \(restored.level), expected \(model.oracle.level)"
     }
@@ -27,7 +30,31 @@ struct RestoreChecker {
     guard restored.counters == model.oracle.counters else {
       return "application state is \(restored.counters), expected \(model.oracle.counters)"
     }
-    return checkKeys() ?? checkLeases()
+    return checkKeys() ?? checkLeases() ?? checkRetries()
+  }
+
+  /// The latest one-shot requests that a client may still retry.
+  var retriableRequests: [[UInt8]] {
+    model.oneShots.filter { $0.expiry >= restored.time }.suffix(32).map(\.request)
+  }
+
+  /// Returns a violation if the retry of a one-shot request doesn't get its original reply.
+  private func checkRetries() -> String? {
+    for request in retriableRequests {
+      let (actual, expected) = (retry(request, on: restored), retry(request, on: model.oracle))
+      // A backup omits the replies that contain values.
+      guard actual != expected, actual != Failure(.alreadyAcknowledged).encoded() else { continue }
+      return "a retry returned \(ClusterChecker.describe(actual)), "
+        + "expected \(ClusterChecker.describe(expected))"
+    }
+    return nil
+  }
+
+  private func retry(_ request: [UInt8], on state: ReplicatedState) -> [UInt8] {
+    var (state, output, payload) = (state, AppliedOutput(), [UInt8]())
+    payload.append(prefixed: request)
+    state.apply(payload, at: model.commitIndex.next, time: state.time, into: &output)
+    return [UInt8](output.replyBytes[output.replyRange(0)])
   }
 
   /// The old cluster's leases that hadn't expired or been revoked.

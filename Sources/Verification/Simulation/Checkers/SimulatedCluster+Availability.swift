@@ -78,7 +78,7 @@ extension SimulatedCluster {
   ///
   /// The leader doesn't have to be in the healthy group.
   private var isMakingProgress: Bool {
-    for node in nodes {
+    for node in nodes where !isInSecondCluster(node) {
       guard let process = node.process else { continue }
       let (isEstablished, commitIndex, isIdle) = process.withReplica {
         ($0.consensus.isEstablished, $0.consensus.commitIndex, $0.isDataPathIdle)
@@ -124,7 +124,7 @@ extension SimulatedCluster {
     }
     return node.disk.latency == node.baselineLatency && !node.disk.isStalled
       && node.disk.capacity == nil
-      && faults.impairedNode != node.index
+      && faults.impairedNode != node.index && !isInSecondCluster(node)
       && process.withReplica { $0.admitsRequests && !$0.isNonMember }
       && node.disk.nextWriteFailure == nil
   }

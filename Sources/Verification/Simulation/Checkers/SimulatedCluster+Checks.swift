@@ -11,6 +11,9 @@ import RoostWire
 extension SimulatedCluster {
   /// Checks a node's leadership changes and newly applied entries after a turn.
   func checkTurn(_ node: SimulatedNode, _ process: NodeProcess) {
+    updateIdentity(of: node, process)
+    guard !isInSecondCluster(node) else { return }
+    checkIdentity(of: node)
     let (leadership, applied) = process.withReplica { ($0.leaderReport, $0.applied) }
     let term = leadership.term
     report.highestTerm = max(report.highestTerm, term.rawValue)

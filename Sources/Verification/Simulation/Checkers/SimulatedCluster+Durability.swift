@@ -17,7 +17,7 @@ extension SimulatedCluster {
     for membership in write.entries.compactMap(\.membership) {
       listedIncarnations.formUnion(membership.members.map(\.incarnation))
     }
-    guard let first = write.entries.first?.index else { return }
+    guard let first = write.entries.first?.index, !isInSecondCluster(node) else { return }
     let previousIndex = LogIndex(first.rawValue - 1)
     let previousTerm = process.withReplica { $0.consensus.term(at: previousIndex) }
     if let problem = checker.willWrite(write.entries, after: previousTerm, at: now) {

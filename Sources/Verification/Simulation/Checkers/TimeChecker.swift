@@ -23,6 +23,11 @@ struct TimeChecker {
   private var firstWrites: [EntryKey: UInt64] = [:]
   private var maxSkew: Double?
 
+  /// Makes cluster time continue from `timestamp` at the simulated time `time`.
+  mutating func resume(from timestamp: ClusterTime, at time: UInt64) {
+    maxSkew = Double(timestamp.rawValue) - Self.maxClockRate * Double(time)
+  }
+
   mutating func willWrite(_ index: LogIndex, term: UInt64, at time: UInt64) {
     let key = EntryKey(index: index, term: term)
     firstWrites[key] = firstWrites[key] ?? time

@@ -98,7 +98,8 @@ extension SimulatedCluster {
   /// The index of the established leader, or `nil` if there is none or it is paused.
   package var leader: Int? {
     nodes.filter { node in
-      node.pausedUntil <= now && node.process?.withReplica { $0.consensus.isEstablished } == true
+      node.pausedUntil <= now && !isInSecondCluster(node)
+        && node.process?.withReplica { $0.consensus.isEstablished } == true
     }.max { $0.process?.term ?? .zero < $1.process?.term ?? .zero }?.index
   }
 }

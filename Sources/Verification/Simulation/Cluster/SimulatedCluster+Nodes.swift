@@ -148,6 +148,8 @@ extension SimulatedCluster {
       now: localTime
     )
     node.process = process
+    node.identity = process.initialIdentity
+    if process.server.awaitsConfiguredBackup { process.server.didLoadBackup(load(backupFile)) }
     checkStart(of: node, process, from: initialState)
     trace(
       "node \(node.id)",
@@ -196,17 +198,14 @@ extension SimulatedCluster {
 
   /// Returns a node's server settings.
   ///
-  /// The initial members list each other as peers and are allowed to bootstrap the cluster.
-  ///
-  /// A node that bootstrapped alone has no peers to ask whether the cluster already exists. As the
-  /// documentation requires, it doesn't bootstrap again after its disk is replaced.
+  /// The initial members list each other as peers, and the others wait to be added.
   private func serverSettings(of node: SimulatedNode) -> ServerSettings {
     var settings = plan.server
     settings.makeEtcdSnapshot = EtcdSnapshotStream.make
     (settings.id, settings.cluster) = (node.id, clusterID)
     settings.frontends = frontends
     if node.index < plan.bootstrapMemberCount {
-      settings.allowsBootstrap = plan.bootstrapMemberCount > 1 || !node.hasNewDisk
+      settings.creationMode = creationMode(of: node)
       settings.peers = (0..<plan.bootstrapMemberCount).map {
         ServerSettings.Peer(id: nodes[$0].id, address: address(of: $0))
       }
@@ -221,6 +220,15 @@ extension SimulatedCluster {
       settings.turnBudget = budget * plan.tuning(of: node.index).scale
     }
     return settings
+  }
+
+  private func creationMode(of node: SimulatedNode) -> ServerSettings.CreationMode {
+    // The operator drops `--bootstrap` when replacing a disk if all initial members may be empty.
+    let isReplacement = node.hasNewDisk && !node.hasTemporaryDisk
+    if plan.lifecycle.usesInit || isReplacement && plan.bootstrapMemberCount <= 2 {
+      return .onRequest
+    }
+    return backupFile.isEmpty ? .bootstrap : .restore
   }
 
   func address(of node: Int) -> String { "\(node)" }

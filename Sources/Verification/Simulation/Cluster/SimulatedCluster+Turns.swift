@@ -59,6 +59,7 @@ extension SimulatedCluster {
     process.pendingEvents.removeAll(keepingCapacity: true)
     for event in events { handleEvent(event, node, process) }
     while let step = process.server.next() {
+      if node.identity == .zero { updateIdentity(of: node, process) }
       guard passCrashPoint(node), perform(step, node, process) else { return false }
       if case .pollStorage = step { checkTurn(node, process) }
     }
@@ -105,6 +106,7 @@ extension SimulatedCluster {
       let (leader, now) = process.withServer { ($0.replica.leader, $0.now) }
       process.server.replica.suspectFailure(of: leader, now: now)
     case .membershipChange(let members): beginMembershipChange(members, on: node, process)
+    case .backupLoaded(let event, let identity): process.server.didLoadBackup(event, for: identity)
     case .replacement(let member): beginReplacement(of: member, on: node, process)
     case .leadershipTransfer:
       let didStart = process.server.replica.transferLeadership(now: process.server.now)
@@ -122,6 +124,7 @@ extension SimulatedCluster {
       guard let connection = process.connections.removeValue(forKey: id.token) else { break }
       close(connection, at: node.index)
     case .store(let request): store(request, node, process)
+    case .restore(let step, let identity): perform(step, for: identity, node, process)
     case .pollStorage: return pollStorage(node, process)
     case .log(let line): trace("node \(node.id)", line.text)
     case .inspect(let id):
@@ -254,6 +257,8 @@ extension SimulatedCluster {
       if body.count > 4, correlationID == 0, body[body.startIndex + 1] > 1 {
         hit(.watchEventShared)
       }
+    case .bootstrap where plan.bug == .lifecycle(.identityIgnored):
+      return [Flow.Chunk(bytes: RequestForgery.anonymousNotice(Array(body)))]
     case .forwardReply:
       if plan.bug == .driver(.forwardedRepliesDropped) { return [] }
     default: break
@@ -271,6 +276,8 @@ extension SimulatedCluster {
     if let violation = node.durability.willSend(message, to: recipient) {
       reportViolation("not durable", "node \(node.id) \(violation)")
     }
+    checkIdentities(on: connection, from: node)
+    connection.outgoing(at: node.index).senderIdentity = node.identity
     if node.hasNewDisk, !listedIncarnations.contains(message.incarnation) {
       reportViolation("waiting node spoke", "node \(node.id) sent \(message.traceDescription)")
     }
@@ -350,7 +357,7 @@ extension SimulatedCluster {
       return didPersist(ticket, node, process)
     case .saved:
       process.isSavingSnapshot = false
-      hit(.snapshotSaved)
+      hit(.snapshotSaved, on: node)
     case .saveFailed:
       process.isSavingSnapshot = false
       hit(.snapshotFailed)

@@ -34,8 +34,12 @@ package final class SimulatedCluster {
   package let plan: SimulationPlan
   let frontends: [Frontend]
   let clusterID: ClusterID
-  /// Whether the cluster was created from another cluster's data.
-  private let isRestored: Bool
+  /// The data from which the cluster is created, or `nil` if it starts empty.
+  let origin: ClusterOrigin?
+  /// The cluster's identity, or 0 until a node has stored it durably.
+  var identity = ClusterIdentity.zero
+  /// The identities of the attempts to create a cluster that operators have been told about.
+  var attemptedIdentities: Set<ClusterIdentity> = []
   package private(set) var now: UInt64 = 0
   var queue = EventQueue<SimulationEvent>()
   var network: SimulatedNetwork
@@ -97,7 +101,7 @@ package final class SimulatedCluster {
     _ protocolTraceHandler: ((String) -> Void)? = nil
   ) {
     clusterID = origin?.id ?? ClusterID(77)
-    isRestored = origin != nil
+    self.origin = origin
     let startTime = origin?.startTime ?? 0
     now = startTime
     operatorRandom = SplitMix64(seed: ~plan.seed ^ startTime)
@@ -123,7 +127,7 @@ package final class SimulatedCluster {
       checker.allowArbitraryRequests()
       isReconcilingMembership = false
     }
-    for index in 0..<plan.nodeCount { addNode(index, random.split(), origin) }
+    for index in 0..<plan.nodeCount { addNode(index, random.split()) }
     for index in plan.clients.indices { nativeDriver.addClient(index, random.split()) }
     for client in plan.httpClients { addHTTPClient(client, random.split()) }
     for fault in plan.faults { queue.add(.fault(fault.action), at: fault.time) }
@@ -132,7 +136,7 @@ package final class SimulatedCluster {
     queue.add(.checkAvailability, at: SimulationPlan.second)
   }
 
-  private func addNode(_ index: Int, _ random: SplitMix64, _ origin: ClusterOrigin?) {
+  private func addNode(_ index: Int, _ random: SplitMix64) {
     var random = random
     let clock = VirtualClock(
       start: random.draw(from: 1_000_000_000...1_000_000_000_000),
@@ -140,7 +144,7 @@ package final class SimulatedCluster {
       globalTime: 0
     )
     let disk =
-      origin?.disks[index] ?? SimulatedDisk(random: random.split(), latency: plan.diskLatency)
+      origin?.disk(of: index) ?? SimulatedDisk(random: random.split(), latency: plan.diskLatency)
     nodes.append(SimulatedNode(index: index, disk: disk, clock: clock, random: random))
     nodes[index].isUpgraded = origin?.isUpgraded ?? false
     queue.add(.start(node: index, generation: 0), at: now + random.below(200_000_000))
@@ -169,11 +173,13 @@ package final class SimulatedCluster {
 
   /// Runs the plan to completion and returns the report.
   package func run() -> SimulationReport {
+    requestCreation(until: plan.duration)
     run(until: plan.duration)
     faults.heal()
-    if !isRestored { run(for: plan.settlingTime) }
+    finishCreation()
+    if origin == nil { run(for: plan.settlingTime) }
     let restoreInput = performProcedures()
-    if isRestored || restoreInput != nil || !plan.lifecycle.procedures.isEmpty {
+    if origin != nil || restoreInput != nil || !plan.lifecycle.procedures.isEmpty {
       waitUntilStable()
       run(for: min(plan.settlingTime, Self.reconnectTime))
     }

@@ -34,6 +34,10 @@ final class SimulatedNode {
   var leaderTermAtCrash = Term.zero
   /// Whether the original disk has been replaced.
   private(set) var hasNewDisk = false
+  /// Whether the node runs on an empty disk only until its previous one returns.
+  var hasTemporaryDisk = false
+  /// The identity of the node's cluster as of its last step, or 0 if it has no membership.
+  var identity = ClusterIdentity.zero
   /// Tracks the state that the node has reported to its peers as durable.
   var durability = DurabilityChecker()
   var process: NodeProcess?
@@ -75,6 +79,7 @@ final class SimulatedNode {
   /// Replaces the disk with an empty one.
   func replaceDisk() {
     hasNewDisk = true
+    identity = .zero
     hiddenFile = nil
     durability = DurabilityChecker()
     disk = SimulatedDisk(random: random.split(), latency: baselineLatency)
@@ -85,6 +90,7 @@ final class SimulatedNode {
     let removed = RemovedDisk(disk: disk, durability: durability, incarnation: incarnation)
     if let other {
       (disk, durability, incarnation) = (other.disk, other.durability, other.incarnation)
+      (hasTemporaryDisk, identity) = (false, .zero)
     } else {
       replaceDisk()
     }
@@ -111,6 +117,7 @@ final class NodeProcess {
     case membershipChange([Member])
     case replacement(NodeID)
     case leadershipTransfer
+    case backupLoaded(RestoreEvent, for: ClusterIdentity)
   }
 
   let generation: UInt64
@@ -123,6 +130,10 @@ final class NodeProcess {
   var nextTurn: UInt64 = .max
   /// The end of the log before corruption truncated it, or `.start` if it wasn't truncated.
   let lastPositionBeforeCorruption: LogPosition
+  /// The identity that the process found on its disk, or 0 if there was none.
+  let initialIdentity: ClusterIdentity
+  /// The parts of a backup that an operator has sent so far.
+  var receivedBackup: [UInt8] = []
   /// Whether a snapshot is being saved.
   var isSavingSnapshot = false
   /// Whether the process has started loading a snapshot that it received.
@@ -160,6 +171,7 @@ final class NodeProcess {
     self.storage = storage
     lastTurnTime = now
     checkedIndex = server.replica.applied
+    initialIdentity = server.replica.consensus.membership.identity
   }
 
   /// Accesses the server in place, avoiding the reference counting overhead of a copy.

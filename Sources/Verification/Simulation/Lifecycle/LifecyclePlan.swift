@@ -20,6 +20,9 @@ package struct LifecyclePlan: Equatable, Sendable {
     case damageFiles
     /// Takes disks away from members, replaces the members, and brings old disks back.
     case swapDisks(DiskScenario)
+    /// Starts the nodes with the given indexes on empty disks, where they may form a second
+    /// cluster, and then returns their old disks.
+    case startOnEmptyDisks([Int])
   }
 
   /// The way in which a member that lost its disk rejoins the cluster.
@@ -58,6 +61,8 @@ package struct LifecyclePlan: Equatable, Sendable {
     case backup, survivor
   }
 
+  /// Whether an operator creates each cluster, instead of the nodes' `--bootstrap` option.
+  package var usesInit = false
   package var procedures: [Procedure] = []
   package var replacementMode = ReplacementMode.removeAndAdd
   /// The restores to perform, each from the cluster that the previous one created.
@@ -100,6 +105,13 @@ extension SimulationPlan {
     }
     var replacementRandom = random.split()
     randomizeReplacement(&replacementRandom)
+    var creationRandom = random.split()
+    lifecycle.usesInit = creationRandom.chance(1, in: 3)
+    guard creationRandom.chance(1, in: 5) else { return }
+    // A second cluster requires all initial members, so most subsets include them.
+    let requiredCount = creationRandom.chance(2, in: 3) ? bootstrapMemberCount : 0
+    let indexes = (0..<nodeCount).filter { $0 < requiredCount || creationRandom.chance(1, in: 2) }
+    if !indexes.isEmpty { lifecycle.procedures.append(.startOnEmptyDisks(indexes)) }
   }
 
   private mutating func randomizeReplacement(_ random: inout SplitMix64) {
@@ -151,7 +163,7 @@ extension SimulationPlan {
     plan.lifecycle.procedures = []
     plan.lifecycle.restores.removeFirst()
     // After a quorum recovery, the other nodes join with empty disks.
-    if source == .survivor { plan.bootstrapMemberCount = 0 }
+    plan.bootstrapMemberCount = source == .survivor ? 0 : max(1, bootstrapMemberCount)
     plan.faults = (0..<random.below(4)).map { _ in
       let node = Int(random.below(UInt64(nodeCount)))
       let downtime = random.draw(from: 1...300) * Self.millisecond
@@ -161,6 +173,12 @@ extension SimulationPlan {
       ]
       return Fault(time: start + random.below(Self.second), action: actions[Int(random.below(3))])
     }.sorted { $0.time < $1.time }
+    for mark in [CoverageMark.snapshotStarted, .snapshotSaved, .writeStarted, .snapshotReceived]
+    where random.chance(1, in: 4) {
+      let fault = TriggeredFault.powerLoss(steps: Int(random.draw(from: 1...20)))
+      let action = FaultAction.triggered(by: mark, fault, times: 1, duration: 50 * Self.millisecond)
+      plan.faults.insert(Fault(time: start, action: action), at: 0)
+    }
     return plan
   }
 }

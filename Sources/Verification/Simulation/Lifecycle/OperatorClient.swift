@@ -31,7 +31,7 @@ final class OperatorClient {
 
   static let keyPrefix = "z"
   /// The time after which a call fails, in nanoseconds.
-  private static let callTimeout = 5 * SimulationPlan.second
+  static let callTimeout = 5 * SimulationPlan.second
   /// The time for which ``execute(_:)`` retries a command, in nanoseconds.
   static let retryTimeout = 20 * SimulationPlan.second
 
@@ -42,13 +42,13 @@ final class OperatorClient {
 
   private var now: Instant { Instant(nanoseconds: cluster.now) }
 
-  /// Creates a client whose endpoint indexes are the node indexes.
-  init(of cluster: SimulatedCluster, sessionTTL: Duration = .seconds(30)) {
+  /// Creates a client of the given nodes, or one whose endpoint indexes are the node indexes.
+  init(of cluster: SimulatedCluster, endpoints: [Int]? = nil, sessionTTL: Duration = .seconds(30)) {
     self.cluster = cluster
     var settings = ClientSettings()
     settings.identity = .session(ttl: sessionTTL)
     machine = ClientMachine(
-      endpoints: cluster.nodes.indices.map { cluster.address(of: $0) },
+      endpoints: (endpoints ?? Array(cluster.nodes.indices)).map { cluster.address(of: $0) },
       settings: settings,
       random: cluster.operatorRandom.split()
     )
@@ -62,9 +62,9 @@ final class OperatorClient {
   }
 
   /// Makes a call and returns the encoded response, or `nil` if there was none.
-  func call(_ kind: CallKind) -> [UInt8]? {
+  func call(_ kind: CallKind, timeout: UInt64 = OperatorClient.callTimeout) -> [UInt8]? {
     cluster.trace("operator", "requested \(kind.traceDescription)")
-    let deadline = now.advanced(byNanoseconds: Self.callTimeout)
+    let deadline = now.advanced(byNanoseconds: timeout)
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     while cluster.report.passed {
       if let result = performEffects(awaiting: id) {

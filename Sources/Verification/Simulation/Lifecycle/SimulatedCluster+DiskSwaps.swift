@@ -43,7 +43,7 @@ extension SimulatedCluster {
 
   /// Cuts a node's power and restarts it with another disk, or an empty one if `disk` is `nil`.
   @discardableResult
-  private func swapDisk(
+  func swapDisk(
     of node: SimulatedNode,
     for disk: SimulatedNode.RemovedDisk?
   ) -> SimulatedNode.RemovedDisk {
@@ -76,7 +76,7 @@ extension SimulatedCluster {
   }
 
   /// Does what an operator would until the cluster is stable, through the client protocol.
-  private func finishReplacements(_ client: OperatorClient) {
+  func finishReplacements(_ client: OperatorClient) {
     for node in nodes {
       wait(for: "node \(node.id) to rejoin", extraTime: OperatorClient.retryTimeout) {
         if appliedMembership?.contains(node.id, node.incarnation) == true { return true }
@@ -178,9 +178,7 @@ extension SimulatedCluster {
   }
 
   private func loseSecondDisk(after first: SimulatedNode, _ oldDisk: SimulatedNode.RemovedDisk) {
-    // If all initial members lose their disks, they bootstrap a new cluster as documented.
-    let sparesInitialMember = plan.bootstrapMemberCount == 2 && first.index < 2
-    let second = nodes[sparesInitialMember ? 2 : (first.index + 1) % nodes.count]
+    let second = nodes[(first.index + 1) % nodes.count]
     let secondDisk = swapDisk(of: second, for: nil)
     guard nodes.count - 2 <= nodes.count / 2 else { return }
     run(for: observationTime)

@@ -69,10 +69,10 @@ extension SimulatedCluster {
   }
 
   /// Compares a node's keys with the model.
-  private func checkKeys(of node: SimulatedNode) {
+  func checkKeys(of node: SimulatedNode) {
     guard let state = node.process?.withReplica({ $0.state }),
       state.allEntries != checker.record.entries(in: .all, at: state.revision)
     else { return }
-    reportViolation("damage not repaired", "node \(node.id) lost keys or values")
+    reportViolation("keys lost", "node \(node.id) lost keys or values")
   }
 }

@@ -23,6 +23,7 @@ extension SimulatedCluster {
       case .fillQuota: fillQuota()
       case .damageFiles: damageFiles()
       case .swapDisks(let scenario): swapDisks(scenario)
+      case .startOnEmptyDisks(let indexes): startOnEmptyDisks(indexes)
       }
     }
     guard let source = plan.lifecycle.restores.first, waitUntilStable() else { return nil }

@@ -5,17 +5,19 @@ import RoostJournal
 import RoostRaft
 import RoostReplica
 import RoostRestore
+import RoostServer
 import RoostStorage
 import RoostStore
 import RoostWire
 
 /// A backup file or a surviving member's disk, captured while clients were running.
 struct RestoreInput {
-  let source: LifecyclePlan.RestoreSource
-  /// The survivor's disk, or a disk that holds the backup file.
-  let disk: SimulatedDisk
-  /// The nodes that start from the restored data.
-  let nodes: Range<Int>
+  enum Data {
+    case backup([UInt8])
+    case survivor(node: Int, SimulatedDisk)
+  }
+
+  let data: Data
   /// The checker as of some time before the capture.
   let checkpoint: ClusterChecker
   /// The index of the last entry that the restored state must include.
@@ -26,7 +28,11 @@ struct RestoreInput {
 private struct SimulatedBackupFile: ReadableFiles {
   static let name = "backup"
 
-  let disk: SimulatedDisk
+  let disk = SimulatedDisk()
+
+  init(_ bytes: [UInt8]) throws(DiskError) {
+    try disk.tamper(.write(Self.name, offset: 0, bytes: bytes))
+  }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
     try disk.read(Self.name, at: offset, byteCount: byteCount)
@@ -38,11 +44,17 @@ private struct SimulatedBackupFile: ReadableFiles {
 /// The starting point of a cluster that was restored from another one.
 struct ClusterOrigin {
   let id: ClusterID
+  let formerIdentity: ClusterIdentity
   let startTime: UInt64
-  /// The restored disks by node index; the other nodes start with empty disks.
-  let disks: [Int: SimulatedDisk]
+  /// The backup that the founder restores, or the recovered disk; all other disks are empty.
+  let data: RestoreInput.Data
   let isUpgraded: Bool
   let checker: ClusterChecker
+
+  /// Returns the recovered disk if it belongs to `node`.
+  func disk(of node: Int) -> SimulatedDisk? {
+    if case .survivor(node, let disk) = data { disk } else { nil }
+  }
 }
 
 /// Backup, restore, and quorum recovery.
@@ -51,6 +63,9 @@ struct ClusterOrigin {
 /// the restored data doesn't include. The new cluster starts when the old one's run has ended.
 extension SimulatedCluster {
   private static let heldLock = Acquire.Target(Array("operator".utf8))
+
+  /// The file from which this cluster is restored, or an empty array if there is none.
+  var backupFile: [UInt8] { if case .backup(let bytes)? = origin?.data { bytes } else { [] } }
 
   // MARK: Capture
 
@@ -75,6 +90,7 @@ extension SimulatedCluster {
 
   /// Downloads a backup, starting over if the node that serves it fails.
   private func takeBackup(with client: OperatorClient) -> RestoreInput? {
+    let deletedValue = writeAndDeleteValue(with: client)
     let checkpoint = checker
     let deadline = now + OperatorClient.retryTimeout
     var shouldCrash = operatorRandom.chance(1, in: 4)
@@ -86,18 +102,28 @@ extension SimulatedCluster {
         run(for: 300 * SimulationPlan.millisecond)
         continue
       }
-      let disk = SimulatedDisk()
-      try? disk.tamper(.write(SimulatedBackupFile.name, offset: 0, bytes: bytes))
+      if let deletedValue,
+        bytes.indices.contains(where: { bytes[$0...].starts(with: deletedValue) })
+      {
+        reportViolation("backup", "the backup contains a deleted value")
+      }
       return RestoreInput(
-        source: .backup,
-        disk: disk,
-        nodes: 0..<max(1, plan.bootstrapMemberCount),
+        data: .backup(bytes),
         checkpoint: checkpoint,
         minIndex: checkpoint.commitIndex
       )
     }
     if report.passed { reportViolation("backup", "no node of a healthy cluster served a backup") }
     return nil
+  }
+
+  /// Puts a value into the history and a stored reply, and returns it if it was deleted.
+  private func writeAndDeleteValue(with client: OperatorClient) -> [UInt8]? {
+    let (key, value) = (Array("\(OperatorClient.keyPrefix)gone".utf8), Array("a secret".utf8))
+    _ = client.execute(.operation(.put(Put(key: key, value: value))))
+    let delete = Delete(key: key, options: WriteOptions(wantsPrevious: true))
+    guard case .deleted? = client.execute(.operation(.delete(delete))) else { return nil }
+    return value
   }
 
   private func downloadBackup(
@@ -143,9 +169,7 @@ extension SimulatedCluster {
     disk.crash()
     let applied = node.process?.withReplica { $0.applied } ?? minIndex
     return RestoreInput(
-      source: .survivor,
-      disk: disk,
-      nodes: node.index..<node.index + 1,
+      data: .survivor(node: node.index, disk),
       checkpoint: checkpoint,
       minIndex: min(applied, node.durability.durableEnd.index)
     )
@@ -156,34 +180,28 @@ extension SimulatedCluster {
   /// Creates a new cluster from `input`, runs it, and adds the results to this cluster's report.
   func restore(_ input: RestoreInput) {
     let id = ClusterID(clusterID.rawValue + 1)
-    var disks: [Int: SimulatedDisk] = [:]
-    var restoredChecker: ClusterChecker?
-    for node in nodes[input.nodes] {
-      let disk =
-        input.source == .survivor
-        ? input.disk : SimulatedDisk(random: operatorRandom.split(), latency: plan.diskLatency)
-      let identity = JournalIdentity(cluster: id, node: node.id)
-      do {
-        try restoreWithCrashes(input, onto: disk, as: identity)
-        if restoredChecker == nil { restoredChecker = try check(disk, identity, against: input) }
-      } catch {
-        return reportViolation("restore failed", "node \(node.id), \(input.source): \(error)")
-      }
-      disks[node.index] = disk
+    let restoredChecker: ClusterChecker?
+    do {
+      restoredChecker = try check(try prepareDisk(from: input.data, in: id), against: input)
+    } catch {
+      return reportViolation("restore failed", "\(error)")
     }
     guard let restoredChecker, report.passed else { return }
-    hit(input.source == .backup ? .backupRestored : .quorumRecovered)
-    trace("operator", "starting cluster \(id) from the \(input.source)")
-    var newPlan = plan.restored(from: input.source, at: now, &operatorRandom)
-    if input.source == .backup { newPlan.bootstrapMemberCount = input.nodes.count }
     let origin = ClusterOrigin(
       id: id,
+      formerIdentity: identity,
       startTime: now,
-      disks: disks,
+      data: input.data,
       isUpgraded: nodes[0].isUpgraded,
       checker: restoredChecker
     )
+    let source: LifecyclePlan.RestoreSource =
+      if case .backup = input.data { .backup } else { .survivor }
+    hit(source == .backup ? .backupRestored : .quorumRecovered)
+    trace("operator", "starting cluster \(id) from the \(source)")
+    let newPlan = plan.restored(from: source, at: now, &operatorRandom)
     let cluster = SimulatedCluster(newPlan, frontends: frontends, origin: origin, traceHandler)
+    cluster.finishCreation()
     cluster.acquireRestoredLock()
     report.append(cluster.run())
   }
@@ -195,79 +213,118 @@ extension SimulatedCluster {
     hit(.lockGrantedAfterRestore)
   }
 
-  /// Restores a data directory, retrying after up to two power failures.
-  private func restoreWithCrashes(
-    _ input: RestoreInput,
-    onto disk: SimulatedDisk,
-    as identity: JournalIdentity
-  ) throws {
-    for _ in 0..<operatorRandom.below(3) {
-      disk.nextOperationFailure = .failed
-      disk.operationsBeforeFailure = Int(operatorRandom.below(40))
-      do {
-        try restoreDirectory(input, onto: disk, as: identity)
-      } catch  where disk.nextOperationFailure == nil {
-        hit(.restoreInterrupted)
+  /// Returns a disk with the new cluster's initial state.
+  ///
+  /// For a backup, only the checker reads that disk, and the nodes' state hashes must then match.
+  private func prepareDisk(from data: RestoreInput.Data, in id: ClusterID) throws -> SimulatedDisk {
+    switch data {
+    case .backup(let bytes):
+      let disk = SimulatedDisk()
+      try write(try seed(fromBackup: bytes), to: disk, of: nodes[0], in: id)
+      return disk
+    case .survivor(let index, let disk):
+      // Retry after up to two power failures.
+      for _ in 0..<operatorRandom.below(3) {
+        disk.nextOperationFailure = .failed
+        disk.operationsBeforeFailure = Int(operatorRandom.below(40))
+        do {
+          try recoverQuorum(on: disk, of: nodes[index], in: id)
+        } catch  where disk.nextOperationFailure == nil {
+          hit(.restoreInterrupted)
+        }
+        disk.crash()
       }
-      disk.crash()
+      try recoverQuorum(on: disk, of: nodes[index], in: id)
+      return disk
     }
-    try restoreDirectory(input, onto: disk, as: identity)
   }
 
-  /// Restores a data directory or finishes an earlier attempt, mirroring `NodeStartup`.
-  private func restoreDirectory(
-    _ input: RestoreInput,
-    onto disk: SimulatedDisk,
-    as identity: JournalIdentity
+  /// Recovers a data directory or finishes an earlier attempt, mirroring `QuorumRecovery`.
+  private func recoverQuorum(
+    on disk: SimulatedDisk,
+    of node: SimulatedNode,
+    in id: ClusterID
   ) throws {
-    if try Journal.finishReplacement(on: disk, as: identity) { return }
-    if (try? JournalInspection(of: disk))?.identity == identity { return }
+    if try Journal.finishReplacement(on: disk) { return }
+    let inspection = try JournalInspection(of: disk)
+    guard inspection.identity.cluster != id else { return }
+    var survivor = try SurvivingMember(
+      reading: inspection,
+      machine: restoringMachine,
+      until: plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil,
+      options: RestoreOptions()
+    )
+    try write(try survivor.takeSeed(), to: disk, of: node, in: id)
+  }
+
+  private func write(
+    _ seed: ClusterSeed,
+    to disk: SimulatedDisk,
+    of node: SimulatedNode,
+    in id: ClusterID
+  ) throws {
     let incarnation = Incarnation(operatorRandom.next() | 1)
-    let contact = Array(address(of: Int(identity.node.rawValue) - 1).utf8)
-    let soleMember = Member(identity.node, incarnation: incarnation, contact: contact)
-    let seed = try loadSeed(from: input)
-    let journal = seed.journal(
-      of: identity,
+    let member = Member(
+      node.id,
       incarnation: incarnation,
-      members: input.source == .survivor ? [soleMember] : []
+      contact: Array(address(of: node.index).utf8)
+    )
+    let journal = seed.journal(
+      of: member,
+      in: id,
+      identity: ClusterIdentity(random: &operatorRandom)
     )
     try Journal.replace(on: disk, with: journal, settings: plan.journal)
   }
 
-  private func loadSeed(from input: RestoreInput) throws -> ClusterSeed {
-    var machine = plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
-    if plan.bug == .lifecycle(.restoreDropsMachine) { machine = DiscardingMachine() }
-    let options = RestoreOptions()
-    switch input.source {
-    case .backup:
-      let file = SimulatedBackupFile(disk: input.disk)
-      let name = SimulatedBackupFile.name
-      var content = try BackupContent(of: name, in: file, machine: machine, options: options)
-      // A snapshot in etcd's format must restore to the same state as a backup.
-      if plan.bug == nil, content.header.index.rawValue % 2 == 0 {
-        content = try convertedToEtcdSnapshot(content, machine, options)
-      }
-      guard case .state? = plan.bug else { return try content.takeSeed() }
-      let state = InjectedBug.injected(plan.bug, in: content.state)
-      return try ClusterSeed(state, at: content.header.metadata.position)
-    case .survivor:
-      let end = plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil
-      let inspection = try JournalInspection(of: input.disk)
-      var survivor = try SurvivingMember(
-        reading: inspection,
-        machine: machine,
-        until: end,
-        options: options
-      )
-      return try survivor.takeSeed()
+  private var restoringMachine: any ReplicatedMachine {
+    if plan.bug == .lifecycle(.restoreDropsMachine) { return DiscardingMachine() }
+    return plan.machine(isUpgraded: nodes[0].isUpgraded) ?? OpaqueMachine()
+  }
+
+  // MARK: Backups
+
+  /// Receives or loads a backup on the founder, mirroring `BackupReceiver`.
+  func perform(
+    _ step: RestoreStep,
+    for identity: ClusterIdentity,
+    _ node: SimulatedNode,
+    _ process: NodeProcess
+  ) {
+    switch step {
+    case .write(let bytes, let offset):
+      process.receivedBackup = process.receivedBackup.prefix(Int(offset)) + bytes
+    case .load:
+      process.pendingEvents.append(.backupLoaded(load(process.receivedBackup), for: identity))
+      wake(node)
+    case .discard: process.receivedBackup = []
     }
   }
 
-  private func convertedToEtcdSnapshot(
-    _ content: BackupContent,
-    _ machine: any ReplicatedMachine,
-    _ options: RestoreOptions
-  ) throws -> BackupContent {
+  /// Returns the result of loading a backup, which must be valid.
+  func load(_ backup: [UInt8]) -> RestoreEvent {
+    do { return .loaded(try seed(fromBackup: backup).initialData) } catch {
+      reportViolation("restore failed", "\(error)")
+      return .failed("\(error)")
+    }
+  }
+
+  private func seed(fromBackup bytes: [UInt8]) throws -> ClusterSeed {
+    let (file, name) = (try SimulatedBackupFile(bytes), SimulatedBackupFile.name)
+    var content = try BackupContent(of: name, in: file, machine: restoringMachine)
+    if content.state.status.changes > 0 || content.state.status.historyBytes > 0 {
+      reportViolation("backup", "the backup has history from \(content.state.oldestRevision)")
+    }
+    // A snapshot in etcd's format must restore to the same state as a backup.
+    if plan.bug == nil, content.header.index.rawValue % 2 == 0 {
+      content = try convertedToEtcdSnapshot(content)
+    }
+    guard case .state? = plan.bug else { return try content.takeSeed() }
+    let state = InjectedBug.injected(plan.bug, in: content.state)
+    return try ClusterSeed(state, at: content.header.metadata.position)
+  }
+
+  private func convertedToEtcdSnapshot(_ content: BackupContent) throws -> BackupContent {
     var stream = EtcdSnapshotStream(
       of: content.state,
       at: content.header.metadata.position,
@@ -276,21 +333,26 @@ extension SimulatedCluster {
     )
     var (bytes, budget) = ([UInt8](), WorkBudget.unlimited)
     while !stream.isFinished { bytes += stream.next(&budget) }
-    let (disk, name) = (SimulatedDisk(), SimulatedBackupFile.name)
-    try disk.tamper(.write(name, offset: 0, bytes: Array(bytes.dropFirst(8))))
-    return try .load(etcdSnapshot: name, in: disk, machine: machine, options: options)
+    let (file, name) = (
+      try SimulatedBackupFile(Array(bytes.dropFirst(8))), SimulatedBackupFile.name
+    )
+    return try .load(
+      etcdSnapshot: name,
+      in: file,
+      machine: restoringMachine,
+      options: RestoreOptions()
+    )
   }
 
   /// Compares a restored data directory with the model, and returns the new cluster's checker.
   private func check(
     _ disk: SimulatedDisk,
-    _ identity: JournalIdentity,
     against input: RestoreInput
   ) throws(JournalError) -> ClusterChecker? {
     let loader = StateLoader(machine: plan.machine(isUpgraded: nodes[0].isUpgraded))
     let (_, recovery, state) = try loader.openJournal(
       on: disk.copy(),
-      as: identity,
+      as: try JournalInspection(of: disk).identity,
       incarnation: Incarnation(1),
       settings: plan.journal,
       wasMoved: false
@@ -310,6 +372,7 @@ extension SimulatedCluster {
     if let problem = comparison.check(lastRevision: checker.oracle.revision) {
       reportViolation("restored state differs", problem)
     }
-    return ClusterChecker(continuing: comparison, at: position.index, after: checker)
+    if !comparison.retriableRequests.isEmpty { hit(.retryAfterRestore) }
+    return ClusterChecker(continuing: comparison, after: checker, at: now)
   }
 }

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// Connection setup, teardown, and data transfer.
@@ -30,7 +31,10 @@ extension SimulatedCluster {
         at: now + SimulationPlan.second << min(connection.attempts - 1, 5)
       )
     }
-    guard let process = node.process, !network.isRefused(from: from, to: to) else {
+    let isWorkload = from >= plan.nodeCount && connection.externalClient == nil
+    guard let process = node.process, !network.isRefused(from: from, to: to),
+      !(isWorkload && node.hasTemporaryDisk)
+    else {
       return notifyClosed(connection, to: from)
     }
     connection.acceptor = SimulatedConnection.End(host: to, generation: process.generation)
@@ -99,7 +103,11 @@ extension SimulatedCluster {
       if !flow.hasSentHandshake {
         let length = host == connection.initiator.host ? Hello.byteCount : HelloReply.byteCount
         flow.hasSentHandshake = true
-        flow.write(Flow.Chunk(bytes: Array(bytes[start..<start + length])))
+        var handshake = Array(bytes[start..<start + length])
+        if plan.bug == .lifecycle(.identityIgnored) {
+          handshake = RequestForgery.anonymousHandshake(handshake, in: clusterID)
+        }
+        flow.write(Flow.Chunk(bytes: handshake))
         bytesWritten += length
       } else {
         guard let header = try? FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit)
@@ -159,7 +167,8 @@ extension SimulatedCluster {
 
   /// Delivers a datagram unless the link is blocked or the recipient is down.
   ///
-  /// A delayed datagram may arrive on a connection that was opened after it was sent.
+  /// A delayed datagram may arrive on a connection that was opened after it was sent, unless that
+  /// would bypass the handshake's comparison of identities.
   func deliverDatagram(_ chunk: Flow.Chunk, on connection: SimulatedConnection, _ flow: Flow) {
     guard !network.isBlocked(from: flow.from, to: flow.to), let process = nodes[flow.to].process
     else {
@@ -170,7 +179,8 @@ extension SimulatedCluster {
       let newestConnection = process.connections.values.filter {
         $0.upstream.from == flow.from && $0.upstream.to == flow.to && $0.upstream.hasSentHandshake
       }.max { $0.id < $1.id }
-      guard let newestConnection else { return }
+      let identities = [flow.senderIdentity, nodes[flow.from].identity, nodes[flow.to].identity]
+      guard let newestConnection, Set(identities).subtracting([.zero]).count <= 1 else { return }
       hit(.packetFromBeforeRestart)
       (target, targetFlow) = (newestConnection, newestConnection.upstream)
     }

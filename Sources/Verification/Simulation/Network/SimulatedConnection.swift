@@ -103,6 +103,8 @@ final class Flow {
   var isUnbounded = false
   /// Whether the handshake, which precedes all frames, has been written.
   var hasSentHandshake = false
+  /// The identity of the node that has sent Raft messages on the flow, or 0 if there is none.
+  var senderIdentity = ClusterIdentity.zero
 
   init(from: Int, to: Int) {
     self.from = from

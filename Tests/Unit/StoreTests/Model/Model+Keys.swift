@@ -168,7 +168,7 @@ extension Model {
     case .transaction(let transaction): return try run(transaction, &context)
     case .enqueue(let enqueue):
       let index = UInt16(log.count { $0.revision == revision + 1 })
-      let dueTime = time - sessionIDs.epoch * ReplicatedState.timeJump + enqueue.delay * 1_000_000
+      let dueTime = time + enqueue.delay * 1_000_000
       let stamp = KeyStamp.bytes(dueTime: dueTime, revision: revision + 1, index: index)
       let (key, options) = (
         enqueue.prefix + stamp + enqueue.suffix, WriteOptions(fence: enqueue.fence)

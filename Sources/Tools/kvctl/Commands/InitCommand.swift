@@ -1,0 +1,261 @@
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostPlatform
+import RoostReports
+import RoostWire
+
+/// Implements `kvctl init`.
+enum InitCommand {
+  static let command = CLICommand(
+    name: "init",
+    summary: "Create a cluster on empty nodes, or restore a backup",
+    help: """
+      usage: kvctl init [--restore FILE] [OPTIONS]
+
+      Creates a cluster from nodes that are waiting with empty data directories. Its
+      members are the nodes' configured peers and any other endpoints. With TLS,
+      authentication is on from the start, and the only user is admin.
+
+      Requires the admin certificate or a node's admin socket, unless the nodes are on
+      loopback without TLS. Exits with 4 if a node has data, or with 5 if one is still
+      unreachable after --timeout (default: 10s). It is safe to repeat.
+
+      A restore keeps the backup's users and authentication setting. If that is off,
+      nodes with TLS need 'tls-clients = require'.
+      """,
+    options: [
+      Option("restore", .text("FILE"), help: "Start from a backup or an etcd snapshot"),
+      Option("salvage", help: "Keep the readable parts of a damaged backup"),
+      Option(
+        "bump-revision",
+        .integer(0...InitRequest.maxRevisionBump),
+        help: "Add this to the revision. Needed if etcd accepted writes after its snapshot"
+      ),
+    ],
+    run: run
+  )
+
+  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+    let original = try Target(&arguments)
+    let path = try arguments.value(of: "restore")
+    if path == nil, let option = ["salvage", "bump-revision"].first(where: { arguments.has($0) }) {
+      throw UsageError("--\(option) requires --restore")
+    }
+    var request = InitRequest()
+    request.salvages = arguments.flag("salvage")
+    request.revisionBump = try arguments.number(of: "bump-revision") ?? 0
+    try arguments.finish()
+    if let path { request.backupByteCount = try size(ofBackup: path) }
+    let timeout = original.configuration.failsFast ? .seconds(10) : original.configuration.timeout
+    // A token would replace the certificate, and an empty cluster knows no tokens.
+    let target = original.with { ($0.tokenFile, $0.failsFast) = (nil, true) }
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      var creation = ClusterCreation(cluster, request, backupPath: path, timeout: timeout)
+      do {
+        try await creation.run()
+      } catch let refusal as ClusterCreation.Refusal {
+        Diagnostic(refusal.reason, details: [refusal.outcome]).emit(asJSON: target.format.isJSON)
+        return refusal.exitCode
+      }
+      let identity = "\(creation.identity)"
+      if target.format.isJSON {
+        Output.line(JSON.members(("identity", .string(identity))))
+      } else {
+        Output.line(
+          "\(path == nil ? "Created" : "Restored") the cluster, with identity \(identity)."
+        )
+      }
+      return ExitCode.success
+    }
+  }
+
+  private static func size(ofBackup path: String) throws(UsageError) -> UInt64 {
+    guard Directory.isRegularFileOrMissing(at: path) else {
+      throw UsageError("\(path) is not a regular file", hint: "kvd --restore reads an archive")
+    }
+    let byteCount: Int
+    do throws(SystemError) {
+      byteCount = try ClusterCreation.open(path).byteCount()
+    } catch {
+      throw UsageError("cannot read \(path): \(error.reason)")
+    }
+    guard byteCount > 0 else { throw UsageError("\(path) is empty") }
+    return UInt64(byteCount)
+  }
+}
+
+/// The client's side of creating a cluster, which repeats an `InitRequest` until it exists.
+private struct ClusterCreation {
+  struct Refusal: Error {
+    let reason: String
+    var exitCode = ExitCode.checkFailed
+    var outcome = "nothing was changed"
+  }
+
+  private static let pollInterval = Duration.milliseconds(50)
+
+  private let cluster: Cluster
+  private let backupPath: String?
+  private let timeout: Duration
+  private var request: InitRequest
+  /// The time at which to give up if there is no progress.
+  private var deadline: ContinuousClock.Instant
+  private var lastNote = ""
+  /// The address of each endpoint.
+  private var addresses: [String] = []
+
+  init(_ cluster: Cluster, _ request: InitRequest, backupPath: String?, timeout: Duration) {
+    self.cluster = cluster
+    self.request = request
+    self.backupPath = backupPath
+    self.timeout = timeout
+    deadline = .now + timeout
+  }
+
+  var identity: ClusterIdentity { request.identity }
+
+  static func open(_ path: String) throws(SystemError) -> File {
+    let (directory, name) = Directory.split(path)
+    return try Directory(at: directory).open(name, for: .reading)
+  }
+
+  mutating func run() async throws {
+    try await create(through: try await findEmptyNodes())
+    try await waitUntilServing()
+  }
+
+  /// Lists every endpoint as a member, and returns the endpoint with the lowest ID.
+  private mutating func findEmptyNodes() async throws -> Int {
+    while true {
+      let reports = await cluster.admin.status()
+      let nodes = reports.compactMap { report in report.status.map { (report.address, $0) } }
+      if let (address, node) = nodes.first(where: { !$0.1.members.isEmpty }) {
+        throw Refusal(reason: "node \(node.id) at \(address) already has data")
+      }
+      // Only a node that has users denies its status.
+      let denials = [ErrorCode.notAuthenticated.message, ErrorCode.permissionDenied.message]
+      for report in reports where denials.contains(where: (report.failure ?? "").hasPrefix) {
+        throw Refusal(reason: "the node at \(report.address) already has data")
+      }
+      if let report = reports.first(where: { $0.status == nil }) {
+        try await pause(because: "cannot reach \(report.address): \(report.failure ?? "")")
+        continue
+      }
+      addresses = reports.map(\.address)
+      // Members can't connect to an admin socket.
+      for (address, node) in nodes.prefix(InitRequest.maxMemberCount)
+      where !address.hasSuffix("admin.socket")
+        && address.utf8.count <= MemberUpdate.maxAddressLength
+      {
+        request.members[NodeID(node.id.rawValue)] = address
+      }
+      return nodes.indices.min { nodes[$0].1.id < nodes[$1].1.id } ?? 0
+    }
+  }
+
+  private mutating func create(through endpoint: Int) async throws {
+    var progress = ByteProgress("sending")
+    defer { progress.clear() }
+    var isCreating = false
+    while true {
+      guard let reply = try await send(to: endpoint, isCreating: isCreating) else { return }
+      request.part = []
+      if reply.stage == .exists, reply.identity == identity, identity != .zero { return }
+      if reply.stage == .exists || reply.stage == .refused { throw Refusal(reason: reply.text) }
+      if reply.identity != .zero { request.identity = reply.identity }
+      isCreating = reply.stage == .creating
+      guard reply.stage != .blocked else {
+        try await pause(because: reply.text)
+        continue
+      }
+      deadline = .now + timeout
+      if reply.stage == .receiving, let backupPath {
+        progress.show(Int(clamping: reply.offset), of: Int(request.backupByteCount))
+        try readPart(of: backupPath, at: reply.offset)
+      } else {
+        progress.clear()
+        note(reply.text)
+        try await Task.sleep(for: Self.pollInterval)
+      }
+    }
+  }
+
+  /// Returns the next reply, or `nil` if the new cluster's users exclude this client.
+  private mutating func send(to endpoint: Int, isCreating: Bool) async throws -> InitReply? {
+    while true {
+      do {
+        return try await cluster.send(request, at: endpoint)
+      } catch let error as ClientError where error.code == .permissionDenied {
+        guard !isCreating else { return nil }
+        throw error
+      } catch let error as ClientError where error.code == .unreachable || error.code == .timedOut {
+        let address = addresses[endpoint]
+        let outcome =
+          identity == .zero ? nil : "the cluster may have been created; run kvctl init again"
+        try await pause(because: "cannot reach \(address): \(error)", outcome: outcome)
+      }
+    }
+  }
+
+  private mutating func readPart(of path: String, at offset: UInt64) throws {
+    let remaining = request.backupByteCount - min(offset, request.backupByteCount)
+    let byteCount = min(Int(remaining), InitRequest.maxPartSize)
+    request.offset = offset
+    request.part = try Self.open(path).read(at: Int(clamping: offset), byteCount: byteCount)
+    guard request.part.count == byteCount, byteCount > 0 else {
+      throw Refusal(reason: "\(path) changed while it was being sent", exitCode: ExitCode.failed)
+    }
+  }
+
+  /// Waits until every member has the initial state, for as long as any is still receiving it.
+  private mutating func waitUntilServing() async throws {
+    deadline = .now + timeout
+    while true {
+      let response = await cluster.status()
+      guard let status = response.status else {
+        let error = ClientError.unreachable(response.failures)
+        guard error.code != .permissionDenied else {
+          return note("warning: the backup's users don't let this client read the cluster's status")
+        }
+        try await pause(because: "\(error)", outcome: Self.createdOutcome)
+        continue
+      }
+      // A node reports no state hash while it loads the state.
+      let pending = status.members.filter { member in
+        status[member.id].map { $0.applied == .zero || $0[.stateHash] == 0 } ?? true
+      }
+      guard status.leader == nil || !pending.isEmpty else { return }
+      let isLoading = status.leader != nil || status.nodes.contains { $0.committed > $0.applied }
+      let faults = pending.compactMap { member in
+        status[member.id] == nil ? .unreachable : status.fault(of: member)
+      }
+      if isLoading, !pending.isEmpty, faults.allSatisfy({ $0 == .lagging }) {
+        deadline = .now + timeout
+        if backupPath != nil { note("waiting for \(Self.describe(pending)) to load the data") }
+      }
+      try await pause(because: ClusterVerdict(status).finding, outcome: Self.createdOutcome)
+    }
+  }
+
+  private static let createdOutcome = "the cluster was created; run kvctl doctor"
+
+  private static func describe(_ members: [MemberSummary]) -> String {
+    (members.count == 1 ? "node " : "nodes ") + HumanFormat.list(members.map { "\($0.id)" })
+  }
+
+  /// Waits briefly, or throws if there has been no progress for the whole timeout.
+  private func pause(because reason: String, outcome: String? = nil) async throws {
+    guard ContinuousClock.now >= deadline else {
+      return try await Task.sleep(for: Self.pollInterval)
+    }
+    guard let outcome else { throw Refusal(reason: reason, exitCode: ExitCode.unreachable) }
+    throw Refusal(reason: reason, exitCode: ExitCode.unknownOutcome, outcome: outcome)
+  }
+
+  private mutating func note(_ text: String) {
+    guard text != lastNote, !text.isEmpty else { return }
+    lastNote = text
+    Diagnostic.note(text)
+  }
+}

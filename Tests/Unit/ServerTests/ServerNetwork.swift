@@ -1,0 +1,305 @@
+import RoostBase
+import RoostJournal
+import RoostRaft
+import RoostReplica
+import RoostRestore
+import RoostServer
+import RoostSimulation
+import RoostStorage
+import RoostStore
+import RoostWire
+import Testing
+
+/// Servers with simulated disks, on a network that delivers everything in the next turn.
+///
+/// With TLS, each server has a member certificate for its own address.
+final class ServerNetwork {
+  /// A running server.
+  final class Host {
+    let address: String
+    let disk: SimulatedDisk
+    var server: Server
+    fileprivate let storage: Storage
+    fileprivate var unread: [ConnectionID: [UInt8]] = [:]
+    /// The remote end of each connection to another host.
+    fileprivate var remotes: [ConnectionID: (address: String, id: ConnectionID)] = [:]
+    /// The connections that end once their input has been read.
+    fileprivate var hungUp: [ConnectionID] = []
+    /// The bytes sent on each connection that a test opened.
+    fileprivate var output: [ConnectionID: [UInt8]] = [:]
+    fileprivate var backup: [UInt8] = []
+    fileprivate(set) var dialCount = 0
+    fileprivate(set) var logLines: [String] = []
+
+    fileprivate init(
+      at address: String,
+      _ disk: SimulatedDisk,
+      _ server: Server,
+      _ storage: Storage
+    ) {
+      (self.address, self.disk, self.server, self.storage) = (address, disk, server, storage)
+    }
+
+    var consensus: Consensus { server.replica.consensus }
+    var identity: ClusterIdentity { consensus.membership.identity }
+    var state: ReplicatedState { server.replica.state }
+  }
+
+  private(set) var hosts: [UInt64: Host] = [:]
+  private let peers: [ServerSettings.Peer]
+  private let usesTLS: Bool
+  private var now = Instant(nanoseconds: 1_000_000_000)
+  private var random = SplitMix64(seed: 1)
+
+  /// Starts `count` empty nodes at the addresses m1, m2, and so on.
+  init(
+    count: UInt64 = 3,
+    usesTLS: Bool = false,
+    configure: (inout ServerSettings) -> Void = { _ in }
+  ) throws {
+    peers = (1...count).map { ServerSettings.Peer(id: NodeID($0), address: "m\($0)") }
+    self.usesTLS = usesTLS
+    for id in 1...count { try start(id, configure: configure) }
+    try run(for: .milliseconds(200))
+  }
+
+  subscript(id: UInt64) -> Host {
+    guard let host = hosts[id] else { preconditionFailure("node \(id) isn't running") }
+    return host
+  }
+
+  // MARK: Hosts
+
+  func start(
+    _ id: UInt64,
+    at address: String? = nil,
+    on disk: SimulatedDisk = SimulatedDisk(),
+    configure: (inout ServerSettings) -> Void = { _ in }
+  ) throws {
+    var settings = ServerSettings(id: NodeID(id), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
+    (settings.peers, settings.encryption) = (peers, usesTLS ? .required : .off)
+    settings.isLoopback = { [usesTLS] _ in !usesTLS }
+    configure(&settings)
+    let loader = StateLoader()
+    let (journal, recovered, state) = try loader.openJournal(
+      on: disk,
+      as: JournalIdentity(cluster: settings.cluster, node: settings.id),
+      incarnation: Incarnation(random.next() | 1),
+      settings: .tiny,
+      wasMoved: false
+    )
+    var replica = Replica(
+      id: settings.id,
+      settings: RaftConfiguration(),
+      initialState: InitialState(recovered),
+      state: state ?? loader.emptyState,
+      random: SplitMix64(seed: random.next()),
+      now: now
+    )
+    replica.didStart(from: recovered.snapshot?.descriptor, appliedByteCount: 0)
+    let server = Server(
+      settings,
+      replica: replica,
+      random: SplitMix64(seed: random.next()),
+      now: now
+    )
+    hosts[id] = Host(at: address ?? "m\(id)", disk, server, Storage(journal, loader))
+  }
+
+  /// Stops a node and returns its disk.
+  @discardableResult
+  func stop(_ id: UInt64) -> SimulatedDisk {
+    let host = self[id]
+    for connection in host.remotes.keys.sorted(by: { $0.token < $1.token }) {
+      hangUp(connection, of: host)
+    }
+    hosts[id] = nil
+    host.disk.finish()
+    return host.disk
+  }
+
+  /// Runs every host for `duration`, and calls `observe` after each turn.
+  func run(for duration: Duration, observe: (Host) -> Void = { _ in }) throws {
+    let end = now.advanced(by: duration)
+    while now < end {
+      now = now.advanced(by: .milliseconds(10))
+      for id in hosts.keys.sorted() {
+        try turn(self[id])
+        observe(self[id])
+      }
+    }
+  }
+
+  // MARK: Clients
+
+  /// Performs a handshake, which uses TLS if the network does and the source is TCP.
+  func connect(
+    to id: UInt64,
+    from source: ConnectionSource = .dataDirectory,
+    certificate: PeerCertificate? = nil,
+    sending hello: Hello = Hello(role: .client, cluster: .zero)
+  ) throws -> (id: ConnectionID, result: HandshakeResult) {
+    let host = self[id]
+    let accepted = host.server.didAccept(from: source)
+    let connection = try #require(accepted)
+    if usesTLS, source == .network || source == .loopback {
+      host.server.didCompleteTLSHandshake(connection, certificate)
+    }
+    host.unread[connection] = hello.encoded()
+    try run(for: .milliseconds(10))
+    let bytes = host.output.removeValue(forKey: connection) ?? []
+    return (
+      connection, try HelloReply(decodingAll: Array(bytes.prefix(HelloReply.byteCount))).result
+    )
+  }
+
+  func write(_ bytes: [UInt8], to id: UInt64, over connection: ConnectionID) {
+    self[id].unread[connection, default: []] += bytes
+  }
+
+  /// Sends a frame and returns the body of the reply, by default over the admin socket.
+  func call(
+    _ kind: FrameKind,
+    _ body: [UInt8],
+    on id: UInt64,
+    over connection: ConnectionID? = nil
+  ) throws -> [UInt8] {
+    let (host, connection) = (self[id], try connection ?? connect(to: id).id)
+    write(.frame(kind, 1, body), to: id, over: connection)
+    for _ in 0..<500 where host.output[connection] == nil { try run(for: .milliseconds(10)) }
+    let bytes = host.output.removeValue(forKey: connection)
+    return Array(try #require(bytes, "no reply").dropFirst(FrameHeader.byteCount))
+  }
+
+  func send(_ request: InitRequest, to id: UInt64 = 1) throws -> InitReply {
+    try InitReply(decodingAll: try call(.initialize, request.encoded(), on: id))
+  }
+
+  /// Repeats a request as `kvctl init` does, and returns the last reply.
+  ///
+  /// This gives up after 20 requests, and doesn't wait for the new cluster to elect a leader.
+  func requestCreation(through id: UInt64 = 1, from backup: [UInt8] = []) throws -> InitReply {
+    var request = InitRequest()
+    request.backupByteCount = UInt64(backup.count)
+    var reply = try send(request, to: id)
+    for _ in 0..<20 where ![.refused, .creating, .exists].contains(reply.stage) {
+      (request.identity, request.offset) = (reply.identity, reply.offset)
+      request.part = Array(backup.dropFirst(Int(reply.offset)).prefix(backup.count / 3 + 1))
+      reply = try send(request, to: id)
+    }
+    return reply
+  }
+
+  /// Creates a cluster that node 1 leads.
+  func createCluster() throws {
+    let reply = try requestCreation()
+    try #require([.creating, .exists].contains(reply.stage), "\(reply)")
+    try run(for: .seconds(2))
+    try administer(.transferLeadership(NodeID(1)))
+  }
+
+  /// Sends an admin request to node 1, and waits until the other nodes have seen its result.
+  func administer(_ request: AdminRequest) throws {
+    let reply = try Reply(decodingAll: try call(.admin, request.encoded(), on: 1))
+    try #require(reply.errorCode == nil, "\(request): \(reply)")
+    try run(for: .milliseconds(200))
+  }
+
+  func change(_ update: MemberUpdate) throws { try administer(.change(MembershipChange([update]))) }
+
+  /// Runs a command through node 1.
+  func execute(_ command: Command) throws {
+    let expiry = ClusterTime(self[1].server.clusterTime.rawValue + 30_000_000_000)
+    let request = Request(.oneShot(OneShotID(high: 1, low: random.next()), expiry: expiry), command)
+    let reply = try Reply(decodingAll: try call(.request, request.encoded(), on: 1))
+    try #require(reply.errorCode == nil, "\(command): \(reply)")
+    try run(for: .milliseconds(200))
+  }
+
+  // MARK: Steps
+
+  private func host(at address: String) -> Host? { hosts.values.first { $0.address == address } }
+
+  private func turn(_ host: Host) throws {
+    host.server.beginTurn(now: now)
+    for id in host.hungUp where host.unread[id] == nil {
+      host.server.didDisconnect(id, because: nil)
+    }
+    host.hungUp.removeAll { host.unread[$0] == nil }
+    for id in host.unread.keys.sorted(by: { $0.token < $1.token }) { host.server.markReadable(id) }
+    var dials: [(ConnectionID, String)] = []
+    while let step = host.server.next() {
+      if case .connect(let id, let address) = step { dials.append((id, address)) }
+      try perform(step, on: host)
+    }
+    for (id, address) in dials { dial(address, on: id, from: host) }
+  }
+
+  private func perform(_ step: Step, on host: Host) throws {
+    switch step {
+    case .receive(let id, let byteLimit):
+      guard let unread = host.unread.removeValue(forKey: id) else { return }
+      if unread.count > byteLimit { host.unread[id] = Array(unread[byteLimit...]) }
+      let bytes = unread.prefix(byteLimit)
+      host.server.didReceive(bytes.span, on: id)
+    case .send(let id):
+      var sent: [UInt8] = []
+      host.server.send(on: id) { bytes, offset in
+        sent += bytes[offset...]
+        return bytes.count - offset
+      }
+      guard !sent.isEmpty else { return }
+      guard let remote = host.remotes[id] else { return host.output[id, default: []] += sent }
+      self.host(at: remote.address)?.unread[remote.id, default: []] += sent
+    case .close(let id): hangUp(id, of: host)
+    case .inspect(let id): host.server.didInspect(id, unacknowledgedByteCount: 0)
+    case .store(let request): host.storage.perform(request)
+    case .pollStorage:
+      host.disk.finish()
+      host.server.handleStorageCompletions(try host.storage.takeResults())
+    case .restore(.write(let bytes, let offset), _):
+      host.backup = host.backup.prefix(Int(offset)) + bytes
+    case .restore(.load, let identity):
+      let seed = try BackupContent(of: "backup", in: InMemoryFile(host.backup)).seed()
+      host.server.didLoadBackup(.loaded(seed.initialData), for: identity)
+    case .log(let line): host.logLines.append(line.text)
+    default: break
+    }
+  }
+
+  private func dial(_ address: String, on id: ConnectionID, from host: Host) {
+    host.dialCount += 1
+    let source: ConnectionSource = usesTLS ? .network : .loopback
+    guard let peer = self.host(at: address), let accepted = peer.server.didAccept(from: source)
+    else {
+      return host.server.didDisconnect(id, because: "connection refused", wasRefused: true)
+    }
+    host.remotes[id] = (address, accepted)
+    peer.remotes[accepted] = (host.address, id)
+    if usesTLS {
+      host.server.didCompleteTLSHandshake(id, .member(address))
+      peer.server.didCompleteTLSHandshake(accepted, .member(host.address))
+    }
+    host.server.didConnect(id)
+  }
+
+  private func hangUp(_ id: ConnectionID, of host: Host) {
+    host.unread[id] = nil
+    host.hungUp.removeAll { $0 == id }
+    guard let remote = host.remotes.removeValue(forKey: id),
+      let peer = self.host(at: remote.address)
+    else { return }
+    peer.remotes[remote.id] = nil
+    peer.hungUp.append(remote.id)
+  }
+}
+
+extension PeerCertificate {
+  static func member(_ hosts: String...) -> PeerCertificate {
+    PeerCertificate(commonName: hosts[0], canBeMember: true, hosts: hosts)
+  }
+
+  static func client(_ name: String) -> PeerCertificate {
+    PeerCertificate(commonName: name, canBeMember: false, hosts: [])
+  }
+}
