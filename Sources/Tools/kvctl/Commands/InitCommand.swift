@@ -164,7 +164,7 @@ private struct ClusterCreation {
       if reply.stage == .exists, reply.identity == identity, identity != .zero { return }
       if reply.stage == .exists || reply.stage == .refused { throw Refusal(reason: reply.text) }
       if reply.identity != .zero { request.identity = reply.identity }
-      isCreating = reply.stage == .creating
+      if reply.stage == .creating { isCreating = true }
       guard reply.stage != .blocked else {
         try await pause(because: reply.text)
         continue
@@ -189,11 +189,12 @@ private struct ClusterCreation {
       } catch let error as ClientError where error.code == .permissionDenied {
         guard !isCreating else { return nil }
         throw error
-      } catch let error as ClientError where error.code == .unreachable || error.code == .timedOut {
+      } catch let error as ClientError {
+        // Among other causes, restored users can't be checked until the cluster has a leader.
         let address = addresses[endpoint]
         let outcome =
           identity == .zero ? nil : "the cluster may have been created; run kvctl init again"
-        try await pause(because: "cannot reach \(address): \(error)", outcome: outcome)
+        try await pause(because: "\(address): \(error)", outcome: outcome)
       }
     }
   }
