@@ -121,7 +121,7 @@ struct InitTests {
     try workspace.expect("ls d1 | grep restore", code: 1)
     try workspace.expect("kvctl init --restore backup", code: 4, "already has data")
     try workspace.expect("kvctl members | grep -c voter", "3")
-    try workspace.expect("kvctl backup backup", code: 4, "with identity")
+    try workspace.expect("kvctl backup backup", code: 4, "has identity")
     // The other nodes have the data and the users too.
     workspace.crash([1])
     try workspace.expect("kvctl export | cmp - expected")

@@ -113,7 +113,7 @@ import Testing
   }
 
   // Invariants: B3, D20.
-  @Test(.slow) func memberRefusesToStartWithoutDataDirectory() async throws {
+  @Test(.slow) func memberWaitsWithoutDataDirectory() async throws {
     let servers = try Servers(3)
     defer { servers.shutDown() }
     let leader = try await servers.leader()
@@ -121,8 +121,8 @@ import Testing
     servers.crash(wipedNode)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(wipedNode)")
     try servers.start(wipedNode)
-    #expect(servers.waitForExit(of: wipedNode) == 65)
-    #expect(servers.log(wipedNode).contains("kvctl member replace"))
+    try await eventually { servers.log(wipedNode).contains("kvctl member replace") }
+    #expect(servers.stop(wipedNode) == 0)
   }
 
   /// Regression test: a member was allowed to start from a stale copy of its data directory.

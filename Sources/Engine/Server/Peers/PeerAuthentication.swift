@@ -43,8 +43,8 @@ struct PeerPolicy: Sendable {
 /// - A node without a leader may not know that leader's ID. It accepts a peer with an unknown ID if
 ///   the certificate covers another member's address, or if the peer knows the node's incarnation.
 ///   The incarnation is a random number that is recorded in the membership and shown only to
-///   admins, so members know it and other services don't. An empty node without configured peers
-///   has neither way to recognize a member, so it accepts any member certificate.
+///   admins, so members know it and other services don't. An empty node with no other configured
+///   peer has no way to recognize a member, so it accepts any member certificate.
 /// - A lagging node may have an outdated address for a known ID. It doesn't waive the check, but
 ///   takes the current addresses from the notice of any peer that it has accepted.
 /// - Only current members may forward requests or read this node's status.
@@ -107,7 +107,7 @@ extension Server {
       guard replica.leader == member || !replica.hasActiveLeader(now: now) else {
         return PeerRejection(result: .unknownMember, reason: "not a cluster member")
       }
-      let knowsNoAddress = bootstrap != nil && settings.peers.isEmpty
+      let knowsNoAddress = bootstrap != nil && settings.peers.allSatisfy { $0.id == settings.id }
       if evidence.knowsIncarnation || evidence.matchesAnyAddress || knowsNoAddress { return nil }
     }
     let expected = address.map { "the member's address \($0)" } ?? "any known member's address"
