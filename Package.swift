@@ -176,7 +176,7 @@ let package = Package(
     unitTests("Recipes", "Store"),
     unitTests("Simulation", "Etcd", "Redis"),
     unitTests("ModelChecker"),
-    unitTests("Fuzzer", "Etcd", "Redis"),
+    unitTests("Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),
     unitTests("Testing", "Recipes"),
     unitTests("CLI"),
     unitTests("kvd"),

@@ -110,9 +110,12 @@ def field(number, value):
 class GRPC:
     """A minimal gRPC client for small requests, which counts response bytes without decoding."""
 
-    def __init__(self, port):
+    def __init__(self, port, tls=None, token=None):
         self.socket = socket.create_connection(("127.0.0.1", port), 120)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
+        self.headers = {"content-type": "application/grpc"} | ({"token": token} if token else {})
         self.input, self.stream, self.unacknowledged = self.socket.makefile("rb"), -1, 0
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self.send(4, 0, 0, struct.pack(">HI", 4, 2**31 - 1))
@@ -123,7 +126,7 @@ class GRPC:
 
     def start(self, method, message, is_last=True):
         self.stream += 2
-        headers = {":path": "/etcdserverpb." + method, "content-type": "application/grpc"}
+        headers = {":path": "/etcdserverpb." + method, **self.headers}
         block = b"\x83\x86" + b"".join(
             b"\0%c%s%c%s" % (len(name), name.encode(), len(value), value.encode())
             for name, value in headers.items()

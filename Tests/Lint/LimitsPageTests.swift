@@ -111,16 +111,18 @@ import Testing
   private static var nodeRows: [(String, String)] {
     let limits = NodeLimits()
     let server = ServerSettings(id: .zero, cluster: .zero) { $0 }
+    let budget = MemoryBudget(processByteCount: 512 << 20)
     return [
       ("Connections", formatCount(limits.maxConnections)),
-      (
-        "Watches",
-        "\(formatCount(limits.maxWatches)) (\(formatCount(limits.maxWatchesPerConnection)) per connection)"
-      ),
+      ("State of users' connections with 512 MiB", formatBytes(budget.clientStateByteCount)),
+      ("Unauthenticated connections with 512 MiB", formatBytes(budget.unauthenticatedByteCount)),
       ("Handshake timeout", formatDuration(limits.handshakeTimeout)),
       ("Frame timeout", formatDuration(limits.frameTimeout)),
       ("Send buffer per connection", formatBytes(limits.maxSendBufferBytes)),
-      ("Buffers for all clients", "\(formatBytes(server.maxClientBufferBytes)), plus 16 KiB each"),
+      (
+        "Buffers beyond 16 KiB per connection",
+        "\(formatBytes(server.maxClientBufferBytes)), or a sixteenth of the memory if that is less"
+      ),
     ]
   }
 

@@ -237,7 +237,8 @@ package struct CodecTestServer {
     if let command = nextCommandOverride.take(), let original = try? Request(decodingAll: body) {
       apply(Request(original.identity, command).encoded(), of: request.credential ?? .none)
     }
-    return apply(body, of: request.runsAsOwner ? .owner : request.credential ?? .none)
+    let credential = request.credential ?? .none
+    return apply(body, of: request.isDelegated ? credential.delegated : credential)
   }
 
   private mutating func makeReply(_ request: CodecRequest, _ body: [UInt8]) -> [UInt8]? {
@@ -279,13 +280,12 @@ package struct CodecTestServer {
       do throws(Failure) {
         if watches.count == 0 { watches.skip(to: state) }
         let id = WatcherID(connection: 1, watch: watch.watch)
-        let startRevision = try watches.start(
-          watch,
-          as: id,
-          by: request.credential ?? .none,
-          on: state,
-          capacity: maxWatches
-        )
+        let credential = request.credential ?? .none
+        let startRevision = try watches.start(watch, as: id, by: credential, on: state)
+        guard watches.count <= maxWatches else {
+          watches.cancel(id)
+          throw Failure(.limitReached)
+        }
         return Reply.watching(from: startRevision).encoded()
       } catch {
         return Reply.failure(error).encoded()

@@ -69,6 +69,10 @@ package struct CodecContext: Sendable {
   /// This excludes part of the pool, so that such buffers don't make other clients wait. It is
   /// negative if they should shrink.
   package var spareByteCount = Int.max / 2
+  /// The number of bytes by which ``ConnectionCodec/retainedByteCount`` may grow.
+  ///
+  /// A codec must reject a request for more. The server does so itself for watches.
+  package var freeStateByteCount = Int.max
   /// Whether the server has stopped reading ahead, and so wouldn't notice if the client left.
   package var isInputBacklogged = false
   /// Whether the current connection uses TLS.
@@ -99,8 +103,8 @@ package struct CodecRequest: Equatable, Sendable {
   package var credential: Credential?
   /// Whether a write skips permission checks.
   ///
-  /// Rate limits and auditing still apply.
-  package var runsAsOwner = false
+  /// The user's quotas, rate limits, and auditing still apply.
+  package var isDelegated = false
   /// Whether the backup that this request begins is in etcd's snapshot format.
   package var exportsSnapshot = false
   /// The number of client requests that this one combines, each of which counts toward the user's
@@ -152,7 +156,7 @@ package struct CodecOutput: Sendable {
     _ kind: FrameKind,
     correlationID: UInt64,
     retryTimeout: Duration = .zero,
-    runsAsOwner: Bool = false,
+    isDelegated: Bool = false,
     encode: (inout [UInt8]) -> Void
   ) {
     let start = requestBodies.count
@@ -165,7 +169,7 @@ package struct CodecOutput: Sendable {
       retryTimeout: retryTimeout
     )
     request.credential = credential
-    request.runsAsOwner = runsAsOwner
+    request.isDelegated = isDelegated
     requests.append(request)
   }
 
@@ -174,13 +178,13 @@ package struct CodecOutput: Sendable {
     _ command: Command,
     correlationID: UInt64,
     retryTimeout: Duration,
-    runsAsOwner: Bool = false
+    isDelegated: Bool = false
   ) {
     appendRequest(
       .request,
       correlationID: correlationID,
       retryTimeout: retryTimeout,
-      runsAsOwner: runsAsOwner
+      isDelegated: isDelegated
     ) { Request(.node, command).encode(into: &$0) }
   }
 
@@ -252,6 +256,11 @@ package protocol ConnectionCodec: Sendable {
 
   /// The number of bytes buffered outside the outbox, which count toward the server's memory limit.
   var heldByteCount: Int { get }
+
+  /// The memory that the codec keeps even if the client reads all of its responses, in bytes.
+  ///
+  /// This includes the capacity of tables that a burst of requests has enlarged.
+  var retainedByteCount: Int { get }
 
   /// Whether the codec is waiting for a reply before it parses more requests.
   ///

@@ -10,6 +10,7 @@ package struct Outbox: Sendable {
   ///
   /// This can be small, because the kernel's send buffer keeps the connection busy in the meantime.
   package static let highWaterMark = 256 << 10
+  private static let maxIdleCapacity = 1 << 15
 
   private var bytes: [UInt8] = []
   /// The number of bytes at the start of ``bytes`` that have been sent.
@@ -25,6 +26,8 @@ package struct Outbox: Sendable {
   package var pendingByteCount: Int { bytes.count - sentByteCount }
   /// The size of the buffer, including sent bytes that haven't been released.
   package var heldByteCount: Int { bytes.count }
+  /// The storage that the outbox may keep once it is empty.
+  package var retainedByteCount: Int { min(bytes.capacity, Self.maxIdleCapacity) }
   package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
 
   /// Calls `body` to append bytes to the buffer.
@@ -60,7 +63,7 @@ package struct Outbox: Sendable {
     }
     if pendingByteCount == 0 {
       // Release the storage if the buffer has grown large.
-      bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 15)
+      bytes.removeAll(keepingCapacity: bytes.capacity <= Self.maxIdleCapacity)
       sentByteCount = 0
     } else if sentByteCount > max(pendingByteCount, 1 << 15) {
       bytes = Array(bytes[sentByteCount...])
@@ -69,6 +72,8 @@ package struct Outbox: Sendable {
     return firstEvent < events.count ? takeSentEvents() : 0
   }
 
+  package mutating func releaseIdleStorage() { if bytes.isEmpty { bytes = [] } }
+
   private mutating func takeSentEvents() -> Int {
     var byteCount = 0
     while firstEvent < events.count, events[firstEvent].end <= streamPosition {
@@ -76,7 +81,7 @@ package struct Outbox: Sendable {
       firstEvent += 1
     }
     if firstEvent == events.count {
-      events.removeAll(keepingCapacity: events.count < 1024)
+      events.removeAll(keepingCapacity: events.capacity <= 16)
       firstEvent = 0
     } else if firstEvent > 64, firstEvent > events.count / 2 {
       events.removeFirst(firstEvent)

@@ -14,9 +14,6 @@ package import RoostWire
 
 /// Limits on the resources that a replica's clients can use.
 package struct ReplicaLimits: Sendable {
-  /// The maximum number of watches across all clients of this node.
-  package var maxWatches = 100_000
-  package var maxWatchesPerConnection = 50_000
   /// The maximum number of changes scanned per turn for lagging watches.
   package var catchUpSteps = 1000
   /// The per-turn work budget for delivering events to up-to-date watches.

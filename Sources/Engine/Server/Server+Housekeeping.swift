@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostReplica
 import RoostStorage
 
@@ -29,7 +30,14 @@ extension Server {
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
     nodeSessions.discardIdle(now: now)
     let ids = connections.ids
-    for id in ids where hasConnection(id) { checkDeadlines(of: id) }
+    for id in ids where hasConnection(id) && !connections[id].isMember {
+      connections[id].outbox.releaseIdleStorage()
+      measureTables(of: id)
+    }
+    for id in ids where hasConnection(id) && (scheduler.canClose || peers.isLink(id)) {
+      checkDeadlines(of: id)
+    }
+    scheduler.removeNewcomers(missingFrom: connections)
     closeStalledClients(among: ids)
   }
 
@@ -38,7 +46,8 @@ extension Server {
     case .connecting(let deadline):
       if now >= deadline { close(id, because: "connection timed out") }
     case .handshaking(let deadline):
-      guard now >= deadline else { return }
+      let isQueued = connections[id].charge.account == .newcomers && connections[id].isReadable
+      guard now >= deadline, !isQueued else { return }
       metrics.increment(\.timedOutConnections)
       close(id, because: "handshake timed out")
     case .open:

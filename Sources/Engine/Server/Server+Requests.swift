@@ -35,6 +35,9 @@ extension Server {
       ticket.isExpensive = header?.mayBeExpensive ?? (request.kind == .clusterStatus)
       connections[id].flow.begin(ticket)
       memory.requestByteCount += ticket.reservedByteCount
+      if request.kind == .watch {
+        connections[id].retained.pendingWatchByteCount += ticket.watchByteCount
+      }
       do throws(WireError) {
         try handle(request, header, body, fromClient: id, ticket)
       } catch {
@@ -60,7 +63,7 @@ extension Server {
       if let failure = peerTLSError(for: header, body) { return effects.reply(failure, to: ticket) }
       if header.isSmallRenewal { connections[id].flow.sendsRenewals = true }
       var ticket = ticket
-      if request.runsAsOwner { ticket.credential = .owner }
+      if request.isDelegated { ticket.credential = ticket.credential.delegated }
       return handleWrite(body, isTranslated: request.isTranslated, from: ticket)
     }
     switch request.kind {
@@ -68,6 +71,7 @@ extension Server {
     case .watch:
       connections[id].hasWatches = true
       charge(4 * WorkBudget.requestCost, to: id)
+      if let failure = stateError(on: id) { return sendReply(failure.encoded().span, to: ticket) }
       replica.handleWatchRequest(body, from: ticket, into: &effects)
     case .progress:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
@@ -262,6 +266,10 @@ extension Server {
     }
     connections[id].flow.finish(ticket, replyByteCount: reply.count, now: now)
     memory.requestByteCount -= ticket.reservedByteCount
+    if ticket.frameKind == .watch {
+      connections[id].retained.pendingWatchByteCount -= ticket.watchByteCount
+    }
+    if ticket.frameKind == .watch || ticket.frameKind == .cancelWatch { measureTables(of: id) }
     if connections[id].codec.isTranslated {
       handleReply(reply, to: ticket, canRunCodec: canRunCodec)
     } else {
@@ -290,5 +298,12 @@ extension Server {
       if let failure = peerTLSError(forNewAddress: address) { return failure }
     }
     return nil
+  }
+}
+
+extension ClientTicket {
+  /// The upper bound on the memory of the watch that this request starts.
+  fileprivate var watchByteCount: Int {
+    WatchTable.byteCount(ofWatchWithBounds: reservedByteCount - ClientFlow.requestOverhead)
   }
 }

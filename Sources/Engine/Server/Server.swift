@@ -42,6 +42,8 @@ package struct Server: Sendable {
   var connections = ConnectionTable()
   var scheduler: ConnectionScheduler
   var memory: ClientMemoryPool
+  /// The times before which searching for connections to evict is pointless.
+  var nextEviction = (strangers: Instant(nanoseconds: 0), users: Instant(nanoseconds: 0))
   var peers: PeerTransport
   var peerPolicy: PeerPolicy
 
@@ -63,7 +65,7 @@ package struct Server: Sendable {
   var gateVersion = (users: UserVersion.initial, until: ClusterTime.zero)
   var statusCollector = ClusterStatusCollector()
   /// The rate limiters of recently active users, keyed by user ID.
-  var rateLimiters: [UInt64: RateLimiter] = [:]
+  var rateLimiters: [RateLimits: RateLimiter] = [:]
   var rejections = RejectionThrottle()
   var backups = Backups()
 
@@ -211,6 +213,7 @@ package struct Server: Sendable {
         if shutdownPhase != nil { advanceShutdown() }
         stage = .rebalancing
       case .rebalancing:
+        reclaimMemory()
         // The sends may have freed memory that other clients are waiting for.
         rebalanceMemory()
         stage = .idle

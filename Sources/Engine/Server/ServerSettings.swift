@@ -58,6 +58,12 @@ package struct ServerSettings: Sendable {
   package var outboxByteLimit = 4 << 20
   /// The memory for all clients' buffers, beyond which large requests and replies must wait.
   package var maxClientBufferBytes = 112 << 20
+  /// The memory for the state of users' connections, beyond which new state is rejected.
+  package var maxClientStateBytes = 1 << 30
+  /// The ceiling on the state of a user that isn't an admin, not counting its TLS sessions.
+  package var maxUserStateBytes = 192 << 20
+  /// The memory for all unauthenticated connections, beyond which the oldest are closed.
+  package var maxUnauthenticatedBytes = 64 << 20
   /// The memory that each connection may use without counting toward `maxClientBufferBytes`.
   package var clientAllowanceBytes = 16 << 10
   /// The number of connections that may exceed `maxClientBufferBytes` to finish a large request.

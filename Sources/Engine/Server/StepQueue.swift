@@ -15,9 +15,17 @@ struct StepQueue: Sendable {
 
   mutating func popFirst() -> Step? { steps.popFirst() }
 
-  /// Logs a line unless the same text was logged within ``LogThrottle/interval``.
-  mutating func logThrottled(_ severity: LogSeverity, _ text: String, now: Instant) {
-    if let line = throttle.line(severity, text, now: now) { append(.log(line)) }
+  /// Logs a line unless ``LogThrottle`` counts it as a repeat.
+  mutating func logThrottled(
+    _ severity: LogSeverity,
+    _ text: String,
+    about address: String? = nil,
+    from source: String = #function,
+    now: Instant
+  ) {
+    guard let line = throttle.line(severity, text, from: source, now: now) else { return }
+    let origin = address.map { " (from \($0))" } ?? ""
+    append(.log(LogLine(severity: severity, text: line.text + origin)))
   }
 
   /// Logs a repeat count for each throttled line whose interval has ended.

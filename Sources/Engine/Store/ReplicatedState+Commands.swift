@@ -67,14 +67,16 @@ extension ReplicatedState {
   /// Executes a put without options directly from its encoded bytes.
   ///
   /// This is the most common command, so it avoids allocating arrays for the key and value. Returns
-  /// `false` without consuming any input if the command needs the general path.
+  /// `false` without consuming any input if the command needs the general path, which includes any
+  /// put that might fill the store.
   private mutating func putFastPath(
     _ input: inout Span<UInt8>,
     by principal: Principal,
     into output: inout [UInt8]
   ) throws(WireError) -> Bool {
     guard input.count >= 4, input[0] == 1, input[1] == 0, locks.bindings.count == 0,
-      !isStorageFull, !settings.hasNoSpaceAlarm
+      !settings.hasNoSpaceAlarm,
+      storageUsage &+ 2 &* UInt64(input.count) &+ 256 < settings.quota &- storageReserve
     else { return false }
     let keyLength = Int(input[2]) | Int(input[3]) << 8
     guard (1...CommandLimits.keyByteCount).contains(keyLength), input.count >= keyLength + 8 else {
@@ -125,11 +127,11 @@ extension ReplicatedState {
     case .releaseGrant(let fence): try closeSession(holder(of: fence, for: caller), into: &output)
     case .forceRelease(let name): try forceRelease(name, into: &output)
     case .bindPrefix(let bind):
-      try requireStorageSpace()
+      try requireStorageSpace(for: caller.principal)
       try self.bind(bind, into: &output)
     case .unbindPrefix(let prefix): unbind(prefix, into: &output)
     case .compact(let revision): try compact(to: revision, into: &output)
-    case .machine(let command): try applyToMachine(command, into: &output)
+    case .machine(let command): try applyToMachine(command, by: caller, into: &output)
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
     case .configure(let setting, let value):
       try configure(setting, to: value, by: caller, into: &output)

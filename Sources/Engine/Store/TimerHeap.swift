@@ -13,11 +13,14 @@ struct Timer: Comparable, Sendable {
     case sessionReap = 4
     case leaseReap = 5
     case lockAdvance = 6
+    case leaseSweep = 7
   }
 
   let time: UInt64
   let kind: Kind
   /// The ID that the object's slot table generated, even if a client assigned it another ID.
+  ///
+  /// For a sweep, this is the slot at which to continue.
   let id: UInt64
 
   static func < (lhs: Timer, rhs: Timer) -> Bool {

@@ -21,6 +21,9 @@ protocol EtcdCall: Sendable {
   /// The number of bytes that the call is buffering.
   var heldByteCount: Int { get }
 
+  /// The memory of the state that the call keeps for as long as its stream is open.
+  var retainedByteCount: Int { get }
+
   /// Whether the call has sent part of a streamed message.
   ///
   /// Until it sends the rest, it receives no request messages or events, and only the replies
@@ -75,5 +78,6 @@ extension EtcdCall {
   mutating func handleTimer(_ turn: inout EtcdTurn) {}
   mutating func cancel(_ turn: inout EtcdTurn) {}
   var heldByteCount: Int { 0 }
+  var retainedByteCount: Int { 0 }
   var isWritingMessage: Bool { false }
 }

@@ -39,7 +39,7 @@ package struct EtcdCalls: Sendable {
   /// The number of unanswered requests at which one call's messages wait.
   private static let maxRequestsPerCall = 256
   /// The approximate size of a call's state.
-  private static let callByteCount = 256
+  private static let callByteCount = 768
   /// The number of bytes of watch responses that a call produces in one step.
   private static let eventBatchByteCount = 32 << 10
 
@@ -88,6 +88,7 @@ package struct EtcdCalls: Sendable {
     /// The values that are included in the connection's totals and timers.
     var recordedLoad = RequestLoad()
     var heldByteCount = 0
+    var retainedByteCount = 0
     var timerDeadline = Instant.distantFuture
 
     var isRequestComplete: Bool { hasMessage && !method.isClientStreaming }
@@ -126,6 +127,8 @@ package struct EtcdCalls: Sendable {
   private var nextLeaderCheck = Instant.distantFuture
 
   package private(set) var heldByteCount = 0
+  /// The sum of the calls' ``EtcdCall/retainedByteCount``.
+  private var callStateByteCount = 0
   /// Whether the transport's unsent responses are below their limit.
   var hasRoom = true
   /// Whether the transport converts responses to JSON.
@@ -134,6 +137,11 @@ package struct EtcdCalls: Sendable {
   package init() {}
 
   package var count: Int { activeCalls.count }
+  var retainedByteCount: Int {
+    callStateByteCount + activeCalls.count * Self.callByteCount
+      + activeCalls.capacity * MemoryLayout<ActiveCall>.stride / 2 * 3
+      + 48 * (orphanedLoads.capacity + queuedEvents.capacity)
+  }
   package var nextDeadline: Instant {
     min(nextLeaderCheck, timers.first?.deadline ?? .distantFuture)
   }
@@ -203,7 +211,6 @@ package struct EtcdCalls: Sendable {
       timeoutThreshold: timeout == retryTimeout
         ? now.advanced(by: retryTimeout / 8 * 7) : .distantFuture
     )
-    heldByteCount += Self.callByteCount
     guard needsLeader else { return }
     callsNeedingLeader.insert(callID)
     nextLeaderCheck = min(nextLeaderCheck, now.advanced(by: Self.leaderCheckInterval))
@@ -571,6 +578,9 @@ package struct EtcdCalls: Sendable {
     let byteCount = isFinished ? 0 : activeCall.call.heldByteCount + deferredCount
     heldByteCount += byteCount - activeCall.heldByteCount
     activeCall.heldByteCount = byteCount
+    let retainedByteCount = isFinished ? 0 : activeCall.call.retainedByteCount
+    callStateByteCount += retainedByteCount - activeCall.retainedByteCount
+    activeCall.retainedByteCount = retainedByteCount
   }
 
   /// Queues a call for whatever it needs to continue.
@@ -591,7 +601,6 @@ package struct EtcdCalls: Sendable {
 
   /// Removes all references to a call that has ended.
   private mutating func remove(_ callID: UInt64, _ activeCall: inout ActiveCall) {
-    heldByteCount -= Self.callByteCount
     runnableCalls.remove(callID)
     callsAwaitingGate.remove(callID)
     slotPool.stopWaiting(callID)

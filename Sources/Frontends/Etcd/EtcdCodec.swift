@@ -6,6 +6,8 @@ import RoostWire
 package struct EtcdCodec: ConnectionCodec {
   /// The number of unsent response bytes at which all calls wait for the client to read.
   private static let maxPendingBytes = 8 << 20
+  /// The number of calls that a connection may have even if there is no memory for more state.
+  private static let guaranteedCallCount = 16
 
   /// A request's headers with the values derived from them.
   private struct ParsedHeaders: Sendable {
@@ -13,9 +15,11 @@ package struct EtcdCodec: ConnectionCodec {
     let head: GRPCHead
     let method: EtcdMethod?
     let credential: Credential?
+    let byteCount: Int
 
     init(_ fields: [HeaderField]) {
       self.fields = fields
+      byteCount = fields.reduce(0) { $0 + HeaderField.memoryFactor * $1.byteCount }
       head = GRPCHead(fields)
       method = head.path.utf8.count < 64 ? EtcdMethod(rawValue: head.path) : nil
       credential = head.token.map { Credential(token: $0.span) }
@@ -46,6 +50,10 @@ package struct EtcdCodec: ConnectionCodec {
 
   package var heldByteCount: Int {
     connection.heldByteCount + buffers.byteCount + calls.heldByteCount
+  }
+
+  package var retainedByteCount: Int {
+    connection.retainedByteCount + headers.byteCount + calls.retainedByteCount
   }
 
   /// Returns the frames to send before closing a rejected connection.
@@ -199,6 +207,9 @@ package struct EtcdCodec: ConnectionCodec {
     guard let method = headers.method else {
       context.budget.charge(requests: 4)
       return fail(stream, .unknownMethod(head.path), &outbox)
+    }
+    guard context.freeStateByteCount > 0 || calls.count < Self.guaranteedCallCount else {
+      return fail(stream, .tooManyRequests, &outbox)
     }
     calls.begin(
       UInt64(stream),

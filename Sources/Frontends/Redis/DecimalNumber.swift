@@ -15,10 +15,19 @@ struct DecimalNumber: Sendable, CustomStringConvertible {
   private var exponent = 0
   private var isInfinite = false
 
+  /// Charges for parsing a number and for formatting one of the same length, and then parses it.
+  static func parse(
+    _ text: [UInt8],
+    _ meter: inout WorkMeter
+  ) throws(CommandInterruption) -> DecimalNumber? {
+    try meter.charge(bytes: 16 * min(text.count, maxTextBytes))
+    return DecimalNumber(text)
+  }
+
   /// Parses a decimal or hexadecimal number or an infinity, dropping digits after the 36th.
   ///
   /// Returns `nil` if the text is malformed, is NaN, or is out of range.
-  init?(_ text: [UInt8]) {
+  private init?(_ text: [UInt8]) {
     guard text.count <= Self.maxTextBytes else { return nil }
     var rest = text.map(\.lowercased)[...]
     let isNegative = rest.first == UInt8(ascii: "-")

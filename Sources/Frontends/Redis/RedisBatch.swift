@@ -156,6 +156,7 @@ struct RedisBatch: Sendable {
       node: context.node,
       wallTime: context.wallTime
     )
+    turn.sessionByteLimit = min(context.freeStateByteCount, .max / 2) + session.retainedByteCount
     turn.localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
     turn.subscribers = context.shared[SubscriberCounts.self] ?? SubscriberCounts()
     return turn
@@ -351,7 +352,7 @@ struct RedisBatch: Sendable {
       command,
       correlationID: commit.correlationID,
       retryTimeout: retryTimeout(at: now),
-      runsAsOwner: commit.flushedUser != nil
+      isDelegated: commit.flushedUser != nil
     )
     committedReads = turn.transaction.firstReads
     phase = .committing(commit)

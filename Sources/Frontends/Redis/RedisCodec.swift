@@ -63,8 +63,13 @@ package struct RedisCodec: ConnectionCodec {
 
   package var heldByteCount: Int {
     parser.heldByteCount + (unadmittedInput?.byteCount ?? 0) + pendingByteCount
-      + session.queuedByteCount + (batch?.heldByteCount ?? 0) + stream.heldByteCount
-      + popWaiter.heldByteCount
+      + (batch?.heldByteCount ?? 0) + stream.heldByteCount + popWaiter.heldByteCount
+  }
+
+  package var retainedByteCount: Int {
+    session.retainedByteCount + stream.retainedByteCount
+      + pendingCommands.capacity * MemoryLayout<RedisCommand>.stride
+      + (lastDelegation?.key.name.bytes.count ?? 0)
   }
 
   package var isAwaitingWorker: Bool { batch?.worker != nil }

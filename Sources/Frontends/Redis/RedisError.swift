@@ -58,6 +58,9 @@ struct RedisError: Error, Hashable, Sendable {
     "ERR too much input is pipelined behind a blocking pop: use a separate connection for it"
   )
   static let unexpectedReply = RedisError("ERR unexpected reply from the node")
+  static let outOfConnectionMemory = RedisError(
+    "OOM the node's memory for this user's connections is full"
+  )
   static let tooLarge = RedisError(
     "ERR request too large: limits are \(RedisLimits.maxNameBytes) bytes per key, "
       + "1.5 MiB per value, and slightly more per transaction",

@@ -178,7 +178,7 @@ struct PendingRedisQuery: Sendable {
         storeCommand(key, value.bytes),
         correlationID: correlationID,
         retryTimeout: retryTimeout,
-        runsAsOwner: true
+        isDelegated: true
       )
     case .quorum:
       // Any linearizable read proves that there is a quorum, and this one needs no permission.

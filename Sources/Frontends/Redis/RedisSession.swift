@@ -30,6 +30,7 @@ struct RedisSession: Sendable {
   private(set) var isInTransaction = false
   private var queueChunks: [[RedisCommand]] = []
   private(set) var queuedByteCount = 0
+  private var queueMemoryByteCount = 0
   /// Whether a command was rejected while being queued, which makes EXEC fail.
   private(set) var hasQueueError = false
   var watches = WatchedKeys()
@@ -49,6 +50,10 @@ struct RedisSession: Sendable {
   /// This applies only to RESP2, which can't distinguish published messages from replies.
   var isInSubscriberMode: Bool { version == 2 && !subscriptions.isEmpty }
 
+  var retainedByteCount: Int {
+    name.count + queueMemoryByteCount + watches.retainedByteCount + subscriptions.retainedByteCount
+  }
+
   /// The commands queued since MULTI.
   var queue: some Sequence<RedisCommand> { queueChunks.joined() }
 
@@ -65,11 +70,19 @@ struct RedisSession: Sendable {
 
   mutating func beginTransaction() { isInTransaction = true }
 
-  mutating func enqueue(_ command: RedisCommand) throws(CommandInterruption) {
+  /// Queues a command, unless ``retainedByteCount`` would exceed `byteLimit`.
+  mutating func enqueue(_ command: RedisCommand, byteLimit: Int) throws(CommandInterruption) {
     guard queuedByteCount + command.byteCount <= RedisLimits.maxQueuedBytes else {
       hasQueueError = true
       throw .failure("ERR queued commands exceed \(RedisLimits.maxQueuedBytes >> 20) MiB")
     }
+    // Each allocation has a header and padding that the command's own estimate leaves out.
+    let byteCount = command.byteCount + 32 * command.count + 128
+    guard retainedByteCount + byteCount <= byteLimit else {
+      hasQueueError = true
+      throw .failure(.outOfConnectionMemory)
+    }
+    queueMemoryByteCount += byteCount
     if queueChunks.last?.count ?? .max >= Self.queueChunkSize { queueChunks.append([]) }
     var command = command
     command.origin = .transaction
@@ -87,7 +100,7 @@ struct RedisSession: Sendable {
   mutating func endTransaction() {
     isInTransaction = false
     queueChunks = []
-    queuedByteCount = 0
+    (queuedByteCount, queueMemoryByteCount) = (0, 0)
     hasQueueError = false
     watches = WatchedKeys()
   }
@@ -100,6 +113,8 @@ struct WatchedKeys: Sendable {
   var isIncomplete = false
   private var keys: Set<RedisKey> = []
   private var nameByteCount = 0
+
+  var retainedByteCount: Int { nameByteCount + 192 * entries.count }
 
   func contains(_ key: RedisKey) -> Bool { keys.contains(key) }
 

@@ -17,6 +17,8 @@ struct RedisTurn: Sendable {
   let node: NodeInfo
   /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
   let wallTime: Int64
+  /// The limit on the session's ``RedisSession/retainedByteCount``.
+  var sessionByteLimit = Int.max
   /// The number of commands that ran before the current one.
   var commandCount = 0
   /// Whether the batch must end after the current command.
@@ -48,7 +50,7 @@ struct RedisTurn: Sendable {
       try meter.charge(steps: 6, bytes: command.byteCount / 4)
       let spec = try validate(command)
       if session.isInTransaction, !spec.runsImmediately {
-        try session.enqueue(command)
+        try session.enqueue(command, byteLimit: sessionByteLimit)
         return .status("QUEUED")
       }
       if spec.requiresOwnBatch {

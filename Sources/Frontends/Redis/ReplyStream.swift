@@ -24,6 +24,9 @@ struct ReplyStream: Sendable {
 
   var isEmpty: Bool { newItems.isEmpty && reversedItems.isEmpty }
   var heldByteCount: Int { replyByteCount + eventByteCount }
+  var retainedByteCount: Int {
+    (newItems.capacity + reversedItems.capacity) * MemoryLayout<Item>.stride
+  }
 
   /// Queues a batch's replies, which keep `byteCount` bytes allocated until they are written.
   mutating func append(

@@ -60,6 +60,8 @@ struct Subscriptions: Sendable {
 
   var count: Int { channels.count }
   var isEmpty: Bool { channels.isEmpty }
+  /// The memory of the names and of their entries here and in ``SubscriberCounts``.
+  var retainedByteCount: Int { nameByteCount + 384 * channels.capacity }
 
   func contains(_ channel: RedisChannel) -> Bool { watchIDs[channel] != nil }
 

@@ -157,10 +157,6 @@ public struct NodeLimits: Sendable, Equatable {
 
   /// The interval between progress notifications for idle watches that request them.
   public var progressInterval: Duration = .seconds(5)
-  /// The maximum number of watches across all of this node's clients.
-  public var maxWatches = 100_000
-  /// The maximum number of watches on one connection.
-  public var maxWatchesPerConnection = 50_000
 
   /// The maximum size of log segments in bytes: a multiple of 1 MiB from 16 MiB to 4 GiB.
   ///

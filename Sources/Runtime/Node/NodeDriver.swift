@@ -28,10 +28,8 @@ final class NodeDriver {
     var isConnecting: Bool
     /// The peer's configured address, or `nil` for an inbound connection.
     let peer: String?
-    /// Whether the connection comes from a member's host.
-    ///
-    /// These connections have a separate TLS handshake budget.
-    var isFromMemberHost = false
+    /// Whether the client has begun a TLS handshake, or `nil` if it hasn't sent anything yet.
+    var startsWithHello: Bool?
     /// Whether a hangup or socket error was reported.
     ///
     /// If so, the driver keeps reading until it reaches EOF or a read fails.
@@ -53,11 +51,6 @@ final class NodeDriver {
 
   /// The maximum number of connections accepted per turn.
   private static let acceptLimit = 64
-  /// The maximum number of TLS handshakes started per turn, counted separately for member hosts and
-  /// other hosts.
-  ///
-  /// Each handshake takes about a millisecond, so an unlimited burst would delay Raft messages.
-  private static let handshakeLimit = 8
 
   private let configuration: NodeConfiguration
   private let loop: EventLoop
@@ -77,11 +70,6 @@ final class NodeDriver {
   private var backupReceiver: BackupReceiver?
   /// The TLS certificates, or `nil` if TLS is disabled.
   private var certificates: NodeCertificates?
-  private var handshakeBudget = (members: 0, others: 0)
-  /// The connections whose TLS handshakes are deferred to the next turn.
-  private var deferredHandshakes: [ConnectionID] = []
-  /// The hosts this node has dialed, used to recognize inbound connections from members.
-  private var memberHosts: Set<String> = []
   /// The Unix socket that gives the data directory's owner full access, or `nil` if its path is too
   /// long.
   private let adminSocket: Socket?
@@ -229,10 +217,8 @@ final class NodeDriver {
     archive?.copyRecentLog(through: storage.stableLogEnd, now: start)
     if backupReceiver != nil { pollBackupReceiver() }
     if faults != nil { applyFaults(now: start) }
-    handshakeBudget = (Self.handshakeLimit, Self.handshakeLimit)
-    for id in deferredHandshakes { server.markReadable(id) }
-    deferredHandshakes.removeAll(keepingCapacity: true)
     for event in ready { handleReadiness(event) }
+    if ready.contains(where: { $0.token == Token.listener }) { acceptConnections() }
     if !awaitingDNS.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
     let recorder = application.monitor?.recorder
@@ -245,7 +231,6 @@ final class NodeDriver {
     audit.flush()
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
-    guard deferredHandshakes.isEmpty else { return start }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)
   }
 
@@ -294,7 +279,8 @@ final class NodeDriver {
 
   private func handleReadiness(_ event: Readiness) {
     switch event.token {
-    case Token.listener: acceptConnections()
+    // The listener can be reported several times in one turn.
+    case Token.listener: break
     case Token.adminSocket: acceptAdminConnections()
     // Completions are collected later, in the server's `pollStorage` step.
     case Token.disk: disk.clearNotification()
@@ -310,9 +296,22 @@ final class NodeDriver {
         handleConnected(connection)
       }
       if event.isBroken { connection.sawHangup = true }
+      if event.canRead, connection.channel.isUnread { inspectHello(on: connection) }
       if event.canRead || event.isBroken { server.markReadable(id) }
       if event.canWrite { server.markWritable(id) }
     }
+  }
+
+  /// Shows the server the start of a TLS handshake before it decides when to pay for it.
+  private func inspectHello(on connection: SocketState) {
+    if connection.startsWithHello == nil {
+      let count = connection.channel.peekAtHello(into: &buffer)
+      connection.startsWithHello = count > 0
+      if count > 0 { server.didPeek(at: buffer[..<count], on: connection.id) }
+    }
+    // Nobody is waiting for the answer anymore.
+    guard connection.sawHangup, connection.startsWithHello == true else { return }
+    server.didDisconnect(connection.id, because: nil)
   }
 
   /// Handles an established outbound connection.
@@ -351,10 +350,9 @@ final class NodeDriver {
       backupReceiver = backupReceiver ?? BackupReceiver(configuration)
       backupReceiver?.perform(step, for: identity)
     case .pollStorage: pollStorage()
-    case .log(let message): configuration.log?(NodeLogLevel(message.severity), message.text)
-    case .audit(let line):
-      let address = line.connection.flatMap { socketState($0)?.channel.peerHost }
-      audit.add(line.record, isRejection: line.isRejection, from: address)
+    case .log(let line):
+      configuration.log?(NodeLogLevel(line.severity), Escaping.field(Array(line.text.utf8)))
+    case .audit(let line): audit.add(line.record, isRejection: line.isRejection, from: line.address)
     case .notify(let notice): events.send(NodeEvent(notice))
     case .exit(.outdated(let reason)): failure = .outdated(reason)
     case .exit(.outOfMemory(let reason)), .exit(.unusableBackup(let reason)):
@@ -434,14 +432,12 @@ final class NodeDriver {
         let isLoopback = host.map { SocketAddress.isLoopback(host: $0) } ?? false
         let source: ConnectionSource =
           address.isUnixSocket ? .unixSocket : isLoopback ? .loopback : .network
-        guard let id = server.didAccept(from: source) else { continue }
-        guard let context = certificates?.serverContext, !address.isUnixSocket else {
+        guard let id = server.didAccept(from: source, address: host) else { continue }
+        if let context = certificates?.serverContext, !address.isUnixSocket {
+          try add(SocketState(id, SocketChannel(socket, accepting: context)))
+        } else {
           try add(SocketState(id, SocketChannel(socket)))
-          continue
         }
-        let connection = SocketState(id, SocketChannel(socket, accepting: context))
-        connection.isFromMemberHost = host.map { memberHosts.contains($0) } ?? false
-        try add(connection)
       }
     } catch {
       server.didFailToAccept(because: "\(error)")
@@ -514,8 +510,8 @@ final class NodeDriver {
         serverName: NodeConfiguration.host(of: peer),
         tls: isEncrypted ? certificates?.clientContext : nil
       )
+      if let hint = server.memberHint(for: id) { channel.offerProtocol(hint) }
       try add(SocketState(id, channel, to: address, peer: peer))
-      if certificates != nil { memberHosts.insert(address.host) }
     } catch {
       server.didDisconnect(id, because: error.reason, wasRefused: error.isConnectionRefused)
     }
@@ -526,11 +522,8 @@ final class NodeDriver {
       if let pipe = pipes[id.token] { receive(id, byteLimit, from: pipe) }
       return
     }
-    guard !connection.channel.mayBeginHandshake || admitHandshake(connection) else {
-      return deferredHandshakes.append(id)
-    }
     do throws(SystemError) {
-      let result = try connection.channel.receive(into: &buffer, upTo: byteLimit)
+      let result = try read(connection, byteLimit)
       if let peer = connection.channel.takeTLSPeer() {
         server.didCompleteTLSHandshake(id, PeerCertificate(peer))
         if connection.address != nil { server.didConnect(id) }
@@ -553,14 +546,21 @@ final class NodeDriver {
     }
   }
 
-  /// Charges one handshake to this turn's budget, and returns `false` if the budget is exhausted.
-  private func admitHandshake(_ connection: SocketState) -> Bool {
-    if connection.isFromMemberHost {
-      handshakeBudget.members -= 1
-      return handshakeBudget.members >= 0
-    }
-    handshakeBudget.others -= 1
-    return handshakeBudget.others >= 0
+  /// Reads into ``buffer``, and reports the cost of TLS even if the read fails.
+  private func read(_ connection: SocketState, _ limit: Int) throws(SystemError) -> ReceiveResult {
+    let start = certificates == nil ? 0 : SystemClock.monotonicNanoseconds()
+    defer { reportTLSUsage(of: connection, since: start) }
+    return try connection.channel.receive(into: &buffer, upTo: limit)
+  }
+
+  private func reportTLSUsage(of connection: SocketState, since start: UInt64?) {
+    guard let byteCount = connection.channel.tlsByteCount else { return }
+    server.didUseTLS(
+      on: connection.id,
+      nanoseconds: start.map { Int(SystemClock.monotonicNanoseconds() - $0) } ?? 0,
+      heldByteCount: byteCount,
+      hasAnswered: connection.channel.hasSentCiphertext
+    )
   }
 
   private func send(_ id: ConnectionID) {
@@ -580,6 +580,8 @@ final class NodeDriver {
         return 0
       }
     }
+    // The server has already charged for the bytes, to which encryption is proportional.
+    reportTLSUsage(of: connection, since: nil)
     if let failure { server.didDisconnect(id, because: failure.reason) }
   }
 }

@@ -117,8 +117,6 @@ enum NodeStartup {
     if let reason = replica.setSupportedFeatures(configuration.features) {
       throw .configuration(reason)
     }
-    replica.admission.limits.maxWatches = configuration.limits.maxWatches
-    replica.admission.limits.maxWatchesPerConnection = configuration.limits.maxWatchesPerConnection
   }
 
   private static func openDisk(_ configuration: NodeConfiguration) throws(NodeError) -> FileDisk {
@@ -273,7 +271,16 @@ enum NodeStartup {
       max(settings.maxClientBufferBytes, 16 * limits.maxSendBufferBytes),
       max(limits.memoryBudget.bufferByteCount, 4 * limits.maxSendBufferBytes)
     )
-    settings.connectionLimit = connectionLimit(of: configuration)
+    let budget = limits.memoryBudget
+    settings.maxClientStateBytes = budget.clientStateByteCount
+    settings.maxUserStateBytes = max(settings.maxUserStateBytes, budget.processByteCount / 128)
+    settings.maxUnauthenticatedBytes = min(
+      settings.maxUnauthenticatedBytes,
+      budget.unauthenticatedByteCount
+    )
+    // Connections that haven't been read yet may take as much again as the unauthenticated ones.
+    let slotCount = budget.unauthenticatedByteCount / Server.connectionByteCount
+    settings.connectionLimit = min(connectionLimit(of: configuration), slotCount)
     return settings
   }
 

@@ -1,3 +1,5 @@
+import RoostBase
+
 /// An invalid command line, environment variable, or config file.
 package struct UsageError: Error {
   package let message: String

@@ -8,7 +8,7 @@ package final class ChildProcess: Sendable {
   /// The descriptor number at which the child inherits the passed file descriptor.
   package static let passedDescriptor: Int32 = 3
 
-  private let id: Int32
+  package let id: Int32
   private let isGroupLeader: Bool
   private let awaitsOrphans: Bool
   /// Whether the child has exited but some of its descendants are still running.

@@ -45,6 +45,8 @@ struct PrefixListing {
   /// Calls `body` in key order with each directory that is `depth` levels below the prefix, and
   /// with each key that isn't in such a directory.
   ///
+  /// If the query includes the sizes of values, directories count bytes instead of keys.
+  ///
   /// - Returns: The highest revision of any page that was read.
   @discardableResult
   static func scan(
@@ -65,19 +67,20 @@ struct PrefixListing {
       start = page.next?.bytes
       for entry in page.values {
         let key = entry.key.bytes
+        let weight = query.includesValueSizes ? byteCount(of: entry) : 1
         if let (name, count) = current {
           if key.starts(with: name) {
-            current = (name, count + 1)
+            current = (name, count + weight)
             continue
           }
           body(.directory(prefix: name, count: count))
         }
-        current = directory(of: key, below: prefix.count, depth: depth).map { ($0, 1) }
+        current = directory(of: key, below: prefix.count, depth: depth).map { ($0, weight) }
         if current == nil { body(.key(entry)) }
       }
       // A directory that fills half of a page probably fills the next one too.
       guard let (name, count) = current, start?.starts(with: name) == true,
-        2 * count >= page.values.count
+        2 * count >= page.values.count, !query.includesValueSizes
       else { continue }
       let keys = Keys.prefix(Key(bytes: name))
       current = (name, try await cluster.count(keys, consistency: query.consistency))
@@ -85,6 +88,11 @@ struct PrefixListing {
     }
     if let (name, count) = current { body(.directory(prefix: name, count: count)) }
     return revision
+  }
+
+  /// Returns the combined size of a key and its value, given an entry that has the value's size.
+  static func byteCount(of entry: Entry<[UInt8]>) -> Int {
+    entry.key.bytes.count + entry.value.reversed().reduce(0) { $0 << 8 | Int($1) }
   }
 
   /// Returns the start of `key` up to and including the slash that ends the given level below the

@@ -211,8 +211,6 @@ enum ServerArguments {
         .invalid(expected: "a multiple of 1MiB")
     }
     limits.maxConnections = try arguments.integer("max-connections")
-    limits.maxWatches = try arguments.integer("max-watches")
-    limits.maxWatchesPerConnection = max(limits.maxWatchesPerConnection, limits.maxWatches / 2)
     limits.maxSendBufferBytes = try arguments.size("max-send-buffer")
     limits.handshakeTimeout = try arguments.duration("handshake-timeout")
     limits.frameTimeout = try arguments.duration("frame-timeout")

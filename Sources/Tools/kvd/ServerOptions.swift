@@ -264,13 +264,7 @@ enum ServerOptions {
       "max-connections",
       .integer(1...1_000_000),
       default: "\(limits.maxConnections)",
-      help: "Maximum open connections, also limited by 'ulimit -n'"
-    ),
-    Option(
-      "max-watches",
-      .integer(1...10_000_000),
-      default: "\(limits.maxWatches)",
-      help: "Maximum active watches"
+      help: "Maximum open connections, also limited by memory and 'ulimit -n'"
     ),
     Option(
       "max-send-buffer",

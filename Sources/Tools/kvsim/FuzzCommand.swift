@@ -5,7 +5,7 @@ import RoostPlatform
 /// Runs the whole-node fuzzer on consecutive seeds.
 enum FuzzCommand: Subcommand {
   static let name = "fuzz"
-  static let summary = "Send generated requests from hostile clients to one node"
+  static let summary = "Send generated requests from hostile clients to a real node"
   static let optionTable: [Option] = [
     Option(
       "protocol",
@@ -16,14 +16,15 @@ enum FuzzCommand: Subcommand {
     .firstSeed,
     Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
     Option("minutes", .integer(1...100_000), default: "1", help: "Time limit"),
-    Option("turn-ms", .integer(1...1_000_000), default: "100", help: "CPU time limit for a turn"),
+    Option("turn-ms", .integer(1...1_000_000), default: "100", help: "CPU time limit for a stall"),
+    Option("memory-mib", .integer(64...1 << 20), default: "512", help: "Memory limit of the node"),
     Option("keep-going", help: "Continue after a seed fails"),
   ]
 
   static let usage = """
     usage: kvsim fuzz [OPTIONS]
 
-    Prints each seed before running it, so the last line identifies a crash.
+    Starts the kvd that is next to kvsim for each seed. Needs Linux and openssl.
     Exits with 1 if any seed fails. In a debug build, raise --turn-ms.
     """
 
@@ -37,18 +38,24 @@ enum FuzzCommand: Subcommand {
     let seedCount = try options.number(of: "seeds") ?? UInt64(Int.max)
     let seeds = onlySeed.map { $0..<$0 + 1 } ?? firstSeed..<firstSeed + seedCount
     let deadline = HostEnvironment.elapsedSeconds + Double(try options.integer("minutes")) * 60
-    var meters = FuzzMeters()
-    // The process has only one thread.
-    meters.cpuNanoseconds = { ResourceUsage.cpuNanoseconds }
-    meters.residentByteCount = { ResourceUsage.residentByteCount ?? 0 }
-    meters.maxTurnNanoseconds = try options.unsigned("turn-ms") * 1_000_000
+    let limits = FuzzLimits(
+      stallNanoseconds: try options.unsigned("turn-ms") * 1_000_000,
+      byteCount: try options.unsigned("memory-mib") << 20
+    )
+    Process.raiseDescriptorLimit()
 
     var totals = Totals()
     for seed in seeds {
       let plan = FuzzPlan(seed: seed, focus: focus)
       print("seed \(seed): \(plan.scenario), values up to \(plan.scale >> 10) KiB")
       HostEnvironment.flush()
-      totals.add(Fuzzer.run(plan, frontends: allFrontends, meters: meters), of: plan)
+      var report = try run(plan, limits)
+      // The kernel charges a thread for some work that isn't its own, such as reclaiming memory.
+      if report.violations.keys.elementsEqual([.stall]) {
+        print("  repeating to confirm a stall of \(report.longestStall / 1_000_000) ms")
+        report = try run(plan, limits)
+      }
+      totals.add(report, of: plan)
       guard totals.failureCount == 0 || options.has("keep-going"),
         HostEnvironment.elapsedSeconds < deadline
       else { break }
@@ -57,21 +64,37 @@ enum FuzzCommand: Subcommand {
     return totals.failureCount == 0 ? 0 : 1
   }
 
+  private static func run(_ plan: FuzzPlan, _ limits: FuzzLimits) throws(UsageError) -> FuzzReport {
+    // If the shell found kvsim in `PATH`, it finds kvd there too.
+    let path = CommandLine.arguments[0]
+    let directory = path.lastIndex(of: "/").map { path[...$0] } ?? ""
+    do {
+      let node = try NodeProcess(
+        executable: "\(directory)kvd",
+        options: plan.nodeOptions,
+        byteCount: limits.byteCount
+      )
+      return Fuzzer(plan, target: node, limits: limits).run()
+    } catch {
+      throw error as? UsageError ?? UsageError("\(error)")
+    }
+  }
+
   private struct Totals {
     private(set) var failureCount = 0
     private var seedCount = 0
     private var requests: [FuzzProtocol: Int] = [:]
     private var successes: [FuzzProtocol: Int] = [:]
     private var slowest: (nanoseconds: UInt64, seed: UInt64) = (0, 0)
+    private var largest: (byteCount: UInt64, seed: UInt64) = (0, 0)
 
     /// Adds a run to the totals and prints its violations.
     mutating func add(_ report: FuzzReport, of plan: FuzzPlan) {
       seedCount += 1
       requests.merge(report.requestCounts, uniquingKeysWith: +)
       successes.merge(report.successCounts, uniquingKeysWith: +)
-      if let time = report.turnTimes.max(), time > slowest.nanoseconds {
-        slowest = (time, plan.seed)
-      }
+      if report.longestStall > slowest.nanoseconds { slowest = (report.longestStall, plan.seed) }
+      if report.peakByteCount > largest.byteCount { largest = (report.peakByteCount, plan.seed) }
       guard !report.violations.isEmpty else { return }
       failureCount += 1
       for kind in FuzzReport.Violation.allCases {
@@ -85,7 +108,8 @@ enum FuzzCommand: Subcommand {
       for kind in FuzzProtocol.allCases {
         print("\(kind): \(requests[kind] ?? 0) requests, \(successes[kind] ?? 0) succeeded")
       }
-      print("slowest turn: \(slowest.nanoseconds / 1000) µs of CPU, in seed \(slowest.seed)")
+      print("longest stall: \(slowest.nanoseconds / 1000) µs of CPU, in seed \(slowest.seed)")
+      print("most memory: \(largest.byteCount >> 20) MiB, in seed \(largest.seed)")
       print("\(seedCount) seeds, \(failureCount) failed")
     }
   }

@@ -9,6 +9,9 @@ protocol FuzzDialect {
   /// Returns the next few requests and their number.
   mutating func requests(_ input: InputGenerator) -> (bytes: [UInt8], count: Int)
 
+  /// Returns a request that makes the node keep more state for this connection than it did before.
+  mutating func hoardingRequest(_ input: InputGenerator) -> [UInt8]
+
   /// Removes complete responses from `buffer`, and passes the IDs in them to `input`.
   ///
   /// - Returns: The number of successful replies, and the bytes to send in response.
@@ -39,6 +42,11 @@ struct NativeDialect: FuzzDialect {
     let (kind, body) = input.nativeFrame()
     // Mutating the body before computing the checksum lets the change reach the decoders.
     return (Self.frame(kind, input.oneIn(12) ? input.mutated(body) : body, id: input.number()), 1)
+  }
+
+  func hoardingRequest(_ input: InputGenerator) -> [UInt8] {
+    let range = KeyRange(prefix: input.longKey())
+    return Self.frame(.watch, WatchRequest(watch: input.random.next(), range: range).encoded())
   }
 
   /// Removes complete frames from `buffer`, and returns the bodies of the replies among them.
@@ -113,6 +121,8 @@ struct HTTPDialect: FuzzDialect {
     return (bytes, 1)
   }
 
+  func hoardingRequest(_ input: InputGenerator) -> [UInt8] { requests(input).bytes }
+
   /// Searches for status lines and IDs instead of parsing responses, which may be endless streams.
   func consume(
     _ buffer: inout ArraySlice<UInt8>,
@@ -140,6 +150,7 @@ struct HTTPDialect: FuzzDialect {
 struct RedisDialect: FuzzDialect {
   /// The number of values that remain in the current reply.
   private var remainingValues = 0
+  private var hoardingCommand: String?
 
   private func encode(_ command: ArraySlice<UInt8>) -> [UInt8] {
     let arguments = command.split(separator: 32, omittingEmptySubsequences: false)
@@ -162,6 +173,13 @@ struct RedisDialect: FuzzDialect {
     let commands = text.split(separator: InputGenerator.separator)
     let isInline = input.oneIn(20)
     return (commands.flatMap { isInline ? Array($0) + [13, 10] : encode($0) }, commands.count)
+  }
+
+  mutating func hoardingRequest(_ input: InputGenerator) -> [UInt8] {
+    let command = hoardingCommand ?? input.pick(["SUBSCRIBE", "PSUBSCRIBE", "WATCH", "GET"])
+    let start = hoardingCommand == nil && command == "GET" ? Array("MULTI\r\n".utf8) : []
+    hoardingCommand = command
+    return start + encode((Array("\(command) ".utf8) + input.longKey())[...])
   }
 
   mutating func consume(
@@ -255,6 +273,22 @@ struct GRPCDialect: FuzzDialect {
       bytes += frame(.data, isPadded ? 8 : 0, on: stream, isPadded ? [2] + chunk + [0, 0] : chunk)
     }
     return (staysOpen ? bytes : bytes + frame(.data, 1, on: stream, []), 1)
+  }
+
+  /// Creates another watch on the connection's first stream.
+  mutating func hoardingRequest(_ input: InputGenerator) -> [UInt8] {
+    func field(_ tag: UInt8, _ bytes: [UInt8]) -> [UInt8] {
+      [tag] + [UInt8](varint: UInt64(bytes.count)) + bytes
+    }
+    var bytes: [UInt8] = []
+    if stream < 0 {
+      stream = 1
+      let block = headerBlock(Array("/etcdserverpb.Watch/Watch".utf8), input)
+      bytes = frame(.headers, 4, on: stream, block)
+    }
+    let key = input.longKey()
+    let message = field(10, field(10, key) + field(18, key + [255]))
+    return bytes + frame(.data, 0, on: stream, [0] + word(message.count) + message)
   }
 
   private func headerBlock(_ path: [UInt8], _ input: InputGenerator) -> [UInt8] {

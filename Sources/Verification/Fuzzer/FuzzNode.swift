@@ -1,73 +1,96 @@
 import RoostBase
-import RoostCodec
-import RoostRaft
-import RoostReplica
-import RoostServer
-import RoostStore
 import RoostWire
 
-/// A single-node cluster that checks the cost of each turn.
+/// The connections to the node under test, and the checks on its use of CPU time and memory.
 final class FuzzNode {
-  var host: InMemoryNode
-  var report = FuzzReport()
-  var maxTurnWork: Int
-  /// The limit on the server's client memory.
-  ///
-  /// Replies may fill the pool twice over, and a few connections may overdraw it.
-  var maxClientMemory: Int
-  private var lastRequestID: UInt64 = 0
-  private let meters: FuzzMeters
-  private let initialResidentSize: UInt64
+  /// The real time after which a node that doesn't answer is considered to hang.
+  private static let timeout = Duration.seconds(60)
 
-  init(frontends: [Frontend], meters: FuzzMeters, random: inout SplitMix64) {
-    var settings = ServerSettings(id: NodeID(1), cluster: ClusterID(7)) { address in
-      address.split(separator: ":").first.map { String($0) }
-    }
-    settings.frontends = frontends
-    settings.auditsWrites = random.chance(1, in: 4)
-    if random.chance(1, in: 2) { settings.maxClientBufferBytes = 2 << 20 }
-    if random.chance(1, in: 4) { settings.turnBudget = 256 << 10 }
-    host = InMemoryNode(
-      settings,
-      initialState: .singleMember,
-      random: (random.split(), random.split())
-    )
-    maxTurnWork = host.server.maxTurnWork
-    maxClientMemory = 2 * settings.maxClientBufferBytes + 64 << 20
-    self.meters = meters
-    initialResidentSize = meters.residentByteCount()
+  let target: any FuzzTarget
+  var limits: FuzzLimits
+  var report = FuzzReport()
+  /// The node's status at the end of the last turn.
+  private(set) var status = NodeStatus()
+  /// The times at which the cached replies to well-behaved requests expire.
+  private(set) var expiries: Set<UInt64> = []
+  private var sockets: [FuzzSocket] = []
+  private let probe: FuzzSocket
+  private var probeReplies = ReplyReader()
+  private var lastRequestID: UInt64 = 0
+
+  /// Waits until the node is the leader and has set its quota.
+  init(_ target: any FuzzTarget, limits: FuzzLimits) {
+    self.target = target
+    self.limits = limits
+    probe = FuzzSocket(target.connect(over: .adminSocket))
+    probe.unsent += NativeDialect.greeting(token: nil)
+    while isAlive, status[.quotaBytes] == 0, target.uptime < Self.timeout { turn() }
   }
 
-  var server: Server { _read { yield host.server } }
-
-  /// Whether the server has nothing to do until a timer fires or a client acts.
-  var isIdle: Bool { server.nextDeadline > host.now }
+  var isAlive: Bool { report.violations[.crash] == nil }
 
   func fail(_ violation: FuzzReport.Violation, _ message: String) {
-    guard report.violations[violation] == nil else { return }
-    report.violations[violation] = "turn \(report.turnTimes.count): \(message)"
+    if isAlive, report.violations[violation] == nil { report.violations[violation] = message }
   }
 
-  /// Advances the clock and runs one turn.
-  func turn(after duration: Duration) {
-    let (start, now) = (meters.cpuNanoseconds(), host.now.advanced(by: duration))
-    host.server.setWallTime(1_700_000_000_000 + Int64(now.nanoseconds / 1_000_000))
-    host.turn(after: duration) { step, server in
-      if case .connect(let id, _) = step { server.didDisconnect(id, because: "connection refused") }
-    }
-    report.turnTimes.append(meters.cpuNanoseconds() - start)
+  func connect(over transport: FuzzTransport) -> FuzzSocket {
+    let socket = FuzzSocket(target.connect(over: transport))
+    sockets.append(socket)
+    return socket
+  }
 
-    if server.turnWork > maxTurnWork {
-      fail(.workBudget, "did \(server.turnWork) units of work; the limit is \(maxTurnWork)")
+  /// Serves every socket once, waits for the node to answer, and returns whether any bytes moved.
+  @discardableResult
+  func turn() -> Bool {
+    sockets.removeAll { !$0.isOpen }
+    let hasMoved = sockets.count { $0.exchange() } > 0
+    measureStall()
+    if !hasMoved { target.pause() }
+    return hasMoved
+  }
+
+  /// Requests the status, and measures the CPU time that the event loop uses before it answers.
+  ///
+  /// A sample counts only if the reply is still missing after it was taken. The result is therefore
+  /// a lower bound, however long either process is descheduled.
+  private func measureStall() {
+    probe.unsent += NativeDialect.frame(.status, [])
+    probe.exchange()
+    let (start, deadline) = (target.loopNanoseconds, target.uptime + Self.timeout)
+    while isAlive {
+      let sample = target.loopNanoseconds
+      if let body = probeReplies.next(on: probe) {
+        return status = (try? NodeStatus(decodingAll: body)) ?? status
+      }
+      report.longestStall = max(report.longestStall, sample - min(start, sample))
+      if !target.isRunning || target.uptime > deadline {
+        let lastLines = target.logLines.suffix(30).joined(separator: "\n")
+        fail(.crash, "the node \(target.isRunning ? "hangs" : "exited"):\n\(lastLines)")
+      }
+      target.pause()
     }
-    let memory = server.clientMemoryByteCount
-    if memory > maxClientMemory {
-      fail(.clientMemory, "clients hold \(memory) bytes; the limit is \(maxClientMemory)")
+  }
+
+  /// Checks that the node comes to rest without clients, and what it has used up to then.
+  func finish() {
+    for socket in sockets { socket.close() }
+    let start = target.loopNanoseconds
+    while isAlive {
+      let (before, end) = (target.loopNanoseconds, target.uptime + .milliseconds(50))
+      while target.uptime < end { target.pause() }
+      guard target.loopNanoseconds > before + 10_000_000 else { break }
+      guard target.loopNanoseconds < start + 50 * limits.stallNanoseconds else {
+        fail(.livelock, "the node stays busy without clients")
+        break
+      }
     }
-    guard report.turnTimes.count % 16 == 0 else { return }
-    let resident = meters.residentByteCount()
-    if resident > initialResidentSize + meters.maxResidentGrowth {
-      fail(.residentMemory, "resident size grew from \(initialResidentSize) to \(resident) bytes")
+    turn()
+    report.peakByteCount = target.peakByteCount
+    if report.peakByteCount > limits.byteCount {
+      fail(.memory, "used \(report.peakByteCount >> 20) MiB of \(limits.byteCount >> 20)")
+    }
+    if report.longestStall > limits.stallNanoseconds {
+      fail(.stall, "answered nothing for \(report.longestStall / 1_000_000) ms of CPU time")
     }
   }
 
@@ -76,25 +99,31 @@ final class FuzzNode {
   /// Returns a frame for a command, with a new one-shot ID unless `identity` is given.
   func frame(_ command: Command, identity: RequestIdentity? = nil) -> [UInt8] {
     lastRequestID += 1
-    let expiry = ClusterTime(server.clusterTime.rawValue + 30_000_000_000)
+    // Rounding lets one log entry expire all of the setup's replies.
+    let expiry = ClusterTime((status.clusterTime.rawValue >> 34 + 3) << 34)
+    expiries.insert(expiry.rawValue)
     let oneShot = RequestIdentity.oneShot(OneShotID(high: 5, low: lastRequestID), expiry: expiry)
     return NativeDialect.frame(.request, Request(identity ?? oneShot, command).encoded())
   }
 
   /// Sends one frame on a new connection, as `user` or else as the data directory's owner.
   ///
-  /// - Returns: The reply, or `nil` if none arrives within two seconds and 2,000 turns.
+  /// - Returns: The reply, or `nil` if none arrives within the CPU time of 20 stalls.
   func call(_ frame: [UInt8], as user: FuzzUser?, afterTurn: () -> Void = {}) -> Reply? {
-    let socket = host.connect(from: user == nil ? .dataDirectory : .loopback)
-    defer { host.disconnect(socket) }
-    host[socket].unsent += NativeDialect.greeting(token: user?.token) + frame
-    for _ in 0..<2000 {
-      turn(after: .milliseconds(1))
-      afterTurn()
-      var (dialect, buffer) = (NativeDialect(), host[socket].received[...])
-      if let body = dialect.takeReplies(from: &buffer).dropFirst(user == nil ? 0 : 1).first {
-        return try? Reply(decodingAll: body)
+    let socket = connect(over: user == nil ? .adminSocket : .tls)
+    defer { socket.close() }
+    socket.unsent += NativeDialect.greeting(token: user?.token) + frame
+    var replies = ReplyReader(skippedCount: user == nil ? 0 : 1)
+    var (cpuDeadline, deadline) = (UInt64.max, target.uptime + Self.timeout)
+    while isAlive {
+      let isLate = target.loopNanoseconds > cpuDeadline || target.uptime > deadline
+      if let body = replies.next(on: socket) { return try? Reply(decodingAll: body) }
+      guard socket.isOpen, !isLate else { break }
+      if socket.unsent.isEmpty {
+        cpuDeadline = min(cpuDeadline, target.loopNanoseconds + 20 * limits.stallNanoseconds)
       }
+      turn()
+      afterTurn()
     }
     return nil
   }
@@ -106,13 +135,27 @@ final class FuzzNode {
     as user: FuzzUser? = nil,
     identity: RequestIdentity? = nil
   )
-    -> Reply
+    -> Reply?
   {
     let reply = call(frame(command, identity: identity), as: user)
-    guard let reply, reply.isSuccess else {
-      preconditionFailure("fuzzer setup failed: \(String(describing: reply))")
-    }
+    if reply?.isSuccess != true { fail(.bystander, "setup failed: \(String(describing: reply))") }
     return reply
+  }
+}
+
+/// Reads the replies on a native connection that has one request in flight.
+private struct ReplyReader {
+  /// The number of replies to ignore.
+  var skippedCount = 0
+  var dialect = NativeDialect()
+
+  mutating func next(on socket: FuzzSocket) -> [UInt8]? {
+    socket.exchange()
+    var buffer = socket.received[...]
+    let replies = dialect.takeReplies(from: &buffer)
+    socket.received = Array(buffer)
+    defer { skippedCount = max(skippedCount - replies.count, 0) }
+    return replies.dropFirst(skippedCount).first
   }
 }
 

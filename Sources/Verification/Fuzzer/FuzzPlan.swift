@@ -5,12 +5,14 @@ package enum FuzzProtocol: String, CaseIterable, Sendable {
   case native, http, etcd, redis
 }
 
-/// The parameters that determine a run.
+/// The parameters of a run.
 package struct FuzzPlan: Sendable {
   /// The clients that take part in a run.
   package enum Scenario: Sendable {
-    /// Two ordinary users and unauthenticated clients, all isolated from each other.
+    /// Two ordinary users, a read-only user, and unauthenticated clients.
     case users
+    /// A read-only user and unauthenticated clients, which must not change any user's data.
+    case readers
     /// Only unauthenticated clients, which must not change anything.
     case anonymous
     /// An admin in addition to the users. The admin may lift the isolation, so it isn't checked.
@@ -25,53 +27,62 @@ package struct FuzzPlan: Sendable {
   /// The size of the largest values in bytes, which also limits the length of lists.
   package var scale: Int
   package var stepCount = 400
+  /// The options that vary the node's configuration.
+  package let nodeOptions: [String]
 
   package init(seed: UInt64, focus: FuzzProtocol?) {
     var random = SplitMix64(seed: ~seed)
     self.seed = seed
     self.focus = focus
-    let scenarios: [Scenario] = [.anonymous, .admin, .admin, .authDisabled]
-    scenario = random.chance(6, in: 10) ? .users : scenarios[Int(random.below(4))]
+    let scenarios: [Scenario] = [.anonymous, .readers, .readers, .admin, .authDisabled]
+    scenario = random.chance(1, in: 2) ? .users : scenarios[Int(random.below(5))]
     scale = [1 << 10, 64 << 10, 2 << 20][Int(random.below(3))]
+    nodeOptions = ["--audit=writes", "--frame-timeout=1s"].filter { _ in random.chance(1, in: 4) }
   }
 }
 
 /// The result of a run.
 package struct FuzzReport: Sendable {
   package enum Violation: String, CaseIterable, Sendable {
-    case workBudget, slowTurn, clientMemory, residentMemory, livelock, bystander, leak, canary
-    case logGrowth
+    case crash, stall, memory, livelock, bystander, leak, canary, logGrowth, logFlood
   }
 
   /// A description of the first violation of each kind.
   package var violations: [Violation: String] = [:]
   package var requestCounts: [FuzzProtocol: Int] = [:]
   package var successCounts: [FuzzProtocol: Int] = [:]
-  /// The CPU time of each turn in nanoseconds.
-  package var turnTimes: [UInt64] = []
+  /// The most CPU time that the event loop used while a request waited, in nanoseconds.
+  package var longestStall: UInt64 = 0
+  package var peakByteCount: UInt64 = 0
 }
 
-/// The measurements of the real process, which don't affect the course of a run.
-package struct FuzzMeters {
-  package var cpuNanoseconds: () -> UInt64 = { 0 }
-  package var residentByteCount: () -> UInt64 = { 0 }
-  package var maxTurnNanoseconds: UInt64 = 100_000_000
-  /// The limit on the growth of the resident size during a run, including the stored data.
-  package var maxResidentGrowth: UInt64 = 1 << 30
+/// The limits that the node's process must stay within.
+package struct FuzzLimits: Sendable {
+  /// The CPU time that the event loop may use while a request waits.
+  package var stallNanoseconds: UInt64
+  /// The resident size that the process may reach, including the stored data.
+  package var byteCount: UInt64
 
-  package init() {}
+  package init(stallNanoseconds: UInt64, byteCount: UInt64) {
+    self.stallNanoseconds = stallNanoseconds
+    self.byteCount = byteCount
+  }
 }
 
 enum FuzzUser: CaseIterable {
   case alice, bob
   /// The owner of the canaries, who sends only the bystander's requests.
   case carol
+  /// A user that may only read alice's keys.
+  case reader
   case admin, anonymous, impostor
 
   static let ordinary: [FuzzUser] = [.alice, .bob, .carol]
 
   var token: String? { self == .anonymous ? nil : "\(self)-\(self)-\(self)" }
-  var database: Int { (Self.ordinary.firstIndex(of: self) ?? 0) + 1 }
+  var database: Int { (Self.ordinary.firstIndex(of: dataOwner) ?? 0) + 1 }
+  /// The user whose data this user may read.
+  var dataOwner: FuzzUser { self == .reader ? .alice : self }
 
   /// A marker that this user puts in its data and that no other user ever sends.
   var secret: [UInt8] {
@@ -79,7 +90,7 @@ enum FuzzUser: CaseIterable {
     case .alice: Array("QzWmPvKdRjTnYbG".utf8)
     case .bob: Array("ZqLfVcJwNsUgDyM".utf8)
     case .carol: Array("JtBrXpFaOuCiWlS".utf8)
-    case .admin, .anonymous, .impostor: []
+    case .reader, .admin, .anonymous, .impostor: []
     }
   }
 }

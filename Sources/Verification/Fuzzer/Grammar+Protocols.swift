@@ -175,6 +175,18 @@ extension Grammar {
       | local function f(a) <block> return <:a|<any>|f(a)> end <:f(n)|pcall(f, t)>
       | <:table.insert(t, <?:<number>, ><any>)|table.remove(t<?:, <number>>)>
       | for i = 1, <:8|24|64|<size>> do <growth> end | pcall(<:error|assert>, <any>)
+      | <library> | <library> | pcall(function() <library> end)
+      | for i = 1, <:3|<size>> do pcall(function() <library> end) end
+    library = n = <number> | s = <text> | t = <table> | math.randomseed(<number>)
+      | table.sort(t<?:, function(a, b) <:return <boolean>|return a <lt> b|t[1] = a> end>)
+      | for w in string.gmatch(<text>, <pattern>) do <:n = n + 1|s = w|break> end
+      | <:string|table|math|bit|cjson|cmsgpack|struct|redis>.<member>(<,:<any>>)
+    member = rep | format | gsub | byte | concat | insert | sort | random | lshift | encode | decode
+      | pack | unpack | call
+    pattern = 'a' | <text> | '<?:^><*:<patternItem>><?:$>'
+    patternItem = <:.|x|%a|%d|%S|[a-z]|[^x]><?:<:*|+|-|?>> | (<*:<patternItem>>)
+      | <:()|%1|%bxy|%f[%w]|%|[|(>
+    layout = 'i4' | <text> | '<?:<:<lt>|<gt>|!>><*:<:b|B|h|H|l|L|i<int>|I2|d|f|s|x|c<int>|c0>>'
     growth = s = s .. s | t = {t, t} | t = {t} | t[i] = s | t[s .. i] = i | n = #s:upper()
       | table.insert(t, 1, s) | n = tonumber(s) | redis.sha1hex(s) | redis.call('APPEND', 'k', s)
     redisCall = redis.<:call|pcall|pcall>(<arguments:<data>>)
@@ -183,14 +195,27 @@ extension Grammar {
     number = n | <int> | <size> | #s | #t | (<number> <:+|-|*|/|%|^> <number>) | string.len(<text>)
       | math.<:abs|ceil|floor>(<number>) | math.<:max|min>(<number>, <number>)
       | <:math.huge|(0/0)|1e308|0.5|0x7fffffffffffffff|table.getn(t)|select('#', unpack(t))>
+      | math.<:sqrt|exp|log>(<number>) | math.<:fmod|pow>(<number>, <number>)
+      | math.random(<?:<number><?:, <number>>>) | (tonumber(<text><?:, <number>>) or 0)
+      | bit.<:tobit|bnot>(<number>) | bit.<:band|bor|bxor>(<,:<number>>)
+      | bit.<:lshift|rshift|arshift>(<number>, <number>)
       | <nest:n|(<_>)|- <_>|1 + <_>|2 ^ <_>|math.abs(<_>)>
     text = s | s | ARGV[1] | KEYS[1] | <arguments:<value>> | (<text> .. <:<text>|<number>>)
       | string.rep(<text>, <:<size>|<number>>) | string.sub(<text>, <number><?:, <number>>)
       | string.<:upper|lower>(<text>) | <:tostring|type>(<any>) | redis.sha1hex(<text>)
       | string.format('%s%%<:%d|%i|%5d>', <text>, <number>) | table.concat(t<?:, <text>>)
+      | string.format('%<?:<:-|0|+|#>><?:<int>><?:.<int>><:f|e|g|x|c|q|s>', <:<number>|<text>>)
+      | string.char(<,:<:65|<number>>>) | <:cjson.encode|cmsgpack.pack>(<any>)
+      | (string.gsub(<text>, <pattern>, <:<text>|'%0%1'|t|function(a) return <any> end>))
+      | struct.pack(<layout>, <,:<:<number>|<text>>>)
     table = t | <:KEYS|ARGV> | {<,:<any>>} | {a = <any>, [<number>] = <any>}
       | {unpack(t<?:, <number>, <number>>)} | {select(<number>, table.unpack(t))}
       | redis.<:error_reply|status_reply>(<text>) | <nest:t|{<_>}>
+      | {string.byte(<text>, <number>, <number>)} | {next(t<?:, <any>>)}
+      | {string.<:find|match>(<text>, <pattern><?:, <number><?:, true>>)}
+      | {cjson.decode(<:<text>|cjson.encode(<any>)|'<nest:1|[<_>]|{"a":<_>}>'>)}
+      | {cmsgpack.unpack(<:<text>|cmsgpack.pack(<any>)|string.rep('\145', <size>)>)}
+      | {struct.unpack(<layout>, <text><?:, <number>>)}
     boolean = n == 1 | <:true|false|nil> | <number> <:<lt>|<gt>=|~=> <number> | s <lt> <text>
       | (<boolean> <:and|or> not <boolean>) | <any> == <any>
     any = n | <number> | <text> | <table> | (<boolean>) | <redisCall>

@@ -7,7 +7,7 @@ package import RoostServer
 package import RoostStore
 import RoostWire
 
-/// A server with an instant disk and in-memory connections, for tests and fuzzers.
+/// A server with an instant disk and in-memory connections, for tests and `kvfuzz`.
 package struct InMemoryNode: Sendable {
   /// The remote end of a connection.
   package struct Socket: Sendable {

@@ -96,7 +96,7 @@ final class InputGenerator {
 
   /// Returns the user whose data to address, which is usually the sender.
   private func target() -> FuzzUser {
-    rarely(7) || user.secret.isEmpty ? pick([.alice, .bob, .carol]) : user
+    rarely(7) || user.dataOwner.secret.isEmpty ? pick([.alice, .bob, .carol]) : user.dataOwner
   }
 
   /// Pads `bytes` to `count` bytes, and charges the request for them.
@@ -125,6 +125,9 @@ final class InputGenerator {
     return padded(key, to: rarely(25) ? boundary(of: [256, 1024, 8160, 8192], upTo: scale) : 0)
   }
 
+  /// Returns a new key of almost the maximum length, which the sender may read.
+  func longKey() -> [UInt8] { padded(Array("\(user.dataOwner)/\(random.next())".utf8), to: 8000) }
+
   func lockName() -> [UInt8] {
     let name = Array("\(target())/l\(below(isTame ? 100 : 2))".utf8)
     return padded(oneIn(8) ? name + user.secret : name, to: rarely(25) ? 1023 + below(3) : 0)
@@ -141,7 +144,7 @@ final class InputGenerator {
   }
 
   func record(_ id: UInt64, as kind: IDKind, of owner: FuzzUser) {
-    ids[kind, default: []].append((owner, id))
+    ids[kind, default: []].append((owner.dataOwner, id))
   }
 
   /// Returns an ID that the server recently gave to the sender or, sometimes, to another user.

@@ -8,7 +8,7 @@ struct SecretScanner {
   private var tail: [UInt8] = []
 
   init(recipient: FuzzUser) {
-    for owner in FuzzUser.ordinary where owner != recipient {
+    for owner in FuzzUser.ordinary where owner != recipient.dataOwner {
       let secret = owner.secret
       patterns.append((owner, secret))
       // The Base64 encoding depends on the secret's offset modulo 3.

@@ -50,8 +50,8 @@ package struct SimulatedLimit {
       Self("sessions", \.stateLimits.sessions, 3...5),
       Self("leases", \.stateLimits.leases, 2...8),
       Self("lock requests", \.stateLimits.lockRequests, 2...6),
-      Self("watches", \.clientLimits.maxWatches, 1...4),
-      Self("watches per connection", \.clientLimits.maxWatchesPerConnection, 1...2),
+      Self("connection state", \.server.maxClientStateBytes, 8000...40_000),
+      Self("unauthenticated memory", \.server.maxUnauthenticatedBytes, 2000...6000),
     ]
   }
 
@@ -128,6 +128,7 @@ extension SimulationPlan {
   }
 
   func applyLimits(to replica: inout Replica) {
+    replica.admission.limits = clientLimits
     for (name, path, _) in SimulatedLimit.replicaLimits where replicaLimits[limit: name] > 0 {
       replica[keyPath: path] = replicaLimits[limit: name]
     }
@@ -135,17 +136,17 @@ extension SimulationPlan {
 }
 
 extension SimulatedCluster {
-  /// Applies the plan's watch limits.
+  /// Restores the default memory for connections once the faults have ended.
   ///
-  /// A client retries a watch until a node has room for it, so the capacities return to their
-  /// defaults with the end of the faults, after which every watch must catch up.
-  func limitWatches(of replica: inout Replica) {
-    var limits = plan.clientLimits
-    if faults.isHealed {
-      limits.maxWatches = ReplicaLimits().maxWatches
-      limits.maxWatchesPerConnection = ReplicaLimits().maxWatchesPerConnection
-    }
-    replica.admission.limits = limits
+  /// A client retries a connection or a watch until a node has room for it, and after the faults
+  /// every watch must catch up.
+  func restoreClientMemory(of server: inout Server) {
+    guard faults.isHealed else { return }
+    let defaults = ServerSettings(id: .zero, cluster: .zero) { $0 }
+    server.setClientMemoryLimits(
+      state: defaults.maxClientStateBytes,
+      unauthenticated: defaults.maxUnauthenticatedBytes
+    )
   }
 }
 

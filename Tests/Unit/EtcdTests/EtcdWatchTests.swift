@@ -115,6 +115,15 @@ import Testing
     #expect(last.integers[2] == .max && last[1].first?.integers[3] == 21)
   }
 
+  @Test mutating func chargesConnectionForWatchesUntilTheyEnd() {
+    let key = field(1, [UInt8](repeating: 107, count: 8000))
+    let id = watch(key, key, key)
+    let byteCount = client.server.codec.retainedByteCount
+    for watch in 0..<3 { client.send(field(2, field(1, integer: watch)), on: id) }
+    settle()
+    #expect(byteCount - client.server.codec.retainedByteCount > 45_000)
+  }
+
   @Test mutating func rejectedWatchLeavesStreamOpen() {
     client.server.maxWatches = 20
     let id = watch(

@@ -1,59 +1,15 @@
 import RoostBase
-import RoostCodec
+import RoostCLI
 import RoostEtcd
-import RoostHTTP
 import RoostWire
+import TestSupport
 import Testing
 
 @testable import RoostFuzzer
 @testable import RoostRedis
+@testable import kvsim
 
-@Suite struct FuzzerTests {
-  private let frontends: [Frontend] = [.http(routes: [.etcdGateway]), .etcd, .redis]
-
-  private func plan(
-    _ scenario: FuzzPlan.Scenario = .users,
-    focus: FuzzProtocol? = .native,
-    steps: Int = 60,
-    seed: UInt64 = 1
-  ) -> FuzzPlan {
-    var plan = FuzzPlan(seed: seed, focus: focus)
-    (plan.scenario, plan.scale, plan.stepCount) = (scenario, 256, steps)
-    return plan
-  }
-
-  /// Returns the kinds of violations in a run that `sabotage` has tampered with.
-  private func violations(
-    in plan: FuzzPlan,
-    after sabotage: (Fuzzer) -> Void
-  )
-    -> Set<FuzzReport.Violation>
-  {
-    let fuzzer = Fuzzer(plan, frontends: frontends)
-    sabotage(fuzzer)
-    return Set(fuzzer.run().violations.keys)
-  }
-
-  @Test(arguments: FuzzProtocol.allCases)
-  func usersStayIsolatedAndManyRequestsSucceed(focus: FuzzProtocol) throws {
-    let report = Fuzzer(plan(focus: focus, steps: 120), frontends: frontends).run()
-    #expect(report.violations == [:])
-    let requestCount = try #require(report.requestCounts[focus])
-    #expect(requestCount > 100)
-    #expect(report.successCounts[focus, default: 0] > requestCount / 4)
-  }
-
-  @Test(arguments: [FuzzPlan.Scenario.anonymous, .admin, .authDisabled])
-  func otherScenariosPass(scenario: FuzzPlan.Scenario) {
-    #expect(violations(in: plan(scenario, focus: nil)) { _ in } == [])
-  }
-
-  @Test func seedDeterminesRun() {
-    let reports = (0..<2).map { _ in Fuzzer(plan(focus: nil), frontends: frontends).run() }
-    #expect(reports[0].successCounts == reports[1].successCounts)
-    #expect(reports[0].turnTimes.count == reports[1].turnTimes.count)
-  }
-
+@Suite struct FuzzGrammarTests {
   @Test func grammarsCoverEveryEtcdMethodAndRedisCommand() {
     let paths = Grammar.etcdText.split(whereSeparator: \.isWhitespace).map { String($0) }
     #expect(Set(EtcdMethod.allCases.map(\.rawValue)).subtracting(paths) == [])
@@ -61,16 +17,22 @@ import Testing
     #expect(Set(CommandSpec.all.keys).subtracting(words) == [])
   }
 
-  @Test(arguments: FuzzProtocol.allCases)
-  func detectsLeakWhenUsersShareKeys(focus: FuzzProtocol) {
-    let isDetected = (1...20).contains { seed in
-      violations(in: plan(focus: focus, seed: seed)) { fuzzer in
-        for name in ["alice", "bob"] {
-          fuzzer.node.execute(.user(.set(Array(name.utf8), [.write([])])))
+  @Test func scriptsCallEveryLuaLibraryFunction() {
+    let input = InputGenerator(random: SplitMix64(seed: 1), scale: 256)
+    var called: Set<String> = []
+    for _ in 0..<1500 {
+      input.beginRequest(by: .alice)
+      for head in input.expand("lua").split(separator: UInt8(ascii: "(")) {
+        let name = head.reversed().prefix {
+          $0 == 46 || $0 == 49 || $0 == 95 || (97...122).contains($0)
         }
-      }.contains(.leak)
+        called.insert(String(decoding: name.reversed(), as: UTF8.self))
+      }
     }
-    #expect(isDetected)
+    // These two are called through `pcall`.
+    #expect(
+      Set(LibraryFunction.allCases.map(\.rawValue)).subtracting(called) == ["error", "assert"]
+    )
   }
 
   @Test(arguments: 0..<3)
@@ -81,59 +43,81 @@ import Testing
     let results = [other.scan(Array(text[..<9])), other.scan(Array(text[9...])), owner.scan(text)]
     #expect(results.map { $0?.owner } == [nil, .bob, nil])
   }
+}
 
-  @Test(arguments: [Command.put("carol/k0"), .forceRelease(Array("carol/l0".utf8))])
-  func detectsChangedCanary(command: Command) {
-    #expect(violations(in: plan(steps: 1)) { $0.node.execute(command) } == [.canary])
-  }
-
-  @Test func detectsLogGrowthFromAnonymousClients() {
-    let found = violations(in: plan(.anonymous)) {
-      $0.node.execute(.user(.setAuthEnabled(false, initialAdmin: .none)))
-    }
-    #expect(found.contains(.logGrowth))
-  }
-
-  @Test func detectsUnansweredBystander() {
-    #expect(
-      violations(in: plan(steps: 1)) { $0.node.host.isDiskStalled = true }.contains(.bystander)
+#if os(Linux)
+/// Runs the fuzzer against real nodes, some of which are sabotaged to test its checkers.
+@Suite(.realTime, .hangTimeout, .requires(.tls)) struct FuzzerTests {
+  private func run(
+    _ scenario: FuzzPlan.Scenario = .users,
+    focus: FuzzProtocol? = .native,
+    steps: Int = 60,
+    seed: UInt64 = 1,
+    sabotage: (FuzzNode) -> Void = { _ in }
+  ) throws -> FuzzReport {
+    var plan = FuzzPlan(seed: seed, focus: focus)
+    (plan.scenario, plan.scale, plan.stepCount) = (scenario, 256, steps)
+    let limits = FuzzLimits(stallNanoseconds: 10_000_000_000, byteCount: 512 << 20)
+    let node = try NodeProcess(
+      executable: buildDirectory + "/kvd",
+      options: [],
+      byteCount: limits.byteCount
     )
+    let fuzzer = Fuzzer(plan, target: node, limits: limits)
+    sabotage(fuzzer.node)
+    return fuzzer.run()
   }
 
-  @Test func detectsExceededServerLimits() {
-    #expect(violations(in: plan(steps: 1)) { $0.node.maxTurnWork = 1000 } == [.workBudget])
-    #expect(violations(in: plan(steps: 5)) { $0.maxBusyTurns = 1 } == [.livelock])
-    let found = violations(in: plan(steps: 1)) { fuzzer in
-      fuzzer.node.maxClientMemory = 0
-      fuzzer.node.execute(.put("large", byteCount: 1 << 20))
-    }
-    #expect(found == [.clientMemory])
+  @Test(arguments: FuzzProtocol.allCases)
+  func usersStayIsolatedAndManyRequestsSucceed(focus: FuzzProtocol) throws {
+    let report = try run(focus: focus, steps: 120)
+    #expect(report.violations == [:])
+    let requestCount = try #require(report.requestCounts[focus])
+    #expect(requestCount > 100)
+    #expect(report.successCounts[focus, default: 0] > requestCount / 4)
   }
 
-  @Test(arguments: [true, false])
-  func detectsSlowTurnOnlyIfRerunConfirmsIt(isRepeatable: Bool) {
-    var (meters, calls) = (FuzzMeters(), UInt64(0))
-    meters.cpuNanoseconds = {
-      calls += 1
-      return (isRepeatable ? calls : min(calls, 2)) * 200_000_000
-    }
-    let report = Fuzzer.run(plan(steps: 1), frontends: frontends, meters: meters)
-    #expect(Array(report.violations.keys) == (isRepeatable ? [.slowTurn] : []))
+  @Test(arguments: [FuzzPlan.Scenario.anonymous, .readers, .admin, .authDisabled])
+  func otherScenariosPass(scenario: FuzzPlan.Scenario) throws {
+    #expect(try run(scenario, focus: nil).violations == [:])
   }
 
-  @Test func detectsResidentMemoryGrowth() {
-    var (meters, size) = (FuzzMeters(), UInt64(0))
-    meters.residentByteCount = {
-      size += 2 << 30
-      return size
+  @Test(.slow, arguments: FuzzProtocol.allCases)
+  func detectsLeakWhenUsersShareKeys(focus: FuzzProtocol) throws {
+    let isDetected = try (1...20).contains { seed in
+      try run(focus: focus, seed: seed) { node in
+        for name in ["alice", "bob"] { node.execute(.user(.set(Array(name.utf8), [.write([])]))) }
+      }.violations[.leak] != nil
     }
-    let report = Fuzzer.run(plan(steps: 1), frontends: frontends, meters: meters)
-    #expect(Array(report.violations.keys) == [.residentMemory])
+    #expect(isDetected)
+  }
+
+  @Test(
+    arguments: [
+      (Command.operation(.put(Put(key: Array("carol/k0".utf8), value: []))), .canary),
+      (.forceRelease(Array("carol/l0".utf8)), .canary),
+      (.setAlarm(Alarm(.noSpace, member: 1), isActive: true), .bystander),
+    ] as [(Command, FuzzReport.Violation)]
+  )
+  func detectsHarmToThirdUser(command: Command, violation: FuzzReport.Violation) throws {
+    #expect(Array(try run(steps: 1) { $0.execute(command) }.violations.keys) == [violation])
+  }
+
+  @Test func detectsLogGrowthFromAnonymousClients() throws {
+    let report = try run(.anonymous) {
+      $0.execute(.user(.setAuthEnabled(false, initialAdmin: .none)))
+    }
+    #expect(report.violations[.logGrowth] != nil)
+  }
+
+  @Test func measuresMemoryAndCPUTimeOfProcess() throws {
+    let report = try run { $0.limits = FuzzLimits(stallNanoseconds: 0, byteCount: 1 << 20) }
+    #expect(report.violations[.memory] != nil && report.violations[.stall] != nil)
+  }
+
+  @Test func detectsCrash() throws {
+    let report = try run { ($0.target as? NodeProcess)?.process.kill() }
+    #expect(report.violations[.crash]?.hasPrefix("the node exited") == true)
   }
 }
-
-extension Command {
-  fileprivate static func put(_ key: String, byteCount: Int = 1) -> Command {
-    .operation(.put(Put(key: Array(key.utf8), value: [UInt8](repeating: 7, count: byteCount))))
-  }
-}
+#endif

@@ -80,6 +80,23 @@ struct TLSNodeTests {
     }
   }
 
+  @Test func strangersCertificateCannotForgeLogLine() async throws {
+    let stranger = try TestCertificateAuthority(named: "x\nforged\u{1B}[2J")
+    let identity = try stranger.issueCertificate("anna")
+    let lines = Mutex<[String]>([])
+    let configure = { (configuration: inout NodeConfiguration) in
+      configuration.log = { _, text in lines.withLock { $0.append(text) } }
+    }
+    try await withNode(configure) { node in
+      _ = try? handshake(Hello(role: .client, cluster: .zero), at: node, as: identity)
+      try await eventually {
+        lines.withLock { $0.first { $0.contains("forged") } }
+      } satisfies: {
+        $0?.hasSuffix(#"('x\nforged\x1b[2J') (from 127.0.0.1)"#) == true
+      }
+    }
+  }
+
   /// Sends `hello` over TLS and returns the node's verdict.
   private func handshake(
     _ hello: Hello,

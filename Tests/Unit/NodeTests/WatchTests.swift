@@ -81,20 +81,13 @@ import Testing
     }
   }
 
-  @Test func rejectsMalformedOrExcessWatchRequests() async throws {
-    try await withSingleNode {
-      $0.limits.maxWatchesPerConnection = 2
-    } _: { node in
+  @Test func rejectsMalformedWatchRequests() async throws {
+    try await withSingleNode { node in
       let client = try WireClient(to: node.address)
       for body in [[], [1, 2, 3], Self.watchRequest(1) + [0]] {
         #expect(try client.call(.watch, body).reply == .failure(Failure(.malformed)))
       }
       #expect(try client.call(.cancelWatch, [1]).reply == .failure(Failure(.malformed)))
-      _ = try client.call(.watch, Self.watchRequest(1))
-      _ = try client.call(.watch, Self.watchRequest(2))
-      #expect(
-        try client.call(.watch, Self.watchRequest(3)).reply == .failure(Failure(.limitReached))
-      )
     }
   }
 

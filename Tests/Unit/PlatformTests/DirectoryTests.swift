@@ -11,6 +11,17 @@ import Testing
     try body(try Directory(at: path, creating: true))
   }
 
+  @Test func wholeFileWriteFollowsNoPlantedLink() throws {
+    try Self.withDirectory { directory in
+      let (path, victim) = (directory.path + "/file", directory.path + "/victim")
+      for link in [path, "\(path).\(getpid())"] {
+        try FileManager.default.createSymbolicLink(atPath: link, withDestinationPath: victim)
+      }
+      try WholeFile.write([1], to: path)
+      #expect(!WholeFile.exists(victim))
+    }
+  }
+
   @Test func lockFailsWhenAlreadyHeld() throws {
     try Self.withDirectory { directory in
       let lockFile = try directory.lock("lock")

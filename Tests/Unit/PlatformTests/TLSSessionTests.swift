@@ -1,4 +1,4 @@
-import RoostPlatform
+@testable import RoostPlatform
 import Foundation
 import TestSupport
 import Testing
@@ -125,6 +125,57 @@ struct TLSSessionTests {
       #expect(pair.serverPlaintext == [1, 2, 3, 4, 5, 6], "split at byte \(firstChunkSize)")
       pair.serverPlaintext = []
     }
+  }
+
+  @Test func chargesForAnnouncedHelloAndRejectsLongHandshake() throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    let session = try TLSSession(Self.context(.accepting, trusting: authority, presenting: node))
+    func receive(_ bytes: [UInt8]) -> String? {
+      var buffer = [UInt8](repeating: 0, count: TLSSession.headroom) + bytes
+      return session.decrypt(&buffer, from: TLSSession.headroom, count: bytes.count).failure?.reason
+    }
+    #expect(receive([22, 3, 1, 0, 4, 1, 2, 0, 0]) == nil && session.heldByteCount > 200 << 10)
+    let record = [22, 3, 1, 64, 0] + [UInt8](repeating: 0, count: 16 << 10)
+    #expect(receive(record) == "handshake exceeds 16384 bytes")
+  }
+
+  @Test func chargesForPartialRecordUntilItIsComplete() throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    let server = try Self.context(.accepting, trusting: authority, presenting: node)
+    var pair = try SessionPair(Self.context(.dialing, trusting: authority, presenting: nil), server)
+    pair.client.offerProtocol(Array("unknown".utf8))
+    try pair.pump()
+    var (record, sizes) = ([UInt8](), [pair.server.heldByteCount >> 10])
+    try pair.client.encrypt([UInt8](repeating: 1, count: 5000), from: 0, count: 5000, into: &record)
+    for part in [record[..<5], record[5...]] {
+      var buffer = [UInt8](repeating: 0, count: TLSSession.headroom) + part
+      _ = pair.server.decrypt(&buffer, from: TLSSession.headroom, count: part.count)
+      pair.server.releaseLargeBuffers()
+      sizes.append(pair.server.heldByteCount >> 10)
+    }
+    try pair.sendFromClient([7])
+    try pair.pump()
+    #expect(sizes[0] == sizes[2] && sizes[1] > sizes[0] + 16 && pair.serverPlaintext == [7])
+  }
+
+  @Test(arguments: [3, 100]) func limitsKeyUpdatesPerRead(count: Int) throws {
+    let authority = try TestCertificateAuthority()
+    let node = try authority.issueCertificate("node")
+    let server = try Self.context(.accepting, trusting: authority, presenting: node)
+    var pair = try SessionPair(Self.context(.dialing, trusting: authority, presenting: nil), server)
+    try pair.pump()
+    let updateKey: @convention(c) (UInt, Int32) -> Int32 = try LibraryFunctions(
+      of: TLSLibrary.defaultName
+    )("SSL_key_update")
+    for _ in 0..<count {
+      _ = updateKey(pair.client.session, 0)
+      try pair.sendFromClient([7])
+    }
+    try pair.pump()
+    #expect(pair.serverPlaintext.count == min(count, 32))
+    #expect(pair.serverFailure == (count > 32 ? "peer sent too many records without data" : nil))
   }
 
   @Test func handshakeExposesPeerIdentity() throws {

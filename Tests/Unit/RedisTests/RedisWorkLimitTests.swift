@@ -150,6 +150,13 @@ import Testing
     #expect(call(["EVAL", script, "0"]).hasPrefix(reply + " "))
   }
 
+  @Test(arguments: ["'incrbyfloat', 'k'", "'hincrbyfloat', 'k', 'f'"])
+  mutating func floatIncrementIsChargedForDigits(command: String) {
+    let count = WorkBudget.maxAtomicCost / (16 * 4900) + 2
+    let script = "for i = 1, \(count) do redis.call(\(command), '1e4900') end"
+    #expect(call(["EVAL", script, "0"]).hasPrefix(workLimitError))
+  }
+
   @Test mutating func scriptIsChargedForParsing() {
     #expect(call(["SCRIPT", "LOAD", repeated(";", 1 << 16)]).hasPrefix(workLimitError))
     #expect(call(["EVAL", repeated(" ", 1 << 20), "0"]).contains("script exceeds 64 KiB"))

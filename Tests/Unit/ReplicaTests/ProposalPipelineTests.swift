@@ -34,7 +34,9 @@ import Testing
 
   @Test mutating func proposesRenewalAheadOfFullBacklog() {
     let large = [UInt8](repeating: 0, count: 1 << 20)
-    while pipeline.hasCapacity(for: RequestHeader(large.span), large.span) { add(large) }
+    while pipeline.batch.hasCapacity(for: RequestHeader(large.span), large.span, of: .none) {
+      add(large)
+    }
     let renewal = Request(.node, .renewLeases([1])).encoded()
     add(renewal)
     var sizes: [[Int]] = []
@@ -42,6 +44,18 @@ import Testing
       sizes.append(pipeline.takeBatch().chunks.map { $0.bytes.count >> 20 })
     }
     #expect(sizes == [[0, 1, 1, 1]] + Array(repeating: [1, 1, 1], count: 20))
+  }
+
+  @Test mutating func oneSenderCannotFillRenewalQueue() throws {
+    let flood = Request(.node, .renewLeases(Array(repeating: 1, count: 2000))).encoded()
+    for _ in 0..<1000 { add(flood) }
+    let (renewal, user) = (Request(.node, .renewLeases([2])).encoded(), Credential(token: "app"))
+    pipeline.add(RequestHeader(renewal.span), renewal.span, of: user, from: waiter)
+    let chunks = pipeline.takeBatch().chunks
+    #expect(try #require(chunks.first).bytes.suffix(8) == renewal.suffix(8))
+    // The rest of the flood waits until this part has been applied.
+    for chunk in chunks { pipeline.didPropose(chunk, at: LogPosition(term: Term(1), index: .zero)) }
+    #expect(pipeline.hasBatch && !pipeline.hasProposableRequests)
   }
 
   @Test mutating func limitsUnappliedWorkSoThatRenewalsAreNotDelayed() throws {

@@ -74,7 +74,17 @@ import Testing
     (nodes[1][.quotaBytes], nodes[1][.quotaUsedBytes]) = (1000, 1000)
     (nodes[1][.quotaMember], nodes[1][.supportedDiskQuotaBytes]) = (member, diskQuota)
     let warnings = ClusterStatus(responder: NodeID(1), nodes: nodes).storageWarnings
-    #expect(warnings.map(\.advice) == [advice])
+    #expect(warnings.map(\.advice) == ["Keys take 1000 B, and leases 0 B. " + advice])
+  }
+
+  @Test func quotaWarningReportsLeasesAndAdminReserve() {
+    var nodes = Self.cluster([1, 2]).nodes
+    (nodes[1][.quotaBytes], nodes[1][.quotaUsedBytes]) = (1000, 900)
+    (nodes[1][.quotaReserveBytes], nodes[1][.quotaLeaseBytes]) = (125, 800)
+    let warning = ClusterStatus(responder: NodeID(1), nodes: nodes).storageWarnings.first
+    #expect(warning?.outlook == "Writes that add data are rejected, except those of admins.")
+    #expect(warning?.advice.hasPrefix("Keys take 100 B, and leases 800 B.") == true)
+    #expect(warning?.cause == .leases)
   }
 
   @Test func verdictReportsHealthAndFaultTolerance() {

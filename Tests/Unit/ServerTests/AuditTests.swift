@@ -1,4 +1,5 @@
 import RoostBase
+import RoostFuzzer
 @testable import RoostServer
 import RoostStore
 import RoostWire
@@ -138,6 +139,38 @@ struct AdminFixture {
     let lines = fixture.node.auditLines
     #expect(lines.count <= 3 * RejectionThrottle.maxDistinctRejections + 1)
     #expect(lines.reduce(0) { $0 + ($1.record.count ?? 1) } == 2000)
+  }
+
+  // Invariants: K17.
+  @Test func strangersCannotFloodLogOrHideOtherMessages() throws {
+    var fixture = try AdminFixture()
+    let anna = try fixture.logIn("anna", [])
+    let (logCount, auditCount) = (fixture.node.logLines.count, fixture.node.auditLines.count)
+    for number in 0..<1000 {
+      let id = fixture.node.node.connect()
+      fixture.node.server.didDisconnect(id, because: "error \(number)")
+      if number % 10 == 0 { fixture.node.turn(after: .microseconds(10)) }
+    }
+    fixture.node.server.didDisconnect(anna, because: "reset")
+    for _ in 0..<70 { fixture.node.turn(after: .milliseconds(500)) }
+    let lines = fixture.node.logLines[logCount...].filter { $0.hasPrefix("closing connection: ") }
+    let last = ["reset", "error 15 (984 similar messages in 30 s)"]
+    #expect(lines.dropFirst(16).map { String($0.dropFirst(20)) } == last)
+    let rejections = fixture.node.auditLines[auditCount...]
+    #expect(rejections.count < 40 && rejections.first?.text.contains("error 0") == true)
+    #expect(rejections.reduce(0) { $0 + ($1.record.count ?? 1) } == 1000)
+  }
+
+  @Test func attributesStoredScriptsToTheirUser() throws {
+    var fixture = try AdminFixture { $0.auditsWrites = true }
+    _ = try fixture.logIn("anna", ["write redis/0/"])
+    let id = fixture.node.node.connect(from: .loopback)
+    for line in ["AUTH anna", "SCRIPT LOAD 'return 1'", "SCRIPT FLUSH"] {
+      fixture.node.receive(Array("\(line)\r\n".utf8), on: id)
+      for _ in 0..<10 { fixture.node.turn() }
+    }
+    let actors = fixture.node.auditLines.filter { $0.record.revision != nil }.map(\.record.actor)
+    #expect(actors == Array(repeating: .user(Array("anna".utf8)), count: 2))
   }
 
   @Test func recordsBackupsSnapshotsAndAdminRequests() throws {

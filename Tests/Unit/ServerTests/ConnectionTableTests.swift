@@ -72,13 +72,6 @@ import Testing
     #expect(!table.hasPendingSends)
   }
 
-  @Test mutating func connectionQuotaLeavesSlotsForOtherUsers() {
-    let counts = [1, 2].map { (user: UInt64) in
-      (0..<100).count { _ in table.assign(add(), to: user, limit: 100) }
-    }
-    #expect(counts == [75, 18])
-  }
-
   @Test mutating func anotherUserCannotReplaceSessionRoute() {
     let (owner, other, session) = (add(), add(), SessionID(2))
     table.route(session, of: 1, to: owner, credential: .none)

@@ -20,6 +20,16 @@ import Testing
     return plan
   }
 
+  @Test func guestLeavesAdminsTheirReserveUnderTightQuotas() {
+    for seed in UInt64(1)...scaled(3, full: 30) {
+      var plan = Self.makePlan(seed: seed, nodeCount: 1)
+      plan.lifecycle.memoryCapacities = [1500 * seed]
+      plan.workload.leases = 10
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "seed \(seed): \(report)")
+    }
+  }
+
   /// Returns a plan for a check that doesn't depend on replication.
   private static func makeSmallPlan(seed: UInt64 = 1) -> SimulationPlan {
     makePlan(seed: seed, nodeCount: scaled(1, full: 3))

@@ -10,13 +10,18 @@ import Testing
   private static let rejection = Reply.failure(Failure(.storageQuotaExceeded))
 
   /// Returns the violation for a reply in a store with 10,000 bytes of keys and values.
-  private static func violation(_ command: Command, _ reply: Reply, quota: UInt64) -> String? {
+  private static func violation(
+    _ command: Command,
+    _ reply: Reply,
+    quota: UInt64,
+    isRestricted: Bool = false
+  ) -> String? {
     var status = StateStatus()
     (status.keys, status.keyBytes) = (10, 10_000)
     var model = QuotaModel()
-    _ = model.observe(.configure(.memoryQuota, quota), .done)
+    _ = model.observe(.configure(.memoryQuota, quota), .done, isRestricted: false)
     model.beginEntry(byteCount: 50, before: status, after: status)
-    return model.observe(command, reply)
+    return model.observe(command, reply, isRestricted: isRestricted)
   }
 
   @Test func acceptsRejectionOnlyNearQuota() {
@@ -28,9 +33,11 @@ import Testing
   @Test(arguments: [1000, 1001] as [UInt64])
   func acceptsOnlyQuotaThatMembersSupport(quota: UInt64) {
     var model = QuotaModel()
-    _ = model.observe(.configure(.supportedQuota, 1000), .done)
+    _ = model.observe(.configure(.supportedQuota, 1000), .done, isRestricted: false)
     let replies = [Reply.failure(Failure(.invalidSetting)), .done]
-    let areValid = replies.map { model.observe(.configure(.memoryQuota, quota), $0) == nil }
+    let areValid = replies.map {
+      model.observe(.configure(.memoryQuota, quota), $0, isRestricted: false) == nil
+    }
     #expect(areValid == [quota > 1000, quota <= 1000])
   }
 
@@ -43,5 +50,6 @@ import Testing
     let created = Reply.written(WriteReply(revision: Revision(9), version: 1))
     #expect(Self.violation(Self.put, created, quota: 1000) != nil)
     #expect(Self.violation(Self.put, created, quota: 10_000) == nil)
+    #expect(Self.violation(Self.put, created, quota: 10_000, isRestricted: true) != nil)
   }
 }

@@ -96,6 +96,7 @@ import Testing
 
   @Test mutating func removedUserStopsRenewingAndKeepsLockUntilTTL() throws {
     let (lease, holder) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
+    try attach(["a"], to: lease)
     _ = try driver.apply(requestID(holder, 1), acquire("shared"), as: anna)
     _ = try driver.applyOneShot(.user(.remove(Array("anna".utf8))), as: .admin)
     _ = try driver.setUser("anna", ["admin"])
@@ -113,6 +114,43 @@ import Testing
     driver.time += 1_000_000_000
     let retry = try driver.apply(requestID(waiter, 1), acquire("shared"), as: bert)
     #expect(retry == .lock(.granted(token: 2)))
+  }
+
+  @Test(arguments: [false, true])
+  mutating func removingUserRevokesKeylessLeasesInBoundedSteps(restores: Bool) throws {
+    driver.state.limits.cleanupSteps = 8
+    let ids = try (0..<60).map { try driver.grantLease(as: $0 % 3 == 0 ? bert : anna) }
+    try attach(["a1", "a2"], to: ids[1])
+    _ = try driver.applyOneShot(.user(.remove(Array("anna".utf8))), as: .admin)
+    if restores { driver.state = driver.state.restoredInNewEpoch() }
+    driver.time = driver.state.time.rawValue
+    var counts = [driver.state.leases.count]
+    while driver.state.nextDeadline == driver.state.time, counts.count < 20 {
+      _ = try driver.apply([UInt8]())
+      try driver.reload()
+      counts.append(driver.state.leases.count)
+    }
+    #expect(counts.last == 21 && zip(counts, counts.dropFirst()).allSatisfy { $0 - $1 <= 8 })
+    // The remaining lease ends with its last key.
+    counts = try ["a1", "a2"].map { key in
+      _ = try driver.applyOneShot(.operation(.delete(Delete(key: Array(key.utf8)))), as: .admin)
+      return driver.state.leases.count
+    }
+    #expect(counts == [21, 20])
+  }
+
+  @Test mutating func delegatedRequestSkipsPermissionsButNotQuotas() throws {
+    let carl = try driver.setUser("carl", ["limit leases 1"])
+    let (ttl, stranger) = (WriteOptions(lifetime: .milliseconds(5000)), Credential(token: "guess"))
+    let attempts = [
+      carl, carl.delegated, carl.delegated, stranger.delegated, Credential.none.delegated,
+    ]
+    let codes = try attempts.enumerated().map {
+      try driver.applyOneShot(put("\($0)", ttl), as: $1).code
+    }
+    #expect(
+      codes == [.permissionDenied, nil, .quotaExceeded, .notAuthenticated, .notAuthenticated]
+    )
   }
 
   @Test mutating func userCannotAssignGeneratedLeaseID() throws {

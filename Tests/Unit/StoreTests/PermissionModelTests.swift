@@ -35,6 +35,14 @@ private struct PermissionModel {
     }
   }
 
+  /// Takes everything that a user owns away from it, and returns the IDs.
+  mutating func disown(_ name: [UInt8]) -> Set<UInt64> {
+    let ids = Set((Array(owners) + implicitOwners).filter { $0.value == name }.map(\.key))
+    owners = owners.mapValues { $0 == name ? [] : $0 }
+    implicitOwners = implicitOwners.mapValues { $0 == name ? [] : $0 }
+    return ids
+  }
+
   /// Returns the user's own and inherited rules.
   private func rules(_ name: [UInt8]) -> [UserRule] {
     let ownRules = users[name] ?? []
@@ -231,6 +239,13 @@ private struct PermissionModel {
     return Request(.session(session, sequence, firstIncomplete: sequence), command)
   }
 
+  private static func apply(_ changes: [UserChange], to driver: inout Driver) throws {
+    for change in changes {
+      let reply = try driver.applyOneShot(.user(change), as: .admin)
+      #expect(reply.code == nil)
+    }
+  }
+
   // Invariants: U1, U3, S1.
   @Test(arguments: UInt64(1)...scaled(1, full: 20))
   func repliesMatchPermissionModel(seed: UInt64) throws {
@@ -239,21 +254,21 @@ private struct PermissionModel {
     var driver = Driver(limits: limits)
     var workload = RandomWorkload(seed: seed, on: driver.state)
     var model = Model(matching: driver.state)
-    var permissions = PermissionModel()
-    _ = try driver.applyOneShot(.user(.setAuthEnabled(true, initialAdmin: .admin)), as: .none)
-    _ = model.apply([], time: driver.time)
-    for name in Self.names.reversed() { permissions.users[name] = [] }
-    for name in Self.names { _ = try driver.setUser(String(decoding: name, as: UTF8.self), []) }
-    for _ in Self.names { _ = model.apply([], time: driver.time) }
+    var permissions = PermissionModel(users: Self.names.reduce(into: [:]) { $0[$1] = [] })
+    try Self.apply([.setAuthEnabled(true, initialAdmin: .admin)], to: &driver)
+    try Self.apply(Self.names.map { .set($0, []) }, to: &driver)
+    for _ in 0...Self.names.count { _ = model.apply([], time: driver.time) }
     var (sequences, denialCount) = ([SessionID: UInt64](), 0)
     for step in UInt64(0)..<600 {
       if workload.random.chance(1, in: 4) { driver.time += workload.random.below(300_000_000) }
       let name = Self.names[Int(workload.random.below(4))]
       if workload.random.chance(1, in: 10) {
         let rules = Self.rules(&workload, for: name)
-        let reply = try driver.applyOneShot(.user(.set(name, rules)), as: .admin)
         _ = model.apply([], time: driver.time)
-        #expect(reply == .done)
+        // A role can't be removed while other users inherit from it.
+        let removesUser = name != Self.names[3] && workload.random.chance(1, in: 4)
+        if removesUser { model.removeUser(owning: permissions.disown(name)) }
+        try Self.apply((removesUser ? [.remove(name)] : []) + [.set(name, rules)], to: &driver)
         permissions.users[name] = rules
         continue
       }

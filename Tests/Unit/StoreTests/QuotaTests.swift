@@ -88,7 +88,7 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(try driver.exhaust(command, as: .admin) == (2, "\(code): at most 16 \(name) in total"))
     #expect(try driver.exhaust(command, as: .owner).count == 2)
 
-    // Removing a user frees the shared capacity, although its sessions and leases remain.
+    // Removing a user frees the shared capacity, although its sessions remain.
     #expect(try driver.applyOneShot(.user(.remove(Array("bert".utf8))), as: .admin) == .done)
     try driver.reload()
     #expect(try driver.exhaust(command, as: driver.setUser("bert", [])) == (4, ownLimit))
@@ -223,20 +223,20 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(driver.state.quotas.nodeSessionCount == 0)
   }
 
-  @Test func watchesHaveDefaultQuotaAndAdminReserve() throws {
+  @Test func limitRuleBoundsNumberOfWatches() throws {
     var driver = try Driver.withAuthEnabled()
     let anna = try driver.setUser("anna", ["read"])
-    let bert = try driver.setUser("bert", ["read", "limit watches 99"])
+    let bert = try driver.setUser("bert", ["read", "limit watches 9"])
     var table = WatchTable(state: driver.state)
     let counts = [anna, bert, .admin].enumerated().map { connection, credential in
       (UInt64(0)..<20).count { watch in
         let id = WatcherID(connection: UInt64(connection), watch: watch)
         let request = WatchRequest(watch: watch, range: .all)
-        return (try? table.start(request, as: id, by: credential, on: driver.state, capacity: 16))
+        return (try? table.start(request, as: id, by: credential, on: driver.state))
           != nil
       }
     }
-    #expect(counts == [4, 10, 2])
+    #expect(counts == [20, 9, 20])
   }
 
   @Test(arguments: [true, false])

@@ -6,11 +6,13 @@ import Testing
 /// Tests the storage quota and the retention of history.
 @Suite struct StorageQuotaTests {
   private static let quota: UInt64 = 20_000
+  /// The part of the quota that users who aren't admins may fill.
+  private static let limit: UInt64 = 17_500
 
   /// A store with auth enabled, an ordinary user, and one setting.
   private struct Store {
     var driver: Driver
-    let user: Credential
+    var user: Credential
 
     init(_ setting: ClusterSetting, _ value: UInt64 = StorageQuotaTests.quota) throws {
       driver = try Driver.withAuthEnabled()
@@ -49,9 +51,14 @@ import Testing
 
     /// Writes keys until one is rejected, and returns the number written.
     @discardableResult
-    mutating func fill(valueSize: Int = 100, options: WriteOptions = WriteOptions()) throws -> Int {
+    mutating func fill(
+      valueSize: Int = 100,
+      prefix: String = "k",
+      options: WriteOptions = WriteOptions()
+    ) throws -> Int {
       for index in 0..<1000 {
-        guard let code = try error(.operation(write("k\(index)", valueSize, options))) else {
+        guard let code = try error(.operation(write("\(prefix)\(index)", valueSize, options)))
+        else {
           continue
         }
         #expect(code == .storageQuotaExceeded)
@@ -63,13 +70,13 @@ import Testing
   }
 
   // Invariants: S8.
-  @Test(arguments: [1, 128, 9000])
+  @Test(arguments: [1, 128, 1000])
   func rejectsGrowthAtQuotaAndResumesAfterDelete(valueSize: Int) throws {
     var store = try Store(.memoryQuota)
     try store.fill(valueSize: valueSize)
     try store.driver.reload()
     let usage = store.driver.state.storageUsage
-    #expect((Self.quota..<Self.quota + UInt64(valueSize + valueSize / 8) + 110).contains(usage))
+    #expect((Self.limit..<Self.limit + UInt64(valueSize + valueSize / 8) + 110).contains(usage))
     let revision = store.driver.state.revision
     let growth: [Command] = [
       .operation(write("new", 0)), .grantLease(ttl: 1000),
@@ -93,12 +100,13 @@ import Testing
       var store = try Store(.memoryQuota)
       counts.append(try store.fill(valueSize: valueSize))
     }
-    #expect(counts == [160, 80, 17, 2])
+    #expect(counts == [140, 70, 15, 1])
   }
 
   // Invariants: S8.
   @Test func locksAndRenewalsContinueAtQuota() throws {
     var store = try Store(.memoryQuota)
+    _ = try store.driver.setUser("anna", ["write", "lock", "limit leases 100"])
     let lease = try store.driver.grantLease(as: store.user)
     let withTTL = WriteOptions(lifetime: .milliseconds(60_000))
     try store.fill(options: withTTL)
@@ -118,6 +126,38 @@ import Testing
     store.driver.time += 61_000_000_000
     for _ in 0..<5 { _ = try store.driver.apply([UInt8]()) }
     #expect(store.driver.state.storageUsage == 0)
+  }
+
+  // Invariants: U6.
+  @Test(arguments: [1, 1000, 9000, 19_000])
+  func adminsKeepReserveInStorageQuota(valueSize: Int) throws {
+    var store = try Store(.memoryQuota)
+    let anna = store.user
+    for size in [valueSize, 1] { try store.fill(valueSize: size, prefix: "\(size)-") }
+    var codes: [ErrorCode?] = []
+    for user in [anna, anna.delegated, .admin, .owner] {
+      store.user = user
+      codes.append(try store.error(.operation(write("new\(codes.count)", 1))))
+      codes.append(try store.error(.grantLease(ttl: 1000)))
+    }
+    #expect(codes == Array(repeating: .storageQuotaExceeded, count: 4) + [nil, nil, nil, nil])
+    try store.fill(prefix: "admin")
+    #expect(store.driver.state.storageUsage >= Self.quota)
+  }
+
+  // Invariants: U6.
+  @Test func leasesOfUsersCannotFillStore() throws {
+    var store = try Store(.memoryQuota, 64_000)
+    var counts: [Int] = []
+    for rules in [[], ["limit leases 60"], [], [], [], ["admin"]] {
+      let user = try store.driver.setUser("user\(counts.count)", rules)
+      let grant = Command.grantLease(ttl: 10_000)
+      counts.append(
+        try (0..<70).count { _ in try store.driver.applyOneShot(grant, as: user).code == nil }
+      )
+    }
+    #expect(counts == [50, 60, 50, 15, 0, 70])
+    #expect(try store.fill() > 50)
   }
 
   @Test func retryOfAcceptedWriteIsNotRejectedAtQuota() throws {
@@ -221,6 +261,8 @@ import Testing
     var store = try Store(.memoryQuota)
     for _ in 0..<200 { #expect(try store.error(.operation(write("hot", 100))) == nil) }
     #expect((4700...5000).contains(store.driver.state.keyspace.historyBytes))
+    try store.fill()
+    store.user = .admin
     try store.fill()
     #expect((1...Self.quota / 32).contains(store.driver.state.keyspace.historyBytes))
   }

@@ -29,7 +29,8 @@ import Testing
     #expect(kinds(where: \.isRenewal) == renewals)
     #expect(kinds(where: \.isRecurring) == renewals.union([.acquire]))
     #expect(
-      kinds(where: \.isUnmetered) == renewals.union([.closeSession, .release, .releaseGrant])
+      kinds(where: \.mayOverdraw)
+        == renewals.union([.closeSession, .release, .releaseGrant, .revokeLease])
     )
     #expect(kinds(where: \.isEssential) == essential)
     #expect(kinds(where: \.isAdministrative) == administrative)
@@ -48,9 +49,8 @@ import Testing
     for kind in Self.allKinds {
       let expected: (isExpensive: Bool, work: Int, latency: OperationKind) =
         switch kind {
-        case .put, .delete, .update, .openSession, .keepAlive, .grantLease, .grantNamedLease,
-          .renewLeases, .renewGrant:
-          (false, 0, .write)
+        case .put, .delete, .update, .openSession, .grantLease, .grantNamedLease: (false, 0, .write)
+        case .keepAlive, .renewLeases, .renewGrant: (false, 256 * 26, .write)
         case .acquire, .release, .cancelAcquire: (false, 1 << 17, .lock)
         case .machine: (true, 1 << 17, .write)
         default: (true, 1 << 21, .write)

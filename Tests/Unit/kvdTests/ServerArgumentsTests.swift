@@ -42,7 +42,7 @@ import Testing
     "bootstrap", "allow-moved-data", "data-dir=d", "cluster-id=c1", "restore-until=t",
     "log-retention=48h", "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
     "frame-timeout=1m", "max-send-buffer=1MiB", "max-memory=2GiB", "snapshot-threshold=1MiB",
-    "segment-size=16MiB", "max-connections=7", "max-watches=7", "no-busy-poll", "tls-ca=/a",
+    "segment-size=16MiB", "max-connections=7", "no-busy-poll", "tls-ca=/a",
     "tls-peer-ca=/a",
   ])
   func optionHasSameEffectInConfigFile(option: String) throws {

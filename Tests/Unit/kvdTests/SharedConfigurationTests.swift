@@ -88,11 +88,11 @@ import Testing
     let configuration = try parse(
       "--id 1 --cluster 7",
       ["KVD_ID": "2", "KVD_DATA_DIR": "env", "KVD_JOIN": "true", "KVD_ALLOW_REMOTE": "false"],
-      file: "id = 3\ncluster-id = 9\ndata-dir = file\nbootstrap\nallow-remote\nmax-watches = 5"
+      file: "id = 3\ncluster-id = 9\ndata-dir = file\nbootstrap\nallow-remote\nmax-connections = 5"
     )
     #expect(configuration.id == 1 && configuration.cluster == 7)
     #expect(configuration.dataDirectory == "env" && configuration.startMode == .join)
-    #expect(!configuration.allowsRemote && configuration.limits.maxWatches == 5)
+    #expect(!configuration.allowsRemote && configuration.limits.maxConnections == 5)
     #expect(try parse("--dev --allow-remote", ["KVD_ALLOW_REMOTE": "0"]).allowsRemote)
     #expect(try parse("--dev", ["KVD_DATA_DIR": ""]).dataDirectory == "roost-dev")
   }
@@ -110,7 +110,7 @@ import Testing
     )
   }
 
-  @Test(arguments: ["KVD_BOOTSTRAP", "KVD_MAX_WATCHES", "KVD_CLUSTER_ID"])
+  @Test(arguments: ["KVD_BOOTSTRAP", "KVD_MAX_CONNECTIONS", "KVD_CLUSTER_ID"])
   func errorNamesInvalidVariable(name: String) {
     let error = #expect(throws: NodeError.self) { try parse("--dev", [name: "maybe"]) }
     #expect(error?.description.hasPrefix("invalid value 'maybe' for \(name)") == true)

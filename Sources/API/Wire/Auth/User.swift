@@ -8,7 +8,8 @@ package import RoostBase
 ///
 ///     size  field
 ///     16    hash of 0x00 + token, or of 0x01 + the certificate's common name;
-///           all zeros if unauthenticated; all ones for the owner of the data directory
+///           all zeros if unauthenticated; all ones for the owner of the data directory;
+///           the complement of the hash for a delegated request
 package struct Credential: Hashable, Sendable {
   package static let byteCount = 16
   /// The name of the first admin, which is also the common name of the admin certificate.
@@ -32,6 +33,14 @@ package struct Credential: Hashable, Sendable {
 
   /// Creates a credential from the common name of a client certificate issued by a trusted CA.
   package init(commonName: borrowing Span<UInt8>) { self.init(1, commonName) }
+
+  /// The credential with which a node writes its own keys on behalf of this credential's user.
+  ///
+  /// Such a request skips permission checks, but is audited and limited as the user's. A client
+  /// can't present this credential without inverting the hash. Delegating twice undoes it.
+  package var delegated: Credential {
+    self == .none || self == .owner ? self : Credential(high: ~high, low: ~low)
+  }
 
   private init(_ kind: UInt8, _ identity: borrowing Span<UInt8>) {
     var hasher = SHA256()

@@ -29,8 +29,8 @@ package struct CommandTraits: Hashable, Sendable {
   package var isRecurring = false
   /// Whether clients need the command to free resources or to recover from a full reply cache.
   package var isEssential = false
-  /// Whether the command is exempt from the user's rate limit.
-  package var isUnmetered = false
+  /// Whether the command may overdraw the rate limit of a user who holds what it names.
+  package var mayOverdraw = false
   /// Whether the command is audited even when writes aren't.
   package var isAdministrative = false
   /// Whether the command changes a user, a token, or the auth setting.
@@ -54,12 +54,11 @@ extension CommandKind {
     case .openSession: CommandTraits(cost: .low, isEssential: true)
     case .grantLease, .grantNamedLease: CommandTraits(cost: .low, growth: .always)
     case .keepAlive, .renewLeases, .renewGrant:
-      CommandTraits(cost: .low, isRenewal: true, isRecurring: true, isUnmetered: true)
-    case .closeSession, .releaseGrant:
-      CommandTraits(cost: .high, isEssential: true, isUnmetered: true)
-    case .revokeLease: CommandTraits(cost: .high, isEssential: true)
+      CommandTraits(cost: .low, isRenewal: true, isRecurring: true, mayOverdraw: true)
+    case .closeSession, .releaseGrant, .revokeLease:
+      CommandTraits(cost: .high, isEssential: true, mayOverdraw: true)
     case .acquire: CommandTraits(cost: .lock, isRecurring: true)
-    case .release: CommandTraits(cost: .lock, isEssential: true, isUnmetered: true)
+    case .release: CommandTraits(cost: .lock, isEssential: true, mayOverdraw: true)
     case .cancelAcquire: CommandTraits(cost: .lock, isEssential: true)
     case .forceRelease, .configure:
       CommandTraits(cost: .high, isEssential: true, isAdministrative: true)

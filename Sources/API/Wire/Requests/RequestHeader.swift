@@ -24,7 +24,8 @@ package struct RequestHeader: Sendable {
     isSmallRenewal = traits.isRenewal && request.count <= 16 << 10
     let hasBody = request.count > offset + 1
     switch traits.cost {
-    case .low: break
+    // A renewal can name thousands of leases.
+    case .low: worstCaseWork = traits.isRenewal ? 256 * request.count : 0
     case .singleKey:
       // The lowest flag asks for the previous value.
       mayBeExpensive = hasBody && request[offset + 1] & 1 != 0

@@ -148,6 +148,10 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case isStateSplit = 105
   /// The member whose memory or disk sets the quota, or 0 if an operator has lowered it further.
   case quotaMember = 106
+  /// The part of the quota's usage that leases take.
+  case quotaLeaseBytes = 112
+  /// The part of the quota that only admins may use, or 0 if auth is disabled.
+  case quotaReserveBytes = 113
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace,

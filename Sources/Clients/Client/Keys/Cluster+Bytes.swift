@@ -126,6 +126,8 @@ package struct PageQuery: Sendable, Hashable {
   package var isReverse = false
   /// Whether to omit values.
   package var keysOnly = false
+  /// Whether each omitted value is replaced with its size, as a 4-byte integer.
+  package var includesValueSizes = false
   package var consistency = ReadConsistency.linearizable
 
   package init() {}
@@ -342,6 +344,7 @@ extension Cluster {
     range.limit = UInt32(clamping: query.limit)
     range.isReverse = query.isReverse
     range.keysOnly = query.keysOnly
+    range.includesValueSizes = query.includesValueSizes
     let reply = try await send(query.consistency.call(.range(range)))
     guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
     return KeyPage(page)

@@ -18,9 +18,4 @@ package struct AdmissionControl: Sendable {
   ///
   /// Work that was already accepted still completes.
   package mutating func beginShutdown() { isStopping = true }
-
-  /// Returns whether another watch fits, given the current numbers of watches.
-  func canAddWatch(total: Int, onConnection: Int) -> Bool {
-    total < limits.maxWatches && onConnection < limits.maxWatchesPerConnection
-  }
 }

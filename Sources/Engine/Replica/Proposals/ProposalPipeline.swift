@@ -62,10 +62,6 @@ package struct ProposalPipeline: Sendable {
     discount = min(discount, maxDiscount)
   }
 
-  func hasCapacity(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
-    batch.hasCapacity(for: header, request)
-  }
-
   mutating func add(
     _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
@@ -226,6 +222,8 @@ package struct OpenBatch: Sendable {
   private var chunks: [Chunk] = []
   /// The renewals that arrived during a backlog, which are proposed ahead of it.
   private var renewals = Chunk()
+  /// The size of the renewals that have skipped the backlog since it last advanced.
+  private var skipped = (byteCount: 0, bySender: [Credential: Int]())
   private(set) var byteCount = 0
   /// The upper bound on the work to apply ``chunks``.
   private(set) var worstCaseWork = 0
@@ -241,15 +239,22 @@ package struct OpenBatch: Sendable {
   /// Returns whether a request fits in the batch, which has extra space for renewals.
   ///
   /// An empty batch takes any request, so that the limit only ever delays one.
-  func hasCapacity(for header: RequestHeader, _ request: borrowing Span<UInt8>) -> Bool {
+  func hasCapacity(
+    for header: RequestHeader,
+    _ request: borrowing Span<UInt8>,
+    of credential: Credential
+  ) -> Bool {
     isEmpty || byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
-      || isUrgent(header)
+      || isUrgent(header, from: Request.credential(in: request) ?? credential)
   }
 
-  private func isUrgent(_ header: RequestHeader) -> Bool {
+  /// Returns whether a request may skip the backlog.
+  ///
+  /// Anyone can send renewals, so a sender gets only three quarters of the space that others left.
+  private func isUrgent(_ header: RequestHeader, from sender: Credential) -> Bool {
     (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
-      && renewals.bytes.count < LogEntry.payloadLimit / 4
       && header.isSmallRenewal
+      && skipped.bySender[sender] ?? 0 < 3 * (LogEntry.payloadLimit / 4 - skipped.byteCount)
   }
 
   /// Appends a request to the batch.
@@ -265,7 +270,14 @@ package struct OpenBatch: Sendable {
   ) {
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
     defer { byteCount += encodedSize }
-    guard !isUrgent(header) else { return renewals.add(request, of: credential, from: waiter) }
+    if header.isSmallRenewal, case let sender = Request.credential(in: request) ?? credential,
+      isUrgent(header, from: sender)
+    {
+      skipped.byteCount += encodedSize
+      skipped.bySender[sender, default: 0] += encodedSize
+      renewals.worstCaseWork += header.worstCaseWork
+      return renewals.add(request, of: credential, from: waiter)
+    }
     let work = header.worstCaseWork
     if chunks.isEmpty {
       chunks.append(Chunk())
@@ -295,6 +307,7 @@ package struct OpenBatch: Sendable {
       work += chunk.worstCaseWork
       chunkCount += 1
     }
+    if skipped.byteCount > 0, chunkCount > 0 { skipped = (0, [:]) }
     taken += chunks.prefix(chunkCount)
     chunks.removeFirst(chunkCount)
     worstCaseWork -= work

@@ -186,7 +186,7 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     let header = RequestHeader(bytes)
-    if let failure = admit(header, bytes) {
+    if let failure = admit(header, bytes, of: credential) {
       respond(waiter, failure, into: &effects)
     } else if features.level.machine > 0 {
       validateAndAdd(header, bytes, of: credential, from: waiter, into: &effects)
@@ -196,14 +196,17 @@ extension Replica {
   }
 
   /// Returns the first reason why the leader can't propose a request, or `nil` if it can.
-  private func admit(_ header: RequestHeader, _ request: borrowing Span<UInt8>) -> Failure? {
+  private func admit(
+    _ header: RequestHeader,
+    _ request: borrowing Span<UInt8>,
+    of credential: Credential
+  ) -> Failure? {
     if isHalted { return Failure(.halted) }
     if let failure = featureLevelError(for: header, request) { return failure }
     if let failure = memoryError(for: header, request) { return failure }
     if let failure = diskSpaceError(for: header, request) { return failure }
     // A full batch is waiting for the disk, so apply backpressure.
-    if !proposals.hasCapacity(for: header, request) { return Failure(.busy) }
-    return nil
+    return proposals.batch.hasCapacity(for: header, request, of: credential) ? nil : Failure(.busy)
   }
 
   /// Adds a request to the batch, marking an application command as rejected if it is invalid.

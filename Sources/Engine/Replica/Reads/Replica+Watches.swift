@@ -30,22 +30,13 @@ extension Replica {
     of client: ClientTicket,
     into effects: inout ReplicaEffects
   ) {
-    let connectionWatchCount = watches.count(of: client.connection)
-    guard admission.canAddWatch(total: watches.count, onConnection: connectionWatchCount)
-    else { return respond(.client(client), Failure(.limitReached), into: &effects) }
     if watches.count == 0 {
       // The table isn't advanced while it is empty, so bring it up to date first.
       watches.skip(to: state)
     }
     let id = WatcherID(connection: client.connection, watch: request.watch)
     do throws(Failure) {
-      let start = try watches.start(
-        request,
-        as: id,
-        by: client.credential,
-        on: state,
-        capacity: admission.limits.maxWatches
-      )
+      let start = try watches.start(request, as: id, by: client.credential, on: state)
       respond(.client(client), Reply.watching(from: start).encoded().span, into: &effects)
     } catch {
       respond(.client(client), error, into: &effects)
@@ -108,6 +99,9 @@ extension Replica {
 
   /// The number of active watches on this node.
   package var watchCount: Int { watches.count }
+
+  /// Returns the memory that a connection's watches take.
+  package func watchByteCount(of connection: UInt64) -> Int { watches.byteCount(of: connection) }
 
   /// Delivers newly applied changes to watches.
   ///

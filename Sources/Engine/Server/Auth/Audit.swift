@@ -8,8 +8,8 @@ package struct AuditLine: Sendable {
   package let record: AuditRecord
   /// Whether the record belongs in the file of rejections.
   package var isRejection = false
-  /// The client's connection, which the driver uses to look up the remote address.
-  package var connection: ConnectionID?
+  /// The client's IP address, if it has one.
+  package var address: String?
 }
 
 /// The audit log's sources. Changes come from the replica, as it applies entries.
@@ -24,8 +24,11 @@ extension Server {
   mutating func recordAction(_ action: String, to client: ClientTicket) {
     let record = AuditRecord(by: replica.state.auditActor(for: client.credential), action)
     let id = ConnectionID(token: client.connection)
-    steps.append(.audit(AuditLine(record: record, connection: id)))
+    steps.append(.audit(AuditLine(record: record, address: address(of: id))))
   }
+
+  /// Returns a client's IP address, or `nil` if it has none or has disconnected.
+  func address(of id: ConnectionID) -> String? { hasConnection(id) ? connections[id].address : nil }
 
   /// Records that a snapshot from the leader replaced the entries after `index`.
   mutating func recordSkippedEntries(after index: LogIndex) {
@@ -45,19 +48,40 @@ extension Server {
     action: String,
     code: ErrorCode,
     credential: Credential,
+    reason: String? = nil,
     on id: ConnectionID
   ) -> Bool {
     let actor = replica.state.auditActor(for: credential)
+    let isUnknown = actor == .nobody && credential != .none
     let rejection = RejectionThrottle.Rejection(
-      connection: id,
+      address: address(of: id),
       code: code,
-      hasUnknownCredential: actor == .nobody && credential != .none,
+      reason: isUnknown ? "unknown token or certificate" : reason,
       actor: actor,
       action: action
     )
     guard let line = rejections.line(for: rejection, now: now) else { return false }
     steps.append(.audit(line))
     return true
+  }
+
+  /// Logs why a connection is being closed, and records a rejection if its peer is a stranger.
+  ///
+  /// Call this method before closing the connection, so that both include its address.
+  mutating func reportClosure(of id: ConnectionID, because reason: String) {
+    let text = "closing connection: \(reason)"
+    guard !connections[id].isMember else { return logThrottled(.info, text, about: id) }
+    guard connections[id].peer == .unknown || connections[id].authenticationDeadline != nil else {
+      return logThrottled(.info, text, about: id, from: "users")
+    }
+    recordRejection(
+      action: "connect",
+      code: .notAuthenticated,
+      credential: .none,
+      reason: reason,
+      on: id
+    )
+    logThrottled(.info, text, about: id, from: "strangers")
   }
 
   /// Records a reply if it reports that the user lacks a permission.

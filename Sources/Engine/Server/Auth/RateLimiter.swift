@@ -6,56 +6,88 @@ import RoostWire
 
 /// Enforces one user's request and byte rate limits on this node.
 ///
-/// Each limit is tracked as the time, in nanoseconds, at which its allowance is fully replenished.
+/// Every request is charged to the allowance. Once that is exhausted, a renewal or release may
+/// still use the overdraft. The user's other requests then wait until the debt is repaid, so the
+/// user can't exceed its rates in the long run, nor lose its leases by exceeding them.
 struct RateLimiter: Sendable {
+  /// The times, in nanoseconds, at which an account's requests and bytes are fully replenished.
+  private struct Account: Sendable {
+    var requests: UInt64 = 0
+    var bytes: UInt64 = 0
+
+    mutating func charge(_ cost: Cost, _ limits: RateLimits, now: UInt64) {
+      requests = max(requests, now) + duration(of: cost.requests, at: limits.requests)
+      bytes = max(bytes, now) + duration(of: cost.bytes, at: limits.bytes)
+    }
+
+    private func duration(of amount: Int, at rate: UInt64?) -> UInt64 {
+      rate.map { 1_000_000_000 * UInt64(amount) / max($0, 1) } ?? 0
+    }
+  }
+
+  typealias Cost = (requests: Int, bytes: Int)
+
   /// The burst allowance, in nanoseconds of traffic at the configured rate.
   private static let burst: UInt64 = 1_000_000_000
+  /// The amount by which the overdraft exceeds a burst, which makes it useful at low rates.
+  static let overdraftMargin: Cost = (requests: 128, bytes: 16 << 10)
 
-  private var requestsReplenishedAt: UInt64 = 0
-  private var bytesReplenishedAt: UInt64 = 0
+  private var allowance = Account()
+  private var overdraft = Account()
 
   /// Charges a request against the limits, or returns `false` if the allowance is exhausted.
-  mutating func admit(
-    _ byteCount: Int,
-    requestCount: Int = 1,
-    _ limits: RateLimits,
-    now: Instant
-  ) -> Bool {
-    let now = now.nanoseconds
-    guard max(requestsReplenishedAt, bytesReplenishedAt) <= now + Self.burst, limits.requests != 0,
-      limits.bytes != 0
-    else {
-      return false
-    }
-    if let limit = limits.requests {
-      requestsReplenishedAt =
-        max(requestsReplenishedAt, now) + 1_000_000_000 * UInt64(requestCount) / limit
-    }
-    if let limit = limits.bytes {
-      bytesReplenishedAt = max(bytesReplenishedAt, now) + 1_000_000_000 * UInt64(byteCount) / limit
-    }
+  mutating func admit(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
+    guard max(allowance.requests, allowance.bytes) <= now.nanoseconds + Self.burst,
+      limits.requests != 0, limits.bytes != 0
+    else { return false }
+    allowance.charge(cost, limits, now: now.nanoseconds)
     return true
   }
 
-  /// Returns whether both allowances are fully replenished, so the limiter can be discarded.
-  func isIdle(now: Instant) -> Bool {
-    max(requestsReplenishedAt, bytesReplenishedAt) <= now.nanoseconds
+  /// Charges a request that the allowance doesn't cover, or returns `false` if it doesn't fit in
+  /// the overdraft.
+  mutating func overdraw(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
+    var (charged, ceiling) = (overdraft, Account())
+    charged.charge(cost, limits, now: now.nanoseconds)
+    ceiling.charge(Self.overdraftMargin, limits, now: now.nanoseconds + Self.burst)
+    guard charged.requests <= ceiling.requests, charged.bytes <= ceiling.bytes else { return false }
+    overdraft = charged
+    allowance.charge(cost, limits, now: now.nanoseconds)
+    return true
   }
+
+  /// Returns whether the allowance is fully replenished, so the limiter can be discarded.
+  func isIdle(now: Instant) -> Bool { max(allowance.requests, allowance.bytes) <= now.nanoseconds }
 }
 
 extension Server {
   /// Charges a request to its user and returns whether it exceeds the user's rate limit.
   ///
-  /// Commands that maintain sessions, leases, and locks are exempt.
+  /// Limiters are keyed by their limits, so changing a user's limits forgives its debt.
   mutating func exceedsRateLimit(
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket
   ) -> Bool {
-    guard let limits = replica.state.rateLimits(of: client.credential),
-      client.commandKind?.traits.isUnmetered != true
-    else { return false }
-    return !rateLimiters[limits.user, default: RateLimiter()]
-      .admit(body.count, requestCount: request.combinedCount, limits, now: now)
+    guard let limits = replica.state.rateLimits(of: client.credential) else { return false }
+    let cost = (requests: request.combinedCount, bytes: body.count)
+    var limiter = rateLimiters[limits] ?? RateLimiter()
+    if !limiter.admit(cost, limits, now: now) {
+      let isLookup = request.kind == .query && request.isTranslated
+      guard isLookup || client.commandKind?.traits.mayOverdraw == true,
+        limiter.overdraw(cost, limits, now: now),
+        let subject = isLookup ? Self.renewal(after: body) : try? Request(decodingAll: body),
+        replica.state.isHeld(by: limits.user, subjectOf: subject)
+      else { return true }
+    }
+    rateLimiters[limits] = limiter
+    return false
+  }
+
+  /// Returns the renewal that a query prepares, since etcd's protocol must first look up the TTL.
+  private static func renewal(after query: borrowing Span<UInt8>) -> Request? {
+    guard case .lease(let id, 0)? = try? Query(decodingAll: query.extracting(droppingFirst: 1))
+    else { return nil }
+    return Request(.node, .renewLeases([id]))
   }
 }

@@ -8,9 +8,9 @@ import RoostWire
 /// with a count at the end of the ``interval``, so the counts always add up to the total.
 struct RejectionThrottle: Sendable {
   struct Rejection: Equatable, Sendable {
-    var connection: ConnectionID?
+    var address: String?
     let code: ErrorCode
-    var hasUnknownCredential: Bool
+    var reason: String?
     var actor: AuditRecord.Actor
     var action: String
   }
@@ -18,7 +18,7 @@ struct RejectionThrottle: Sendable {
   static let interval = Duration.milliseconds(500)
   /// The number of distinct rejections per interval that are recorded immediately.
   ///
-  /// As many again are counted without their connection, and the rest only by error code.
+  /// As many again are counted without their address, and the rest only by error code.
   static let maxDistinctRejections = 16
 
   private var recent: [(rejection: Rejection, suppressedCount: Int)] = []
@@ -33,10 +33,10 @@ struct RejectionThrottle: Sendable {
       return Self.line(for: rejection, count: nil)
     }
     var group = rejection
-    group.connection = nil
+    group.address = nil
     if countRepeat(of: group) { return nil }
     if recent.count >= 2 * Self.maxDistinctRejections {
-      (group.action, group.actor, group.hasUnknownCredential) = ("other", .nobody, false)
+      (group.action, group.actor, group.reason) = ("other", .nobody, nil)
       if countRepeat(of: group) { return nil }
     }
     recent.append((group, 1))
@@ -58,11 +58,10 @@ struct RejectionThrottle: Sendable {
   }
 
   private static func line(for rejection: Rejection, count: Int?) -> AuditLine {
-    let subjects =
-      rejection.hasUnknownCredential ? [Array("unknown token or certificate".utf8)] : []
+    let subjects = rejection.reason.map { [Array($0.utf8.prefix(256))] } ?? []
     var record = AuditRecord(by: rejection.actor, rejection.action, subjects)
     record.count = count
     record.outcome = rejection.code.name
-    return AuditLine(record: record, isRejection: true, connection: rejection.connection)
+    return AuditLine(record: record, isRejection: true, address: rejection.address)
   }
 }

@@ -10,7 +10,7 @@ import RoostWire
 /// user and a set of permissions.
 extension Server {
   static let missingCertificateMessage = """
-    rejected client: peer sent no certificate, which is required with --tls-clients require and \
+    peer sent no certificate, which is required with --tls-clients require and \
     while authentication is off
     """
 
@@ -84,6 +84,8 @@ extension Server {
   /// A client without monitoring permission receives only handshake and liveness information.
   mutating func sendStatus(to client: ClientTicket) {
     guard let failure = authorizationError(of: .monitor, by: client.credential) else {
+      // The report visits every connection.
+      charge(16 * connections.count, to: ConnectionID(token: client.connection))
       return sendReply(status(for: client.credential).encoded().span, to: client)
     }
     // Native clients use correlation ID 0 for liveness checks, which must always succeed.

@@ -76,16 +76,13 @@ extension Server {
     reschedule(id)
   }
 
-  /// Lifts the limits on a connection, unless its user already has too many.
+  /// Lifts the limits on a connection and charges it to its user, unless that user has no room.
   private mutating func didAuthenticate(_ id: ConnectionID, as credential: Credential) {
-    connections[id].authenticationDeadline = nil
-    guard replica.state.authorizationError(of: .administer, by: credential) != nil,
-      !connections.assign(
-        id,
-        to: replica.state.userID(of: credential),
-        limit: settings.connectionLimit
-      )
-    else { return }
+    guard !connections[id].isClosing else { return }
+    let isAdmitted = memory.belongs(connections[id].charge.account, to: payingUser(for: credential))
+    if isAdmitted || admit(id, as: credential) {
+      return connections[id].authenticationDeadline = nil
+    }
     metrics.increment(\.rejectedAtConnectionLimit)
     logThrottled(.info, "closing connection: its user has reached the connection quota")
     reject(id, .tooManyConnections)
@@ -115,27 +112,24 @@ extension Server {
         || connections[id].codecStatus.heldByteCount > 2 * Self.maxUnauthenticatedBufferBytes
     else { return }
     metrics.increment(\.oversizedFrames)
-    recordRejection(action: "request", code: .notAuthenticated, credential: .none, on: id)
     close(id, because: "request is too large for an unauthenticated client")
   }
 
   /// Closes a client that didn't authenticate in time, and restricts one whose credential is gone.
+  ///
+  /// Any other client is charged to the user of its latest credential from now on.
   mutating func checkAuthentication(of id: ConnectionID) {
-    guard let isValid = context.gate.isValid else {
-      return connections[id].authenticationDeadline = nil
-    }
+    guard let isValid = context.gate.isValid else { return didAuthenticate(id, as: .none) }
     let credential =
       connections[id].gate.acceptedCredential ?? connections[id].gate.uncheckedToken.take()
       ?? connections[id].gate.credential
     if isValid(credential) {
-      guard connections[id].gate.acceptedCredential == nil else {
-        return connections[id].authenticationDeadline = nil
-      }
       connections[id].gate.acceptedCredential = credential
       return didAuthenticate(id, as: credential)
     }
     connections[id].gate.acceptedCredential = nil
     guard let deadline = connections[id].authenticationDeadline else {
+      move(id, to: .strangers)
       return connections.markUnauthenticated(id, until: now.advanced(by: settings.frameTimeout))
     }
     guard now >= deadline else { return }

@@ -47,7 +47,7 @@ struct ClientFlow: Sendable {
   var inbox: [(delivery: Delivery, bytes: [UInt8])] = []
   var inboxByteCount = 0
   /// The queries that are waiting for room for their replies.
-  var deferredQueries = FIFOQueue<DeferredQuery>()
+  var deferredQueries = ReleasingQueue<DeferredQuery>()
 
   // Requests in flight.
   private(set) var requestCount = 0
@@ -59,7 +59,6 @@ struct ClientFlow: Sendable {
   var unroutedByteCount = 0
 
   // Memory.
-  var chargedByteCount = 0
   var overdraft: Overdraft?
   var isWaitingForMemory = false
   /// Whether the next deferred query's reply is larger than the connection's allowance.

@@ -1,42 +1,236 @@
 import RoostBase
 
-/// Bounds the memory that all client connections hold together.
+/// The party that a connection's memory and work are charged to.
 ///
-/// Each connection has a small allowance, and the pool counts only what it holds beyond that. While
-/// the pool is full, a connection that needs more must wait for an *overdraft*. Only a few
-/// overdrafts exist at a time, which keeps memory bounded and still lets large requests finish.
+/// Each user that is connected has an account. Without auth, all clients share one.
+struct AccountID: Hashable, Sendable {
+  let index: Int
+
+  /// The connections to and from other members.
+  static let members = AccountID(index: 0)
+  /// The inbound connections that haven't been read yet, which the connection limit bounds.
+  static let newcomers = AccountID(index: 1)
+  /// The strangers whose TLS handshake has been answered, which pay for their work here.
+  static let handshakes = AccountID(index: 2)
+  /// The other connections that haven't completed their handshake or authenticated.
+  static let strangers = AccountID(index: 3)
+
+  var isUser: Bool { index > Self.strangers.index }
+}
+
+/// The memory that is charged for one connection.
+struct MemoryCharge: Sendable {
+  var account = AccountID.members
+  /// The memory that stays until the client releases it, such as TLS state and watches.
+  var stateByteCount = 0
+  /// The requests and responses in transit.
+  var bufferByteCount = 0
+}
+
+/// Accounts for all memory that client connections hold, and bounds it.
+///
+/// *State* is rejected if its account has no room for it. A connection's first few KB of buffers,
+/// its *allowance*, count as state too, but are never refused.
+///
+/// *Buffers* beyond the allowance wait instead. While they fill their part of the pool, a
+/// connection that needs more must wait for an *overdraft*, unless its user holds few of them. Only
+/// a few overdrafts exist at a time, which keeps memory bounded and lets large requests finish.
 struct ClientMemoryPool: Sendable {
+  struct User: Hashable, Sendable {
+    let id: UInt64
+    let isAdmin: Bool
+  }
+
+  private struct Account: Sendable {
+    var user = User(id: 0, isAdmin: true)
+    var connectionCount = 0
+    var stateByteCount = 0
+    /// The part of `stateByteCount` that was within the user's share when it was added.
+    var grantedByteCount = 0
+    var bufferByteCount = 0
+    var waiters = FIFOQueue<ConnectionID>()
+  }
+
+  /// The state that each connection adds to its user's ceiling, which is enough for TLS.
+  private static let ceilingPerConnection = 32 << 10
+
+  /// The limit on the buffers beyond the allowances.
   let byteLimit: Int
   let allowance: Int
   private let backlogByteCount: Int
   private let maxOverdrafts: Int
+  private let userCeiling: Int
+  /// The size of the users' buffers beyond the allowances.
   private(set) var byteCount = 0
+  /// The size of the users' state.
+  private(set) var stateByteCount = 0
+  /// The limit on ``stateByteCount``, which is lower while the process is short of memory.
+  var stateByteLimit: Int
   /// The total size of all clients' requests in flight.
   var requestByteCount = 0
-  private(set) var overdrafts: [ConnectionID] = []
-  private var waiters = FIFOQueue<ConnectionID>()
+  private(set) var overdrafts: [(id: ConnectionID, account: AccountID)] = []
+
+  private var accounts = [Account](repeating: Account(), count: AccountID.strangers.index + 1)
+  private var accountsByUser: [User: AccountID] = [:]
+  private var freeAccounts: [AccountID] = []
+  /// The accounts that have waiters, in the order in which they get overdrafts.
+  private var waitingAccounts = FIFOQueue<AccountID>()
+  /// The number of connections of the users that aren't admins.
+  private var ordinaryConnectionCount = 0
 
   init(_ settings: ServerSettings) {
     (byteLimit, allowance) = (settings.maxClientBufferBytes, settings.clientAllowanceBytes)
     (backlogByteCount, maxOverdrafts) = (settings.requestBacklogBytes, settings.maxOverdrafts)
+    (stateByteLimit, userCeiling) = (settings.maxClientStateBytes, settings.maxUserStateBytes)
   }
+
+  // MARK: Charges
+
+  /// Returns a user's account, which exists until its last connection is removed.
+  mutating func account(of user: User) -> AccountID {
+    if let id = accountsByUser[user] { return id }
+    let id = freeAccounts.popLast() ?? AccountID(index: accounts.count)
+    if id.index == accounts.count { accounts.append(Account()) }
+    accounts[id.index].user = user
+    accountsByUser[user] = id
+    return id
+  }
+
+  mutating func add(_ charge: MemoryCharge) {
+    countConnections(1, in: charge.account)
+    update(from: MemoryCharge(account: charge.account), to: charge)
+  }
+
+  mutating func remove(_ charge: MemoryCharge) {
+    let id = charge.account
+    update(from: charge, to: MemoryCharge(account: id))
+    countConnections(-1, in: id)
+    guard id.isUser, accounts[id.index].connectionCount == 0 else { return }
+    accountsByUser[accounts[id.index].user] = nil
+    freeAccounts.append(id)
+  }
+
+  /// Records a change in the memory that one connection holds in the same account.
+  mutating func update(from old: MemoryCharge, to new: MemoryCharge) {
+    let index = new.account.index
+    var change = new.stateByteCount + new.bufferByteCount - old.stateByteCount - old.bufferByteCount
+    if new.account.isUser, max(old.bufferByteCount, new.bufferByteCount) > allowance {
+      let excess = max(new.bufferByteCount, allowance) - max(old.bufferByteCount, allowance)
+      byteCount += excess
+      accounts[index].bufferByteCount += excess
+      change -= excess
+    }
+    guard change != 0 else { return }
+    if new.account.isUser { stateByteCount += change }
+    accounts[index].stateByteCount += change
+    let total = accounts[index].stateByteCount
+    if total < accounts[index].grantedByteCount || change > 0 && hasStateRoom(for: new.account) {
+      accounts[index].grantedByteCount = total
+    }
+  }
+
+  private mutating func countConnections(_ count: Int, in id: AccountID) {
+    accounts[id.index].connectionCount += count
+    if !isAdmin(id) { ordinaryConnectionCount += count }
+  }
+
+  // MARK: State
+
+  func stateByteCount(of id: AccountID) -> Int { accounts[id.index].stateByteCount }
+
+  func isAdmin(_ id: AccountID) -> Bool { accounts[id.index].user.isAdmin }
+
+  func belongs(_ id: AccountID, to user: User) -> Bool {
+    id.isUser && accounts[id.index].user == user
+  }
+
+  /// Returns the state that an account may add, which is negative if it exceeds its share.
+  ///
+  /// A user's share is three quarters of what the others have left, up to a ceiling. An admin may
+  /// take all that is left, and a sixteenth of the limit in any case.
+  func freeStateByteCount(of id: AccountID) -> Int {
+    guard id.isUser else { return .max }
+    let (free, used) = (stateByteLimit - stateByteCount, stateByteCount(of: id))
+    guard !isAdmin(id) else { return max(free, stateByteLimit / 16 - used) }
+    let ceiling = userCeiling + accounts[id.index].connectionCount * Self.ceilingPerConnection
+    return min((3 * free - used) / 4, ceiling - used)
+  }
+
+  /// Returns whether all the state that is charged to an account is within its share.
+  func hasStateRoom(for id: AccountID) -> Bool { freeStateByteCount(of: id) >= 0 }
+
+  /// Returns whether a user has over three quarters of the connections that the others have left.
+  func hasTooManyConnections(_ id: AccountID, limit: Int) -> Bool {
+    !isAdmin(id) && accounts[id.index].connectionCount > 3 * (limit - ordinaryConnectionCount)
+  }
+
+  /// Returns the user that has grown furthest beyond what it was granted, if that takes more than
+  /// is left for the others, and the size to which that user must shrink.
+  ///
+  /// Choosing the largest user instead would let a smaller one have it disconnected. The grants
+  /// shrink in proportion if the state is over a limit that is below `fullLimit`.
+  func overdrawnAccount(fullLimit: Int) -> (id: AccountID, byteLimit: Int)? {
+    let free = stateByteLimit - stateByteCount
+    let scale = free < 0 ? Double(stateByteLimit) / Double(fullLimit) : 1
+    var worst = (id: AccountID.members, excess: 0)
+    for (index, account) in accounts.enumerated() where free < 0 || !account.user.isAdmin {
+      let id = AccountID(index: index)
+      let excess = account.stateByteCount - Int(Double(account.grantedByteCount) * scale)
+      if id.isUser, excess > worst.excess { worst = (id, excess) }
+    }
+    guard worst.excess > max(free, 0) else { return nil }
+    let excess = min(worst.excess, (worst.excess - free) / 2 + stateByteLimit / 16)
+    return (worst.id, stateByteCount(of: worst.id) - excess)
+  }
+
+  // MARK: Buffers
 
   var isFull: Bool { byteCount >= byteLimit }
   var hasRequestBacklog: Bool { requestByteCount > backlogByteCount }
-  /// Whether ``nextWaiter()`` would return a connection.
-  var canWakeWaiter: Bool { !waiters.isEmpty && (!isFull || overdrafts.count < maxOverdrafts) }
 
-  /// Records a change in the number of bytes that one connection holds.
-  mutating func update(from old: Int, to new: Int) {
-    byteCount += max(new - allowance, 0) - max(old - allowance, 0)
+  /// Returns whether an account's buffers may grow.
+  ///
+  /// A user that holds little may exceed the limit, so that another user can't make it wait.
+  func hasBufferRoom(for id: AccountID) -> Bool {
+    !isFull
+      || 8 * accounts[id.index].bufferByteCount < max(3 * byteLimit - byteCount, byteLimit / 4)
   }
 
-  mutating func addWaiter(_ id: ConnectionID) { waiters.append(id) }
+  mutating func addWaiter(_ id: ConnectionID, of account: AccountID) {
+    if accounts[account.index].waiters.isEmpty { waitingAccounts.append(account) }
+    accounts[account.index].waiters.append(id)
+  }
 
-  /// Dequeues a connection that may continue, which needs an overdraft if the pool is still full.
-  mutating func nextWaiter() -> ConnectionID? { canWakeWaiter ? waiters.popFirst() : nil }
+  /// Dequeues a connection that may continue, which needs an overdraft if its account has no room.
+  mutating func nextWaiter() -> ConnectionID? {
+    for _ in 0..<waitingAccounts.count {
+      guard let account = waitingAccounts.popFirst() else { break }
+      let mayWake = hasBufferRoom(for: account) || mayOverdraw(account)
+      let id = mayWake ? accounts[account.index].waiters.popFirst() : nil
+      if !accounts[account.index].waiters.isEmpty { waitingAccounts.append(account) }
+      if let id { return id }
+    }
+    return nil
+  }
 
-  mutating func grantOverdraft(to id: ConnectionID) { overdrafts.append(id) }
+  /// Returns whether an account may get another overdraft.
+  ///
+  /// One user can't take them all, because the first of each account comes from a second set.
+  private func mayOverdraw(_ id: AccountID) -> Bool {
+    guard overdrafts.contains(where: { $0.account == id }) else {
+      return overdrafts.count < 2 * maxOverdrafts
+    }
+    return overdrafts.count < maxOverdrafts && byteCount < 2 * byteLimit
+  }
 
-  mutating func endOverdraft(of id: ConnectionID) { overdrafts.removeAll { $0 == id } }
+  /// Returns whether an overdraft must end, because there is only room for each account's first.
+  func isSurplus(overdraftOf id: ConnectionID, in account: AccountID) -> Bool {
+    byteCount >= 2 * byteLimit && overdrafts.first { $0.account == account }?.id != id
+  }
+
+  mutating func grantOverdraft(to id: ConnectionID, of account: AccountID) {
+    overdrafts.append((id, account))
+  }
+
+  mutating func endOverdraft(of id: ConnectionID) { overdrafts.removeAll { $0.id == id } }
 }

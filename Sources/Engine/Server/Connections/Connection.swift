@@ -38,6 +38,20 @@ package struct Connection: Sendable {
     case member(NodeID)
   }
 
+  /// The memory that a connection retains outside its codec and its buffers.
+  struct RetainedMemory: Sendable {
+    /// The driver's TLS state.
+    var transportByteCount = 0
+    /// The watches, session routes, and retry slots, as of their last measurement.
+    var tableByteCount = 0
+    /// The watches that have been requested but haven't started yet.
+    var pendingWatchByteCount = 0
+
+    var byteCount: Int {
+      Server.connectionByteCount + transportByteCount + tableByteCount + pendingWatchByteCount
+    }
+  }
+
   /// The number of times the slot has been reused.
   var generation: UInt32 = 0
   package var exists = true
@@ -53,6 +67,8 @@ package struct Connection: Sendable {
   var phase: Phase
   package var peer = Peer.unknown
   package var source: ConnectionSource
+  /// The IP address of an inbound connection, or `nil` if it has none.
+  var address: String?
   /// Whether the connection uses TLS.
   package var isEncrypted = false
   /// The peer's certificate, or `nil` if it didn't present one.
@@ -62,8 +78,13 @@ package struct Connection: Sendable {
   var gate = AuthenticationGate.ConnectionState()
   /// The time by which the client must authenticate, or `nil` if it needn't.
   var authenticationDeadline: Instant?
-  /// The user whose connection quota this connection counts against, if any.
-  var user: UInt64?
+  var charge = MemoryCharge()
+  var retained = RetainedMemory()
+  var accountChangedAt = Instant(nanoseconds: 0)
+  /// Whether the TLS client knew this node's member hint.
+  var hasMemberHint = false
+  /// Whether the node has done the expensive part of a TLS handshake.
+  var hasAnsweredHandshake = false
   var flow = ClientFlow()
   /// The earliest pending entry for this connection in the codec timer queue.
   var timerDeadline = Instant.distantFuture

@@ -87,6 +87,7 @@ struct CodecStatus: Sendable {
   var isPaused = false
   var hasPendingWork = false
   var heldByteCount = 0
+  var retainedByteCount = 0
   var unsentByteCount = 0
 
   init() {}
@@ -95,6 +96,7 @@ struct CodecStatus: Sendable {
     isPaused = codec.isPaused
     hasPendingWork = codec.hasPendingWork
     heldByteCount = codec.heldByteCount
+    retainedByteCount = codec.retainedByteCount + MemoryLayout.size(ofValue: codec)
     unsentByteCount = codec.unsentByteCount
   }
 }

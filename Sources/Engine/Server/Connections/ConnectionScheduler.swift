@@ -2,11 +2,40 @@ import RoostBase
 
 /// Decides which connection to serve next, and meters the work done for clients in each turn.
 ///
-/// Members go first. Clients are served round-robin in three classes: those that renew sessions or
+/// Members go first. The accounts then share the turn equally, however many connections each has,
+/// except that the unauthenticated ones get less. An account that overruns its part, such as with a
+/// TLS handshake, owes the difference and sits out later turns.
+///
+/// An account's clients are served round-robin in three classes: those that renew sessions or
 /// leases, other light clients, and heavy clients, which get one slice of work per turn. The caller
 /// skips connections that closed while queued.
 struct ConnectionScheduler: Sendable {
   enum Priority: Sendable { case renewing, light, heavy }
+
+  /// The clients of one account that have work.
+  private struct Queue: Sendable {
+    var renewing = FIFOQueue<ConnectionID>()
+    var light = FIFOQueue<ConnectionID>()
+    /// The heavy clients, each with the turn that it must wait out.
+    var heavy = FIFOQueue<(id: ConnectionID, turn: UInt64)>()
+    var debt = 0
+    /// Whether the account is waiting, being served, or was served in this turn.
+    var isActive = false
+  }
+
+  /// The part of a turn that belongs to one account, in terms of `spent`.
+  private struct Visit: Sendable {
+    let account: AccountID
+    let start: Int
+    let end: Int
+    /// The point at which heavy clients stop being served.
+    var heavyEnd: Int?
+  }
+
+  private static let minQuantum = 16 << 10
+  /// The limit on a debt, since a measured cost includes any time that the process was stopped.
+  private static let maxDebt = 8 * WorkBudget.maxAtomicCost
+  private static let closeCost = 16 << 10
 
   static let maxReadSize = 1 << 18
 
@@ -22,14 +51,19 @@ struct ConnectionScheduler: Sendable {
   private(set) var memberByteCount = 0
 
   private var members = FIFOQueue<ConnectionID>()
-  private var renewing = FIFOQueue<ConnectionID>()
-  private var light = FIFOQueue<ConnectionID>()
-  private var heavy = FIFOQueue<ConnectionID>()
-  /// The connections that must wait for the next turn.
+  /// The members that must wait for the next turn.
   private var postponedMembers: [ConnectionID] = []
-  private var postponedClients: [ConnectionID] = []
-  /// The value of `spent` at which this turn stops serving heavy clients.
-  private var heavyLimit: Int?
+  /// The queues, indexed by account.
+  private var queues = [Queue](repeating: Queue(), count: AccountID.strangers.index + 1)
+  /// The queue of ``AccountID/newcomers``.
+  private var newcomers = NewcomerQueue()
+  private var admitsNewcomers = true
+  private var waitingAccounts = FIFOQueue<AccountID>()
+  /// The accounts that have had their part of this turn and still have work.
+  private var servedAccounts: [AccountID] = []
+  private var visit: Visit?
+  private var visitCount = 0
+  private var closeCount = 0
 
   init(_ settings: ServerSettings) {
     (inputLimit, memberBytesPerTurn) = (settings.turnBudget, settings.memberBytesPerTurn)
@@ -41,21 +75,29 @@ struct ConnectionScheduler: Sendable {
   var heavyThreshold: Int { inputLimit / 16 }
   var remaining: Int { max(2 * inputLimit - spent, 0) }
 
+  /// Whether this turn has time to close another connection on the server's own initiative.
+  var canClose: Bool { closeCount < WorkBudget.maxAtomicCost / 2 / Self.closeCost }
+
   var hasPendingWork: Bool {
-    !(renewing.isEmpty && light.isEmpty && heavy.isEmpty && postponedClients.isEmpty
-      && postponedMembers.isEmpty)
+    !(waitingAccounts.isEmpty && servedAccounts.isEmpty && postponedMembers.isEmpty)
   }
 
   mutating func beginTurn() {
     turn += 1
-    (spent, memberByteCount, heavyLimit) = (0, 0, nil)
+    endVisit()
+    (spent, memberByteCount, visitCount, closeCount) = (0, 0, 0, 0)
     for id in postponedMembers { members.append(id) }
-    for id in postponedClients { heavy.append(id) }
+    for account in servedAccounts { waitingAccounts.append(account) }
     postponedMembers.removeAll(keepingCapacity: true)
-    postponedClients.removeAll(keepingCapacity: true)
+    servedAccounts.removeAll(keepingCapacity: true)
   }
 
   mutating func charge(_ work: Int) { spent += work }
+
+  mutating func didClose() {
+    closeCount += 1
+    spent += Self.closeCost
+  }
 
   mutating func didReadFromMember(byteCount: Int) { memberByteCount += byteCount }
 
@@ -67,33 +109,124 @@ struct ConnectionScheduler: Sendable {
     }
   }
 
-  mutating func enqueue(client id: ConnectionID, _ priority: Priority) {
+  mutating func enqueue(client id: ConnectionID, of account: AccountID, _ priority: Priority) {
+    while queues.count <= account.index { queues.append(Queue()) }
     switch priority {
-    case .renewing: renewing.append(id)
-    case .light: light.append(id)
-    case .heavy: postponedClients.append(id)
+    case .renewing: queues[account.index].renewing.append(id)
+    case .light: queues[account.index].light.append(id)
+    case .heavy: queues[account.index].heavy.append((id, turn))
     }
+    activate(account)
+  }
+
+  mutating func enqueue(newcomer id: ConnectionID, from address: String?) {
+    newcomers.append(id, from: address)
+    activate(.newcomers)
+  }
+
+  /// Starts or stops serving the connections that haven't been answered yet.
+  mutating func setAdmitsNewcomers(_ admits: Bool) {
+    admitsNewcomers = admits
+    if admits, !newcomers.isEmpty { activate(.newcomers) }
+  }
+
+  /// Removes the closed connections that a steady stream of newer ones would keep queued.
+  mutating func removeNewcomers(missingFrom connections: ConnectionTable) {
+    newcomers.removeAll(missingFrom: connections)
   }
 
   mutating func nextMember() -> ConnectionID? { members.popFirst() }
 
   /// Dequeues a client, or returns `nil` if none may be served in this turn.
   ///
-  /// The lower classes each go first in one of every four turns, so that they can't starve.
+  /// All work until the next call counts toward that client's account.
   mutating func nextClient() -> ConnectionID? {
-    guard spent < inputLimit else { return nil }
-    if turn % 4 == 0, let id = nextHeavyClient() { return id }
-    if turn % 4 == 2, spent < slice, let id = light.popFirst() { return id }
-    return renewing.popFirst() ?? light.popFirst() ?? nextHeavyClient()
+    while spent < inputLimit {
+      if let visit, spent < visit.end, let id = nextClient(in: visit) { return id }
+      endVisit()
+      guard let account = waitingAccounts.popFirst() else { break }
+      let rivalCount = waitingAccounts.count + visitCount
+      visitCount += 1
+      let quantum = inputLimit / max(rivalCount + 1, account.isUser ? 1 : 8)
+      let debt = rivalCount == 0 ? 0 : queues[account.index].debt
+      let end = spent + max(quantum, Self.minQuantum) - debt
+      visit = Visit(account: account, start: spent, end: end)
+    }
+    endVisit()
+    return nil
+  }
+
+  private mutating func activate(_ account: AccountID) {
+    guard !queues[account.index].isActive else { return }
+    queues[account.index].isActive = true
+    waitingAccounts.append(account)
+  }
+
+  private mutating func endVisit() {
+    guard let visit = visit.take() else { return }
+    let index = visit.account.index
+    queues[index].debt = min(max(spent - visit.end, 0), Self.maxDebt)
+    let isIdle =
+      visit.account == .newcomers
+      ? newcomers.isEmpty || !admitsNewcomers
+      : queues[index].renewing.isEmpty && queues[index].light.isEmpty && queues[index].heavy.isEmpty
+    if isIdle { queues[index].isActive = false } else { servedAccounts.append(visit.account) }
+  }
+
+  /// Dequeues one of an account's clients.
+  ///
+  /// The lower classes each go first in one of every four turns, so that they can't starve.
+  private mutating func nextClient(in visit: Visit) -> ConnectionID? {
+    guard visit.account != .newcomers else { return admitsNewcomers ? newcomers.pop() : nil }
+    let index = visit.account.index
+    if turn % 4 == 0, let id = nextHeavyClient(index) { return id }
+    if turn % 4 == 2, spent - visit.start < slice, let id = queues[index].light.popFirst() {
+      return id
+    }
+    return queues[index].renewing.popFirst() ?? queues[index].light.popFirst()
+      ?? nextHeavyClient(index)
   }
 
   /// Dequeues a heavy client.
   ///
-  /// They share one slice per turn, which keeps turns short for others.
-  private mutating func nextHeavyClient() -> ConnectionID? {
-    guard !heavy.isEmpty else { return nil }
-    let limit = heavyLimit ?? spent + slice
-    heavyLimit = limit
-    return spent < limit ? heavy.popFirst() : nil
+  /// An account's heavy clients share one slice per turn, which keeps turns short for others.
+  private mutating func nextHeavyClient(_ index: Int) -> ConnectionID? {
+    guard let first = queues[index].heavy.first, first.turn < turn else { return nil }
+    let end = visit?.heavyEnd ?? spent + slice
+    visit?.heavyEnd = end
+    return spent < end ? queues[index].heavy.popFirst()?.id : nil
+  }
+}
+
+/// The connections that are waiting for the node to start their handshakes.
+///
+/// Addresses take turns, so that a flood from some doesn't keep out the others. The newest
+/// connection of an address goes first, because in a backlog the oldest are about to give up.
+private struct NewcomerQueue: Sendable {
+  private var stacks: [String?: [ConnectionID]] = [:]
+  private var addresses = FIFOQueue<String?>()
+
+  var isEmpty: Bool { addresses.isEmpty }
+
+  mutating func append(_ id: ConnectionID, from address: String?) {
+    if stacks[address] == nil { addresses.append(address) }
+    stacks[address, default: []].append(id)
+  }
+
+  mutating func pop() -> ConnectionID? {
+    while let address = addresses.popFirst() {
+      let id = stacks[address]?.popLast()
+      if stacks[address]?.isEmpty == true {
+        stacks[address] = nil
+      } else {
+        addresses.append(address)
+      }
+      if let id { return id }
+    }
+    return nil
+  }
+
+  mutating func removeAll(missingFrom connections: ConnectionTable) {
+    stacks = stacks.mapValues { $0.filter(connections.contains) }
   }
 }

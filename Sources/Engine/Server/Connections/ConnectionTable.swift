@@ -17,16 +17,14 @@ struct ConnectionTable: Sendable {
 
   /// The maximum number of session routes per connection.
   ///
-  /// Adding a route beyond this limit evicts the oldest one.
+  /// Adding a route beyond this limit evicts the oldest one. This bounds the cost of moving one.
   static let maxSessionsPerConnection = 4096
+  static let routeByteCount = 128
 
   private let addressOnlyMarker = AddressOnlyMarker()
   private var slots: [Connection] = []
   private var freeSlots: [Int] = []
   private var sessionRoutes: [RouteKey: SessionRoute] = [:]
-  /// The number of connections of each user that has a quota.
-  private var countsByUser: [UInt64: Int] = [:]
-  private var assignedCount = 0
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
   /// The connections that may not have completed their handshake or authenticated yet.
@@ -104,30 +102,11 @@ struct ConnectionTable: Sendable {
     addPendingHandshake(id)
   }
 
-  /// Counts a connection against a user's quota, or returns `false` if the quota is used up.
-  ///
-  /// A user may take three quarters of the slots that other users have left free.
-  mutating func assign(_ id: ConnectionID, to user: UInt64, limit: Int) -> Bool {
-    unassign(id)
-    guard countsByUser[user, default: 0] < 3 * (limit - assignedCount - 1) else { return false }
-    self[id].user = user
-    countsByUser[user, default: 0] += 1
-    assignedCount += 1
-    return true
-  }
-
-  private mutating func unassign(_ id: ConnectionID) {
-    guard let user = self[id].user.take(), let count = countsByUser[user] else { return }
-    countsByUser[user] = count > 1 ? count - 1 : nil
-    assignedCount -= 1
-  }
-
   /// Removes an existing connection and releases its buffers and session routes.
   mutating func remove(_ id: ConnectionID) {
     for session in self[id].sessions where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
-    unassign(id)
     self[id] = Connection(
       generation: id.generation,
       exists: false,

@@ -48,6 +48,11 @@ struct RetryQueue: Sendable {
   /// Returns the total size of the request bodies retained for a connection.
   func byteCount(on id: ConnectionID) -> Int { contains(id) ? slots[id.slot].byteCount : 0 }
 
+  /// Returns the size of a connection's table, which stays as large as its largest burst.
+  func tableByteCount(on id: ConnectionID) -> Int {
+    contains(id) ? slots[id.slot].requests.capacity * 2 * MemoryLayout<RetryableRequest>.stride : 0
+  }
+
   /// Retains a request until its final reply, if it has a retry timeout.
   mutating func track(
     _ request: CodecRequest,

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostRaft
 import RoostReplica
 import RoostWire
 
@@ -10,8 +11,12 @@ extension Server {
   package static let maxReadSize = ConnectionScheduler.maxReadSize
 
   /// Registers an inbound connection, or returns `nil` if the server is full and must drop it.
-  package mutating func didAccept(from source: ConnectionSource = .network) -> ConnectionID? {
+  package mutating func didAccept(
+    from source: ConnectionSource = .network,
+    address: String? = nil
+  ) -> ConnectionID? {
     metrics.increment(\.acceptedConnections)
+    scheduler.charge(2 * Self.systemCallCost)
     let limit = settings.connectionLimit + Self.rejectionHeadroom
     evictPendingHandshakes(below: limit)
     guard connections.count < limit else {
@@ -22,9 +27,12 @@ extension Server {
     let id = connections.add(
       Connection(codec: .undecided, phase: .handshaking(until: deadline), source: source)
     )
-    // These clients already have full access to the node's files.
-    if source == .thisProcess || source == .dataDirectory {
+    connections[id].address = address
+    if source.isOwner {
       connections[id].gate.credential = .owner
+      _ = admit(id, as: .owner)
+    } else {
+      move(id, to: .newcomers)
     }
     connections[id].gate.isPrivate = source != .network
     if context.gate.isValid != nil, connections[id].gate.credential != .owner {
@@ -41,6 +49,53 @@ extension Server {
     logThrottled(.error, "\(reason): pausing new connections for 1 second")
     timers.scheduleAcceptRetry(at: now.advanced(by: .seconds(1)))
     steps.append(.listen(false))
+  }
+
+  /// Charges for a TLS operation, whether or not it yielded plaintext.
+  ///
+  /// - Parameters:
+  ///   - id: The connection.
+  ///   - nanoseconds: The time that the operation took, which its size doesn't predict.
+  ///   - heldByteCount: The memory that the connection's TLS state takes now.
+  ///   - hasAnswered: Whether the node has sent its part of the handshake.
+  package mutating func didUseTLS(
+    on id: ConnectionID,
+    nanoseconds: Int,
+    heldByteCount: Int,
+    hasAnswered: Bool
+  ) {
+    guard hasConnection(id), !connections[id].isMember else { return }
+    charge(nanoseconds, to: id)
+    connections[id].hasAnsweredHandshake = hasAnswered
+    guard connections[id].retained.transportByteCount != heldByteCount else { return }
+    connections[id].retained.transportByteCount = heldByteCount
+    updateMemoryUsage(of: id)
+  }
+
+  /// Returns the member hint to offer as an ALPN protocol on an outbound connection, if any.
+  ///
+  /// Until its handshake is done, a member looks like any stranger, and may even share their
+  /// address. The hint lets it skip their queue, and grants nothing else. It is derived from the
+  /// receiver's incarnation, which strangers don't know.
+  package func memberHint(for id: ConnectionID) -> [UInt8]? {
+    let member = peers.member(dialedOn: id).flatMap { replica.consensus.membership[$0] }
+    return member.flatMap { Self.memberHint(of: $0.incarnation) }
+  }
+
+  /// Looks for this node's member hint in the start of a TLS handshake that hasn't been read yet.
+  package mutating func didPeek(at hello: ArraySlice<UInt8>, on id: ConnectionID) {
+    guard hasConnection(id), let hint = Self.memberHint(of: replica.consensus.incarnation) else {
+      return
+    }
+    connections[id].hasMemberHint = hello.indices.contains {
+      hello[$0] == hint[0] && hello[$0...].starts(with: hint)
+    }
+  }
+
+  private static func memberHint(of incarnation: Incarnation) -> [UInt8]? {
+    guard incarnation != .zero else { return nil }
+    let prefix = Array("roost-".utf8)
+    return prefix + SHA256.hash((prefix + incarnation.encoded())[...]).prefix(16)
   }
 
   /// Records a completed TLS handshake.
@@ -163,6 +218,7 @@ extension Server {
   /// Removes a connection and instructs the driver to close its socket.
   mutating func close(_ id: ConnectionID, because reason: String? = nil) {
     guard hasConnection(id) else { return }
+    if let reason, !peers.isLink(id) { reportClosure(of: id, because: reason) }
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
     if connections[id].hasWatches { replica.removeWatches(id.token) }
     var peer = peers.member(dialedOn: id)
@@ -172,7 +228,8 @@ extension Server {
     }
     if let peer { checkForFailure(of: peer) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
-    memory.update(from: connections[id].flow.chargedByteCount, to: 0)
+    memory.remove(connections[id].charge)
+    scheduler.didClose()
     memory.requestByteCount -= connections[id].flow.reservedByteCount
     if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
     if let name = connections[id].workerName {
@@ -181,10 +238,6 @@ extension Server {
       steps.append(.close(id))
     }
     connections.remove(id)
-    if let loss = peers.didLose(id, because: reason, now: now) {
-      handleLinkLoss(loss)
-    } else if let reason {
-      logThrottled(.info, "closing connection: \(reason)")
-    }
+    if let loss = peers.didLose(id, because: reason, now: now) { handleLinkLoss(loss) }
   }
 }

@@ -27,7 +27,7 @@ extension Server {
     if connections[id].isMember {
       scheduler.didReadFromMember(byteCount: bytes.count)
     } else {
-      charge(Self.systemCallCost + bytes.count / 4, to: id)
+      charge(bytes.count / 4, to: id)
       connections[id].gate.rejection = nil
       if connections[id].outbox.pendingByteCount == 0 { connections[id].flow.progressAt = now }
     }
@@ -122,7 +122,10 @@ extension Server {
     defer { swap(&output, &scratchOutput) }
     output.removeAll()
     let count = connections[id].parse(input, &context, &output)
-    if let handshake = output.handshake { handleHandshake(handshake, on: id) }
+    if let handshake = output.handshake {
+      handleHandshake(handshake, on: id)
+      if hasConnection(id), connections[id].isMember { move(id, to: .members) }
+    }
     for request in output.requests {
       let body = input.extracting(request.body)
       guard mayHandleRequest(on: id), handleFrame(request, body, on: id) else {
@@ -218,7 +221,7 @@ extension Server {
     guard connections[id].peer == .client || peers.isLink(id) == false else {
       return close(id, because: "\(error)")
     }
-    logThrottled(.info, "closing connection: \(error)")
+    reportClosure(of: id, because: "\(error)")
     // Flush the replies to earlier requests before closing.
     connections[id].isClosing = true
     connections.scheduleFlush(id)

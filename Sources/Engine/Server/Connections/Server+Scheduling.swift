@@ -43,11 +43,25 @@ extension Server {
       // The connection became a member's while it was queued.
       let shouldRead = connections[id].isMember ? connections[id].isReadable : serve(id)
       guard hasConnection(id) else { continue }
-      if shouldRead { connections[id].isReadable = false }
+      if shouldRead { beginRead(on: id) }
       reschedule(id)
       if shouldRead { return id }
     }
     return nil
+  }
+
+  /// Charges for a read, which may not yield any input.
+  private mutating func beginRead(on id: ConnectionID) {
+    connections[id].isReadable = false
+    charge(Self.systemCallCost, to: id)
+    guard connections[id].charge.account == .newcomers else { return }
+    // The time in the queue doesn't count against the client.
+    let deadline = now.advanced(by: settings.handshakeTimeout)
+    connections[id].phase = .handshaking(until: deadline)
+    if connections[id].authenticationDeadline != nil {
+      connections[id].authenticationDeadline = deadline
+    }
+    move(id, to: .strangers)
   }
 
   /// Runs a client's pending work, and returns whether to read from its socket.
@@ -89,10 +103,10 @@ extension Server {
     let canProceed = mayAllocate(id) && (hasOtherWork || mayServeNextQuery(id))
     if canProceed || !connections[id].flow.inbox.isEmpty {
       connections[id].flow.isScheduled = true
-      scheduler.enqueue(client: id, priority(of: id))
+      enqueue(id)
     } else if !connections[id].flow.isWaitingForMemory {
       connections[id].flow.isWaitingForMemory = true
-      memory.addWaiter(id)
+      memory.addWaiter(id, of: connections[id].charge.account)
     }
   }
 
@@ -104,9 +118,28 @@ extension Server {
       && !connections[id].codec.isAwaitingWorker
   }
 
-  private func priority(of id: ConnectionID) -> ConnectionScheduler.Priority {
-    guard connections[id].flow.work < scheduler.heavyThreshold else { return .heavy }
-    return connections[id].flow.sendsRenewals ? .renewing : .light
+  private mutating func enqueue(_ id: ConnectionID) {
+    let account = connections[id].charge.account
+    guard account.isUser else {
+      let queue = queue(for: id)
+      guard queue == .newcomers else { return scheduler.enqueue(client: id, of: queue, .light) }
+      return scheduler.enqueue(newcomer: id, from: connections[id].address)
+    }
+    let priority: ConnectionScheduler.Priority =
+      connections[id].flow.work >= scheduler.heavyThreshold
+      ? .heavy : connections[id].flow.sendsRenewals ? .renewing : .light
+    scheduler.enqueue(client: id, of: account, priority)
+  }
+
+  /// Returns the account that pays for an unauthenticated connection's next step.
+  ///
+  /// Each stage has its own, so that a login or a health check doesn't wait behind handshakes.
+  private func queue(for id: ConnectionID) -> AccountID {
+    guard !connections[id].hasMemberHint else { return .members }
+    guard connections[id].retained.transportByteCount > 0, !connections[id].isEncrypted,
+      connections[id].charge.account == .strangers
+    else { return connections[id].charge.account }
+    return connections[id].hasAnsweredHandshake ? .handshakes : .newcomers
   }
 
   // MARK: Backpressure
@@ -186,80 +219,8 @@ extension Server {
   func mustDropReply(byteCount: Int, on id: ConnectionID) -> Bool {
     guard byteCount > memory.allowance else { return false }
     let backlog = connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount
-    return backlog > 8 * settings.outboxByteLimit || memory.byteCount > 2 * memory.byteLimit
-  }
-
-  // MARK: Memory
-
-  /// The bytes that clients hold in buffers and queues, beyond each connection's small allowance.
-  package var clientMemoryByteCount: Int { memory.byteCount }
-
-  mutating func updateMemoryUsage(of id: ConnectionID) {
-    // Read one field at a time, because a method of `Connection` would copy the whole value.
-    var byteCount = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
-    byteCount += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
-    if connections[id].codec.isTranslated {
-      byteCount += connections[id].codecStatus.heldByteCount + connections[id].flow.inboxByteCount
-      byteCount += retries.byteCount(on: id)
-    }
-    memory.update(from: connections[id].flow.chargedByteCount, to: byteCount)
-    connections[id].flow.chargedByteCount = byteCount
-  }
-
-  func hasUnrestrictedMemory(_ id: ConnectionID) -> Bool {
-    !memory.isFull || connections[id].flow.overdraft != nil
-  }
-
-  /// Returns whether a frontend must not run even within its allowance.
-  ///
-  /// A frontend can turn a short request into a large write, so its allowance isn't a bound.
-  func isMemoryExhausted(for id: ConnectionID) -> Bool {
-    memory.byteCount / 2 > memory.byteLimit && !hasUnrestrictedMemory(id)
-  }
-
-  func mayAllocate(_ id: ConnectionID) -> Bool {
-    if hasUnrestrictedMemory(id) { return true }
-    let isUnbounded =
-      isMemoryExhausted(for: id) && connections[id].codec.isTranslated
-      && connections[id].codecStatus.hasPendingWork
-    return !isUnbounded && connections[id].flow.chargedByteCount < memory.allowance
-  }
-
-  func mayServeNextQuery(_ id: ConnectionID) -> Bool {
-    hasUnrestrictedMemory(id)
-      || !connections[id].flow.hasLargeQuery
-        && connections[id].flow.chargedByteCount + connections[id].flow.unroutedByteCount
-          < memory.allowance
-  }
-
-  /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
-  mutating func rebalanceMemory() {
-    for id in memory.overdrafts {
-      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
-      let byteCount = connections[id].flow.chargedByteCount
-      let isRepaid = byteCount <= max(overdraft.baseByteCount, memory.allowance)
-      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
-      let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
-      guard isRepaid || hasExpired || !memory.isFull else { continue }
-      connections[id].flow.overdraft = nil
-      memory.endOverdraft(of: id)
-    }
-    while let id = memory.nextWaiter() {
-      guard hasConnection(id) else { continue }
-      connections[id].flow.isWaitingForMemory = false
-      if !hasUnrestrictedMemory(id) {
-        let byteCount = connections[id].flow.chargedByteCount
-        connections[id].flow.overdraft = ClientFlow.Overdraft(
-          baseByteCount: byteCount,
-          deadline: now.advanced(by: Self.stallTimeout)
-        )
-        memory.grantOverdraft(to: id)
-      }
-      reschedule(id)
-      if !connections[id].flow.isScheduled { connections[id].flow.overdraft?.isUsed = true }
-    }
-    // Watches get some memory beyond the limit, so that a busy node still replays their history.
-    replica.setClientMemoryLow(memory.byteCount > memory.byteLimit + memory.byteLimit / 8)
+    return backlog > 8 * settings.outboxByteLimit
+      || memory.byteCount > 2 * memory.byteLimit && !hasBufferRoom(id)
   }
 
   // MARK: Stalled connections
@@ -274,7 +235,7 @@ extension Server {
       connections[id].flow.requestCount == 0 && !connections[id].flow.isScheduled
       && !connections[id].flow.isWaitingForMemory
     let holdsMemory =
-      connections[id].flow.chargedByteCount >= Outbox.highWaterMark
+      connections[id].charge.bufferByteCount >= Outbox.highWaterMark
       || connections[id].flow.overdraft != nil
     if !hasOutput, !(isIdle && holdsMemory) { connections[id].flow.progressAt = now }
     // The kernel reports a socket as writable only after much of its buffer has drained, so try a
@@ -293,10 +254,10 @@ extension Server {
       let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
       if isBlocked, duration >= settings.frameTimeout {
         if memory.byteCount > target { closeStalled(id) }
-      } else if duration >= min(Self.stallTimeout, settings.frameTimeout),
-        connections[id].flow.chargedByteCount > memory.allowance
+      } else if duration >= min(Self.stallTimeout, settings.frameTimeout), !hasBufferRoom(id),
+        connections[id].charge.bufferByteCount > memory.allowance
       {
-        let weight = duration / .seconds(1) * Double(connections[id].flow.chargedByteCount)
+        let weight = duration / .seconds(1) * Double(connections[id].charge.bufferByteCount)
         candidates.append((id, weight))
       }
     }
@@ -308,6 +269,7 @@ extension Server {
   }
 
   private mutating func closeStalled(_ id: ConnectionID) {
+    guard scheduler.canClose else { return }
     metrics.increment(\.slowConsumers)
     close(id, because: "the client stopped reading replies or sending its request")
   }

@@ -26,7 +26,7 @@ extension Server {
       reject(id, .tlsRequired)
     } else if isMissingCertificate, !connections[id].codec.servesProbes {
       metrics.increment(\.rejectedHandshakes)
-      logThrottled(.info, Self.missingCertificateMessage)
+      reportClosure(of: id, because: Self.missingCertificateMessage)
       reject(id, .clientCertificateRequired)
     } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
@@ -57,6 +57,7 @@ extension Server {
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
     context.isInputBacklogged = connections[id].bufferedByteCount >= settings.readAheadLimit
     context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
+    context.freeStateByteCount = memory.freeStateByteCount(of: connections[id].charge.account)
     connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
     connections[id].flow.needsInput = false
     var output = CodecOutput()
@@ -82,7 +83,7 @@ extension Server {
       retries.track(request, body, on: id, now: now)
       dispatch(request, body, from: id)
     }
-    for message in output.messages { route(message) }
+    for message in output.messages { route(message, from: id) }
     if output.shouldClose { connections[id].isClosing = true }
     scheduleTimer(of: id)
     updateMemoryUsage(of: id)
@@ -168,7 +169,7 @@ extension Server {
       connections[id].flow.inboxByteCount -= bytes.count
       callCodec(with: delivery, bytes.span, on: id)
     }
-    connections[id].flow.inbox.removeFirst(count)
+    connections[id].flow.inbox = Array(connections[id].flow.inbox[count...])
   }
 
   private mutating func callCodec(
@@ -177,9 +178,9 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = beginCodecCall(on: id)
-    // The codec only stores the reply for now. One that already holds memory may free it by running.
+    // The codec only stores the reply for now. One that holds memory may free it by running.
     if isMemoryExhausted(for: id),
-      connections[id].flow.chargedByteCount < memory.allowance
+      connections[id].charge.bufferByteCount < memory.allowance
     {
       context.budget = WorkBudget(limit: 0)
     }

@@ -15,7 +15,7 @@ extension Server {
     !workers.isEmpty && hasConnection(id) && connections[id].workerName != nil
   }
 
-  mutating func route(_ message: CodecMessage) {
+  mutating func route(_ message: CodecMessage, from sender: ConnectionID) {
     let id: ConnectionID? =
       switch message.recipient {
       case .connection(let address): ConnectionID(token: address)
@@ -23,6 +23,7 @@ extension Server {
       case .newWorker(let name, let codec, let credential): startWorker(name, codec, credential)
       }
     guard let id, hasConnection(id) else { return }
+    if case .newWorker = message.recipient { move(id, to: connections[sender].charge.account) }
     connections[id].handleMessage(message.payload)
     connections[id].flow.needsResume = true
     reschedule(id)

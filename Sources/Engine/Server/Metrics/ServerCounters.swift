@@ -65,7 +65,9 @@ extension Server {
   package mutating func didMeasureMemory(_ byteCount: Int, of budget: MemoryBudget) {
     let previous = replica.memoryPressure
     replica.memory = budget
-    replica.memoryPressure = budget.pressure(at: byteCount, after: previous)
+    // Connections give way to the store, so they never cause writes to be rejected.
+    let rest = fitState(in: budget, processByteCount: byteCount)
+    replica.memoryPressure = budget.pressure(at: rest, after: previous)
     if replica.memoryPressure >= .high {
       // A backup keeps the records that were overwritten since it began in memory.
       let limit = replica.state.memoryByteCount - budget.bufferByteCount / 2

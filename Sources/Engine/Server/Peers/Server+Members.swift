@@ -52,7 +52,7 @@ extension Server {
     }
     guard !isMissingRequiredTLS(id) else { return .notEncrypted }
     if hello.role == .client, connections[id].gate.isMissingCertificate {
-      logThrottled(.info, Self.missingCertificateMessage)
+      reportClosure(of: id, because: Self.missingCertificateMessage)
       return .wrongCertificate
     }
     let isAnyCluster = hello.role == .client && hello.cluster == .zero
@@ -103,7 +103,10 @@ extension Server {
   mutating func reserveClientCapacity(for id: ConnectionID) -> Bool {
     let limit = settings.connectionLimit - reservedPeerConnections
     evictPendingHandshakes(below: limit + 1, for: id)
-    return connections.count <= limit
+    guard connections.count <= limit else { return false }
+    // With auth enabled, the client stays a stranger until it logs in.
+    return context.gate.isValid != nil || connections[id].gate.isMissingCertificate
+      || admit(id, as: connections[id].gate.credential)
   }
 
   /// The number of connections reserved for peers.

@@ -149,6 +149,7 @@ extension ReplicatedState {
 
   mutating func applyToMachine(
     _ command: MachineCommand,
+    by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
     // An older member might produce a different reply or have no state machine at all.
@@ -157,7 +158,7 @@ extension ReplicatedState {
       throw Failure(.fenced, bytes: fence.lock)
     }
     guard !command.isRejected else { return output.reply(.machine(.decodingFailed)) }
-    try requireStorageSpace()
+    try requireStorageSpace(for: caller.principal)
     var context = MachineContext(index: appliedIndex, time: time, version: level.machine)
     (context.writerVersion, context.offset) = (command.writerVersion, requestOffset)
     guard let (reply, work) = machine?.applyObserved(command.bytes, at: context) else { return }

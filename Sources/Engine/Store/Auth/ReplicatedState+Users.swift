@@ -3,10 +3,10 @@ package import RoostWire
 
 /// The identity used to authorize a request or query.
 struct Principal {
-  /// The index in the user table, or `nil` if the caller is unauthenticated or unrestricted.
+  /// The index in the user table, or `nil` if auth is disabled or the caller isn't a user.
   var userIndex: Int?
-  /// Whether permission checks are skipped because auth is disabled or the caller owns the data
-  /// directory.
+  /// Whether permission checks are skipped because auth is disabled, the caller owns the data
+  /// directory, or the request is delegated.
   var isUnrestricted: Bool
 }
 
@@ -90,6 +90,27 @@ extension ReplicatedState {
     return users.rateLimits(of: userIndex)
   }
 
+  /// Returns whether a request renews or releases a session, lease, or lock of the given user.
+  package func isHeld(by user: UInt64, subjectOf request: Request) -> Bool {
+    func ownsLease(_ id: UInt64) -> Bool {
+      liveLease(id).map { leases.withElement($0) { $0.user == user && !$0.isImplicit } } ?? false
+    }
+    func ownsSession(_ id: SessionID) -> Bool { liveSession(id) != nil && owner(of: id) == user }
+    func ownsGrant(_ token: UInt64) -> Bool {
+      locks.findRequest(withToken: token).flatMap { locks.lockRequests[$0] }
+        .map { ownsSession(SessionID($0.session)) } ?? false
+    }
+    switch (request.command, request.identity) {
+    case (.keepAlive, .session(let id, _, _)), (.closeSession, .session(let id, _, _)):
+      return ownsSession(id)
+    case (.renewLeases(let ids), _): return ids.contains(where: ownsLease)
+    case (.revokeLease(let id), _): return ownsLease(id)
+    case (.release(let release), _): return ownsGrant(release.token)
+    case (.renewGrant(let fence), _), (.releaseGrant(let fence), _): return ownsGrant(fence.token)
+    default: return false
+    }
+  }
+
   /// Returns the name of the credential's user, or `nil` if there is none.
   package func userName(of credential: Credential) -> [UInt8]? {
     users.userIndex(of: credential, at: time.rawValue).map { users.users[$0].name }
@@ -112,6 +133,7 @@ extension ReplicatedState {
     let encodedChange = Command.user(change).encoded()
     outputHash = StateHash.mix(outputHash ^ UInt64(CRC32C(of: encodedChange.span).value))
     quotas.reconcile(with: users)
+    if case .remove = change { scheduleLeaseSweep() }
     guard case .setAuthEnabled(let isEnabled, _) = change else { return output.reply(.done) }
     let admins = initialAdmin.map { [describe($0, at: time)] } ?? []
     output.reply(.inspection(.users(isAuthEnabled: isEnabled, admins)))

@@ -100,12 +100,18 @@ struct UserTable: Sendable {
     guard isAuthEnabled, credential != .owner else {
       return Principal(userIndex: nil, isUnrestricted: true)
     }
-    return Principal(userIndex: userIndex(of: credential, at: time), isUnrestricted: false)
+    if let index = credentials.userIndex(of: credential, at: time) {
+      return Principal(userIndex: index, isUnrestricted: false)
+    }
+    let delegator = credentials.userIndex(of: credential.delegated, at: time)
+    return Principal(userIndex: delegator, isUnrestricted: delegator != nil)
   }
 
   /// Returns the index of the credential's user, or `nil` if the credential is unknown or expired.
   func userIndex(of credential: Credential, at time: UInt64) -> Int? {
-    credentials.userIndex(of: credential, at: time)
+    guard credential != .none else { return nil }
+    return credentials.userIndex(of: credential, at: time)
+      ?? credentials.userIndex(of: credential.delegated, at: time)
   }
 
   private func userIndex(named name: [UInt8]) -> Int? {
@@ -431,7 +437,7 @@ struct UserTable: Sendable {
 }
 
 /// The requests and bytes per second that a user may send to one node, where `nil` is unlimited.
-package struct RateLimits: Sendable {
+package struct RateLimits: Hashable, Sendable {
   /// The user's ID.
   package let user: UInt64
   package let requests: UInt64?

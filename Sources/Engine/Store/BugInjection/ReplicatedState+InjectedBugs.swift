@@ -142,7 +142,7 @@ extension ReplicatedState {
     var suspendedSettings: ClusterSettings?
     defer { settings = suspendedSettings ?? settings }
     if case .operation = command {
-      if injectedBug == .deleteRejectedAtQuota { try requireStorageSpace() }
+      if injectedBug == .deleteRejectedAtQuota { try requireStorageSpace(for: caller.principal) }
       if injectedBug == .quotaIgnored {
         (suspendedSettings, settings) = (settings, ClusterSettings())
       }

@@ -197,7 +197,7 @@ extension ReplicatedState {
       if let failure = execution.context.etcd?.readFailure { throw failure }
       execution.context.results?.finishReply(at: execution.replyStart, in: &output)
       try requireOwnership(of: execution.context.unlocks, by: execution.context.caller)
-      try requireNoGrowth(since: execution.footprint, usage: execution.usage)
+      try requireNoGrowth(by: execution)
       let replyByteCount = output.count - execution.replyStart
       guard replyByteCount <= limits.replyBytes else {
         throw Failure(.replyTooLarge, detail: UInt64(limits.replyBytes))

@@ -65,8 +65,8 @@ extension ReplicatedState {
       throw Failure(.leaseExists, detail: customID)
     }
     let lifetime = try TimeToLive(milliseconds: ttl)
+    try requireStorageSpace(for: caller.principal)
     let user = try requireCapacity(of: .leases, for: caller)
-    try requireStorageSpace()
     let id = try makeLease(
       ttl: lifetime,
       customID: customID,
@@ -180,18 +180,21 @@ extension ReplicatedState {
     return keys.count <= limit
   }
 
-  /// Commits the current command's changes as a revision and removes orphaned implicit leases.
+  /// Commits the current command's changes as a revision and removes orphaned leases.
   mutating func commit() {
     guard keyspace.hasChanges else { return }
     removeOrphanedLeases(of: keyspace.transactionChanges)
     keyspace.commit()
   }
 
-  /// Removes the implicit leases whose keys were deleted or detached by the given changes.
+  /// Removes the leases that the given changes have left without a purpose.
   mutating func removeOrphanedLeases(of changes: Range<UInt64>) {
     for position in changes {
       let (oldLease, newLease) = keyspace.changes.leases(around: position)
-      if oldLease != 0, oldLease != newLease { removeLeaseIfImplicit(oldLease) }
+      guard oldLease != 0, oldLease != newLease, let slot = leases.slot(of: oldLease) else {
+        continue
+      }
+      if leases.withElement(slot, { $0.isImplicit }) || isAbandoned(slot) { removeLease(slot) }
     }
   }
 
@@ -201,10 +204,34 @@ extension ReplicatedState {
     return leases.withElement(slot) { $0.isImplicit }
   }
 
-  /// Removes an implicit lease after its only key has been deleted or detached.
-  mutating func removeLeaseIfImplicit(_ id: UInt64) {
-    guard isImplicitLease(id), let slot = leases.slot(of: id) else { return }
-    removeLease(slot)
+  /// Returns whether a lease belongs to a removed user and has no keys.
+  ///
+  /// Such a lease can't be protecting a lock holder, so it needn't last until its deadline.
+  private func isAbandoned(_ slot: UInt32) -> Bool {
+    leases.withElement(slot) { quotas.isRemoved($0.user) && keyCount(of: $0.id) == 0 }
+  }
+
+  /// Starts a pass over the leases if removed users have left any behind.
+  mutating func scheduleLeaseSweep() {
+    guard quotas.total[.leases] < leases.count else { return }
+    timers.insert(Timer(time: time.rawValue, kind: .leaseSweep, id: 0))
+  }
+
+  /// Removes abandoned leases from `start` on, scheduling a timer to continue if the step budget
+  /// runs out.
+  ///
+  /// Skipping a lease of an existing user is cheap, so 16 of them count as one step.
+  mutating func sweepLeases(from start: Int) {
+    var (next, unitsLeft) = (start, 16 * max(stepsLeft, 1))
+    defer { stepsLeft = max(unitsLeft, 0) / 16 }
+    while let slot = leases.slots.firstUsed(from: next).map({ UInt32($0) }) {
+      guard unitsLeft > 0 else {
+        return timers.insert(Timer(time: time.rawValue, kind: .leaseSweep, id: UInt64(slot)))
+      }
+      unitsLeft -= leases.withElement(slot) { quotas.isRemoved($0.user) } ? 16 : 1
+      if isAbandoned(slot) { removeLease(slot) }
+      next = Int(slot) + 1
+    }
   }
 
   /// Removes any of the given newly created leases that have no attached keys.

@@ -30,6 +30,18 @@ package struct MemoryBudget: Equatable, Sendable {
   /// The limit for each of the queues that hold client requests and log entries.
   package var bufferByteCount: Int { max(processByteCount / 16, 16 << 20) }
 
+  /// The limit for the state of users' connections, such as TLS sessions and watches.
+  ///
+  /// Part of this overlaps the room for snapshots. See ``roomForConnections(besides:)``.
+  package var clientStateByteCount: Int { 7 * unauthenticatedByteCount }
+  /// The limit for all unauthenticated connections.
+  package var unauthenticatedByteCount: Int { processByteCount / 128 * 5 }
+
+  /// Returns the memory that is left for connections if the rest of the process uses `byteCount`.
+  package func roomForConnections(besides byteCount: Int) -> Int {
+    processByteCount / 100 * 85 - max(byteCount, 0)
+  }
+
   /// Returns whether a state with the given footprint fits in memory.
   ///
   /// Any state that was accepted under this budget's quota fits. The largest is a full store whose

@@ -22,16 +22,30 @@ extension ReplicatedState {
       return isFull ? resource.failure(.table, limit: capacity) : nil
     }
     let usage = quotas.usage(of: resource, by: user) - overdraft
-    if let quota = quota(resource.rule, of: principal, capacity: capacity), usage >= quota {
+    let shared = resource == .leases ? min(capacity, sharedLeaseCapacity) : capacity
+    if let quota = quota(resource.rule, of: principal, capacity: shared), usage >= quota {
       return resource.failure(.user, limit: quota)
     }
-    let reserve = StateLimits.adminReserve(of: capacity)
-    if isAdmin(principal) {
-      if usage < reserve { return nil }
-    } else if quotas.ordinary[resource] - overdraft >= capacity - reserve {
-      return resource.failure(.ordinaryUsers, limit: capacity - reserve)
+    let ordinaryLimit = shared - StateLimits.adminReserve(of: shared)
+    if mayUseReserves(principal) {
+      if usage < StateLimits.adminReserve(of: capacity) { return nil }
+    } else if quotas.ordinary[resource] - overdraft >= ordinaryLimit {
+      return resource.failure(.ordinaryUsers, limit: ordinaryLimit)
     }
     return isFull ? resource.failure(.table, limit: capacity) : nil
+  }
+
+  /// The number of leases that take half of the storage quota, which the users share.
+  ///
+  /// Granting a lease needs no permission, so leases alone must not be able to fill the store. A
+  /// key with a TTL takes more memory than its lease, so such keys still can.
+  private var sharedLeaseCapacity: Int { Int(settings.quota / 2 / Self.leaseFootprint) }
+
+  /// Returns whether the principal may use the capacity that is reserved for admins.
+  ///
+  /// A delegated request skips permission checks, but has the limits of its user.
+  func mayUseReserves(_ principal: Principal) -> Bool {
+    principal.userIndex.map { users.isAdmin($0) } ?? principal.isUnrestricted
   }
 
   /// Throws unless the caller may use more of a resource, and returns the user ID to charge.
@@ -41,23 +55,12 @@ extension ReplicatedState {
     return user
   }
 
-  /// Throws unless a client may start another watch on a node that allows `capacity` watches.
-  ///
-  /// Watches aren't replicated, so the caller supplies the node's current counts.
-  func requireWatchCapacity(
-    for credential: Credential,
-    userCount: Int,
-    totalCount: Int,
-    capacity: Int
-  ) throws(Failure) {
-    let principal = users.principal(with: credential, at: time.rawValue)
-    if let quota = quota(.watches, of: principal, capacity: capacity), userCount >= quota {
-      throw QuotaScope.user.failure(.quotaExceeded, limit: quota, of: "watches per node")
-    }
-    let reserve = isAdmin(principal) ? 0 : StateLimits.adminReserve(of: capacity)
-    guard totalCount >= capacity - reserve else { return }
-    let scope: QuotaScope = reserve == 0 ? .table : .ordinaryUsers
-    throw scope.failure(.limitReached, limit: capacity - reserve, of: "watches per node")
+  /// Throws if a `limit watches` rule allows no more than the user's `count` on this node.
+  func requireWatchQuota(for credential: Credential, count: Int) throws(Failure) {
+    guard let index = users.principal(with: credential, at: time.rawValue).userIndex,
+      let limit = users.limit(.watches, of: index), count >= limit
+    else { return }
+    throw QuotaScope.user.failure(.quotaExceeded, limit: Int(limit), of: "watches per node")
   }
 
   /// Returns the principal's own quota, or `nil` if it has none.

@@ -22,10 +22,11 @@ extension KeyRecord {
 ///
 /// Once the live data reaches the quota, commands that would add to it fail. Testing the usage
 /// before a command, instead of after it, means that a full store rejects small writes as well as
-/// large ones. It also lets one command overshoot the quota.
+/// large ones. It also lets one command overshoot the quota. Users that aren't admins stop short of
+/// the quota, so that an admin can still write.
 extension ReplicatedState {
   /// A lease's slot, timer, and entry in the index of client-assigned IDs.
-  private static let leaseFootprint: UInt64 = 160
+  static let leaseFootprint: UInt64 = 160
 
   /// The memory that the live keys and the leases count as using, which the quota limits.
   @inline(__always)
@@ -49,30 +50,43 @@ extension ReplicatedState {
     quotaMember.map { "the most that node \($0) has room for" } ?? "set by an admin"
   }
 
-  /// Whether commands that grow the store are rejected.
+  /// The part of the quota that only admins and the data directory's owner may use.
+  package var storageReserve: UInt64 {
+    users.isAuthEnabled && settings.quota < .max ? settings.quota / 8 : 0
+  }
+
+  /// Whether commands that grow the store are rejected, except perhaps those of admins.
   @inline(__always)
-  package var isStorageFull: Bool { storageUsage >= settings.quota }
+  package var isStorageFull: Bool { storageUsage >= settings.quota - storageReserve }
 
   /// Returns a setting's value, or 0 if it hasn't been set.
   package func value(of setting: ClusterSetting) -> UInt64 { settings[setting] }
 
-  /// Throws if the store is full or the NOSPACE alarm is active.
-  func requireStorageSpace() throws(Failure) {
+  /// Throws if the store is full for the principal or the NOSPACE alarm is active.
+  func requireStorageSpace(for principal: Principal) throws(Failure) {
     if settings.hasNoSpaceAlarm { throw Self.noSpaceAlarmFailure }
-    if isStorageFull { throw quotaFailure(usage: storageUsage) }
+    let reserve = mayUseReserves(principal) ? 0 : storageReserve
+    if storageUsage >= settings.quota - reserve { throw quotaFailure(storageUsage, reserve) }
   }
 
-  /// Throws if the store was full before a command, and its keys now take more memory.
+  /// Throws if a command made the keys take more memory, although the store had no room for that.
   ///
-  /// `usage` and `footprint` are the total usage and the keys' footprint before the command. Leases
-  /// are left out of the comparison, so that a key's TTL can be replaced while the store is full.
-  func requireNoGrowth(since footprint: UInt64, usage: UInt64) throws(Failure) {
-    if usage >= settings.quota, keyspace.footprint > footprint { throw quotaFailure(usage: usage) }
+  /// Leases are left out of the comparison, so that a key's TTL can be replaced while the store is
+  /// full. A command that overshoots its user's limit must leave half of the admins' reserve.
+  func requireNoGrowth(by execution: borrowing Execution) throws(Failure) {
+    guard keyspace.footprint > execution.footprint else { return }
+    let reserve = mayUseReserves(execution.context.caller.principal) ? 0 : storageReserve
+    let overshoots = reserve > 0 && storageUsage > settings.quota - reserve / 2
+    if execution.usage >= settings.quota - reserve || overshoots {
+      throw quotaFailure(execution.usage, reserve)
+    }
   }
 
-  private func quotaFailure(usage: UInt64) -> Failure {
+  private func quotaFailure(_ usage: UInt64, _ reserve: UInt64) -> Failure {
     let quota = settings.quota
-    let message = "memory-quota is \(quota) bytes (\(quotaSource)), and \(usage) are in use"
+    let message =
+      "memory-quota is \(quota) bytes (\(quotaSource)), and \(usage) are in use"
+      + (reserve == 0 ? "" : "; the last \(reserve) are reserved for admins")
     return Failure(.storageQuotaExceeded, detail: quota, bytes: Array(message.utf8))
   }
 
@@ -170,6 +184,8 @@ extension ReplicatedState {
     status.alarms = alarms
     status[.quotaBytes] = settings.quota == .max ? 0 : settings.quota
     status[.quotaUsedBytes] = storageUsage
+    status[.quotaLeaseBytes] = storageUsage - keyspace.footprint
+    status[.quotaReserveBytes] = storageReserve
     status[.quotaMember] = quotaMember?.rawValue ?? 0
     status[.historyBytes] = keyspace.historyBytes
     status[.historyLimitBytes] = historyByteLimit

@@ -128,6 +128,9 @@ extension ReplicatedState {
       case .leaseReap:
         _ = timers.popFirst()
         if let slot = leases.slots.slot(of: timer.id) { removeKeysAndLease(slot) }
+      case .leaseSweep:
+        _ = timers.popFirst()
+        sweepLeases(from: Int(clamping: timer.id))
       case .lockWaitTimeout:
         _ = timers.popFirst()
         expireWait(timer, into: &output)
@@ -186,7 +189,7 @@ extension ReplicatedState {
       return locks.locks.withElement(slot) { $0.lockDelayDeadline == timer.time ? timer.time : nil }
     case .lockAdvance:
       return locks.locks.slot(of: timer.id) == nil ? nil : timer.time
-    case .sessionReap, .leaseReap: return timer.time
+    case .sessionReap, .leaseReap, .leaseSweep: return timer.time
     }
   }
 

@@ -58,6 +58,7 @@ extension ReplicatedState {
     storedReplyBytes = 0
     outputHash = StateHash.mix(outputHash)
     rebuildQuotas()
+    scheduleLeaseSweep()
     summary.leaseCount = leases.count
     summary.delayedLockCount = locks.locks.count
     return summary

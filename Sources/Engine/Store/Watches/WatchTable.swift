@@ -61,11 +61,17 @@ package struct WatchTable: Sendable {
 
     /// Whether the watcher is notified through the range index instead of by history replay.
     var isSynced: Bool { group != nil }
+
+    var byteCount: Int {
+      let size = request.range.start.count + (request.range.end?.count ?? 0)
+      return WatchTable.byteCount(ofWatchWithBounds: size)
+    }
   }
 
-  /// The watch count and flow control state of one connection.
+  /// The memory and flow control state of one connection.
   struct ConnectionState: Sendable {
-    var watchCount = 0
+    /// The memory that the connection's watches take.
+    var byteCount = 0
     var unsentBytes = 0
     /// The slots of unsynced watchers in round-robin order, possibly including canceled ones.
     var unsyncedSlots = FIFOQueue<Int>()
@@ -146,8 +152,15 @@ package struct WatchTable: Sendable {
 
   package var count: Int { slots.count }
 
-  /// Returns the number of watches on a connection.
-  package func count(of connection: UInt64) -> Int { connections[connection]?.watchCount ?? 0 }
+  /// Returns the memory of a watch whose range bounds have the given total size.
+  ///
+  /// The bounds are stored in the watcher and again in the key of its group.
+  package static func byteCount(ofWatchWithBounds size: Int) -> Int { 768 + 2 * size }
+
+  /// Returns the memory that a connection's watches take.
+  package func byteCount(of connection: UInt64) -> Int {
+    connections[connection].map { $0.byteCount + 16 * $0.unsyncedSlots.count } ?? 0
+  }
 
   /// Fast-forwards an empty table to the current revision of `state`.
   package mutating func skip(to state: ReplicatedState) {
@@ -168,14 +181,13 @@ package struct WatchTable: Sendable {
   /// Starts a watch and returns the first revision that it covers.
   ///
   /// This replaces any existing watch with the same ID. Past changes are delivered by later calls
-  /// to ``advance(on:steps:syncedSteps:into:)``. Quotas are shares of `capacity`, the node's limit.
+  /// to ``advance(on:steps:syncedSteps:into:)``.
   @discardableResult
   package mutating func start(
     _ request: WatchRequest,
     as id: WatcherID,
     by credential: Credential,
-    on state: ReplicatedState,
-    capacity: Int = .max
+    on state: ReplicatedState
   ) throws(Failure) -> Revision {
     if let failure = state.authorizationError(of: .read(request.range), by: credential) {
       throw failure
@@ -188,12 +200,7 @@ package struct WatchTable: Sendable {
     }
     cancel(id)
     let user = state.userID(of: credential)
-    try state.requireWatchCapacity(
-      for: credential,
-      userCount: watchCountsByUser[user] ?? 0,
-      totalCount: count,
-      capacity: capacity
-    )
+    try state.requireWatchQuota(for: credential, count: watchCountsByUser[user] ?? 0)
     if user != 0 { watchCountsByUser[user, default: 0] += 1 }
     // A watcher that joined in the middle of a round could miss some of that round's changes.
     let isSynced = start > max(revision, round?.revision ?? 0)
@@ -208,7 +215,7 @@ package struct WatchTable: Sendable {
     let slot = freeSlots.popLast() ?? watchers.count
     if slot == watchers.count { watchers.append(watcher) } else { watchers[slot] = watcher }
     slots.setSlot(UInt32(slot), forKey: id.key)
-    connections[id.connection, default: ConnectionState()].watchCount += 1
+    connections[id.connection, default: ConnectionState()].byteCount += watcher.byteCount
     if isSynced {
       markSynced(slot)
     } else {
@@ -229,7 +236,7 @@ package struct WatchTable: Sendable {
     }
     slots.remove(key.span)
     if let group = watcher.group { groups.remove(slot, from: group) }
-    connections[id.connection]?.watchCount -= 1
+    connections[id.connection]?.byteCount -= watcher.byteCount
     if let count = watchCountsByUser[watcher.user] {
       watchCountsByUser[watcher.user] = count > 1 ? count - 1 : nil
     }
@@ -359,7 +366,7 @@ package struct WatchTable: Sendable {
   /// Returns the latest revision delivered to all of a connection's watches, or `nil` if any of
   /// them is still catching up.
   package func deliveredRevision(of connection: UInt64, on state: ReplicatedState) -> Revision? {
-    guard count(of: connection) > 0 else { return state.revision }
+    guard connections[connection]?.byteCount ?? 0 > 0 else { return state.revision }
     guard round == nil, nextPosition == state.keyspace.changes.nextPosition,
       connections[connection]?.unsyncedSlots.isEmpty == true
     else { return nil }

@@ -92,6 +92,9 @@ package struct HTTP2Connection: Sendable {
   /// The size of the buffered response data and partial headers.
   var heldByteCount: Int { pendingByteCount + partialHeaderBlock.count }
 
+  /// The memory of the header decoder and of the tables and queues that have a slot per stream.
+  var retainedByteCount: Int { decoder.retainedByteCount + 256 * streams.capacity }
+
   package func hasStream(_ stream: UInt32) -> Bool { streams[stream] != nil }
 
   // MARK: Inbound frames

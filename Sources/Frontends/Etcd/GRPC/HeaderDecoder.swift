@@ -20,6 +20,11 @@ package struct HeaderDecoder: Sendable {
 
   package init(maxListSize: Int) { self.maxListSize = maxListSize }
 
+  /// The memory of the table and of the cache, whose fields share the table's storage.
+  var retainedByteCount: Int {
+    HeaderField.memoryFactor * table.byteCount + 32 * cache.block.count
+  }
+
   /// Decodes a header block, or returns `nil` if its fields exceed the size limit.
   ///
   /// An oversized block still updates the dynamic table, so later blocks remain decodable.

@@ -1,5 +1,8 @@
 /// An HTTP/2 header name and value.
 package struct HeaderField: Hashable, Sendable {
+  /// The upper bound on the ratio of a field's memory to its ``byteCount``.
+  static let memoryFactor = 4
+
   package let name: [UInt8]
   package let value: [UInt8]
 
@@ -23,7 +26,7 @@ struct HeaderTable: Sendable {
 
   /// The dynamic table, oldest entry first, which is the reverse of HPACK index order.
   private var dynamicEntries: [HeaderField] = []
-  private var byteCount = 0
+  private(set) var byteCount = 0
   private var limit = HeaderTable.byteLimit
 
   /// The field at a one-based index, or `nil` if the index is out of range.

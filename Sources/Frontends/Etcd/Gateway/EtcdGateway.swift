@@ -38,7 +38,9 @@ struct EtcdGateway: HTTPExchange {
   /// The response deadline, or `distantFuture` for streaming, lock, and campaign calls.
   private var deadline = Instant.distantFuture
 
-  var heldByteCount: Int { calls.heldByteCount + bufferedByteCount + message.count }
+  var heldByteCount: Int {
+    calls.heldByteCount + calls.retainedByteCount + bufferedByteCount + message.count
+  }
   var hasPendingWork: Bool { request != nil || !responses.isEmpty || calls.hasRunnableCall }
 
   /// Returns the authentication that a path under `/v3/` needs.

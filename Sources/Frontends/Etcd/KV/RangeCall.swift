@@ -14,7 +14,7 @@ struct RangeCall: EtcdCall {
   private var reader: RangeReader?
   private var writer: ResponseWriter?
 
-  var heldByteCount: Int { writer?.heldByteCount ?? 0 }
+  var heldByteCount: Int { writer?.heldByteCount ?? reader?.heldByteCount ?? 0 }
 
   mutating func handle(
     message: borrowing Span<UInt8>,

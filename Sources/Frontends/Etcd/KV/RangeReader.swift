@@ -49,7 +49,10 @@ struct RangeReader: Sendable {
     (countedKeys, uncountedRange) = (page.count, nil)
   }
 
-  var heldByteCount: Int { buffer.count + (sorter?.heldByteCount ?? 0) }
+  var heldByteCount: Int {
+    let request = MemoryLayout<Self>.size + 2 * (scan.request.key.count + scan.request.end.count)
+    return request + buffer.count + (sorter?.heldByteCount ?? 0)
+  }
 
   /// The slot that the reader needs for work beyond its first page.
   var slot: CallSlot { sorter == nil || scan.isFinished && hasAllEntries ? .scan : .collect }

@@ -161,7 +161,7 @@ struct KeepAliveCall: EtcdCall {
   private var cachedTTLs: [UInt64: UInt64] = [:]
   private var isHalfClosed = false
 
-  var heldByteCount: Int { 32 * cachedTTLs.count }
+  var retainedByteCount: Int { 40 * (cachedTTLs.capacity + pendingLeases.capacity) }
 
   mutating func handle(
     message: borrowing Span<UInt8>,

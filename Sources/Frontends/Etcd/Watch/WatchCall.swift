@@ -43,6 +43,9 @@ struct WatchCall: EtcdCall {
     /// Events that arrived before the server confirmed the watch.
     var pendingEvents: [EncodedWatchEvent] = []
     var partial: PartialRevision?
+
+    /// The memory of the range's bounds, which `options` shares.
+    var boundsByteCount: Int { 96 + range.start.count + (range.end?.count ?? 0) }
   }
 
   private enum Step: Sendable {
@@ -92,10 +95,17 @@ struct WatchCall: EtcdCall {
   /// The pending events of a new watch that must wait for the writer.
   private var postponedEvents: ArraySlice<(event: EncodedWatchEvent, internalID: UInt32)> = []
 
+  private var boundsByteCount = 0
   private(set) var heldByteCount = 0
   private(set) var timerDeadline = Instant.distantFuture
 
   var isWritingMessage: Bool { writer != nil }
+
+  var retainedByteCount: Int {
+    // A dictionary has a third more buckets than its capacity.
+    boundsByteCount + watches.capacity * (MemoryLayout<Watch>.stride + 16) / 3 * 4
+      + 32 * pendingSteps.capacity
+  }
 
   // MARK: Client requests
 
@@ -210,6 +220,7 @@ struct WatchCall: EtcdCall {
     watch.isAwaitingBarrier = createRequest.startRevision > 0 && turn.isLagging
     lastInternalID &+= 1
     watches[lastInternalID] = watch
+    boundsByteCount += watch.boundsByteCount
     internalIDs[id] = lastInternalID
     guard watch.isAwaitingBarrier else { return startWatch(lastInternalID, &turn) }
     // Wait for this node to catch up with a linearizable read that every user may make.
@@ -359,6 +370,7 @@ struct WatchCall: EtcdCall {
   private mutating func removeWatch(_ internalID: UInt32) {
     guard let watch = watches.removeValue(forKey: internalID) else { return }
     internalIDs[watch.id] = nil
+    boundsByteCount -= watch.boundsByteCount
     heldByteCount -= watch.partial?.heldByteCount ?? 0
   }
 

@@ -272,6 +272,12 @@ package struct MetricsPage {
       .quotaUsedBytes
     )
     appendMetric(
+      "roost_quota_reserve_bytes",
+      .gauge,
+      "Part of the storage quota that only admins may use, in bytes.",
+      .quotaReserveBytes
+    )
+    appendMetric(
       "roost_memory_limit_bytes",
       .gauge,
       "Memory available to the process.",

@@ -11,6 +11,8 @@ package struct HTTPCodec: ConnectionCodec {
   private let hostValidator: HostValidator
   private var parser: HTTPParser
   private var exchange: (any HTTPExchange)?
+  /// The memory of the decoded request body, which the exchange may keep.
+  private var decodedBodyByteCount = 0
   private var head = HTTPHead()
   /// The current request's credential, or `nil` to use the connection's credential.
   private var credential: Credential?
@@ -36,8 +38,12 @@ package struct HTTPCodec: ConnectionCodec {
   }
 
   package var heldByteCount: Int {
-    parser.heldByteCount + unsentBody.byteCount + (exchange?.heldByteCount ?? 0)
+    parser.heldByteCount + unsentBody.byteCount
+      + (exchange.map { $0.heldByteCount + decodedBodyByteCount } ?? 0)
   }
+
+  /// The memory of the last head, and of the keys and ranges that its exchange derives from it.
+  package var retainedByteCount: Int { 4 * parser.headByteCount }
 
   package var hasPendingWork: Bool { !unsentBody.isEmpty || exchange?.hasPendingWork == true }
 
@@ -221,7 +227,10 @@ package struct HTTPCodec: ConnectionCodec {
       context.budget.charge(bytes: request.body.count)
     }
     // Only POST bodies are parsed.
-    if head.method == .post { context.budget.charge(jsonBytes: request.body.count) }
+    let byteCount = head.method == .post ? request.body.count : 0
+    context.budget.charge(jsonBytes: byteCount)
+    // Small operations take several times their JSON, but their number is limited.
+    decodedBodyByteCount = byteCount + 4 * min(byteCount, 512 << 10)
     begin(handler, &context, &outbox, &output)
   }
 
@@ -354,6 +363,7 @@ package struct HTTPCodec: ConnectionCodec {
     nextDeadline = turn.timerDeadline
     guard responseState == .complete else { return }
     exchange = nil
+    decodedBodyByteCount = 0
     isReceivingRequest = false
     nextDeadline = context.now.advanced(by: configuration.idleTimeout)
     if wasStreaming || turn.isAborted || !head.isPersistent { closeConnection(&output) }

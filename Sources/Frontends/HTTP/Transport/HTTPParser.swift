@@ -32,6 +32,8 @@ struct HTTPParser: Sendable {
   private var state = State.head
   /// The number of input bytes already searched for the end of the head.
   private var searchedByteCount = 0
+  /// The size of the most recent head.
+  private(set) var headByteCount = 0
   private var request = HTTPRequest(head: HTTPHead())
   private let headByteLimit: Int
   private var bodyByteLimit = 0
@@ -127,6 +129,7 @@ struct HTTPParser: Sendable {
     }
     searchedByteCount = 0
     let head = try HTTPHead(input.extracting(offset..<end).copied())
+    headByteCount = end - offset
     offset = end + 4
     request.head = head
     state = .admission

@@ -10,6 +10,9 @@ package struct HTTPTarget: Equatable, Sendable {
     let value: [UInt8]
   }
 
+  /// The limit on query parameters, each of which takes far more memory than its text.
+  private static let maxParameterCount = 32
+
   package private(set) var path: [UInt8] = []
   private(set) var parameters: [Parameter] = []
 
@@ -23,6 +26,9 @@ package struct HTTPTarget: Equatable, Sendable {
     let queryStart = target.firstIndex(of: UInt8(ascii: "?")) ?? target.endIndex
     path = try Self.decode(target[..<queryStart], plusIsSpace: false)
     for pair in target[queryStart...].dropFirst().split(separator: UInt8(ascii: "&")) {
+      guard parameters.count < Self.maxParameterCount else {
+        throw .malformed("URL has more than \(Self.maxParameterCount) parameters")
+      }
       let equals = pair.firstIndex(of: UInt8(ascii: "=")) ?? pair.endIndex
       let name = try Self.decode(pair[..<equals], plusIsSpace: true)
       let value = try Self.decode(pair[equals...].dropFirst(), plusIsSpace: true)

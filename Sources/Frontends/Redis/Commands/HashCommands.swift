@@ -135,12 +135,13 @@ enum HashCommands {
     if try RedisDouble.parse(command[3][...], &turn.meter)?.isInfinite == true {
       throw .failure("ERR value is NaN or Infinity")
     }
-    guard let delta = DecimalNumber(command[3]) else { throw .failure(.notAFloat) }
+    guard let delta = try DecimalNumber.parse(command[3], &turn.meter) else {
+      throw .failure(.notAFloat)
+    }
     let key = try turn.key(command[1])
     var hash = try hash(at: key, &turn)
     let text = try value(for: command, in: hash, &turn) ?? [UInt8(ascii: "0")]
-    try turn.meter.charge(bytes: text.count)
-    guard let number = DecimalNumber(Array(text)) else {
+    guard let number = try DecimalNumber.parse(Array(text), &turn.meter) else {
       throw .failure("ERR hash value is not a float")
     }
     guard let sum = number.adding(delta) else {

@@ -46,10 +46,9 @@ enum NumberCommands {
   ) throws(CommandInterruption) -> RedisReply {
     let key = try turn.key(command[1])
     let text = try turn.string(at: key) ?? [UInt8(ascii: "0")]
-    try turn.meter.charge(bytes: 16 * min(text.count + command[2].count, 10 << 10))
-    guard let number = DecimalNumber(text), let delta = DecimalNumber(command[2]) else {
-      throw .failure(.notAFloat)
-    }
+    guard let number = try DecimalNumber.parse(text, &turn.meter),
+      let delta = try DecimalNumber.parse(command[2], &turn.meter)
+    else { throw .failure(.notAFloat) }
     guard let sum = number.adding(delta) else { throw .failure(.nonFiniteIncrement) }
     let result = Array(sum.description.utf8)
     try turn.put(result, at: key, nil)

@@ -53,6 +53,10 @@ enum TransactionCommands {
     for key in keys where !watches.contains(key) {
       try watches.insert(try turn.transaction.read(key))
     }
+    let growth = watches.retainedByteCount - turn.session.watches.retainedByteCount
+    guard turn.session.retainedByteCount + growth <= turn.sessionByteLimit else {
+      throw .failure(.outOfConnectionMemory)
+    }
     turn.session.watches = watches
   }
 

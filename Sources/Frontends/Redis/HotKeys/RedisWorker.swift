@@ -75,6 +75,8 @@ struct RedisWorker: ConnectionCodec {
   var nextDeadline: Instant { min(timer, batch?.nextDeadline ?? .distantFuture) }
   var hasPendingWork: Bool { batch?.isRunnable ?? !waitingJobs.isEmpty }
   var heldByteCount: Int { batch?.heldByteCount ?? 0 }
+  /// Zero, because the queued commands are charged to the connections that wait for them.
+  var retainedByteCount: Int { 0 }
 
   // MARK: Running jobs
 

@@ -147,6 +147,9 @@ package final class EventLoop: SerialExecutor {
     wakeUp()
   }
 
+  /// The number of events at which a turn starts even if more keep arriving.
+  private static let maxReadyCount = 1 << 15
+
   private func run(_ driver: any LoopDriver) {
     thread.store(Thread.current, ordering: .releasing)
     var events = [roost_ready](repeating: roost_ready(), count: 256)
@@ -205,11 +208,16 @@ package final class EventLoop: SerialExecutor {
     }
     if count == 0 { count = poll(milliseconds, in: &events) }
     busyPoll.didWait(SystemClock.monotonicNanoseconds() - start)
-    guard count > 0 else {
-      precondition(count == 0 || errno == EINTR, "poll failed with errno \(errno)")
-      return
+    precondition(count >= 0 || errno == EINTR, "poll failed with errno \(errno)")
+    // Collect every event, or the kernel's order would decide whose socket is served first.
+    while count > 0 {
+      collect(events.prefix(Int(count)), into: &ready)
+      count = count == events.count && ready.count < Self.maxReadyCount ? poll(0, in: &events) : 0
     }
-    for event in events.prefix(Int(count)) {
+  }
+
+  private func collect(_ events: ArraySlice<roost_ready>, into ready: inout [Readiness]) {
+    for event in events {
       if event.token == Self.mailboxToken {
         wakeupSignal.clear()
         continue

@@ -36,9 +36,10 @@ package enum WholeFile {
 
   /// Atomically and durably creates or replaces a file, with mode 0600.
   package static func write(_ bytes: [UInt8], to path: String) throws(SystemError) {
-    let temporaryPath = path + ".\(Process.id)"
+    // An exclusive create doesn't follow a link that another user has planted.
+    let temporaryPath = path + ".\(String(SystemRandom.next(), radix: 36))"
     // SAFETY: none of these calls modify or retain their string arguments.
-    let fd = unsafe RoostLibc.open(temporaryPath, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
+    let fd = unsafe RoostLibc.open(temporaryPath, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
     guard fd >= 0 else { throw SystemError(path) }
     let file = Descriptor(adopting: fd)
     do throws(SystemError) {

@@ -35,11 +35,18 @@ package enum ResourceUsage {
     return (pages * pageSize, min(filePages, pages) * pageSize)
   }
 
-  /// The size of physical memory or the cgroup memory limit, whichever is smaller.
+  /// The smallest of the physical memory, the cgroup memory limit, and `ulimit -m`.
   package static var memoryByteLimit: UInt64 {
     let pages = sysconf(Int32(_SC_PHYS_PAGES))
     let physicalMemory = UInt64(max(pages, 0)) * UInt64(sysconf(Int32(_SC_PAGESIZE)))
-    return min(physicalMemory, cgroupMemoryLimit ?? .max)
+    return min(physicalMemory, cgroupMemoryLimit ?? .max, residentSetLimit ?? .max)
+  }
+
+  /// The soft limit on the resident set, which Linux doesn't enforce, or `nil` if there is none.
+  private static var residentSetLimit: UInt64? {
+    let line = text(of: "/proc/self/limits")?.split(separator: "\n")
+      .first { $0.hasPrefix("Max resident set") }
+    return line?.split(separator: " ").dropFirst(3).first.flatMap { UInt64($0) }
   }
 
   /// The lowest memory limit of the process's cgroup and its ancestors.

@@ -29,7 +29,7 @@ package struct Socket: ~Copyable, Sendable {
   /// - Throws: `SystemError` if the address is in use or a system call fails.
   package static func listening(
     at address: SocketAddress,
-    backlog: Int32 = 1024,
+    backlog: Int32 = 4096,
     isPrivate: Bool = false
   ) throws(SystemError) -> Socket {
     let socket = try open(for: address)
@@ -179,10 +179,13 @@ package struct Socket: ~Copyable, Sendable {
   }
 
   /// Reads up to `byteLimit` bytes into `buffer`, starting at index `start`.
+  ///
+  /// If `isPeeking` is `true`, the next read returns the same bytes again.
   package func receive(
     into buffer: inout [UInt8],
     at start: Int = 0,
-    upTo byteLimit: Int = .max
+    upTo byteLimit: Int = .max,
+    isPeeking: Bool = false
   ) throws(SystemError) -> ReceiveResult {
     // SAFETY: `recv` is bounded by the space remaining after `start`.
     let count = unsafe buffer.withUnsafeMutableBytes { bytes in
@@ -192,7 +195,7 @@ package struct Socket: ~Copyable, Sendable {
           descriptor.rawValue,
           remaining.baseAddress,
           min(remaining.count, byteLimit),
-          0
+          isPeeking ? Int32(MSG_PEEK) : 0
         )
       }
     }

@@ -19,7 +19,7 @@ package final class SocketChannel {
   /// This keeps a slow peer's backlog in the caller's buffer, where it counts toward backpressure.
   private static let maxEncryptionBatchSize = 1 << 16
   /// The maximum output buffer capacity that an idle connection retains, in bytes.
-  private static let maxIdleBufferCapacity = 1 << 13
+  private static let maxIdleBufferCapacity = 1 << 10
 
   private let socket: Socket
   private var encryption: EncryptionState
@@ -37,8 +37,8 @@ package final class SocketChannel {
   /// Whether the last write was incomplete because the kernel's send buffer was full.
   package private(set) var isSendBufferFull = false
 
-  /// The peer's IP address, or `nil` for a Unix domain socket or a disconnected peer.
-  package var peerHost: String? { socket.peerHost }
+  /// Whether TLS has produced any output.
+  package private(set) var hasSentCiphertext = false
 
   /// Creates a plaintext channel.
   package init(_ socket: consuming Socket) {
@@ -98,8 +98,19 @@ package final class SocketChannel {
   /// The number of bytes in the kernel's send queue that the peer hasn't acknowledged.
   package var unacknowledgedByteCount: Int { socket.unacknowledgedByteCount }
 
-  /// Whether the next read could start a TLS handshake, which takes about a millisecond.
-  package var mayBeginHandshake: Bool { if case .undecided = encryption { true } else { false } }
+  /// Whether the channel accepts TLS and has yet to read the byte that selects it.
+  package var isUnread: Bool { if case .undecided = encryption { true } else { false } }
+
+  /// The memory that TLS takes for this connection, or `nil` if it doesn't use TLS.
+  package var tlsByteCount: Int? {
+    guard case .encrypted(let session) = encryption else { return nil }
+    return session.heldByteCount + ciphertext.capacity
+  }
+
+  /// Offers an ALPN protocol in a TLS handshake that hasn't started yet.
+  package func offerProtocol(_ name: [UInt8]) {
+    if case .encrypted(let session) = encryption { session.offerProtocol(name) }
+  }
 
   /// Whether the channel uses TLS and hasn't completed its handshake.
   package var needsHandshake: Bool {
@@ -116,6 +127,15 @@ package final class SocketChannel {
   }
 
   // MARK: Receiving
+
+  /// Copies the start of an unread TLS handshake to `buffer`, and returns its size or 0 if the
+  /// input is anything else.
+  package func peekAtHello(into buffer: inout [UInt8]) -> Int {
+    // The next read reports any error.
+    guard case .bytes(let count)? = try? socket.receive(into: &buffer, upTo: 512, isPeeking: true)
+    else { return 0 }
+    return buffer[0] == Self.handshakeRecordType ? count : 0
+  }
 
   /// Reads up to `byteLimit` bytes from the socket and stores the plaintext at the start of
   /// `buffer`.
@@ -239,7 +259,9 @@ package final class SocketChannel {
         return
       }
     }
+    if case .encrypted(let session) = encryption { session.releaseLargeBuffers() }
     guard sentCiphertextCount > 0 else { return }
+    hasSentCiphertext = true
     ciphertext.removeAll(keepingCapacity: ciphertext.capacity <= Self.maxIdleBufferCapacity)
     sentCiphertextCount = 0
     isSendBufferFull = false

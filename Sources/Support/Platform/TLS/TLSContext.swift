@@ -72,6 +72,10 @@ package final class TLSContext: @unchecked Sendable {
     static let mode: Int32 = 33
     /// `SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS`.
     static let modes = 0x2 | 0x10
+    static let clearMode: Int32 = 78
+    /// The mode in which `SSL_read` skips any number of records without application data.
+    static let autoRetry = 0x4
+    static let maxCertificateChainSize: Int32 = 51
     static let sessionCache: Int32 = 44
     static let minProtocolVersion: Int32 = 123
     static let tls12 = 0x0303
@@ -92,6 +96,7 @@ package final class TLSContext: @unchecked Sendable {
     // SAFETY: these commands ignore the pointer argument.
     _ = library.SSL_CTX_ctrl(context, Setting.minProtocolVersion, minVersion, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.mode, Setting.modes, nil)
+    _ = library.SSL_CTX_ctrl(context, Setting.clearMode, Setting.autoRetry, nil)
     _ = library.SSL_CTX_ctrl(context, Setting.sessionCache, 0, nil)
     // Every client supports one of these groups. Enabling all of OpenSSL 3.0's groups triples the
     // cost of a handshake. In TLS 1.2, the list must also include the curve of a client's key.
@@ -106,6 +111,8 @@ package final class TLSContext: @unchecked Sendable {
     _ = library.SSL_CTX_set_num_tickets(context, 1)
     library.SSL_CTX_set_verify(context, Setting.verifyPeer, nil)
     guard side != .dialing else { return }
+    let limit = TLSSession.maxHandshakeByteCount
+    _ = library.SSL_CTX_ctrl(context, Setting.maxCertificateChainSize, limit, nil)
     unsafe library.SSL_CTX_set_alpn_select_cb(
       context,
       { _, selected, selectedLength, offered, count, _ in

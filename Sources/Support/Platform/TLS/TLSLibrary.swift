@@ -169,6 +169,8 @@ typealias TLSObject = UInt
   let SSL_get0_param: ObjectFunction
   let SSL_set_bio: @convention(c) (TLSObject, TLSObject, TLSObject) -> Void
   let SSL_set_session_id_context: @convention(c) (TLSObject, UnsafePointer<UInt8>?, UInt32) -> Int32
+  let SSL_set_alpn_protos: @convention(c) (TLSObject, UnsafePointer<UInt8>?, UInt32) -> Int32
+  let SSL_state_string: @convention(c) (TLSObject) -> UnsafePointer<CChar>
   let SSL_set_accept_state: VoidFunction
   let SSL_set_connect_state: VoidFunction
   let SSL_do_handshake: IntFunction
@@ -185,11 +187,11 @@ typealias TLSObject = UInt
   package static let shared = Result { () throws(TLSError) in try TLSLibrary() }
 
   #if !canImport(Darwin)
-  private static let defaultName = "libssl.so.3"
+  static let defaultName = "libssl.so.3"
   #elseif arch(arm64)
-  private static let defaultName = "/opt/homebrew/opt/openssl@3/lib/libssl.3.dylib"
+  static let defaultName = "/opt/homebrew/opt/openssl@3/lib/libssl.3.dylib"
   #else
-  private static let defaultName = "/usr/local/opt/openssl@3/lib/libssl.3.dylib"
+  static let defaultName = "/usr/local/opt/openssl@3/lib/libssl.3.dylib"
   #endif
 
   /// Loads the named library, or the system's default OpenSSL if `name` is `nil`.
@@ -213,6 +215,8 @@ typealias TLSObject = UInt
     SSL_get0_param = try functions("SSL_get0_param")
     SSL_set_bio = try functions("SSL_set_bio")
     unsafe SSL_set_session_id_context = try functions("SSL_set_session_id_context")
+    unsafe SSL_set_alpn_protos = try functions("SSL_set_alpn_protos")
+    unsafe SSL_state_string = try functions("SSL_state_string")
     SSL_set_accept_state = try functions("SSL_set_accept_state")
     SSL_set_connect_state = try functions("SSL_set_connect_state")
     SSL_do_handshake = try functions("SSL_do_handshake")
@@ -229,7 +233,7 @@ typealias TLSObject = UInt
 }
 
 /// Resolves function symbols in a dynamically loaded library.
-private struct LibraryFunctions {
+struct LibraryFunctions {
   private let name: String
   /// The handle returned by `dlopen`.
   private let handle: UInt

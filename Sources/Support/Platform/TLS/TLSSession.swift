@@ -19,6 +19,24 @@ package final class TLSSession {
   package static let headroom = 32 << 10
   /// The maximum number of bytes passed to OpenSSL at a time, which keeps its buffers small.
   private static let maxChunkSize = 16 << 10
+  /// The most that a client may send before its handshake is complete.
+  ///
+  /// OpenSSL parses a certificate chain in one step, which takes long for many small certificates.
+  package static let maxHandshakeByteCount = 16 << 10
+  /// The maximum number of records without application data, such as key updates, in one read.
+  private static let maxControlRecords = 32
+  /// The size of a write to a BIO above which the BIO is replaced, because it never shrinks.
+  private static let maxIdleBufferSize = 1 << 10
+
+  /// The memory that OpenSSL 3.0 allocates for a session, as measured.
+  private enum Footprint {
+    static let established = 16 << 10
+    static let certificate = 6 << 10
+    /// The buffers for a record and a handshake message, and the handshake's keys.
+    static let buffers = 56 << 10
+    /// The buffer for the longest ClientHello, which is allocated as soon as it is announced.
+    static let hello = 176 << 10
+  }
 
   private enum Code {
     static let wantRead: Int32 = 2
@@ -32,12 +50,16 @@ package final class TLSSession {
   }
 
   private let context: TLSContext
-  private let session: TLSObject
-  private let input: TLSObject
-  private let output: TLSObject
+  let session: TLSObject
+  private var input: TLSObject = 0
+  private var output: TLSObject = 0
   /// The expected server name, or `nil` for an inbound connection.
   private let host: String?
-  private var hasReceivedData = false
+  private var receivedByteCount = 0
+  private var peerCertificateCount = 0
+  /// Whether the input ended with a handshake or with a complete record of application data.
+  private var isBetweenRecords = false
+  private var hasLargeBuffers = false
   /// Whether the handshake has completed.
   package private(set) var isEstablished = false
   /// Whether the peer has sent `close_notify`.
@@ -59,15 +81,52 @@ package final class TLSSession {
     self.context = context
     self.host = host
     session = library.SSL_new(context.context)
-    input = library.BIO_new(library.BIO_s_mem())
-    output = library.BIO_new(library.BIO_s_mem())
-    guard session != 0, input != 0, output != 0 else { throw SystemError("TLS", errno: ENOMEM) }
-    // The session takes ownership of both BIOs.
-    library.SSL_set_bio(session, input, output)
+    guard session != 0, replaceBuffers() else { throw SystemError("TLS", errno: ENOMEM) }
     if let host { try configureClient(host) } else { configureServer() }
   }
 
   deinit { library.SSL_free(session) }
+
+  /// An estimate of the memory that the session takes.
+  package var heldByteCount: Int {
+    let byteCount = Footprint.established + peerCertificateCount * Footprint.certificate
+    guard !isBetweenRecords else { return byteCount }
+    // SAFETY: the result is a static string.
+    let isReadingHello = unsafe String(cString: library.SSL_state_string(session)) == "TRCH"
+    return byteCount + Footprint.buffers + (isReadingHello ? Footprint.hello : 0)
+  }
+
+  /// Frees the buffers that a large read or write left behind, if they are empty.
+  package func releaseLargeBuffers() {
+    guard hasLargeBuffers, isEstablished, !hasPendingBytes(input), !hasPendingBytes(output) else {
+      return
+    }
+    hasLargeBuffers = !replaceBuffers()
+  }
+
+  /// Gives the session new BIOs, which it owns, or returns `false` if there is no memory for them.
+  private func replaceBuffers() -> Bool {
+    let buffers = (library.BIO_new(library.BIO_s_mem()), library.BIO_new(library.BIO_s_mem()))
+    guard buffers.0 != 0, buffers.1 != 0 else { return false }
+    (input, output) = buffers
+    library.SSL_set_bio(session, input, output)
+    return true
+  }
+
+  private func hasPendingBytes(_ buffer: TLSObject) -> Bool {
+    // SAFETY: this command ignores the pointer argument.
+    library.BIO_ctrl(buffer, Code.pendingByteCount, 0, nil) > 0
+  }
+
+  /// Offers an ALPN protocol of at most 255 bytes, which a server that doesn't know it ignores.
+  package func offerProtocol(_ name: [UInt8]) {
+    // SAFETY: OpenSSL copies the list.
+    _ = unsafe library.SSL_set_alpn_protos(
+      session,
+      [UInt8(name.count)] + name,
+      UInt32(name.count + 1)
+    )
+  }
 
   /// Configures the session as a client that requires a certificate valid for `host`.
   private func configureClient(_ host: String) throws(SystemError) {
@@ -119,13 +178,15 @@ package final class TLSSession {
     count: Int
   ) -> (count: Int, failure: SystemError?) {
     precondition(start >= Self.headroom, "not enough headroom before the ciphertext")
-    if !hasReceivedData, host != nil, buffer[start] != Code.handshake, buffer[start] != Code.alert {
+    if receivedByteCount == 0, host != nil, buffer[start] != Code.handshake,
+      buffer[start] != Code.alert
+    {
       return (0, Self.plaintextPeerError("peer is not using TLS"))
     }
-    hasReceivedData = true
+    if count > Self.maxIdleBufferSize { hasLargeBuffers = true }
     // SAFETY: all ranges are in bounds, and plaintext never overwrites unconsumed ciphertext.
     return unsafe buffer.withUnsafeMutableBytes { rawBuffer in
-      var (plaintextCount, offset) = (0, start)
+      var (plaintextCount, offset, controlRecordCount) = (0, start, 0)
       do throws(SystemError) {
         while offset < start + count, !receivedCloseNotify {
           let chunkSize = min(Self.maxChunkSize, start + count - offset)
@@ -134,11 +195,14 @@ package final class TLSSession {
           )
           _ = unsafe library.BIO_write(input, bytes.baseAddress, Int32(chunkSize))
           offset += chunkSize
+          receivedByteCount += chunkSize
+          isBetweenRecords = false
           if !isEstablished { try performHandshake() }
           if isEstablished {
             try unsafe read(
               into: UnsafeMutableRawBufferPointer(rebasing: rawBuffer[..<offset]),
-              &plaintextCount
+              &plaintextCount,
+              &controlRecordCount
             )
           }
         }
@@ -154,7 +218,8 @@ package final class TLSSession {
   /// Bytes read before an error remain valid.
   private func read(
     into rawBuffer: UnsafeMutableRawBufferPointer,
-    _ count: inout Int
+    _ count: inout Int,
+    _ controlRecordCount: inout Int
   ) throws(SystemError) {
     while true {
       // The error queue is per thread, so clear any errors left by other connections.
@@ -163,10 +228,15 @@ package final class TLSSession {
       let result = unsafe library.SSL_read(session, remaining.baseAddress, Int32(remaining.count))
       guard result <= 0 else {
         count += Int(result)
+        isBetweenRecords = !hasPendingBytes(input)
         continue
       }
       switch library.SSL_get_error(session, result) {
-      case Code.wantRead: return
+      case Code.wantRead:
+        guard !isBetweenRecords, hasPendingBytes(input) else { return }
+        controlRecordCount += 1
+        guard controlRecordCount > Self.maxControlRecords else { continue }
+        throw SystemError("TLS", message: "peer sent too many records without data")
       case Code.zeroReturn:
         receivedCloseNotify = true
         return
@@ -182,15 +252,20 @@ package final class TLSSession {
     let result = library.SSL_do_handshake(session)
     if result == 1 {
       isEstablished = true
+      isBetweenRecords = !hasPendingBytes(input)
     } else if library.SSL_get_error(session, result) != Code.wantRead {
       throw failure()
+    } else if host == nil, receivedByteCount > Self.maxHandshakeByteCount {
+      throw SystemError("TLS", message: "handshake exceeds \(Self.maxHandshakeByteCount) bytes")
     }
+    guard peerCertificate != nil else { return }
+    peerCertificateCount = Int(library.OPENSSL_sk_num(library.SSL_get_peer_cert_chain(session))) + 1
   }
 
   /// Returns an error if the server disconnected during the handshake, or `nil` for a normal close.
   func endOfStreamError() -> SystemError? {
     guard !isEstablished, host != nil else { return nil }
-    guard hasReceivedData else {
+    guard receivedByteCount > 0 else {
       return Self.plaintextPeerError("peer closed the connection and may not be using TLS")
     }
     return SystemError("TLS", message: "peer closed the connection during the handshake")
@@ -231,6 +306,7 @@ package final class TLSSession {
     // SAFETY: no pointer escapes, and `BIO_read` initializes the buffer before it's copied.
     let count = library.BIO_ctrl(self.output, Code.pendingByteCount, 0, nil)
     guard count > 0 else { return }
+    if count > Self.maxIdleBufferSize { hasLargeBuffers = true }
     unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: count) { rawBuffer in
       _ = unsafe library.BIO_read(self.output, rawBuffer.baseAddress, Int32(count))
       unsafe output.append(contentsOf: UnsafeBufferPointer(rawBuffer))

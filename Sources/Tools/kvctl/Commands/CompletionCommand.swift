@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostClient
 import RoostWire

@@ -236,10 +236,17 @@ private struct HealthChecks {
   }
 
   private func storage(_ warning: StorageWarning) -> Finding {
-    Finding(
+    let hint =
+      switch warning.cause {
+      case .keys: target.hint("tree --size")
+      case .leases: target.hint("leases")
+      case .alarm: "etcdctl alarm disarm"
+      }
+    return Finding(
       title: "\(warning.finding) \(warning.outlook)",
-      detail: warning.advice,
-      hint: warning.isAlarm ? "etcdctl alarm disarm" : target.hint("settings")
+      detail: warning.advice
+        + (warning.cause == .alarm ? "" : " 'kvctl tree --size' shows the largest prefixes."),
+      hint: hint
     )
   }
 

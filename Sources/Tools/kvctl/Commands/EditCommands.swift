@@ -25,7 +25,10 @@ enum EditCommand {
     try arguments.finish()
     return await target.run(reportsDelay: false) { (cluster) async throws in
       let entry = try await cluster.get(key)
-      let draftPath = Self.temporaryPath(for: key)
+      let directory = try Directory.makeTemporary(named: "kvctl-edit")
+      // The directory stays if it holds text that wasn't saved.
+      defer { try? Directory.removeEmpty(at: directory) }
+      let draftPath = "\(directory)/\(Self.draftName(for: key))"
       try WholeFile.write(entry?.value ?? [], to: draftPath)
       guard try await openEditor(draftPath) else {
         Diagnostic("the editor failed; nothing was changed").emit(asJSON: false)
@@ -67,16 +70,15 @@ enum EditCommand {
     }
   }
 
-  /// Returns a temporary file path named after the key's last component.
-  private static func temporaryPath(for key: [UInt8]) -> String {
+  /// Returns a file name that resembles the key's last component.
+  private static func draftName(for key: [UInt8]) -> String {
     let lastComponent = key.split(separator: UInt8(ascii: "/")).last ?? []
     let name = lastComponent.map { byte in
       let isAlphanumeric =
         (48...57).contains(byte) || (65...90).contains(byte) || (97...122).contains(byte)
       return isAlphanumeric || byte == UInt8(ascii: ".") ? String(UnicodeScalar(byte)) : "-"
     }.joined().prefix(40)
-    let directory = Process.environment("TMPDIR") ?? "/tmp"
-    return "\(directory)/\(name.isEmpty ? "value" : String(name)).\(Process.id).edit"
+    return "\(name.isEmpty ? "value" : String(name)).edit"
   }
 
   private static func openEditor(_ path: String) async throws -> Bool {

@@ -88,11 +88,12 @@ enum TreeCommand {
     summary: "Summarize the key hierarchy",
     argumentKinds: [.key],
     help: """
-      usage: kvctl tree [PREFIX]
+      usage: kvctl tree [PREFIX] [OPTIONS]
 
       Shows two levels of prefixes with their key counts, limited to the eight largest
       at each level.
       """,
+    options: [Option("size", help: "Show and rank by the size of the keys and values")],
     run: run
   )
 
@@ -115,37 +116,40 @@ enum TreeCommand {
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
+    let bySize = arguments.flag("size")
     let prefix = arguments.nextIfAny() ?? []
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      let lines = try await summarize(below: prefix, in: cluster)
+      let lines = try await summarize(below: prefix, bySize: bySize, in: cluster)
       let maxCount = lines.map(\.count).max() ?? 1
       let names = lines.map { line in
         String(repeating: "  ", count: line.depth) + Escaping.field(line.prefix)
       }
       let width = names.map(\.count).max() ?? 0
-      let counts = lines.map { HumanFormat.count(UInt64($0.count)) }
+      let counts = lines.map { UInt64($0.count) }.map {
+        bySize ? HumanFormat.bytes($0) : "\(HumanFormat.count($0)) \($0 == 1 ? "key " : "keys")"
+      }
       let countWidth = counts.map(\.count).max() ?? 0
       for (index, line) in lines.enumerated() {
         guard target.format == .table else {
-          printLine(line, target.format)
+          printLine(line, unit: bySize ? "bytes" : "count", target.format)
           continue
         }
         let name = names[index] + String(repeating: " ", count: width - names[index].count)
         let count = String(repeating: " ", count: countWidth - counts[index].count) + counts[index]
         let length = max(1, Int((Double(line.count) / Double(maxCount) * 24).rounded()))
         let bar = String(repeating: Process.supportsUTF8 ? "━" : "=", count: length)
-        Output.line("\(name)  \(count) \(line.count == 1 ? "key " : "keys")  \(bar)")
+        Output.line("\(name)  \(count)  \(bar)")
       }
       return ExitCode.success
     }
   }
 
-  private static func printLine(_ line: Line, _ format: Format) {
+  private static func printLine(_ line: Line, unit: String, _ format: Format) {
     switch format {
     case .json, .jsonl:
       Output.line(
-        JSON.members(("prefix", JSON(bytes: line.prefix)), ("count", .number(line.count)))
+        JSON.members(("prefix", JSON(bytes: line.prefix)), (unit, .number(line.count)))
       )
     case .name: Output.line(Escaping.field(line.prefix))
     case .tsv, .table: Output.line("\(Escaping.field(line.prefix))\t\(line.count)")
@@ -153,9 +157,13 @@ enum TreeCommand {
   }
 
   /// Returns the lines to print, using one scan and a constant amount of memory.
-  private static func summarize(below prefix: [UInt8], in cluster: Cluster) async throws -> [Line] {
+  private static func summarize(
+    below prefix: [UInt8],
+    bySize: Bool,
+    in cluster: Cluster
+  ) async throws -> [Line] {
     var query = PageQuery()
-    query.keysOnly = true
+    (query.keysOnly, query.includesValueSizes) = (true, bySize)
     var root = Line(depth: -1, prefix: prefix, count: 0)
     var parent: Line?
     var parentCount = 0
@@ -167,7 +175,9 @@ enum TreeCommand {
         parent = Line(depth: 0, prefix: parentName, count: 0)
         parentCount += 1
       }
-      parent?.add(Line(depth: 1, prefix: name, count: item.count))
+      var count = item.count
+      if bySize, case .key(let entry) = item { count = PrefixListing.byteCount(of: entry) }
+      parent?.add(Line(depth: 1, prefix: name, count: count))
     }
     if let parent { root.add(parent) }
     if parentCount > maxChildren {
@@ -175,6 +185,8 @@ enum TreeCommand {
         "and \(HumanFormat.count(UInt64(parentCount - maxChildren))) more; see kvctl ls"
       )
     }
-    return root.children.flatMap { [$0] + ($0.count > 1 ? $0.children : []) }
+    return root.children.flatMap { line in
+      [line] + line.children.filter { line.count > 1 && $0.prefix != line.prefix }
+    }
   }
 }

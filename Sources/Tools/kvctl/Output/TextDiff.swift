@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 
 /// Computes line-based diffs.

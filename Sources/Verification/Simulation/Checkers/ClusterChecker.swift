@@ -297,7 +297,10 @@ struct ClusterChecker {
     if let problem = locks.observe(request, decoded, at: entry.time, isFirst: isFirst) {
       return problem
     }
-    if isFirst, let problem = quotas.observe(request.command, decoded) { return problem }
+    let isRestricted = permissions.isRestricted(credential)
+    if isFirst, let problem = quotas.observe(request.command, decoded, isRestricted: isRestricted) {
+      return problem
+    }
     if let session = Self.idempotentSender(request.identity, of: request.command) {
       if case .renewLeases(let leases) = request.command {
         let renewal = Renewal(session: session, leases: leases)

@@ -38,6 +38,11 @@ struct PermissionsModel {
     setupCount < Self.setup.count ? .user(Self.setup[setupCount]) : nil
   }
 
+  /// Returns whether a credential belongs to a user that isn't an admin, with authentication on.
+  func isRestricted(_ credential: Credential) -> Bool {
+    nextSetupStep == nil && credential == Self.guestCredential
+  }
+
   /// Discards the rules that no longer apply, because a restored cluster never had them.
   mutating func discardPastPeriods() { periods = Array(periods.suffix(1)) }
 
@@ -72,9 +77,9 @@ struct PermissionsModel {
       }
       return nil
     }
-    guard nextSetupStep == nil, credential == Self.guestCredential,
-      let isAllowed = periods.last?.allows(command)
-    else { return nil }
+    guard isRestricted(credential), let isAllowed = periods.last?.allows(command) else {
+      return nil
+    }
     let isDenied = reply.code == .permissionDenied
     guard isAllowed == isDenied else { return nil }
     return

@@ -36,7 +36,10 @@ struct QuotaModel {
   }
 
   /// Records the first execution of a command, returning any violation.
-  mutating func observe(_ command: Command, _ reply: Reply) -> String? {
+  ///
+  /// A sender that is subject to permission checks must leave an eighth of the quota for admins.
+  mutating func observe(_ command: Command, _ reply: Reply, isRestricted: Bool) -> String? {
+    let quota = isRestricted && totalQuota < .max ? totalQuota - totalQuota / 8 : totalQuota
     var itemCount = Self.maxItemsPerCommand
     if case .operation(.transaction(let transaction)) = command {
       itemCount = max(itemCount, UInt64(transaction.then.count))
@@ -53,7 +56,7 @@ struct QuotaModel {
     if case .setAlarm(let alarm, let isActive) = command, alarm.kind == .noSpace, reply == .done {
       if isActive { noSpaceAlarms.insert(alarm) } else { noSpaceAlarms.remove(alarm) }
     }
-    guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply) }
+    guard reply.code == .storageQuotaExceeded else { return checkAccepted(command, reply, quota) }
     rejectionCount += 1
     guard Self.mayGrowStore(command) else { return "\(command) was rejected because of a quota" }
     guard noSpaceAlarms.isEmpty, upperBound < quota else { return nil }
@@ -61,7 +64,7 @@ struct QuotaModel {
   }
 
   /// Returns a violation if a write succeeded despite an alarm, or created a key despite a quota.
-  private func checkAccepted(_ command: Command, _ reply: Reply) -> String? {
+  private func checkAccepted(_ command: Command, _ reply: Reply, _ quota: UInt64) -> String? {
     if !noSpaceAlarms.isEmpty, case .operation(.put) = command, reply.code == nil {
       return "\(command) succeeded while the NOSPACE alarm was active"
     }
@@ -79,7 +82,7 @@ struct QuotaModel {
   }
 
   /// The effective quota, or `UInt64.max` if there is none.
-  private var quota: UInt64 { min(limit(.memoryQuota), limit(.supportedQuota)) }
+  private var totalQuota: UInt64 { min(limit(.memoryQuota), limit(.supportedQuota)) }
 
   private func limit(_ setting: ClusterSetting) -> UInt64 {
     settings[setting].flatMap { $0 > 0 ? $0 : nil } ?? .max

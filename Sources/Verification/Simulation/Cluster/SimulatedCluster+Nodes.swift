@@ -130,7 +130,6 @@ extension SimulatedCluster {
       replica.memory = MemoryBudget(processByteCount: .max, maxQuota: Int(quota))
     }
     plan.applyLimits(to: &replica)
-    limitWatches(of: &replica)
     InjectedBug.inject(plan.bug, into: &replica)
     if let reason = replica.setSupportedFeatures(features(of: node)) {
       reportViolation("outdated", "node \(node.id) can't start: \(reason)")
@@ -147,6 +146,7 @@ extension SimulatedCluster {
       lastPositionBeforeCorruption: recovery.lastPositionBeforeCorruption ?? .start,
       now: localTime
     )
+    process.withServer(restoreClientMemory)
     node.process = process
     node.identity = process.initialIdentity
     if process.server.awaitsConfiguredBackup { process.server.didLoadBackup(load(backupFile)) }

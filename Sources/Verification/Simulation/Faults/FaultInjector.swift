@@ -211,7 +211,7 @@ final class FaultInjector {
       node.disk.latency = node.baselineLatency
       node.disk.resume()
       node.turnDelay = nil
-      node.process?.withReplica(cluster.limitWatches)
+      node.process?.withServer(cluster.restoreClientMemory)
       if node.pausedUntil > now { node.pausedUntil = now }
       if node.process == nil {
         cluster.queue.add(.start(node: node.index, generation: node.startCount), at: now + 1)

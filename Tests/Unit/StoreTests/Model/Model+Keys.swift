@@ -113,7 +113,7 @@ extension Model {
       guard let old = change.old, old.lease != 0, old.lease != change.new?.lease ?? 0 else {
         continue
       }
-      if leases.contains(where: { $0.id == old.lease && $0.isImplicit }) { removeLease(old.lease) }
+      removeLeaseIfUnused(old.lease)
     }
     revision += 1
   }

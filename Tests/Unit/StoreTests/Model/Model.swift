@@ -45,6 +45,7 @@ struct Model {
     var owner: UInt64
     var isImplicit: Bool
     var deadline: UInt64
+    var isUserRemoved = false
   }
 
   struct ModelLockRequest {
@@ -435,7 +436,9 @@ struct Model {
   }
 
   private mutating func renew(_ id: UInt64) -> Bool {
-    guard let leaseIndex = lease(id), !leases[leaseIndex].isImplicit else { return false }
+    guard let leaseIndex = lease(id), !leases[leaseIndex].isImplicit,
+      !leases[leaseIndex].isUserRemoved
+    else { return false }
     leases[leaseIndex].deadline = max(leases[leaseIndex].deadline, time + leases[leaseIndex].ttl)
     return true
   }
@@ -444,6 +447,23 @@ struct Model {
     guard leases.contains(where: { $0.id == id }) else { return }
     leases.removeAll { $0.id == id }
     leaseIDs.release(assignedLeaseIDs.removeValue(forKey: id) ?? id)
+  }
+
+  /// Marks the leases of a removed user, and removes those without keys in slot order.
+  mutating func removeUser(owning ids: Set<UInt64>) {
+    for index in leases.indices where ids.contains(leases[index].id) {
+      leases[index].isUserRemoved = true
+    }
+    let slots = ids.map { (IDAllocator.slot(assignedLeaseIDs[$0] ?? $0), $0) }
+    for (_, id) in slots.sorted(by: <) { removeLeaseIfUnused(id) }
+  }
+
+  /// Removes a lease that has no keys, unless a user may still attach some.
+  mutating func removeLeaseIfUnused(_ id: UInt64) {
+    guard leases.contains(where: { $0.id == id && ($0.isImplicit || $0.isUserRemoved) }),
+      !keys(in: .all).contains(where: { $0.lease == id })
+    else { return }
+    removeLease(id)
   }
 
   private mutating func endLease(_ id: UInt64) {

@@ -1,6 +1,4 @@
-import RoostBase
-
-/// Makes untrusted bytes safe to print on a terminal.
+/// Makes untrusted bytes safe to print on a terminal or in a log.
 package enum Escaping {
   /// Escapes invalid UTF-8 and control characters other than newlines and tabs.
   package static func printable(_ bytes: [UInt8]) -> String {
@@ -11,7 +9,9 @@ package enum Escaping {
     }
     var output = ""
     for scalar in text.unicodeScalars {
-      let isControl = scalar.properties.generalCategory == .control
+      // Some log viewers break lines at Unicode's line and paragraph separators.
+      let isControl =
+        scalar.properties.generalCategory == .control || (0x2028...0x2029).contains(scalar.value)
       if isControl, scalar != "\n", scalar != "\t" {
         for byte in String(scalar).utf8 { output += escape(byte) }
       } else {

@@ -1,0 +1,225 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+import RoostStore
+import RoostWire
+
+/// Charges each connection's memory to its account in the ``ClientMemoryPool``.
+extension Server {
+  /// The size of a connection's slots in the server and the driver.
+  package static let connectionByteCount = 1 << 10
+
+  /// The bytes that users hold in buffers and queues, beyond each connection's small allowance.
+  package var clientMemoryByteCount: Int { memory.byteCount }
+
+  // MARK: Charges
+
+  mutating func updateMemoryUsage(of id: ConnectionID) {
+    // Read one field at a time, because a method of `Connection` would copy the whole value.
+    let old = connections[id].charge
+    var buffers = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
+    buffers += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
+    var state = connections[id].retained.byteCount + connections[id].outbox.retainedByteCount
+    if connections[id].codec.isTranslated {
+      buffers += connections[id].codecStatus.heldByteCount + connections[id].flow.inboxByteCount
+      buffers += retries.byteCount(on: id)
+      state += connections[id].codecStatus.retainedByteCount
+    }
+    guard state != old.stateByteCount || buffers != old.bufferByteCount else { return }
+    let new = MemoryCharge(account: old.account, stateByteCount: state, bufferByteCount: buffers)
+    memory.update(from: old, to: new)
+    connections[id].charge = new
+  }
+
+  /// Updates the charge for a connection's entries in tables that all connections share.
+  mutating func measureTables(of id: ConnectionID) {
+    connections[id].retained.tableByteCount =
+      connections[id].sessions.count * ConnectionTable.routeByteCount
+      + retries.tableByteCount(on: id)
+      + (connections[id].hasWatches ? replica.watchByteCount(of: id.token) : 0)
+    updateMemoryUsage(of: id)
+  }
+
+  /// Charges a connection to another account.
+  mutating func move(_ id: ConnectionID, to account: AccountID) {
+    let old = connections[id].charge
+    connections[id].charge.account = account
+    connections[id].accountChangedAt = now
+    memory.add(connections[id].charge)
+    memory.remove(old)
+  }
+
+  /// Returns the user that pays for a connection. Without auth, all clients are one admin.
+  func payingUser(for credential: Credential) -> ClientMemoryPool.User {
+    ClientMemoryPool.User(
+      id: replica.state.isAuthEnabled ? replica.state.userID(of: credential) : 0,
+      isAdmin: replica.state.authorizationError(of: .administer, by: credential) == nil
+    )
+  }
+
+  /// Charges a client to its user, or to the strangers and returns `false` if the user has no room.
+  mutating func admit(_ id: ConnectionID, as credential: Credential) -> Bool {
+    let account = memory.account(of: payingUser(for: credential))
+    move(id, to: account)
+    updateMemoryUsage(of: id)
+    let hasSlot = !memory.hasTooManyConnections(account, limit: settings.connectionLimit)
+    if hasSlot, memory.hasStateRoom(for: account) || credential == .owner { return true }
+    move(id, to: .strangers)
+    return false
+  }
+
+  /// Returns the error for a request that has been charged for more state than there is room for.
+  mutating func stateError(on id: ConnectionID) -> Failure? {
+    updateMemoryUsage(of: id)
+    let account = connections[id].charge.account
+    guard !memory.hasStateRoom(for: account) else { return nil }
+    let (code, reason): (ErrorCode, String) =
+      memory.isAdmin(account)
+      ? (.limitReached, "the node's memory for connections is full")
+      : (.quotaExceeded, "the user's share of the node's memory for connections is full")
+    return Failure(code, bytes: Array(reason.utf8))
+  }
+
+  // MARK: Limits
+
+  /// Changes the memory for the users' state and for unauthenticated connections, in bytes.
+  package mutating func setClientMemoryLimits(state: Int, unauthenticated: Int) {
+    (settings.maxClientStateBytes, settings.maxUnauthenticatedBytes) = (state, unauthenticated)
+    memory.stateByteLimit = state
+  }
+
+  /// Limits the connections' state to what the rest of the process leaves, and returns that rest.
+  mutating func fitState(in budget: MemoryBudget, processByteCount: Int) -> Int {
+    let stateByteCount = memory.stateByteCount + memory.stateByteCount(of: .strangers)
+    let rest = processByteCount - stateByteCount - memory.byteCount
+    let reserve = settings.maxUnauthenticatedBytes + memory.byteLimit
+    let room = budget.roomForConnections(besides: rest) - reserve
+    let limit = settings.maxClientStateBytes
+    memory.stateByteLimit = min(max(room, limit / 8), limit)
+    return max(rest, 0)
+  }
+
+  /// Closes strangers that crowd out new ones, and connections of a user that overfills the pool.
+  ///
+  /// New handshakes wait while the strangers' part is three quarters full. A crowd of legitimate
+  /// clients therefore takes turns, instead of evicting each other.
+  mutating func reclaimMemory() {
+    let limit = settings.maxUnauthenticatedBytes
+    let byteCount = memory.stateByteCount(of: .strangers)
+    if byteCount > limit || byteCount > limit / 4 * 3 && now >= nextEviction.strangers {
+      let spareLimit = byteCount > limit ? limit / 8 * 7 : limit
+      evict(.strangers, downTo: limit / 8 * 5, sparingUpTo: spareLimit)
+    }
+    scheduler.setAdmitsNewcomers(memory.stateByteCount(of: .strangers) <= limit / 4 * 3)
+    guard memory.stateByteCount > memory.stateByteLimit / 2, now >= nextEviction.users,
+      let (account, limit) = memory.overdrawnAccount(fullLimit: settings.maxClientStateBytes)
+    else { return }
+    evict(account, downTo: limit, sparingUpTo: limit)
+  }
+
+  /// The time for which a stranger's TLS handshake is spared once the node has paid for it.
+  ///
+  /// The more handshakes fit, the longer a client process that has them all takes to finish them.
+  private var handshakeGracePeriod: Duration {
+    .seconds(1 + settings.maxUnauthenticatedBytes / (16 << 20))
+  }
+
+  /// Closes an account's connections, starting with the largest and, among strangers, the oldest.
+  ///
+  /// The valuable connections go last, and only while the account holds more than `spareLimit`.
+  private mutating func evict(_ account: AccountID, downTo limit: Int, sparingUpTo spareLimit: Int)
+  {
+    var candidates: [(rank: Int, weight: Double, id: ConnectionID)] = []
+    for id in connections.ids
+    where connections[id].charge.account == account && !connections[id].source.isOwner {
+      let age = Duration.nanoseconds(now.nanoseconds(since: connections[id].accountChangedAt))
+      let isValuable =
+        connections[id].flow.sendsRenewals || connections[id].hasMemberHint
+        || connections[id].hasAnsweredHandshake && age < handshakeGracePeriod
+      let byteCount = connections[id].charge.stateByteCount + connections[id].charge.bufferByteCount
+      let weight = Double(byteCount) * (account.isUser ? 1 : age / .milliseconds(1) + 1)
+      candidates.append((isValuable ? 1 : 0, weight, id))
+    }
+    scheduler.charge(connections.count * WorkBudget.stepCost)
+    candidates.sort { ($0.rank, $1.weight, $0.id.token) < ($1.rank, $0.weight, $1.id.token) }
+    for (rank, _, id) in candidates {
+      guard memory.stateByteCount(of: account) > (rank == 0 ? limit : spareLimit) else { break }
+      guard scheduler.canClose else { return }
+      metrics.increment(\.rejectedAtConnectionLimit)
+      let owner = account.isUser ? "its user holds" : "unauthenticated clients hold"
+      close(id, because: "\(owner) too much memory")
+    }
+    // Don't repeat the search in every turn if the remaining connections are spared.
+    guard memory.stateByteCount(of: account) > limit else { return }
+    let time = now.advanced(by: ServerTimers.housekeepingInterval)
+    if account.isUser { nextEviction.users = time } else { nextEviction.strangers = time }
+  }
+
+  // MARK: Buffers
+
+  func hasBufferRoom(_ id: ConnectionID) -> Bool {
+    memory.hasBufferRoom(for: connections[id].charge.account)
+  }
+
+  func hasUnrestrictedMemory(_ id: ConnectionID) -> Bool {
+    !memory.isFull || connections[id].flow.overdraft != nil || hasBufferRoom(id)
+  }
+
+  /// Returns whether a frontend must not run even within its allowance.
+  ///
+  /// A frontend can turn a short request into a large write, so its allowance isn't a bound.
+  func isMemoryExhausted(for id: ConnectionID) -> Bool {
+    memory.byteCount / 2 > memory.byteLimit && !hasUnrestrictedMemory(id)
+  }
+
+  func mayAllocate(_ id: ConnectionID) -> Bool {
+    if hasUnrestrictedMemory(id) { return true }
+    let isUnbounded =
+      isMemoryExhausted(for: id) && connections[id].codec.isTranslated
+      && connections[id].codecStatus.hasPendingWork
+    return !isUnbounded && connections[id].charge.bufferByteCount < memory.allowance
+  }
+
+  func mayServeNextQuery(_ id: ConnectionID) -> Bool {
+    hasUnrestrictedMemory(id)
+      || !connections[id].flow.hasLargeQuery
+        && connections[id].charge.bufferByteCount + connections[id].flow.unroutedByteCount
+          < memory.allowance
+  }
+
+  /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
+  mutating func rebalanceMemory() {
+    for (id, account) in memory.overdrafts {
+      guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
+      let byteCount = connections[id].charge.bufferByteCount
+      let isRepaid = byteCount <= max(overdraft.baseByteCount, memory.allowance)
+      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
+      let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
+      let isSurplus = memory.isSurplus(overdraftOf: id, in: account)
+      guard isRepaid || hasExpired || isSurplus || !memory.isFull else { continue }
+      connections[id].flow.overdraft = nil
+      memory.endOverdraft(of: id)
+    }
+    while let id = memory.nextWaiter() {
+      guard hasConnection(id) else { continue }
+      connections[id].flow.isWaitingForMemory = false
+      if !hasUnrestrictedMemory(id) {
+        let byteCount = connections[id].charge.bufferByteCount
+        connections[id].flow.overdraft = ClientFlow.Overdraft(
+          baseByteCount: byteCount,
+          deadline: now.advanced(by: Self.stallTimeout)
+        )
+        memory.grantOverdraft(to: id, of: connections[id].charge.account)
+      }
+      reschedule(id)
+      if !connections[id].flow.isScheduled { connections[id].flow.overdraft?.isUsed = true }
+    }
+    // Watches get some memory beyond the limit, so that a busy node still replays their history.
+    replica.setClientMemoryLow(memory.byteCount > memory.byteLimit + memory.byteLimit / 8)
+  }
+}
+
+extension ConnectionSource {
+  /// Whether the client already has full access to the node's files.
+  var isOwner: Bool { self == .thisProcess || self == .dataDirectory }
+}

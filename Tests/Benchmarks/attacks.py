@@ -1,0 +1,226 @@
+#!/usr/bin/env python3
+"""Measures what attacks and large crowds of clients do to a well-behaved client.
+
+usage: attacks.py [LOAD ...]
+
+Each load runs against the leader of a new three-node cluster with TLS and authentication. Meanwhile,
+another user writes a key and renews a lease of 2 s. A load fails if it causes an election, makes
+one of those requests fail, or takes a node over its memory limit, which is 512 MiB for attacks.
+
+Needs Linux and the programs from `./cluster.sh build`. ROOST_BIN overrides their directory.
+"""
+import collections
+import contextlib
+import http.client
+import json
+import multiprocessing
+import re
+import resource
+import selectors
+import socket
+import ssl
+import struct
+import sys
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from isolation import GRPC, field
+from node_processes import REQUEST_ERRORS, RoostCluster
+
+ATTACK_SECONDS = 8
+
+
+class Target(RoostCluster):
+    """A cluster that accepts clients without certificates, and has a read-only user."""
+
+    def __init__(self, memory_mib):
+        super().__init__(is_secure=True)
+        self.memory_mib = memory_mib
+
+    def command(self, index):
+        limit = ["prlimit", f"--rss={self.memory_mib << 20}"] if self.memory_mib else []
+        return [*limit, *super().command(index)[:-2]]
+
+    def prepare(self):
+        self.port = self.ports[self.leader()]
+        self.context = ssl.create_default_context(cafile=self.tls.ca)
+        self.reader = self.add_user("reader", "read a", "read redis/")
+        self.kvctl("put", "a", "v" * 100_000)
+
+    def connect(self, source="127.0.0.1"):
+        return socket.create_connection(("127.0.0.1", self.port), 60, (source, 0))
+
+    def connect_tls(self, source="127.0.0.1", **options):
+        return self.context.wrap_socket(
+            self.connect(source), server_hostname="127.0.0.1", **options)
+
+    def peak_mib(self):
+        statuses = [Path(f"/proc/{node.pid}/status").read_text() for node in self.processes.values()]
+        return max(int(re.search(r"VmHWM:\s*(\d+)", status)[1]) for status in statuses) >> 10
+
+
+class Bystander:
+    def __init__(self, target):
+        self.target, self.token = target, target.add_user("app", "write b")
+        self.connect()
+        self.lease = json.loads(self.request("POST", "/v1/leases?ttl=2s"))["lease"]
+
+    def connect(self):
+        self.connection = http.client.HTTPConnection("127.0.0.1")
+        self.connection.sock = self.target.connect_tls(source="127.0.0.2")
+        self.connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def request(self, method, path, body=b""):
+        self.connection.request(method, path, body, {"Authorization": f"Bearer {self.token}"})
+        response = self.connection.getresponse()
+        body = response.read()
+        assert response.status == 200, f"{method} {path} returned {response.status}: {body}"
+        return body
+
+    def p99_ms(self, should_continue):
+        """Writes 200 times per second. Renews the lease and reconnects twice per second."""
+        samples, is_fresh = [], for_seconds(0)
+        while should_continue():
+            if not is_fresh():
+                is_fresh = for_seconds(0.5)
+                self.connect()
+                self.request("PUT", f"/v1/leases/{self.lease}")
+            start = time.monotonic()
+            self.request("PUT", "/v1/keys/b", b"v")
+            samples.append(time.monotonic() - start)
+            time.sleep(max(0.005 - samples[-1], 0))
+        self.request("PUT", f"/v1/leases/{self.lease}")
+        return 1000 * sorted(samples)[len(samples) * 99 // 100]
+
+
+def for_seconds(seconds):
+    deadline = time.monotonic() + seconds
+    return lambda: time.monotonic() < deadline
+
+
+def flood(connect, data, open_count):
+    """Sends `data` on one new connection after another, and never reads."""
+    sockets, should_continue = collections.deque(maxlen=open_count), for_seconds(ATTACK_SECONDS)
+    while should_continue():
+        with contextlib.suppress(OSError):
+            sockets.append(connect())
+            sockets[-1].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            sockets[-1].sendall(data)
+        time.sleep(0.0005)
+
+
+def handshakes(target):
+    output = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        target.context.wrap_bio(ssl.MemoryBIO(), output, server_hostname="a").do_handshake()
+    flood(target.connect, output.read(), 3000)
+
+
+def long_hellos(target):
+    flood(target.connect, b"\x16\3\1\0\4\1\2\0\0", 15_000)
+
+
+def unread_replies(target):
+    request = "GET /v1/keys/a HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer %s\r\n\r\n"
+    flood(target.connect_tls, (request % target.reader).encode() * 50, 500)
+
+
+def create_watches(target, count, key_size):
+    """Returns the number of watches that the node accepts on one connection."""
+    client, accepted = GRPC(target.port, target.context, target.reader), 0
+    client.start("Watch/Watch", field(1, field(1, b"a")), is_last=False)
+    client.read(byte_count=1)
+    for first in range(0, count, 100):
+        for number in range(first, first + 100):
+            message = field(1, field(1, (b"a%d" % number).ljust(key_size, b"x")))
+            client.send(0, 0, client.stream, struct.pack(">BI", 0, len(message)) + message)
+        data, replies = b"", []
+        while len(replies) < 100:
+            header = client.input.read(9)
+            assert len(header) == 9, "disconnected"
+            body = client.input.read(int.from_bytes(header[:3], "big"))
+            data += body if header[3] == 0 else b""
+            while len(data) >= 5 and len(data) >= (end := 5 + int.from_bytes(data[1:5], "big")):
+                replies.append(data[:end])
+                data = data[end:]
+        accepted += sum(b"roost: " not in reply for reply in replies)
+    return accepted
+
+
+def long_watches(target):
+    print(f"  {create_watches(target, 12_000, 8000)} watches were accepted")
+
+
+def many_watches(target):
+    assert create_watches(target, 100_000, 8) == 100_000, "watches were rejected"
+
+
+def reconnecting_clients(target):
+    """Starts 10,000 TLS handshakes at once, and logs in on each connection."""
+    selector, sockets = selectors.DefaultSelector(), []
+
+    def advance(client):
+        with contextlib.suppress(ssl.SSLWantReadError):
+            if selector.get_key(client).data != "sent":
+                client.do_handshake()
+                client.sendall(f"AUTH {target.reader}\r\n".encode())
+                selector.modify(client, selectors.EVENT_READ, "sent")
+            assert client.recv(100) == b"+OK\r\n", "a login failed"
+            selector.unregister(client)
+
+    for _ in range(10_000):
+        sockets.append(target.connect_tls(do_handshake_on_connect=False))
+        sockets[-1].setblocking(False)
+        selector.register(sockets[-1], selectors.EVENT_READ)
+        advance(sockets[-1])
+        for key, _ in selector.select(0) if len(sockets) % 200 == 0 else []:
+            advance(key.fileobj)
+    while selector.get_map():
+        events = selector.select(60)
+        assert events, f"{len(selector.get_map())} clients are still waiting"
+        for key, _ in events:
+            advance(key.fileobj)
+
+
+def measure(load, memory_mib):
+    with Target(memory_mib) as target:
+        target.prepare()
+        state, bystander = target.leader_and_term(), Bystander(target)
+        baseline = bystander.p99_ms(for_seconds(4))
+        process = multiprocessing.get_context("fork").Process(
+            target=load, args=[target], daemon=True)
+        start = time.monotonic()
+        process.start()
+        latency = bystander.p99_ms(process.is_alive)
+        seconds, peak = time.monotonic() - start, target.peak_mib()
+        assert process.exitcode == 0, "the load failed"
+        assert target.leader_and_term() == state, "caused an election"
+        assert not memory_mib or peak < memory_mib, f"a node used {peak} MiB"
+        return (f"p99 {latency:.1f} ms, {latency / baseline:.1f} times as long "
+                f"({seconds:.0f} s, {peak} MiB)")
+
+
+def main():
+    loads = {load: 512 for load in [handshakes, long_hellos, unread_replies, long_watches]}
+    loads |= {many_watches: None, reconnecting_clients: None}
+    if not set(sys.argv[1:]) <= {load.__name__ for load in loads}:
+        sys.exit(f"{__doc__}\nLoads: {', '.join(load.__name__ for load in loads)}")
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    has_failed = False
+    for load, memory_mib in loads.items():
+        if load.__name__ not in (sys.argv[1:] or [load.__name__]):
+            continue
+        try:
+            result = measure(load, memory_mib)
+        except (AssertionError, *REQUEST_ERRORS) as error:
+            result, has_failed = f"FAILED: {error}", True
+        print(f"{load.__name__}: {result}", flush=True)
+    sys.exit(has_failed)
+
+
+if __name__ == "__main__":
+    main()
