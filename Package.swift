@@ -142,7 +142,7 @@ let package = Package(
     program("Tools/kvd", "Node", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvctl", "Client", "Disk", "Reports", "CLI"),
     program("Tools/kvsim", "Simulation", "ModelChecker", "Fuzzer", "HTTP", "Etcd", "Redis", "CLI"),
-    program("Tools/kvbench", "Node", "Recipes", "CLI"),
+    program("Tools/kvbench", "Node", "CLI"),
 
     .testTarget(
       name: "TestSupport",

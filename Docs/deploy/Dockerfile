@@ -2,8 +2,7 @@
 FROM swift:6.3-bookworm AS build
 COPY . /src
 WORKDIR /src
-RUN swift build -c release --static-swift-stdlib --product kvd \
- && swift build -c release --static-swift-stdlib --product kvctl \
+RUN ROOST_ONLY=kvd,kvctl swift build -c release --static-swift-stdlib --experimental-lto-mode full \
  && install -s .build/release/kvd .build/release/kvctl /usr/local/bin/
 
 FROM debian:bookworm-slim

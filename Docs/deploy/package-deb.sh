@@ -16,9 +16,11 @@ fi
 
 bin_dir=${ROOST_BIN_DIR:-}
 if [[ -z $bin_dir ]]; then
+  # Link-time optimization inlines calls between modules, but adds minutes to the build.
+  export ROOST_ONLY=kvd,kvctl
   build=(swift build --package-path "$source_dir" --scratch-path "$source_dir/.build/package"
-    -c release --static-swift-stdlib)
-  for product in kvd kvctl; do "${build[@]}" --product "$product" >&2; done
+    -c release --static-swift-stdlib --experimental-lto-mode full)
+  "${build[@]}" >&2
   bin_dir=$("${build[@]}" --show-bin-path)
 fi
 

@@ -10,9 +10,13 @@
 # A workload is a kvbench command with an optional client count: put:1, put:64,
 # put:1000, get:64, sget:64, mix:64, lock:1, lockc:50, lease, watch, failover, or
 # load. The first system is the baseline. Each run appends one JSON line to FILE.
-# There are also three special workloads: connections:N (puts from N connections),
-# large-puts (100 concurrent 1 MB puts on one connection), and renew (sequential
-# renewals of one lease).
+# There are also special workloads:
+#   connections:N  puts from N connections
+#   large-puts     100 concurrent 1 MB puts on one connection
+#   renew          sequential renewals of one lease
+#   freeze         failover after the leader is stopped with SIGSTOP
+#   peak           the most memory that any node has used so far
+#   restart        the time to the first write after all nodes are killed
 # Use --warmup 15 to measure the steady state, when log segments are recycled.
 set -eu
 script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
@@ -37,7 +41,7 @@ while [ $# -gt 0 ]; do
   esac
   shift 2
 done
-[ -x "$KVBENCH" ] || { echo "$KVBENCH not found; run swift build -c release" >&2; exit 1; }
+[ -x "$KVBENCH" ] || { echo "$KVBENCH not found; run ./cluster.sh build kvbench" >&2; exit 1; }
 if [ -z "$systems" ]; then
   for system in $SYSTEMS; do is_installed "$system" && systems+="$system "; done
 fi
@@ -68,6 +72,7 @@ run_workload() {
     connections) verb=put flags+=(--no-fill --connections "${workload#*:}") ;;
     large-puts) verb=put flags=(--no-fill --outstanding 100 --value-bytes 1000000 --keys 50) ;;
     renew) verb=lease flags+=(--leases 1) ;;
+    freeze) verb=failover flags+=(--freeze) ;;
   esac
   case $workload in
     *:*)
@@ -81,14 +86,41 @@ run_workload() {
     echo "{\"tag\":\"$system $workload\",\"failed\":1}"
 }
 
+measure_peak() {
+  local pid files=()
+  for pid in "${PID[@]}"; do files+=("/proc/$pid/status"); done
+  awk -v tag="$1 peak" '/^VmHWM/ && $2 > peak { peak = $2 }
+    END { printf "{\"tag\":\"%s\",\"max_rss_mb\":%d}\n", tag, peak / 1024 }' "${files[@]}"
+}
+
+measure_restart() {
+  local node start_us
+  stop
+  start_us=${EPOCHREALTIME/[.,]/}
+  for ((node = NODE_COUNT; node >= 1; node--)); do start_node "$1" "$node"; done
+  probe "$ENDPOINTS"
+  echo "{\"tag\":\"$1 restart\",\"milliseconds\":$(((${EPOCHREALTIME/[.,]/} - start_us) / 1000))}"
+  wait_until_ready "$1"
+}
+
 measure() {
-  local system=$1 workload is_filled='' next_warmup=$warmup
-  rm -rf "$DATA_DIR"
-  mkdir -p "$DATA_DIR"
-  start "$system"
+  local system=$1 workload is_filled='' needs_cluster=1 next_warmup=$warmup
   for workload in $workloads; do
     supports "$system" "$workload" || continue
     echo "$system $workload" >&2
+    # These two measure what the previous workload has left behind.
+    if [[ $workload = peak || $workload = restart ]]; then
+      [ ${#PID[@]} -gt 0 ] || { echo "$workload must follow another workload" >&2; exit 2; }
+      "measure_$workload" "$system"
+      continue
+    fi
+    if [ -n "$needs_cluster" ]; then
+      stop
+      rm -rf "$DATA_DIR"
+      mkdir -p "$DATA_DIR"
+      start "$system"
+      is_filled='' needs_cluster=''
+    fi
     case ${workload%%:*} in
       put | get | sget | mix | lock | lockc)
         if [ -z "$is_filled" ]; then
@@ -101,7 +133,7 @@ measure() {
         run_workload "$system" "$workload" --no-fill --warmup $next_warmup
         next_warmup=$warmup
         ;;
-      failover)
+      failover | freeze)
         # ZooKeeper can only write to keys that exist, and the probe uses fewer than 1,000.
         "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet --keys 1000 \
           "${BENCH_FLAGS[@]}" >/dev/null
@@ -110,7 +142,7 @@ measure() {
       *) run_workload "$system" "$workload" --warmup "$warmup" ;;
     esac
     # A killed leader or a million extra keys would skew any later workload.
-    case ${workload%%:*} in failover | load) break ;; esac
+    case ${workload%%:*} in failover | freeze | load) needs_cluster=1 ;; esac
   done >>"$out"
   stop
 }
@@ -119,4 +151,4 @@ for ((round = 1; round <= rounds; round++)); do
   for system in $systems; do measure "$system"; done
 done
 echo "$out" >&2
-"$KVBENCH" table "$out"
+python3 -B "$script_dir/report_render.py" "$out"

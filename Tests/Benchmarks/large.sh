@@ -41,7 +41,7 @@ if [ ${#workloads[@]} = 0 ]; then
 fi
 kvctl=$ROOST_BIN/kvctl
 for program in "$bin/kvd" "$kvctl" "$KVBENCH"; do
-  [ -x "$program" ] || { echo "$program not found; run swift build -c release" >&2; exit 1; }
+  [ -x "$program" ] || { echo "$program not found; run ./cluster.sh build kvbench" >&2; exit 1; }
 done
 ulimit -n 65536 2>/dev/null || ulimit -n "$(ulimit -Hn)"
 DATA_DIR=$(mktemp -d -p "$data")

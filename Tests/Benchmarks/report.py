@@ -4,8 +4,8 @@
 Samples are saved to Tests/Benchmarks/results.json after each section. The exit status is 1 if any
 measurement in the report has failed or is missing, even in a section that didn't run this time.
 
-Requires release builds of kvd, kvctl, and kvbench, and the systems from install.sh. ROOST_BIN and
-ETCD_BIN override the directories of Roost's and etcd's binaries.
+Requires the binaries from `./cluster.sh build kvbench` and the systems from install.sh. ROOST_BIN
+and ETCD_BIN override the directories of Roost's and etcd's binaries.
 """
 import argparse
 import contextlib
@@ -31,6 +31,7 @@ PAGE = ROOT / "Docs/reference/BENCHMARKS.md"
 BEGIN = "<!-- Begin generated results. Update them with Tests/Benchmarks/report.py. -->"
 END = "<!-- End generated results. -->"
 SCRIPT_TIMEOUT = 1200
+DEFAULT_BUILD = "./cluster.sh build"
 
 
 def log(message):
@@ -62,6 +63,14 @@ def versions(section):
                 if any(name in row.systems for row in section.rows)}
     except (OSError, subprocess.CalledProcessError) as error:
         sys.exit(f"report: {error}; run install.sh, and check ROOST_BIN and ETCD_BIN")
+
+
+def check_build(build):
+    """Exits if kvd is evidently not the build that the report would name."""
+    libraries = output_of("ldd", f"{os.environ['ROOST_BIN']}/kvd")
+    if build == DEFAULT_BUILD and "libswiftCore" in libraries:
+        sys.exit(f"report: kvd links the Swift runtime dynamically, so it isn't from `{build}`; "
+                 "rebuild it, or name its build command with --build")
 
 
 def machine():
@@ -147,6 +156,8 @@ def measure(name, options):
         compare(rounds, seconds=1.5, warmup=0.5, keys=10_000)
     elif name == "memory":
         compare(1, seconds=1, warmup=0, keys=1_000_000)
+    elif name == "overwrites":
+        compare(1, seconds=5 if is_quick else 30, warmup=0, keys=100_000)
     elif name == "failover":
         recorder.compare(rounds)
         if not is_quick:
@@ -185,6 +196,8 @@ def parse_options():
                        help=f"measure only these sections: {', '.join(SECTIONS)}")
     group.add_argument("--render", action="store_true", help="render the saved results only")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--build", default=DEFAULT_BUILD, metavar="COMMAND",
+                        help="the command that built kvd, for the report (default: %(default)s)")
     parser.add_argument("--output", type=Path, metavar="DIR",
                         help="keep the results, page, and chart in DIR instead of the repository")
     parser.add_argument("--quick", action="store_true",
@@ -212,11 +225,12 @@ def main():
     names = [] if options.render else options.only or SECTIONS
     # Look up all versions first, so that a missing system is reported before anything runs.
     for name, used in {name: versions(SECTIONS[name]) for name in names}.items():
+        check_build(options.build)
         log(f"{name}: starting with {used}")
         start = time.monotonic()
         results[name] = {
             "date": datetime.date.today().isoformat(), "machine": machine(), "versions": used,
-            "is_quick": options.quick, "samples": measure(name, options)}
+            "build": options.build, "is_quick": options.quick, "samples": measure(name, options)}
         save(results, results_path)
         log(f"{name}: finished in {time.monotonic() - start:.0f} s")
     before, after = split_page()

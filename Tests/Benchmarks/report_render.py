@@ -1,8 +1,14 @@
-"""Renders benchmark results as Markdown tables and an SVG chart."""
+#!/usr/bin/env python3
+"""Renders benchmark results as Markdown tables and an SVG chart.
+
+As a script, prints a table of the JSON lines in the files that compare.sh has written.
+"""
+import fileinput
+import json
 import math
 import statistics
 import textwrap
-from collections import namedtuple
+from collections import defaultdict, namedtuple
 from html import escape
 
 from report_sections import ETCD, PEERS, REDIS, ROOST, SECTIONS, ZOOKEEPER
@@ -10,7 +16,13 @@ from report_sections import ETCD, PEERS, REDIS, ROOST, SECTIONS, ZOOKEEPER
 # `ratio` is above 1 if Roost is better, or `None` if either value is missing or zero.
 Comparison = namedtuple("Comparison", "row peer ours theirs ratio is_loss")
 
-WIDTH, ROW_HEIGHT, PLOT_LEFT, PLOT_RIGHT, VALUES_RIGHT = 880, 21, 345, 645, 790
+# The fields that a table of compare.sh's results shows.
+FIELDS = ("per_second", "p50_us", "p99_us", "handover_p50_us", "events_per_second", "event_p50_us",
+          "server_cpu_s_per_100k", "median_ms", "rss_mb_1", "rss_mb_3", "max_rss_mb",
+          "milliseconds")
+
+WIDTH, ROW_HEIGHT, PLOT_LEFT, PLOT_RIGHT, VALUES_RIGHT = 940, 21, 345, 645, 850
+PROTOCOL_RIGHT = 750
 LOSSES_PER_PEER = 3
 STYLE = """<style>
 svg { font: 13px -apple-system, "Segoe UI", Helvetica, Arial, sans-serif }
@@ -38,7 +50,7 @@ def problems(results):
     """Returns a description of each missing section and failed measurement."""
     missing = [f"{name}: not measured" for name in SECTIONS if name not in results]
     return missing + [
-        f"{name}: {row.label}: {column} failed"
+        f"{name}: {row.label} ({row.protocol} protocol): {column} failed"
         for name, section in SECTIONS.items() if name in results
         for row in section.rows for column in row.systems
         if median(results[name], row, column) is None]
@@ -81,19 +93,46 @@ def wrap(text, indent=""):
 
 def table(section, result):
     columns = list(dict.fromkeys(column for row in section.rows for column in row.systems))
-    lines = [["Workload", *columns, "Ratio"], ["---"] + ["--:"] * (len(columns) + 1)]
+    lines = [["Workload", "Protocol", *columns, "Ratio"],
+             ["---"] * 2 + ["--:"] * (len(columns) + 1)]
     for row in section.rows:
         cells = [format_value(median(result, row, column), row.unit)
                  if column in row.systems else "" for column in columns]
         peer = next(peer for peer in PEERS if peer in row.systems)
         ratio = compare(result, row, peer).ratio
         cells.append(f"{format_ratio(ratio)} {peer}" if ratio else "n/a")
-        lines.append([row.label, *("**failed**" if cell == "failed" else cell for cell in cells)])
+        cells = ["**failed**" if cell == "failed" else cell for cell in cells]
+        lines.append([row.label, row.protocol, *cells])
+    return format_table(lines)
+
+
+def format_table(lines):
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
+def comparison_table(results):
+    """Formats the medians of tagged results, each followed by the first system's ratio to it."""
+    systems, rows = {}, defaultdict(lambda: defaultdict(list))
+    for result in results:
+        system, workload = result["tag"].split(" ", 1)
+        systems[system] = None
+        workload = f"{workload} {result.get('part', '')}".strip()
+        for field in FIELDS:
+            if field in result:
+                rows[workload, field][system].append(result[field])
+    lines = [["Workload", "Field", *systems], ["---"] * 2 + ["--:"] * len(systems)]
+    for labels, values in rows.items():
+        medians = [statistics.median(values[s]) if s in values else None for s in systems]
+        cells = ["" if value is None else f"{value:,.10g}" for value in medians]
+        for index, value in enumerate(medians[1:], 1):
+            if medians[0] and value:
+                cells[index] += f" ({format_ratio(medians[0] / value)})"
+        lines.append([*labels, *cells])
+    return format_table(lines)
+
+
 def provenance(section, result):
-    """Describes a section's date, versions, and number of runs."""
+    """Describes a section's date, versions, build, and number of runs."""
     counts = {column: len(samples(result, row, column))
               for row in section.rows for column in row.systems}
     versions = ", ".join(f"{name} {version}" for name, version in result["versions"].items())
@@ -101,15 +140,16 @@ def provenance(section, result):
         runs = f"{counts[ROOST]} per system"
     else:
         runs = ", ".join(f"{count} for {column}" for column, count in counts.items())
-    return f"Measured on {result['date']} ({versions}). Runs: {runs}."
+    return (f"Measured on {result['date']} ({versions}). Build: `{result['build']}`. "
+            f"Runs: {runs}.")
 
 
 def loss_list(results):
     blocks = []
     for peer in PEERS:
         items = [
-            wrap(f"- {c.row.label}: {format_value(c.ours, c.row.unit)} vs. "
-                 f"{format_value(c.theirs, c.row.unit)}"
+            wrap(f"- {c.row.label} ({c.row.protocol} protocol): "
+                 f"{format_value(c.ours, c.row.unit)} vs. {format_value(c.theirs, c.row.unit)}"
                  + (f" ({format_ratio(c.ratio)})" if c.ratio else ""), "  ")
             for c in losses(results, peer)]
         if items:
@@ -159,7 +199,8 @@ def bar(comparison, y, position):
     row, ratio, origin = comparison.row, comparison.ratio, position(1)
     values = [format_value(value, row.unit) if value is not None else "no result"
               for value in (comparison.ours, comparison.theirs)]
-    parts = [text(16, y, row.label), text(VALUES_RIGHT - 14, y, values[0], "note end"),
+    parts = [text(16, y, row.label), text(PROTOCOL_RIGHT, y, row.protocol, "note end"),
+             text(VALUES_RIGHT - 14, y, values[0], "note end"),
              text(WIDTH - 16, y, values[1], "note end")]
     if not ratio:
         return parts + [text(origin + 6, y, "n/a", "loss bold")]
@@ -192,6 +233,7 @@ def svg(results):
         y += ROW_HEIGHT + 12
         nodes = "1 node, no replication" if peer == REDIS else "3 nodes"
         parts += [text(16, y, f"{peer} {versions.get(peer, '')} ({nodes})", "bold"),
+                  text(PROTOCOL_RIGHT, y, "Protocol", "note bold end"),
                   text(VALUES_RIGHT - 14, y, ROOST, "note bold end"),
                   text(WIDTH - 16, y, peer, "note bold end"),
                   f'<line x1="{position(1):.1f}" x2="{position(1):.1f}" y1="{y + 5}" '
@@ -201,6 +243,8 @@ def svg(results):
             parts += bar(comparison, y, position)
     notes = [f"Roost runs 3 nodes. All nodes and the client share one machine: {machine}."
              for machine in sorted({result["machine"] for result in results.values()})]
+    builds = " or ".join(sorted({result["build"] for result in results.values()}))
+    notes.append(f"The protocol is the one that Roost is called through. Build: {builds}")
     y += 12
     for note in notes + ["This report is incomplete."] * bool(problems(results)):
         y += 18
@@ -209,3 +253,7 @@ def svg(results):
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + 16}" '
         f'viewBox="0 0 {WIDTH} {y + 16}" role="img">', f"<title>{title}</title>", STYLE,
         '<rect width="100%" height="100%" rx="6" class="page"/>', *parts, "</svg>\n"])
+
+
+if __name__ == "__main__":
+    print(comparison_table(map(json.loads, fileinput.input())))

@@ -6,6 +6,7 @@ ROOST, ETCD, ZOOKEEPER, REDIS, SKELETON = "Roost", "etcd", "ZooKeeper", "Redis",
 PEERS = (ETCD, ZOOKEEPER, REDIS, SKELETON)
 SYSTEMS = {ROOST: "roost", ETCD: "etcd35", ZOOKEEPER: "zookeeper", REDIS: "redis1",
            SKELETON: "skeleton"}
+PROTOCOLS = {"roost": "native", "roost-etcd": "etcd", "roost-redis": "Redis"}
 
 
 @dataclass
@@ -19,6 +20,11 @@ class Row:
     unit: str = "/s"
     # The peers for which the chart always includes this row.
     charted: tuple = ()
+    # The protocol that Roost is called through. By default, its name in systems.sh implies it.
+    protocol: str = ""
+
+    def __post_init__(self):
+        self.protocol = self.protocol or PROTOCOLS[self.systems[ROOST].removesuffix("-tls")]
 
     @property
     def is_higher_better(self):
@@ -49,6 +55,7 @@ def tls_row(label, workload, roost, **options):
 ALL = against(*PEERS)
 STORES = against(ETCD, ZOOKEEPER, REDIS)
 REPLICATED = against(ETCD, ZOOKEEPER)
+WITH_ETCD = against(ETCD)
 ETCD_API = against(ETCD, roost="roost-etcd")
 REDIS_API = against(REDIS, roost="roost-redis")
 BOTH = {ROOST: "roost", ETCD: "etcd"}
@@ -72,16 +79,17 @@ LIST_WORKLOADS = [
 SECTIONS = {
     "standard": Section(
         "Standard workloads",
-        "Roost uses its native protocol, except in the rows marked \"etcd API.\"",
+        "Each client waits for a reply before it sends its next request. A lock cycle is an "
+        "acquisition followed by a release, so it takes two writes.",
         [
             Row("Median put latency, 1 client", "put:1", ALL, "p50_us", " µs", (ETCD,)),
             Row("Puts, 64 clients", "put:64", ALL, charted=(ETCD, ZOOKEEPER, REDIS)),
             Row("Puts, 1,000 clients", "put:1000", ALL, charted=(ETCD,)),
             Row("Gets, 64 clients", "get:64", STORES, charted=(ETCD, ZOOKEEPER, REDIS)),
             Row("Gets, 1,000 clients", "get:1000", STORES),
-            Row("Puts, 64 clients, etcd API", "put:64", ETCD_API, charted=(ETCD,)),
-            Row("Gets, 64 clients, etcd API", "get:64", ETCD_API),
-            Row("Lock/unlock cycles, 1 client", "lock:1", STORES),
+            Row("Puts, 64 clients", "put:64", ETCD_API, charted=(ETCD,)),
+            Row("Gets, 64 clients", "get:64", ETCD_API),
+            Row("Median lock/unlock cycle, 1 client", "lock:1", STORES, "p50_us", " µs"),
             Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
             Row("Lock handoffs, 50 clients on one lock", "lockc:50", REPLICATED),
             Row("Renewals of 10,000 leases", "lease", against(ETCD, REDIS)),
@@ -103,7 +111,7 @@ SECTIONS = {
         "`Tests/Benchmarks/lists.py` calls each leader through the etcd API, and the times include "
         "its Python client. It starts each system once and reports the median of 3 to 2,000 "
         "repetitions, except that paging and the 128 ranges are timed once.",
-        [Row(name, name, BOTH, "ms", " ms") for name in LIST_WORKLOADS]),
+        [Row(name, name, BOTH, "ms", " ms", protocol="etcd") for name in LIST_WORKLOADS]),
     "redis": Section(
         "Redis commands on one key",
         "`redis-benchmark` calls Roost's leader and a single Redis server. The rate limiter is the "
@@ -116,11 +124,16 @@ SECTIONS = {
         ]),
     "failover": Section(
         "Failover",
-        "Each run kills the leader of a new cluster with `kill -9`, and then attempts a write on "
-        "each survivor every 5 ms until one succeeds. All systems use their default timeouts. "
-        "The kernel closes the leader's connections, which doesn't happen when a host loses power.",
-        [Row("Time to first write after leader crash", "failover", REPLICATED, "median_ms", " ms",
-             (ETCD, ZOOKEEPER))]),
+        "Each run kills or freezes the leader of a new cluster, and then attempts a write on each "
+        "survivor every 5 ms until one succeeds. All systems use their default timeouts. After "
+        "`kill -9`, the kernel closes the leader's connections, which alerts Roost's followers. "
+        "After `kill -STOP`, they have to wait for a timeout, as they do when a host loses power.",
+        [
+            Row("First write after the leader is killed", "failover", REPLICATED, "median_ms",
+                " ms", (ETCD, ZOOKEEPER)),
+            Row("First write after the leader freezes", "freeze", WITH_ETCD, "median_ms", " ms",
+                (ETCD,)),
+        ]),
     "tls": Section(
         "TLS",
         "Client connections use TLS, and peer connections use mutual TLS. These runs use 10,000 "
@@ -128,22 +141,39 @@ SECTIONS = {
         [
             tls_row("Puts with TLS, 64 clients", "put:64", "roost", charted=(ETCD,)),
             tls_row("Gets with TLS, 64 clients", "get:64", "roost"),
-            tls_row("Puts with TLS, 64 clients, etcd API", "put:64", "roost-etcd"),
-            tls_row("Gets with TLS, 64 clients, etcd API", "get:64", "roost-etcd"),
+            tls_row("Puts with TLS, 64 clients", "put:64", "roost-etcd"),
+            tls_row("Gets with TLS, 64 clients", "get:64", "roost-etcd"),
         ]),
     "memory": Section(
-        "Memory",
-        "The table shows the resident memory of the largest node, 3 seconds after the last key "
-        "is written.",
-        [Row("Memory per node, 1 million keys", "load", STORES, "max_rss_mb", " MiB",
-             (ETCD, ZOOKEEPER, REDIS))]),
+        "Memory and restarts after a bulk load",
+        "Each key is written once, which is the best case for memory. The table shows the resident "
+        "memory of the largest node, 3 seconds after the last write. A restart is the time from "
+        "starting all nodes, after `kill -9`, until a write succeeds.",
+        [
+            Row("Memory per node, 1 million keys", "load", STORES, "max_rss_mb", " MiB",
+                (ETCD, ZOOKEEPER, REDIS)),
+            Row("Restart, 1 million keys", "restart", WITH_ETCD, "milliseconds", " ms"),
+        ]),
+    "overwrites": Section(
+        "Memory and restarts under sustained overwrites",
+        "1,000 clients overwrite 100,000 keys (27 MB) as fast as they can for 30 seconds, so the "
+        "faster system also accumulates history faster. By default, Roost keeps about the last "
+        "million changes, all in memory. etcd keeps every change, on disk, until a client compacts "
+        "it. Memory is the peak resident size of the largest node.",
+        [
+            Row("Sustained overwrites, 1,000 clients", "put:1000", WITH_ETCD),
+            Row("Peak memory under overwrites", "peak", WITH_ETCD, "max_rss_mb", " MiB", (ETCD,)),
+            Row("Restart after overwrites", "restart", WITH_ETCD, "milliseconds", " ms"),
+        ]),
     "overload": Section(
         "Elections under overload",
         "Both clusters run at the same time for 10 minutes, next to 40 CPU-bound processes, and "
         "500 clients saturate each with puts. Elections are counted as the increase in term. A "
         "probe sends up to 10 more puts per second, with a 5-second timeout.",
         [
-            Row("Elections under overload", "overload", BOTH, "term_increase", ""),
-            Row("Failed probes under overload", "overload", BOTH, "failed_puts", ""),
+            Row("Elections under overload", "overload", BOTH, "term_increase", "",
+                protocol="etcd"),
+            Row("Failed probes under overload", "overload", BOTH, "failed_puts", "",
+                protocol="etcd"),
         ]),
 }

@@ -17,7 +17,7 @@ ROOT=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
 ROOST_BIN=${ROOST_BIN:-$ROOT/.build/release}
 KVBENCH=$ROOST_BIN/kvbench
 
-declare -a PID BENCH_FLAGS
+declare -a PID=() BENCH_FLAGS
 PIDS='' ENDPOINTS='' KIND='' NODE_COUNT=3 DATA_DIR='' BASE_PORT=0 TLS_DIR=''
 
 is_installed() {

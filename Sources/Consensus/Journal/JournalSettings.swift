@@ -34,6 +34,10 @@ package struct JournalSettings: Equatable, Sendable {
   package var minRetainedLogBytes = 16 << 20
   /// The number of bytes per second that the scrubber reads, or 0 to check only that files exist.
   package var scrubRate = 8 << 20
+  /// The minimum interval between the starts of two passes over the files' contents.
+  ///
+  /// The first pass starts when the journal is opened.
+  package var scrubInterval = Duration.seconds(3600)
   /// A full segment is repacked if its records occupy less than `1 / repackDivisor` of it.
   package var repackDivisor = 2
   /// The number of snapshot bytes written between fsyncs.
@@ -108,6 +112,7 @@ package struct JournalSettings: Equatable, Sendable {
     settings.snapshotChunkByteCount = 20_000
     settings.maxRetainedLogBytes = 65536
     settings.reuseLimit = 6
+    settings.scrubInterval = .seconds(10)
     settings.maxRecycledSegments = 1
     return settings
   }()

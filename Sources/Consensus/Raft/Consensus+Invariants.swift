@@ -27,8 +27,7 @@ extension Consensus {
     if report.minRepairIndex != nil, isLeader || candidateState != nil {
       return "diverged node is a leader or a candidate"
     }
-    if let followerState, let violation = invariantViolation(of: followerState) { return violation }
-    if let leaderState, let violation = invariantViolation(of: leaderState) { return violation }
+    if let violation = isLeader ? leaderViolation : followerViolation { return violation }
     #if EXPENSIVE_CHECKS
     return logViolation
     #else
@@ -37,10 +36,12 @@ extension Consensus {
   }
 
   private var roleCount: Int {
-    (followerState == nil ? 0 : 1) + (candidateState == nil ? 0 : 1) + (isLeader ? 1 : 0)
+    (followerState?.leader == nil ? 0 : 1) + (candidateState?.round == nil ? 0 : 1)
+      + (isLeader ? 1 : 0)
   }
 
-  private func invariantViolation(of following: FollowerState) -> String? {
+  private var followerViolation: String? {
+    guard let following = followerState else { return nil }
     if following.leader == id { return "node is following itself" }
     if following.verifiedIndex > log.lastIndex { return "verified index exceeds last index" }
     if following.acknowledgedIndex > following.verifiedIndex {
@@ -50,17 +51,21 @@ extension Consensus {
     return nil
   }
 
-  private func invariantViolation(of leadership: LeaderState) -> String? {
+  private var leaderViolation: String? {
+    guard let noOpIndex = leaderState?.noOpIndex, let progress = leaderState?.progress else {
+      return nil
+    }
     if vote != id { return "leader did not vote for itself" }
-    if leadership.noOpIndex > log.lastIndex { return "leader's no-op entry is missing" }
+    if noOpIndex > log.lastIndex { return "leader's no-op entry is missing" }
     var previousID = NodeID.zero
-    for progress in leadership.progress {
-      if progress.id <= previousID { return "progress list is not sorted by node ID" }
-      previousID = progress.id
-      if progress.match >= progress.next { return "match index is not below next index" }
-      if progress.match > log.lastIndex { return "match index exceeds the leader's last index" }
-      if progress.next > log.lastIndex.next { return "next index is past the end of the log" }
-      if (progress.mode == .snapshot) != (progress.transfer?.repairsState == false) {
+    for slot in progress.indices {
+      if progress[slot].id <= previousID { return "progress list is not sorted by node ID" }
+      previousID = progress[slot].id
+      let (match, next) = (progress[slot].match, progress[slot].next)
+      if match >= next { return "match index is not below next index" }
+      if match > log.lastIndex { return "match index exceeds the leader's last index" }
+      if next > log.lastIndex.next { return "next index is past the end of the log" }
+      if (progress[slot].mode == .snapshot) != (progress[slot].transfer?.repairsState == false) {
         return "progress mode is inconsistent with the snapshot transfer state"
       }
     }

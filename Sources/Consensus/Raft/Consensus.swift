@@ -123,8 +123,8 @@ extension Consensus {
 
   package var role: Role {
     if isLeader { return .leader }
-    guard let candidateState else { return .follower }
-    return candidateState.kind == .preVote ? .preCandidate : .candidate
+    guard let kind = candidateState?.kind else { return .follower }
+    return kind == .preVote ? .preCandidate : .candidate
   }
 
   /// The leader of the current term, or 0 if it is unknown.
@@ -132,11 +132,9 @@ extension Consensus {
 
   /// Whether this node is the leader of the current term.
   ///
-  /// This is a hot path. It uses pattern matching because comparing with `nil` would copy the
-  /// leader state.
-  package var isLeader: Bool {
-    if case .some = leaderState { true } else { false }
-  }
+  /// Testing or unwrapping `leaderState` copies it, and the next mutation of a copied array copies
+  /// that too. Hot paths therefore read single fields through optional chaining.
+  package var isLeader: Bool { leaderState?.noOpIndex ?? .zero > .zero }
 
   /// Whether this node is the leader and has committed an entry in its term, so its commit index is
   /// up to date.

@@ -59,15 +59,16 @@ package struct Effects: Hashable, Sendable {
   package internal(set) var leaderChanged = false
   /// Whether a different membership took effect or the current one was committed.
   package internal(set) var membershipChanged = false
+  private let addressOnlyMarker = AddressOnlyMarker()
 
   package init() {}
 
   package var isEmpty: Bool {
     messages.isEmpty && write.isEmpty && commitIndex == nil && readsReady.isEmpty
       && readsFailed.isEmpty && entryReads.isEmpty && snapshotReads.isEmpty
-      && snapshotChunks.isEmpty
-      && snapshotToCheck == nil && snapshotToLoad == nil && !leaderChanged && !membershipChanged
-      && !needsSnapshot
+      && snapshotChunks.isEmpty && !leaderChanged && !membershipChanged && !needsSnapshot
+      // Comparing the descriptors themselves with `nil` would copy them.
+      && snapshotToCheck?.byteCount == nil && snapshotToLoad?.byteCount == nil
   }
 
   /// Removes all effects, keeping the allocated capacity.
@@ -80,13 +81,13 @@ package struct Effects: Hashable, Sendable {
   ///
   /// This lets the driver defer a write while another is in flight.
   package mutating func removeAllExceptWrite() {
-    messages.removeAll(keepingCapacity: true)
+    messages.clear()
     commitIndex = nil
-    readsReady.removeAll(keepingCapacity: true)
-    readsFailed.removeAll(keepingCapacity: true)
-    entryReads.removeAll(keepingCapacity: true)
-    snapshotReads.removeAll(keepingCapacity: true)
-    snapshotChunks.removeAll(keepingCapacity: true)
+    readsReady.clear()
+    readsFailed.clear()
+    entryReads.clear()
+    snapshotReads.clear()
+    snapshotChunks.clear()
     snapshotToCheck = nil
     snapshotToLoad = nil
     needsSnapshot = false
@@ -121,7 +122,7 @@ package struct Write: Hashable, Sendable {
     ticket = .zero
     restart = nil
     truncateFrom = nil
-    entries.removeAll(keepingCapacity: true)
+    entries.clear()
     hardState = nil
     commitIndex = .zero
   }

@@ -131,10 +131,14 @@ package struct CodecRequest: Equatable, Sendable {
 /// The server reuses this value to avoid allocations.
 package struct CodecOutput: Sendable {
   /// A native protocol handshake message, which precedes the first request.
-  package enum Handshake: Equatable, Sendable {
+  ///
+  /// It is boxed because the output is moved several times per request.
+  package indirect enum Handshake: Equatable, Sendable {
     case hello(Hello)
     case helloReply(HelloReply)
   }
+
+  private static let nodeIdentity = RequestIdentity.node.encoded()
 
   package var handshake: Handshake?
   package var requests: [CodecRequest] = []
@@ -180,19 +184,36 @@ package struct CodecOutput: Sendable {
     retryTimeout: Duration,
     isDelegated: Bool = false
   ) {
+    appendWrite(correlationID: correlationID, retryTimeout: retryTimeout, isDelegated: isDelegated)
+    {
+      command.encode(into: &$0)
+    }
+  }
+
+  /// Appends a write, calling `encode` to append its ``Command``.
+  package mutating func appendWrite(
+    correlationID: UInt64,
+    retryTimeout: Duration,
+    isDelegated: Bool = false,
+    encode: (inout [UInt8]) -> Void
+  ) {
+    let identity = Self.nodeIdentity
     appendRequest(
       .request,
       correlationID: correlationID,
       retryTimeout: retryTimeout,
       isDelegated: isDelegated
-    ) { Request(.node, command).encode(into: &$0) }
+    ) { body in
+      body.append(contentsOf: identity.span)
+      encode(&body)
+    }
   }
 
   /// Resets the output, keeping the allocated capacity.
   package mutating func removeAll() {
     handshake = nil
     requests.removeAll(keepingCapacity: true)
-    requestBodies.removeAll(keepingCapacity: true)
+    requestBodies.clear()
     failure = nil
     credential = nil
     shouldClose = false

@@ -5,16 +5,17 @@ package import RoostWire
 ///
 /// The driver writes directly from this buffer without copying. The outbox also tracks which bytes
 /// are watch events, so that sending them releases flow control credit.
+@usableFromInline
 package struct Outbox: Sendable {
   /// The number of unsent bytes at which producers stop and wait for the client to read.
   ///
   /// This can be small, because the kernel's send buffer keeps the connection busy in the meantime.
-  package static let highWaterMark = 256 << 10
-  private static let maxIdleCapacity = 1 << 15
+  @inlinable package static var highWaterMark: Int { 256 << 10 }
+  @inlinable static var maxIdleCapacity: Int { 1 << 15 }
 
-  private var bytes: [UInt8] = []
+  @usableFromInline var bytes: [UInt8] = []
   /// The number of bytes at the start of ``bytes`` that have been sent.
-  private var sentByteCount = 0
+  @usableFromInline var sentByteCount = 0
   /// The stream offset of the first unsent byte.
   private var streamPosition: UInt64 = 0
   /// The ending stream offset and size of each watch event.
@@ -23,12 +24,12 @@ package struct Outbox: Sendable {
 
   package init() {}
 
-  package var pendingByteCount: Int { bytes.count - sentByteCount }
+  @inlinable package var pendingByteCount: Int { bytes.count - sentByteCount }
   /// The size of the buffer, including sent bytes that haven't been released.
-  package var heldByteCount: Int { bytes.count }
+  @inlinable package var heldByteCount: Int { bytes.count }
   /// The storage that the outbox may keep once it is empty.
-  package var retainedByteCount: Int { min(bytes.capacity, Self.maxIdleCapacity) }
-  package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
+  @inlinable package var retainedByteCount: Int { min(bytes.capacity, Self.maxIdleCapacity) }
+  @inlinable package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
 
   /// Calls `body` to append bytes to the buffer.
   @inline(__always)

@@ -29,6 +29,7 @@ struct EntryApplier: Sendable {
   var hasSnapshotToLoad: Bool { isAwaitingSnapshot && !isLoadRequested }
   /// Whether a snapshot is loading, or entries that were committed during the load are unapplied.
   var isRecoveringFromSnapshot: Bool { isAwaitingSnapshot || applied < committedAtLoad }
+  var isBetweenEntries: Bool { hashBeforeCurrentEntry == nil }
   /// The entry that has been started but not finished, if any.
   var currentEntry: LogEntry? { partialEntry?.entry }
   /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
@@ -61,15 +62,15 @@ struct EntryApplier: Sendable {
         progress: state.begin(entry.requests, at: entry.index, time: entry.time, into: &output)
       )
     let progress: ApplyProgress
-    if var copy = partial.workingState.take() {
+    if case .running = partial.workingState, var copy = partial.takeWorkingState() {
       progress = copy.resume(with: &partial.progress, budget: &budget, into: &output)
       // The replies of earlier requests must not be sent before reads can see their effects. If
       // the copy has reached the next large operation, it hasn't changed any keys for it yet.
       if progress != .executing || output.replyCount > 0 { state = copy }
-      if progress == .executing { partial.workingState = copy }
+      if progress == .executing { partial.workingState = .running(on: copy) }
     } else {
       progress = state.resume(with: &partial.progress, budget: &budget, into: &output)
-      if progress == .executing { partial.workingState = state }
+      if progress == .executing { partial.workingState = .running(on: state) }
     }
     guard progress == .finished else {
       partialEntry = partial
@@ -103,9 +104,23 @@ struct EntryApplier: Sendable {
 
 /// An entry that is applied over several turns.
 private struct PartialEntry: Sendable {
+  /// The copy of the state on which a large operation is running.
+  ///
+  /// It is boxed because every entry would otherwise move a state's worth of bytes.
+  enum WorkingState: Sendable {
+    case none
+    indirect case running(on: ReplicatedState)
+  }
+
   let entry: LogEntry
   let previousHash: UInt64
   var progress: EntryInProgress
-  /// The copy of the state on which a large operation is running, if any.
-  var workingState: ReplicatedState?
+  var workingState = WorkingState.none
+
+  /// Removes and returns the copy, releasing its box so that the caller can mutate it in place.
+  @inline(never)
+  mutating func takeWorkingState() -> ReplicatedState? {
+    defer { workingState = .none }
+    return if case .running(let state) = workingState { state } else { nil }
+  }
 }

@@ -85,7 +85,7 @@ extension Replica {
       }
       return claim.isEmpty ? .lostData : .replacedData
     }
-    if let report = consensus.reports.first(where: { $0.member.id == member })?.report {
+    if let report = consensus.report(of: member) {
       if report.diskSpace != .available { return .diskFull }
       if report.minRepairIndex != nil { return .diverged }
     }

@@ -38,17 +38,23 @@ package struct Replica: Sendable {
   package static let defaultSnapshotByteCount = 256 << 20
   /// The number of bytes of applied entries kept in memory for slightly lagging followers.
   static let retainedByteCount = 32 << 20
+  /// The number of bytes kept even if every member has them.
+  static let minRetainedByteCount = 2 << 20
   /// The backlog of committed but unapplied bytes at which replication to this node pauses.
   ///
   /// A backlog can build up while a snapshot loads, for example. Replication resumes at half this
   /// size.
   private static let maxUnappliedByteCount = 256 << 20
+  /// The time after which a turn runs maintenance even if nothing has called for it.
+  private static let maintenanceInterval = Duration.milliseconds(10)
 
   package internal(set) var consensus: Consensus
   package internal(set) var state: ReplicatedState
   var applier: EntryApplier
   /// The Raft effects accumulated since the end of the last turn.
   var raftEffects = Effects()
+  /// The time from which a turn runs maintenance, or `nil` if an event has made it due.
+  private var maintenanceDeadline: Instant?
 
   package var proposals = ProposalPipeline()
   var writeMonitor = WriteStallMonitor()
@@ -71,10 +77,13 @@ package struct Replica: Sendable {
   package var admission = AdmissionControl()
   /// The memory that this process may use.
   package var memory = MemoryBudget.unlimited {
-    didSet { proposals.limitEntryWork(to: memory.bufferByteCount) }
+    didSet {
+      proposals.limitEntryWork(to: memory.bufferByteCount)
+      scheduleMaintenance()
+    }
   }
   /// The driver's latest measurement of the process's memory.
-  package var memoryPressure = MemoryPressure.normal
+  package var memoryPressure = MemoryPressure.normal { didSet { scheduleMaintenance() } }
   package var defragmenter = Defragmenter()
   var quotaMonitor = QuotaMonitor()
   var leaderTracker: LeaderTracker
@@ -121,7 +130,10 @@ package struct Replica: Sendable {
   /// The log features that this binary supports.
   package var features: Features {
     get { state.features }
-    set { state.features = newValue }
+    set {
+      state.features = newValue
+      scheduleMaintenance()
+    }
   }
   /// The changes to report in ``ReplicaEffects/auditRecords``.
   package var auditLevel: AuditLevel {
@@ -142,11 +154,13 @@ package struct Replica: Sendable {
   }
 
   /// The latest time at which to call ``tick(now:)`` and ``finishTurn(now:into:)``.
+  ///
+  /// Periodic maintenance shares the turns of heartbeats and of the server's housekeeping, so that
+  /// it doesn't wake an idle node.
   package var nextDeadline: Instant {
+    guard maintenanceDeadline != nil else { return Instant(nanoseconds: 0) }
     // Unapplied entries and undelivered watch events can be processed immediately.
-    let hasWork =
-      applier.canApply || watches.hasWork && !isLoadingState || needsTimeAdvance
-      || defragmenter.hasWork
+    let hasWork = applier.canApply || watches.hasWork && !isLoadingState || defragmenter.hasWork
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
     let next = min(
       consensus.nextDeadline,
@@ -157,6 +171,15 @@ package struct Replica: Sendable {
     // If Raft rejected the previous batch, no write completion will start the next turn.
     let isReady = proposals.oldestUnsyncedWriteTime == nil && proposals.hasProposableRequests
     return isReady ? Instant(nanoseconds: 0) : next
+  }
+
+  /// Returns whether ``finishTurn(now:into:)`` has input that it can process now.
+  package func hasPendingInput(now: Instant) -> Bool {
+    if maintenanceDeadline == nil || !raftEffects.isEmpty { return true }
+    if electionHold.deadline == nil, reads.hasOpenGroup || !electionHold.writes.isEmpty {
+      return true
+    }
+    return proposals.hasBatch && (!consensus.isLeader || canProposeBatch(now: now))
   }
 
   /// Fires any Raft timers that are due.
@@ -191,19 +214,32 @@ package struct Replica: Sendable {
       return
     }
     if case .append(let request) = message.body, proposesUnsupportedLevel(request) { return }
+    if !isRoutine(message, from: member) { scheduleMaintenance() }
     step(message, from: member, now: now)
     if case .notice(let bytes) = message.body, consensus.isFromCurrentPeer(message, from: member),
       let check = try? StateCheck(decodingAll: bytes)
     {
       handle(check, from: member, now: now)
     }
-    guard member == consensus.leader else { return }
+    guard member == consensus.leader else { return recordOwnCommit(now: now) }
     leaderTracker.didReceive(
       commit: message.term == consensus.term ? message.leaderCommit : nil,
       applied: applied,
       maxGap: consensus.settings.heartbeatInterval * 2,
       now: now
     )
+  }
+
+  /// Returns whether a message only advances the log or a read, which needs no maintenance.
+  private func isRoutine(_ message: Message, from member: NodeID) -> Bool {
+    switch message.body {
+    case .append, .readRequest, .readReply: true
+    case .heartbeat(let heartbeat): heartbeat.attachment == consensus.attachment
+    // While space is short, it also matters whether the member is reachable again.
+    case .accepted(let ack):
+      ack.report == consensus.report(of: member) && !clusterDisk.isAnyMemberShort
+    default: false
+    }
   }
 
   /// Passes a message to Raft, and warns if it reveals that a member lost acknowledged entries.
@@ -235,43 +271,20 @@ package struct Replica: Sendable {
   /// ``applyCommitted(now:budget:into:)``, so that I/O overlaps with applying entries.
   package mutating func finishTurn(now: Instant, into effects: inout ReplicaEffects) {
     applyInjectedBug()
-    // The leader's duties read this node's own report, so that comes first.
-    updateReport(now: now, into: &effects)
     settleWaitingRequests(now: now, into: &effects)
-    superviseCluster(now: now, into: &effects)
+    if now >= maintenanceDeadline ?? now || defragmenter.hasWork {
+      runMaintenance(now: now, into: &effects)
+    }
     // The previous phases may have added requests, or found a reason to reject them.
-    proposeTimeAdvance(now: now)
     proposeBatch(now: now, into: &effects)
     requestReadIndex(now: now)
     // Any phase may have ended this node's leadership.
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     drainRaftEffects(now: now, into: &effects)
-    if consensus.isLeader {
-      leaderTracker.didLead(now: now)
-      recordOwnCommit(now: now)
-    }
-  }
-
-  /// Releases old entries, measures this node's resources, and tells Raft about its condition.
-  private mutating func updateReport(now: Instant, into effects: inout ReplicaEffects) {
-    let retainedBytes = min(
-      snapshotScheduler.threshold,
-      Self.retainedByteCount,
-      memory.bufferByteCount / 2
-    )
-    consensus.trimLog(keeping: retainedBytes, through: applied, now: now)
-    discardUnapplied(keeping: retainedBytes * 8, now: now)
-    updateDiskSpace(now: now, into: &effects)
-    var report = PeerReport(
-      minRepairIndex: divergenceDetector.minRepairIndex,
-      isBacklogged: isBacklogged,
-      featureLevel: features.level.rawValue
-    )
-    report.diskSpace = disk.level
-    report.isLoadingSnapshot = applier.isRecoveringFromSnapshot
-    let isOutOfMemory = memoryPressure == .exhausted
-    report.attach(snapshotProgress, isOutOfMemory: isOutOfMemory, supportedQuota: supportedQuota)
-    consensus.updateReport(applyInjectedBug(to: report), into: &raftEffects)
+    if consensus.isLeader { leaderTracker.didLead(now: now) }
+    guard !pendingWarnings.isEmpty else { return }
+    effects.warnings += pendingWarnings
+    pendingWarnings = []
   }
 
   /// Fails the requests that waited for an old leader, and resubmits those held for a new one.
@@ -279,20 +292,6 @@ package struct Replica: Sendable {
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     updateElectionHold(now: now, into: &effects)
     expireForwards(now: now, into: &effects)
-  }
-
-  /// Performs the periodic duties, most of which only a leader has.
-  private mutating func superviseCluster(now: Instant, into effects: inout ReplicaEffects) {
-    // The other duties propose entries only if a quorum has space for them.
-    checkDiskSpace(now: now, into: &effects)
-    checkStates(now: now)
-    coordinateSnapshots(now: now)
-    updateFeatureLevel(now: now, into: &effects)
-    reviewQuota(now: now, into: &effects)
-    reviewClaims(now: now)
-    guard !pendingWarnings.isEmpty else { return }
-    effects.warnings += pendingWarnings
-    pendingWarnings = []
   }
 
   /// Applies committed entries until the budget is exhausted, and replies to their waiters.
@@ -304,16 +303,95 @@ package struct Replica: Sendable {
     budget: inout WorkBudget,
     into effects: inout ReplicaEffects
   ) {
-    if !isDiverged { applyEntries(budget: &budget, into: &effects) }
+    if committed > applied {
+      let previous = applied
+      if !isDiverged { applyEntries(budget: &budget, into: &effects) }
+      leaderTracker.didApply(through: applied)
+      updateCondition(now: now, into: &effects)
+      if applied > previous, needsTimeAdvance { scheduleMaintenance() }
+    }
+    if !isDiverged { recordPendingStateHash(into: &effects) }
     reportStateHash(now: now)
-    leaderTracker.didApply(through: applied)
-    if applier.currentEntry == nil { saveSnapshotIfNeeded(now: now, into: &effects) }
+    // This follows `finishTurn`, so that storage frees the old state before the load starts.
     loadSnapshotIfNeeded(into: &effects)
-    defragmenter.step(on: &state, isBusy: applier.currentEntry != nil, now: now)
     advanceWatches(now: now, into: &effects)
     // Release reads after emitting events, because a read may start a watch that replaces another.
     releaseReads(into: &effects)
     completeAdminRequests(into: &effects)
+  }
+
+  // MARK: Maintenance
+
+  /// Makes the next call to ``finishTurn(now:into:)`` run maintenance.
+  ///
+  /// Everything but routine requests, messages, and log writes must call this method.
+  mutating func scheduleMaintenance() {
+    #if INJECTED_BUGS
+    if injectedBug == .maintenanceNotScheduled { return }
+    #endif
+    maintenanceDeadline = nil
+  }
+
+  /// Performs the duties that no request waits for, most of which only a leader has.
+  private mutating func runMaintenance(now: Instant, into effects: inout ReplicaEffects) {
+    maintenanceDeadline = now.advanced(by: Self.maintenanceInterval)
+    let retainedBytes = min(
+      snapshotScheduler.threshold,
+      Self.retainedByteCount,
+      memory.bufferByteCount / 2
+    )
+    let neededBytes = max(consensus.byteCount(after: replicatedIndex), Self.minRetainedByteCount)
+    consensus.trimLog(keeping: min(neededBytes, retainedBytes), through: applied, now: now)
+    discardUnapplied(keeping: retainedBytes * 8, now: now)
+    defragmenter.step(on: &state, isBusy: !applier.isBetweenEntries, now: now)
+    // The leader's duties read its own report, and propose entries only if a quorum has space.
+    updateCondition(now: now, into: &effects)
+    relieveDiskShortage(now: now, into: &effects)
+    checkStates(now: now)
+    coordinateSnapshots(now: now)
+    updateFeatureLevel(now: now, into: &effects)
+    reviewQuota(now: now, into: &effects)
+    reviewClaims(now: now)
+    recordOwnCommit(now: now)
+    proposeTimeAdvance(now: now)
+  }
+
+  /// Updates what admission and Raft's decisions depend on, and starts a snapshot if one is due.
+  ///
+  /// These must never be stale, so applying entries updates them without waiting for maintenance.
+  private mutating func updateCondition(now: Instant, into effects: inout ReplicaEffects) {
+    // Renewals are rejected during a halt, so sessions and leases would expire.
+    consensus.isClockPaused = isHalted
+    if state.level != .first { consensus.minFeatureLevel = state.level.rawValue }
+    updateDiskSpace(now: now, into: &effects)
+    if applier.isBetweenEntries { saveSnapshotIfNeeded(now: now, into: &effects) }
+    var report = PeerReport(
+      minRepairIndex: divergenceDetector.minRepairIndex,
+      isBacklogged: isBacklogged,
+      featureLevel: features.level.rawValue
+    )
+    report.diskSpace = disk.level
+    report.isLoadingSnapshot = applier.isRecoveringFromSnapshot
+    let isOutOfMemory = memoryPressure == .exhausted
+    report.attach(snapshotProgress, isOutOfMemory: isOutOfMemory, supportedQuota: supportedQuota)
+    report = applyInjectedBug(to: report)
+    if report != consensus.report { scheduleMaintenance() }
+    consensus.updateReport(report, into: &raftEffects)
+    updateClusterDiskSpace(now: now, into: &effects)
+  }
+
+  /// Whether an event has changed this node's condition without scheduling maintenance.
+  ///
+  /// That is always a bug. The simulator checks for it after each turn.
+  package var hasMissedMaintenance: Bool {
+    guard maintenanceDeadline != nil, raftEffects.isEmpty else { return false }
+    var (copy, effects) = (self, ReplicaEffects())
+    // Repeat the last update at its own time, so that only events can make a difference.
+    copy.updateCondition(now: disk.now, into: &effects)
+    return !effects.isEmpty || copy.consensus.report != consensus.report
+      || copy.clusterDisk.quorumLevel != clusterDisk.quorumLevel
+      || copy.consensus.isClockPaused != consensus.isClockPaused
+      || copy.consensus.minFeatureLevel != consensus.minFeatureLevel
   }
 
   /// Whether the apply backlog is large enough that the leader should pause replication.
@@ -335,6 +413,7 @@ package struct Replica: Sendable {
     for chunk in raftEffects.snapshotChunks { effects.enqueue(.receive(chunk)) }
     if raftEffects.membershipChanged { effects.membershipChanged = true }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
+    if raftEffects.membershipChanged || raftEffects.needsSnapshot { scheduleMaintenance() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }
     effects.messages += raftEffects.messages
     if !raftEffects.write.isEmpty {
@@ -363,9 +442,7 @@ package struct Replica: Sendable {
     }
     guard hasSpaceToCommit else { return failBatch(noSpaceFailure, into: &effects) }
     guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
-    guard proposals.hasProposableRequests,
-      proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
-    else { return }
+    guard canProposeBatch(now: now) else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0
     for chunk in chunks {
@@ -386,6 +463,11 @@ package struct Replica: Sendable {
       byteCount: byteCount,
       now: now
     )
+  }
+
+  private func canProposeBatch(now: Instant) -> Bool {
+    proposals.hasProposableRequests
+      && proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
   }
 
   private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
@@ -429,7 +511,6 @@ package struct Replica: Sendable {
   // MARK: Applying
 
   private mutating func applyEntries(budget: inout WorkBudget, into effects: inout ReplicaEffects) {
-    defer { recordPendingStateHash(into: &effects) }
     while applier.canApply, !budget.isExhausted {
       recordPendingStateHash(into: &effects)
       let resumedEntry = applier.currentEntry
@@ -451,6 +532,7 @@ package struct Replica: Sendable {
       guard isFinished else { return }
       snapshotScheduler.didApply(byteCount: entry.byteCount)
       disk.didApply(byteCount: entry.byteCount)
+      if entry.kind != .requests || isHalted { scheduleMaintenance() }
       // Snapshots and backups need a turn that ends between two entries.
       if resumedEntry != nil { budget.spent = max(budget.spent, budget.limit) }
       if shouldYieldToWatches { return }
@@ -515,6 +597,7 @@ package struct Replica: Sendable {
   private mutating func leadershipChanged(into effects: inout ReplicaEffects) {
     let report = leaderReport
     guard leaderTracker.update(report) else { return }
+    scheduleMaintenance()
     proposals.markAuthChange(through: consensus.lastIndex)
     effects.leaderChanges.append(report)
     if !consensus.isLeader {

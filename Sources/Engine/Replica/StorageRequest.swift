@@ -50,17 +50,17 @@ package enum StorageRequest: Sendable {
 package enum StorageCompletion: Sendable {
   /// All writes up to and including this one are durable.
   case persisted(WriteTicket)
-  case saved(SnapshotDescriptor)
+  indirect case saved(SnapshotDescriptor)
   case saveFailed(reason: String)
   /// Obsolete files couldn't be moved to the archive and were deleted.
   case archiveFailed(reason: String)
   indirect case readEntries(EntryRead, found: EntryReadResult?)
-  case read(SnapshotRead, bytes: [UInt8]?)
+  indirect case read(SnapshotRead, bytes: [UInt8]?)
   /// A chunk of an incoming snapshot was written.
-  case wrotePart(SnapshotDescriptor, byteCount: Int)
-  case received(SnapshotDescriptor)
+  indirect case wrotePart(SnapshotDescriptor, byteCount: Int)
+  indirect case received(SnapshotDescriptor)
   /// An incoming snapshot was invalid or couldn't be stored.
-  case rejected(SnapshotDescriptor, reason: String)
+  indirect case rejected(SnapshotDescriptor, reason: String)
   indirect case loaded(SnapshotDescriptor, ReplicatedState)
   /// The disk's free space or the size of the journal's files has changed.
   indirect case diskSpace(DiskUsage)

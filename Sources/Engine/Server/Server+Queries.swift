@@ -24,9 +24,8 @@ extension Server {
   /// Serves or defers the queries that the replica released.
   mutating func routeQueries() {
     guard !effects.readyQueries.isEmpty else { return }
-    let groups = effects.readyQueries
-    effects.readyQueries = []
-    for group in groups {
+    defer { effects.readyQueries.clear() }
+    for group in effects.readyQueries {
       for (index, client) in group.clients.enumerated() {
         let id = ConnectionID(token: client.connection)
         if id == .authenticationCheck { replica.serve(group, at: index, into: &effects) }

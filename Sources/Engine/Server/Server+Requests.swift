@@ -14,7 +14,7 @@ extension Server {
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID,
-    retrying retry: RetryableRequest? = nil
+    retrying retry: (arrivedAt: Instant, nodeSequence: NodeSequence?)? = nil
   ) throws(WireError) {
     switch connections[id].peer {
     case .member(let member): try handle(request, body, from: member, on: id)
@@ -153,9 +153,9 @@ extension Server {
   ///
   /// Messages to a disconnected or backlogged member are dropped, since Raft retransmits them.
   mutating func routeMessages() {
-    let messages = effects.messages
-    effects.messages = []
-    for envelope in messages {
+    guard !effects.messages.isEmpty else { return }
+    defer { effects.messages.clear() }
+    for envelope in effects.messages {
       var lane = Link.Lane.consensus
       // Send snapshots on the bulk lane so that they don't delay heartbeats.
       if case .snapshotChunk = envelope.message.body { lane = .bulk }

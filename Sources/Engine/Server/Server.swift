@@ -27,8 +27,8 @@ package struct Server: Sendable {
   private enum Stage: Sendable {
     case reading
     case settling
-    case applying(isSettled: Bool)
-    case finishing, notifying, rebalancing, idle
+    case applying(didStore: Bool)
+    case reviewing, finishing, notifying, rebalancing, idle
   }
 
   /// The nanoseconds by which a turn can start late without extending the election timers.
@@ -72,7 +72,11 @@ package struct Server: Sendable {
   // Lifecycle and monitoring.
   /// The bootstrap state, or `nil` once the node has a membership.
   var bootstrap: BootstrapState?
+  /// Whether ``bootstrap`` exists, for hot paths, because testing the optional copies it.
+  var hasBootstrapState = false
   var shutdownPhase: ShutdownPhase?
+  /// Whether the driver has been told to exit, which the replica may request repeatedly.
+  private var isExiting = false
   /// The number of corrupt or missing files that are waiting for repair.
   var damagedFileCount = 0
   var repairedFileCount = 0
@@ -192,17 +196,20 @@ package struct Server: Sendable {
         expireStatusCollection()
         stage = .settling
         return .pollStorage
-      case .settling: stage = .applying(isSettled: settle())
-      case .applying(let isSettled):
+      case .settling: stage = .applying(didStore: settle())
+      case .applying(let didStore):
         // Messages and writes have already been issued, so replication and disk I/O overlap with
         // applying.
         replica.applyCommitted(now: now, budget: &applyBudget, into: &effects)
         context.node.alarms = replica.state.alarms
-        guard isSettled, effects.isEmpty else {
-          stage = .settling
-          return .pollStorage
+        // A storage request may have completed synchronously.
+        guard didStore || !isSettled else {
+          stage = .finishing
+          continue
         }
-        stage = .finishing
+        stage = .reviewing
+        return .pollStorage
+      case .reviewing: stage = isSettled ? .finishing : .settling
       case .finishing:
         recordTurn()
         if timers.fireHousekeeping(now: now) { runPeriodicTasks() }
@@ -223,14 +230,15 @@ package struct Server: Sendable {
     }
   }
 
+  /// Whether another call to `settle` would have nothing to do.
+  private var isSettled: Bool { effects.isEmpty && !replica.hasPendingInput(now: now) }
+
   /// Submits the turn's input to Raft and routes the resulting effects.
   ///
-  /// - Returns: Whether the replica had no effects left to route.
+  /// - Returns: Whether any storage requests were issued.
   private mutating func settle() -> Bool {
     refreshGate()
-    submitWaitingWrites()
     replica.finishTurn(now: now, into: &effects)
-    let isSettled = effects.isEmpty
     routeMessages()
     routeForwards()
     // A watch's events must precede the reply that cancels it.
@@ -240,26 +248,32 @@ package struct Server: Sendable {
     routeReplies()
     routeLockEvents()
     routeAuditRecords()
+    // The replies may have opened a session or freed its sequence numbers.
+    submitWaitingWrites()
     for change in effects.leaderChanges {
       log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))
       if change.leader != .zero { retries.makeAllDue() }
     }
-    effects.leaderChanges.removeAll(keepingCapacity: true)
+    effects.leaderChanges.clear()
     for text in effects.warnings { log(.warning, text) }
-    effects.warnings.removeAll()
-    if let error = effects.exitError.take() {
+    effects.warnings.clear()
+    if let error = effects.exitError.take(), !isExiting {
+      isExiting = true
       log(.error, error.message)
       steps.append(.exit(error))
     }
     if effects.membershipChanged { membershipChanged() }
     connections.sendToMembers(into: &steps)
+    guard !effects.storageRequests.isEmpty else { return false }
     submitStorageRequests()
-    return isSettled
+    return true
   }
 }
 
 /// An action for the driver to perform.
+///
+/// The rare cases are boxed, because a turn moves several steps.
 package enum Step: Sendable {
   /// Read up to `byteLimit` bytes and pass them to ``Server/didReceive(_:on:)``.
   case receive(ConnectionID, byteLimit: Int)
@@ -274,16 +288,16 @@ package enum Step: Sendable {
   case listen(Bool)
   case store(StorageRequest)
   /// Receive or load the backup from which the cluster with the given identity will start.
-  case restore(RestoreStep, for: ClusterIdentity)
-  /// Pass completed disk operations to ``Server/handleStorageCompletions(_:)``.
+  indirect case restore(RestoreStep, for: ClusterIdentity)
+  /// Pass any completed disk operations to ``Server/handleStorageCompletions(_:)``.
   case pollStorage
-  case log(LogLine)
+  indirect case log(LogLine)
   /// Append a line to the audit log.
-  case audit(AuditLine)
+  indirect case audit(AuditLine)
   /// Deliver an event to the embedding application.
-  case notify(ServerNotice)
+  indirect case notify(ServerNotice)
   /// Exit because the node can't keep applying the log.
-  case exit(ExitError)
+  indirect case exit(ExitError)
   /// Yield the CPU, because the next write may depend on another thread getting to run.
   case yield
 }

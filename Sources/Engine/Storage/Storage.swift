@@ -24,6 +24,8 @@ package final class Storage {
   private var reportedMeasurement = 0
   /// States to deallocate in the background once the current turn has released them.
   private var statesToFree: [ReplicatedState] = []
+  /// Whether ``takeResults()`` may have anything to do.
+  package private(set) var needsPoll = true
 
   /// Creates a storage adapter from a journal and the loader that opened it.
   package init(_ journal: Journal, _ loader: StateLoader) {
@@ -50,6 +52,9 @@ package final class Storage {
         entries: write.entries,
         committed: write.commitIndex
       )
+      // Until the disk completes a write, it can change only the log's free space.
+      if reportDiskUsage() { needsPoll = true }
+      return
     case .save(let snapshot): save(snapshot)
     case .readEntries(let read): journal.startReading(read)
     case .retainLog(let first): journal.retainLog(from: first)
@@ -67,7 +72,11 @@ package final class Storage {
     case .scrub(let now): journal.scrub(now: now)
     case .hashMachine(let machine): journal.start(HashMachineJob(machine: machine))
     }
+    needsPoll = true
   }
+
+  /// Records that the disk has signaled completions.
+  package func diskDidSignal() { needsPoll = true }
 
   private func save(_ snapshot: SnapshotToSave) {
     let header = SnapshotFileHeader(of: snapshot.state, at: snapshot.mark)
@@ -82,7 +91,10 @@ package final class Storage {
   /// Checks for removed, truncated, and replaced files, so that a shutdown can repair them first.
   ///
   /// This method blocks, but doesn't read any file contents.
-  package func checkFiles() { journal.checkFiles() }
+  package func checkFiles() {
+    journal.checkFiles()
+    needsPoll = true
+  }
 
   /// Removes and returns the completions since the last call.
   ///
@@ -95,24 +107,26 @@ package final class Storage {
     } catch {
       throw StorageFailure(description: "cannot write the log: \(error)")
     }
-    reportDiskUsage()
+    _ = reportDiskUsage()
     var status = ScrubStatus()
     for event in events { try handle(event, &status) }
     report(status)
+    // Each poll advances the repairs by a step.
+    needsPoll = scrubStatus?.damagedFileCount != 0
     if results.isEmpty { return [] }
     defer { results = [] }
     return results
   }
 
-  /// Adds a result if the disk usage has changed.
+  /// Adds a result if the disk usage has changed, and returns whether it has.
   ///
   /// The result precedes that of a saved snapshot, so that the replica doesn't save another one to
   /// free the same space.
-  private func reportDiskUsage() {
+  private func reportDiskUsage() -> Bool {
     var usage = DiskUsage(logSpace: journal.logSpace)
     guard
       journal.measurementCount != reportedMeasurement || usage.logSpace != reportedUsage.logSpace
-    else { return }
+    else { return false }
     reportedMeasurement = journal.measurementCount
     usage.totalByteCount = journal.diskByteCount
     usage.availableByteCount = usage.totalByteCount == nil ? 0 : journal.availableByteCount
@@ -121,8 +135,10 @@ package final class Storage {
     usage.compactableLogByteCount = journal.compactableLogByteCount
     usage.snapshotByteCount = journal.snapshotByteCount
     usage.isChanging = journal.isChangingFreeSpace
-    if usage != reportedUsage { results.append(.diskSpace(usage)) }
+    guard usage != reportedUsage else { return false }
+    results.append(.diskSpace(usage))
     reportedUsage = usage
+    return true
   }
 
   /// Completes a status that has only the new findings, and adds it as a result if it is news.

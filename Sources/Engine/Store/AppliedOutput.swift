@@ -38,8 +38,8 @@ package struct AppliedOutput: Sendable {
   package mutating func removeAll() {
     replyBytes.removeAll(keepingCapacity: true)
     replyEnds.removeAll(keepingCapacity: true)
-    eventBytes.removeAll(keepingCapacity: true)
-    events.removeAll(keepingCapacity: true)
+    eventBytes.clear()
+    events.clear()
     if !auditRecords.isEmpty { auditRecords = [] }
     if !deniedRequests.isEmpty { deniedRequests = [:] }
   }

@@ -72,8 +72,8 @@ package struct EtcdCalls: Sendable {
     /// The per-call credential, or `nil` to use the connection's credential.
     let credential: Credential?
     let startedAt: Instant
-    /// The time after which a cancellation is counted as the client's timeout.
-    let timeoutThreshold: Instant
+    /// Whether ``retryTimeout`` is also the time after which the client gives up.
+    let hasClientTimeout: Bool
     /// The method's index in the statistics, or `nil` until the call's start is recorded there.
     var statisticsIndex: Int?
     var hasMessage = false
@@ -91,6 +91,12 @@ package struct EtcdCalls: Sendable {
     var retainedByteCount = 0
     var timerDeadline = Instant.distantFuture
 
+    /// Returns whether a cancellation counts as the client's timeout.
+    func hasTimedOut(at now: Instant) -> Bool {
+      // The client's timer started earlier than this one.
+      hasClientTimeout && now >= startedAt.advanced(by: retryTimeout / 8 * 7)
+    }
+
     var isRequestComplete: Bool { hasMessage && !method.isClientStreaming }
     var hasWork: Bool { needsResume || !inbox.isEmpty && !call.isWritingMessage }
   }
@@ -104,8 +110,10 @@ package struct EtcdCalls: Sendable {
     }
   }
 
-  private var activeCalls: [UInt64: ActiveCall] = [:]
-  private var responses: [EtcdResponse] = []
+  private let addressOnlyMarker = AddressOnlyMarker()
+  private var activeCalls = SortedTable<ActiveCall>()
+  /// The queued responses, in the order they must be sent.
+  package private(set) var responses: [EtcdResponse] = []
   private var runnableCalls = WaitQueue()
   private var callsAwaitingGate = WaitQueue()
   private var slotPool = CallSlotPool()
@@ -139,8 +147,8 @@ package struct EtcdCalls: Sendable {
   package var count: Int { activeCalls.count }
   var retainedByteCount: Int {
     callStateByteCount + activeCalls.count * Self.callByteCount
-      + activeCalls.capacity * MemoryLayout<ActiveCall>.stride / 2 * 3
-      + 48 * (orphanedLoads.capacity + queuedEvents.capacity)
+      + activeCalls.capacity * (MemoryLayout<ActiveCall>.stride + 8)
+      + 48 * (orphanedLoads.capacity + queuedEvents.capacity + responses.capacity)
   }
   package var nextDeadline: Instant {
     min(nextLeaderCheck, timers.first?.deadline ?? .distantFuture)
@@ -157,10 +165,8 @@ package struct EtcdCalls: Sendable {
 
   /// Returns the method of a call that can still receive messages, or `nil` for any other call.
   func methodExpectingMessage(_ callID: UInt64) -> EtcdMethod? {
-    guard let index = activeCalls.index(forKey: callID),
-      !activeCalls.values[index].isRequestComplete
-    else { return nil }
-    return activeCalls.values[index].method
+    guard let activeCall = activeCalls[callID], !activeCall.isRequestComplete else { return nil }
+    return activeCall.method
   }
 
   /// Returns whether a call can take a message, given whether other calls are ahead of it.
@@ -174,11 +180,9 @@ package struct EtcdCalls: Sendable {
     return canStartRequest && !isBehindOthers ? .ready : .connectionIsBusy
   }
 
-  /// Removes and returns the queued responses in the order they must be sent.
-  package mutating func takeResponses() -> [EtcdResponse] {
-    guard !responses.isEmpty else { return [] }
-    defer { responses = [] }
-    return responses
+  /// Clears ``responses`` once the transport has taken them, keeping the storage for a single one.
+  mutating func removeResponses() {
+    if responses.count == 1 { responses.removeLast() } else { responses = [] }
   }
 
   // MARK: Client input
@@ -201,16 +205,15 @@ package struct EtcdCalls: Sendable {
     now: Instant
   ) {
     let retryTimeout = min(timeout ?? Self.retryTimeout, Self.maxRetryTimeout)
-    activeCalls[callID] = ActiveCall(
+    let activeCall = ActiveCall(
       call: method.call,
       method: method,
       retryTimeout: retryTimeout,
       credential: credential,
       startedAt: now,
-      // The client's timer started earlier than this one.
-      timeoutThreshold: timeout == retryTimeout
-        ? now.advanced(by: retryTimeout / 8 * 7) : .distantFuture
+      hasClientTimeout: timeout == retryTimeout
     )
+    activeCalls.insert(consume activeCall, for: callID)
     guard needsLeader else { return }
     callsNeedingLeader.insert(callID)
     nextLeaderCheck = min(nextLeaderCheck, now.advanced(by: Self.leaderCheckInterval))
@@ -253,14 +256,12 @@ package struct EtcdCalls: Sendable {
     _ output: inout CodecOutput
   ) {
     // There is nothing to do if the call has already received its only message.
-    guard activeCalls[callID]?.isRequestComplete == false,
-      var (activeCall, turn) = beginTurn(callID, context, &output)
-    else { return }
-    activeCall.call.handleEndOfStream(&turn)
-    // Fail a call that never received a message, or it would stay open forever.
-    let failure =
-      activeCall.hasMessage ? nil : EtcdError(.internalError, "grpc: missing request message")
-    endTurn(callID, &activeCall, &turn, &context, &output, failure)
+    guard methodExpectingMessage(callID) != nil else { return }
+    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+      activeCall.call.handleEndOfStream(&turn)
+      // Fail a call that never received a message, or it would stay open forever.
+      if !activeCall.hasMessage { throw EtcdError(.internalError, "grpc: missing request message") }
+    }
   }
 
   /// Cancels a call without sending a final status.
@@ -272,21 +273,22 @@ package struct EtcdCalls: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    guard var (activeCall, turn) = beginTurn(callID, context, &output) else { return }
-    let code: EtcdError.Code =
-      context.now >= activeCall.timeoutThreshold ? .deadlineExceeded : .cancelled
-    turn.end()
-    endTurn(callID, &activeCall, &turn, &context, &output, failure ?? EtcdError(code, ""))
-    // Drop the final status, because the client is no longer reading this call's response.
-    if case .end(callID, _)? = responses.last { responses.removeLast() }
+    withCall(callID, &context, &output) { (activeCall, turn) throws(EtcdError) in
+      // The client is no longer reading this call's response.
+      turn.needsStatus = false
+      let hasTimedOut = activeCall.hasTimedOut(at: turn.context.now)
+      throw failure ?? EtcdError(hasTimedOut ? .deadlineExceeded : .cancelled, "")
+    }
   }
 
   /// Cancels all calls after the client disconnects.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
     // The server removes a closed connection's watches, so only lock calls have to clean up.
-    let lockCalls = activeCalls.filter { $0.value.method == .lock || $0.value.method == .campaign }
-    for callID in lockCalls.keys.sorted() { cancel(callID, &context, &output) }
-    for var activeCall in activeCalls.values {
+    for callID in activeCalls.ids where [.lock, .campaign].contains(activeCalls[callID]?.method) {
+      cancel(callID, &context, &output)
+    }
+    for callID in activeCalls.ids {
+      guard var activeCall = activeCalls.remove(callID) else { continue }
       Self.record(&activeCall, isFinished: true, .cancelled, &context)
     }
     self = EtcdCalls()
@@ -476,76 +478,74 @@ package struct EtcdCalls: Sendable {
     _ output: inout CodecOutput,
     _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
   ) {
-    guard var (activeCall, turn) = beginTurn(callID, context, &output) else { return }
-    do throws(EtcdError) {
-      try body(&activeCall, &turn)
-      endTurn(callID, &activeCall, &turn, &context, &output)
-    } catch {
-      endTurn(callID, &activeCall, &turn, &context, &output, error)
+    // SAFETY: only the turn keeps the pointers, and it can't be copied out of `runTurn`.
+    let didFinish = unsafe withUnsafeMutablePointer(to: &context) { context in
+      unsafe withUnsafeMutablePointer(to: &output) { output in
+        unsafe runTurn(callID, context, output, body)
+      }
     }
-  }
-
-  /// Removes a call from `activeCalls` and returns it with a new turn.
-  ///
-  /// The connection's buffers are moved into the turn to avoid copying them. `endTurn` moves them
-  /// back.
-  private mutating func beginTurn(
-    _ callID: UInt64,
-    _ context: CodecContext,
-    _ output: inout CodecOutput
-  ) -> (ActiveCall, EtcdTurn)? {
-    guard let activeCall = activeCalls.removeValue(forKey: callID) else { return nil }
-    var turn = EtcdTurn(context, callID: callID, retryTimeout: activeCall.retryTimeout)
-    swap(&turn.output, &output)
-    swap(&turn.responses, &responses)
-    turn.output.credential = activeCall.credential
-    turn.firstRequestIndex = turn.output.requests.count
-    turn.hasRoom = hasRoom
-    turn.usesJSON = usesJSON
-    turn.connectionByteCount = heldByteCount
-    turn.heldSlots = activeCall.slots
-    turn.availableSlots = slotPool.available
-    return (activeCall, turn)
-  }
-
-  private mutating func endTurn(
-    _ callID: UInt64,
-    _ activeCall: inout ActiveCall,
-    _ turn: inout EtcdTurn,
-    _ context: inout CodecContext,
-    _ output: inout CodecOutput,
-    _ failure: EtcdError? = nil
-  ) {
-    if failure != nil { activeCall.call.cancel(&turn) }
-    swap(&turn.output, &output)
-    swap(&turn.responses, &responses)
-    context = turn.context
-    let isFinished = turn.isFinished || failure != nil
-    // Drop the turn's reference, so that the statistics are updated in place.
-    turn.context.callStatistics = CallStatistics()
-    context.callStatistics.sentByteCount += UInt64(turn.producedByteCount)
-    Self.record(&activeCall, isFinished: isFinished, failure?.code, &context)
-    activeCall.load.count += output.requests.count - turn.firstRequestIndex
-    recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)
-    let slots = isFinished ? [] : turn.heldSlots
-    let didChangeSlots = slots != activeCall.slots
-    if didChangeSlots { slotPool.update(from: activeCall.slots, to: slots) }
-    activeCall.slots = slots
-    if isFinished {
-      remove(callID, &activeCall)
-      for watch in turn.abandonedWatches { abandonedWatches.append(callID << 32 | UInt64(watch)) }
-      cancelAbandonedWatches(&context.budget, &output)
-      if !turn.hasResponded { responses.append(.end(call: callID, failure)) }
-    } else {
-      schedule(callID, &activeCall, turn)
-      activeCalls[callID] = activeCall
-    }
-    guard didChangeSlots || turn.awaitedSlot != nil else { return }
+    if didFinish, hasAbandonedWatches { cancelAbandonedWatches(&context.budget, &output) }
     while let (waiter, slot) = slotPool.grantNext() {
       activeCalls[waiter]?.slots.formUnion(slot)
       activeCalls[waiter]?.needsResume = true
       runnableCalls.insert(waiter)
     }
+  }
+
+  /// Lends the context, the output, and the responses to a call, and returns whether it finished.
+  private mutating func runTurn(
+    _ callID: UInt64,
+    _ context: UnsafeMutablePointer<CodecContext>,
+    _ output: UnsafeMutablePointer<CodecOutput>,
+    _ body: (inout ActiveCall, inout EtcdTurn) throws(EtcdError) -> Void
+  ) -> Bool {
+    guard var activeCall = activeCalls.remove(callID) else { return false }
+    var turn = unsafe EtcdTurn(
+      contextPointer: context,
+      outputPointer: output,
+      callID: callID,
+      retryTimeout: activeCall.retryTimeout,
+      hasRoom: hasRoom,
+      usesJSON: usesJSON,
+      connectionByteCount: heldByteCount,
+      heldSlots: activeCall.slots,
+      availableSlots: slotPool.available
+    )
+    turn.output.credential = activeCall.credential
+    let firstRequestIndex = turn.output.requests.count
+    swap(&turn.responses, &responses)
+    var failure: EtcdError?
+    do throws(EtcdError) {
+      try body(&activeCall, &turn)
+    } catch {
+      failure = error
+      turn.end()
+      activeCall.call.cancel(&turn)
+    }
+    swap(&turn.responses, &responses)
+    activeCall.load.count += turn.output.requests.count - firstRequestIndex
+    endTurn(&activeCall, &turn, failure)
+    if !turn.isFinished { activeCalls.insert(consume activeCall, for: callID) }
+    return turn.isFinished
+  }
+
+  /// Accounts for a call's turn, and then ends the call or schedules its next turn.
+  private mutating func endTurn(
+    _ activeCall: inout ActiveCall,
+    _ turn: inout EtcdTurn,
+    _ failure: EtcdError?
+  ) {
+    let (callID, isFinished) = (turn.callID, turn.isFinished)
+    turn.context.callStatistics.sentByteCount += UInt64(turn.producedByteCount)
+    Self.record(&activeCall, isFinished: isFinished, failure?.code, &turn.context)
+    recordUsage(of: &activeCall, isFinished: isFinished, isWaiting: turn.awaitedSlot != nil)
+    let slots = isFinished ? [] : turn.heldSlots
+    if slots != activeCall.slots { slotPool.update(from: activeCall.slots, to: slots) }
+    activeCall.slots = slots
+    guard isFinished else { return schedule(callID, &activeCall, turn) }
+    remove(callID, &activeCall)
+    for watch in turn.abandonedWatches { abandonedWatches.append(callID << 32 | UInt64(watch)) }
+    if turn.needsStatus { responses.append(.end(call: callID, failure)) }
   }
 
   /// Records a call's start in the statistics if that is still to do, and its end if it is over.
@@ -587,7 +587,7 @@ package struct EtcdCalls: Sendable {
   private mutating func schedule(
     _ callID: UInt64,
     _ activeCall: inout ActiveCall,
-    _ turn: EtcdTurn
+    _ turn: borrowing EtcdTurn
   ) {
     if let slot = turn.awaitedSlot { slotPool.wait(callID, for: slot) }
     if turn.isAwaitingGate { callsAwaitingGate.insert(callID) }

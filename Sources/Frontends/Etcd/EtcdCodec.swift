@@ -11,7 +11,7 @@ package struct EtcdCodec: ConnectionCodec {
 
   /// A request's headers with the values derived from them.
   private struct ParsedHeaders: Sendable {
-    let fields: [HeaderField]
+    var fields: [HeaderField]
     let head: GRPCHead
     let method: EtcdMethod?
     let credential: Credential?
@@ -161,6 +161,8 @@ package struct EtcdCodec: ConnectionCodec {
           headers = ParsedHeaders(fields)
           context.budget.charge(bytes: 8 * byteCount)
         }
+        // Share the decoder's cached array, which makes the next comparison trivial.
+        headers.fields = fields
         beginCall(stream, endStream: endStream, &context, &outbox, &output)
       case .data(let stream, let range, let endStream):
         let arrival = Arrival(stream: stream, endStream: endStream)
@@ -186,8 +188,7 @@ package struct EtcdCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    let head = headers.head
-    guard head.isGRPC else {
+    guard headers.head.isGRPC else {
       return connection.end(stream, with: GRPCHead.unsupportedMediaType, into: &outbox)
     }
     if headers.method?.isPublic != true {
@@ -206,7 +207,7 @@ package struct EtcdCodec: ConnectionCodec {
     }
     guard let method = headers.method else {
       context.budget.charge(requests: 4)
-      return fail(stream, .unknownMethod(head.path), &outbox)
+      return fail(stream, .unknownMethod(headers.head.path), &outbox)
     }
     guard context.freeStateByteCount > 0 || calls.count < Self.guaranteedCallCount else {
       return fail(stream, .tooManyRequests, &outbox)
@@ -215,8 +216,8 @@ package struct EtcdCodec: ConnectionCodec {
       UInt64(stream),
       method,
       for: headers.credential,
-      timeout: head.timeout,
-      needsLeader: head.needsLeader,
+      timeout: headers.head.timeout,
+      needsLeader: headers.head.needsLeader,
       now: context.now
     )
     // Send the headers now so that the client sees the stream open before the first message.
@@ -348,7 +349,14 @@ package struct EtcdCodec: ConnectionCodec {
 
   /// Writes the calls' queued responses to their HTTP/2 streams and updates flow control.
   private mutating func flushResponses(_ outbox: inout Outbox) {
-    for response in calls.takeResponses() {
+    if !calls.responses.isEmpty { writeResponses(&outbox) }
+    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
+    buffers.grantReservations(&connection, &outbox)
+    connection.withholdReceiveWindow(buffers.shouldWithholdWindow, into: &outbox)
+  }
+
+  private mutating func writeResponses(_ outbox: inout Outbox) {
+    for response in calls.responses {
       switch response {
       case .data(let call, let message):
         let stream = UInt32(truncatingIfNeeded: call)
@@ -372,9 +380,7 @@ package struct EtcdCodec: ConnectionCodec {
       case .eventsSent(let byteCount): outbox.markEvent(byteCount)
       }
     }
-    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
-    buffers.grantReservations(&connection, &outbox)
-    connection.withholdReceiveWindow(buffers.shouldWithholdWindow, into: &outbox)
+    calls.removeResponses()
   }
 
   private mutating func sendResponseHeaders(_ stream: UInt32, _ outbox: inout Outbox) {

@@ -123,6 +123,17 @@ extension Reply {
   }
 }
 
+extension EncodedPage {
+  /// Decodes the reply to a get or range, or throws the etcd error for a failure.
+  init(_ bytes: borrowing Span<UInt8>, _ visit: (Entry) -> Void) throws(EtcdError) {
+    guard let page = try? EncodedPage(decodingAll: bytes, visit) else {
+      _ = try Reply(bytes)
+      throw .unexpectedReply
+    }
+    self = page
+  }
+}
+
 extension WireCodable {
   /// Decodes a status reply, or throws if the server returned a failure such as permission denied.
   init(decodingStatus reply: borrowing Span<UInt8>) throws(EtcdError) {

@@ -3,9 +3,11 @@ import RoostCodec
 import RoostWire
 
 /// The context through which a call submits native requests and sends responses.
-struct EtcdTurn: Sendable {
-  var context: CodecContext
-  var output: CodecOutput
+///
+/// A turn borrows the codec's context and output, which are too large to move in and out.
+@safe struct EtcdTurn: ~Copyable {
+  let contextPointer: UnsafeMutablePointer<CodecContext>
+  let outputPointer: UnsafeMutablePointer<CodecOutput>
   /// The queued responses of all calls on the connection.
   var responses: [EtcdResponse] = []
   /// The call's ID, which is unique within the connection.
@@ -14,32 +16,34 @@ struct EtcdTurn: Sendable {
   let retryTimeout: Duration
 
   private(set) var isFinished = false
-  /// Whether the call has sent a unary response.
-  private(set) var hasResponded = false
+  /// Whether the call's end must be reported to the client, which a unary response already does.
+  var needsStatus = true
   /// The number of response bytes produced in this turn.
   private(set) var producedByteCount = 0
 
-  /// The index in ``output`` of the first request that this turn submitted.
-  var firstRequestIndex = 0
   /// Whether the connection's unsent responses are below their limit.
-  var hasRoom = true
+  let hasRoom: Bool
   /// Whether the transport converts responses to JSON.
-  var usesJSON = false
+  let usesJSON: Bool
   /// The number of bytes that all calls on the connection are buffering.
-  var connectionByteCount = 0
-  var heldSlots: CallSlots = []
-  var availableSlots: CallSlots = []
+  let connectionByteCount: Int
+  private(set) var heldSlots: CallSlots
+  let availableSlots: CallSlots
   private(set) var awaitedSlot: CallSlot?
   private(set) var isAwaitingGate = false
   private(set) var didYield = false
   /// The watches to cancel over the following turns, because there are too many for this one.
   var abandonedWatches: [UInt32] = []
 
-  init(_ context: CodecContext, callID: UInt64, retryTimeout: Duration) {
-    self.context = context
-    self.callID = callID
-    self.retryTimeout = retryTimeout
-    output = CodecOutput()
+  // SAFETY: `EtcdCalls.withCall` has exclusive access to both values while the turn exists.
+  var context: CodecContext {
+    unsafeAddress { unsafe UnsafePointer(contextPointer) }
+    unsafeMutableAddress { unsafe contextPointer }
+  }
+
+  var output: CodecOutput {
+    unsafeAddress { unsafe UnsafePointer(outputPointer) }
+    unsafeMutableAddress { unsafe outputPointer }
   }
 
   // MARK: Scheduling
@@ -180,7 +184,7 @@ struct EtcdTurn: Sendable {
     responses.append(.response(call: callID, message))
     producedByteCount += message.count
     isFinished = true
-    hasResponded = true
+    needsStatus = false
   }
 
   /// Ends the response stream.
@@ -198,20 +202,22 @@ struct EtcdTurn: Sendable {
   /// ``currentRevision``.
   mutating func header(_ revision: Revision? = nil) -> EtcdHeader {
     if let revision { context.node.reportedRevision = max(context.node.reportedRevision, revision) }
-    return EtcdHeader(context.node, at: revision ?? currentRevision)
+    return EtcdHeader(
+      cluster: context.node.cluster,
+      node: context.node.node,
+      revision: (revision ?? currentRevision).etcdRevision,
+      term: context.node.term
+    )
   }
 }
 
 /// The `ResponseHeader` message that begins an etcd response.
 struct EtcdHeader: Sendable {
-  let node: NodeInfo
+  let cluster: ClusterID
+  let node: NodeID
   /// The revision in etcd's numbering.
   var revision: UInt64
-
-  init(_ node: NodeInfo, at revision: Revision) {
-    self.node = node
-    self.revision = revision.etcdRevision
-  }
+  let term: Term
 
   var encoded: [UInt8] {
     var bytes: [UInt8] = []
@@ -222,10 +228,10 @@ struct EtcdHeader: Sendable {
   /// Appends the header as field 1.
   func encode(into output: inout [UInt8]) {
     output.append(message: 1) { header in
-      header.append(field: 1, node.cluster.rawValue)
-      header.append(field: 2, node.node.rawValue)
+      header.append(field: 1, cluster.rawValue)
+      header.append(field: 2, node.rawValue)
       header.append(field: 3, revision)
-      header.append(field: 4, node.term.rawValue)
+      header.append(field: 4, term.rawValue)
     }
   }
 }
@@ -239,28 +245,4 @@ extension Revision {
   /// Zero and negative values map to `.zero`, which means the latest revision in both systems.
   /// Revision 1, etcd's empty store, maps to the first native revision.
   init(etcdRevision value: Int64) { self.init(value <= 0 ? 0 : UInt64(max(value - 1, 1))) }
-}
-
-extension KeyValue {
-  /// Returns the number of bytes that ``encodeForEtcd(withValue:into:)`` appends.
-  func etcdByteCount(withValue: Bool) -> Int {
-    etcdByteCount(valueByteCount: withValue ? value.count : 0)
-  }
-
-  /// Returns the encoded size of the entry if its value had `valueByteCount` bytes.
-  func etcdByteCount(valueByteCount: Int) -> Int {
-    ProtobufSize.ofBytes(key.count) + ProtobufSize.ofBytes(valueByteCount)
-      + ProtobufSize.ofVarint(created.etcdRevision) + ProtobufSize.ofVarint(modified.etcdRevision)
-      + ProtobufSize.ofVarint(version) + ProtobufSize.ofVarint(lease)
-  }
-
-  /// Appends the entry as an etcd `KeyValue` message.
-  func encodeForEtcd(withValue: Bool = true, into output: inout [UInt8]) {
-    output.append(field: 1, key)
-    output.append(field: 2, created.etcdRevision)
-    output.append(field: 3, modified.etcdRevision)
-    output.append(field: 4, version)
-    if withValue { output.append(field: 5, value) }
-    output.append(field: 6, lease)
-  }
 }

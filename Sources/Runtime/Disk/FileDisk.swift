@@ -191,11 +191,11 @@ package final class FileDisk: Disk {
   }
 
   package func takeCompletions() -> [DiskCompletion] {
-    // This runs on every event loop turn, so avoid system calls when nothing is in flight.
+    // Avoid system calls when nothing is in flight.
     guard inFlightCount > 0 else { return [] }
-    let workerCompletions = completions.take()
-    for completion in workerCompletions { logWriter.releaseBuffer(completion.id) }
-    let completed = logWriter.takeCompletions() + workerCompletions
+    var completed = completions.take()
+    for completion in completed { logWriter.releaseBuffer(completion.id) }
+    completed += logWriter.takeCompletions()
     inFlightCount -= completed.count
     return completed
   }

@@ -7,16 +7,12 @@ struct MemoryMonitor {
   private static let interval: UInt64 = 50_000_000
   /// The nanoseconds between checks of the limit, which can change while the process runs.
   private static let limitInterval: UInt64 = 2_000_000_000
-  /// The amount by which the state must shrink before the heap is trimmed.
-  private static let minShrinkage = 8 << 20
 
   private let limits: NodeLimits
   private(set) var budget: MemoryBudget
   private var nextMeasurement: UInt64 = 0
   private var nextLimitCheck: UInt64 = 0
-  private var nextTrim: UInt64 = 0
-  /// The largest size of the state since the heap was last trimmed.
-  private var peakStateByteCount = 0
+  private var trimPolicy = HeapTrimPolicy()
 
   init(_ limits: NodeLimits) {
     self.limits = limits
@@ -31,19 +27,20 @@ struct MemoryMonitor {
       nextLimitCheck = now + Self.limitInterval
       budget = limits.memoryBudget
     }
-    guard let byteCount = ResourceUsage.anonymousByteCount else { return nil }
-    let stateByteCount = stateByteCount()
-    peakStateByteCount = max(peakStateByteCount, stateByteCount)
-    let hasShrunk = peakStateByteCount - stateByteCount > Self.minShrinkage
-    guard hasShrunk || byteCount > budget.processByteCount / 10 * 7, now >= nextTrim else {
-      return Int(byteCount)
-    }
-    peakStateByteCount = stateByteCount
-    // The allocator retains freed memory, which must not count as pressure. Trimming a large heap
-    // is slow, so limit it to a twentieth of the time.
+    guard let byteCount = ResourceUsage.anonymousByteCount.map({ Int($0) }) else { return nil }
+    let wasQuiet = trimPolicy.isQuiet
+    trimPolicy.didMeasure(cpuTime: ResourceUsage.threadCPUNanoseconds, now: now)
+    if trimPolicy.isQuiet != wasQuiet { Memory.setHugePagesPaused(trimPolicy.isQuiet) }
+    let shouldTrim = trimPolicy.shouldTrim(
+      byteCount: byteCount,
+      stateByteCount: stateByteCount(),
+      budget: budget,
+      now: now
+    )
+    guard shouldTrim else { return byteCount }
     Memory.releaseFreeMemory()
-    nextTrim = now + 20 * (SystemClock.monotonicNanoseconds() - now)
-    return ResourceUsage.anonymousByteCount.map { Int($0) }
+    trimPolicy.didTrim(from: now, until: SystemClock.monotonicNanoseconds())
+    return ResourceUsage.anonymousByteCount.map { Int($0) } ?? byteCount
   }
 }
 

@@ -171,6 +171,8 @@ public struct NodeLimits: Sendable, Equatable {
   ///
   /// If this is 0, the node checks only that its files exist and have the right size.
   public var scrubBytesPerSecond = 8 << 20
+  /// The minimum time between the starts of two such reads of the files, the first at startup.
+  public var scrubInterval: Duration = .seconds(3600)
 
   /// An upper limit on the storage quota that this node supports, in bytes.
   ///
@@ -253,6 +255,9 @@ extension NodeConfiguration {
       throw .configuration(
         "invalid scrub rate \(limits.scrubBytesPerSecond): expected 0 to 16GiB per second"
       )
+    }
+    guard limits.scrubInterval > .zero else {
+      throw .configuration("invalid scrub interval \(limits.scrubInterval): must be positive")
     }
     guard limits.segmentBytes % (1 << 20) == 0, (16 << 20...4 << 30).contains(limits.segmentBytes)
     else {

@@ -222,9 +222,13 @@ final class NodeDriver {
     if !awaitingDNS.isEmpty { connectResolvedPeers() }
     pollInProcessClients()
     let recorder = application.monitor?.recorder
-    while failure == nil, let step = server.next() {
-      recorder?.flush()
-      perform(step)
+    do throws(NodeError) {
+      while let step = server.next() {
+        recorder?.flush()
+        try perform(step)
+      }
+    } catch {
+      failure = error
     }
     recorder?.flush()
     if application.isWaiting { application.didFinishTurn(of: server.replica) }
@@ -283,7 +287,9 @@ final class NodeDriver {
     case Token.listener: break
     case Token.adminSocket: acceptAdminConnections()
     // Completions are collected later, in the server's `pollStorage` step.
-    case Token.disk: disk.clearNotification()
+    case Token.disk:
+      disk.clearNotification()
+      storage.diskDidSignal()
     default:
       let id = ConnectionID(token: event.token)
       guard let connection = socketState(id) else { return }
@@ -326,7 +332,7 @@ final class NodeDriver {
     }
   }
 
-  private func perform(_ step: Step) {
+  private func perform(_ step: Step) throws(NodeError) {
     switch step {
     case .receive(let id, let byteLimit): receive(id, byteLimit)
     case .send(let id): send(id)
@@ -339,7 +345,7 @@ final class NodeDriver {
       let unread = pipes[id.token]?.unreadByteCount(from: .node)
       guard let count = socketState(id)?.channel.unacknowledgedByteCount ?? unread else { break }
       server.didInspect(id, unacknowledgedByteCount: count)
-    case .listen(let isListening): setListening(isListening)
+    case .listen(let isListening): try setListening(isListening)
     case .store(let work):
       if case .save = work { audit.sync() }
       let isDelayed = faults?.delayIfNeeded(work, now: SystemClock.monotonicNanoseconds()) ?? false
@@ -349,15 +355,15 @@ final class NodeDriver {
       configuration.machine = server.replica.state.machine
       backupReceiver = backupReceiver ?? BackupReceiver(configuration)
       backupReceiver?.perform(step, for: identity)
-    case .pollStorage: pollStorage()
+    case .pollStorage: if storage.needsPoll { try pollStorage() }
     case .log(let line):
       configuration.log?(NodeLogLevel(line.severity), Escaping.field(Array(line.text.utf8)))
     case .audit(let line): audit.add(line.record, isRejection: line.isRejection, from: line.address)
     case .notify(let notice): events.send(NodeEvent(notice))
-    case .exit(.outdated(let reason)): failure = .outdated(reason)
+    case .exit(.outdated(let reason)): throw .outdated(reason)
     case .exit(.outOfMemory(let reason)), .exit(.unusableBackup(let reason)):
-      failure = .configuration(reason)
-    case .exit(.restoreFailed(let reason)): failure = .disk(reason)
+      throw .configuration(reason)
+    case .exit(.restoreFailed(let reason)): throw .disk(reason)
     case .yield: Thread.yield()
     }
   }
@@ -366,19 +372,19 @@ final class NodeDriver {
   ///
   /// After a failure the on-disk state is unknown, so the node must not send any more messages. A
   /// restart recovers whatever was persisted.
-  private func pollStorage() {
+  private func pollStorage() throws(NodeError) {
     do throws(StorageFailure) {
       let results = try storage.takeResults()
       for result in results { application.observe(result) }
       server.handleStorageCompletions(results)
     } catch {
-      fail(error.isPermanent ? .configuration("\(error)") : .disk("\(error)"))
+      throw logged(error.isPermanent ? .configuration("\(error)") : .disk("\(error)"))
     }
   }
 
-  private func fail(_ error: NodeError) {
+  private func logged(_ error: NodeError) -> NodeError {
     configuration.log?(.error, "\(error)")
-    failure = error
+    return error
   }
 
   // MARK: In-process clients
@@ -455,7 +461,7 @@ final class NodeDriver {
     }
   }
 
-  private func setListening(_ isListening: Bool) {
+  private func setListening(_ isListening: Bool) throws(NodeError) {
     do throws(SystemError) {
       try loop.update(
         listener.descriptor.rawValue,
@@ -464,7 +470,7 @@ final class NodeDriver {
         writing: false
       )
     } catch {
-      fail(.system("\(error)"))
+      throw logged(.system("\(error)"))
     }
   }
 
@@ -564,13 +570,14 @@ final class NodeDriver {
   }
 
   private func send(_ id: ConnectionID) {
-    if let pipe = pipes[id.token] {
+    let connection = socketState(id)
+    if connection == nil, let pipe = pipes[id.token] {
       return server.send(on: id) { bytes, offset in
         pipe.write(bytes[offset...], from: .node)
         return bytes.count - offset
       }
     }
-    guard let connection = socketState(id), !connection.isConnecting else { return }
+    guard let connection, !connection.isConnecting else { return }
     var failure: SystemError?
     server.send(on: id) { bytes, offset in
       do throws(SystemError) {

@@ -227,6 +227,7 @@ enum NodeStartup {
   static func journalSettings(_ configuration: NodeConfiguration) -> JournalSettings {
     var settings = JournalSettings(segmentByteCount: configuration.limits.segmentBytes)
     settings.scrubRate = configuration.limits.scrubBytesPerSecond
+    settings.scrubInterval = configuration.limits.scrubInterval
     settings.archivesLog = configuration.logRetention != nil
     settings.maxRecycledSegments =
       configuration.limits.snapshotBytes / configuration.limits.segmentBytes + 1

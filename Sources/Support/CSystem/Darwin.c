@@ -49,6 +49,8 @@ void roost_retain_freed_memory(size_t byte_count) { (void)byte_count; }
 
 void roost_free_file(int file) { (void)file; }
 
+void roost_pause_huge_pages(int is_paused) { (void)is_paused; }
+
 void roost_release_free_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
 
 // macOS doesn't support subreapers.

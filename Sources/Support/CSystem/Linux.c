@@ -74,11 +74,17 @@ void roost_retain_freed_memory(size_t byte_count) {
   // Disable fastbins so that small chunks are coalesced when freed instead of stalling a later
   // large allocation.
   mallopt(M_MXFAST, 0);
+  // Respect a parent process that has disabled huge pages.
+  if (prctl(PR_GET_THP_DISABLE, 0L, 0L, 0L, 0L) == 1) return;
   // Leave address space for thread stacks and file mappings.
   struct rlimit limit;
   const int has_limit = getrlimit(RLIMIT_AS, &limit) == 0 && limit.rlim_cur != RLIM_INFINITY;
   huge_page_byte_count = has_limit && limit.rlim_cur / 4 < byte_count ? limit.rlim_cur / 4 : byte_count;
   grow_heap();
+}
+
+void roost_pause_huge_pages(int is_paused) {
+  if (huge_page_byte_count > 0) prctl(PR_SET_THP_DISABLE, (long)is_paused, 0L, 0L, 0L);
 }
 
 void roost_release_free_memory(void) {

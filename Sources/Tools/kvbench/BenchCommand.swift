@@ -3,13 +3,9 @@ import RoostPlatform
 
 /// Dispatches the subcommands of `kvbench`.
 enum BenchCommand {
-  private enum Name: String, CaseIterable {
-    case state, shapes, client, journal, restart, table
-  }
-
   private static let usage = """
     usage: kvbench WORKLOAD [OPTIONS]
-           kvbench COMMAND [ARGUMENTS]
+           kvbench state [KEYS [PART ...]]
 
     Workloads run against a cluster and print their results as JSON Lines:
       put       Write random keys
@@ -25,16 +21,9 @@ enum BenchCommand {
       load      Write a million keys; measure throughput, memory, and restart time
       fill      Write every key once
       probe     Wait until a write succeeds
-      recipes   Measure WorkQueue and MajorityLock on three local clusters, as a table
 
-    Commands don't need a cluster:
-      state [KEYS [PART ...]]          Measure the store. Parts: get, put, rights,
-                                       lock, lease, watch, copy, snapshot
-      shapes [COUNT]                   Measure the store's worst-case pauses
-      client                           Measure the client against a mock server
-      journal [DIR [BATCHxBYTES ...]]  Compare the log with raw write and fdatasync
-      restart [DIR]                    Measure opening a log of a million entries
-      table FILE ...                   Format workload results as a Markdown table
+    'state' measures the store without a cluster. Its parts are get, put, rights,
+    lock, lease, watch, copy, and snapshot.
     """
 
   /// Runs a subcommand and returns its exit code.
@@ -47,46 +36,24 @@ enum BenchCommand {
       print("\(usage)\n\n\(Help.section("Workload options", options: options))")
     } else if let verb {
       return LoadCommand.run(verb, remainingArguments)
-    } else if name == "recipes" {
-      try await RecipeBenchmark.run(remainingArguments)
     } else if name == "member" {
       try await BenchMember.run(remainingArguments)
-    } else if let command = Name(rawValue: name) {
-      try run(command, remainingArguments)
+    } else if name == "state" {
+      try measureState(remainingArguments)
     } else {
-      let names = Verb.allCases.map(\.rawValue) + Name.allCases.map(\.rawValue) + ["recipes"]
+      let names = Verb.allCases.map(\.rawValue) + ["state"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0
   }
 
-  private static func run(_ command: Name, _ commandLine: [String]) throws {
+  private static func measureState(_ commandLine: [String]) throws {
     var arguments = Arguments(commandLine, options: [])
     try arguments.validate()
-    func count(_ name: String) throws -> Int? {
+    let keys =
       arguments.hasPositional
-        ? Int(try arguments.nextValue(name).integer(in: 1...1_000_000_000)) : nil
-    }
-    func directory() throws -> String { arguments.hasPositional ? try arguments.next("DIR") : "." }
-    switch command {
-    case .state:
-      Memory.retainFreedMemory()
-      StateBenchmark(keys: try count("KEYS") ?? 1_000_000, parts: arguments.takeRemaining()).run()
-    case .shapes:
-      Memory.retainFreedMemory()
-      PauseBenchmark(count: try count("COUNT") ?? 100_000).run()
-    case .client: ClientBenchmark.run()
-    case .journal:
-      let path = try directory()
-      let shapes = try arguments.takeRemaining().map { text in
-        if let shape = JournalBenchmark.Shape(text) { return shape }
-        throw ArgumentValue(text, for: "BATCHxBYTES").invalid(expected: "a pair such as 64x256")
-      }
-      try JournalBenchmark(in: path, shapes: shapes).run()
-    case .restart: try RestartBenchmark(in: directory()).run()
-    case .table:
-      let lines = arguments.takeRemaining().flatMap { ServerMeter.lines($0) }
-      print(ComparisonTable(lines: lines).markdown, terminator: "")
-    }
+      ? Int(try arguments.nextValue("KEYS").integer(in: 1...1_000_000_000)) : 1_000_000
+    Memory.retainFreedMemory()
+    StateBenchmark(keys: keys, parts: arguments.takeRemaining()).run()
   }
 }

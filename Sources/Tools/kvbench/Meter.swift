@@ -21,23 +21,6 @@ struct Meter {
   }
 }
 
-/// Prints a right-aligned table with a header row.
-struct Table {
-  private let widths: [Int]
-
-  init(_ headers: [String]) {
-    widths = headers.map { max(10, $0.count) }
-    row(headers)
-  }
-
-  func row(_ cells: [String]) {
-    let padded = zip(cells, widths).map { cell, width in
-      String(repeating: " ", count: max(0, width - cell.count)) + cell
-    }
-    print(padded.joined(separator: "  "))
-  }
-}
-
 extension Double {
   /// Formats the number with `count` decimal places.
   func digits(_ count: Int) -> String {

@@ -1,4 +1,4 @@
-// kvbench: benchmarks for a running cluster and for individual modules.
+// kvbench: benchmarks for a running cluster and for the store.
 //
 // This target contains the workloads, timing utilities, and minimal clients for the systems that
 // Roost is compared with. See `Docs/reference/BENCHMARKS.md` for results and analysis.

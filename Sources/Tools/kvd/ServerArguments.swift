@@ -205,6 +205,7 @@ enum ServerArguments {
     if arguments.has("max-memory") { limits.maxMemoryBytes = try arguments.size("max-memory") }
     limits.snapshotBytes = try arguments.size("snapshot-threshold")
     limits.scrubBytesPerSecond = try arguments.size("scrub-rate")
+    limits.scrubInterval = try arguments.duration("scrub-interval")
     limits.segmentBytes = try arguments.size("segment-size")
     guard limits.segmentBytes.isMultiple(of: 1 << 20) else {
       throw ArgumentValue(try arguments.string("segment-size"), for: "--segment-size")

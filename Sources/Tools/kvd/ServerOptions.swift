@@ -224,6 +224,12 @@ enum ServerOptions {
       default: format(bytes: limits.scrubBytesPerSecond),
       help: "Bytes per second to read in the background to find corruption"
     ),
+    Option(
+      "scrub-interval",
+      .duration(.seconds(1) ... .seconds(30 * 86_400)),
+      default: format(limits.scrubInterval),
+      help: "Time between the starts of two background reads of all files"
+    ),
     Option("no-io-uring", help: "Write the log on a thread instead of using io_uring"),
   ]
 

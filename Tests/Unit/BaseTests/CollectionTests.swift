@@ -69,3 +69,34 @@ import Testing
     #expect(queue.first == 7)
   }
 }
+
+@Suite struct SortedTableTests {
+  @Test func matchesDictionaryUnderRandomOperations() {
+    var random = SplitMix64(seed: 1)
+    var table = SortedTable<Int>()
+    var model: [UInt64: Int] = [:]
+    for step in 0..<2000 {
+      let id = UInt64(step / 20) + random.below(16)
+      table[id]?.negate()
+      model[id]?.negate()
+      if model[id] == nil, random.below(2) == 0 {
+        table.insert(step, for: id)
+        model[id] = step
+      } else if random.below(2) == 0 {
+        let (removed, expected) = (table.remove(id), model.removeValue(forKey: id))
+        #expect(removed == expected)
+      }
+      #expect(table[id] == model[id] && table.count == model.count)
+    }
+    #expect(table.ids == model.keys.sorted())
+  }
+
+  @Test func reusesSlotsBehindLongLivedValue() {
+    var table = SortedTable<Int>()
+    for id in 0..<1000 {
+      table.insert(id, for: id)
+      if id > 1 { table.remove(id - 1) }
+    }
+    #expect(table.ids == [0, 999] && table.capacity < 16)
+  }
+}

@@ -165,7 +165,7 @@ import Testing
     calls.handle(message: request.span, for: 1, &context, &output)
     let correlationID = try #require(output.requests.first).correlationID
     calls.handleReply(Reply.released(depth: 0).encoded().span, to: correlationID, &context, &output)
-    guard case .end(_, let failure)? = calls.takeResponses().first else {
+    guard case .end(_, let failure)? = calls.responses.first else {
       return #expect(Bool(false), "expected the call to fail")
     }
     #expect(failure?.code == .internalError)

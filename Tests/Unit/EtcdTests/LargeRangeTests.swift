@@ -55,6 +55,18 @@ import Testing
     #expect(client.call(.rangeStream, field(1, text: "secret")).status == "7")
   }
 
+  /// The options are `keys_only`, a limit, a sort by value, a past revision, and a future one.
+  @Test(arguments: [[], [64, 1], [24, 1], [48, 4], [32, 2], [32, 9]] as [[UInt8]])
+  mutating func getMatchesFilteredReadOfSameKey(options: [UInt8]) {
+    _ = fill(2, valueByteCount: 200)
+    for key in ["k1000", "k1001", "k1002", "secret"] {
+      let get = client.call(.range, field(1, text: key) + options)
+      // Every key passes this filter, but it takes the request through a range reader.
+      let filtered = client.call(.range, field(1, text: key) + options + field(10, integer: 1))
+      #expect(get.data == filtered.data && get.trailers == filtered.trailers)
+    }
+  }
+
   @Test mutating func countsPastRevisionAfterManyCreations() {
     _ = fill(3, valueByteCount: 5)
     let puts = (0..<9000).map { Operation.put(Put(key: Array("kk\($0)".utf8), value: [])) }

@@ -229,6 +229,18 @@ import Testing
     #expect((rate * 50...rate * 66).contains(Int(node.journal.scrubbedByteCount)))
   }
 
+  @Test func readsFilesAtStartupAndThenHourlyByDefault() throws {
+    var settings = JournalSettings.tiny
+    settings.scrubInterval = JournalSettings().scrubInterval
+    let node = try Node(settings)
+    let byteCounts = [0, 3580, 15].map { (idleSeconds: Int) in
+      node.now = node.now.advanced(by: .seconds(idleSeconds))
+      node.run(seconds: 5)
+      return node.journal.scrubbedByteCount
+    }
+    #expect(byteCounts[0] > 0 && byteCounts == [1, 1, 2].map { $0 * byteCounts[0] })
+  }
+
   @Test func reportsNoDamageIfSpareIsUsedRepackedAndRecycledBetweenChecks() throws {
     let node = try Node()
     node.run(seconds: 1)

@@ -196,6 +196,22 @@ import Testing
     #expect(cluster.replicas[0].nextDeadline > cluster.now, "the node must be able to sleep")
   }
 
+  @Test func keepsOldEntriesInMemoryOnlyWhileFollowerLacksThem() throws {
+    var cluster = ReplicaCluster(3)
+    let leader = try cluster.elect()
+    let (lagging, follower) = ((leader + 1) % 3, (leader + 2) % 3)
+    cluster.isolated = [lagging]
+    let first = LogIndex(cluster.replicas[leader].consensus.lastIndex.rawValue + 1)
+    for _ in 0..<4 { cluster.write("a", byteCount: 1 << 20, at: leader) }
+    cluster.run(for: .seconds(2))
+    // The other follower needs the entries too, because it could become the leader.
+    #expect([leader, follower].allSatisfy { cluster.replicas[$0].consensus.firstIndex <= first })
+    cluster.isolated = []
+    cluster.run(for: .seconds(2))
+    #expect(cluster.replicas[lagging].state.revision == Revision(4))
+    #expect([leader, follower].allSatisfy { cluster.replicas[$0].consensus.firstIndex > first })
+  }
+
   @Test func warnsAtEightyPercentAndAtQuota() {
     var cluster = Self.makeCluster([20_000, 10_000, 20_000])
     for (key, byteCount) in [("a", 7024), ("b", 1699)] {

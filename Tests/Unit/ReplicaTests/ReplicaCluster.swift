@@ -102,14 +102,14 @@ struct ReplicaCluster {
     }
   }
 
-  /// Runs one turn of a member, performs its effects, and returns whether there were any.
+  /// Runs one turn of a member, performs its effects, and returns whether it needs another.
   @discardableResult
   mutating func runTurn(_ index: Int) -> Bool {
     replicas[index].finishTurn(now: now, into: &effects[index])
     replicas[index].applyAndServe(now: now, into: &effects[index])
     let hasEffects = !effects[index].isEmpty
     performEffects(index)
-    return hasEffects
+    return hasEffects || replicas[index].hasPendingInput(now: now)
   }
 
   private mutating func performEffects(_ index: Int) {

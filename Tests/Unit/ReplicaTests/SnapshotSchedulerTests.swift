@@ -21,8 +21,7 @@ import Testing
     scheduler.beginSave()
     #expect(!scheduler.canSave(at: LogIndex(1)))
     scheduler.didApply(byteCount: 100)
-    scheduler.didFailToSave()
-    scheduler.tick(now: .ms(0))
+    scheduler.didFailToSave(now: .ms(0))
     scheduler.request()
     #expect(!scheduler.isRequestDue(now: .ms(999)) && scheduler.isRequestDue(now: .ms(1000)))
     #expect(!scheduler.isDue)
@@ -33,7 +32,7 @@ import Testing
   @Test mutating func failedRepairDoesNotPostponeRegularSnapshot() {
     scheduler.didApply(byteCount: 100)
     scheduler.beginSave(isRepair: true)
-    scheduler.didFailToSave()
+    scheduler.didFailToSave(now: .ms(0))
     #expect(scheduler.isDue)
   }
 

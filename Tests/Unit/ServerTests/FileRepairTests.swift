@@ -116,7 +116,7 @@ import Testing
     } else {
       try node.disk.flipBit(8 * 600, of: name)
     }
-    // The scrubber reads the files every ten seconds.
+    // With these settings, the scrubber reads the files every ten seconds.
     try node.run(turns: isRemoved ? 20 : 120)
     #expect(node.repairs == [name])
     try node.expectSameValuesAfterRestart()

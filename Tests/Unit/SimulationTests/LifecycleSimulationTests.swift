@@ -211,6 +211,11 @@ import Testing
     #expect(Self.violation(in: plan, injecting: .state(bug)) != nil)
   }
 
+  @Test(arguments: [InjectedBug.replica(.maintenanceNotScheduled), .driver(.diskSignalIgnored)])
+  func detectsMissedWakeup(bug: InjectedBug) {
+    #expect(Self.violation(in: Self.makePlan(), injecting: bug) == "missed wakeup")
+  }
+
   @Test func detectsPromotionBeforeSnapshotIsLoaded() {
     let isDetected = (1...4 as ClosedRange<UInt64>).contains { seed in
       var plan = Self.makePlan(seed: seed)

@@ -153,6 +153,6 @@ final class SmallDiskCluster {
       let target = nodes[Int(envelope.recipient.rawValue) - 1]
       target.replica.receive(envelope.message, from: node.replica.id, now: now)
     }
-    return hadJobs || !results.isEmpty || !effects.isEmpty
+    return hadJobs || !results.isEmpty || !effects.isEmpty || node.replica.hasPendingInput(now: now)
   }
 }

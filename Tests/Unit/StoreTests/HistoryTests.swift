@@ -167,6 +167,8 @@ import Testing
     var entryCount = 0
     while driver.state.keyspace.changes.count > 0 {
       let previousBytes = driver.state.keyspace.historyBytes
+      let deadline = try #require(driver.state.nextDeadline).rawValue
+      #expect(deadline < driver.time + 100_000_000, "an idle leader must append the next entry")
       _ = try driver.apply([UInt8]())
       #expect(previousBytes - driver.state.keyspace.historyBytes <= 3 << 20)
       entryCount += 1

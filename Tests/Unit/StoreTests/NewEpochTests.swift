@@ -96,7 +96,7 @@ import Testing
     let record = try #require(found)
     // SAFETY: The one-byte value follows the header and the key.
     unsafe UnsafeMutableRawPointer(mutating: record.start)
-      .storeBytes(of: 0, toByteOffset: KeyRecord.byteCount(1, 0), as: UInt8.self)
+      .storeBytes(of: 0, toByteOffset: record.headerByteCount + 1, as: UInt8.self)
     var encoder = StateEncoder(of: driver.state)
     while encoder.nextChunk() != nil {}
     #expect(encoder.failure?.hasPrefix(StateEncoder.memoryCorruption) == true)

@@ -50,7 +50,7 @@ import Testing
         let record = trees[index].tree.take(key.span)
         #expect(record?.value == trees[index].contents.removeValue(forKey: key))
         guard let record else { break }
-        trees[index].tree.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
+        trees[index].tree.uniqueAllocator().deallocate(record, byteCount: record.slotByteCount)
       case 31...50:
         let byteCount = trees[index].tree.remove(key.span)
         let removed = trees[index].contents.removeValue(forKey: key)
@@ -64,6 +64,61 @@ import Testing
       for (tree, contents) in trees { #expect(Self.contents(tree) == contents) }
     }
     for (tree, contents) in trees { #expect(Self.contents(tree) == contents) }
+  }
+
+  @Test func headerIsAsShortAsItsFieldsAllow() {
+    let allocator = RecordAllocator()
+    let (key, value): ([UInt8], [UInt8]) = ([1, 2, 3], [4, 5])
+    let max: UInt64 = 1 << 40 - 1
+    let narrow = KeyRecord.Metadata(
+      modified: max,
+      created: max - 1 << 32 - 1,
+      version: 3,
+      lease: 0,
+      position: max - 1 << 33 - 2
+    )
+    let cases: [(field: WritableKeyPath<KeyRecord.Metadata, UInt64>, UInt64, Int)] = [
+      (\.version, max, 32), (\.lease, .max, 40), (\.modified, max + 1, 72), (\.created, .max, 72),
+      (\.version, max + 1, 72), (\.position, .max, 72),
+    ]
+    for (field, number, headerByteCount) in cases {
+      var metadata = narrow
+      metadata[keyPath: field] = number
+      let original = allocator.make(key.span, value.span, metadata)
+      let (hash, footprint) = (original.hash, original.footprint)
+      let record = allocator.relocate(original)
+      #expect(record.metadata == metadata && record.headerByteCount == headerByteCount)
+      #expect(record.key + record.value == key + value && record.hash == hash)
+      #expect(footprint == (metadata.lease == 0 ? 109 : 217), "must not depend on the header")
+    }
+  }
+
+  /// Compaction frees a record without loading it, so it must remember the size of each header.
+  @Test func compactionReturnsSlotsToTheirOwnSizeClass() {
+    var store = MVCCStore()
+    let value = [UInt8](repeating: 7, count: 24)
+    for step in UInt64(0)..<60 {
+      store.begin(at: 0)
+      store.put((step % 7).bigEndianBytes.span, value.span, lease: step % 3)
+      store.commit()
+      let old = store.changes[step].previous
+      let (address, metadata) = (old.map { unsafe Int(bitPattern: $0.start) }, old?.metadata)
+      _ = store.discardOldestChange()
+      guard let metadata else { continue }
+      let reused = store.tree.make(step.bigEndianBytes.span, value.span, metadata)
+      let reusedAddress = unsafe Int(bitPattern: reused.start)
+      #expect(reusedAddress == address)
+    }
+  }
+
+  @Test func segmentHoldsMoreThanThousandSmallRecords() throws {
+    var tree = RecordTree()
+    let value: [UInt8] = []
+    for key in 0..<1300 as Range<UInt64> {
+      tree.set(key.bigEndianBytes.span, value.span, Self.metadata)
+    }
+    #expect(try #require(tree.allocator).byteCount <= 1 << 16)
+    #expect(Self.contents(tree).count == 1300)
   }
 
   @Test func reusesFreedMemory() throws {
@@ -94,7 +149,7 @@ import Testing
     for key in keys {
       let removed = tree.take(key.bigEndianBytes.span)
       let record = try #require(removed)
-      tree.uniqueAllocator().deallocate(record, byteCount: record.byteCount)
+      tree.uniqueAllocator().deallocate(record, byteCount: record.slotByteCount)
     }
     tree.trimMemory()
     tree.releaseEmptySegments()
@@ -160,4 +215,8 @@ import Testing
 extension RecordTree {
   /// Releases the segments that are cached for reuse, without draining lists or moving records.
   fileprivate mutating func releaseEmptySegments() { uniqueAllocator().endDefragmentation() }
+}
+
+extension KeyRecord {
+  fileprivate var slotByteCount: Int { headerByteCount + byteCount }
 }

@@ -2,7 +2,7 @@ import Testing
 
 @testable import kvbench
 
-/// Tests option parsing, JSON output, and the comparison table.
+/// Tests option parsing and JSON output.
 @Suite struct ReportTests {
   @Test func derivesClientAndConnectionCounts() throws {
     let options = try LoadOptions(.put, parsing: ["--connections", "8", "--outstanding=125"])
@@ -19,32 +19,12 @@ import Testing
     #expect(throws: LoadError.self) { try LoadOptions(.put, parsing: arguments) }
   }
 
-  @Test func jsonLineRoundTripsThroughTableParser() {
+  @Test func jsonLineEscapesTextAndFormatsNumbers() {
     var line = JSONLine()
     line.add("tag", "a \"b\"\\")
     line.add("operations", UInt64(12))
     line.add("seconds", 1.5, digits: 2)
     #expect(line.description == #"{"tag":"a \"b\"\\","operations":12,"seconds":1.50}"#)
-    let fields = ComparisonTable.fields(of: Substring(line.description))
-    #expect(fields == ["tag": "a \"b\"\\", "operations": "12", "seconds": "1.50"])
-  }
-
-  @Test func tableShowsMediansAndBaselineRatios() {
-    let lines: [Substring] = [
-      #"{"tag":"roost put:64","per_second":900.0}"#, #"{"tag":"roost put:64","per_second":100.0}"#,
-      #"{"tag":"roost put:64","per_second":800.0}"#, #"{"tag":"etcd put:64","per_second":200.0}"#,
-      #"{"tag":"etcd put:64","failed":1}"#,
-      #"{"tag":"etcd lease","part":"grant","per_second":5.0}"#,
-    ]
-    #expect(
-      ComparisonTable(lines: lines).markdown == """
-        | workload | | roost | etcd |
-        | --- | --- | --: | --: |
-        | put:64 | ops/s | 800 | 200 (4.00 x) |
-        | lease grant | ops/s |  | 5.0 |
-
-        """
-    )
   }
 
   @Test func measuresWatchLatencyFromValueTimestamp() throws {

@@ -43,7 +43,7 @@ import Testing
     "log-retention=48h", "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
     "frame-timeout=1m", "max-send-buffer=1MiB", "max-memory=2GiB", "snapshot-threshold=1MiB",
     "segment-size=16MiB", "max-connections=7", "no-busy-poll", "tls-ca=/a",
-    "tls-peer-ca=/a",
+    "tls-peer-ca=/a", "scrub-interval=2h",
   ])
   func optionHasSameEffectInConfigFile(option: String) throws {
     let expected = try describe(option)

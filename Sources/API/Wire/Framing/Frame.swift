@@ -139,10 +139,9 @@ extension [UInt8] {
   /// After appending the body, call ``endFrame(startedAt:)`` to fill in the length and checksum.
   @usableFromInline
   package mutating func beginFrame(_ kind: FrameKind, correlationID: UInt64) -> Int {
-    let start = count
-    append(littleEndian: UInt64(0))
-    append(littleEndian: UInt32(kind.rawValue))
-    append(littleEndian: correlationID)
+    let start = appendZeros(FrameHeader.byteCount)
+    self[start + 8] = kind.rawValue
+    overwrite(at: start + 12, littleEndian: correlationID)
     return start
   }
 

@@ -194,6 +194,15 @@ extension WriteReply: WireCodable {
 }
 
 extension Span<UInt8> {
+  /// Reads the cursor of a ``Page``, which is `nil` on the last page.
+  mutating func readPageCursor() throws(WireError) -> [UInt8]? {
+    let hasMore = try readFlag("more")
+    // The successor of a maximum-length key exceeds the key size limit by one byte.
+    let next = try readShortBytes("key", limit: CommandLimits.keyByteCount + 1)
+    guard hasMore || next.isEmpty else { throw .invalid("next key") }
+    return hasMore ? next : nil
+  }
+
   /// Reads a list of key-value pairs prefixed with a 32-bit count.
   mutating func readKeyValues() throws(WireError) -> [KeyValue] {
     var entries: [KeyValue] = []
@@ -223,11 +232,7 @@ extension Page: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     revision = try Revision(decoding: &input)
     count = try input.read()
-    let hasMore = try input.readFlag("more")
-    // The successor of a maximum-length key exceeds the key size limit by one byte.
-    let next = try input.readShortBytes("key", limit: CommandLimits.keyByteCount + 1)
-    guard hasMore || next.isEmpty else { throw .invalid("next key") }
-    self.next = hasMore ? next : nil
+    next = try input.readPageCursor()
     entries = try input.readKeyValues()
   }
 

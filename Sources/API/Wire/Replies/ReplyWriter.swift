@@ -79,8 +79,8 @@ package enum ReplyWriter {
 
   @inlinable
   static func begin(kind: UInt8, revision: UInt64, in output: inout [UInt8]) {
-    output.append(littleEndian: UInt16(0))
-    output.append(kind)
-    output.append(littleEndian: revision)
+    let start = output.appendZeros(11)
+    output[start + 2] = kind
+    output.overwrite(at: start + 3, littleEndian: revision)
   }
 }

@@ -98,9 +98,21 @@ extension Put: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
+    Self.encode(key: key.span, value: value.span, options, into: &output)
+  }
+
+  /// Appends a put whose key and value are borrowed.
+  package static func encode(
+    key: borrowing Span<UInt8>,
+    value: borrowing Span<UInt8>,
+    _ options: WriteOptions,
+    into output: inout [UInt8]
+  ) {
     output.append(options.flags)
-    output.append(short: key)
-    output.append(prefixed: value)
+    output.append(shortCount: key.count)
+    output.append(contentsOf: key)
+    output.append(littleEndian: UInt32(value.count))
+    output.append(contentsOf: value)
     options.encodeFields(into: &output)
   }
 }

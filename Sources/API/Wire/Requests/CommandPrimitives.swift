@@ -35,7 +35,7 @@ extension [UInt8] {
   /// Appends bytes with a 16-bit length prefix, which saturates like ``append(shortCount:)``.
   package mutating func append(short bytes: [UInt8]) {
     append(shortCount: bytes.count)
-    append(contentsOf: bytes)
+    append(contentsOf: bytes.span)
   }
 
   /// Appends a 16-bit length or element count, saturating at 65,535.

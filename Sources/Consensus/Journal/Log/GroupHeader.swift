@@ -51,6 +51,7 @@ extension GroupHeader: WireCodable {
   }
 
   func encode(into output: inout [UInt8]) {
+    output.reserveCapacity(output.count + Self.byteCount)
     output.append(littleEndian: number)
     output.append(littleEndian: durableThrough)
     output.append(littleEndian: UInt32(recordByteCount))

@@ -233,7 +233,7 @@ extension Journal {
   /// The first group after the segment must also be durable, so that the log never ends in a packed
   /// segment.
   func repackNextSegment() {
-    while repackingSegment == nil, let candidate = repackQueue.first,
+    while let candidate = repackQueue.first, repackingSegment == nil,
       durableThrough > candidate.lastGroup
     {
       // Repacking frees most of a segment, so it may use the reserve for its output.

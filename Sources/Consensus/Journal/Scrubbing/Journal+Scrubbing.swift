@@ -59,7 +59,7 @@ extension Journal {
 
   private func takeNextVerification(now: Instant) -> VerifyFileJob? {
     if scrubber.queue.isEmpty, now >= scrubber.nextPassTime {
-      scrubber.nextPassTime = now.advanced(by: Scrubber.passInterval)
+      scrubber.nextPassTime = now.advanced(by: settings.scrubInterval)
       scrubber.queue = checkableFiles.compactMap { VerifyFileJob($0, of: self) }
     }
     while !scrubber.queue.isEmpty {

@@ -5,8 +5,6 @@ import RoostRaft
 struct Scrubber {
   /// The interval between checks for removed, truncated, and replaced files.
   static let statInterval = Duration.seconds(1)
-  /// The minimum interval between the starts of two passes over the files' contents.
-  static let passInterval = Duration.seconds(10)
 
   /// The incarnation that the identity file must contain.
   var incarnation = Incarnation.zero

@@ -80,12 +80,10 @@ extension Consensus {
 
   /// Sends `timeoutNow` to the transfer target once it has caught up.
   mutating func sendTimeoutNowIfReady(now: Instant, into effects: inout Effects) {
-    guard let leaderState, let transfer = leaderState.transfer,
-      let slot = leaderState.slot(of: transfer.target)
+    guard let transfer = leaderState?.transfer, let slot = leaderState?.slot(of: transfer.target),
+      leaderState?.progress[slot].match == log.lastIndex, !transfer.sentTimeoutNow
     else { return }
-    guard leaderState.progress[slot].match == log.lastIndex else { return }
-    guard !transfer.sentTimeoutNow else { return }
-    self.leaderState?.transfer?.sentTimeoutNow = true
+    leaderState?.transfer?.sentTimeoutNow = true
     send(.timeoutNow, to: transfer.target, into: &effects)
   }
 

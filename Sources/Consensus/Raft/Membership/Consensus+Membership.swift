@@ -60,17 +60,17 @@ extension Consensus {
 
   package var isMember: Bool { membership.contains(id, incarnation) }
 
-  /// The latest report of each member, including this node.
-  ///
-  /// A report is `nil` if the member hasn't sent one since this node became leader.
+  /// The result of ``report(of:)`` for each member, including this node.
   package var reports: [(member: Member, report: PeerReport?)] {
-    membership.members.map { member in
-      guard member.id != id else { return (member, report) }
-      guard let slot = leaderState?.slot(of: member.id),
-        let progress = leaderState?.progress[slot], progress.report.featureLevel > 0
-      else { return (member, nil) }
-      return (member, progress.report)
-    }
+    membership.members.map { ($0, report(of: $0.id)) }
+  }
+
+  /// Returns a member's latest report, or `nil` if it hasn't sent one to this leader.
+  package func report(of member: NodeID) -> PeerReport? {
+    guard member != id else { return report }
+    guard let slot = leaderState?.slot(of: member), let report = leaderState?.progress[slot].report
+    else { return nil }
+    return report.featureLevel > 0 ? report : nil
   }
 
   /// Starts changing the membership to `members`, removing any node that isn't listed.

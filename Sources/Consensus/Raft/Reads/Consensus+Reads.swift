@@ -41,13 +41,16 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) -> Bool {
-    guard let leaderState, leaderState.reads.count < settings.maxPendingReads else { return false }
+    guard let noOpIndex = leaderState?.noOpIndex, let round = leaderState?.round,
+      leaderState?.reads.count ?? 0 < settings.maxPendingReads
+    else { return false }
     // The commit index may be stale until the leader's no-op entry commits. That entry follows
     // everything committed in earlier terms, so its index is a safe lower bound (Raft §8).
-    let index = max(commitIndex, leaderState.noOpIndex)
-    let round = leaderState.round &+ 1
-    self.leaderState?.reads.append(PendingRead(source: source, index: index, round: round))
-    if leaderState.readRounds.count < settings.readRoundLimit { beginReadRound(now, &effects) }
+    let read = PendingRead(source: source, index: max(commitIndex, noOpIndex), round: round &+ 1)
+    leaderState?.reads.append(read)
+    if leaderState?.readRounds.count ?? 0 < settings.readRoundLimit {
+      beginReadRound(now, &effects)
+    }
     releaseReads(now: now, into: &effects)
     return true
   }
@@ -68,22 +71,24 @@ extension Consensus {
 
   /// Completes the reads that a quorum has confirmed, and starts another round if needed.
   mutating func releaseReads(now: Instant, into effects: inout Effects) {
-    guard let leaderState, !leaderState.reads.isEmpty else { return }
-    let confirmed = leaderState.quorumRound
+    guard leaderState?.reads.isEmpty == false, let confirmed = leaderState?.quorumRound else {
+      return
+    }
     var count = 0
-    for read in leaderState.reads {
-      guard read.round <= confirmed else { break }
+    while count < leaderState?.reads.count ?? 0, let read = leaderState?.reads[count],
+      read.round <= confirmed
+    {
       completeRead(read, into: &effects)
       count += 1
     }
-    self.leaderState?.reads.removeFirst(count)
-    self.leaderState?.readRounds.removeAll { $0 <= confirmed }
-    if count < leaderState.reads.count, self.leaderState?.readRounds.isEmpty == true {
+    if count > 0 { leaderState?.reads.removeFirst(count) }
+    leaderState?.readRounds.removeAll { $0 <= confirmed }
+    if leaderState?.reads.isEmpty == false, leaderState?.readRounds.isEmpty == true {
       beginReadRound(now, &effects)
     }
   }
 
-  private func completeRead(_ read: PendingRead, into effects: inout Effects) {
+  private mutating func completeRead(_ read: PendingRead, into effects: inout Effects) {
     switch read.source {
     case .local(let id): effects.readsReady.append(ReadyRead(id: id, index: read.index))
     case .follower(let follower, let ticket):
@@ -104,7 +109,7 @@ extension Consensus {
   /// The start time of the latest round acknowledged by a quorum, or `nil` if this node isn't the
   /// leader.
   package var lastQuorumContact: Instant? {
-    leaderState.map { Instant(nanoseconds: $0.quorumRound) }
+    (leaderState?.quorumRound).map { Instant(nanoseconds: $0) }
   }
 
   // MARK: Follower

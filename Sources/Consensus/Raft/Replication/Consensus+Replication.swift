@@ -28,8 +28,8 @@ extension Consensus {
     now: Instant,
     into effects: inout Effects
   ) throws(ProposalError) -> LogPosition {
-    guard let leaderState else { throw .notLeader(hint: leader) }
-    if let transfer = leaderState.transfer { throw .transferring(to: transfer.target) }
+    guard isLeader else { throw .notLeader(hint: leader) }
+    if let transfer = leaderState?.transfer { throw .transferring(to: transfer.target) }
     guard payload.count <= LogEntry.payloadLimit else {
       throw .tooLarge(limit: LogEntry.payloadLimit)
     }
@@ -129,8 +129,9 @@ extension Consensus {
     confirm(ack.round, by: slot)
     let previousMatch = leaderState?.progress[slot].match ?? .zero
     leaderState?.progress[slot].didMatch(ack.match)
-    if let mode = leaderState?.progress[slot].mode {
-      updateMode(slot, from: mode, after: ack, now: now, into: &effects)
+    let firstIndex = log.firstIndex
+    if let round = leaderState?.round {
+      leaderState?.progress[slot].updateMode(after: ack, in: round, firstIndex: firstIndex)
     }
     if ack.match > previousMatch { advanceCommit(now: now, into: &effects) }
     releaseReads(now: now, into: &effects)
@@ -140,37 +141,6 @@ extension Consensus {
     replicate(to: slot, now: now, into: &effects)
     repairState(of: slot, now: now, into: &effects)
     didProgress(slot, now: now, into: &effects)
-  }
-
-  private mutating func updateMode(
-    _ slot: Int,
-    from mode: Progress.Mode,
-    after ack: AppendAck,
-    now: Instant,
-    into effects: inout Effects
-  ) {
-    guard let leaderState else { return }
-    let progress = leaderState.progress[slot]
-    let next = ack.received.next
-    switch mode {
-    case .probe:
-      if next >= progress.next {
-        self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
-      } else if let probeRound = progress.probeRound, ack.round > probeRound {
-        // The follower acknowledged a later heartbeat, so assume the probe was lost.
-        self.leaderState?.progress[slot].probeRound = nil
-      }
-    case .replicate:
-      if progress.hasLostEntries(received: ack.received, round: ack.round) {
-        self.leaderState?.progress[slot].becomeProbe(next: next)
-      }
-    case .snapshot:
-      // Entries after the snapshot may no longer be in memory, but can be read from disk.
-      let snapshotIndex = progress.transfer?.snapshot.metadata.index ?? .zero
-      if next >= log.firstIndex || next > snapshotIndex {
-        self.leaderState?.progress[slot].becomeReplicate(next: next, in: leaderState.round)
-      }
-    }
   }
 
   mutating func handleRejection(
@@ -207,8 +177,7 @@ extension Consensus {
   /// Commits up to the highest index that is durable on a quorum, provided that entry is from the
   /// current term (Raft §5.3, §5.4.2, Figure 8).
   mutating func advanceCommit(now: Instant, into effects: inout Effects) {
-    guard let leaderState else { return }
-    let quorumIndex = LogIndex(leaderState.quorumValue { $0.match.rawValue })
+    let quorumIndex = LogIndex(leaderState?.quorumValue { $0.match.rawValue } ?? 0)
     guard quorumIndex > commitIndex else { return }
     guard log.term(at: quorumIndex) == term else { return }
     commitAsLeader(through: quorumIndex, now: now, into: &effects)
@@ -236,39 +205,30 @@ extension Consensus {
 
   /// Sends the follower as many missing entries as flow control allows.
   mutating func replicate(to slot: Int, now: Instant, into effects: inout Effects) {
-    guard let progress = leaderState?.progress[slot], progress.id != id else { return }
-    switch progress.mode {
+    guard leaderState?.progress[slot].id != id else { return }
+    switch leaderState?.progress[slot].mode {
     case .probe:
-      guard progress.probeRound == nil, !isReplacementPending(progress) else { return }
-      sendAppend(to: slot, now: now, into: &effects)
+      guard let progress = leaderState?.progress[slot], progress.probeRound == nil,
+        !isReplacementPending(progress)
+      else { return }
+      sendAppend(to: slot, into: &effects)
     case .replicate:
-      while let progress = leaderState?.progress[slot], progress.mode == .replicate,
-        progress.pendingReadIndex == nil, progress.next <= log.lastIndex,
-        hasWindowCapacity(progress)
+      while leaderState?.progress[slot].next ?? LogIndex(.max) <= log.lastIndex,
+        leaderState?.progress[slot].canPipeline(within: settings) == true
       {
-        sendAppend(to: slot, now: now, into: &effects)
+        sendAppend(to: slot, into: &effects)
       }
-    case .snapshot: break
+    case .snapshot, nil: break
     }
   }
 
-  private func hasWindowCapacity(_ progress: Progress) -> Bool {
-    !progress.report.isBacklogged
-      && progress.inFlight.count < settings.inFlightMessageLimit
-      && progress.byteCountInFlight < settings.inFlightByteLimit
-  }
-
-  private mutating func sendAppend(to slot: Int, now: Instant, into effects: inout Effects) {
-    guard let leaderState else { return }
-    let progress = leaderState.progress[slot]
-    guard let term = log.term(at: progress.next.previous) else {
+  private mutating func sendAppend(to slot: Int, into effects: inout Effects) {
+    guard let next = leaderState?.progress[slot].next else { return }
+    guard let term = log.term(at: next.previous) else {
       return readEntries(for: slot, into: &effects)
     }
-    let (entries, byteCount) = log.entries(
-      from: progress.next,
-      byteLimit: settings.messageByteLimit
-    )
-    let previous = LogPosition(term: term, index: progress.next.previous)
+    let (entries, byteCount) = log.entries(from: next, byteLimit: settings.messageByteLimit)
+    let previous = LogPosition(term: term, index: next.previous)
     sendAppend(to: slot, entries, byteCount, after: previous, into: &effects)
   }
 
@@ -279,19 +239,17 @@ extension Consensus {
     after previous: LogPosition,
     into effects: inout Effects
   ) {
-    guard let leaderState else { return }
-    let progress = leaderState.progress[slot]
+    guard let round = leaderState?.round, let follower = leaderState?.progress[slot].id else {
+      return
+    }
     let request = AppendRequest(previous: previous, commit: commitIndex, entries: entries)
-    send(.append(request), to: progress.id, into: &effects)
-    self.leaderState?.progress[slot].announcedCommit = commitIndex
-    if progress.mode == .probe {
-      self.leaderState?.progress[slot].probeRound = leaderState.round
+    send(.append(request), to: follower, into: &effects)
+    leaderState?.progress[slot].announcedCommit = commitIndex
+    if leaderState?.progress[slot].mode == .probe {
+      leaderState?.progress[slot].probeRound = round
     } else {
-      self.leaderState?.progress[slot].didSend(
-        through: request.last.index,
-        byteCount: byteCount,
-        in: leaderState.round
-      )
+      let last = request.last.index
+      leaderState?.progress[slot].didSend(through: last, byteCount: byteCount, in: round)
     }
   }
 

@@ -86,6 +86,33 @@ struct Progress: Hashable, Sendable {
     clearInFlight()
   }
 
+  /// Whether flow control allows another append in `replicate` mode.
+  func canPipeline(within settings: RaftConfiguration) -> Bool {
+    pendingReadIndex == nil && !report.isBacklogged
+      && inFlight.count < settings.inFlightMessageLimit
+      && byteCountInFlight < settings.inFlightByteLimit
+  }
+
+  /// Changes the mode after an acknowledgment, given the leader's round and first in-memory index.
+  mutating func updateMode(after ack: AppendAck, in round: UInt64, firstIndex: LogIndex) {
+    let next = ack.received.next
+    switch mode {
+    case .probe:
+      if next >= self.next {
+        becomeReplicate(next: next, in: round)
+      } else if let probeRound, ack.round > probeRound {
+        // The follower acknowledged a later heartbeat, so assume the probe was lost.
+        self.probeRound = nil
+      }
+    case .replicate:
+      if hasLostEntries(received: ack.received, round: ack.round) { becomeProbe(next: next) }
+    case .snapshot:
+      // Entries after the snapshot may no longer be in memory, but can be read from disk.
+      let snapshotIndex = transfer?.snapshot.metadata.index ?? .zero
+      if next >= firstIndex || next > snapshotIndex { becomeReplicate(next: next, in: round) }
+    }
+  }
+
   mutating func didSend(through last: LogIndex, byteCount: Int, in round: UInt64) {
     inFlight.append(InFlightAppend(last: last, byteCount: byteCount, round: round))
     byteCountInFlight += byteCount

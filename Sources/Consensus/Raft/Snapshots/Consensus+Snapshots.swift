@@ -59,6 +59,16 @@ extension Consensus {
     checkInvariants()
   }
 
+  /// The last index that every member has, or `nil` if this node isn't the leader.
+  ///
+  /// Unreachable followers count, so that one that restarts quickly can catch up from memory.
+  package var replicatedIndex: LogIndex? {
+    leaderState?.progress.reduce(log.lastIndex) { min($0, $1.match) }
+  }
+
+  /// Returns the size of the in-memory entries after `index`.
+  package func byteCount(after index: LogIndex) -> Int { log.byteCount(after: index) }
+
   /// Returns the index through which all active followers have the log, or `nil` if this node isn't
   /// the leader.
   ///
@@ -113,12 +123,12 @@ extension Consensus {
   ///
   /// Sets ``Effects/needsSnapshot`` if no snapshot is recent enough.
   mutating func repairState(of slot: Int, now: Instant, into effects: inout Effects) {
-    guard let progress = leaderState?.progress[slot], progress.mode == .replicate else { return }
-    guard let index = progress.report.minRepairIndex else {
+    guard leaderState?.progress[slot].mode == .replicate else { return }
+    guard let index = leaderState?.progress[slot].report.minRepairIndex else {
       leaderState?.progress[slot].transfer = nil
       return
     }
-    guard progress.transfer == nil else { return }
+    guard leaderState?.progress[slot].transfer == nil else { return }
     guard let snapshot, snapshot.metadata.index >= index else {
       effects.needsSnapshot = true
       return

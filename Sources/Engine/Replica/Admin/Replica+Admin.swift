@@ -84,6 +84,7 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) {
+    scheduleMaintenance()
     var input = bytes.extracting(...)
     guard let request = try? AdminRequest(decoding: &input), input.isEmpty else {
       return respond(waiter, Failure(.malformed), into: &effects)
@@ -224,6 +225,7 @@ extension Replica {
   /// Records that a node is running under a member's ID, which it must repeat periodically.
   package mutating func recordClaim(_ claim: MemberClaim, to member: NodeID, now: Instant) {
     replacement.record(claim, to: member, in: consensus, now: now)
+    scheduleMaintenance()
   }
 
   /// Starts a replacement unless it is in progress or complete, and returns the resulting member.

@@ -122,10 +122,7 @@ extension Replica {
     guard consensus.isEstablished, !consensus.isTransferring, features.level != .first else {
       return
     }
-    if state.level != .first {
-      consensus.minFeatureLevel = state.level.rawValue
-      rejectOutdatedMembers(now: now, into: &effects)
-    }
+    if state.level != .first { rejectOutdatedMembers(now: now, into: &effects) }
     guard features.level != state.level, !state.isLevelHeld, !isHalted,
       !proposals.hasLevelChange(after: applied)
     else {

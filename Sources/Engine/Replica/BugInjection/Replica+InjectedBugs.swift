@@ -30,6 +30,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case readPermissionsIgnored
   /// Reports being ready for promotion while a snapshot is still loading.
   case promotedBeforeLoading
+  /// Runs maintenance only at its interval, regardless of events.
+  case maintenanceNotScheduled
 }
 
 #if INJECTED_BUGS

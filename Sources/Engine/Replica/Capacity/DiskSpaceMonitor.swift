@@ -51,7 +51,8 @@ struct DiskSpaceMonitor: Sendable {
   /// The available space, not counting files that exist only while a snapshot is replaced.
   private var settledByteCount = 0
   private var settlesAt = Instant(nanoseconds: 0)
-  private var now = Instant(nanoseconds: 0)
+  /// The time of the last update.
+  private(set) var now = Instant(nanoseconds: 0)
 
   /// The state's own estimate of its snapshot size.
   private var estimate = 0
@@ -67,6 +68,7 @@ struct DiskSpaceMonitor: Sendable {
   private var nextCalibration = Instant(nanoseconds: 0)
   /// The backoff after a failed save, and the slack at the time of that failure.
   private var failure: (retryAt: Instant, delay: Duration, slack: Int)?
+  private let addressOnlyMarker = AddressOnlyMarker()
 
   /// The expected size of a snapshot, erring on the high side.
   var stateByteCount: Int { estimate + max(correction, 0) + (hasMachine ? bytesSinceSave : 0) }
@@ -129,7 +131,8 @@ struct DiskSpaceMonitor: Sendable {
   }
 
   mutating func didBeginSave(estimate: Int) {
-    if !isCompacting { wasShort = false }
+    // A save that starts during a shortage doesn't end it, so a smaller one may still be needed.
+    if !isCompacting, level == .available { wasShort = false }
     estimateAtSave = estimate
     bytesSinceSave = 0
     nextCalibration = now.advanced(by: Self.calibrationInterval)

@@ -30,27 +30,18 @@ struct QuotaMonitor: Sendable {
 
   private enum Level: Sendable { case normal, nearlyFull, full }
 
-  private static let reviewInterval = Duration.milliseconds(20)
   private static let warningInterval = Duration.seconds(5)
   /// The time for which a new leader waits before it considers a silent voter to be down.
   private static let gracePeriod = Duration.seconds(2)
 
   /// A reachable voter that is out of memory, as far as this leader knows.
   private(set) var exhaustedVoter: NodeID?
-  private var nextReview = Instant(nanoseconds: 0)
   private var leadingSince: Instant?
   /// The position of this node's last proposal.
   private var lastProposal = LogPosition.start
   /// The level of usage that was last logged.
   private var level = Level.normal
   private var nextWarning = Instant(nanoseconds: 0)
-
-  /// Returns whether a review is due, and if so schedules the next one.
-  mutating func beginReview(now: Instant) -> Bool {
-    guard now >= nextReview else { return false }
-    nextReview = now.advanced(by: Self.reviewInterval)
-    return true
-  }
 
   /// Records the voters, which is an empty array unless this node is the leader.
   mutating func observe(_ voters: [Voter], now: Instant) {

@@ -67,12 +67,16 @@ extension Replica {
     effects.warnings.append(message)
   }
 
-  /// Tracks the quorum's disk space and, on the leader, takes steps to free some.
-  mutating func checkDiskSpace(now: Instant, into effects: inout ReplicaEffects) {
-    let isCompacting = state.hasCompactedChanges
+  /// Recomputes the quorum's level from the members' reports, and logs changes.
+  mutating func updateClusterDiskSpace(now: Instant, into effects: inout ReplicaEffects) {
+    let isCompacting = disk.isCompacting
     if let warning = clusterDisk.update(from: consensus, isCompacting: isCompacting, now: now) {
       effects.warnings.append(warning)
     }
+  }
+
+  /// Takes steps to free space or to hand over, if this node leads members that are short of it.
+  mutating func relieveDiskShortage(now: Instant, into effects: inout ReplicaEffects) {
     guard clusterDisk.isAnyMemberShort else { return }
     if clusterDisk.hasBeenExhausted(for: forwardTimeout, now: now) {
       // These requests are already in the log, so they may still commit later.
@@ -113,7 +117,7 @@ extension Replica {
 
   /// Logs changes in the quota's usage and, on a leader, reacts to the voters' reports.
   mutating func reviewQuota(now: Instant, into effects: inout ReplicaEffects) {
-    guard quotaMonitor.beginReview(now: now), !isLoadingState else { return }
+    guard !isLoadingState else { return }
     // Exiting with the cause is better than being killed without one.
     if let reason = memory.shortage(for: state.footprint) {
       effects.exitError = .outOfMemory(reason)

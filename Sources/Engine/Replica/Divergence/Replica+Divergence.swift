@@ -13,7 +13,10 @@ extension Replica {
   var isDiverged: Bool { divergenceDetector.minRepairIndex != nil }
 
   /// Makes this node halt when it reaches the entry at `index`, which it must not have started.
-  package mutating func haltBeforeEntry(at index: LogIndex) { applier.haltIndex = index }
+  package mutating func haltBeforeEntry(at index: LogIndex) {
+    applier.haltIndex = index
+    scheduleMaintenance()
+  }
 
   /// The entry that this node is halted before, or `nil` if it isn't halted.
   package var haltedEntry: LogIndex? { isHalted ? applier.haltIndex : nil }
@@ -22,8 +25,6 @@ extension Replica {
 
   /// Runs the leader's comparisons, and announces a halt.
   mutating func checkStates(now: Instant) {
-    // Renewals are rejected during a halt, so sessions and leases would expire.
-    consensus.isClockPaused = isHalted
     guard consensus.isEstablished, !isDiverged, !isHalted else {
       divergenceDetector.stopComparing()
       guard let index = haltedEntry else { return }
@@ -67,7 +68,7 @@ extension Replica {
   /// Records the state hash if a comparison is waiting for the last applied entry.
   mutating func recordPendingStateHash(into effects: inout ReplicaEffects) {
     guard divergenceDetector.pendingHashIndex == applied, let hash = appliedStateHash,
-      divergenceDetector.recordHash(hash, isBetweenEntries: applier.currentEntry == nil),
+      divergenceDetector.recordHash(hash, isBetweenEntries: applier.isBetweenEntries),
       let machine = state.machine
     else { return }
     effects.enqueue(.hashMachine(machine))
@@ -95,6 +96,7 @@ extension Replica {
     guard !isDiverged else { return }
     let minRepairIndex = LogIndex(applied.rawValue + 1)
     divergenceDetector.requireRepair(through: minRepairIndex)
+    scheduleMaintenance()
     pendingWarnings.append(
       "\(cause); rejecting requests until it is repaired by a snapshot from the leader"
     )

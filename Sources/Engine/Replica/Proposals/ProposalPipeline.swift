@@ -36,6 +36,7 @@ package struct ProposalPipeline: Sendable {
   private var lastLevelChangeIndex = LogIndex.zero
   /// An upper bound on the index of the last entry that changes users or permissions.
   private var lastAuthChangeIndex = LogIndex.zero
+  private let addressOnlyMarker = AddressOnlyMarker()
 
   /// Whether no request is batched and no proposal is waiting to be applied.
   var isEmpty: Bool { batch.isEmpty && proposedBatches.isEmpty }

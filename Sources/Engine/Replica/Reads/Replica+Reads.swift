@@ -74,9 +74,10 @@ struct ReadTable: Sendable {
   private var watches: [UInt64: [UInt64: [(serial: UInt64, client: ClientTicket)]]] = [:]
   private var lastWatchSerial: UInt64 = 0
 
+  var hasOpenGroup: Bool { !openGroup.queries.isEmpty }
+
   var isEmpty: Bool {
-    pendingCopies.isEmpty && openGroup.queries.isEmpty
-      && groups.allSatisfy { $0.pending.queries.isEmpty }
+    pendingCopies.isEmpty && !hasOpenGroup && groups.allSatisfy { $0.pending.queries.isEmpty }
   }
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
@@ -99,7 +100,7 @@ struct ReadTable: Sendable {
 
   /// Closes the open group and returns its read ID, or `nil` if the group is empty.
   mutating func closeGroup() -> ReadID? {
-    guard !openGroup.queries.isEmpty else { return nil }
+    guard hasOpenGroup else { return nil }
     let id = makeID()
     groups.append(Group(id: id, pending: openGroup))
     openGroup = PendingQueries()
@@ -162,16 +163,10 @@ struct ReadTable: Sendable {
     return queries.filter { claim($0) }
   }
 
-  /// Removes and returns the groups whose read index is at most `applied`.
-  mutating func takeReady(at applied: LogIndex) -> [PendingQueries] {
-    guard groups.contains(where: { $0.index.map { $0 <= applied } ?? false }) else { return [] }
-    var ready: [PendingQueries] = []
-    groups.removeAll { group in
-      guard let index = group.index, index <= applied else { return false }
-      ready.append(group.pending)
-      return true
-    }
-    return ready
+  /// Removes and returns the first group whose read index is at most `applied`, if any.
+  mutating func takeReady(at applied: LogIndex) -> PendingQueries? {
+    let position = groups.firstIndex { $0.index.map { $0 <= applied } ?? false }
+    return position.map { groups.remove(at: $0).pending }
   }
 }
 
@@ -260,7 +255,7 @@ extension Replica {
     if let failure = stalePermissionsError(for: client.credential) {
       return effects.reply(failure, to: client)
     }
-    guard applier.currentEntry == nil else { return reads.pendingCopies.append(client) }
+    guard applier.isBetweenEntries else { return reads.pendingCopies.append(client) }
     copyState(for: client, into: &effects)
   }
 
@@ -339,7 +334,7 @@ extension Replica {
     guard !isDiverged, !isLoadingState else {
       return fail(reads.takeAll(), isDiverged ? .diverged : .busy, into: &effects)
     }
-    for pending in reads.takeReady(at: applied) {
+    while let pending = reads.takeReady(at: applied) {
       var clients: [ClientTicket] = []
       clients.reserveCapacity(pending.batch.count)
       for query in pending.queries {
@@ -355,7 +350,7 @@ extension Replica {
     // A member that is short of disk space may never get these entries, so send clients elsewhere.
     if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
     if isHalted { fail(reads.takeAll(), .halted, into: &effects) }
-    guard !reads.pendingCopies.isEmpty, applier.currentEntry == nil else { return }
+    guard !reads.pendingCopies.isEmpty, applier.isBetweenEntries else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }
     reads.pendingCopies = []
   }

@@ -41,6 +41,7 @@ extension Replica {
   ///   completion. Freeing a large state can take seconds, so it runs in the background.
   @discardableResult
   package mutating func handle(_ completion: StorageCompletion, now: Instant) -> StorageRequest? {
+    if case .persisted = completion {} else { scheduleMaintenance() }
     switch completion {
     case .persisted(let ticket):
       proposals.didPersist(through: ticket)
@@ -52,7 +53,7 @@ extension Replica {
       if let snapshot = raftEffects.snapshotToLoad.take() { return .free(prepareToLoad(snapshot)) }
     case .saved(let snapshot): didSaveSnapshot(snapshot)
     case .saveFailed:
-      snapshotScheduler.didFailToSave()
+      snapshotScheduler.didFailToSave(now: now)
       disk.didFailToSave()
     case .archiveFailed: break
     case .readEntries(let read, let entries):
@@ -86,7 +87,6 @@ extension Replica {
   /// If a follower needs a snapshot, the save starts without waiting for more entries. The cluster
   /// may be unable to commit any until that follower has caught up.
   mutating func saveSnapshotIfNeeded(now: Instant, into effects: inout ReplicaEffects) {
-    snapshotScheduler.tick(now: now)
     let isRepair = snapshotScheduler.isRepairDue(at: applied, now: now)
     let isNeeded = isRepair || snapshotScheduler.isRequestDue(now: now)
     guard isNeeded || isSnapshotDue && canSaveSnapshot, snapshotScheduler.canSave(at: applied),
@@ -121,7 +121,10 @@ extension Replica {
   package var snapshotIndex: LogIndex { snapshotScheduler.newestIndex }
 
   /// Requests a snapshot that includes every applied entry.
-  package mutating func requestSnapshot() { snapshotScheduler.request() }
+  package mutating func requestSnapshot() {
+    snapshotScheduler.request()
+    scheduleMaintenance()
+  }
 
   /// The reason why a requested snapshot can't be saved, or `nil` if it can.
   package var snapshotObstacle: String? {
@@ -140,20 +143,24 @@ extension Replica {
   }
 
   /// The member that the leader allows to save a snapshot, or 0 if there is none.
-  var snapshotWriter: NodeID {
-    get { NodeID(consensus.attachment) }
-    set { consensus.attachment = newValue.rawValue }
+  ///
+  /// The low byte of the heartbeats' attachment is its position in the membership, counting from 1.
+  /// A change of members can briefly designate another one, which is harmless.
+  private var snapshotWriter: NodeID {
+    let (members, position) = (consensus.membership.members, Int(consensus.attachment & 0xFF) - 1)
+    return members.indices.contains(position) ? members[position].id : .zero
   }
+
+  /// The last index that every member has according to the leader, or 0 if it isn't known.
+  var replicatedIndex: LogIndex { LogIndex(consensus.attachment >> 8) }
 
   /// Chooses the member that may save a snapshot next, if this node is the leader.
   mutating func coordinateSnapshots(now: Instant) {
-    guard consensus.isLeader,
-      snapshotCoordinator.beginReview(now: now, interval: consensus.settings.heartbeatInterval)
-    else { return }
+    guard let replicatedIndex = consensus.replicatedIndex else { return }
     let reachableMembers = consensus.reports.filter {
       $0.member.id == id || consensus.isAlive($0.member.id, now)
     }
-    snapshotWriter = snapshotCoordinator.chooseWriter(
+    let writer = snapshotCoordinator.chooseWriter(
       current: snapshotWriter,
       leader: id,
       saving: reachableMembers.filter { $0.report?.snapshot == .inProgress }.map(\.member.id),
@@ -161,6 +168,9 @@ extension Replica {
       timeout: consensus.settings.electionTimeout.upperBound,
       now: now
     )
+    if writer == id, snapshotWriter != id { scheduleMaintenance() }
+    let position = consensus.membership.members.firstIndex { $0.id == writer } ?? -1
+    consensus.attachment = replicatedIndex.rawValue << 8 | UInt64(position + 1)
   }
 
   /// Records that a snapshot is durable.
@@ -228,6 +238,7 @@ extension Replica {
     snapshotScheduler.didLoad(snapshot)
     disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)
     consensus.isLoadingState = false
+    leaderTracker.didApply(through: applied)
     didRepairState()
     return oldState
   }

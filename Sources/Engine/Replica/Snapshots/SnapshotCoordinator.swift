@@ -12,14 +12,6 @@ struct SnapshotCoordinator: Sendable {
   /// The time at which the leader became the only member waiting to save a snapshot, or `nil` if
   /// that isn't currently the case.
   private var leaderWaitingSince: Instant?
-  private var nextReview = Instant(nanoseconds: 0)
-
-  /// Returns whether it is time to choose a writer again, and if so schedules the next review.
-  mutating func beginReview(now: Instant, interval: Duration) -> Bool {
-    guard now >= nextReview else { return false }
-    nextReview = now.advanced(by: interval)
-    return true
-  }
 
   /// Returns the member that may save a snapshot, or zero if none may.
   ///

@@ -3,13 +3,6 @@ import RoostRaft
 
 /// Decides when this node saves a snapshot.
 struct SnapshotScheduler: Sendable {
-  private enum Phase {
-    case idle
-    case saving
-    /// The last save failed, and its retry timer hasn't started.
-    case failed
-  }
-
   /// The minimum number of log bytes between snapshots.
   let threshold: Int
   /// Whether a follower needs a new snapshot.
@@ -18,7 +11,7 @@ struct SnapshotScheduler: Sendable {
   var repairIndex: LogIndex?
   /// The backoff for incoming snapshots after one is rejected.
   var receiveBackoff = SnapshotBackoff()
-  private var phase = Phase.idle
+  private(set) var isSaving = false
   /// The number of saves that have failed since the last successful one.
   private var failureCount = 0
   /// The log bytes applied since the last save began.
@@ -35,7 +28,6 @@ struct SnapshotScheduler: Sendable {
 
   init(threshold: Int) { self.threshold = threshold }
 
-  var isSaving: Bool { phase == .saving }
   var newestIndex: LogIndex { newest.index }
 
   /// Whether the log is so long that this node should stop waiting for the leader's permission.
@@ -80,36 +72,30 @@ struct SnapshotScheduler: Sendable {
 
   mutating func beginSave(isRepair: Bool = false) {
     byteCountBeforeRepair = isRepair ? appliedByteCount : nil
-    phase = .saving
-    (isRequested, isPostponed) = (false, false)
+    (isSaving, isRequested, isPostponed) = (true, false, false)
     appliedByteCount = 0
     retryByteCount = 0
   }
 
   mutating func didSave(_ snapshot: SnapshotDescriptor) {
-    if isSaving { phase = .idle }
+    isSaving = false
     failureCount = 0
     let index = snapshot.metadata.index
     if index >= newest.index { newest = (index, Int(snapshot.byteCount)) }
   }
 
-  mutating func didFailToSave() {
-    guard isSaving else { return }
-    phase = .failed
-    failureCount += 1
-    // A repair that keeps failing must not postpone the regular snapshots.
-    if let byteCountBeforeRepair { return appliedByteCount += byteCountBeforeRepair }
-    retryByteCount = appliedByteCount + threshold / 4
-  }
-
-  /// Starts the retry timer if a save has failed since the last call.
+  /// Records a failed save, and starts the retry timer.
   ///
   /// The first retries are quick, because a damaged file may be waiting for repair. Later ones back
   /// off, since each may write the entire state.
-  mutating func tick(now: Instant) {
-    guard phase == .failed else { return }
-    phase = .idle
+  mutating func didFailToSave(now: Instant) {
+    guard isSaving else { return }
+    isSaving = false
+    failureCount += 1
     retryTime = now.advanced(by: .seconds(failureCount <= 30 ? 1 : 8))
+    // A repair that keeps failing must not postpone the regular snapshots.
+    if let byteCountBeforeRepair { return appliedByteCount += byteCountBeforeRepair }
+    retryByteCount = appliedByteCount + threshold / 4
   }
 
   /// Records that the state was loaded from a snapshot, at startup or from the leader.

@@ -76,6 +76,7 @@ extension Server {
     let consensus = replica.consensus
     guard consensus.incarnation != .zero, consensus.membership.members.isEmpty else { return }
     bootstrap = BootstrapState(incarnation: consensus.incarnation)
+    hasBootstrapState = true
     guard consensus.isNewCluster else { return }
     guard settings.creationMode != .onRequest else {
       return log(
@@ -108,9 +109,9 @@ extension Server {
   /// Handshakes on the open connections couldn't compare identities, so this method must be called
   /// before the node reads or sends another Raft message.
   mutating func finishBootstrapIfMember() {
-    guard bootstrap != nil, !replica.consensus.membership.members.isEmpty else { return }
+    guard hasBootstrapState, !replica.consensus.membership.members.isEmpty else { return }
     let client = bootstrap?.forwardedRequest?.client
-    bootstrap = nil
+    (bootstrap, hasBootstrapState) = (nil, false)
     replica.admission.isBootstrapping = false
     log(.info, "the cluster's identity is \(identity)")
     if let client { sendReply(existingClusterReply.encoded().span, to: client) }

@@ -72,7 +72,6 @@ enum ConnectionProtocol: Sendable {
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
-  var nextDeadline: Instant { codec?.nextDeadline ?? .distantFuture }
 
   /// Returns the error response to send before closing a rejected connection.
   func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
@@ -89,6 +88,7 @@ struct CodecStatus: Sendable {
   var heldByteCount = 0
   var retainedByteCount = 0
   var unsentByteCount = 0
+  var nextDeadline = Instant.distantFuture
 
   init() {}
 
@@ -98,6 +98,7 @@ struct CodecStatus: Sendable {
     heldByteCount = codec.heldByteCount
     retainedByteCount = codec.retainedByteCount + MemoryLayout.size(ofValue: codec)
     unsentByteCount = codec.unsentByteCount
+    nextDeadline = codec.nextDeadline
   }
 }
 

@@ -88,8 +88,8 @@ struct ConnectionScheduler: Sendable {
     (spent, memberByteCount, visitCount, closeCount) = (0, 0, 0, 0)
     for id in postponedMembers { members.append(id) }
     for account in servedAccounts { waitingAccounts.append(account) }
-    postponedMembers.removeAll(keepingCapacity: true)
-    servedAccounts.removeAll(keepingCapacity: true)
+    postponedMembers.clear()
+    servedAccounts.clear()
   }
 
   mutating func charge(_ work: Int) { spent += work }

@@ -153,7 +153,7 @@ struct ConnectionTable: Sendable {
       self[id].isDirty = false
       steps.append(.send(id))
     }
-    dirtyMembers.removeAll(keepingCapacity: true)
+    dirtyMembers.clear()
   }
 
   /// Flushes the pending connections, except those with only watch events to send.

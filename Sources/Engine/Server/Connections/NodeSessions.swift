@@ -19,6 +19,12 @@ struct NodeSessions: Sendable {
     let user: UInt64
     var window = SequenceWindow(from: 1)
     var lastUsedAt: Instant
+
+    mutating func allocate(now: Instant) -> SequenceNumber? {
+      guard window.hasCapacity else { return nil }
+      lastUsedAt = now
+      return window.allocate()
+    }
   }
 
   private struct Pool: Sendable {
@@ -33,10 +39,12 @@ struct NodeSessions: Sendable {
   /// The idle time after which a session is forgotten, which exceeds any retry timeout.
   private static let idleTimeout = Duration.seconds(45)
 
-  private var sessions: [SessionID: Session] = [:]
+  private var sessions = SortedTable<Session>()
   private var pools: [UInt64: Pool] = [:]
   /// The users that have waiting writes, in a deterministic order.
   private(set) var waitingUsers: [UInt64] = []
+  /// The buffer in which a write gets its request ID, kept to avoid an allocation.
+  fileprivate var scratchRequest: [UInt8] = []
 
   /// Returns a sequence number, or `nil` if the user's windows are full or others are waiting.
   mutating func allocate(for user: UInt64, now: Instant) -> NodeSequence? {
@@ -44,9 +52,8 @@ struct NodeSessions: Sendable {
   }
 
   private mutating func nextSequence(for user: UInt64, now: Instant) -> NodeSequence? {
-    for id in pools[user]?.sessions ?? [] where sessions[id]?.window.hasCapacity == true {
-      guard let number = sessions[id]?.window.allocate() else { continue }
-      sessions[id]?.lastUsedAt = now
+    for id in pools[user]?.sessions ?? [] {
+      guard let number = sessions[id.rawValue]?.allocate(now: now) else { continue }
       return NodeSequence(session: id, number: number)
     }
     return nil
@@ -55,7 +62,7 @@ struct NodeSessions: Sendable {
   /// Returns the request ID for an attempt, which acknowledges the session's completed writes.
   func identity(of sequence: NodeSequence) -> RequestIdentity {
     let firstIncomplete = min(
-      sessions[sequence.session]?.window.firstIncomplete ?? 1,
+      sessions[sequence.session.rawValue]?.window.firstIncomplete ?? 1,
       sequence.number.rawValue
     )
     return .session(
@@ -67,7 +74,7 @@ struct NodeSessions: Sendable {
 
   /// Records that a write won't be retried, so the cluster may discard its reply.
   mutating func release(_ sequence: NodeSequence) {
-    sessions[sequence.session]?.window.acknowledge(sequence.number)
+    sessions[sequence.session.rawValue]?.window.acknowledge(sequence.number)
   }
 
   mutating func enqueue(_ write: Write, for user: UInt64) {
@@ -105,7 +112,7 @@ struct NodeSessions: Sendable {
   }
 
   mutating func didOpen(_ id: SessionID, for user: UInt64, now: Instant) {
-    sessions[id] = Session(user: user, lastUsedAt: now)
+    sessions.insert(Session(user: user, lastUsedAt: now), for: id.rawValue)
     pools[user, default: Pool()].sessions.append(id)
     pools[user]?.isOpening = false
   }
@@ -119,13 +126,14 @@ struct NodeSessions: Sendable {
   }
 
   mutating func discard(_ id: SessionID) {
-    guard let user = sessions.removeValue(forKey: id)?.user else { return }
+    guard let user = sessions.remove(id.rawValue)?.user else { return }
     pools[user]?.sessions.removeAll { $0 == id }
   }
 
   mutating func discardIdle(now: Instant) {
-    for (id, session) in sessions where now >= session.lastUsedAt.advanced(by: Self.idleTimeout) {
-      discard(id)
+    for id in sessions.ids {
+      guard let lastUsedAt = sessions[id]?.lastUsedAt else { continue }
+      if now >= lastUsedAt.advanced(by: Self.idleTimeout) { discard(SessionID(id)) }
     }
     pools = pools.filter { !$1.sessions.isEmpty || !$1.waiting.isEmpty || $1.isOpening }
   }
@@ -156,10 +164,12 @@ extension Server {
   {
     guard let sequence = ticket.nodeSequence else { preconditionFailure("write has no sequence") }
     var bytes: [UInt8] = []
-    bytes.reserveCapacity(request.count)
+    swap(&bytes, &nodeSessions.scratchRequest)
     nodeSessions.identity(of: sequence).encode(into: &bytes)
     bytes.append(contentsOf: request.extracting(droppingFirst: Self.identityByteCount))
     replica.handleRequest(bytes.span, from: ticket, now: now, into: &effects)
+    bytes.removeAll(keepingCapacity: bytes.capacity <= 1 << 16)
+    swap(&bytes, &nodeSessions.scratchRequest)
   }
 
   /// Submits the waiting writes that now fit in a session, and opens sessions for the rest.

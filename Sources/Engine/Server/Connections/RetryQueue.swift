@@ -63,12 +63,7 @@ struct RetryQueue: Sendable {
     guard request.retryTimeout > .zero else { return }
     while slots.count <= id.slot { slots.append(Slot()) }
     slots[id.slot].owner = id
-    let pending = RetryableRequest(
-      request: request,
-      body: body.copied(),
-      arrivedAt: now,
-      retryDeadline: now.advanced(by: request.retryTimeout)
-    )
+    let pending = RetryableRequest(request: request, body: body.copied(), arrivedAt: now)
     // A codec that runs out of correlation IDs reuses the oldest one.
     let replaced = slots[id.slot].requests.updateValue(pending, forKey: request.correlationID)
     slots[id.slot].byteCount += body.count - (replaced?.body.count ?? 0)
@@ -133,13 +128,14 @@ struct RetryableRequest: Sendable {
   let request: CodecRequest
   let body: [UInt8]
   let arrivedAt: Instant
-  let retryDeadline: Instant
   /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
   /// The request ID of a write in a node session.
   ///
   /// It is set only between attempts.
   var nodeSequence: NodeSequence?
+
+  var retryDeadline: Instant { arrivedAt.advanced(by: request.retryTimeout) }
 }
 
 private struct ScheduledRetry: Sendable {

@@ -49,7 +49,7 @@ extension Server {
     memory.remove(old)
   }
 
-  /// Returns the user that pays for a connection. Without auth, all clients are one admin.
+  /// Returns the user that pays for a connection, which is one admin for all clients without auth.
   func payingUser(for credential: Credential) -> ClientMemoryPool.User {
     ClientMemoryPool.User(
       id: replica.state.isAuthEnabled ? replica.state.userID(of: credential) : 0,

@@ -108,7 +108,7 @@ extension Server {
     _ request: CodecRequest,
     _ body: borrowing Span<UInt8>,
     from id: ConnectionID,
-    retrying retry: RetryableRequest? = nil
+    retrying retry: (arrivedAt: Instant, nodeSequence: NodeSequence?)? = nil
   ) {
     do throws(WireError) {
       try handle(request, body, from: id, retrying: retry)
@@ -203,7 +203,7 @@ extension Server {
 
   /// Queues the codec's deadline, unless an earlier timer will look at it again.
   private mutating func scheduleTimer(of id: ConnectionID) {
-    let deadline = connections[id].codec.nextDeadline
+    let deadline = connections[id].codecStatus.nextDeadline
     guard deadline < connections[id].timerDeadline else { return }
     connections[id].timerDeadline = deadline
     timers.scheduleCodecTimer(for: id, at: deadline)
@@ -216,7 +216,8 @@ extension Server {
     var limit = scheduler.spent + scheduler.slice
     while scheduler.spent < limit, let (id, retry) = retries.popDue(now: now) {
       charge(WorkBudget.requestCost + retry.body.count, to: id)
-      dispatch(retry.request, retry.body.span, from: id, retrying: retry)
+      let origin = (retry.arrivedAt, retry.nodeSequence)
+      dispatch(retry.request, retry.body.span, from: id, retrying: origin)
     }
     limit = scheduler.spent + scheduler.slice
     while scheduler.spent < limit, let timer = timers.popDueCodecTimer(now: now) {
@@ -226,7 +227,7 @@ extension Server {
         !connections[id].isClosing
       else { continue }
       connections[id].timerDeadline = .distantFuture
-      guard connections[id].codec.nextDeadline <= now else {
+      guard connections[id].codecStatus.nextDeadline <= now else {
         scheduleTimer(of: id)
         continue
       }

@@ -11,7 +11,7 @@ import RoostWire
 extension Server {
   /// Returns whether to pass a message to Raft, and notifies a sender that may have been replaced.
   mutating func admit(_ message: Message, from member: NodeID, on id: ConnectionID) -> Bool {
-    if let bootstrap { return bootstrap.accepts(message, from: member) }
+    if hasBootstrapState, let bootstrap { return bootstrap.accepts(message, from: member) }
     // If a leader has an unexpected incarnation, this node's membership is usually the stale one.
     if message.leaderCommit == nil, isUnexpected(message.incarnation, of: member) {
       sendBootstrapNotice(on: id)

@@ -6,22 +6,26 @@ import RoostBase
 /// a key leaves a tombstone, a record without a value, until the deletion is compacted.
 ///
 ///     offset  size  field
-///     0       8     modified   revision that wrote this version
-///     8       8     created    revision that created the key
-///     16      8     version    starts at 1; 0 for a tombstone
-///     24      8     lease      lease or session ID; 0 if none
-///     32      8     position   position in the change log
-///     40      4     checksum   CRC-32C of the key and value
-///     44      2     key length
-///     46      2     unused
-///     48      4     value length
-///     52      ...   key
+///     0       4     CRC-32C of the key and value
+///     4       2     key length
+///     6       2     header length: 32, 40, or 72
+///     8       4     value length
+///     12      16    bits 0 to 31 of each counter
+///     28      4     bits 32 to 39 of each counter
+///     32      8     lease, if the header is longer than 32 bytes
+///     40      32    each counter in full, if one of them needs more than 40 bits
+///     ...     ...   key
 ///     ...     ...   value
+///
+/// The counters are ``modified``, ``created``, ``version``, and ``position``, in that order. This
+/// layout is private to the process: snapshots, hashes, and quotas don't depend on it.
 ///
 /// SAFETY: A record obtained from a tree remains valid while that copy of the tree is alive and
 /// unmodified.
 @safe struct KeyRecord: @unchecked Sendable {
-  private static let headerByteCount = 52
+  private static let shortHeaderByteCount = 32
+  private static let leaseHeaderByteCount = 40
+  private static let wideHeaderByteCount = 72
 
   let start: UnsafeRawPointer
 
@@ -32,11 +36,13 @@ import RoostBase
     var version: UInt64
     var lease: UInt64
     var position: UInt64
-  }
 
-  /// Returns the size of a record with the given key and value lengths, including its header.
-  static func byteCount(_ keyByteCount: Int, _ valueByteCount: Int) -> Int {
-    headerByteCount + keyByteCount + valueByteCount
+    /// The length of the shortest header that holds these fields.
+    @inline(__always)
+    var headerByteCount: Int {
+      guard (modified | created | version | position) >> 40 == 0 else { return wideHeaderByteCount }
+      return lease == 0 ? shortHeaderByteCount : leaseHeaderByteCount
+    }
   }
 
   /// Creates a reference to the record that is stored at `start`.
@@ -51,18 +57,27 @@ import RoostBase
     checksum: UInt32
   ) {
     precondition(key.count <= Int(UInt16.max), "key length must fit in 16 bits")
-    let header =
-      [
-        metadata.modified, metadata.created, metadata.version, metadata.lease, metadata.position,
-        UInt64(checksum) | UInt64(key.count) << 32,
-      ] as InlineArray<6, UInt64>
+    let headerByteCount = metadata.headerByteCount
     // SAFETY: The caller guarantees that the slot is large enough.
-    for index in 0..<6 {
-      unsafe slot.storeBytes(of: header[index], toByteOffset: 8 * index, as: UInt64.self)
+    @inline(__always)
+    func store<Value: BitwiseCopyable>(_ value: Value, at offset: Int) {
+      unsafe slot.storeBytes(of: value, toByteOffset: offset, as: Value.self)
     }
-    unsafe slot.storeBytes(of: UInt32(value.count), toByteOffset: 48, as: UInt32.self)
-    unsafe Self.copy(key, to: slot + Self.headerByteCount)
-    unsafe Self.copy(value, to: slot + Self.headerByteCount + key.count)
+    store(checksum, at: 0)
+    store(UInt16(key.count), at: 4)
+    store(UInt16(headerByteCount), at: 6)
+    store(UInt32(value.count), at: 8)
+    if headerByteCount > Self.shortHeaderByteCount { store(metadata.lease, at: 32) }
+    let counters: InlineArray<4, UInt64> = [
+      metadata.modified, metadata.created, metadata.version, metadata.position,
+    ]
+    for index in 0..<4 {
+      store(UInt32(truncatingIfNeeded: counters[index]), at: 12 + 4 * index)
+      store(UInt8(truncatingIfNeeded: counters[index] >> 32), at: 28 + index)
+      if headerByteCount == Self.wideHeaderByteCount { store(counters[index], at: 40 + 8 * index) }
+    }
+    unsafe Self.copy(key, to: slot + headerByteCount)
+    unsafe Self.copy(value, to: slot + headerByteCount + key.count)
     unsafe start = UnsafeRawPointer(slot)
   }
 
@@ -84,17 +99,23 @@ import RoostBase
     return checksum.value
   }
 
-  var modified: UInt64 { field(0) }
-  var created: UInt64 { field(8) }
-  var version: UInt64 { field(16) }
-  var lease: UInt64 { field(24) }
-  var position: UInt64 { field(32) }
+  /// The revision that wrote this version.
+  var modified: UInt64 { counter(0) }
+  /// The revision that created the key.
+  var created: UInt64 { counter(1) }
+  /// The number of writes since the key was created, or 0 for a tombstone.
+  var version: UInt64 { counter(2) }
+  /// The position of this version's change in the change log.
+  var position: UInt64 { counter(3) }
+  /// The lease or session ID, or 0 if there is none.
+  var lease: UInt64 { headerByteCount == Self.shortHeaderByteCount ? 0 : field(32) }
 
   var isTombstone: Bool { version == 0 }
   /// The CRC-32C of the key and value.
-  var checksum: UInt32 { UInt32(truncatingIfNeeded: field(40)) }
-  var keyByteCount: Int { Int(field(40) >> 32 & 0xFFFF) }
-  var valueByteCount: Int { Int(unsafe start.load(fromByteOffset: 48, as: UInt32.self)) }
+  var checksum: UInt32 { field(0) }
+  var keyByteCount: Int { Int(field(4) as UInt16) }
+  var headerByteCount: Int { Int(field(6) as UInt16) }
+  var valueByteCount: Int { Int(field(8) as UInt32) }
   /// The combined length of the key and value.
   var byteCount: Int { keyByteCount + valueByteCount }
 
@@ -110,7 +131,8 @@ import RoostBase
 
   /// This version's contribution to the keyspace hash.
   var hash: UInt64 {
-    StateHash.mix(field(40) ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
+    let contents = UInt64(checksum) | UInt64(keyByteCount) << 32
+    return StateHash.mix(contents ^ StateHash.mix(modified ^ StateHash.mix(version ^ lease << 1)))
   }
 
   var key: [UInt8] { withKey { $0.copied() } }
@@ -145,7 +167,7 @@ import RoostBase
   ) -> Result {
     // SAFETY: The key and value are stored contiguously after the header.
     let bytes = unsafe UnsafeBufferPointer(
-      start: (start + Self.headerByteCount + offset).assumingMemoryBound(to: UInt8.self),
+      start: (start + headerByteCount + offset).assumingMemoryBound(to: UInt8.self),
       count: count
     )
     return unsafe body(bytes.span)
@@ -153,11 +175,24 @@ import RoostBase
 
   /// Appends the record in the `KeyValue` wire format.
   func encode(into output: inout [UInt8], withValue: Bool = true) {
-    output.append(littleEndian: UInt16(keyByteCount))
-    withKey { output.append(contentsOf: $0) }
-    output.append(littleEndian: UInt32(withValue ? valueByteCount : 0))
-    if withValue { self.withValue { output.append(contentsOf: $0) } }
-    output.append(littleEndian: (created, modified, version, lease))
+    let byteCount = encodedByteCount(withValue: withValue)
+    let (keyEnd, valueCount) = (2 + keyByteCount, withValue ? valueByteCount : 0)
+    let counters = (
+      created.littleEndian, modified.littleEndian, version.littleEndian, lease.littleEndian
+    )
+    output.append(addingCapacity: byteCount) { output in
+      // SAFETY: The buffer has `byteCount` bytes, which these fields fill exactly.
+      unsafe output.withUnsafeMutableBufferPointer { buffer, initializedCount in
+        guard let first = buffer.baseAddress else { return }
+        let base = UnsafeMutableRawPointer(first)
+        unsafe base.storeBytes(of: UInt16(keyByteCount).littleEndian, as: UInt16.self)
+        withKey { unsafe Self.copy($0, to: base + 2) }
+        unsafe (base + keyEnd).storeBytes(of: UInt32(valueCount).littleEndian, as: UInt32.self)
+        if withValue { self.withValue { unsafe Self.copy($0, to: base + keyEnd + 4) } }
+        unsafe (base + byteCount - 32).storeBytes(of: counters, as: type(of: counters))
+        initializedCount = byteCount
+      }
+    }
   }
 
   /// Appends the record in the `KeyValue` wire format, with the value's size in place of the value.
@@ -179,12 +214,18 @@ import RoostBase
 
   /// Prefetches the start of the record, which key comparisons and overwrites read.
   @inline(__always)
-  func prefetch(_ byteCount: Int = 72) { unsafe Prefetch.bytes(at: start, count: byteCount) }
+  func prefetch(_ byteCount: Int = 56) { unsafe Prefetch.bytes(at: start, count: byteCount) }
 
   @inline(__always)
-  private func field(_ offset: Int) -> UInt64 {
-    // SAFETY: Callers pass the offset of an aligned 8-byte header field.
-    unsafe start.load(fromByteOffset: offset, as: UInt64.self)
+  private func counter(_ index: Int) -> UInt64 {
+    guard headerByteCount != Self.wideHeaderByteCount else { return field(40 + 8 * index) }
+    return UInt64(field(12 + 4 * index) as UInt32) | UInt64(field(28 + index) as UInt8) << 32
+  }
+
+  @inline(__always)
+  private func field<Value: BitwiseCopyable>(_ offset: Int) -> Value {
+    // SAFETY: Callers pass the offset and type of an aligned field that the header contains.
+    unsafe start.load(fromByteOffset: offset, as: Value.self)
   }
 }
 

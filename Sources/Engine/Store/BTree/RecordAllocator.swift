@@ -18,12 +18,12 @@ import Synchronization
 /// its slots are free.
 ///
 ///     offset  size  contents
-///     0       192   ``Segment``
-///     192     ...   slots, each a multiple of 16 bytes
+///     0       320   ``Segment``
+///     320     ...   slots, each a multiple of 16 bytes
 ///
 /// A record over 8 KiB gets a dedicated segment. Dedicated segments have ordinary alignment,
 /// because aligning each one to 64 KiB would waste the gaps between them. The record starts at
-/// offset 200, an odd multiple of 8, so bit 3 of a record's address is set only if its segment is
+/// offset 328, an odd multiple of 8, so bit 3 of a record's address is set only if its segment is
 /// dedicated.
 ///
 /// SAFETY: Only the allocator that owns a segment, or has claimed its free slots, writes to it, and
@@ -41,7 +41,7 @@ import Synchronization
     var previousOpen: UnsafeMutablePointer<Segment>?
     var nextOpen: UnsafeMutablePointer<Segment>?
     /// One bit per slot, set if the slot is free.
-    var freeBitmap: InlineArray<16, UInt64>
+    var freeBitmap: InlineArray<32, UInt64>
     /// The generation of the allocator that created the segment.
     let generation: UInt64
     /// The previous segment in the list of all segments.
@@ -70,7 +70,7 @@ import Synchronization
   /// allocated back to back.
   private static let segmentAlignment = 1 << 16
   private static let segmentByteCount = segmentAlignment - 16
-  private static let headerByteCount = 192
+  private static let headerByteCount = 320
   /// The address bit that is set only for records in dedicated segments.
   private static let dedicatedTag = 8
   private static let dedicatedRecordOffset = headerByteCount + dedicatedTag
@@ -188,7 +188,7 @@ import Synchronization
     _ value: borrowing Span<UInt8>,
     _ metadata: KeyRecord.Metadata
   ) -> KeyRecord {
-    let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, value.count))
+    let start = unsafe allocateSlot(metadata.headerByteCount + key.count + value.count)
     // SAFETY: The slot is at least as large as the record.
     return unsafe KeyRecord(
       at: start,
@@ -207,7 +207,7 @@ import Synchronization
     omitting value: borrowing Span<UInt8>,
     _ metadata: KeyRecord.Metadata
   ) -> KeyRecord {
-    let start = unsafe allocateSlot(KeyRecord.byteCount(key.count, 0))
+    let start = unsafe allocateSlot(metadata.headerByteCount + key.count)
     let checksum = KeyRecord.checksum(of: key, value)
     // SAFETY: The slot is at least as large as the record.
     return unsafe KeyRecord(
@@ -263,7 +263,7 @@ import Synchronization
     var next = unsafe openSegments[lastSizeClass].first
     while remaining > 0, let segment = unsafe next {
       var word = Int(unsafe segment.pointee.firstFreeWord)
-      while word < 16, remaining > 0 {
+      while word < 32, remaining > 0 {
         var bits = unsafe segment.pointee.freeBitmap[word]
         while bits != 0, remaining > 0 {
           let slot = unsafe Self.slotAddress(word << 6 | bits.trailingZeroBitCount, in: segment)
@@ -379,13 +379,14 @@ import Synchronization
     slotByteCount: Int,
     slotCount: Int
   ) -> UnsafeMutablePointer<Segment> {
+    precondition(MemoryLayout<Segment>.size <= Self.headerByteCount, "header is too large")
     let isShared = slotCount > 1
     let byteCount = isShared ? Self.segmentByteCount : Self.dedicatedRecordOffset + slotByteCount
     ownedByteCount += byteCount
     let start =
       unsafe (isShared ? popIdleSegment() : nil)
       ?? .allocate(byteCount: byteCount, alignment: isShared ? Self.segmentAlignment : 16)
-    var free = InlineArray<16, UInt64>(repeating: 0)
+    var free = InlineArray<32, UInt64>(repeating: 0)
     for word in 0..<(slotCount + 63) / 64 {
       let count = slotCount - 64 * word
       free[word] = count >= 64 ? .max : 1 << UInt64(count) - 1
@@ -480,14 +481,13 @@ import Synchronization
 
   // MARK: Free lists
 
-  /// Frees a record onto a free list, given the combined length of its key and value.
+  /// Frees a record onto a free list, given the combined length of its header, key, and value.
   ///
   /// This fast path avoids a cache miss on the segment header. When writes and compaction proceed
   /// at the same rate, the free lists serve every allocation. Call ``drainFreeLists()`` when writes
   /// stop.
   @inline(__always)
   func deallocate(_ record: KeyRecord, byteCount: Int) {
-    let byteCount = KeyRecord.byteCount(0, byteCount)
     guard parent == nil, !isDefragmenting, byteCount <= Self.maxSlotByteCount else {
       return deallocate(record)
     }
@@ -590,7 +590,7 @@ import Synchronization
 
   /// Frees a record and returns an exact copy, including its checksum.
   func relocate(_ record: KeyRecord) -> KeyRecord {
-    let byteCount = KeyRecord.byteCount(0, record.byteCount)
+    let byteCount = record.headerByteCount + record.byteCount
     // SAFETY: The slot is at least as large as the record, which contains no pointers.
     let slot = unsafe allocateSlot(byteCount)
     unsafe slot.copyMemory(from: record.start, byteCount: byteCount)

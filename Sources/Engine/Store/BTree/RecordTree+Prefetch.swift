@@ -17,6 +17,8 @@ extension RecordTree {
   ) -> InlineArray<16, KeyRecord?> {
     var records = InlineArray<16, KeyRecord?>(repeating: nil)
     guard let topNode = rootNode, !topNode.isLeaf, count > 1 else { return records }
+    // Subscripting the array itself would copy all of it each time.
+    let keys = keys.span
     var nodes = InlineArray<16, RecordTreeNode.PrefetchCursor>(
       repeating: RecordTreeNode.PrefetchCursor(topNode)
     )

@@ -12,6 +12,8 @@ struct KeyChange: Sendable {
   let revision: UInt64
   /// The key and value size of ``previous``, cached so that compaction doesn't have to load it.
   let previousByteCount: UInt32
+  /// The header size of ``previous``, cached for the same reason.
+  let previousHeaderByteCount: UInt8
   /// Whether ``previous`` exists and isn't a tombstone.
   let replacesLiveRecord: Bool
   /// Whether ``record`` is a tombstone.
@@ -33,6 +35,7 @@ struct KeyChange: Sendable {
     revision = record.modified
     isRemoval = record.isTombstone
     previousByteCount = UInt32(previous?.byteCount ?? 0)
+    previousHeaderByteCount = UInt8(previous?.headerByteCount ?? 0)
     replacesLiveRecord = previous?.isTombstone == false
   }
 }

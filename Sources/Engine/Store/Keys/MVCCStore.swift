@@ -319,7 +319,9 @@ struct MVCCStore: Sendable {
     historyBytes &-= Self.changeByteCount
     let byteCount = Int(change.previousByteCount)
     if change.replacesLiveRecord { historyBytes &-= UInt64(byteCount) }
-    if let previous = change.previous { allocator.deallocate(previous, byteCount: byteCount) }
+    if let previous = change.previous {
+      allocator.deallocate(previous, byteCount: Int(change.previousHeaderByteCount) + byteCount)
+    }
     guard change.isRemoval else { return byteCount }
     let tombstone = change.record
     let removed = tombstone.withKey { key -> KeyRecord? in

@@ -2,7 +2,9 @@ package import RoostBase
 package import RoostWire
 
 extension KeyRecord {
-  /// A record's header, alignment, and share of a tree node.
+  /// An allowance for a record's header, alignment, and share of a tree node.
+  ///
+  /// Changing it changes how log entries are applied, so it doesn't follow the header's layout.
   private static let overhead = 104
 
   /// The memory that a live key counts as using.
@@ -163,12 +165,15 @@ extension ReplicatedState {
       ?? (limits.historyAge, limits.historyRevisions)
   }
 
-  /// The time at which an idle cluster must compact expired history.
+  /// The time at which an idle cluster must discard expired or compacted history.
   ///
   /// The deadline includes some slack, so that one entry compacts many changes.
   var historyDeadline: UInt64? {
     guard keyspace.changes.count > 0, !isOldestChangeHeld else { return nil }
     let oldest = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
+    guard oldest.revision > keyspace.oldestRevision else {
+      return time.rawValue.addingSaturating(10_000_000)
+    }
     let (age, revisions) = historyRetention
     guard keyspace.revision - oldest.revision >= revisions else { return nil }
     return oldest.time.addingSaturating(age + max(age / 16, 1_000_000_000))

@@ -136,26 +136,29 @@ struct ReplyCache: Sendable {
   }
 
   /// The earliest time at which a reply can be removed, or `nil` if the cache is empty.
-  var nextDeadline: UInt64? {
-    oldest.map { $0.expiry == .max ? .max : $0.expiry + 1 }
+  var nextDeadline: UInt64? { oldestExpiry?.addingSaturating(1) }
+
+  private var oldestExpiry: UInt64? {
+    withOldestKey { UInt64(bigEndian: $0.load(at: 0, as: UInt64.self).littleEndian) }
   }
 
-  private var oldest: (key: [UInt8], expiry: UInt64)? {
+  private func withOldestKey<Result>(_ body: (borrowing Span<UInt8>) -> Result) -> Result? {
     guard replies.count > 0 else { return nil }
-    var first: (key: [UInt8], expiry: UInt64)?
+    var result: Result?
     let start: [UInt8] = []
     replies.visit(from: start.span, to: nil) { record in
-      let key = record.key
-      first = (key, UInt64(bigEndian: key.load(at: 0, as: UInt64.self).littleEndian))
+      result = record.withKey(body)
       return false
     }
-    return first
+    return result
   }
 
   /// Removes up to `limit` replies that expired before `time`, oldest first.
   mutating func removeExpired(at time: ClusterTime, limit: Int, quotas: inout QuotaLedger) {
     for _ in 0..<limit {
-      guard let (key, expiry) = oldest, expiry < time.rawValue else { return }
+      guard oldestExpiry ?? .max < time.rawValue, let key = withOldestKey({ $0.copied() }) else {
+        return
+      }
       quotas.chargeOneShot(-1, byteCount: remove(key), to: Self.user(inKey: key.span))
     }
   }

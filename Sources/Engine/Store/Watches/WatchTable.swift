@@ -122,6 +122,7 @@ package struct WatchTable: Sendable {
   private var closingConnections: [UInt64] = []
   /// The next group to receive a progress notification, or `nil` if none are being sent.
   private var progressCursor: Int?
+  private let addressOnlyMarker = AddressOnlyMarker()
   /// The next group to reauthorize after a user change or token expiration.
   private var permissionCheckCursor: Int?
   /// The version of the user table and the time of the next token expiration, both as of

@@ -1,3 +1,4 @@
+import RoostBase
 package import RoostCodec
 
 /// Response framing and outbound flow control.
@@ -9,24 +10,18 @@ extension HTTP2Connection {
     into outbox: inout Outbox
   ) {
     guard streams[stream] != nil else { return }
-    outbox.append { bytes in
-      let flags = HTTP2FrameHeader.Flag.endHeaders
-      bytes.appendFrameHeader(.headers, flags: flags, stream: stream, length: block.count)
-      bytes += block
-    }
+    let flags = HTTP2FrameHeader.Flag.endHeaders
+    outbox.append { $0.appendFrame(.headers, flags: flags, stream: stream, block) }
   }
 
   /// Sends body data, buffering whatever doesn't fit in the flow-control windows or the outbox.
   package mutating func send(_ data: [UInt8], on id: UInt32, into outbox: inout Outbox) {
-    guard let index = streams.index(forKey: id) else { return }
-    let capacity = min(sendWindow, streams.values[index].sendWindow, maxOutboundFrameSize)
-    if streams.values[index].pendingByteCount == 0, data.count <= capacity, !outbox.isFull {
+    guard let window = streams[id]?.sendWindow else { return }
+    let capacity = min(sendWindow, window, maxOutboundFrameSize)
+    if pendingByteCount(on: id) == 0, data.count <= capacity, !outbox.isFull {
       sendWindow -= data.count
       streams[id]?.sendWindow -= data.count
-      return outbox.append { bytes in
-        bytes.appendFrameHeader(.data, stream: id, length: data.count)
-        bytes += data
-      }
+      return outbox.append { $0.appendFrame(.data, stream: id, data) }
     }
     pendingByteCount += data.count
     streams[id]?.buffer(data)
@@ -44,23 +39,20 @@ extension HTTP2Connection {
     _ trailers: [UInt8],
     into outbox: inout Outbox
   ) {
-    guard let index = streams.index(forKey: id) else { return }
-    let capacity = min(sendWindow, streams.values[index].sendWindow, maxOutboundFrameSize)
+    guard let stream = streams.remove(id) else { return }
+    let capacity = min(sendWindow, stream.sendWindow, maxOutboundFrameSize)
     guard data.count <= capacity, !outbox.isFull else {
+      streams.insert(stream, for: id)
       begin(id, with: block, into: &outbox)
       send(data, on: id, into: &outbox)
       return end(id, with: trailers, into: &outbox)
     }
-    let isHalfClosed = streams.remove(at: index).value.isHalfClosed
     sendWindow -= data.count
     didRespond()
     outbox.append { bytes in
-      let flags = HTTP2FrameHeader.Flag.endHeaders
-      bytes.appendFrameHeader(.headers, flags: flags, stream: id, length: block.count)
-      bytes += block
-      bytes.appendFrameHeader(.data, stream: id, length: data.count)
-      bytes += data
-      bytes.appendTrailers(on: id, trailers, isHalfClosed: isHalfClosed)
+      bytes.appendFrame(.headers, flags: HTTP2FrameHeader.Flag.endHeaders, stream: id, block)
+      bytes.appendFrame(.data, stream: id, data)
+      bytes.appendTrailers(on: id, trailers, isHalfClosed: stream.isHalfClosed)
     }
   }
 
@@ -81,7 +73,7 @@ extension HTTP2Connection {
   }
 
   private mutating func close(_ id: UInt32, into outbox: inout Outbox) {
-    guard let stream = streams.removeValue(forKey: id), let block = stream.trailers else { return }
+    guard let stream = streams.remove(id), let block = stream.trailers else { return }
     didRespond()
     outbox.append { $0.appendTrailers(on: id, block, isHalfClosed: stream.isHalfClosed) }
   }
@@ -89,7 +81,7 @@ extension HTTP2Connection {
   /// Removes a stream, discarding its buffered data, and returns whether it existed.
   @discardableResult
   mutating func removeStream(_ id: UInt32) -> Bool {
-    guard let stream = streams.removeValue(forKey: id) else { return false }
+    guard let stream = streams.remove(id) else { return false }
     pendingByteCount -= stream.pendingByteCount
     readyStreams.remove(UInt64(id))
     return true
@@ -121,7 +113,7 @@ extension HTTP2Connection {
 
   /// Applies a change in `SETTINGS_INITIAL_WINDOW_SIZE` to all open streams.
   mutating func adjustSendWindows(by delta: Int) throws(HTTP2Error) {
-    for id in streams.keys.sorted() {
+    for id in streams.ids.map({ UInt32($0) }) {
       guard let window = streams[id]?.sendWindow else { continue }
       guard window + delta < 1 << 31 else { throw .flowControl }
       streams[id]?.sendWindow = window + delta
@@ -148,7 +140,7 @@ extension HTTP2Connection {
   }
 
   private mutating func sendFrame(on id: UInt32, into outbox: inout Outbox) {
-    guard var stream = streams.removeValue(forKey: id) else { return }
+    guard var stream = streams.remove(id) else { return }
     let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, maxOutboundFrameSize)
     if count > 0 {
       outbox.append { bytes in
@@ -158,7 +150,7 @@ extension HTTP2Connection {
       sendWindow -= count
       pendingByteCount -= count
     }
-    streams[id] = stream
+    streams.insert(stream, for: id)
     if stream.pendingByteCount > 0 {
       enqueueIfReady(id)
     } else if stream.trailers != nil {
@@ -174,8 +166,7 @@ extension [UInt8] {
   fileprivate mutating func appendTrailers(on stream: UInt32, _ block: [UInt8], isHalfClosed: Bool)
   {
     let flags = HTTP2FrameHeader.Flag.endHeaders | HTTP2FrameHeader.Flag.endStream
-    appendFrameHeader(.headers, flags: flags, stream: stream, length: block.count)
-    self += block
+    appendFrame(.headers, flags: flags, stream: stream, block)
     // Reset the stream so that the client stops sending a request body that won't be read.
     if !isHalfClosed { appendFrame(.reset, stream: stream, payload: HTTP2Error.none.rawValue) }
   }

@@ -52,7 +52,7 @@ package struct HTTP2Connection: Sendable {
   private var decoder: HeaderDecoder
   private var partialHeaderBlock: [UInt8] = []
 
-  var streams: [UInt32: HTTP2Stream] = [:]
+  var streams = SortedTable<HTTP2Stream>()
   /// The highest stream ID that the client has opened.
   private(set) var lastStreamID: UInt32 = 0
   /// The connection error that stopped input processing, if any.
@@ -94,8 +94,6 @@ package struct HTTP2Connection: Sendable {
 
   /// The memory of the header decoder and of the tables and queues that have a slot per stream.
   var retainedByteCount: Int { decoder.retainedByteCount + 256 * streams.capacity }
-
-  package func hasStream(_ stream: UInt32) -> Bool { streams[stream] != nil }
 
   // MARK: Inbound frames
 
@@ -337,7 +335,7 @@ package struct HTTP2Connection: Sendable {
     }
     var stream = HTTP2Stream(receiveWindow: limits.streamWindow, sendWindow: initialSendWindow)
     stream.isHalfClosed = endStream
-    streams[id] = stream
+    streams.insert(consume stream, for: id)
     return .request(stream: id, fields, endStream: endStream)
   }
 
@@ -355,11 +353,8 @@ package struct HTTP2Connection: Sendable {
     let endStream = header.has(HTTP2FrameHeader.Flag.endStream)
     if data.isEmpty, !endStream { try chargeOverheadFrame(now) }
     // Ignore data for a closed stream, since the client may not have seen it close yet.
-    guard let index = streams.index(forKey: id) else { return nil }
-    guard !streams.values[index].isHalfClosed else { throw .streamClosed }
-    // Only the connection window is enforced. It bounds what a client can send to all its streams.
-    streams.values[index].receiveWindow -= payload.count
-    streams.values[index].isHalfClosed = endStream
+    guard let isOpen = streams[id]?.receive(payload.count, isLast: endStream) else { return nil }
+    guard isOpen else { throw .streamClosed }
     return .data(stream: id, data, endStream: endStream)
   }
 
@@ -422,10 +417,8 @@ package struct HTTP2Connection: Sendable {
       guard payload.count == 8 else { throw .frameSize }
       guard !header.has(HTTP2FrameHeader.Flag.ack) else { return }
       let opaqueData = input.extracting(payload).copied()
-      outbox.append { bytes in
-        bytes.appendFrameHeader(.ping, flags: HTTP2FrameHeader.Flag.ack, stream: 0, length: 8)
-        bytes += opaqueData
-      }
+      let flags = HTTP2FrameHeader.Flag.ack
+      outbox.append { $0.appendFrame(.ping, flags: flags, stream: 0, opaqueData) }
     case .priority:
       guard header.stream != 0 else { throw .protocol }
       guard payload.count == 5 else { throw .frameSize }

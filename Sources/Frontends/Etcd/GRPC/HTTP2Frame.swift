@@ -82,9 +82,20 @@ extension [UInt8] {
     stream: UInt32,
     length: Int
   ) {
-    append(bigEndian: UInt32(length) << 8 | UInt32(kind.rawValue))
-    append(flags)
-    append(bigEndian: stream)
+    // One append of the last eight bytes is cheaper than one per field.
+    let rest = UInt64(length) << 48 | UInt64(kind.rawValue) << 40 | UInt64(flags) << 32
+    append(UInt8(length >> 16))
+    append(littleEndian: (rest | UInt64(stream)).byteSwapped)
+  }
+
+  mutating func appendFrame(
+    _ kind: HTTP2FrameKind,
+    flags: UInt8 = 0,
+    stream: UInt32,
+    _ payload: [UInt8]
+  ) {
+    appendFrameHeader(kind, flags: flags, stream: stream, length: payload.count)
+    append(contentsOf: payload.span)
   }
 
   /// Appends a frame whose payload is a single 32-bit integer.

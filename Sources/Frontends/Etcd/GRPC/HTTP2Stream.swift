@@ -24,6 +24,15 @@ struct HTTP2Stream: Sendable {
     self.sendWindow = sendWindow
   }
 
+  /// Records a DATA frame, or returns `false` if the client has already ended the stream.
+  mutating func receive(_ byteCount: Int, isLast: Bool) -> Bool {
+    guard !isHalfClosed else { return false }
+    // Only the connection window is enforced. It bounds what a client can send to all its streams.
+    receiveWindow -= byteCount
+    isHalfClosed = isLast
+    return true
+  }
+
   mutating func buffer(_ data: [UInt8]) {
     guard !data.isEmpty else { return }
     chunks.append(data)

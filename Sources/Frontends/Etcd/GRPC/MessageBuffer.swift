@@ -86,11 +86,9 @@ extension [UInt8] {
   /// Appends a length-prefixed gRPC message whose contents are written by `body`.
   package mutating func appendMessage(_ body: (inout [UInt8]) -> Void) {
     let start = count
-    append(contentsOf: [0, 0, 0, 0, 0])
+    appendMessagePrefix(byteCount: 0)
     body(&self)
     let length = UInt32(count - start - MessageBuffer.prefixByteCount)
-    for offset in 0..<4 {
-      self[start + 1 + offset] = UInt8(truncatingIfNeeded: length >> UInt32(24 - 8 * offset))
-    }
+    overwrite(at: start + 1, littleEndian: length.byteSwapped)
   }
 }

@@ -1,4 +1,5 @@
 package import RoostBase
+import RoostWire
 
 /// The wire type of a protobuf field.
 package enum ProtobufWireType: UInt64, Sendable {
@@ -50,6 +51,15 @@ extension Span<UInt8> {
     return try readBytes(try readLength())
   }
 
+  /// Skips a `bytes` field and returns the range of its value in a message of `end` bytes.
+  mutating func readFieldRange(
+    _ wireType: ProtobufWireType,
+    end: Int
+  ) throws(WireError) -> Range<Int> {
+    guard wireType == .bytes else { throw .invalid("protobuf wire type") }
+    return try readRange(try readLength(), end: end)
+  }
+
   /// Reads the value of a varint field.
   package mutating func readUnsigned(_ wireType: ProtobufWireType) throws(WireError) -> UInt64 {
     guard wireType == .varint else { throw .invalid("protobuf wire type") }
@@ -95,9 +105,12 @@ extension [UInt8] {
 
   package mutating func append(field: Int, _ flag: Bool) { append(field: field, flag ? 1 : 0) }
 
-  package mutating func append(field: Int, _ bytes: [UInt8]) {
+  package mutating func append(field: Int, _ bytes: [UInt8]) { append(field: field, bytes.span) }
+
+  mutating func append(field: Int, _ bytes: borrowing Span<UInt8>) {
     guard !bytes.isEmpty else { return }
-    append(element: field, bytes)
+    append(message: field, byteCount: bytes.count)
+    append(contentsOf: bytes)
   }
 
   package mutating func append(field: Int, _ text: String) {
@@ -106,9 +119,8 @@ extension [UInt8] {
 
   /// Appends an element of a repeated field, even if the element is empty.
   package mutating func append(element field: Int, _ bytes: [UInt8]) {
-    append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
-    append(varint: UInt64(bytes.count))
-    append(contentsOf: bytes)
+    append(message: field, byteCount: bytes.count)
+    append(contentsOf: bytes.span)
   }
 
   /// Appends the tag and length of a nested message, which the caller must follow with its fields.
@@ -119,9 +131,8 @@ extension [UInt8] {
 
   /// Appends a nested message whose fields are written by `body`.
   package mutating func append(message field: Int, _ body: (inout [UInt8]) -> Void) {
-    append(varint: UInt64(field) << 3 | ProtobufWireType.bytes.rawValue)
-    let start = count
-    append(0)
+    append(message: field, byteCount: 0)
+    let start = count - 1
     body(&self)
     let length = count - start - 1
     guard length >= 0x80 else { return self[start] = UInt8(length) }

@@ -49,7 +49,7 @@ struct RequestBuffers: Sendable {
   }
 
   mutating func discard(_ id: UInt32) {
-    _ = take(id)
+    if !streams.isEmpty { _ = take(id) }
     awaitingReservation.remove(UInt64(id))
   }
 

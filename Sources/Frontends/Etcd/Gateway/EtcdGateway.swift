@@ -131,10 +131,11 @@ struct EtcdGateway: HTTPExchange {
   /// Converts the call's output and resumes the call, as far as the budget and the outbox allow.
   private mutating func advance(_ turn: inout HTTPTurn) {
     while turn.responseState != .complete {
-      for response in calls.takeResponses() {
+      for response in calls.responses {
         responses.append(response)
         bufferedByteCount += response.bytes.count
       }
+      calls.removeResponses()
       guard turn.canProduce else { break }
       if let request = request.take() {
         beginCall(request, &turn)

@@ -10,23 +10,19 @@ struct RangeCall: EtcdCall {
   /// The size of a reply that is kept even if the client isn't reading its responses.
   private static let smallReplyByteCount = 2 << 10
 
-  /// The reader in its initial state.
-  private var reader: RangeReader?
+  private var request = RangeRequest()
   private var writer: ResponseWriter?
 
-  var heldByteCount: Int { writer?.heldByteCount ?? reader?.heldByteCount ?? 0 }
+  var heldByteCount: Int { writer?.heldByteCount ?? request.key.count + request.end.count }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
+    request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try RangeRequest(decoding: &input)
     }
-    var reader = try RangeReader(request)
-    RangeCountCache.apply(to: &reader, turn)
-    reader.continueMeasuring(&turn)
-    self.reader = reader
+    try resume(&turn)
   }
 
   mutating func handleReply(
@@ -39,45 +35,68 @@ struct RangeCall: EtcdCall {
       if !wasMeasured, let reader = writer?.readers.first { RangeCountCache.record(reader, &turn) }
       return
     }
-    guard var reader else { throw .unexpectedReply }
+    let canRespond = turn.hasRoom || reply.count <= Self.smallReplyByteCount
+    if request.isGet, canRespond { return try respond(toGet: reply, &turn) }
+    var reader = try RangeReader(request)
+    RangeCountCache.apply(to: &reader, turn)
     try reader.measure(reply, bufferLimit: 0, &turn)
     RangeCountCache.record(reader, &turn)
-    if reader.isMeasured, reader.hasAllEntries,
-      turn.hasRoom || reply.count <= Self.smallReplyByteCount
-    {
-      return Self.respond(&reader, &turn)
-    }
+    if reader.isMeasured, reader.hasAllEntries, canRespond { return respond(&reader, &turn) }
     guard turn.acquire(reader.slot) else { return }
     // The connection may have filled up since the slot was granted.
     guard turn.hasRoom else { return turn.yield() }
     var writer = ResponseWriter()
-    writer.append(Self.header(for: reader, &turn).encode)
+    writer.append(request.header(at: reader.scan.revision, &turn).encode)
     writer.append(reader)
     try writer.resume(&turn)
     self.writer = writer
   }
 
   mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
-    try writer?.resume(&turn)
-    if writer == nil { reader?.continueMeasuring(&turn) }
+    guard writer == nil else {
+      try writer?.resume(&turn)
+      return
+    }
+    guard request.isGet, case .single(let key) = try request.keys else {
+      return try RangeReader(request).continueMeasuring(&turn)
+    }
+    let get = Get(key: key, revision: Revision(etcdRevision: request.revision))
+    turn.submit(.get(get), request.isSerializable ? turn.localReadLevel : .linearizable)
   }
 
-  static func header(for reader: RangeReader, _ turn: inout EtcdTurn) -> EtcdHeader {
-    // A historical read reports the store's current revision. A read of the latest state reports
-    // the revision it observed, so that the client can start a watch from there.
-    let revision = reader.scan.revision
-    let isLatestRead = reader.scan.request.revision <= 0
-    return turn.header(isLatestRead ? revision : max(revision, turn.currentRevision))
+  /// Sends the response to a get, which needs no reader.
+  private func respond(
+    toGet reply: borrowing Span<UInt8>,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    var entry: EncodedPage.Entry?
+    let page = try EncodedPage(reply) { entry = $0 }
+    let (header, withValue) = (request.header(at: page.revision, &turn), !request.keysOnly)
+    turn.context.budget.charge(keys: 2)
+    turn.respond(sizeHint: 64 + (withValue ? reply.count : request.key.count)) { output in
+      header.encode(into: &output)
+      entry?.encodeForEtcd(field: 2, from: reply, withValue: withValue, into: &output)
+      output.append(field: 4, entry == nil ? 0 : 1)
+    }
   }
 
   /// Sends a response whose entries are all in the reader's buffer.
-  private static func respond(_ reader: inout RangeReader, _ turn: inout EtcdTurn) {
-    let header = header(for: reader, &turn)
+  private func respond(_ reader: inout RangeReader, _ turn: inout EtcdTurn) {
+    let header = request.header(at: reader.scan.revision, &turn)
     turn.respond(sizeHint: 80 + reader.entryByteCount) { output in
       header.encode(into: &output)
       reader.drainBuffer(into: &output)
       reader.encodeSummary(into: &output)
     }
+  }
+}
+
+extension RangeRequest {
+  /// Returns the header of the response, given the revision that was read.
+  func header(at readRevision: Revision, _ turn: inout EtcdTurn) -> EtcdHeader {
+    // A historical read reports the store's current revision. A read of the latest state reports
+    // the revision it observed, so that the client can start a watch from there.
+    turn.header(revision <= 0 ? readRevision : max(readRevision, turn.currentRevision))
   }
 }
 
@@ -96,11 +115,11 @@ private struct RangeCountCache: Sendable {
     let end: [UInt8]?
 
     /// Identifies the list that a reader's page belongs to, or returns `nil` if it can't be a page.
-    init?(_ reader: RangeReader, _ turn: EtcdTurn) {
+    init?(_ reader: RangeReader, _ turn: borrowing EtcdTurn) {
       let request = reader.scan.request
       guard request.limit > 0, case .range(let range) = reader.scan.keys, !request.countOnly,
         !request.isAtEmptyRevision,
-        request.sortTarget == .key, !request.isDescending, request.filter == nil
+        request.sortTarget == .key, !request.isDescending, !request.hasRevisionBounds
       else { return nil }
       revision = reader.scan.revision
       credential = turn.output.credential ?? turn.context.gate.connection.credential
@@ -111,7 +130,7 @@ private struct RangeCountCache: Sendable {
   private var entries: [(list: List, start: [UInt8], count: UInt64)] = []
 
   /// Tells a new reader the count that an earlier page of its list left, if it is cached.
-  static func apply(to reader: inout RangeReader, _ turn: EtcdTurn) {
+  static func apply(to reader: inout RangeReader, _ turn: borrowing EtcdTurn) {
     guard let list = List(reader, turn), list.revision > .zero,
       let entry = turn.context.shared[Self.self]?.entries.last(where: { $0.list == list }),
       entry.start.compare(to: reader.scan.request.key) <= 0

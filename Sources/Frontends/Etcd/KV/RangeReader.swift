@@ -44,7 +44,7 @@ struct RangeReader: Sendable {
   /// Handles the result of ``nextOperation`` in a transaction, which is complete or deferred.
   mutating func handle(result: Reply, _ turn: inout EtcdTurn) throws(EtcdError) {
     if case .deferred(let deferred) = result { return scan.pin(deferred.point) }
-    try measure(result, bufferLimit: 0, &turn)
+    try measure(result.encoded().span, bufferLimit: 0, &turn)
     guard case .page(let page) = result else { return }
     (countedKeys, uncountedRange) = (page.count, nil)
   }
@@ -90,24 +90,15 @@ struct RangeReader: Sendable {
     if let nextOperation { scan.submit(nextOperation, &turn) } else { turn.yield() }
   }
 
-  /// Handles the encoded reply to ``nextOperation``.
+  /// Handles the reply to ``nextOperation``.
+  ///
+  /// The page that pins the revision is always buffered.
   mutating func measure(
     _ reply: borrowing Span<UInt8>,
     bufferLimit: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    try measure(try Reply(reply), bufferLimit: bufferLimit, &turn)
-  }
-
-  /// Handles the reply to ``nextOperation``.
-  ///
-  /// The page that pins the revision is always buffered.
-  mutating func measure(
-    _ reply: Reply,
-    bufferLimit: Int,
-    _ turn: inout EtcdTurn
-  ) throws(EtcdError) {
-    guard !scan.isFinished else { return try addCount(reply) }
+    guard !scan.isFinished else { return try addCount(Reply(reply)) }
     let isFirstPage = !scan.isRevisionPinned
     if sorter == nil, remainder == nil, !isFirstPage, buffer.count >= bufferLimit {
       remainder = scan
@@ -116,17 +107,21 @@ struct RangeReader: Sendable {
     if scan.totalCount != nil { uncountedRange = nil }
     // A transaction can have many sorted ranges, which together must fit in memory.
     if scan.changeCount != nil, bufferLimit == 0 { sorter?.keepsValues = false }
-    guard sorter == nil else { return sort(entries, isFirstPage: isFirstPage, &turn) }
+    guard sorter == nil else {
+      return sort(entries.map { $0.copied(from: reply) }, isFirstPage: isFirstPage, &turn)
+    }
     let withValue = !scan.request.keysOnly
     for entry in entries {
       var valueByteCount = withValue ? entry.value.count : 0
       if scan.readsValueSizes {
-        guard entry.value.count == MemoryLayout<UInt32>.size else { throw .unexpectedReply }
-        valueByteCount = entry.value.reversed().reduce(0) { $0 << 8 | Int($1) }
+        var field = reply.extracting(entry.value)
+        guard let size = try? field.read(UInt32.self), field.isEmpty else { throw .unexpectedReply }
+        valueByteCount = Int(size)
       }
-      entryByteCount += ProtobufSize.ofBytes(entry.etcdByteCount(valueByteCount: valueByteCount))
+      let byteCount = entry.etcdByteCount(key: entry.key.count, value: valueByteCount)
+      entryByteCount += ProtobufSize.ofBytes(byteCount)
     }
-    if remainder == nil { encode(entries) } else { scan.readsValueSizes = withValue }
+    if remainder == nil { encode(entries, from: reply) } else { scan.readsValueSizes = withValue }
   }
 
   private mutating func sort(_ entries: [KeyValue], isFirstPage: Bool, _ turn: inout EtcdTurn) {
@@ -204,37 +199,49 @@ struct RangeReader: Sendable {
 
   /// Handles the reply to a read from ``readMore(_:)``, and returns whether it was the last.
   mutating func handleMore(
-    _ reply: Reply,
+    _ reply: borrowing Span<UInt8>,
     step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> Bool {
     if remainder?.isFinished == false, let page = try remainder?.handle(reply, &turn.context.budget)
     {
-      add(page, spareByteCount: turn.context.spareByteCount, &turn)
+      if sorter == nil {
+        encode(page, from: reply)
+      } else {
+        let entries = page.map { $0.copied(from: reply) }
+        add(entries, spareByteCount: turn.context.spareByteCount, &turn)
+      }
       return true
     }
-    guard sorter != nil else { throw .unexpectedReply }
-    guard let batch = try sorter?.handleFetch(reply, step: step) else { return false }
+    var entry: KeyValue?
+    _ = try EncodedPage(reply) { entry = $0.copied(from: reply) }
+    guard let entry, sorter != nil else { throw .unexpectedReply }
+    guard let batch = try sorter?.handleFetch(entry, step: step) else { return false }
     encode(batch)
     return true
   }
 
-  /// Adds a page to the sort window, or to the buffer if the range isn't sorted.
+  /// Adds a page to the sort window.
   private mutating func add(_ entries: [KeyValue], spareByteCount: Int, _ turn: inout EtcdTurn) {
-    guard let byteLimit = sorter?.windowByteLimit(spareByteCount: spareByteCount) else {
-      return encode(entries)
-    }
+    guard let byteLimit = sorter?.windowByteLimit(spareByteCount: spareByteCount) else { return }
     sorter?.add(entries, byteLimit: byteLimit, &turn.context.budget)
   }
 
   private mutating func encode(_ entries: [KeyValue]) {
     let withValue = !scan.request.keysOnly
-    if buffer.isEmpty {
-      buffer.reserveCapacity(entries.reduce(0) { $0 + $1.key.count + $1.value.count + 32 })
-    }
+    reserve(entries.reduce(0) { $0 + $1.etcdByteCount(withValue: withValue) + 5 })
+    for entry in entries { entry.encodeForEtcd(field: field, withValue: withValue, into: &buffer) }
+  }
+
+  private mutating func encode(_ entries: [EncodedPage.Entry], from reply: borrowing Span<UInt8>) {
+    let withValue = !scan.request.keysOnly
+    reserve(entries.reduce(0) { $0 + $1.key.count + (withValue ? $1.value.count : 0) + 32 })
     for entry in entries {
-      buffer.append(message: field, byteCount: entry.etcdByteCount(withValue: withValue))
-      entry.encodeForEtcd(withValue: withValue, into: &buffer)
+      entry.encodeForEtcd(field: field, from: reply, withValue: withValue, into: &buffer)
     }
+  }
+
+  private mutating func reserve(_ byteCount: Int) {
+    if buffer.isEmpty { buffer.reserveCapacity(byteCount) }
   }
 }

@@ -68,7 +68,7 @@ struct RangeRequest: Sendable {
   /// revision.
   ///
   /// A value of 0 means unbounded.
-  var revisionBounds: SIMD4<Int64> = .zero
+  var revisionBounds = InlineArray<4, Int64>(repeating: 0)
 
   init() {}
 
@@ -101,9 +101,16 @@ struct RangeRequest: Sendable {
   /// Whether the request reads etcd revision 1, at which the store was empty.
   var isAtEmptyRevision: Bool { revision == 1 }
 
+  var hasRevisionBounds: Bool { revisionBounds.indices.contains { revisionBounds[$0] != 0 } }
+
+  /// Whether the response is exactly the result of a native get.
+  var isGet: Bool {
+    end.isEmpty && !countOnly && !hasRevisionBounds && !isAtEmptyRevision && !hasInvalidSortOption
+  }
+
   /// The native revision filter, or `nil` if the request sets no revision bounds.
   var filter: RangeQuery.Filter? {
-    guard any(revisionBounds .> 0) else { return nil }
+    guard revisionBounds.indices.contains(where: { revisionBounds[$0] > 0 }) else { return nil }
     func revisionRange(_ lowest: Int64, _ highest: Int64) -> ClosedRange<Revision> {
       let lowest = Revision(lowest <= 0 ? 0 : UInt64(lowest - 1))
       let highest = Revision(highest <= 0 ? .max : UInt64(highest - 1))

@@ -114,21 +114,19 @@ struct RangeScan: Sendable {
     changeCount = point.changeCount
   }
 
-  /// Advances past the reply to ``nextOperation`` and returns its entries.
-  mutating func handle(_ reply: Reply, _ budget: inout WorkBudget) throws(EtcdError) -> [KeyValue] {
+  /// Advances past the reply to ``nextOperation`` and returns its entries, without copying them.
+  mutating func handle(
+    _ reply: borrowing Span<UInt8>,
+    _ budget: inout WorkBudget
+  ) throws(EtcdError) -> [EncodedPage.Entry] {
+    var entries: [EncodedPage.Entry] = []
+    let page = try EncodedPage(reply) { entries.append($0) }
     guard let range = unreadRange.take() else { throw .unexpectedReply }
-    var (reply, entries) = (reply, [KeyValue]())
-    if case .single = keys, case .page(let page) = reply {
-      reply = .value(revision: page.revision, page.entries.first)
-    }
-    switch reply {
-    case .value(let revision, let entry):
-      pin(revision)
-      totalCount = entry == nil ? 0 : 1
-      entries = entry.map { matchesFilter($0) ? [$0] : [] } ?? []
-    case .page(let page):
-      pin(page.revision)
-      entries = page.entries
+    pin(page.revision)
+    if case .single = keys {
+      totalCount = UInt64(entries.count)
+      entries = entries.filter(matchesFilter)
+    } else {
       // An unfiltered scan that reached the end saw every key, so no count query is needed.
       if page.next == nil, request.filter == nil { totalCount = UInt64(entryCount + entries.count) }
       if let remainingLimit, entries.count > remainingLimit {
@@ -138,15 +136,14 @@ struct RangeScan: Sendable {
         unreadRange =
           isReverse ? KeyRange(from: range.start, to: next) : KeyRange(from: next, to: range.end)
       }
-    default: throw .unexpectedReply
     }
     budget.charge(keys: 2 * entries.count)
     entryCount += entries.count
-    lastKey = entries.last?.key ?? lastKey
+    if let last = entries.last { lastKey = reply.extracting(last.key).copied() }
     return entries
   }
 
-  private func matchesFilter(_ entry: KeyValue) -> Bool {
+  private func matchesFilter(_ entry: EncodedPage.Entry) -> Bool {
     guard let filter = request.filter else { return true }
     return filter.modified.contains(entry.modified) && filter.created.contains(entry.created)
   }

@@ -262,15 +262,9 @@ struct RangeSorter: Sendable {
     return .range(query)
   }
 
-  /// Handles the reply to a query for a value, and returns the batch once it is complete.
-  mutating func handleFetch(_ reply: Reply, step: Int) throws(EtcdError) -> [KeyValue]? {
-    let entry: KeyValue? =
-      switch reply {
-      case .value(_, let entry): entry
-      case .page(let page): page.entries.first
-      default: nil
-      }
-    guard let entry, step < batch.count else { throw .unexpectedReply }
+  /// Stores an entry whose value was fetched, and returns the batch once it is complete.
+  mutating func handleFetch(_ entry: KeyValue, step: Int) throws(EtcdError) -> [KeyValue]? {
+    guard step < batch.count else { throw .unexpectedReply }
     batch[step] = entry
     missingValueCount -= 1
     return takeBatchIfComplete()

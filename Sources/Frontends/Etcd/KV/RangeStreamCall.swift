@@ -39,7 +39,7 @@ struct RangeStreamCall: EtcdCall {
     guard var reader = reader.take() else { throw .unexpectedReply }
     defer { self.reader = reader }
     if reader.isMeasured {
-      guard try reader.handleMore(try Reply(reply), step: step, &turn) else { return }
+      guard try reader.handleMore(reply, step: step, &turn) else { return }
     } else {
       try reader.measure(reply, bufferLimit: .max, &turn)
     }
@@ -52,7 +52,7 @@ struct RangeStreamCall: EtcdCall {
     var (header, entries, summary): ([UInt8], [UInt8], [UInt8]) = ([], [], [])
     reader.drainBuffer(into: &entries)
     if isLast {
-      header = RangeCall.header(for: reader, &turn).encoded
+      header = reader.scan.request.header(at: reader.scan.revision, &turn).encoded
       reader.encodeSummary(into: &summary)
     }
     if isLast || !entries.isEmpty {

@@ -70,7 +70,7 @@ struct ResponseWriter: Sendable {
     } else {
       guard case .entries(let index)? = parts.last else { throw .unexpectedReply }
       let isRefilled = try update(index) { (reader) throws(EtcdError) in
-        try reader.handleMore(try Reply(reply), step: step, &turn)
+        try reader.handleMore(reply, step: step, &turn)
       }
       guard isRefilled else { return }
     }

@@ -48,7 +48,8 @@ indirect enum EtcdOperation: Sendable {
       case 2:
         operation = .put(
           try input.readMessage(wireType) { (nested) throws(WireError) in
-            try PutRequest(decoding: &nested)
+            var fields = nested.extracting(...)
+            return PutRequest(try PutFields(decoding: &fields), in: nested)
           }
         )
       case 3:
@@ -159,7 +160,7 @@ struct TxnRequest: Sendable {
     (success + failure).contains { operation in
       switch operation {
       case .range(let request): !request.countOnly
-      case .put(let request): request.wantsPrevious
+      case .put(let request): request.fields.wantsPrevious
       case .delete(let request): request.wantsPrevious
       case .transaction(let request): request.returnsEntries
       }

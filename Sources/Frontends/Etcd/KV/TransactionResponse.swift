@@ -99,7 +99,9 @@ struct TransactionResponse: Sendable {
       guard case .transaction(let result) = reply else { throw .unexpectedReply }
       return try append(request, result, &turn)
     case .put(let request):
-      writer.append { PutRequest.encode(reply.summary, into: &$0) }
+      if case .written(let result) = reply.summary, let entry = result.previous {
+        writer.append { entry.encodeForEtcd(field: 2, into: &$0) }
+      }
       (previous.key, field) = (request.key, 2)
     case .delete(let request):
       writer.append { DeleteRangeRequest.encode(reply.summary, into: &$0) }

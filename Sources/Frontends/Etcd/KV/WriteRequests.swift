@@ -1,26 +1,24 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 
-/// A decoded etcd `PutRequest` message.
-struct PutRequest: Sendable {
-  var key: [UInt8] = []
-  var value: [UInt8] = []
+/// The fields of an etcd `PutRequest` message, whose key and value are ranges of the message.
+struct PutFields: Sendable {
+  var key = 0..<0
+  var value = 0..<0
   var lease: UInt64 = 0
   var wantsPrevious = false
   var ignoresValue = false
   var ignoresLease = false
+}
 
-  init(key: [UInt8], value: [UInt8], lease: UInt64) {
-    self.key = key
-    self.value = value
-    self.lease = lease
-  }
-
+extension PutFields {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
+    let end = input.count
     while let (fieldNumber, wireType) = try input.readTag() {
       switch fieldNumber {
-      case 1: key = try input.readFieldBytes(wireType)
-      case 2: value = try input.readFieldBytes(wireType)
+      case 1: key = try input.readFieldRange(wireType, end: end)
+      case 2: value = try input.readFieldRange(wireType, end: end)
       case 3: lease = try input.readUnsigned(wireType)
       case 4: wantsPrevious = try input.readUnsigned(wireType) != 0
       case 5: ignoresValue = try input.readUnsigned(wireType) != 0
@@ -30,7 +28,8 @@ struct PutRequest: Sendable {
     }
   }
 
-  var operation: Operation {
+  /// The options of the equivalent native write, if the request is valid.
+  var options: WriteOptions {
     get throws(EtcdError) {
       guard !key.isEmpty else { throw .emptyKey }
       guard !ignoresValue || value.isEmpty else { throw .valueProvided }
@@ -40,17 +39,37 @@ struct PutRequest: Sendable {
       var options = WriteOptions(wantsPrevious: wantsPrevious)
       options.lifetime = ignoresLease ? .keepExisting : lease == 0 ? .unbounded : .lease(lease)
       if ignoresValue || ignoresLease { options.condition = .present }
+      return options
+    }
+  }
+}
+
+/// A decoded etcd `PutRequest` message that owns its key and value.
+struct PutRequest: Sendable {
+  let key: [UInt8]
+  private let value: [UInt8]
+  let fields: PutFields
+
+  init(key: [UInt8], value: [UInt8], lease: UInt64) {
+    self.key = key
+    self.value = value
+    fields = PutFields(key: key.indices, value: value.indices, lease: lease)
+  }
+
+  init(_ fields: PutFields, in message: borrowing Span<UInt8>) {
+    key = message.extracting(fields.key).copied()
+    value = message.extracting(fields.value).copied()
+    self.fields = fields
+  }
+
+  var operation: Operation {
+    get throws(EtcdError) {
+      let options = try fields.options
       // Implement `ignore_value` as an empty append, which keeps the value but updates the lease.
-      return ignoresValue
+      return fields.ignoresValue
         ? .update(Update(key: key, .append([]), options: options))
         : .put(Put(key: key, value: value, options: options))
     }
-  }
-
-  /// Appends the `PutResponse` fields that follow the header.
-  static func encode(_ reply: Reply, into output: inout [UInt8]) {
-    guard case .written(let result) = reply, let previous = result.previous else { return }
-    output.append(message: 2) { previous.encodeForEtcd(into: &$0) }
   }
 }
 
@@ -89,28 +108,33 @@ struct DeleteRangeRequest: Sendable {
   static func encode(_ reply: Reply, into output: inout [UInt8]) {
     guard case .deleted(let deleted) = reply else { return }
     output.append(field: 2, deleted.count)
-    for entry in deleted.previous {
-      output.append(message: 3) { entry.encodeForEtcd(into: &$0) }
-    }
+    for entry in deleted.previous { entry.encodeForEtcd(field: 3, into: &output) }
   }
 }
 
 /// The `Put` and `Compact` RPCs.
 enum WriteCalls {
   static let put = UnaryCall { (message, turn) throws(EtcdError) in
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try PutRequest(decoding: &input)
+    let fields = try EtcdError.decoding(message) { (input) throws(WireError) in
+      try PutFields(decoding: &input)
     }
-    let operation = try request.operation
-    guard !request.wantsPrevious || turn.acquire(.write) else { return }
-    turn.submit(.operation(operation))
+    let options = try fields.options
+    guard !fields.wantsPrevious || turn.acquire(.write) else { return }
+    guard !fields.ignoresValue else {
+      return turn.submit(.operation(try PutRequest(fields, in: message).operation))
+    }
+    let (correlationID, timeout) = (turn.correlationID(0), turn.retryTimeout)
+    turn.output.appendWrite(correlationID: correlationID, retryTimeout: timeout) { body in
+      body.append(CommandKind.put.rawValue)
+      let key = message.extracting(fields.key)
+      Put.encode(key: key, value: message.extracting(fields.value), options, into: &body)
+    }
   } onReply: { (reply, turn) throws(EtcdError) in
-    let reply = try Reply(reply)
-    guard case .written(let result) = reply else { throw .unexpectedReply }
+    guard case .written(let result) = try Reply(reply) else { throw .unexpectedReply }
     let header = turn.header(result.revision)
     turn.respond { output in
       header.encode(into: &output)
-      PutRequest.encode(reply, into: &output)
+      result.previous?.encodeForEtcd(field: 2, into: &output)
     }
   }
 

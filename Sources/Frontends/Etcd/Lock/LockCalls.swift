@@ -84,9 +84,8 @@ struct AcquireCall: EtcdCall {
       if case .renewed([false])? = try? Reply(decodingAll: reply) { throw .sessionExpired }
       return
     }
-    let reply = try Reply(reply)
     if step == Self.grantStep {
-      guard case .leaseGranted(let id, _) = reply, var request = request.take() else {
+      guard case .leaseGranted(let id, _) = try Reply(reply), var request = request.take() else {
         throw .unexpectedReply
       }
       request.lease = id
@@ -174,9 +173,11 @@ struct LeaderCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let reply = try Reply(reply)
-    guard step == Self.lookupStep, var scan = scan.take() else { return }
-    let entries = try scan.handle(reply, &turn.context.budget)
+    guard step == Self.lookupStep, var scan = scan.take() else {
+      _ = try Reply(reply)
+      return
+    }
+    let entries = try scan.handle(reply, &turn.context.budget).map { $0.copied(from: reply) }
     oldest = ([oldest].compactMap(\.self) + entries).min { $0.created < $1.created }
     guard !scan.requestNextPage(&turn, step: Self.lookupStep) else { return self.scan = scan }
     turn.release(.scan)
@@ -206,7 +207,7 @@ struct LeaderCall: EtcdCall {
     let header = turn.header(revision)
     let body: (inout [UInt8]) -> Void = { output in
       header.encode(into: &output)
-      output.append(message: 2) { leader.encodeForEtcd(into: &$0) }
+      leader.encodeForEtcd(field: 2, into: &output)
     }
     if isStreaming { turn.send(body) } else { turn.respond(body) }
   }

@@ -55,26 +55,19 @@ struct LockContender: Sendable {
 
   /// Handles a native reply and returns whether the lock has been acquired.
   mutating func handleReply(
-    _ reply: Reply,
+    _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) -> Progress {
-    switch (Step(rawValue: step), reply) {
+    guard step != Step.listPredecessors.rawValue else {
+      try handlePredecessors(reply, &turn)
+      return .waiting
+    }
+    switch (Step(rawValue: step), try Reply(reply)) {
     case (.createKey, .transaction(let result)):
       createRevision = result.revision
       if case .value(_, let entry?)? = result.results.first { createRevision = entry.created }
       try findPredecessors(&turn)
-    case (.listPredecessors, _):
-      guard var scan = scan.take() else { throw .unexpectedReply }
-      let entries = try scan.handle(reply, &turn.context.budget)
-      predecessor = (entries + [predecessor].compactMap(\.self)).max { $0.created < $1.created }
-      if scan.requestNextPage(&turn, step: Step.listPredecessors.rawValue) {
-        self.scan = scan
-      } else if let predecessor = predecessor.take() {
-        watchForDeletion(of: predecessor.key, after: scan.revision, &turn)
-      } else {
-        turn.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
-      }
     case (.confirm, .value(let revision, let entry)):
       // The lease may have expired during the wait, which deletes the key.
       guard let entry, entry.created == createRevision else {
@@ -96,6 +89,22 @@ struct LockContender: Sendable {
     request.revisionBounds[3] = Int64(clamping: createRevision.etcdRevision - 1)
     scan = try RangeScan(request)
     scan?.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
+  }
+
+  private mutating func handlePredecessors(
+    _ reply: borrowing Span<UInt8>,
+    _ turn: inout EtcdTurn
+  ) throws(EtcdError) {
+    guard var scan = scan.take() else { throw .unexpectedReply }
+    let entries = try scan.handle(reply, &turn.context.budget).map { $0.copied(from: reply) }
+    predecessor = (entries + [predecessor].compactMap(\.self)).max { $0.created < $1.created }
+    if scan.requestNextPage(&turn, step: Step.listPredecessors.rawValue) {
+      self.scan = scan
+    } else if let predecessor = predecessor.take() {
+      watchForDeletion(of: predecessor.key, after: scan.revision, &turn)
+    } else {
+      turn.submit(.get(Get(key: key)), step: Step.confirm.rawValue)
+    }
   }
 
   /// Starts a watch for the deletion of the predecessor's key.

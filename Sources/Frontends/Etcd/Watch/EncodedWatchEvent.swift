@@ -41,17 +41,15 @@ struct EncodedWatchEvent: Sendable {
     for change in changes {
       bytes.append(message: 11) { output in
         output.append(field: 1, change.isRemoval)
-        output.append(message: 2) { entry in
-          if change.isRemoval {
+        if change.isRemoval {
+          output.append(message: 2) { entry in
             entry.append(field: 1, change.entry.key)
             entry.append(field: 3, change.entry.modified.etcdRevision)
-          } else {
-            change.entry.encodeForEtcd(into: &entry)
           }
+        } else {
+          change.entry.encodeForEtcd(field: 2, into: &output)
         }
-        if let previous = change.previous {
-          output.append(message: 3) { previous.encodeForEtcd(into: &$0) }
-        }
+        change.previous?.encodeForEtcd(field: 3, into: &output)
       }
     }
     budget.charge(keys: 2 * changes.count)

@@ -66,8 +66,31 @@ extension [UInt8] {
   /// Appends an integer in little-endian byte order.
   @inlinable
   package mutating func append<Value: FixedWidthInteger>(littleEndian value: Value) {
-    // SAFETY: the pointer doesn't escape the closure.
-    unsafe Swift.withUnsafeBytes(of: value.littleEndian) { unsafe append(contentsOf: $0) }
+    append(addingCapacity: MemoryLayout<Value>.size) { output in
+      // SAFETY: the buffer has the size of the value, and the store needn't be aligned.
+      unsafe output.withUnsafeMutableBufferPointer { buffer, initializedCount in
+        unsafe UnsafeMutableRawBufferPointer(buffer).storeBytes(
+          of: value.littleEndian,
+          as: Value.self
+        )
+        initializedCount = MemoryLayout<Value>.size
+      }
+    }
+  }
+
+  /// Appends `byteCount` zeros and returns their offset.
+  ///
+  /// Overwriting the fields of a header is several times faster than appending each one.
+  @inlinable
+  package mutating func appendZeros(_ byteCount: Int) -> Int {
+    append(addingCapacity: byteCount) { output in
+      // SAFETY: the buffer has `byteCount` bytes, and the pointer doesn't escape the closure.
+      unsafe output.withUnsafeMutableBufferPointer { buffer, initializedCount in
+        unsafe buffer.initialize(repeating: 0)
+        initializedCount = byteCount
+      }
+    }
+    return count - byteCount
   }
 
   /// Appends each integer in little-endian byte order.
@@ -85,24 +108,34 @@ extension [UInt8] {
   @inlinable
   package mutating func append(prefixed bytes: [UInt8]) {
     append(littleEndian: UInt32(bytes.count))
-    append(contentsOf: bytes)
+    append(contentsOf: bytes.span)
   }
 
   /// Appends the bytes of a span.
   @inlinable
   package mutating func append(contentsOf bytes: borrowing Span<UInt8>) {
-    // SAFETY: the pointer doesn't escape the closure.
-    unsafe bytes.withUnsafeBufferPointer { unsafe append(contentsOf: $0) }
+    guard !bytes.isEmpty else { return }
+    append(addingCapacity: bytes.count) { output in
+      // SAFETY: the buffers have the same size, and the pointers don't escape the closures.
+      unsafe output.withUnsafeMutableBufferPointer { buffer, initializedCount in
+        unsafe bytes.withUnsafeBytes {
+          unsafe UnsafeMutableRawBufferPointer(buffer).copyMemory(from: $0)
+        }
+        initializedCount = bytes.count
+      }
+    }
   }
 
   /// Overwrites the bytes at `offset` with a little-endian integer.
   @inlinable
-  package mutating func overwrite<Value: FixedWidthInteger>(
+  package mutating func overwrite<Value: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int,
     littleEndian value: Value
   ) {
-    for index in 0..<MemoryLayout<Value>.size {
-      self[offset + index] = UInt8(truncatingIfNeeded: value >> (8 * index))
+    precondition(offset >= 0 && offset <= count - MemoryLayout<Value>.size, "offset out of bounds")
+    // SAFETY: the precondition keeps the store within the array, and it needn't be aligned.
+    unsafe withUnsafeMutableBytes { bytes in
+      unsafe bytes.storeBytes(of: value.littleEndian, toByteOffset: offset, as: Value.self)
     }
   }
 }

@@ -42,15 +42,5 @@ package struct Instant: Hashable, Comparable, Sendable {
 extension Duration {
   /// The duration in nanoseconds, clamped to the range of `UInt64`.
   @inlinable
-  package var wholeNanoseconds: UInt64 {
-    guard self > .zero else { return 0 }
-    // Check the range first, because `components` traps if the seconds don't fit in `Int64`.
-    guard self < Duration(secondsComponent: 18_446_744_074, attosecondsComponent: 0) else {
-      return .max
-    }
-    let (seconds, attoseconds) = components
-    let fraction = UInt64(attoseconds / 1_000_000_000)
-    let (sum, overflow) = (UInt64(seconds) * 1_000_000_000).addingReportingOverflow(fraction)
-    return overflow ? .max : sum
-  }
+  package var wholeNanoseconds: UInt64 { UInt64(clamping: attoseconds / 1_000_000_000) }
 }

@@ -79,6 +79,7 @@ static inline int roost_crc32c_available(void) { return __builtin_cpu_supports("
 __attribute__((target("sse4.2"))) static inline uint32_t roost_crc32c_update(
     uint32_t crc, const uint8_t *bytes, size_t count) {
   uint64_t state = crc;
+#pragma clang loop unroll_count(8)
   while (count >= 8) {
     uint64_t word;
     memcpy(&word, bytes, 8);

@@ -39,6 +39,9 @@ void roost_retain_freed_memory(size_t byte_count);
 /// Returns unused heap memory to the operating system, if the allocator supports it.
 void roost_release_free_memory(void);
 
+/// Pauses or resumes the use of the huge pages that `roost_retain_freed_memory` requested.
+void roost_pause_huge_pages(int is_paused);
+
 /// Incrementally truncates an unlinked file unless it's open elsewhere. `file` must be writable.
 void roost_free_file(int file);
 

@@ -20,4 +20,11 @@ package enum Memory {
   /// Returns unused heap memory to the operating system, which is useful after a large
   /// deallocation.
   package static func releaseFreeMemory() { roost_release_free_memory() }
+
+  /// Pauses or resumes the use of huge pages, if ``retainFreedMemory()`` requested them.
+  ///
+  /// The kernel assembles huge pages in the background, which refills memory that was released.
+  package static func setHugePagesPaused(_ isPaused: Bool) {
+    roost_pause_huge_pages(isPaused ? 1 : 0)
+  }
 }

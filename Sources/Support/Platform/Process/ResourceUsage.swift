@@ -3,10 +3,15 @@ import RoostLibc
 /// Inexpensive queries for the current process's resource usage and limits.
 package enum ResourceUsage {
   /// The total CPU time used by all threads, in nanoseconds.
-  package static var cpuNanoseconds: UInt64 {
+  package static var cpuNanoseconds: UInt64 { nanoseconds(of: CLOCK_PROCESS_CPUTIME_ID) }
+
+  /// The CPU time used by the calling thread, in nanoseconds.
+  package static var threadCPUNanoseconds: UInt64 { nanoseconds(of: CLOCK_THREAD_CPUTIME_ID) }
+
+  private static func nanoseconds(of clock: clockid_t) -> UInt64 {
     var time = timespec()
     // SAFETY: `clock_gettime` writes only to `time`.
-    guard unsafe clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &time) == 0 else { return 0 }
+    guard unsafe clock_gettime(clock, &time) == 0 else { return 0 }
     return UInt64(time.tv_sec) * 1_000_000_000 + UInt64(time.tv_nsec)
   }
 

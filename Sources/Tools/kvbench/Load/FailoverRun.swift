@@ -1,7 +1,7 @@
 import RoostPlatform
 import Glibc
 
-/// Measures the time from killing the leader until a new write succeeds.
+/// Measures the time from killing or freezing the leader until a new write succeeds.
 ///
 /// A write is attempted on each surviving node every 5 ms. Only writes started after the kill
 /// count.
@@ -19,7 +19,8 @@ struct FailoverRun {
       }
       var survivors = options
       survivors.endpoints = cluster.addresses.filter { $0 != leader }
-      times.append(try measure(survivors) { cluster.kill(leaderIndex + 1) })
+      times.append(try measure(survivors, leader: cluster.processes[leaderIndex]))
+      cluster.kill(leaderIndex + 1)
       try cluster.start(leaderIndex + 1)
       var probeOptions = options
       probeOptions.endpoints = [leader]
@@ -29,18 +30,18 @@ struct FailoverRun {
     return [report(times)]
   }
 
-  /// Kills the first process of an externally managed cluster without restarting it.
+  /// Kills or freezes the first process of an external cluster without restarting it.
   private func killOnce() throws(LoadError) -> JSONLine {
     guard let process = options.processes.first, options.endpoints.count > 1 else {
       throw LoadError("failover requires --endpoints and --pids, with the leader first in both")
     }
     var survivors = options
     survivors.endpoints.removeFirst()
-    return report([try measure(survivors) { _ = Glibc.kill(process, SIGKILL) }])
+    return report([try measure(survivors, leader: process)])
   }
 
   /// Returns the time from the kill to the first successful write, in milliseconds.
-  private func measure(_ options: LoadOptions, _ kill: () -> Void) throws(LoadError) -> Double {
+  private func measure(_ options: LoadOptions, leader: Int32) throws(LoadError) -> Double {
     var prober = try WriteProber(options, interval: .milliseconds(5))
     defer { prober.close() }
     // Warm up so that connections are established.
@@ -50,7 +51,7 @@ struct FailoverRun {
     guard prober.successCount > 0 else {
       throw LoadError("no write succeeded during warm-up: \(prober.lastError)")
     }
-    kill()
+    _ = Glibc.kill(leader, options.freezesLeader ? SIGSTOP : SIGKILL)
     let killTime = SystemClock.monotonicNanoseconds()
     guard let end = try prober.run(since: killTime, until: killTime + 60_000_000_000) else {
       throw LoadError("no write succeeded within 60 s: \(prober.lastError)")

@@ -45,6 +45,7 @@ extension LoadOptions {
       Self.count("watchers", 1...100_000, watchers, "Watchers in 'watch'"),
       Self.count("leases", 1...1_000_000, leases, "Leases in 'lease'"),
       Self.count("kills", 1...1000, kills, "Leader kills in 'failover'"),
+      Option("freeze", help: "Stop the leader in 'failover', which leaves its connections open"),
       Option("no-fill", help: "Assume that the keys already exist"),
     ]
   }
@@ -110,6 +111,7 @@ extension LoadOptions {
     seconds = try arguments.decimal("seconds")
     warmUp = try arguments.decimal("warmup")
     if arguments.has("rate") { rate = try arguments.decimal("rate") }
+    freezesLeader = arguments.flag("freeze")
     prefillsKeys = !arguments.flag("no-fill")
     connectsToAllNodes = arguments.flag("spread")
     isQuiet = arguments.flag("quiet")

@@ -43,6 +43,8 @@ struct LoadOptions: Sendable {
   var watchers = 1000
   var leases = 10_000
   var kills = 10
+  /// Whether the failover workload stops the leader instead of killing it.
+  var freezesLeader = false
   /// The number of Redis replicas that must acknowledge each write.
   var replicas = 0
   /// Whether to connect to all nodes instead of only the leader.

@@ -48,10 +48,13 @@ package enum InjectedBug: Equatable, Sendable {
     return injected(plan.bug, in: state)
   }
 
-  /// Returns `settings` with `bug` injected if it is a journal bug.
-  static func settings(_ bug: InjectedBug?, _ settings: JournalSettings) -> JournalSettings {
+  /// Returns the plan's journal settings, with its bug injected if it is a journal bug.
+  static func journalSettings(_ plan: SimulationPlan) -> JournalSettings {
+    var settings = plan.journal
+    // A run lasts about a minute, and should include several passes.
+    settings.scrubInterval = .seconds(10)
     #if INJECTED_BUGS
-    if case .journal(let bug) = bug { return settings.injecting(bug) }
+    if case .journal(let bug) = plan.bug { return settings.injecting(bug) }
     #endif
     return settings
   }
@@ -116,6 +119,8 @@ package enum DriverBug: String, CaseIterable, Sendable {
   case forwardedRepliesDropped
   /// Doesn't reconnect after losing a peer connection.
   case peerNotReconnected
+  /// Doesn't tell storage that the disk has completions.
+  case diskSignalIgnored
 }
 
 /// Bugs that can be injected into a client.

@@ -44,6 +44,16 @@ extension SimulatedCluster {
     checkClientAssumptions()
   }
 
+  /// Checks that the maintenance and the storage poll that aren't due would have nothing to do.
+  func checkWakeups(_ node: SimulatedNode, _ process: NodeProcess) {
+    if process.withReplica({ $0.hasMissedMaintenance }) {
+      reportViolation("missed wakeup", "node \(node.id) needs maintenance that isn't scheduled")
+    }
+    if !process.storage.needsPoll, (try? process.storage.takeResults())?.isEmpty != true {
+      reportViolation("missed wakeup", "node \(node.id) has storage results that it won't poll")
+    }
+  }
+
   // MARK: Liveness
 
   /// Whether no calls are in flight and every node and watch has caught up.

@@ -40,7 +40,7 @@ extension SimulatedCluster {
         on: node.disk,
         as: JournalIdentity(cluster: clusterID, node: node.id),
         incarnation: incarnationForNewJournal(of: node),
-        settings: InjectedBug.settings(plan.bug, plan.journal),
+        settings: InjectedBug.journalSettings(plan),
         wasMoved: plan.bug == .driver(.copyTreatedAsMove)
       )
       if node.startupPowerLoss != nil {

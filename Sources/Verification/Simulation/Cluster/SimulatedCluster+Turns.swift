@@ -55,6 +55,9 @@ extension SimulatedCluster {
   private func runTurn(_ localTime: Instant, _ node: SimulatedNode, _ process: NodeProcess) -> Bool
   {
     process.server.beginTurn(now: localTime)
+    if node.disk.hasCompletions, plan.bug != .driver(.diskSignalIgnored) {
+      process.storage.diskDidSignal()
+    }
     let events = process.pendingEvents
     process.pendingEvents.removeAll(keepingCapacity: true)
     for event in events { handleEvent(event, node, process) }
@@ -65,6 +68,7 @@ extension SimulatedCluster {
     }
     checkTurn(node, process)
     checkMemory(node, process)
+    checkWakeups(node, process)
     let (work, limit) = process.withServer { ($0.turnWork, $0.maxTurnWork) }
     if work > limit {
       reportViolation(
@@ -125,7 +129,7 @@ extension SimulatedCluster {
       close(connection, at: node.index)
     case .store(let request): store(request, node, process)
     case .restore(let step, let identity): perform(step, for: identity, node, process)
-    case .pollStorage: return pollStorage(node, process)
+    case .pollStorage: if process.storage.needsPoll { return pollStorage(node, process) }
     case .log(let line): trace("node \(node.id)", line.text)
     case .inspect(let id):
       let count = process.connections[id.token]?.outgoing(at: node.index).pendingByteCount ?? 0
@@ -325,6 +329,8 @@ extension SimulatedCluster {
     default: break
     }
     process.storage.perform(InjectedBug.apply(plan.bug, to: request))
+    // An injected bug can complete a write before the disk does.
+    if case .journal = plan.bug { process.storage.diskDidSignal() }
   }
 
   private func pollStorage(_ node: SimulatedNode, _ process: NodeProcess) -> Bool {

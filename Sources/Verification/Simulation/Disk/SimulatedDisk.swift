@@ -169,6 +169,9 @@ package final class SimulatedDisk: Disk {
     start(id, .write(name, offset: offset, bytes: bytes), latency.write)
   }
 
+  /// Whether the notification descriptor of a real disk would be readable.
+  var hasCompletions: Bool { !completions.isEmpty }
+
   package func takeCompletions() -> [DiskCompletion] {
     defer { completions.removeAll() }
     return completions

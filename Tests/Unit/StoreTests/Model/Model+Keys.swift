@@ -490,9 +490,9 @@ extension Model {
   /// The time at which an idle cluster compacts its history, or `nil` if it can keep all of it.
   var historyDeadline: UInt64? {
     guard !isHistoryOverLimit else { return time }
-    guard let oldest = log[discardedCount...].first,
-      revision - oldest.revision >= limits.historyRevisions
-    else { return nil }
+    guard let oldest = log[discardedCount...].first else { return nil }
+    guard oldest.revision > oldestRevision else { return time + 10_000_000 }
+    guard revision - oldest.revision >= limits.historyRevisions else { return nil }
     return oldest.time + limits.historyAge + max(limits.historyAge / 16, 1_000_000_000)
   }
 
