@@ -161,6 +161,7 @@ def many_watches(target):
 def reconnecting_clients(target):
     """Starts 10,000 TLS handshakes at once, and logs in on each connection."""
     selector, sockets = selectors.DefaultSelector(), []
+    poll_times = collections.deque([time.monotonic()], maxlen=3)
 
     def advance(client):
         with contextlib.suppress(ssl.SSLWantReadError):
@@ -171,18 +172,35 @@ def reconnecting_clients(target):
             assert client.recv(100) == b"+OK\r\n", "a login failed"
             selector.unregister(client)
 
-    for _ in range(10_000):
+    def connect():
         sockets.append(target.connect_tls(do_handshake_on_connect=False))
         sockets[-1].setblocking(False)
         selector.register(sockets[-1], selectors.EVENT_READ)
         advance(sockets[-1])
-        for key, _ in selector.select(0) if len(sockets) % 200 == 0 else []:
-            advance(key.fileobj)
-    while selector.get_map():
-        events = selector.select(60)
-        assert events, f"{len(selector.get_map())} clients are still waiting"
+
+    def poll(timeout):
+        events = selector.select(timeout)
+        poll_times.append(time.monotonic())
         for key, _ in events:
-            advance(key.fileobj)
+            try:
+                advance(key.fileobj)
+            except (AssertionError, OSError):
+                # One process does the cryptography of all clients. If it left this one unattended
+                # for most of the handshake timeout, the node was right to close the connection.
+                if time.monotonic() - poll_times[0] < 4:
+                    raise
+                selector.unregister(key.fileobj)
+                key.fileobj.close()
+                connect()
+        return events
+
+    for number in range(10_000):
+        connect()
+        if number % 200 == 0:
+            poll(0)
+    while selector.get_map():
+        assert poll(60), f"{len(selector.get_map())} clients are still waiting"
+    print(f"  {len(sockets) - 10_000} clients were too slow and connected again")
 
 
 def measure(load, memory_mib):

@@ -31,6 +31,7 @@ package struct CodecTestServer {
   package var spareByteCount = 1 << 30
   package var isInputBacklogged = false
   package var maxWatches = Int.max
+  package var freeStateByteCount = Int.max
   package var isEncrypted = false
   /// The amount by which the codec's estimate of the cluster time is too low.
   package var clusterTimeLag = Duration.zero
@@ -147,6 +148,7 @@ package struct CodecTestServer {
       random: random
     )
     context.shared = shared
+    context.freeStateByteCount = freeStateByteCount
     context.callStatistics = callStatistics
     context.budget = WorkBudget(limit: 1 << 18)
     context.gate.connection = gate

@@ -124,6 +124,15 @@ import Testing
     #expect(byteCount - client.server.codec.retainedByteCount > 45_000)
   }
 
+  @Test mutating func rejectsWatchInsteadOfGrowingTableBeyondShare() {
+    client.server.freeStateByteCount = 8000
+    let id = watch(Self.range)
+    for _ in 0..<99 { client.send(field(1, Self.range), on: id) }
+    settle()
+    let acceptedCount = client[id].messages.count { $0.bytes[6] == nil }
+    #expect(client[id].messages.count == 100 && (20..<60).contains(acceptedCount))
+  }
+
   @Test mutating func rejectedWatchLeavesStreamOpen() {
     client.server.maxWatches = 20
     let id = watch(

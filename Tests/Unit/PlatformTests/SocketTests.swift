@@ -2,7 +2,7 @@ import RoostPlatform
 import Foundation
 import Testing
 
-/// Tests listening on a Unix socket path that already exists.
+/// Tests listening on a Unix socket path that already exists, and the options of sockets.
 @Suite struct SocketTests {
   private static func withPath(_ body: (String, SocketAddress) throws -> Void) throws {
     // Keep the path short enough to fit in `sun_path`.
@@ -45,4 +45,21 @@ import Testing
       #expect(FileManager.default.fileExists(atPath: path))
     }
   }
+
+  #if os(Linux)
+  @Test func kernelBuffersLittleForClientThatDoesNotRead() throws {
+    let listener = try Socket.listening(at: try #require(SocketAddress("127.0.0.1:0")))
+    let port = try listener.localPort()
+    let client = try Socket.connecting(to: try #require(SocketAddress("127.0.0.1:\(port)")))
+    var byteCount = 0
+    while byteCount == 0 {
+      guard let server = try listener.accept() else { continue }
+      let bytes = [UInt8](repeating: 0, count: 1 << 20)
+      for _ in 0..<8 { byteCount += try server.send(bytes, from: 0) }
+    }
+    // This includes the client's receive buffer.
+    #expect(byteCount < 1 << 20)
+    _ = consume client
+  }
+  #endif
 }

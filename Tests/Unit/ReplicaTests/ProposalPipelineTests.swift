@@ -9,8 +9,8 @@ import Testing
   private var pipeline = ProposalPipeline()
   private let waiter = Waiter.client(ClientTicket(connection: 1, correlationID: 1))
 
-  private mutating func add(_ request: [UInt8]) {
-    pipeline.add(RequestHeader(request.span), request.span, of: .none, from: waiter)
+  private mutating func add(_ request: [UInt8], by user: UInt64 = 0) {
+    pipeline.add(RequestHeader(request.span), request.span, of: .init(user: user), from: waiter)
   }
 
   private mutating func propose(at index: UInt64, byteCount: Int = 1) {
@@ -34,7 +34,7 @@ import Testing
 
   @Test mutating func proposesRenewalAheadOfFullBacklog() {
     let large = [UInt8](repeating: 0, count: 1 << 20)
-    while pipeline.batch.hasCapacity(for: RequestHeader(large.span), large.span, of: .none) {
+    while pipeline.batch.hasCapacity(for: RequestHeader(large.span), large.span, of: 0) {
       add(large)
     }
     let renewal = Request(.node, .renewLeases([1])).encoded()
@@ -49,13 +49,28 @@ import Testing
   @Test mutating func oneSenderCannotFillRenewalQueue() throws {
     let flood = Request(.node, .renewLeases(Array(repeating: 1, count: 2000))).encoded()
     for _ in 0..<1000 { add(flood) }
-    let (renewal, user) = (Request(.node, .renewLeases([2])).encoded(), Credential(token: "app"))
-    pipeline.add(RequestHeader(renewal.span), renewal.span, of: user, from: waiter)
+    let renewal = Request(.node, .renewLeases([2])).encoded()
+    add(renewal, by: 1)
     let chunks = pipeline.takeBatch().chunks
     #expect(try #require(chunks.first).bytes.suffix(8) == renewal.suffix(8))
     // The rest of the flood waits until this part has been applied.
     for chunk in chunks { pipeline.didPropose(chunk, at: LogPosition(term: Term(1), index: .zero)) }
     #expect(pipeline.hasBatch && !pipeline.hasProposableRequests)
+  }
+
+  @Test(arguments: [0, 1 << 20])
+  mutating func usersTakeTurnsInBacklog(valueSize: Int) {
+    let put = Put(key: [1], value: Array(repeating: 0, count: valueSize))
+    let operation: Operation = valueSize > 0 ? .put(put) : .deleteRange(DeleteRange(.all))
+    let request = Request(.node, .operation(operation)).encoded()
+    func hasCapacity(_ user: UInt64) -> Bool {
+      pipeline.batch.hasCapacity(for: RequestHeader(request.span), request.span, of: user)
+    }
+    while hasCapacity(1) { add(request, by: 1) }
+    #expect(hasCapacity(2))
+    add(request, by: 2)
+    let users = pipeline.takeBatch().chunks.map(\.user)
+    #expect(users.prefix(3) == [1, 1, 2])
   }
 
   @Test mutating func limitsUnappliedWorkSoThatRenewalsAreNotDelayed() throws {

@@ -61,6 +61,24 @@ import Testing
     .put(Put(key: [key], value: value))
   }
 
+  @Test func userWithManyWatchesDoesNotHoldUpAnotherUsersEvents() throws {
+    var fixture = try Fixture()
+    fixture.driver = try Driver.withAuthEnabled()
+    fixture.credential = try fixture.driver.setUser("anna", ["admin"])
+    for watchID in UInt64(1)...500 { try fixture.watch(watchID, on: watchID) }
+    fixture.credential = .admin
+    try fixture.watch(0, on: 0)
+    let values = (UInt8(0)..<100).map { [$0] }
+    for value in values {
+      _ = try fixture.driver.applyOneShot(.operation(put(1, value)), as: .admin)
+    }
+    var eventCount = 0
+    while fixture.values(0) != values { eventCount += try fixture.advance(steps: 1000) }
+    #expect(eventCount < 5000, "the other watches have 50,000 changes to receive")
+    while fixture.table.hasWork { _ = try fixture.advance(steps: 1000) }
+    #expect((1...500).allSatisfy { fixture.values($0) == values })
+  }
+
   // Invariants: G5, G13.
   @Test func notifiesManyWatchersIncrementally() throws {
     var fixture = try Fixture()

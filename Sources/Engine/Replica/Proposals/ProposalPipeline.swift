@@ -66,11 +66,11 @@ package struct ProposalPipeline: Sendable {
   mutating func add(
     _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
-    of credential: Credential,
+    of sender: OpenBatch.Sender,
     from waiter: Waiter
   ) {
     let maxWork = unappliedWorkTarget * discount / 4
-    batch.add(header, request, of: credential, from: waiter, maxWork: maxWork)
+    batch.add(header, request, of: sender, from: waiter, maxWork: maxWork)
   }
 
   /// Returns whether this node's disk is keeping up well enough to propose another batch.
@@ -201,13 +201,29 @@ package struct ProposalPipeline: Sendable {
 }
 
 /// The requests received since the last proposal, split into one chunk per log entry.
+///
+/// During a backlog, users take turns: each has at most one chunk per *round*, and the chunks are
+/// sorted by round. A user's own requests stay in order.
 package struct OpenBatch: Sendable {
+  /// The origin of a request.
+  struct Sender {
+    /// The credential to attach, or `.none` if the request already embeds one.
+    var credential = Credential.none
+    /// The user's ID, or 0 if there is no user or auth is disabled.
+    var user: UInt64 = 0
+  }
+
   /// The payload of one entry and the waiters for its requests.
   struct Chunk: Sendable {
     var bytes: [UInt8] = []
     var waiters: [Waiter] = []
     var worstCaseWork = 0
+    var user: UInt64 = 0
+    var round = 0
   }
+
+  /// The maximum number of chunks per user, which bounds the cost of searching the backlog.
+  private static let maxUserChunkCount = 1024
 
   /// The maximum size of a chunk that contains more than one request.
   ///
@@ -224,7 +240,7 @@ package struct OpenBatch: Sendable {
   /// The renewals that arrived during a backlog, which are proposed ahead of it.
   private var renewals = Chunk()
   /// The size of the renewals that have skipped the backlog since it last advanced.
-  private var skipped = (byteCount: 0, bySender: [Credential: Int]())
+  private var skipped = (byteCount: 0, byUser: [UInt64: Int]())
   private(set) var byteCount = 0
   /// The upper bound on the work to apply ``chunks``.
   private(set) var worstCaseWork = 0
@@ -243,54 +259,69 @@ package struct OpenBatch: Sendable {
   func hasCapacity(
     for header: RequestHeader,
     _ request: borrowing Span<UInt8>,
-    of credential: Credential
+    of user: UInt64
   ) -> Bool {
-    isEmpty || byteCount + 4 + Request.credentialByteCount + request.count <= maxByteCount
-      || isUrgent(header, from: Request.credential(in: request) ?? credential)
+    let freeByteCount = maxByteCount - byteCount - (4 + Request.credentialByteCount + request.count)
+    return isEmpty || freeByteCount >= 0 && (user == 0 || isWithinShare(user))
+      || isUrgent(header, from: user)
+  }
+
+  /// Returns whether a user has less than three quarters of the space that the others have left.
+  private func isWithinShare(_ user: UInt64) -> Bool {
+    guard byteCount > maxByteCount / 2 || chunks.count >= Self.maxUserChunkCount else {
+      return true
+    }
+    var (ownByteCount, ownChunkCount) = (0, 0)
+    for index in chunks.indices where chunks[index].user == user {
+      ownByteCount += chunks[index].bytes.count
+      ownChunkCount += 1
+    }
+    return ownByteCount < 3 * (maxByteCount - byteCount) && ownChunkCount < Self.maxUserChunkCount
   }
 
   /// Returns whether a request may skip the backlog.
   ///
-  /// Anyone can send renewals, so a sender gets only three quarters of the space that others left.
-  private func isUrgent(_ header: RequestHeader, from sender: Credential) -> Bool {
+  /// Anyone can send renewals, so a user gets only three quarters of the space that others left.
+  private func isUrgent(_ header: RequestHeader, from user: UInt64) -> Bool {
     (byteCount > LogEntry.payloadLimit || worstCaseWork > 2 * WorkBudget.maxAtomicCost)
       && header.isSmallRenewal
-      && skipped.bySender[sender] ?? 0 < 3 * (LogEntry.payloadLimit / 4 - skipped.byteCount)
+      && skipped.byUser[user] ?? 0 < 3 * (LogEntry.payloadLimit / 4 - skipped.byteCount)
   }
 
-  /// Appends a request to the batch.
-  ///
-  /// Pass `.none` for `credential` if the request already embeds one. `maxWork` limits the
-  /// worst-case work of a chunk.
+  /// Adds a request to the batch, in a chunk whose worst-case work is at most `maxWork`.
   mutating func add(
     _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
-    of credential: Credential,
+    of sender: Sender,
     from waiter: Waiter,
     maxWork: Int
   ) {
+    let (credential, user, work) = (sender.credential, sender.user, header.worstCaseWork)
     let encodedSize = 4 + request.count + (credential == .none ? 0 : Request.credentialByteCount)
     defer { byteCount += encodedSize }
-    if header.isSmallRenewal, case let sender = Request.credential(in: request) ?? credential,
-      isUrgent(header, from: sender)
-    {
+    if isUrgent(header, from: user) {
       skipped.byteCount += encodedSize
-      skipped.bySender[sender, default: 0] += encodedSize
-      renewals.worstCaseWork += header.worstCaseWork
+      skipped.byUser[user, default: 0] += encodedSize
+      renewals.worstCaseWork += work
       return renewals.add(request, of: credential, from: waiter)
     }
-    let work = header.worstCaseWork
-    if chunks.isEmpty {
-      chunks.append(Chunk())
-    } else if chunks[chunks.count - 1].bytes.count + encodedSize > maxChunkByteCount {
-      chunks.append(Chunk())
-      // If the previous chunk filled up, this one probably will too.
-      chunks[chunks.count - 1].bytes.reserveCapacity(maxChunkByteCount)
-    } else if work > 0, chunks[chunks.count - 1].worstCaseWork + work > maxWork {
-      chunks.append(Chunk())
+    if chunks.isEmpty { chunks.append(Chunk(user: user)) }
+    // All users share the first chunk, so that a batch without a backlog takes one entry.
+    var index = chunks.count - 1
+    while index > 0, chunks[index].user != user { index -= 1 }
+    let isFull = chunks[index].bytes.count + encodedSize > maxChunkByteCount
+    if !chunks[index].bytes.isEmpty,
+      isFull || work > 0 && chunks[index].worstCaseWork + work > maxWork
+    {
+      let round = chunks[index].round + 1
+      let isStreaming = isFull && chunks[index].user == user
+      while index < chunks.count, chunks[index].round <= round { index += 1 }
+      chunks.insert(Chunk(user: user, round: round), at: index)
+      // If the user's previous chunk filled up, this one probably will too.
+      if isStreaming { chunks[index].bytes.reserveCapacity(maxChunkByteCount) }
     }
-    chunks[chunks.count - 1].add(request, of: credential, from: waiter)
-    chunks[chunks.count - 1].worstCaseWork += work
+    chunks[index].add(request, of: credential, from: waiter)
+    chunks[index].worstCaseWork += work
     worstCaseWork += work
   }
 

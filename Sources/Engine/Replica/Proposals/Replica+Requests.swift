@@ -186,12 +186,16 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     let header = RequestHeader(bytes)
-    if let failure = admit(header, bytes, of: credential) {
+    var sender = OpenBatch.Sender(credential: credential)
+    if state.isAuthEnabled {
+      sender.user = state.userID(of: Request.credential(in: bytes) ?? credential)
+    }
+    if let failure = admit(header, bytes, of: sender.user) {
       respond(waiter, failure, into: &effects)
     } else if features.level.machine > 0 {
-      validateAndAdd(header, bytes, of: credential, from: waiter, into: &effects)
+      validateAndAdd(header, bytes, of: sender, from: waiter, into: &effects)
     } else {
-      proposals.add(header, bytes, of: credential, from: waiter)
+      proposals.add(header, bytes, of: sender, from: waiter)
     }
   }
 
@@ -199,14 +203,14 @@ extension Replica {
   private func admit(
     _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
-    of credential: Credential
+    of user: UInt64
   ) -> Failure? {
     if isHalted { return Failure(.halted) }
     if let failure = featureLevelError(for: header, request) { return failure }
     if let failure = memoryError(for: header, request) { return failure }
     if let failure = diskSpaceError(for: header, request) { return failure }
     // A full batch is waiting for the disk, so apply backpressure.
-    return proposals.batch.hasCapacity(for: header, request, of: credential) ? nil : Failure(.busy)
+    return proposals.batch.hasCapacity(for: header, request, of: user) ? nil : Failure(.busy)
   }
 
   /// Adds a request to the batch, marking an application command as rejected if it is invalid.
@@ -216,7 +220,7 @@ extension Replica {
   private mutating func validateAndAdd(
     _ header: RequestHeader,
     _ request: borrowing Span<UInt8>,
-    of credential: Credential,
+    of sender: OpenBatch.Sender,
     from waiter: Waiter,
     into effects: inout ReplicaEffects
   ) {
@@ -224,24 +228,23 @@ extension Replica {
     guard header.kind == .machine, let offset = header.commandOffset,
       var command = MachineCommand(inRequest: request)
     else {
-      return proposals.add(header, request, of: credential, from: waiter)
+      return proposals.add(header, request, of: sender, from: waiter)
     }
     // Never run the application's decoder for a caller without permission. Applying the entry
     // reports the permission error, unless a pending change grants the permission first.
-    if state.authorizationError(of: .machine, by: Request.credential(in: request) ?? credential)
-      != nil
-    {
+    let credential = Request.credential(in: request) ?? sender.credential
+    if state.authorizationError(of: .machine, by: credential) != nil {
       guard consensus.isEstablished, !proposals.hasAuthChange(after: applied) else {
         return respond(waiter, Failure(.busy), into: &effects)
       }
     } else if let version = try? state.machine?.validate(command), version <= state.level.machine {
       // The version above comes from decoding the command, because the version that the client
       // declared may be wrong.
-      return proposals.add(header, request, of: credential, from: waiter)
+      return proposals.add(header, request, of: sender, from: waiter)
     }
     command.isRejected = true
     let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
-    proposals.add(header, rejected.span, of: credential, from: waiter)
+    proposals.add(header, rejected.span, of: sender, from: waiter)
   }
 
   /// Whether this node knows a leader and has no failure hint for it.

@@ -20,6 +20,8 @@ extension WatchTable {
     var matchedPositions: [UInt64] = []
     /// The number of ``matches`` that have been processed.
     var notifiedCount = 0
+    /// The same number for each user, counted only while other users may be waiting.
+    var notifiedCountsByUser: [UInt64: Int] = [:]
     /// The position of the change at which matching resumes.
     var scanPosition: UInt64
     var indexCursor: RangeIndex.Position?
@@ -142,7 +144,8 @@ extension WatchTable {
       steps -= 1
       // Skip groups that were removed after matching, even if their ID has been reused.
       guard var group = groups.takePending(groupID) else { continue }
-      if matchRange == nil, current.positions.count > maxChangesPerRevision {
+      let isTooLarge = matchRange == nil && current.positions.count > maxChangesPerRevision
+      if isTooLarge || !charge(group, to: &current, state) {
         steps -= 6 + group.members.count
         groups.putBack(group, as: groupID)
         unsyncGroup(groupID)
@@ -173,6 +176,22 @@ extension WatchTable {
     cachedBody = CachedEventBody()
     round = current
     return current.notifiedCount == current.matches.count
+  }
+
+  /// Counts a group toward its user's share of a round, and returns whether it is within it.
+  ///
+  /// Later changes wait for the round, so the share shrinks as more of them wait. The other groups
+  /// move to replay, which sends many revisions in one event and holds up no synced watcher.
+  private func charge(_ group: WatchGroup, to round: inout Round, _ state: ReplicatedState) -> Bool
+  {
+    guard watchCountsByUser.count > 1 else { return true }
+    let waitingCount = Int(state.keyspace.changes.nextPosition - round.positions.upperBound)
+    let waitingRounds = waitingCount / round.positions.count
+    // Moving a group costs about as much as notifying it eight times.
+    guard waitingRounds > 8, let user = watchers[group.members[0].slot]?.user else { return true }
+    let count = round.notifiedCountsByUser[user, default: 0]
+    round.notifiedCountsByUser[user] = count + 1
+    return count * waitingRounds < 32 * matchLimit
   }
 
   private enum Outcome {

@@ -107,7 +107,7 @@ package struct WatchTable: Sendable {
   /// The groups of synced watchers.
   var groups = WatchGroupTable()
   /// The number of watches, keyed by user ID.
-  private var watchCountsByUser: [UInt64: Int] = [:]
+  private(set) var watchCountsByUser: [UInt64: Int] = [:]
   /// The state of each connection that has started a watch, keyed by connection ID.
   var connections: [UInt64: ConnectionState] = [:]
   /// A round-robin queue of the connections that are ready for replay.

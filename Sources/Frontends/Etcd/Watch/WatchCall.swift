@@ -18,6 +18,7 @@ struct WatchCall: EtcdCall {
   /// The maximum number of unanswered progress requests, beyond which they are merged.
   private static let maxProgressRequests = 256
   private static let progressRetryDelay = Duration.milliseconds(100)
+  private static let tooManyWatches = "roost: too many watches for this connection, user, or node"
   private static let progressStep = RevisionWriter.step + 1
 
   /// A revision of which only some fragments have arrived.
@@ -101,11 +102,10 @@ struct WatchCall: EtcdCall {
 
   var isWritingMessage: Bool { writer != nil }
 
-  var retainedByteCount: Int {
-    // A dictionary has a third more buckets than its capacity.
-    boundsByteCount + watches.capacity * (MemoryLayout<Watch>.stride + 16) / 3 * 4
-      + 32 * pendingSteps.capacity
-  }
+  var retainedByteCount: Int { boundsByteCount + tableByteCount + 32 * pendingSteps.capacity }
+
+  /// The memory of the dictionaries of watches, which have a third more buckets than capacity.
+  private var tableByteCount: Int { watches.capacity * (MemoryLayout<Watch>.stride + 16) / 3 * 4 }
 
   // MARK: Client requests
 
@@ -212,6 +212,11 @@ struct WatchCall: EtcdCall {
     }
     guard let range = keys.range else {
       return reject(because: "mvcc: watcher range is empty", &turn)
+    }
+    // A full table doubles, and wouldn't shrink again if the server then rejected the watch.
+    guard watches.count < watches.capacity || tableByteCount <= turn.context.freeStateByteCount
+    else {
+      return reject(because: Self.tooManyWatches, &turn)
     }
     while createRequest.id == 0, internalIDs[nextID] != nil { nextID += 1 }
     let id = createRequest.id == 0 ? nextID : createRequest.id
@@ -342,7 +347,7 @@ struct WatchCall: EtcdCall {
       if watches[internalID]?.options.id == 0, nextID == id + 1 { nextID = id }
       reject(because: "rpc error: code = PermissionDenied desc = \(error.message)", &turn)
     } else if failure.code == .limitReached || failure.code == .quotaExceeded {
-      reject(id, because: "roost: too many watches for this connection, user, or node", &turn)
+      reject(id, because: Self.tooManyWatches, &turn)
     } else {
       guard error == .tooManyRequests else { throw error }
       reject(id, because: error.message, &turn)

@@ -42,7 +42,17 @@ enum TransactionEndpoint {
   private static func steps(_ name: String, in value: JSON) throws(HTTPError) -> [JSON] {
     switch value[name] {
     case nil: return []
-    case .array(let steps): return steps
+    case .array(let steps):
+      // Don't spend time on steps that can't be valid.
+      let limit = CommandLimits.maxTransactionSize
+      guard steps.count <= limit + (name == "if" ? TransactionSize.freeLockChecks : 0) else {
+        let kind = name == "if" ? "comparisons" : "operations"
+        throw HTTPError(
+          .badRequest,
+          "transaction has \(steps.count) \(kind); the limit is \(limit)"
+        )
+      }
+      return steps
     default: throw HTTPError(.badRequest, "'\(name)' must be an array")
     }
   }
@@ -152,7 +162,8 @@ private struct TransactionStepParser {
         Array(text.utf8).split(separator: 32, maxSplits: Self.excessArgumentCount)
         .map { Argument(bytes: Array($0)) }[...]
     case .array(let list):
-      arguments = []
+      var arguments: [Argument] = []
+      arguments.reserveCapacity(Self.excessArgumentCount)
       for element in list.prefix(Self.excessArgumentCount) {
         switch element {
         case .number(let text): arguments.append(Argument(bytes: Array(text.utf8)))
@@ -166,6 +177,7 @@ private struct TransactionStepParser {
           arguments.append(Argument(bytes: bytes))
         }
       }
+      self.arguments = arguments[...]
     default: throw HTTPError(.badRequest, "invalid step: expected an array or a string")
     }
   }

@@ -93,6 +93,7 @@ private struct JSONReader {
     var elements: [JSON] = []
     skipWhitespace()
     if consumeIfPresent("]") { return .array(elements) }
+    elements.reserveCapacity(4)
     while true {
       elements.append(try parseValue(depth: depth + 1))
       skipWhitespace()
@@ -148,7 +149,12 @@ private struct JSONReader {
 
   private mutating func parseString() throws(JSONError) -> String {
     position += 1
-    var result: [UInt8] = []
+    // Most strings are ASCII without escapes, and need neither a buffer nor validation.
+    let start = position
+    while let byte = next, (32..<128).contains(byte), byte != 34, byte != 92 { position += 1 }
+    let plain = bytes[start..<position]
+    if consumeIfPresent("\"") { return String(decoding: plain, as: UTF8.self) }
+    var result = Array(plain)
     while let byte = next {
       switch byte {
       case UInt8(ascii: "\""):

@@ -110,15 +110,19 @@ package struct Socket: ~Copyable, Sendable {
       default: throw SystemError("accept")
       }
     }
-    // This fails harmlessly on non-TCP sockets.
+    // These fail harmlessly on non-TCP sockets.
     Self.setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd)
+    // The kernel would otherwise buffer megabytes for a client that doesn't read, outside the
+    // node's memory limits. Bytes in flight don't count, so this doesn't limit throughput.
+    Self.setOption(Int32(IPPROTO_TCP), TCP_NOTSENT_LOWAT, to: 32 << 10, on: fd)
     return Socket(adopting: fd)
   }
 
-  private static func setOption(_ level: Int32, _ option: Int32, on fd: Int32) {
-    var enabled: Int32 = 1
+  private static func setOption(_ level: Int32, _ option: Int32, to value: Int32 = 1, on fd: Int32)
+  {
+    var value = value
     // SAFETY: the length matches the size of the option value.
-    unsafe setsockopt(fd, level, option, &enabled, socklen_t(MemoryLayout<Int32>.size))
+    unsafe setsockopt(fd, level, option, &value, socklen_t(MemoryLayout<Int32>.size))
   }
 
   /// Returns the error from a finished connection attempt, or `nil` if it succeeded.
