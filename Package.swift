@@ -126,7 +126,7 @@ let package = Package(
     library("Frontends/Redis", "Codec"),
 
     library("Runtime/Disk", "EtcdSnapshot", "Platform"),
-    library("Runtime/Node", "Server", "Disk", "Client"),
+    library("Runtime/Node", "Server", "Disk", "Client", "Reports"),
 
     library("Clients/ClientCore", "Wire"),
     library("Clients/Client", "ClientCore", "Values", "Platform"),

@@ -22,19 +22,19 @@ import Testing
     let recorder = HookRecorder()
     var configuration = servers.configuration()
     configuration.hooks.event = { event in recorder.events.withLock { $0.append(event) } }
-    configuration.hooks.call = { name in
+    configuration.hooks.call = { call in
       { completion in
-        let code = (completion.error as? ClientError)?.code.rawValue ?? "done"
-        recorder.calls.withLock { $0.append("\(name) \(code) \(completion.sendCount)") }
+        let code = (completion.error as? RoostError)?.code.rawValue ?? "done"
+        recorder.calls.withLock { $0.append("\(call.operation) \(code) \(completion.sendCount)") }
       }
     }
-    let cluster = try Cluster(configuration)
+    let cluster = try ClusterClient(configuration)
     try await cluster.put("k", "text")
     _ = try? await cluster.add(1, to: "k")
     let grant = try await cluster.acquire("l")
     try await cluster.admin.forceRelease("l")
     #expect(await cluster.loss(of: grant) == .forced)
-    let session = try #require(await cluster.session())
+    let session = ClientSessionID(try #require(await cluster.session()))
     await cluster.close()
     let calls = recorder.calls.withLock { $0 }
     #expect(
@@ -57,7 +57,7 @@ import Testing
     service.cancel()
     try await service.value
     #expect(try await observer.get("me", as: Int.self) == nil)
-    let error = await #expect(throws: ClientError.self) { try await cluster.put("k", 1) }
+    let error = await #expect(throws: RoostError.self) { try await cluster.put("k", 1) }
     #expect(error?.code == .closed)
   }
 
@@ -99,7 +99,7 @@ import Testing
     let lookupCount = Mutex(0)
     var configuration = servers.configuration()
     configuration.endpoints = ["kv.example.org:7401"]
-    let cluster = try Cluster(configuration) {
+    let cluster = try ClusterClient(configuration) {
       name throws(HostName.LookupError) in
       lookupCount.withLock { $0 += 1 }
       let addresses = lookupResults.withLock { $0.count > 1 ? $0.removeFirst() : $0[0] }
@@ -124,7 +124,9 @@ import Testing
       try HostName("no-such-host.invalid:1")?.addresses()
     }
     #expect(HostName("unix:/tmp/x") == nil && HostName("a b:1") == nil && HostName("a") == nil)
-    #expect(throws: ClientError.self) { try Cluster(ClientConfiguration(endpoints: ["a b:1"])) }
+    #expect(throws: RoostError.self) {
+      try ClusterClient(ClientConfiguration(endpoints: ["a b:1"]))
+    }
   }
 
   /// A client that is suspended for too long loses its session.
@@ -150,7 +152,7 @@ import Testing
     try await withThrowingTaskGroup(of: Void.self) { group in
       for index in 0..<300 {
         group.addTask {
-          _ = try await cluster.admin.grantLease(.seconds(3600))
+          _ = try await cluster.leases.grant(for: .seconds(3600))
           _ = try await cluster.acquire("lock \(index)")
         }
       }

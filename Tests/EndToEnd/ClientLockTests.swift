@@ -9,7 +9,7 @@ import Testing
   actor Worker {
     private(set) var count = 0
 
-    func work(on cluster: Cluster) async throws {
+    func work(on cluster: ClusterClient) async throws {
       try await cluster.withLock("l") { grant in
         self.count += 1
         try await cluster.put("last", self.count, under: grant)
@@ -65,7 +65,7 @@ import Testing
     #expect(try await contender.withLockIfFree("l") { _ in true } == nil)
     #expect(try await contender.acquire("l", timeout: .milliseconds(50)) == nil)
     #expect(try await contender.withLockIfFree(.shared("s")) { _ in true } == true)
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await contender.withLock("l", timeout: .milliseconds(50)) { _ in }
     }
     #expect(error?.code == .lockBusy)
@@ -86,7 +86,7 @@ import Testing
         try await Task.sleep(for: patience)
       }
     }
-    let error = await #expect(throws: ClientError.self) { try await task.value }
+    let error = await #expect(throws: RoostError.self) { try await task.value }
     #expect(error?.code == .lockLost && error?.loss == .forced)
   }
 
@@ -96,7 +96,7 @@ import Testing
     defer { servers.shutDown() }
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(5)
-    let cluster = try Cluster(configuration)
+    let cluster = try ClusterClient(configuration)
     let (stream, continuation) = AsyncStream.makeStream(of: Void.self)
     let task = Task {
       defer { continuation.finish() }
@@ -117,7 +117,7 @@ import Testing
       "the body should be cancelled within the session TTL"
     )
     servers.resume(1)
-    let error = await #expect(throws: ClientError.self) { try await task.value }
+    let error = await #expect(throws: RoostError.self) { try await task.value }
     #expect(error?.code == .lockLost && error?.loss == .unproven)
   }
 
@@ -126,7 +126,7 @@ import Testing
     defer { servers.shutDown() }
     let cluster = try servers.client()
     let holders = AtomicCounter()
-    func acquireBoth(_ first: Lock, _ second: Lock) async -> ClientError? {
+    func acquireBoth(_ first: LockTarget, _ second: LockTarget) async -> RoostError? {
       do {
         try await cluster.withLock(first) { _ in
           holders.increment()
@@ -135,7 +135,7 @@ import Testing
         }
         return nil
       } catch {
-        return error as? ClientError
+        return error as? RoostError
       }
     }
     async let firstError = acquireBoth("a", "b")
@@ -150,16 +150,14 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let cluster = try servers.client()
-    let lease = try await cluster.admin.grantLease(.seconds(3))
+    let lease = try await cluster.leases.grant(for: .seconds(3))
     try await cluster.put("k", 1, expiration: .lease(lease.id))
-    await cluster.admin.keepAlive(lease)
+    async let end: Void = cluster.leases.keepAlive(lease)
     try await Task.sleep(for: lease.lifetime + .milliseconds(500))
     #expect(try await cluster.get("k", as: Int.self)?.lease == lease.id)
-    let details = try await cluster.admin.lease(lease.id)
-    #expect(details?.keys == ["k"] && details?.report.keyCount == 1)
-    async let didExpire = cluster.admin.waitForExpiration(of: lease)
-    try await cluster.admin.revoke(lease.id)
-    #expect(await didExpire)
+    #expect(try await cluster.leases.get(lease.id)?.lifetime == lease.lifetime)
+    try await cluster.leases.revoke(lease.id)
+    try await end
     #expect(try await cluster.get("k", as: Int.self) == nil)
   }
 
@@ -168,7 +166,7 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     let observer = try servers.client()
-    try await Cluster.with(servers.configuration()) { cluster in
+    try await ClusterClient.with(servers.configuration()) { cluster in
       // This is the client's first call, so it has no session yet.
       let isNew = try await cluster.create("me", "here", expiration: .client)
       let entry = try await observer.get("me", as: String.self)
@@ -201,7 +199,7 @@ import Testing
       #expect(try await remainingEntries.map(\.key) == ["kept"])
       staleGrant = grant
     }
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await cluster.put("holder", "late", expiration: .grant(try #require(staleGrant)))
     }
     #expect(error?.code == .fenced)
@@ -216,13 +214,13 @@ import Testing
     #expect(try await cluster.add(1, to: "window", expiration: .time(.seconds(6000))) == 2)
     #expect(try await cluster.add(1, to: "window") == 3)
     let lease = try #require(try await cluster.get(Array("window".utf8))?.lease)
-    #expect(try #require(try await cluster.admin.lease(lease)).report.remaining <= .seconds(600))
+    #expect(try #require(try await cluster.leases.get(lease)).remaining <= .seconds(600))
 
     // After the key expires, the count starts over.
     try await cluster.remove("window")
     let changes = try await cluster.watch(.key("window"), as: Int.self)
     #expect(try await cluster.add(1, to: "window", expiration: .time(.milliseconds(200))) == 1)
-    for try await change in changes where change.entry == nil { break }
+    for try await change in changes where try change.entry == nil { break }
     #expect(try await cluster.add(1, to: "window") == 1)
   }
 }

@@ -7,7 +7,7 @@ import Testing
 
 /// Regression tests for the client library and recipes.
 @Suite(.realTime, .hangTimeout) struct ClientRegressionTests {
-  private func withCluster(_ body: (Cluster) async throws -> Void) async throws {
+  private func withCluster(_ body: (ClusterClient) async throws -> Void) async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
@@ -83,17 +83,6 @@ import Testing
     }
   }
 
-  @Test func stoppingKeepAliveResumesTaskAwaitingLeaseExpiry() async throws {
-    try await withCluster { cluster in
-      let lease = try await cluster.admin.grantLease(.seconds(600))
-      await cluster.admin.keepAlive(lease)
-      async let didExpire = cluster.admin.waitForExpiration(of: lease)
-      try await eventually { await cluster.engine.dispatcher.waiterCount == 1 }
-      await cluster.admin.stopKeepAlive(lease)
-      #expect(await didExpire == false)
-    }
-  }
-
   @Test func canceledCircuitBreakerTrialDoesNotRestartCooldown() async throws {
     try await withCluster { cluster in
       struct ServiceError: Error {}
@@ -106,12 +95,18 @@ import Testing
       await #expect(throws: ServiceError.self) { try await tripper.run { throw ServiceError() } }
       let breaker = try await CircuitBreaker("b", cooldown: .seconds(600), in: cluster)
       try await eventually {
-        do { return try await breaker.run { throw CancellationError() } } catch {
-          return error is CancellationError
+        let (starts, continuation) = AsyncStream<Bool>.makeStream()
+        let trial = Task {
+          defer { continuation.finish() }
+          try await breaker.run {
+            continuation.yield(true)
+            try await Task.sleep(for: .seconds(600))
+          }
         }
+        defer { trial.cancel() }
+        return await starts.contains(true)
       }
-      let value = try await breaker.run { 1 }
-      #expect(value == 1)
+      try await eventually { (try? await breaker.run { 1 }) == 1 }
     }
   }
 

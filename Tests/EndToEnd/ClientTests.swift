@@ -59,9 +59,9 @@ import Testing
     #expect(try await !cluster.remove("job"))
     // Unexpected failures throw an error with a specific code.
     try await cluster.put("text", "no number")
-    let addError = await #expect(throws: ClientError.self) { try await cluster.add(1, to: "text") }
+    let addError = await #expect(throws: RoostError.self) { try await cluster.add(1, to: "text") }
     #expect(addError?.code == .notANumber && addError?.mayHaveHappened == false)
-    let decodingError = await #expect(throws: ClientError.self) {
+    let decodingError = await #expect(throws: RoostError.self) {
       try await cluster.get("text", as: Job.self)
     }
     #expect(decodingError?.code == .unreadable)
@@ -83,7 +83,7 @@ import Testing
       request.put("c", 3)
       #expect(try await keyspace.perform(request).succeeded)
       for try await change in changes {
-        #expect(change.key == "b" && change.value == 1)
+        #expect(try change.value == 1 && change.key == "b")
         break
       }
       try await keyspace.withLock("l") { grant in
@@ -167,7 +167,7 @@ import Testing
     let cluster = try servers.client()
     for index in 1...3 { try await cluster.put("q" / index, "job \(index)") }
     let dequeuedJob = try await cluster.atomically { transaction in
-      let first = try await transaction.first(.prefix("q/"), as: String.self)
+      let first = try await transaction.entries(.prefix("q/"), as: String.self).first
       if let first { transaction.remove(first.key) }
       transaction.put("q" / 9, "job 9")
       transaction.add(2, to: "n")
@@ -175,7 +175,7 @@ import Testing
       #expect(
         try await transaction.entries(.prefix("q/"), as: String.self).map(\.value).last == "job 9"
       )
-      #expect(try await transaction.first(.prefix("q/"), as: String.self)?.value == "job 2")
+      #expect(try await transaction.entries(.prefix("q/"), as: String.self).first?.value == "job 2")
       #expect(try await transaction.get("n", as: Int.self) == 2)
       return first?.value
     }
@@ -211,19 +211,16 @@ import Testing
     let rangeAttempts = try await countAttempts({ try await cluster.put("r/2", 1) }) {
       _ = try await $0.entries(.prefix("r/"), as: Int.self)
     }
-    let firstKeyAttempts = try await countAttempts({ try await cluster.put("r/1", 1) }) {
-      _ = try await $0.first(.prefix("r/"), as: Int.self)
-    }
     let keyCountAttempts = try await countAttempts({ try await cluster.put("r/3", 1) }) {
       _ = try await $0.count(.prefix("r/"))
     }
     let unrelatedAttempts = try await countAttempts({ try await cluster.put("s", 1) }) {
-      _ = try await $0.first(.prefix("r/"), as: Int.self)
+      _ = try await $0.entries(.prefix("r/"), as: Int.self)
     }
     let counts: [Int] = [
-      keyAttempts, rangeAttempts, firstKeyAttempts, keyCountAttempts, unrelatedAttempts,
+      keyAttempts, rangeAttempts, keyCountAttempts, unrelatedAttempts,
     ]
-    #expect(counts == [2, 2, 2, 2, 1])
+    #expect(counts == [2, 2, 2, 1])
   }
 
   // Invariants: L1.
@@ -237,7 +234,7 @@ import Testing
       $0.put("k", 1)
     }
     try await cluster.release(grant)
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await cluster.atomically {
         $0.requireHeld(grant)
         $0.put("k", 2)

@@ -32,7 +32,7 @@ import Testing
       try await writer.put("w/\(index % 10)", index)
     }
     let changes = try await reader.value
-    #expect(changes.map(\.value) == Array(0..<count))
+    #expect(try changes.map { try $0.value } == Array(0..<count))
     #expect(zip(changes, changes.dropFirst()).allSatisfy { $0.revision < $1.revision })
     try await mirror.wait { $0["w/9"]?.value == count - 1 }
     #expect(mirror.entries.map(\.value) == Array(count - 10..<count))
@@ -69,10 +69,10 @@ import Testing
     try await allKeysMirrored
     try await mirror.wait(for: revision)
     #expect(mirror.revision == revision)
-    // A value that fails to decode is listed as unreadable and doesn't affect other keys.
+    // A value that fails to decode is listed as unreadable, and the last valid one stays.
     try await cluster.put("m/a", "text")
     try await mirror.wait { $0.unreadable == ["a"] }
-    #expect(mirror["a"] == nil && mirror.count == 2)
+    #expect(mirror["a"]?.value == 1 && mirror.count == 3)
     try await cluster.put("m/a", 5)
     try await cluster.remove("m/b")
     try await mirror.wait { $0.count == 2 && $0["b"] == nil }
@@ -82,7 +82,7 @@ import Testing
     await #expect(throws: CancellationError.self) { try await cancelledWait.value }
     let pendingWait = Task { try await mirror.wait { _ in false } }
     await cluster.close()
-    let error = await #expect(throws: ClientError.self) { try await pendingWait.value }
+    let error = await #expect(throws: RoostError.self) { try await pendingWait.value }
     #expect(error?.code == .closed)
   }
 }

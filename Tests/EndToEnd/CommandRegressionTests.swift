@@ -86,7 +86,7 @@ import Testing
     _ = try await servers.leader()
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(600)
-    let holder = try Cluster(configuration)
+    let holder = try ClusterClient(configuration)
     _ = try await holder.acquire("l")
     // The session isn't renewed for minutes, so no log entry advances cluster time.
     let initialAge = try await holder.admin.lock("l").holders[0].age

@@ -123,15 +123,13 @@ import Testing
     try await cluster.put(Self.bytes("k"), Self.bytes("v"))
     // A bounded read may be served by any node, so all of them must have applied the write.
     for node in 1...3 { #expect(try await servers.client(of: [node]).get(Self.bytes("k")) != nil) }
-    let freshRead = try await cluster.observe(Self.bytes("k"), within: patience)
-    #expect(freshRead.entry?.value == Self.bytes("v") && freshRead.revision == 1)
-    #expect(try #require(freshRead.age) < patience)
+    let freshRead = try await cluster.get(Self.bytes("k"), .recent(within: patience))
+    #expect(freshRead?.value == Self.bytes("v"))
     servers.crash(leader)
     servers.crash(followers[0])
     try await Task.sleep(for: .milliseconds(600))
-    let staleRead = try await servers.client(of: [followers[1]]).observe(Self.bytes("k"))
-    #expect(staleRead.entry?.value == Self.bytes("v"))
-    #expect(try #require(staleRead.age) >= .milliseconds(500))
+    let staleRead = try await servers.client(of: [followers[1]]).get(Self.bytes("k"), .local)
+    #expect(staleRead?.value == Self.bytes("v"))
     let local = try Kvctl(
       ["get", "k", "--local", "--max-age", "600"],
       endpoints: servers.endpoints

@@ -44,7 +44,7 @@ import Testing
     try await eventually({ await writes.keys.count }) { $0 >= count }
   }
 
-  private static func missingKeys(_ keys: [Int], in cluster: Cluster) async throws -> [Int] {
+  private static func missingKeys(_ keys: [Int], in cluster: ClusterClient) async throws -> [Int] {
     var missing: [Int] = []
     for key in keys {
       let entry = try await cluster.get(Array("k\(key)".utf8))
@@ -66,7 +66,7 @@ import Testing
     // The restored cluster frees the lock only when this session expires.
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(10)
-    let oldClient = try Cluster(configuration)
+    let oldClient = try ClusterClient(configuration)
     let grant = try await oldClient.acquire("L")
     let writes = AcknowledgedWrites()
     let loadTask = try Self.startLoad(servers, into: writes)

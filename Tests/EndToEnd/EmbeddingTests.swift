@@ -27,7 +27,7 @@ import Testing
 
   // example: keys
   static func useKeys(_ endpoints: [String]) async throws {
-    try await Cluster.with(ClientConfiguration(endpoints: endpoints)) { cluster in
+    try await ClusterClient.with(ClientConfiguration(endpoints: endpoints)) { cluster in
       try await cluster.put("greeting", "hello")
       let greeting = try await cluster.get("greeting", as: String.self)
       print(greeting?.value ?? "no greeting", greeting?.version ?? 0)
@@ -70,7 +70,7 @@ import Testing
   // end
 
   // example: lock
-  static func report(on cluster: Cluster) async throws {
+  static func report(on cluster: ClusterClient) async throws {
     try await cluster.withLock("nightly-report", timeout: .seconds(30)) { grant in
       // If the lock can't be renewed, this closure is cancelled and late writes are rejected.
       try await cluster.put("report", "done", under: grant)
@@ -79,11 +79,11 @@ import Testing
   // end
 
   // example: watch
-  static func watchJobs(_ cluster: Cluster, until lastKey: Key) async throws -> Int {
+  static func watchJobs(_ cluster: ClusterClient, until lastKey: Key) async throws -> Int {
     var count = 0
     for try await change in try await cluster.watch(.prefix("jobs/"), as: Job.self) {
       count += 1
-      if change.value == nil { print("removed", change.key, change.revision) }
+      if try change.value == nil { print("removed", change.key, change.revision) }
       if change.key == lastKey { break }
     }
     return count
@@ -91,7 +91,7 @@ import Testing
   // end
 
   // example: mirror
-  static func waitForColor(on cluster: Cluster) async throws -> String? {
+  static func waitForColor(on cluster: ClusterClient) async throws -> String? {
     let settings = try await cluster.namespace("settings").mirror(as: String.self)
     try await settings.wait { $0["color"] != nil }
     return settings["color"]?.value
@@ -99,10 +99,10 @@ import Testing
   // end
 
   // example: failure
-  static func store(_ value: Int, on cluster: Cluster) async throws -> String {
+  static func store(_ value: Int, on cluster: ClusterClient) async throws -> String {
     do {
       return "revision \(try await cluster.put("k", value))"
-    } catch let error as ClientError {
+    } catch let error as RoostError {
       guard error.mayHaveHappened else { return "not executed: \(error)" }
       guard let request = error.request else { return "outcome unknown: \(error)" }
       // Look up the outcome. If the request hasn't executed yet, this also aborts it.
@@ -140,7 +140,7 @@ import Testing
   // end
 
   // example: state machine client
-  static func buy(for price: Int, as name: String, on cluster: Cluster) async throws -> Bool {
+  static func buy(for price: Int, as name: String, on cluster: ClusterClient) async throws -> Bool {
     let accounts = Replicated<Accounts>(on: cluster)
     guard try await accounts.query(name) >= price else { return false }
     // The balance may have changed since the query, so the command checks it again.
@@ -157,7 +157,9 @@ import Testing
       return stock.count
     }
 
-    var parts: SortedMap<String, Int> { stock }
+    func save(to parts: inout PartWriter<SortedMap<String, Int>.Element>) {
+      parts.write(contentsOf: stock)
+    }
     mutating func restore(_ part: SortedMap<String, Int>.Element) { stock[part.key] = part.value }
   }
   // end
@@ -167,9 +169,9 @@ import Testing
     defer { try? FileManager.default.removeItem(atPath: directory) }
     let node = try await Self.startNode(in: directory)
     var configuration = ClientConfiguration(endpoints: [node.address])
-    (configuration.timeout, configuration.quorumTimeout) = (patience, patience)
+    configuration.timeout = patience
     configuration.sessionLifetime = patience
-    let cluster = try Cluster(configuration)
+    let cluster = try ClusterClient(configuration)
     // The example uses the default timeouts, so wait for the election first.
     try await cluster.put("elected", 1)
     try await Self.useKeys([node.address])

@@ -21,7 +21,7 @@ import Testing
     try await eventually { !servers.isRunning(1) }
     #expect(servers.waitForExit(of: 1) == 74)
     await cluster.close()
-    await #expect(throws: ClientError.self) { try await write.value }
+    await #expect(throws: RoostError.self) { try await write.value }
     #expect(servers.log(1).contains("cannot write the log"))
     #expect(setImmutable(false, log))
     try servers.start(1)

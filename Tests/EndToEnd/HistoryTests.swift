@@ -166,7 +166,7 @@ import Testing
       do {
         try await cluster.put([1], [2])
         return true
-      } catch let error as ClientError where error.code == .storageFull {
+      } catch let error as RoostError where error.code == .storageFull {
         return false
       }
     }

@@ -26,7 +26,7 @@ extension Servers {
   }
 
   /// Creates `count` independent clients to simulate separate processes.
-  func clients(_ count: Int) throws -> [Cluster] { try (0..<count).map { _ in try client() } }
+  func clients(_ count: Int) throws -> [ClusterClient] { try (0..<count).map { _ in try client() } }
 }
 
 /// A counter that can be shared between tasks.

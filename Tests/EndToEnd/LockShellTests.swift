@@ -59,7 +59,7 @@ import Testing
     defer { servers.shutDown() }
     var configuration = servers.configuration()
     configuration.label = "nightly job"
-    let holder = try Cluster(configuration)
+    let holder = try ClusterClient(configuration)
     let grant = try await holder.acquire("l")
     let waiter = try Self.lock(servers, [], "true")
     try await eventually(waiter.errorOutput) { $0 == "waiting for nightly job, which holds l\n" }

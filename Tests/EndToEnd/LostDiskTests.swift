@@ -116,7 +116,7 @@ import Testing
       let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
       #expect(refusal.code == 4 && refusal.standardError.contains("removed member"), "\(refusal)")
     }
-    await #expect(throws: ClientError.self) {
+    await #expect(throws: RoostError.self) {
       try await servers.client(of: [1, 2]).admin.addMember(at: servers.endpoint(3))
     }
     #expect(try await servers.client().get("key", as: Int.self)?.value == 3)

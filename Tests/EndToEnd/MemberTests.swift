@@ -113,7 +113,7 @@ import Testing
     try await servers.waitForStatus(of: laggingNode)
     try await servers.waitForLog(of: wipedNode, toContain: "disk was lost")
     let remainingClient = try servers.client(of: [wipedNode, laggingNode], timeout: .seconds(1))
-    await #expect(throws: ClientError.self) { _ = try await remainingClient.get([1]) }
+    await #expect(throws: RoostError.self) { _ = try await remainingClient.get([1]) }
     try servers.start(leader, ["--bootstrap"])
     let entry = try await servers.client().get([1])
     #expect(entry?.value == [7])

@@ -12,7 +12,7 @@ import Testing
     [UInt8](repeating: UInt8(truncatingIfNeeded: index &* 7 &+ round), count: 10_000 + index)
   }
 
-  private static func fill(_ cluster: Cluster, round: Int) async throws {
+  private static func fill(_ cluster: ClusterClient, round: Int) async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
       for writer in 0..<20 {
         group.addTask {
@@ -25,7 +25,7 @@ import Testing
     }
   }
 
-  private static func check(_ cluster: Cluster, round: Int) async throws {
+  private static func check(_ cluster: ClusterClient, round: Int) async throws {
     for index in stride(from: 0, to: keyCount, by: 7) {
       let entry = try await cluster.get(Array("k\(index)".utf8))
       #expect(entry?.value == value(index, round), "k\(index)")

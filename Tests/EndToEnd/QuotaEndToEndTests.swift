@@ -27,7 +27,7 @@ import Testing
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
     _ = try await servers.leader()
-    let error = await #expect(throws: ClientError.self) { try await cluster.put([1], [1]) }
+    let error = await #expect(throws: RoostError.self) { try await cluster.put([1], [1]) }
     #expect(error?.code == .storageFull)
     #expect(error?.description.contains("memory-quota is 65536 bytes (set by an admin)") == true)
     let doctor = try await Self.kvctl(servers, "doctor")
@@ -52,7 +52,7 @@ import Testing
     try await cluster.put([1], [UInt8](repeating: 1, count: 1_000_000))
 
     let source = "(the most that node 2 has room for)"
-    let error = await #expect(throws: ClientError.self) { try await cluster.put([2], [1]) }
+    let error = await #expect(throws: RoostError.self) { try await cluster.put([2], [1]) }
     #expect(error?.description.contains("memory-quota is 1048576 bytes \(source)") == true)
     try await servers.waitForLog(of: 1, toContain: "of its quota \(source); rejecting writes")
     let expectations = [

@@ -50,7 +50,7 @@ final class RecordedClients: Sendable {
 
   private func runClient(_ clientID: Int) async throws {
     var settings = ClientSettings()
-    settings.unreachableRounds = nil
+    settings.failsFast = false
     settings.identity = .session(ttl: patience)
     settings.quorumTimeout = timeout
     let endpoints = configuration.endpoints

@@ -125,9 +125,9 @@ import Testing
     _ = try await servers.leader()
     var configuration = servers.configuration()
     configuration.sessionLifetime = .seconds(scaled(300, full: 4))
-    let cluster = try Cluster(configuration)
+    let cluster = try ClusterClient(configuration)
     let (load, writerCount) = (LoadState(), 32)
-    let lease = try await cluster.admin.grantLease(.seconds(300))
+    let lease = try await cluster.leases.grant(for: .seconds(300))
     // If the session's renewals are starved, `withLock` throws.
     try await cluster.withLock(.exclusive("held")) { _ in
       try await withThrowingTaskGroup(of: Void.self) { group in
@@ -148,7 +148,7 @@ import Testing
           || load.writeCount.load(ordering: .relaxed) <= 100
         {
           let countBefore = load.writeCount.load(ordering: .relaxed)
-          let results = try await cluster.admin.renew([lease.id])
+          let results = try await cluster.leases.renew([lease.id])
           #expect(results == [true])
           overtakingCounts.append(load.writeCount.load(ordering: .relaxed) - countBefore)
         }

@@ -328,25 +328,25 @@ final class Servers {
     var configuration =
       usesAuthentication ? ClientConfiguration.fromEnvironment() : ClientConfiguration()
     configuration.endpoints = nodes.map { $0.map { endpoint($0) } } ?? endpoints
+    configuration.prefersFirstEndpoint = true
     // On a busy machine, an election can outlast the default timeouts.
-    configuration.quorumTimeout = patience
     configuration.timeout = patience
     configuration.sessionLifetime = patience
     return configuration
   }
 
   /// Creates a client for the given nodes, or for all nodes by default.
-  func client(of nodes: [Int]? = nil, timeout: Duration = patience) throws -> Cluster {
+  func client(of nodes: [Int]? = nil, timeout: Duration = patience) throws -> ClusterClient {
     var configuration = configuration(of: nodes)
     configuration.timeout = timeout
-    return try Cluster(configuration)
+    return try ClusterClient(configuration)
   }
 
   /// Creates a TLS client without a client certificate.
-  func encryptedClient() throws -> Cluster {
+  func encryptedClient() throws -> ClusterClient {
     var configuration = configuration()
     configuration.tls = authority.map { ClientTLS(authority: $0.certificate) }
-    return try Cluster(configuration)
+    return try ClusterClient(configuration)
   }
 
   /// Returns the states of the given nodes, or of all nodes by default, once each has responded.
@@ -362,7 +362,7 @@ final class Servers {
   func term() async throws -> UInt64 { try await states().map(\.term).max() ?? 0 }
 
   /// Waits until all initial members that are running agree on a leader, and returns its ID.
-  func leader(using client: Cluster? = nil) async throws -> Int {
+  func leader(using client: ClusterClient? = nil) async throws -> Int {
     let cluster = try client ?? self.client()
     let observed = try await eventually {
       (leader: await agreedLeader(cluster), logs: (1...count).map { log($0) })
@@ -372,11 +372,11 @@ final class Servers {
     return try #require(observed.leader)
   }
 
-  private func agreedLeader(_ cluster: Cluster) async -> Int? {
+  private func agreedLeader(_ cluster: ClusterClient) async -> Int? {
     let states = await cluster.admin.status().compactMap(\.status)
     guard states.count == (1...count).count(where: isRunning),
       let leader = states.first(where: { $0.role == .leader }),
-      states.allSatisfy({ $0.role == .outsider || $0.leader == leader.id && $0.applied > 0 })
+      states.allSatisfy({ $0.role == .nonMember || $0.leader == leader.id && $0.applied > 0 })
     else { return nil }
     return Int(leader.id.rawValue)
   }

@@ -6,7 +6,7 @@ import Testing
 
 /// Tests log compaction, snapshot transfer, and restarts from a lost or copied data directory.
 @Suite(.realTime, .hangTimeout) struct SnapshotTests {
-  private static func fill(_ cluster: Cluster, _ indices: Range<Int>) async throws {
+  private static func fill(_ cluster: ClusterClient, _ indices: Range<Int>) async throws {
     for index in indices {
       let value = [UInt8](repeating: UInt8(truncatingIfNeeded: index), count: 100_000)
       try await cluster.put(Array("k\(index % 20)".utf8), value)
@@ -17,7 +17,7 @@ import Testing
   /// `stopped` can catch up only from a snapshot.
   private static func forceLogCompaction(
     _ servers: Servers,
-    _ cluster: Cluster,
+    _ cluster: ClusterClient,
     stopped: Int
   ) async throws {
     let segments = (1...3).filter { $0 != stopped }
@@ -28,7 +28,7 @@ import Testing
     }
   }
 
-  private static func check(_ cluster: Cluster, _ lastIndex: Int) async throws {
+  private static func check(_ cluster: ClusterClient, _ lastIndex: Int) async throws {
     for index in (lastIndex - 19)...lastIndex {
       let entry = try await cluster.get(Array("k\(index % 20)".utf8))
       #expect(entry?.value.count == 100_000)

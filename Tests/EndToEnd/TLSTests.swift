@@ -17,7 +17,7 @@ struct TLSTests {
     private let shouldStop = Atomic(false)
     private let task = Mutex<Task<Int, any Error>?>(nil)
 
-    init(on cluster: Cluster, _ key: Key) {
+    init(on cluster: ClusterClient, _ key: Key) {
       let task = Task {
         var lastValue = 0
         while !shouldStop.load(ordering: .relaxed) || lastValue <= 10 {
@@ -117,7 +117,7 @@ struct TLSTests {
   private func rollingRestart(
     _ servers: Servers,
     _ tlsMode: String,
-    using cluster: Cluster
+    using cluster: ClusterClient
   ) async throws {
     servers.tlsMode = tlsMode
     for node in 1...servers.count {

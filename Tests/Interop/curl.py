@@ -79,7 +79,7 @@ def check_metrics(cluster):
         assert result.returncode == 0 and not output, f"/metrics of node {node}: {output}"
     # Read the names from the source, because some metrics are exported only by the leader or only
     # when a backup or certificate exists.
-    names = set(re.findall(r'"(roost_\w+)"', (ROOT / "Sources/Frontends/HTTP/Monitoring/MetricsPage.swift").read_text()))
+    names = set(re.findall(r'"(roost_\w+)"', (ROOT / "Sources/API/Reports/MetricsPage.swift").read_text()))
     for file in ("alerts.yml", "grafana.json"):
         used = set(re.findall(r"\broost_\w+", (ROOT / "Docs/deploy" / file).read_text()))
         unknown = {name for name in used if not {name, re.sub("_(bucket|sum|count)$", "", name)} & names}

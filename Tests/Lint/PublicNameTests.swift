@@ -19,11 +19,10 @@ import Testing
     let declaration =
       #/(?:@\S+ )*public (?:\w+ )*?(?:actor|class|enum|protocol|struct|typealias) (\w+)/#
     let names = try SourceFile.all(in: "Sources")
-      .filter { !$0.path.hasPrefix("Sources/Runtime/Disk/") }
       .flatMap { $0.code(containing: "public ") }
       .filter { !$0.hasPrefix(" ") }
       .compactMap { line in line.prefixMatch(of: declaration).map { String($0.1) } }
-    try #require(names.contains("Cluster") && names.count > 50)
+    try #require(names.contains("ClusterClient") && names.count > 50)
     return names
   }
 
@@ -57,6 +56,14 @@ import Testing
 
   @Test func publicTypesAreUnambiguousBesideFoundation() throws {
     #expect(try Self.diagnostics(using: Self.publicTypeNames(), importing: Self.products) == "")
+  }
+
+  @Test func publicTypesAvoidNamesOfServerLibraries() throws {
+    let taken: Set = [
+      "ClientError", "RequestID", "Queue", "RetryPolicy", "Lock", "Cluster", "Leadership", "Client",
+      "SessionID", "Logger", "LogLevel", "Service", "Span", "Counter", "Gauge", "Timer", "Request",
+    ]
+    #expect(taken.intersection(try Self.publicTypeNames()) == [])
   }
 
   /// A type that hides one in the standard library isn't ambiguous, but it breaks existing code.

@@ -28,11 +28,9 @@ import Testing
     for file in try SourceFile.all(in: "Sources/Clients/Recipes") {
       let lines = file.text.split(separator: "\n", omittingEmptySubsequences: false)
       for (index, line) in lines.enumerated() {
-        let isType = line.hasPrefix("public struct ")
-        guard isType || line.hasPrefix("  public func getNewest") else { continue }
+        guard line.hasPrefix("public struct ") else { continue }
         let name = line.split { !$0.isLetter && !$0.isNumber }[2]
-        let unindentedLines = lines.map { $0.hasPrefix("  ///") ? $0.dropFirst(2) : $0 }
-        let paragraphs = comment(above: index, in: isType ? lines : unindentedLines).map {
+        let paragraphs = comment(above: index, in: lines).map {
           $0.replacingOccurrences(of: "``", with: "`")
         }
         let marker = "**Guarantee:** "

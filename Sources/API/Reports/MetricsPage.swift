@@ -1,5 +1,4 @@
 import RoostBase
-import RoostCodec
 package import RoostWire
 
 /// The `/metrics` response, in version 0.0.4 of the Prometheus text format.
@@ -8,9 +7,12 @@ package import RoostWire
 /// user names, which keeps cardinality bounded. Families with no data on this node are omitted.
 package struct MetricsPage {
   package let status: NodeStatus
-  private(set) var text = ""
+  package private(set) var text = ""
+  /// The samples in ``text``, each with its labels in the same syntax.
+  package private(set) var samples: [(name: String, labels: String, value: String, kind: Kind)] = []
+  private var currentKind = Kind.gauge
 
-  init(_ status: NodeStatus) {
+  package init(_ status: NodeStatus) {
     self.status = status
     appendRaftMetrics()
     appendMemberMetrics()
@@ -28,14 +30,16 @@ package struct MetricsPage {
 
   /// Appends the `HELP` and `TYPE` lines that start a metric family.
   package mutating func appendFamily(_ name: String, _ kind: Kind, _ help: String) {
+    currentKind = kind
     text += "# HELP \(name) \(help)\n# TYPE \(name) \(kind.rawValue)\n"
   }
 
   package mutating func appendSample(_ name: String, _ value: String) {
-    text += "\(name) \(value)\n"
+    appendSample(name, "", value)
   }
 
   package mutating func appendSample(_ name: String, _ labels: String, _ value: String) {
+    samples.append((name, labels, value, currentKind))
     text += labels.isEmpty ? "\(name) \(value)\n" : "\(name){\(labels)} \(value)\n"
   }
 
@@ -388,26 +392,5 @@ package struct MetricsPage {
       "Unix time when the process started.",
       .startTime
     )
-  }
-}
-
-/// The handler for `/metrics`.
-struct MetricsExchange: HTTPExchange {
-  func begin(_ turn: inout HTTPTurn) { turn.submit(.status) }
-
-  func handleReply(
-    _ reply: borrowing Span<UInt8>,
-    to step: Int,
-    _ turn: inout HTTPTurn
-  ) throws(HTTPError) {
-    var page = MetricsPage(try NodeStatus(statusReply: reply))
-    for route in turn.configuration.routes { route.export(&page, turn.context.callStatistics) }
-    turn.context.budget.charge(bytes: 8 * page.text.utf8.count)
-    var response = HTTPResponse(
-      type: "text/plain; version=0.0.4; charset=utf-8",
-      body: Array(page.text.utf8)
-    )
-    response.headers.append(HTTPResponse.Header("Cache-Control", "no-store"))
-    turn.respond(response)
   }
 }

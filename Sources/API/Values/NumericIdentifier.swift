@@ -78,6 +78,33 @@ public struct MemberID: NumericIdentifier {
   public init(_ rawValue: UInt64) { self.rawValue = rawValue }
 }
 
+/// The ID of a cluster, which is nonzero and the same on every member.
+public struct RoostClusterID: NumericIdentifier {
+  /// The ID's numeric value.
+  public let rawValue: UInt64
+
+  /// Creates a cluster ID from its numeric value.
+  public init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}
+
+/// The ID of a lease, which the cluster never generates twice.
+public struct LeaseID: NumericIdentifier {
+  /// The ID's numeric value.
+  public let rawValue: UInt64
+
+  /// Creates a lease ID from its numeric value.
+  public init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}
+
+/// The ID of a client's session, which is never reused.
+public struct ClientSessionID: NumericIdentifier {
+  /// The ID's numeric value.
+  public let rawValue: UInt64
+
+  /// Creates a session ID from its numeric value.
+  public init(_ rawValue: UInt64) { self.rawValue = rawValue }
+}
+
 extension Key {
   /// Appends a slash and an identifier, zero-padded so that keys sort in numeric order.
   public static func / (left: Key, right: some NumericIdentifier) -> Key { left / right.rawValue }

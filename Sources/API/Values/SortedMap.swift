@@ -2,10 +2,9 @@
 ///
 ///     struct Inventory: StateMachine {
 ///       var stock = SortedMap<String, Int>()
-///       var parts: SortedMap<String, Int> { stock }
-///       mutating func restore(_ part: SortedMap<String, Int>.Element) {
-///         stock[part.key] = part.value
-///       }
+///       typealias Part = SortedMap<String, Int>.Element
+///       func save(to parts: inout PartWriter<Part>) { parts.write(contentsOf: stock) }
+///       mutating func restore(_ part: Part) { stock[part.key] = part.value }
 ///       ...
 ///
 /// Snapshots are written from a copy of the state machine while the original keeps applying
@@ -206,6 +205,25 @@ extension SortedMap: Equatable where Value: Equatable {
   public static func == (left: SortedMap, right: SortedMap) -> Bool {
     left.count == right.count
       && zip(left, right).allSatisfy { $0.key == $1.key && $0.value == $1.value }
+  }
+}
+
+extension SortedMap: Codable, Storable where Key: Codable, Value: Codable {
+  /// Decodes a map from an array of alternating keys and values.
+  public init(from decoder: any Decoder) throws {
+    var container = try decoder.unkeyedContainer()
+    while !container.isAtEnd {
+      set(try container.decode(Key.self), to: try container.decode(Value.self))
+    }
+  }
+
+  /// Encodes the map as an array of alternating keys and values, in key order.
+  public func encode(to encoder: any Encoder) throws {
+    var container = encoder.unkeyedContainer()
+    for element in self {
+      try container.encode(element.key)
+      try container.encode(element.value)
+    }
   }
 }
 

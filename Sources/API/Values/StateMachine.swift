@@ -26,7 +26,7 @@
 /// ``apply(_:at:)`` must be deterministic: it may depend only on the current state, the command,
 /// and the context. Don't use clocks, random numbers, files, or the iteration order of a
 /// `Dictionary` or `Set`, which varies between processes. Members periodically compare their
-/// responses and their ``parts``, and the state of a member that has diverged is replaced.
+/// responses and their snapshots, and the state of a member that has diverged is replaced.
 ///
 /// ``apply(_:at:)`` must not trap, because it would crash every member's process. It runs on the
 /// node's Raft thread, so it must also return within a few milliseconds.
@@ -38,15 +38,14 @@ public protocol StateMachine: Sendable {
   /// The type of the errors that ``apply(_:at:)`` throws.
   ///
   /// If the type is ``Storable``, the client rethrows the same error. Otherwise, it throws a
-  /// `ClientError` with the code `commandFailed`.
+  /// `RoostError` with the code `commandFailed`.
   associatedtype CommandError: Error = Never
   /// The type of the read-only queries that the state machine supports.
   associatedtype Query: Storable = Never
   /// The type of a query's result.
   associatedtype QueryResult: Storable = Never
-  /// The sequence of values that make up a snapshot.
-  associatedtype Parts: Sequence & Sendable
-  where Parts.Element: Storable, Parts.Iterator: Sendable
+  /// The type of the values that make up a snapshot.
+  associatedtype Part: Storable
 
   /// Applies a committed command to the state.
   ///
@@ -64,21 +63,23 @@ public protocol StateMachine: Sendable {
   /// - Returns: The result to send to the client.
   func answer(_ query: Query) -> QueryResult
 
-  /// The complete state, split into snapshot parts in any order.
+  /// Writes the complete state as snapshot parts, in any order.
   ///
   /// The parts are read from a copy of the state machine and encoded on a background thread.
   ///
-  /// By default, a `Storable` state machine is saved as a single part. For a large state, return
+  /// By default, a `Storable` state machine is saved as a single part. For a large state, write
   /// many small parts and store them in a ``SortedMap``, because mutating a copied `Dictionary`
   /// duplicates its entire storage.
-  var parts: Parts { get }
+  ///
+  /// - Parameter parts: The writer that receives the parts.
+  func save(to parts: inout PartWriter<Part>)
 
   /// Restores one part of a snapshot.
   ///
   /// To load a snapshot, Roost creates a new instance and calls this method once for each part.
   ///
-  /// - Parameter part: A value that was produced by `parts`.
-  mutating func restore(_ part: Parts.Element)
+  /// - Parameter part: A value that was written by `save(to:)`.
+  mutating func restore(_ part: Part)
 
   /// A name of up to 64 bytes that is stored with the commands and snapshots.
   ///
@@ -92,7 +93,7 @@ public protocol StateMachine: Sendable {
   /// The version of the state machine's logic and stored format, from 1 to 255.
   ///
   /// Increment it by one whenever you add commands, change the behavior of existing ones, or change
-  /// how ``parts`` are encoded. Members run different versions during a rolling upgrade, so check
+  /// how parts are encoded. Members run different versions during a rolling upgrade, so check
   /// ``ApplyContext/version`` before using new behavior.
   static var version: Int { get }
 
@@ -145,8 +146,8 @@ extension StateMachine where Query == Never, QueryResult == Never {
 }
 
 extension StateMachine where Self: Storable {
-  /// A single snapshot part that contains the entire state.
-  public var parts: CollectionOfOne<Self> { CollectionOfOne(self) }
+  /// Writes a single snapshot part that contains the entire state.
+  public func save(to parts: inout PartWriter<Self>) { parts.write(self) }
 
   /// Replaces the entire state with the snapshot's only part.
   public mutating func restore(_ part: Self) { self = part }

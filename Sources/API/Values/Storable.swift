@@ -113,6 +113,7 @@ extension UInt64: Storable {}
 extension UInt128: Storable {}
 extension Float: Storable {}
 extension Double: Storable {}
+extension Duration: Storable {}
 
 extension Optional: Storable where Wrapped: Storable {
   /// Appends `null` for `nil`, and otherwise the wrapped value's own encoding.
@@ -172,3 +173,5 @@ private struct StoredList<Element: Codable & Storable>: Codable, Storable {
 }
 
 extension Dictionary: Storable where Key == String, Value: Codable & Storable {}
+
+extension Set: Storable where Element: Codable & Storable {}

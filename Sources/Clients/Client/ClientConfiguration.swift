@@ -1,4 +1,3 @@
-import RoostClientCore
 package import RoostPlatform
 
 /// The endpoints, credentials, and timeouts that a client uses.
@@ -8,14 +7,23 @@ public struct ClientConfiguration: Sendable {
   /// List several members so that the client can fail over. A hostname is resolved on first use and
   /// again after all of its addresses have failed. It may resolve to several members.
   public var endpoints: [String]
+  /// Whether to start with the first endpoint, such as the nearest member.
+  ///
+  /// By default, a client starts with a random one, so that a fleet spreads over the members.
+  public var prefersFirstEndpoint = false
   /// The TLS configuration, or `nil` to use plaintext connections.
   public var tls: ClientTLS?
-  /// The timeout for each call, including retries.
-  public var timeout: Duration = .seconds(5)
-  /// Whether a call fails once every endpoint has failed twice, instead of retrying until it times
-  /// out.
+  /// The time limit for each call, including all retries and all attempts of a transaction.
   ///
-  /// This is useful for interactive tools.
+  /// A call that pages through data has this time for each page. Time spent waiting for a lock, a
+  /// change, or a queue element doesn't count.
+  public var timeout: Duration = .seconds(5)
+  /// The time that ``ClusterClient/close()`` waits for the closures that it has canceled.
+  public var shutdownTimeout: Duration = .seconds(10)
+  /// Whether a call fails before its timeout if the cluster is evidently down.
+  ///
+  /// That is the case once every endpoint has failed twice, or after three seconds without a
+  /// leader. This is useful for interactive tools.
   public var failsFast = false
   /// The session TTL, or `nil` to disable sessions.
   ///
@@ -33,8 +41,6 @@ public struct ClientConfiguration: Sendable {
   /// A client with a token connects only to loopback addresses and Unix sockets, unless ``tls`` is
   /// set.
   public var tokenFile: String?
-  /// The maximum time to retry a call while nodes report that there is no leader.
-  package var quorumTimeout = ClientSettings().quorumTimeout
   /// Callbacks for logging, metrics, and tracing.
   public var hooks = ClientHooks()
 
@@ -92,7 +98,7 @@ public struct ClientTLS: Sendable, Equatable {
   /// Creates a configuration from `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, and `KVCTL_TLS_KEY`.
   ///
   /// - Returns: The configuration, or `nil` if no CA bundle is specified.
-  public static func fromEnvironment() -> ClientTLS? {
+  package static func fromEnvironment() -> ClientTLS? {
     func file(_ name: String) -> String? {
       Process.environment("KVCTL_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
     }

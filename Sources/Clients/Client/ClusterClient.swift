@@ -1,6 +1,7 @@
 import RoostBase
 import RoostClientCore
 package import RoostPlatform
+import RoostValues
 import RoostWire
 import Synchronization
 
@@ -11,16 +12,23 @@ import Synchronization
 /// when you call ``close()`` or the instance is deallocated.
 ///
 /// See ``Keyspace`` for key and lock operations.
-public final class Cluster: Sendable {
+public final class ClusterClient: Sendable {
+  /// The deadline that the current task's requests share, because they belong to one call.
+  ///
+  /// It is never set while an application's closure runs, because tasks inherit it.
+  @TaskLocal static var deadline: ClientClock.Instant?
+
   let engine: ClientEngine
   let configuration: ClientConfiguration
   let grantKeys = GrantKeys()
+  let shutdown = Mutex(ShutdownState())
+  let didClose = OneTimeEvent()
   private let lastOwnerID = Atomic<UInt64>(0)
 
   /// Creates a client that connects lazily on first use.
   ///
   /// - Parameter configuration: The endpoints and settings to use.
-  /// - Throws: ``ClientError`` if the configuration is invalid or the client's thread can't be
+  /// - Throws: ``RoostError`` if the configuration is invalid or the client's thread can't be
   ///   started.
   public convenience init(_ configuration: ClientConfiguration = ClientConfiguration()) throws {
     try self.init(configuration, lookUp: nil)
@@ -41,8 +49,8 @@ public final class Cluster: Sendable {
     if let file = configuration.tokenFile { _ = try TokenFile.read(file) }
     self.configuration = configuration
     var settings = ClientSettings()
-    if !configuration.failsFast { settings.unreachableRounds = nil }
-    settings.quorumTimeout = configuration.quorumTimeout
+    settings.failsFast = configuration.failsFast
+    settings.prefersFirstEndpoint = configuration.prefersFirstEndpoint
     settings.label = Array(configuration.label.utf8.prefix(CommandLimits.labelByteCount))
     if let lifetime = configuration.sessionLifetime {
       settings.identity = .session(ttl: lifetime)
@@ -53,7 +61,7 @@ public final class Cluster: Sendable {
     do throws(TLSError) {
       certificates = try configuration.tls?.certificates()
     } catch {
-      throw ClientError(.invalid, "\(error)")
+      throw RoostError(.invalid, "\(error)")
     }
     do throws(SystemError) {
       engine = try ClientEngine(
@@ -68,12 +76,12 @@ public final class Cluster: Sendable {
       )
       try engine.start()
     } catch {
-      throw ClientError(.system, "\(error)")
+      throw RoostError(.system, "\(error)")
     }
   }
 
-  private static func invalidEndpoint(_ text: String) -> ClientError {
-    ClientError(.invalid, "invalid endpoint '\(text)'; expected HOST:PORT, such as 127.0.0.1:7401")
+  static func invalidEndpoint(_ text: String) -> RoostError {
+    RoostError(.invalid, "invalid endpoint '\(text)'; expected HOST:PORT, such as 127.0.0.1:7401")
   }
 
   deinit { engine.stop() }
@@ -84,12 +92,12 @@ public final class Cluster: Sendable {
   ///   - configuration: The endpoints and settings to use.
   ///   - body: A closure that uses the client.
   /// - Returns: The value returned by `body`.
-  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the client can't be created.
-  public static func with<Result: Sendable>(
+  /// - Throws: Any error thrown by `body`, or ``RoostError`` if the client can't be created.
+  public static func with<Result>(
     _ configuration: ClientConfiguration = ClientConfiguration(),
-    _ body: (Cluster) async throws -> Result
+    _ body: (ClusterClient) async throws -> Result
   ) async throws -> Result {
-    let cluster = try Cluster(configuration)
+    let cluster = try ClusterClient(configuration)
     do {
       let result = try await body(cluster)
       await cluster.close()
@@ -100,32 +108,24 @@ public final class Cluster: Sendable {
     }
   }
 
-  /// Waits until the task is canceled or the client is closed, and then shuts the client down.
-  ///
-  /// Use this method to run the client as a ServiceLifecycle service. Calling it is optional and
-  /// only ties the client's lifetime to the application's.
-  public func run() async throws {
-    await engine.waitForClose()
-    await close()
-  }
-
-  /// Closes the client.
-  ///
-  /// This cancels the closures that are running under locks and closes the session, which releases
-  /// its locks and deletes its keys. It then fails all pending calls and closes all connections.
-  public func close() async {
-    await engine.willClose()
-    if await engine.session != nil {
-      let timeout = min(configuration.timeout, .seconds(1))
-      _ = await Task { await engine.call(.command(.closeSession), within: timeout) }.value
-    }
-    await engine.close()
-  }
-
-  /// Stops the client without closing its session, as if its process had crashed.
-  package func abort() async { await engine.abort() }
-
   // MARK: Calls
+
+  /// The deadline of a call that starts now, or of the call that the current task is making.
+  var callDeadline: ClientClock.Instant {
+    Self.deadline ?? clock.now.advanced(by: configuration.timeout)
+  }
+
+  /// Runs the steps of one call, whose requests share one deadline.
+  package func withDeadline<Result>(
+    _ deadline: ClientClock.Instant? = nil,
+    isolation: isolated (any Actor)? = #isolation,
+    _ body: () async throws -> Result
+  ) async rethrows -> Result {
+    try await Self.$deadline.withValue(deadline ?? callDeadline) {
+      _ = isolation
+      return try await body()
+    }
+  }
 
   func run(_ command: Command) async throws -> Reply { try await send(.command(command)) }
 
@@ -142,32 +142,53 @@ public final class Cluster: Sendable {
 
   /// Sends a request and returns its reply, including any staleness information from the node.
   func call(_ kind: CallKind, within timeout: Duration?) async throws -> Reply {
-    let onCompletion = configuration.hooks.call?(kind.name)
-    var completion = await engine.call(kind, within: timeout)
-    if case .failed(let failure) = completion.result, failure.reason == .sessionEnded,
-      !failure.mayHaveExecuted, kind != .command(.closeSession)
-    {
-      // The session expired, for example while the process was suspended. The request wasn't
-      // executed, so it is safe to retry in a new session.
-      completion = await engine.call(kind, within: timeout)
+    let timeout = Self.deadline.map { clock.now.duration(to: $0) } ?? timeout
+    guard let hook = configuration.hooks.call else {
+      return try Self.reply(from: await engine.call(kind, within: timeout).result)
     }
-    do {
-      let reply = try Self.reply(from: completion.result)
-      onCompletion?(ClientHooks.CallEnd(sendCount: completion.sendCount, error: nil))
-      return reply
-    } catch {
-      onCompletion?(ClientHooks.CallEnd(sendCount: completion.sendCount, error: error))
-      throw error
+    let (start, key) = (clock.now, kind.key.map { Key(bytes: $0) })
+    let onCompletion = hook(ClientHooks.CallStart(operation: kind.name, key: key))
+    let completion = await engine.call(kind, within: timeout)
+    let result = Result { try Self.reply(from: completion.result) }
+    let error: (any Error)? = if case .failure(let error) = result { error } else { nil }
+    onCompletion(
+      ClientHooks.CallEnd(
+        duration: start.duration(to: clock.now),
+        endpoint: completion.endpoint.map { configuration.endpoints[$0] },
+        sendCount: completion.sendCount,
+        error: error
+      )
+    )
+    return try result.get()
+  }
+
+  /// Sends a query at a consistency level and returns its reply.
+  func read(_ query: Query, _ consistency: ReadConsistency) async throws -> Reply {
+    switch consistency {
+    case .linearizable: return try await send(.query(.linearizable, query))
+    case .local: return try await send(.query(.serializable, query))
+    case .recent(let age): return try await send(.recent(query, age: max(1, age.wholeNanoseconds)))
+    case .preferLinearizable(let timeout, let age):
+      let deadline = callDeadline
+      do {
+        // Leave time for the second attempt.
+        let timeout = min(timeout, clock.now.duration(to: deadline) / 2)
+        return try await withDeadline(clock.now.advanced(by: timeout)) {
+          try await read(query, .linearizable)
+        }
+      } catch let error as RoostError where error.isTransient {
+        return try await withDeadline(deadline) { try await read(query, .recent(within: age)) }
+      }
     }
   }
 
   private static func reply(from result: CallResult) throws -> Reply {
     switch result {
-    case .failed(let failure): throw ClientError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure)
     case .replied(let bytes):
-      guard let reply = try? Reply(decodingAll: bytes) else { throw ClientError.unexpectedReply }
-      if case .failure(let failure) = reply { throw ClientError(failure) }
-      if case .boundedRead(_, .failure(let failure)) = reply { throw ClientError(failure) }
+      guard let reply = try? Reply(decodingAll: bytes) else { throw RoostError.unexpectedReply }
+      if case .failure(let failure) = reply { throw RoostError(failure) }
+      if case .boundedRead(_, .failure(let failure)) = reply { throw RoostError(failure) }
       return reply
     }
   }
@@ -178,7 +199,7 @@ public final class Cluster: Sendable {
   /// Returns the current session ID, opening a session if necessary.
   package func openSession() async throws -> UInt64 {
     guard configuration.sessionLifetime != nil else {
-      throw ClientError(.invalid, "this operation requires a session; set sessionLifetime")
+      throw RoostError(.invalid, "this operation requires a session; set sessionLifetime")
     }
     while true {
       if let session = await engine.session { return session }
@@ -194,6 +215,20 @@ public final class Cluster: Sendable {
 }
 
 extension CallKind {
+  /// The key reported to `ClientHooks.call`.
+  fileprivate var key: [UInt8]? {
+    switch self {
+    case .command(.operation(.put(let put))): put.key
+    case .command(.operation(.delete(let delete))): delete.key
+    case .command(.operation(.deleteRange(let delete))): delete.range.start
+    case .command(.operation(.update(let update))): update.key
+    case .command(.acquire(let acquire)): acquire.targets.first?.name
+    case .query(_, .get(let get)), .recent(.get(let get), _): get.key
+    case .query(_, .range(let query)), .recent(.range(let query), _): query.range.start
+    default: nil
+    }
+  }
+
   /// The operation name reported to `ClientHooks.call`.
   fileprivate var name: String {
     switch self {

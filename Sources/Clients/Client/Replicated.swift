@@ -8,10 +8,10 @@ package import RoostWire
 ///
 /// Any client can use the state machine through any member.
 public struct Replicated<Machine: StateMachine>: Sendable {
-  private let cluster: Cluster
+  private let cluster: ClusterClient
 
   /// Creates a client for the state machine that runs on the given cluster.
-  public init(_: Machine.Type = Machine.self, on cluster: Cluster) { self.cluster = cluster }
+  public init(_: Machine.Type = Machine.self, on cluster: ClusterClient) { self.cluster = cluster }
 
   /// Replicates a command and applies it at most once on every member.
   ///
@@ -19,7 +19,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   ///   - command: The command to apply.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The state machine's response.
-  /// - Throws: ``ClientError``, which indicates whether the command may have been applied. The code
+  /// - Throws: ``RoostError``, which indicates whether the command may have been applied. The code
   ///   is `fenced` if `grant` is no longer held, or `incompatible` if the members don't run a
   ///   version of the state machine that supports the command. If the command throws, this method
   ///   throws the same error if its type is `Storable`, and the code `commandFailed` otherwise.
@@ -39,7 +39,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     )
     if writer.version != request.version || !writer.name.isEmpty { request.writer = writer }
     guard case .machine(let reply) = try await cluster.run(.machine(request)) else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return try Self.response(from: reply)
   }
@@ -50,14 +50,14 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   ///   - query: The query to run.
   ///   - consistency: The consistency level of the read.
   /// - Returns: The query result.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func query(
     _ query: Machine.Query,
     consistency: ReadConsistency = .linearizable
   ) async throws -> Machine.QueryResult {
     let request = Query.machine(try Self.encode(query))
-    guard case .machine(let reply) = try await cluster.send(consistency.call(request)) else {
-      throw ClientError.unexpectedReply
+    guard case .machine(let reply) = try await cluster.read(request, consistency) else {
+      throw RoostError.unexpectedReply
     }
     return try Self.value(from: reply) { try Machine.QueryResult(decoding: $0) }
   }
@@ -65,10 +65,10 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   private static func encode(_ value: some Storable) throws -> [UInt8] {
     let bytes: [UInt8]
     do { bytes = try value.encoded() } catch {
-      throw ClientError(.invalid, "cannot encode request: \(error)")
+      throw RoostError(.invalid, "cannot encode request: \(error)")
     }
     guard bytes.count <= CommandLimits.valueByteCount else {
-      throw ClientError(
+      throw RoostError(
         .tooLarge,
         "size of \(bytes.count) bytes exceeds the limit of \(CommandLimits.valueByteCount)"
       )
@@ -88,20 +88,20 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     switch reply {
     case .response(let bytes):
       do { return try decode(bytes) } catch {
-        throw ClientError.unreadableResponse(of: Machine.self, because: "\(error)")
+        throw RoostError.unreadableResponse(of: Machine.self, because: "\(error)")
       }
     case .error(let bytes):
       let type = Machine.CommandError.self as? any Storable.Type
       if let error = (try? type?.init(decoding: bytes)) as? Machine.CommandError { throw error }
-      throw ClientError.commandFailed(bytes)
-    case .errorMessage(let bytes): throw ClientError.commandFailed(bytes)
+      throw RoostError.commandFailed(bytes)
+    case .errorMessage(let bytes): throw RoostError.commandFailed(bytes)
     case .decodingFailed:
       let message =
         "invalid request for the cluster's state machine; check that \(Machine.self) matches it"
-      throw ClientError(.incompatible, message)
+      throw RoostError(.incompatible, message)
     case .encodingFailed:
       let message = "encoding failed or the size exceeds \(CommandLimits.valueByteCount) bytes"
-      throw ClientError.unreadableResponse(of: Machine.self, because: message)
+      throw RoostError.unreadableResponse(of: Machine.self, because: message)
     }
   }
 }

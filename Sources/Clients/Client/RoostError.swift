@@ -1,16 +1,16 @@
 import RoostBase
 import RoostClientCore
 public import RoostValues
-import RoostWire
+package import RoostWire
 
 /// An error that describes why a call failed and whether it may still have taken effect.
 ///
 /// Calls throw `CancellationError` instead if their task is canceled.
-public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
+public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
   /// The category of the error.
   public let code: Code
-  /// A human-readable error message.
-  public let description: String
+  /// The error message without the failures of the endpoints.
+  package let summary: String
   /// Whether the requested change may have taken effect, or may still take effect later.
   public let mayHaveHappened: Bool
   /// The server's numeric error code, or `nil` if the error originated in the client.
@@ -18,27 +18,29 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
   /// The codes are stable and are listed in `Docs/reference/ERRORS.md`.
   public let number: UInt16?
   /// A code-specific value such as a revision, limit, or member ID, or 0 if there is none.
-  public let detail: UInt64
-  /// The ID to pass to ``Cluster/outcome(of:)``, or `nil` if none is available.
-  public let request: RequestID?
+  package let detail: UInt64
+  /// The ID to pass to ``ClusterClient/outcome(of:)``, or `nil` if none is available.
+  public let request: ClientRequestID?
   /// The most recent failure of each endpoint, if the call received no response.
-  public let endpoints: [EndpointFailure]
+  package let endpoints: [EndpointFailure]
   /// The reason the lock was lost, or `nil` unless the code is `lockLost`.
   public let loss: LockLoss?
 
-  /// An endpoint and its last failure.
-  public struct EndpointFailure: Sendable, Hashable {
-    /// The endpoint's configured address.
-    public let address: String
-    /// The most recent error message, or `nil` if the endpoint hasn't failed.
-    public let failure: String?
+  /// A human-readable error message, which includes why each endpoint failed.
+  public var description: String {
+    let causes = endpoints.compactMap { endpoint in
+      endpoint.failure.map { "\(endpoint.address): \($0)" }
+    }
+    return causes.isEmpty ? summary : "\(summary) (\(causes.joined(separator: "; ")))"
+  }
 
-    /// Creates a record of an endpoint's last failure.
-    ///
-    /// - Parameters:
-    ///   - address: The endpoint's configured address.
-    ///   - failure: The most recent error message.
-    public init(address: String, failure: String?) {
+  /// An endpoint and its last failure.
+  package struct EndpointFailure: Sendable, Hashable {
+    package let address: String
+    /// The most recent error message, or `nil` if the endpoint hasn't failed.
+    package let failure: String?
+
+    package init(address: String, failure: String?) {
       self.address = address
       self.failure = failure
     }
@@ -83,7 +85,7 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
     case notANumber
     /// The result overflows a 64-bit integer.
     case numberOverflow
-    /// History before ``ClientError/oldestRevision`` has been compacted.
+    /// History before ``RoostError/oldestRevision`` has been compacted.
     case compacted
     /// The requested revision is newer than the store's current revision.
     case futureRevision
@@ -113,6 +115,8 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// The state machine's `apply` method ran and threw an error.
     case commandFailed
+    /// The members' states differ, typically because the state machine isn't deterministic.
+    case diverged
 
     // Cluster errors.
 
@@ -127,13 +131,14 @@ public struct ClientError: Error, Sendable, Hashable, CustomStringConvertible {
   }
 }
 
-extension ClientError {
+extension RoostError {
   /// Whether the error is temporary, so that retrying the call may succeed.
   ///
   /// Retry a write only if it is idempotent or ``mayHaveHappened`` is `false`.
   public var isTransient: Bool {
     switch code {
-    case .unreachable, .noQuorum, .timedOut, .sessionEnded, .overloaded, .storageFull: true
+    case .unreachable, .noQuorum, .timedOut, .sessionEnded, .overloaded, .storageFull, .diverged:
+      true
     default: false
     }
   }
@@ -143,29 +148,28 @@ extension ClientError {
 
   /// Creates an error, such as for a test double to throw.
   ///
-  ///     throw ClientError(.timedOut, "request timed out", mayHaveHappened: true)
+  ///     throw RoostError(.timedOut, "request timed out", mayHaveHappened: true)
   ///
   /// - Parameters:
   ///   - code: The category of the error.
   ///   - description: A human-readable error message.
   ///   - mayHaveHappened: Whether the requested change may have taken effect.
-  ///   - number: The server's numeric error code.
-  ///   - detail: A code-specific value.
-  ///   - request: The ID of the request that failed.
-  ///   - endpoints: The most recent failure of each endpoint.
-  ///   - loss: The reason the lock was lost.
-  public init(
+  public init(_ code: Code, _ description: String, mayHaveHappened: Bool = false) {
+    self.init(code, description, mayHaveHappened: mayHaveHappened, number: nil)
+  }
+
+  package init(
     _ code: Code,
     _ description: String,
     mayHaveHappened: Bool = false,
     number: UInt16? = nil,
     detail: UInt64 = 0,
-    request: RequestID? = nil,
+    request: ClientRequestID? = nil,
     endpoints: [EndpointFailure] = [],
     loss: LockLoss? = nil
   ) {
     self.code = code
-    self.description = description
+    summary = description
     self.mayHaveHappened = mayHaveHappened
     self.number = number
     self.detail = detail
@@ -177,60 +181,63 @@ extension ClientError {
   /// Returns the error for a status request that no endpoint served.
   ///
   /// A node that rejected the caller is running, so its error takes precedence.
-  package static func unreachable(_ endpoints: [EndpointFailure]) -> ClientError {
+  package static func unreachable(_ endpoints: [EndpointFailure]) -> RoostError {
     for code in [ErrorCode.permissionDenied, .notAuthenticated] {
       if let reason = endpoints.compactMap(\.failure).first(where: { $0.hasPrefix(code.message) }) {
-        return ClientError(.permissionDenied, reason, number: code.rawValue)
+        return RoostError(.permissionDenied, reason, number: code.rawValue)
       }
     }
     let message = "no server responded (\(endpoints.count) tried)"
-    return ClientError(.unreachable, message, mayHaveHappened: false, endpoints: endpoints)
+    return RoostError(.unreachable, message, mayHaveHappened: false, endpoints: endpoints)
   }
 
-  static let closed = ClientError(.closed, "the client was closed")
+  package static let closed = RoostError(.closed, "the client was closed")
 
-  static let fenced = ClientError(.fenced, ErrorCode.fenced.message)
+  /// The error of a call whose closure was canceled because its client is closing.
+  static let interruptedByClose = RoostError(.closed, closed.summary, mayHaveHappened: true)
 
-  static let unexpectedReply = ClientError(
+  static let fenced = RoostError(.fenced, ErrorCode.fenced.message)
+
+  static let unexpectedReply = RoostError(
     .incompatible,
     "unexpected response; check that the client and server versions match",
     mayHaveHappened: true
   )
 
   /// Returns an error indicating that a command was applied but its response is unreadable.
-  static func unreadableResponse(of machine: Any.Type, because reason: String) -> ClientError {
+  static func unreadableResponse(of machine: Any.Type, because reason: String) -> RoostError {
     let description = "\(machine) returned an unreadable response: \(reason)"
-    return ClientError(.unreadable, description, mayHaveHappened: true)
+    return RoostError(.unreadable, description, mayHaveHappened: true)
   }
 
   /// Returns an error indicating that a command threw the error described by `text`.
-  static func commandFailed(_ text: [UInt8]) -> ClientError {
+  static func commandFailed(_ text: [UInt8]) -> RoostError {
     let description = "the command failed: \(String(decoding: text, as: UTF8.self))"
-    return ClientError(.commandFailed, description, mayHaveHappened: true)
+    return RoostError(.commandFailed, description, mayHaveHappened: true)
   }
 
   /// Returns an error indicating that fewer than a majority of `count` clusters responded.
-  package static func noMajority(of count: Int, mayHaveHappened: Bool) -> ClientError {
+  package static func noMajority(of count: Int, mayHaveHappened: Bool) -> RoostError {
     let description = "fewer than \(count / 2 + 1) of \(count) clusters responded"
-    return ClientError(.noQuorum, description, mayHaveHappened: mayHaveHappened)
+    return RoostError(.noQuorum, description, mayHaveHappened: mayHaveHappened)
   }
 
-  package static func registerContention(mayHaveHappened: Bool) -> ClientError {
+  package static func registerContention(mayHaveHappened: Bool) -> RoostError {
     let description =
       mayHaveHappened
       ? "outcome unknown because of concurrent updates; read the register before retrying"
       : "timed out because of concurrent updates; nothing was changed"
-    return ClientError(.timedOut, description, mayHaveHappened: mayHaveHappened)
+    return RoostError(.timedOut, description, mayHaveHappened: mayHaveHappened)
   }
 
-  package static func lockLost(_ loss: LockLoss) -> ClientError {
+  package static func lockLost(_ loss: LockLoss) -> RoostError {
     let description = "the lock was lost: \(loss)"
-    return ClientError(.lockLost, description, mayHaveHappened: true, loss: loss)
+    return RoostError(.lockLost, description, mayHaveHappened: true, loss: loss)
   }
 
-  static func compacted(oldest: UInt64) -> ClientError {
+  static func compacted(oldest: UInt64) -> RoostError {
     let description = "history has been compacted; the oldest available revision is \(oldest)"
-    return ClientError(.compacted, description, mayHaveHappened: false, detail: oldest)
+    return RoostError(.compacted, description, mayHaveHappened: false, detail: oldest)
   }
 
   // MARK: Client-side failures
@@ -238,28 +245,33 @@ extension ClientError {
   /// Returns the error to throw for a call that failed without a reply.
   static func error(for failure: CallFailure) -> any Error {
     let (code, description): (Code, String)
+    let lacksLeader = [.noQuorum, .notLeader, .replicaTooStale].contains(failure.rejection)
     switch failure.reason {
     case .cancelled: return CancellationError()
     case .unreachable:
       (code, description) = (.unreachable, "no server responded (\(failure.endpoints.count) tried)")
-    case .noQuorum:
+    case .timedOut where failure.rejection == .diverged:
+      (code, description) = (.diverged, "the members' states have diverged; run kvctl doctor")
+    case .timedOut where !lacksLeader:
+      let cause = failure.rejection.map { "; \($0.message)" } ?? ""
+      (code, description) = (.timedOut, "request timed out" + cause)
+    case .noQuorum, .timedOut:
       let message = "no leader: the responding servers can't reach a majority of the cluster"
       (code, description) = (.noQuorum, message)
-    case .timedOut:
-      let halt = failure.endpoints.compactMap(\.failure).first { $0 == ErrorCode.halted.message }
-      (code, description) = (.timedOut, "request timed out" + (halt.map { "; \($0)" } ?? ""))
     case .sessionEnded:
       (code, description) = (.sessionEnded, "the client's session expired")
     case .closed: (code, description) = (.closed, Self.closed.description)
     }
-    return ClientError(
+    return RoostError(
       code,
       description,
       mayHaveHappened: failure.mayHaveExecuted,
       request: failure.request.map {
-        RequestID(session: $0.session.rawValue, sequence: $0.sequence.rawValue)
+        ClientRequestID(session: $0.session.rawValue, sequence: $0.sequence.rawValue)
       },
-      endpoints: failure.endpoints.map { .init(address: $0.address, failure: $0.failure) }
+      endpoints: (code == .closed ? [] : failure.endpoints).map {
+        .init(address: $0.address, failure: $0.failure)
+      }
     )
   }
 
@@ -289,8 +301,8 @@ extension ClientError {
   }
 }
 
-extension ClientError.Code {
-  init(_ code: ErrorCode) {
+extension RoostError.Code {
+  package init(_ code: ErrorCode) {
     switch code {
     case .tooLarge, .replyTooLarge, .tooManyOperations, .nestedTooDeep: self = .tooLarge
     case .invalidTTL, .sessionRequired, .idempotencyKeyReused, .invalidSetting: self = .invalid
@@ -319,7 +331,8 @@ extension ClientError.Code {
       .invalidMembership,
       .noTransferTarget, .invalidAuthConfiguration:
       self = .membershipRefused
-    case .malformed, .unsupported, .diverged, .wrongCluster, .versionMismatch, .notMember,
+    case .diverged: self = .diverged
+    case .malformed, .unsupported, .wrongCluster, .versionMismatch, .notMember,
       .memberUpgradeRequired:
       self = .incompatible
     }

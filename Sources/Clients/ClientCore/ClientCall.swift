@@ -71,6 +71,8 @@ package struct CallFailure: Error, Equatable, Sendable {
   /// The request ID for looking up the call's outcome, or `nil` if the call has no session sequence
   /// number.
   package let request: Outcome?
+  /// The error with which a node last asked the client to try again, if any.
+  package var rejection: ErrorCode?
 
   package init(
     reason: Reason,

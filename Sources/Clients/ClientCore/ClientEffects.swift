@@ -5,8 +5,8 @@ package struct ClientEffects: Equatable, Sendable {
   /// The bytes to send, with consecutive writes to the same connection coalesced.
   package var sends: [(link: LinkID, bytes: [UInt8])] = []
   package var closes: [LinkID] = []
-  /// The completed calls and the number of times each was sent.
-  package var results: [(call: CallID, result: CallResult, sendCount: Int)] = []
+  /// The completed calls with their numbers of attempts and the indexes of their last endpoints.
+  package var results: [(call: CallID, result: CallResult, sendCount: Int, endpoint: Int?)] = []
   /// The notifications to deliver to the application, in order.
   package var notices: [ClientNotice] = []
 

@@ -75,6 +75,7 @@ extension ClientMachine {
     move(id, to: .sent(index))
     if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
     calls[id]?.sendCount += 1
+    calls[id]?.lastEndpoint = index
     if calls[id]?.isCommand == true, calls[id]?.identity == nil {
       let identity = unsequencedIdentity(for: id, through: index, now: now)
       calls[id]?.identity = identity
@@ -131,6 +132,8 @@ extension ClientMachine {
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
     }
+    calls[id]?.rejection = failure.code
+    if call.purpose == .openSession { sessionRejection = failure.code }
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
       .replicaTooStale, .halted:
@@ -138,6 +141,7 @@ extension ClientMachine {
     case .timedOut:
       // The node's disk is full, but the request is in its log and may still commit at any time.
       calls[id]?.hasUnknownOutcome = true
+      guard settings.failsFast else { return scheduleRetry(id, now: now) }
       finish(id, .timedOut, now: now, into: &effects)
     case .oneShotExpired where !call.hasUnknownOutcome,
       .oneShotTooFarAhead where !call.hasUnknownOutcome:
@@ -157,13 +161,11 @@ extension ClientMachine {
       move(id, to: .none)
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
-    case .diskFull where call.mayBeInLog, .overloaded where call.mayBeInLog,
-      .outOfMemory where call.mayBeInLog, .windowExceeded where call.mayBeInLog:
-      // An earlier attempt may be in the log, so retry to learn its outcome.
-      scheduleRetry(id, now: now)
-    case .diskFull where call.release != nil, .overloaded where call.release != nil:
-      // Keep retrying, or the lock would block waiters for the rest of the session.
-      scheduleRetry(id, now: now)
+    case .diskFull, .overloaded, .outOfMemory, .windowExceeded, .notAuthenticated:
+      guard !mustRetry(call, after: failure) else { return scheduleRetry(id, now: now) }
+      finish(id, with: .replied(body), now: now, into: &effects)
+      guard call.mayBeInLog, let acquire = call.acquire, let request = call.request else { return }
+      cleanUp(acquire, request, now: now)
     case .rateLimited: scheduleRetry(id, now: now)
     case .storedReplyLimit where call.request != nil:
       refreshAcknowledgment(id)
@@ -174,6 +176,17 @@ extension ClientMachine {
       finish(id, with: .replied(timeoutReply), now: now, into: &effects)
     default: finish(id, with: .replied(body), now: now, into: &effects)
     }
+  }
+
+  /// Returns whether a call can't end with a rejection that applies only to its latest attempt.
+  private func mustRetry(_ call: PendingCall, after failure: Failure) -> Bool {
+    // Giving up would block the lock's waiters for the rest of the session.
+    if case .lockCleanup = call.purpose { return true }
+    if call.release != nil { return true }
+    // An acquire may have no deadline, so it reports a revoked token and is cleaned up instead.
+    if failure.code == .notAuthenticated, call.acquire != nil { return false }
+    // An earlier attempt may be in the log, so retry to learn its outcome.
+    return call.mayBeInLog
   }
 
   /// Decodes an error reply, or returns `nil` if the reply indicates success.
@@ -205,7 +218,7 @@ extension ClientMachine {
     defer { failIfWithoutQuorum(id, now: now, into: &effects) }
     if failure.code.execution == .unknown { calls[id]?.hasUnknownOutcome = true }
     if [.noQuorum, .notLeader, .replicaTooStale].contains(failure.code) {
-      if calls[id]?.noQuorumSince == nil, calls[id]?.queuedEndpoint == nil {
+      if settings.failsFast, calls[id]?.noQuorumSince == nil, calls[id]?.queuedEndpoint == nil {
         calls[id]?.noQuorumSince = now
         deadlines.set(id, at: now.advanced(by: settings.quorumTimeout))
       }
@@ -227,7 +240,13 @@ extension ClientMachine {
   }
 
   private mutating func scheduleRetry(_ id: CallID, now: Instant) {
-    calls[id]?.retryAt = now.advanced(by: settings.retryDelay)
+    let retryAt = now.advanced(by: settings.retryDelay)
+    if let call = calls[id], call.purpose == .application, !call.mayBeInLog, call.isMutation {
+      // An attempt that is in flight at the deadline would make a definite failure an unknown one.
+      let margin = min(now.nanoseconds(since: call.sentAt ?? now) / 20, 200_000_000)
+      if retryAt.advanced(by: .nanoseconds(margin)) >= call.deadline { return move(id, to: .none) }
+    }
+    calls[id]?.retryAt = retryAt
     move(id, to: .awaitingRetry)
   }
 
@@ -282,14 +301,14 @@ extension ClientMachine {
     while let id = calls.first(of: endpoints[index].pinned) {
       finish(id, .unreachable, now: now, into: &effects)
     }
-    guard let limit = settings.unreachableRounds else { return }
+    guard settings.failsFast else { return }
     let rounds = completedRounds
     for queue in [sendQueue, awaitingSequence, retryQueue] {
       var next = calls.first(of: queue)
       while let id = next {
         next = calls.next(after: id)
         // An acquire that is already in a lock's wait queue keeps waiting through an outage.
-        guard let call = calls[id], rounds >= call.rounds + limit, call.queuedEndpoint == nil else {
+        guard let call = calls[id], rounds >= call.rounds + 2, call.queuedEndpoint == nil else {
           continue
         }
         finish(id, .unreachable, now: now, into: &effects)
@@ -305,12 +324,14 @@ extension ClientMachine {
     let isExpiredWaiter = reason == .sessionEnded && call?.queuedEndpoint != nil
     let isUncertain =
       !isExpiredWaiter && (isSent || call?.hasUnknownOutcome == true || call?.queuedEndpoint != nil)
-    return CallFailure(
+    var failure = CallFailure(
       reason: reason,
       mayHaveExecuted: isUncertain && call?.isMutation == true,
       endpoints: reports,
       request: call?.request
     )
+    failure.rejection = call?.location == .awaitingSequence ? sessionRejection : call?.rejection
+    return failure
   }
 
   mutating func finish(
@@ -337,7 +358,7 @@ extension ClientMachine {
     switch call.purpose {
     case .application:
       recordResult(call, result, now: now, into: &effects)
-      effects.results.append((id, result, call.sendCount))
+      effects.results.append((id, result, call.sendCount, call.lastEndpoint))
     case .openSession: didOpenSession(call, result, now: now, into: &effects)
     case .renewal: didRenew(call, result, now: now)
     case .renewLeases(let ids): didRenew(ids, call, result, now: now, into: &effects)

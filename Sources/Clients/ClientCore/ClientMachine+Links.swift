@@ -112,10 +112,12 @@ extension ClientMachine {
     from index: Int,
     into effects: inout ClientEffects
   ) {
-    guard endpoints[index].listenerCount > 0, endpoints.count > 1,
-      let status = try? NodeStatus(decodingAll: body),
-      status.nanosecondsSinceContact > settings.quorumTimeout.wholeNanoseconds
-    else { return }
+    guard endpoints[index].listenerCount > 0, let status = try? NodeStatus(decodingAll: body) else {
+      return
+    }
+    let hasLeader = status.nanosecondsSinceContact <= settings.quorumTimeout.wholeNanoseconds
+    setInterruption(hasLeader ? nil : ErrorCode.noQuorum.message, at: index, into: &effects)
+    guard !hasLeader, endpoints.count > 1 else { return }
     endpoints[index].failure = ErrorCode.noQuorum.message
     if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
     failOverWatches(from: index, into: &effects)
@@ -178,6 +180,7 @@ extension ClientMachine {
     rotateEndpoint(from: index, now: now)
     requeueSentCalls(from: index)
     resendParked(for: index)
+    setInterruption(reason, at: index, into: &effects)
     failOverWatches(from: index, into: &effects)
     failUnreachableCalls(index, now: now, into: &effects)
   }
@@ -206,14 +209,19 @@ extension ClientMachine {
       }
       if endpoints[index].isOpen, !endpoints[index].isProbePending {
         endpoints[index].isProbePending = true
-        // Send a liveness probe with correlation ID 0, which no call uses. Any data received from
-        // the node proves that it is alive.
-        effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
+        // Any data received from the node proves that it is alive.
+        sendProbe(to: index, into: &effects)
       } else {
         effects.closes.append(link)
         failEndpoint(index, because: "timed out", now: now, into: &effects)
       }
     }
+  }
+
+  /// Requests a node's status with correlation ID 0, which no call uses.
+  func sendProbe(to index: Int, into effects: inout ClientEffects) {
+    guard let link = endpoints[index].link else { return }
+    effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
   }
 
   /// Returns whether any calls or watches are waiting to be sent to the endpoint.

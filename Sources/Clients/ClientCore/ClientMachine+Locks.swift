@@ -30,6 +30,7 @@ extension ClientMachine {
     guard let request = calls[id]?.request else { return }
     calls[id]?.queuedEndpoint = index
     calls[id]?.noQuorumSince = nil
+    calls[id]?.rejection = nil
     parkedCalls[request.sequence] = id
     move(id, to: .parked)
     updateWindow(of: request.session) { $0.markSkippable(request.sequence) }

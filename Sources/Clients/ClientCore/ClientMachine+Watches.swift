@@ -15,12 +15,14 @@ extension ClientMachine {
   /// The watch ID in `request` is ignored because the client assigns its own.
   package mutating func watch(
     _ request: WatchRequest,
+    reportsInterruptions: Bool = false,
     now: Instant,
     into effects: inout ClientEffects
   ) -> WatchID {
     lastWatchID += 1
     let id = WatchID(lastWatchID)
     watches.append(ClientWatch(id: id, originalRequest: request))
+    watches[watches.count - 1].reportsInterruptions = reportsInterruptions
     idleWatches.append(id)
     advance(now: now, into: &effects)
     return id
@@ -139,6 +141,15 @@ extension ClientMachine {
     }
   }
 
+  /// Records why an endpoint can't deliver changes, or `nil` if it can, for its watches.
+  mutating func setInterruption(_ reason: String?, at index: Int, into effects: inout ClientEffects)
+  {
+    for slot in watches.indices
+    where watches[slot].state == .running(index) || watches[slot].state == .idle && reason != nil {
+      watches[slot].setInterruption(reason, into: &effects)
+    }
+  }
+
   // MARK: Events
 
   /// Handles a node's response to a watch request.
@@ -154,6 +165,8 @@ extension ClientMachine {
     }
     switch try Reply(decodingAll: body) {
     case .watching(let start):
+      // A node accepts a watch even without a leader, so only its status can end the interruption.
+      if watches[slot].isInterrupted { sendProbe(to: index, into: &effects) }
       if watches[slot].nextRevision == .zero { watches[slot].nextRevision = start }
       guard !watches[slot].isStarted else { return }
       watches[slot].isStarted = true
@@ -181,6 +194,7 @@ extension ClientMachine {
     case .notLeader, .noQuorum, .shuttingDown, .busy, .leadershipLost, .diverged, .notMember,
       .timedOut, .overloaded, .limitReached, .halted:
       watches[slot].state = .paused
+      watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message
       if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
@@ -218,6 +232,7 @@ extension ClientMachine {
     }
     newestRevision = max(newestRevision, event.revision)
     let changes = watches[slot].accept(event)
+    if !changes.isEmpty { watches[slot].setInterruption(nil, into: &effects) }
     guard !changes.isEmpty || watches[slot].originalRequest.wantsProgress else { return }
     effects.notices.append(
       .watch(id, .changes(changes, revision: event.revision, isComplete: !event.hasMore))

@@ -37,10 +37,13 @@ package struct ClientMachine: Sendable {
   /// The leases being kept alive, sorted by ID.
   var leases: [LeaseKeepAliveState] = []
   var leaseRenewalAt = Instant.distantFuture
+  var isLeaseRenewalRejected = false
   var preferredIndex: Int
   /// The highest revision seen in any reply or watch event, used to keep reads monotonic.
   var newestRevision = Revision.zero
   var session = ClientSession.none
+  /// The latest rejection of the attempts to open a session, which also holds up other commands.
+  var sessionRejection: ErrorCode?
   /// The first sequence number of the next session.
   ///
   /// Numbering continues across sessions so that a late event can't match a newer session's
@@ -55,6 +58,9 @@ package struct ClientMachine: Sendable {
     self.random = random
     self.endpoints = endpoints.map { Endpoint(address: $0) }
     preferredIndex = 0
+    if !settings.prefersFirstEndpoint {
+      preferredIndex = Int(self.random.below(UInt64(endpoints.count)))
+    }
   }
 
   /// Sets the auth token and reauthenticates all open connections.
@@ -108,6 +114,19 @@ package struct ClientMachine: Sendable {
   package mutating func cancel(_ id: CallID, now: Instant, into effects: inout ClientEffects) {
     guard calls[id]?.purpose == .application else { return }
     finish(id, .cancelled, now: now, into: &effects)
+    advance(now: now, into: &effects)
+  }
+
+  /// Fails the application's pending calls that match a predicate, as if the client were closed.
+  package mutating func closeCalls(
+    where matches: (CallKind) -> Bool,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    for id in calls.ids {
+      guard let call = calls[id], call.purpose == .application, matches(call.kind) else { continue }
+      finish(id, .closed, now: now, into: &effects)
+    }
     advance(now: now, into: &effects)
   }
 

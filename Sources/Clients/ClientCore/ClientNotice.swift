@@ -21,6 +21,8 @@ package enum ClientNotice: Equatable, Sendable {
   case sessionEnded(SessionID)
   /// A lease that was being kept alive expired or was revoked.
   case leaseEnded(UInt64)
+  /// The cluster has started to reject the renewals of leases, which the client keeps retrying.
+  case renewalRejected(Failure)
   case watch(WatchID, ClientWatchUpdate)
 }
 
@@ -32,6 +34,8 @@ package enum ClientWatchUpdate: Equatable, Sendable {
   ///
   /// If `isComplete` is `true`, all changes through `revision` have now been delivered.
   case changes([WatchEvent.Change], revision: Revision, isComplete: Bool)
+  /// The watch can't receive changes for the given reason, or can again if the reason is `nil`.
+  case interruption(String?)
   /// The watch terminated because of compaction, and a new one can start from `oldest`.
   case compacted(oldest: Revision)
   /// The cluster rejected the watch.

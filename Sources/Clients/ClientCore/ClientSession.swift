@@ -144,6 +144,7 @@ extension ClientMachine {
       }
       return
     }
+    sessionRejection = nil
     let ttl = Duration.milliseconds(Int64(clamping: reply.ttl))
     let sentAt = call.sentAt ?? now
     session = .open(

@@ -18,10 +18,12 @@ package struct ClientSettings: Hashable, Sendable {
   /// It applies only while a response or event is expected. The connection is closed after twice
   /// this time.
   package var idleTimeout = Duration.milliseconds(700)
-  /// The number of times every endpoint must fail before a call fails as unreachable, or `nil` to
-  /// retry until its deadline.
-  package var unreachableRounds: Int? = 2
-  /// The maximum time to retry a call while nodes report that there is no leader.
+  /// Whether a call fails before its deadline once every endpoint has failed twice, or once nodes
+  /// have reported for ``quorumTimeout`` that there is no leader.
+  package var failsFast = true
+  /// Whether to start with the first endpoint instead of a random one.
+  package var prefersFirstEndpoint = true
+  /// The time without a leader after which watches and queued acquires leave a node.
   package var quorumTimeout = Duration.seconds(3)
   /// The delay before retrying a call.
   package var retryDelay = Duration.milliseconds(20)

@@ -35,6 +35,8 @@ struct ClientWatch: Sendable {
   var unreadByteCount = 0
   /// Whether any node has confirmed the watch.
   var isStarted = false
+  var reportsInterruptions = false
+  var isInterrupted = false
 
   init(id: WatchID, originalRequest: WatchRequest) {
     self.id = id
@@ -51,6 +53,13 @@ struct ClientWatch: Sendable {
     request.newestOnly = originalRequest.newestOnly
     request.wantsProgress = originalRequest.wantsProgress
     return request
+  }
+
+  /// Records why the watch can't receive changes, or `nil` if it can, and reports a transition.
+  mutating func setInterruption(_ reason: String?, into effects: inout ClientEffects) {
+    guard reportsInterruptions, isInterrupted != (reason != nil) else { return }
+    isInterrupted.toggle()
+    effects.notices.append(.watch(id, .interruption(reason)))
   }
 
   /// Advances past an event and returns the changes that haven't been delivered before.

@@ -92,9 +92,12 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     var isAlive: [Bool] = []
-    if case .replied(let body) = result, case .renewed(let renewed) = try? Reply(decodingAll: body)
-    {
-      isAlive = renewed
+    if case .replied(let body) = result, let reply = try? Reply(decodingAll: body) {
+      if case .renewed(let renewed) = reply { isAlive = renewed }
+      if case .failure(let failure) = reply, !isLeaseRenewalRejected {
+        effects.notices.append(.renewalRejected(failure))
+      }
+      isLeaseRenewalRejected = isAlive.isEmpty
     }
     let sentAt = call.sentAt ?? now
     for (offset, id) in ids.enumerated() {

@@ -40,6 +40,10 @@ struct PendingCall: Sendable {
   /// The time of the first attempt.
   var sentAt: Instant?
   var sendCount = 0
+  /// The index of the endpoint that received the latest attempt.
+  var lastEndpoint: Int?
+  /// The error with which a node last asked the client to try again.
+  var rejection: ErrorCode?
   /// Whether an earlier attempt has an unknown outcome.
   var hasUnknownOutcome = false
   var retryAt = Instant(nanoseconds: 0)

@@ -6,21 +6,21 @@ import Synchronization
 
 /// The independent clusters that store a majority lock or register.
 struct Acceptors: Sendable {
-  typealias Response = Result<TransactionReply, ClientError>
+  typealias Response = Result<TransactionReply, RoostError>
 
   private static let lastGuess = Mutex<UInt64>(0)
 
   let name: Key
-  let clusters: [Cluster]
+  let clusters: [ClusterClient]
 
-  init(_ name: Key, on clusters: [Cluster]) {
+  init(_ name: Key, on clusters: [ClusterClient]) {
     self.name = name
     self.clusters = clusters
   }
 
   /// Throws an error if there are no clusters, which must be ruled out before any other use.
-  func validate() throws(ClientError) {
-    guard !clusters.isEmpty else { throw ClientError(.invalid, "clusters must not be empty") }
+  func validate() throws(RoostError) {
+    guard !clusters.isEmpty else { throw RoostError(.invalid, "clusters must not be empty") }
   }
 
   var clock: ClientClock { clusters[0].clock }
@@ -47,26 +47,26 @@ struct Acceptors: Sendable {
 
   private func send(
     _ transaction: RoostWire.TransactionOperation,
-    to cluster: Cluster
+    to cluster: ClusterClient
   ) async -> Response {
     do {
       let reply = try await cluster.transact(transaction)
       if QuorumChange.isReadable(reply) { return .success(reply) }
-      return .failure(ClientError(.unreadable, "cannot decode the state stored under '\(name)/'"))
+      return .failure(RoostError(.unreadable, "cannot decode the state stored under '\(name)/'"))
     } catch {
-      return .failure(error as? ClientError ?? ClientError(.system, "\(error)"))
+      return .failure(error as? RoostError ?? RoostError(.system, "\(error)"))
     }
   }
 }
 
 /// Tracks the errors that retrying can't fix, such as a closed client or a missing permission.
 struct PermanentFailures {
-  private var errors: [ClientError?]
+  private var errors: [RoostError?]
 
   init(of acceptors: Acceptors) { errors = acceptors.clusters.map { _ in nil } }
 
   /// One of the errors, or `nil` if a majority of the clusters is still usable.
-  var decisiveError: ClientError? {
+  var decisiveError: RoostError? {
     errors.count { $0 == nil } > errors.count / 2 ? nil : errors.lazy.compactMap { $0 }.first
   }
 

@@ -5,6 +5,7 @@ import Synchronization
 ///
 /// The `state/tripped` key exists while the breaker is open and is rewritten each time it opens.
 /// The `state/rest` key expires after the cooldown, and the counters expire after the window.
+/// The `state/forced` key exists while the breaker is forced open.
 final class BreakerCore: Sendable {
   enum Threshold: Equatable {
     case failures(Int)
@@ -72,7 +73,7 @@ final class BreakerCore: Sendable {
   private static let permitTimeout = Duration.seconds(1)
 
   private let space: Namespace
-  private let mirror: KeyMirror<[UInt8]>
+  let mirror: KeyMirror<[UInt8]>
   private let threshold: Threshold
   private let window: Duration
   private let cooldown: Duration
@@ -92,8 +93,11 @@ final class BreakerCore: Sendable {
     self.cooldown = cooldown
   }
 
+  var clock: ClientClock { space.clock }
+
   var status: Status {
-    withState { state in
+    guard mirror["state/forced"] == nil else { return .coolingDown }
+    return withState { state in
       guard let end = state.cooldownEnd else { return .closed }
       // A disconnected mirror never sees the key expire, so the local clock can end the cooldown.
       let isResting = state.isLocalDecision || mirror["state/rest"] != nil
@@ -119,6 +123,19 @@ final class BreakerCore: Sendable {
     state.isLocalDecision = true
     state.localWindowEnd = nil
     state.unreported = Counts()
+  }
+
+  /// Forces the breaker open or resets it, and waits briefly for this process to see that.
+  func setForcedOpen(_ isForced: Bool) async throws {
+    if isForced {
+      try await space.put("state/forced", true)
+    } else {
+      try await space.removeAll(.all)
+      withState { decide(isOpen: false, &$0) }
+    }
+    let update = Task { try await mirror.wait { ($0["state/forced"] != nil) == isForced } }
+    await value(of: update, within: Self.permitTimeout)
+    update.cancel()
   }
 
   func record(_ outcome: Outcome, of trial: Trial?) async {
@@ -151,7 +168,9 @@ final class BreakerCore: Sendable {
     Task {
       repeat {
         // A lost report only makes the shared rate less precise.
-        try? await report()
+        do { try await report() } catch let error as RoostError {
+          space.cluster.report(error, during: "circuit breaker update")
+        }
         try await space.clock.sleep(for: window / 100)
       } while withState({ state in
         state.isReportingSuccesses = state.unreported.calls > 0
@@ -163,10 +182,20 @@ final class BreakerCore: Sendable {
   private func recordFailure() async {
     withState { count(isFailure: true, &$0) }
     if await update({ try await self.report() }) { return }
-    withState { state in
-      if state.cooldownEnd == nil, threshold.isReached(by: state.local) {
-        decide(isOpen: true, &state)
-      }
+    let opens = withState { state in
+      guard state.cooldownEnd == nil, threshold.isReached(by: state.local) else { return false }
+      decide(isOpen: true, &state)
+      return true
+    }
+    if opens { Task { try await publishOpening() } }
+  }
+
+  /// Tells the other processes that the breaker is open, retrying until its cooldown ends.
+  private func publishOpening() async throws {
+    var trip = opening()
+    trip.require(.absent("state/rest"))
+    try await space.retryingTransientErrors {
+      if status == .coolingDown { try await space.perform(trip) }
     }
   }
 
@@ -186,7 +215,7 @@ final class BreakerCore: Sendable {
         else { return nil }
         return write.number.map { Int($0) }
       }
-    } catch let error as ClientError where [.notANumber, .numberOverflow].contains(error.code) {
+    } catch let error as RoostError where [.notANumber, .numberOverflow].contains(error.code) {
       try await space.removeAll(.prefix("counts/"))
       throw error
     }
@@ -200,9 +229,7 @@ final class BreakerCore: Sendable {
         decide(isOpen: true, &state)
       }
     }
-    var trip = opening()
-    trip.require(.absent("state/rest"))
-    try await space.perform(trip)
+    try await publishOpening()
   }
 
   private func adding(_ amount: Int, to key: Key) -> TransactionRequest {
@@ -255,10 +282,15 @@ final class BreakerCore: Sendable {
     await update {
       guard let grant = try await trial.permit.value.grant else { return }
       var request = outcome == .failure ? self.opening() : TransactionRequest()
-      if outcome == .success { request.removeAll(.all) }
+      if outcome == .success {
+        for key: Key in ["state/rest", "state/tripped"] { request.remove(key) }
+        request.removeAll(.prefix("counts/"))
+      }
       request.require(.held(grant))
       // If this fails, another trial call follows.
-      if outcome != .cancellation { _ = try? await self.space.perform(request) }
+      if outcome != .cancellation {
+        _ = try await self.space.releasingOnError(grant) { try await self.space.perform(request) }
+      }
       try await self.space.release(grant)
     }
     withState { $0.isInTrial = false }
@@ -273,7 +305,10 @@ final class BreakerCore: Sendable {
   private func update(_ operation: @escaping @Sendable () async throws -> Void) async -> Bool {
     let isAvailable = withState { !$0.isClusterUnavailable }
     let task = Task {
-      try await operation()
+      do { try await operation() } catch let error as RoostError {
+        space.cluster.report(error, during: "circuit breaker update")
+        throw error
+      }
       withState { $0.isClusterUnavailable = false }
       return true
     }
@@ -288,16 +323,12 @@ final class BreakerCore: Sendable {
     of task: Task<Value, any Error>,
     within timeout: Duration
   ) async -> Value? {
-    let (values, continuation) = AsyncStream.makeStream(of: Value.self)
-    let timer = Task {
-      try await space.clock.sleep(for: timeout)
-      continuation.finish()
-    }
-    defer { timer.cancel() }
+    let didEnd = OneTimeEvent()
     Task {
-      if let value = try? await task.value { continuation.yield(value) }
-      continuation.finish()
+      _ = await task.result
+      didEnd.signal()
     }
-    return await values.first { _ in true }
+    await didEnd.wait(until: clock.now.advanced(by: timeout), on: clock)
+    return didEnd.hasHappened ? try? await task.value : nil
   }
 }

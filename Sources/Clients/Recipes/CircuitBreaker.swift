@@ -22,7 +22,21 @@ public struct CircuitBreaker: Sendable {
   /// An error indicating that the call was skipped because the breaker is open.
   public struct Open: Error, Hashable {}
 
+  /// An error indicating that the call was cancelled after ``callTimeout``.
+  public struct TimedOut: Error, Hashable {}
+
   private static let minDuration = Duration.milliseconds(100)
+
+  /// The time after which a call is cancelled and counts as a failure, or `nil` for no limit.
+  public var callTimeout: Duration?
+  /// The time after which a call counts as a failure however it ends, or `nil` for no limit.
+  ///
+  /// A slow call isn't cancelled, and still returns its result.
+  public var slowCallThreshold: Duration?
+  /// A predicate that returns whether an error counts as a failure, which all do by default.
+  ///
+  /// Other errors count as successes. It isn't consulted if the caller's task is cancelled.
+  public var isFailure: @Sendable (any Error) -> Bool = { _ in true }
 
   private let core: BreakerCore
 
@@ -35,7 +49,7 @@ public struct CircuitBreaker: Sendable {
   ///     least 100 ms.
   ///   - cooldown: The time the breaker stays open before allowing a trial call, at least 100 ms.
   ///   - space: The keyspace in which to store the shared state.
-  /// - Throws: `ClientError` if an argument is invalid or the breaker's state can't be read.
+  /// - Throws: `RoostError` if an argument is invalid or the breaker's state can't be read.
   public init(
     _ name: Key,
     limit: Int = 5,
@@ -43,7 +57,7 @@ public struct CircuitBreaker: Sendable {
     cooldown: Duration = .seconds(5),
     in space: some Keyspace
   ) async throws {
-    guard limit > 0 else { throw ClientError(.invalid, "limit must be positive, got \(limit)") }
+    guard limit > 0 else { throw RoostError(.invalid, "limit must be positive, got \(limit)") }
     try await self.init(name, .failures(limit), window, cooldown, space)
   }
 
@@ -59,7 +73,7 @@ public struct CircuitBreaker: Sendable {
   ///     least 100 ms.
   ///   - cooldown: The time the breaker stays open before allowing a trial call, at least 100 ms.
   ///   - space: The keyspace in which to store the shared state.
-  /// - Throws: `ClientError` if an argument is invalid or the breaker's state can't be read.
+  /// - Throws: `RoostError` if an argument is invalid or the breaker's state can't be read.
   public init(
     _ name: Key,
     errorRate: Double,
@@ -69,10 +83,10 @@ public struct CircuitBreaker: Sendable {
     in space: some Keyspace
   ) async throws {
     guard errorRate > 0, errorRate <= 1 else {
-      throw ClientError(.invalid, "error rate must be above 0 and at most 1, got \(errorRate)")
+      throw RoostError(.invalid, "error rate must be above 0 and at most 1, got \(errorRate)")
     }
     guard minimumCalls > 0 else {
-      throw ClientError(.invalid, "minimumCalls must be positive, got \(minimumCalls)")
+      throw RoostError(.invalid, "minimumCalls must be positive, got \(minimumCalls)")
     }
     let threshold = BreakerCore.Threshold.rate(errorRate, minimumCalls: minimumCalls)
     try await self.init(name, threshold, window, cooldown, space)
@@ -87,22 +101,30 @@ public struct CircuitBreaker: Sendable {
   ) async throws {
     guard min(window, cooldown) >= Self.minDuration else {
       let message = "window (\(window)) and cooldown (\(cooldown)) must be at least"
-      throw ClientError(.invalid, "\(message) \(Self.minDuration)")
+      throw RoostError(.invalid, "\(message) \(Self.minDuration)")
     }
     let space = space.namespace(.recipe("circuit-breaker", name))
     let mirror = try await space.mirror(.prefix("state/"), as: [UInt8].self)
     core = BreakerCore(space, mirror, threshold, window: window, cooldown: cooldown)
   }
 
-  /// Whether the breaker has tripped and no trial call has succeeded since.
+  /// Whether the breaker is forced open, or has tripped and no trial call has succeeded since.
   public var isOpen: Bool { core.status != .closed }
+
+  /// Whether this process is receiving the decisions of the others.
+  public var sharedStatus: MirrorStatus { core.mirror.status }
+
+  /// Opens the breaker in all processes, without trial calls, until ``reset()`` is called.
+  public func forceOpen() async throws { try await core.setForcedOpen(true) }
+
+  /// Closes the breaker in all processes, and forgets its failures.
+  public func reset() async throws { try await core.setForcedOpen(false) }
 
   /// Runs `call` unless the breaker is open.
   ///
-  /// - Parameter call: The call to the service. Any error other than `CancellationError` counts as
-  ///   a failure.
+  /// - Parameter call: The call to the service.
   /// - Returns: The result of `call`.
-  /// - Throws: ``Open`` if the call was skipped, any error thrown by `call`, or
+  /// - Throws: ``Open`` if the call was skipped, ``TimedOut``, any error thrown by `call`, or
   ///   `CancellationError`.
   public func run<Value>(_ call: () async throws -> Value) async throws -> Value {
     let trial: BreakerCore.Trial?
@@ -111,21 +133,38 @@ public struct CircuitBreaker: Sendable {
     case .coolingDown: throw Open()
     case .halfOpen: trial = try await core.beginTrial()
     }
-    do {
-      let value = try await call()
-      await core.record(.success, of: trial)
-      return value
-    } catch {
-      await core.record(error is CancellationError ? .cancellation : .failure, of: trial)
-      throw error
+    let start = core.clock.now
+    let result = await attempt(call)
+    var outcome = BreakerCore.Outcome.success
+    if case .failure(let error) = result {
+      if Task.isCancelled {
+        outcome = .cancellation
+      } else if isFailure(error) {
+        outcome = .failure
+      }
+      if error is TimedOut { outcome = .failure }
     }
+    if let slowCallThreshold, start.duration(to: core.clock.now) > slowCallThreshold {
+      outcome = .failure
+    }
+    await core.record(outcome, of: trial)
+    return try result.get()
+  }
+
+  private func attempt<Value>(_ call: () async throws -> Value) async -> Result<Value, any Error> {
+    guard let callTimeout else {
+      do { return .success(try await call()) } catch { return .failure(error) }
+    }
+    let (result, interruption) = await GuardedClosure(on: []).run(call) { [clock = core.clock] in
+      (try? await clock.sleep(for: callTimeout)).map { TimedOut() }
+    }
+    return interruption.map { .failure($0) } ?? result
   }
 
   /// Runs `call`, or `fallback` if the breaker is open or `call` fails.
   ///
   /// - Parameters:
-  ///   - call: The call to the service. Any error other than `CancellationError` counts as a
-  ///     failure.
+  ///   - call: The call to the service.
   ///   - fallback: A closure that produces a substitute result. It receives ``Open`` if the call
   ///     was skipped, and otherwise the error that `call` threw.
   /// - Returns: The result of `call` or `fallback`.
@@ -134,7 +173,8 @@ public struct CircuitBreaker: Sendable {
     _ call: () async throws -> Value,
     fallback: (any Error) async throws -> Value
   ) async throws -> Value {
-    do { return try await run(call) } catch let error where !(error is CancellationError) {
+    do { return try await run(call) } catch {
+      try Task.checkCancellation()
       return try await fallback(error)
     }
   }

@@ -23,13 +23,15 @@ public struct Claim: Sendable {
   ///
   /// - Parameter owner: An identifier unique to this claimant, such as a host name and process ID.
   /// - Returns: The current owner, which equals `owner` if the claim succeeded.
-  /// - Throws: `ClientError` if a request fails. It is always safe to retry with the same
+  /// - Throws: `RoostError` if a request fails. It is always safe to retry with the same
   ///   identifier.
   public func make(for owner: String) async throws -> String {
-    while true {
-      if try await space.create(name, owner) { return owner }
-      if let currentOwner = try await self.owner() { return currentOwner }
-      // The claim was withdrawn between the two requests, so try again.
+    try await space.cluster.withDeadline {
+      while true {
+        if try await space.create(name, owner) { return owner }
+        if let currentOwner = try await self.owner() { return currentOwner }
+        // The claim was withdrawn between the two requests, so try again.
+      }
     }
   }
 
@@ -39,7 +41,7 @@ public struct Claim: Sendable {
   /// Withdraws the claim, regardless of who owns it.
   ///
   /// - Returns: Whether the name was claimed.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func withdraw() async throws -> Bool { try await space.remove(name) }
 }

@@ -22,7 +22,7 @@ public struct SharedCounter: Sendable {
   ///
   /// - Parameter amount: The amount to add, which may be negative.
   /// - Returns: The new value.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func add(_ amount: Int = 1) async throws -> Int { try await space.add(amount, to: key) }
 
@@ -35,7 +35,7 @@ public struct SharedCounter: Sendable {
   ///   - expected: The value that the counter must have.
   ///   - newValue: The value to store.
   /// - Returns: Whether the counter was updated.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func change(from expected: Int, to newValue: Int) async throws -> Bool {
     try await space.atomically { transaction in
       guard try await transaction.get(key) ?? 0 == expected else { return false }
@@ -71,7 +71,7 @@ public struct SharedMap<Value: Storable>: Sendable {
   ///
   /// - Parameter key: The key to remove.
   /// - Returns: Whether the key existed.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func remove(_ key: Key) async throws -> Bool { try await space.remove(key) }
 
@@ -84,7 +84,7 @@ public struct SharedMap<Value: Storable>: Sendable {
   ///   - change: A closure that modifies the value, which is `nil` if the key doesn't exist.
   ///     Setting the value to `nil` removes the key. The closure may run more than once.
   /// - Returns: The result of `change`.
-  /// - Throws: Any error thrown by `change`, or `ClientError` if a request fails.
+  /// - Throws: Any error thrown by `change`, or `RoostError` if a request fails.
   @discardableResult
   public func update<Result>(
     _ key: Key,

@@ -46,22 +46,17 @@ public struct DoubleBarrier: Sendable {
 
   /// Waits for all parties to arrive, runs `body`, and waits for all parties to finish.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
-  ///   - body: The closure to run.
+  /// - Parameter body: The closure to run.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, without waiting for the other parties, or `ClientError`.
+  /// - Throws: Any error thrown by `body`, without waiting for the other parties, or `RoostError`.
   ///   The code `lockLost` means that `body` was cancelled or skipped because the session couldn't
   ///   be renewed.
-  public func run<Result: Sendable>(
-    isolation: isolated (any Actor)? = #isolation,
-    _ body: () async throws -> Result
-  ) async throws -> Result {
+  public func run<Result>(_ body: () async throws -> Result) async throws -> Result {
     let space = rendezvous.space
     let (grant, members) = try await rendezvous.enter()
-    let (result, loss) = await space.runHolding(grant, isolation: isolation, body)
+    let (result, interruption) = await space.runHolding(grant, body)
     await space.releaseEventually(grant)
-    if let loss { throw ClientError.lockLost(loss) }
+    if let interruption { throw interruption }
     let value = try result.get()
     try await rendezvous.waitForDeparture(of: members)
     return value
@@ -85,7 +80,7 @@ struct Rendezvous: Sendable {
   /// Waits for a full round, and returns the caller's grant and, if tracked, the round's members.
   func enter() async throws -> (grant: Grant, members: Set<Key>) {
     guard (1...Self.maxParties).contains(parties) else {
-      throw ClientError(.invalid, "expected 1 to \(Self.maxParties) parties, got \(parties)")
+      throw RoostError(.invalid, "expected 1 to \(Self.maxParties) parties, got \(parties)")
     }
     var party = Key.unique()
     var grant = try await space.acquire(.exclusive(party))
@@ -103,10 +98,10 @@ struct Rendezvous: Sendable {
     guard await space.validityDeadline(grant) != nil else { return nil }
     let arrival: TransactionResult
     do {
-      arrival = try await withoutCancellation {
+      arrival = try await space.withoutCancellation {
         try await space.perform(request(for: party, grant))
       }
-    } catch let error as ClientError where error.code == .fenced {
+    } catch let error as RoostError where error.code == .fenced {
       return nil
     }
     if arrival.succeeded { return try await members(at: arrival.revision, last: party) }
@@ -141,7 +136,7 @@ struct Rendezvous: Sendable {
       let page = try await space.outlastingOutages { try await space.listWithRevision(.key(seat)) }
       guard !page.values.isEmpty else {
         let message = "cannot tell whether the barrier opened, because the history was compacted"
-        throw ClientError(.compacted, message)
+        throw RoostError(.compacted, message)
       }
       revision = page.revision
     }

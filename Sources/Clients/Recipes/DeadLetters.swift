@@ -45,7 +45,7 @@ public struct DeadLetters<Element: Storable>: Sendable {
   ///
   /// - Parameter limit: The maximum number of letters to return.
   /// - Returns: The first `limit` letters.
-  /// - Throws: `ClientError` if a request fails.
+  /// - Throws: `RoostError` if a request fails.
   public func all(limit: Int = .max) async throws -> [Letter] {
     var letters: [Letter] = []
     for try await entry in store.space.entries(.prefix(store.deadPrefix), as: [UInt8].self) {
@@ -70,7 +70,7 @@ public struct DeadLetters<Element: Storable>: Sendable {
   ///
   /// - Parameter letter: A letter of this queue.
   /// - Returns: `false` if the letter has already been retried or removed.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func retry(_ letter: Letter) async throws -> Bool {
     let name = ElementName(base: name(of: letter.key).base)
@@ -85,7 +85,7 @@ public struct DeadLetters<Element: Storable>: Sendable {
   ///
   /// - Parameter letter: A letter of this queue.
   /// - Returns: `false` if the letter has already been retried or removed.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func remove(_ letter: Letter) async throws -> Bool {
     try await store.space.remove(letter.key)

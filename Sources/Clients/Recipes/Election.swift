@@ -30,24 +30,22 @@ public struct Election<Candidate: Storable>: Sendable {
   ///
   /// - Parameters:
   ///   - candidate: The value to publish while this candidate is the leader, such as its address.
-  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
   ///   - work: The closure to run as the leader.
   /// - Returns: The result of `work`.
   /// - Throws: Any error thrown by `work`, `CancellationError` if the task is cancelled, or a
-  ///   non-transient `ClientError`.
+  ///   non-transient `RoostError`.
   @discardableResult
-  public func lead<Value: Sendable>(
+  public func lead<Value>(
     as candidate: Candidate,
-    isolation: isolated (any Actor)? = #isolation,
     _ work: (Grant) async throws -> Value
   ) async throws -> Value {
-    var policy = RetryPolicy.persistent
+    var policy = Retrier.persistent
     policy.shouldRetry = { error in
-      guard let error = error as? ClientError else { return false }
+      guard let error = error as? RoostError else { return false }
       return error.code == .lockLost || error.isTransient
     }
     let result: Result<Value, any Error> = try await policy.run(on: space.clock) {
-      try await space.withLock("leader", isolation: isolation) { grant in
+      try await space.withLock("leader") { grant in
         try await space.put("leader", candidate, expiration: .grant(grant))
         // Wrap errors from `work` so that they aren't mistaken for lock errors and retried.
         do { return .success(try await work(grant)) } catch { return .failure(error) }

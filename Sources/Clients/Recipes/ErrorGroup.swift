@@ -65,38 +65,37 @@ public struct ErrorGroup: Sendable {
 
   /// Runs `body` as a participant, unless the group has already failed.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
-  ///   - body: The closure to run. It is cancelled if another participant fails, and before the
-  ///     others can consider this one lost.
+  /// - Parameter body: The closure to run. It is cancelled if another participant fails, and before
+  ///   the others can consider this one lost.
   /// - Returns: The result of `body`.
   /// - Throws: ``Failure`` if another participant failed before `body` ended, any error thrown by
-  ///   `body`, or `ClientError`. The code is `lockLost` if the session is lost.
+  ///   `body`, or `RoostError`. The code is `lockLost` if the session is lost.
   @discardableResult
-  public func run<Value: Sendable>(
-    isolation: isolated (any Actor)? = #isolation,
-    _ body: () async throws -> Value
-  ) async throws -> Value {
+  public func run<Value>(_ body: () async throws -> Value) async throws -> Value {
     let id = Key.unique()
-    return try await space.withLock(id, isolation: isolation) { grant in
+    return try await space.withLock(id) { grant in
       // `start` checks only for a stored failure, and a crash that nobody observed isn't stored.
       let state = try await observe { _ in true }
       if let failure = await firstFailure(in: state) { throw failure }
       try Task.checkCancellation()
-      try await withoutCancellation { try await start(id, under: grant) }
-      let (result, interruption) = await runGuarded(isolation: isolation, body) {
+      try await space.withoutCancellation { try await start(id, under: grant) }
+      let (result, interruption) = await GuardedClosure(on: []).run(body) {
         await waitForInterruption()
       }
       var failure: Failure?
       if case .failure(let error) = result, !(interruption is Failure) {
         failure = Failure(description: "\(interruption ?? error)")
       }
-      let report = await Task { [failure] in try await finish(id, with: failure, under: grant) }
-        .result
+      var reportError: (any Error)?
+      do {
+        try await space.withoutCancellation { [failure] in
+          try await finish(id, with: failure, under: grant)
+        }
+      } catch { reportError = error }
       if let interruption { throw interruption }
       // If the report failed, the others see a lost participant. Prefer the closure's own error.
       let value = try result.get()
-      try report.get()
+      if let reportError { throw reportError }
       return value
     }
   }
@@ -105,7 +104,7 @@ public struct ErrorGroup: Sendable {
   ///
   /// The call returns immediately if no participant has started yet.
   ///
-  /// - Throws: ``Failure``, `CancellationError`, or a non-transient `ClientError`. The code is
+  /// - Throws: ``Failure``, `CancellationError`, or a non-transient `RoostError`. The code is
   ///   `compacted` if the client was disconnected for so long that it may have missed a failure.
   public func wait() async throws {
     if let failure = await firstFailure(in: try await observe { $0.alive.isEmpty }) {
@@ -118,7 +117,7 @@ public struct ErrorGroup: Sendable {
   ///
   /// A group that hasn't failed leaves no keys behind and doesn't need to be reset.
   ///
-  /// - Throws: `CancellationError`, or `ClientError` if a request fails.
+  /// - Throws: `CancellationError`, or `RoostError` if a request fails.
   public func reset() async throws {
     var removal = TransactionRequest()
     removal.require(.count(.prefix("alive/"), .equal, 0))
@@ -140,7 +139,7 @@ public struct ErrorGroup: Sendable {
     let result: TransactionResult
     do {
       result = try await space.perform(request)
-    } catch let error as ClientError where error.mayHaveHappened {
+    } catch let error as RoostError where error.mayHaveHappened {
       // If this fails too, the participant may count as lost.
       try? await finish(id, with: nil, under: grant)
       throw error
@@ -153,15 +152,15 @@ public struct ErrorGroup: Sendable {
     var request = TransactionRequest()
     if let failure { request.perform(Self.recording(failure)) }
     request.remove("running" / id, under: grant)
-    var policy = RetryPolicy.persistent
+    var policy = Retrier.persistent
     // A full store may stay full, and the others must not keep running in the meantime.
     policy.shouldRetry = { error in
-      guard let error = error as? ClientError else { return false }
+      guard let error = error as? RoostError else { return false }
       return error.isTransient && error.code != .storageFull
     }
     try await policy.run(on: space.clock) {
       guard await space.validityDeadline(grant) != nil else {
-        throw ClientError.lockLost(.unproven)
+        throw RoostError.lockLost(.unproven)
       }
       try await space.perform(request)
     }
@@ -217,7 +216,7 @@ public struct ErrorGroup: Sendable {
     var state = initial
     if condition(state) { return state }
     for try await change in try await space.watch(as: [UInt8].self, after: revision) {
-      state.apply(change.key, change.value)
+      state.apply(change.key, try change.value)
       if condition(state) { return state }
     }
     throw CancellationError()
@@ -225,7 +224,7 @@ public struct ErrorGroup: Sendable {
 
   private func observeAcrossCompaction(until condition: (State) -> Bool) async throws -> State {
     while true {
-      do { return try await observe(until: condition) } catch let error as ClientError {
+      do { return try await observe(until: condition) } catch let error as RoostError {
         guard error.code == .compacted else { throw error }
       }
     }

@@ -8,8 +8,7 @@ public import RoostClient
 public struct CountDownLatch: Sendable {
   private let space: any Keyspace
   private let key: Key
-  /// The initial count.
-  public let count: Int
+  private let count: Int
 
   /// Creates a handle to the named latch.
   ///
@@ -26,7 +25,7 @@ public struct CountDownLatch: Sendable {
   /// Decrements the count.
   ///
   /// - Returns: The remaining count, which is never negative.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   @discardableResult
   public func countDown() async throws -> Int {
     // The key stores the number of decrements, so the latch needs no initialization.
@@ -40,7 +39,7 @@ public struct CountDownLatch: Sendable {
       if try page.values.first?.decoded(as: Int.self).value ?? 0 >= count { return }
       // Watch every change, because a reset may follow the last decrement immediately.
       for try await change in try await space.watch(.key(key), as: Int.self, after: page.revision) {
-        if change.value ?? 0 >= count { return }
+        if try change.value ?? 0 >= count { return }
       }
     }
   }
@@ -53,7 +52,7 @@ public struct CountDownLatch: Sendable {
 ///
 /// **Guarantee:** `wait` doesn't return while work that started before the call is still running. A
 /// crashed client's work counts as finished when its session expires. Work whose client can't renew
-/// its session is cancelled before that.
+/// its session is cancelled before that, unless a restore ends the session early.
 public struct WaitGroup: Sendable {
   private let space: Namespace
 
@@ -68,21 +67,14 @@ public struct WaitGroup: Sendable {
 
   /// Runs `work` as part of the group, blocking waiters until it finishes.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
-  ///   - work: The closure to run.
+  /// - Parameter work: The closure to run.
   /// - Returns: The result of `work`.
-  /// - Throws: Any error thrown by `work`, or `ClientError` if a request fails. The code `lockLost`
+  /// - Throws: Any error thrown by `work`, or `RoostError` if a request fails. The code `lockLost`
   ///   means that `work` was cancelled because the session couldn't be renewed.
-  public func run<Result: Sendable>(
-    isolation: isolated (any Actor)? = #isolation,
-    _ work: () async throws -> Result
-  ) async throws -> Result {
+  public func run<Result>(_ work: () async throws -> Result) async throws -> Result {
     let member = Key.unique()
-    return try await space.withLock(.exclusive(member), isolation: isolation) { grant in
-      try await withoutCancellation {
-        _ = try await space.put(member, true, expiration: .grant(grant))
-      }
+    return try await space.withLock(.exclusive(member)) { grant in
+      try await space.put(member, true, expiration: .grant(grant))
       return try await work()
     }
   }
@@ -113,7 +105,7 @@ public struct Barrier: Sendable {
   /// Closes the barrier.
   ///
   /// - Parameter expiration: The condition under which the barrier reopens automatically.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func close(expiration: Expiration = .unbounded) async throws {
     try await space.put(key, true, expiration: expiration)
   }

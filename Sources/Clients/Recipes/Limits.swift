@@ -25,7 +25,7 @@ public struct SlidingWindow: Sendable {
   /// Tries to admit the caller without waiting.
   ///
   /// - Returns: Whether the caller was admitted and counted toward the limit.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func take() async throws -> Bool { try await attempt() == nil }
 
   /// Waits until the caller is admitted.
@@ -77,7 +77,7 @@ public struct TokenBucket: Sendable {
   /// Tries to take a token without waiting.
   ///
   /// - Returns: Whether a token was taken.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func take() async throws -> Bool { try await attempt() == nil }
 
   /// Waits for a token and takes it.

@@ -27,38 +27,34 @@ public struct ReadWriteLock: Sendable {
   ///
   /// - Parameters:
   ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run. It is cancelled if the grant is lost.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or `RoostError`. The code is `lockBusy` if the wait
   ///   times out and `lockLost` if the grant is lost.
   @discardableResult
-  public func read<Result: Sendable>(
+  public func read<Result>(
     timeout: Duration? = nil,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    let lock = Lock.shared(name, reentrant: isReentrant)
-    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
+    let lock = LockTarget.shared(name, reentrant: isReentrant)
+    return try await space.withLock(lock, timeout: timeout, body)
   }
 
   /// Runs `body` while holding the lock in exclusive mode.
   ///
   /// - Parameters:
   ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run. It is cancelled if the grant is lost.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or `RoostError`. The code is `lockBusy` if the wait
   ///   times out and `lockLost` if the grant is lost.
   @discardableResult
-  public func write<Result: Sendable>(
+  public func write<Result>(
     timeout: Duration? = nil,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    let lock = Lock.exclusive(name, reentrant: isReentrant)
-    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
+    let lock = LockTarget.exclusive(name, reentrant: isReentrant)
+    return try await space.withLock(lock, timeout: timeout, body)
   }
 }
 
@@ -69,8 +65,7 @@ public struct ReadWriteLock: Sendable {
 public struct DistributedSemaphore: Sendable {
   private let space: any Keyspace
   private let name: Key
-  /// The total number of permits.
-  public let permits: Int
+  private let permits: Int
 
   /// Creates a handle to the named semaphore.
   ///
@@ -89,39 +84,35 @@ public struct DistributedSemaphore: Sendable {
   /// - Parameters:
   ///   - count: The number of permits to acquire.
   ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run. It is cancelled if the grant is lost.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or `RoostError`. The code is `lockBusy` if the wait
   ///   times out and `lockLost` if the grant is lost.
   @discardableResult
-  public func withPermits<Result: Sendable>(
+  public func withPermits<Result>(
     _ count: Int = 1,
     timeout: Duration? = nil,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    let lock = Lock.permits(count, of: permits, name)
-    return try await space.withLock(lock, timeout: timeout, isolation: isolation, body)
+    let lock = LockTarget.permits(count, of: permits, name)
+    return try await space.withLock(lock, timeout: timeout, body)
   }
 
   /// Runs `body` if the requested permits are available immediately.
   ///
   /// - Parameters:
   ///   - count: The number of permits to acquire.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run. It is cancelled if the grant is lost.
   /// - Returns: The result of `body`, or `nil` if the permits aren't available.
-  /// - Throws: Any error thrown by `body`, or `ClientError` if a request fails or the grant is
+  /// - Throws: Any error thrown by `body`, or `RoostError` if a request fails or the grant is
   ///   lost.
   @discardableResult
-  public func withPermitsIfFree<Result: Sendable>(
+  public func withPermitsIfFree<Result>(
     _ count: Int = 1,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result? {
-    let lock = Lock.permits(count, of: permits, name)
-    return try await space.withLockIfFree(lock, isolation: isolation, body)
+    let lock = LockTarget.permits(count, of: permits, name)
+    return try await space.withLockIfFree([lock], body)
   }
 }
 
@@ -148,18 +139,16 @@ public struct FairMutex: Sendable {
   ///
   /// - Parameters:
   ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run. It is cancelled if the grant is lost.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, or `ClientError`. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or `RoostError`. The code is `lockBusy` if the wait
   ///   times out and `lockLost` if the grant is lost.
   @discardableResult
-  public func withLock<Result: Sendable>(
+  public func withLock<Result>(
     timeout: Duration? = nil,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    try await lock.write(timeout: timeout, isolation: isolation, body)
+    try await lock.write(timeout: timeout, body)
   }
 
   /// Returns the number of waiters and whether the mutex is held.

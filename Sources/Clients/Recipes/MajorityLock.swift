@@ -43,7 +43,7 @@ public struct MajorityLock: Sendable {
   ///   - clusters: Three or five clusters in independent failure domains.
   ///   - ttl: The time after which a crashed holder loses the lock, which must be from 100 ms to a
   ///     day, and much longer than a round trip.
-  public init(_ name: Key, on clusters: [Cluster], ttl: Duration = .seconds(10)) {
+  public init(_ name: Key, on clusters: [ClusterClient], ttl: Duration = .seconds(10)) {
     acceptors = Acceptors(.recipe("majority-lock", name), on: clusters)
     self.ttl = ttl
   }
@@ -57,60 +57,70 @@ public struct MajorityLock: Sendable {
   /// - Parameters:
   ///   - timeout: The maximum time to wait for another holder, or `nil` to wait indefinitely. The
   ///     first attempt can take up to two seconds longer, so `.zero` tries once.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run, which receives the fencing token.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, `CancellationError`, or `ClientError`. If the wait times
+  /// - Throws: Any error thrown by `body`, `CancellationError`, or `RoostError`. If the wait times
   ///   out, the code is `lockBusy`, or `noQuorum` if no attempt completed. It is `lockLost` if the
   ///   lock is lost, and `lockAlreadyHeld` if an enclosing call holds it. Errors such as `closed`
   ///   are thrown if they leave no majority.
   @discardableResult
-  public func withLock<Result: Sendable>(
+  public func withLock<Result>(
     timeout: Duration? = nil,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (_ token: FencingToken) async throws -> Result
   ) async throws -> Result {
     try await validate()
     let driver = MajorityLockDriver(acceptors, ttl, cache.promise.withLock { $0.take() })
+    for cluster in acceptors.clusters { cluster.beginCleanup() }
     let token: FencingToken
     do { token = FencingToken(try await driver.acquire(timeout: timeout)) } catch {
       await release(driver)
       throw error
     }
-    let (result, loss) = await runGuarded(isolation: isolation) {
-      try await Self.$enclosing.withValue(Self.enclosing + [driver]) {
-        // Capturing `isolation` keeps `body` on the caller's actor.
-        _ = isolation
-        return try await body(token)
-      }
+    let (result, interruption) = await GuardedClosure(on: acceptors.clusters).run {
+      try await Self.enter(driver) { try await body(token) }
     } until: {
-      await driver.waitForLoss()
+      await driver.waitForLoss().map { RoostError.lockLost($0) }
     }
     let wasHeld = await driver.isHeld
     await release(driver)
-    guard loss == nil, wasHeld else { throw ClientError.lockLost(.unproven) }
+    if let interruption { throw interruption }
+    guard wasHeld else { throw RoostError.lockLost(.unproven) }
     return try result.get()
+  }
+
+  private static func enter<Result>(
+    _ driver: MajorityLockDriver,
+    isolation: isolated (any Actor)? = #isolation,
+    _ body: () async throws -> Result
+  ) async rethrows -> Result {
+    try await $enclosing.withValue(enclosing + [driver]) {
+      // Capturing `isolation` keeps `body` on the caller's actor.
+      _ = isolation
+      return try await body()
+    }
   }
 
   private func validate() async throws {
     try Task.checkCancellation()
     try acceptors.validate()
     guard ttl >= Self.minTTL else {
-      throw ClientError(.invalid, "TTL must be at least \(Self.minTTL)")
+      throw RoostError(.invalid, "TTL must be at least \(Self.minTTL)")
     }
-    guard ttl <= .seconds(86_400) else { throw ClientError(.invalid, "TTL must be at most a day") }
+    guard ttl <= .seconds(86_400) else { throw RoostError(.invalid, "TTL must be at most a day") }
     for driver in Self.enclosing where driver.acceptors.name == acceptors.name {
       guard driver.acceptors.clusters.elementsEqual(acceptors.clusters, by: { $0 === $1 }),
         await driver.isHeld
       else { continue }
-      throw ClientError(.lockAlreadyHeld, "an enclosing call already holds '\(acceptors.name)'")
+      throw RoostError(.lockAlreadyHeld, "an enclosing call already holds '\(acceptors.name)'")
     }
   }
 
-  /// Releases the lock even if the task is cancelled.
+  /// Releases the lock and lets the clients close, in the background if the task is cancelled.
   private func release(_ driver: MajorityLockDriver) async {
-    guard let promise = await Task(operation: { await driver.release() }).value else { return }
-    cache.promise.withLock { $0 = promise }
+    try? await acceptors.clusters[0].withoutCancellation {
+      defer { for cluster in acceptors.clusters { cluster.endCleanup() } }
+      if let promise = await driver.release() { cache.promise.withLock { $0 = promise } }
+    }
   }
 }
 
@@ -168,16 +178,18 @@ private actor MajorityLockDriver {
     step { $0.tick(now: $1, into: &$2) }
     while true {
       try Task.checkCancellation()
+      let openCount = acceptors.clusters.count { !$0.isClosing }
+      guard openCount > acceptors.clusters.count / 2 else { throw RoostError.closed }
       if let token = lock.validToken(at: now.advanced(by: lossMargin)) { return token }
       if let error = failures.decisiveError { throw error }
       // The grant arrived too late to be of use.
-      guard !isFinished else { throw ClientError.lockLost(.unproven) }
+      guard !isFinished else { throw RoostError.lockLost(.unproven) }
       let limit = wasBlocked ? deadline : deadline.advanced(by: Self.gracePeriod)
       guard now < limit else {
         guard wasBlocked else {
-          throw ClientError.noMajority(of: acceptors.clusters.count, mayHaveHappened: false)
+          throw RoostError.noMajority(of: acceptors.clusters.count, mayHaveHappened: false)
         }
-        throw ClientError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
+        throw RoostError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
       }
       if wasBlocked, watchers.isEmpty {
         watchers = acceptors.clusters.indices.map { watchLease(on: $0) }
@@ -244,7 +256,7 @@ private actor MajorityLockDriver {
           }
         }
       } catch {
-        guard let error = error as? ClientError else { return }
+        guard let error = error as? RoostError else { return }
         failures.record(.failure(error), from: index)
         resumeWaiters()
       }

@@ -27,7 +27,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   ///   - name: The name of the register.
   ///   - clusters: Three or five clusters in independent failure domains.
   ///   - timeout: The time limit for each operation to reach a majority.
-  public init(_ name: Key, on clusters: [Cluster], timeout: Duration = .seconds(10)) {
+  public init(_ name: Key, on clusters: [ClusterClient], timeout: Duration = .seconds(10)) {
     acceptors = Acceptors(.recipe("majority-register", name), on: clusters)
     self.timeout = timeout
   }
@@ -47,7 +47,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   /// - Parameter change: A closure that computes the new value from the current one, where `nil`
   ///   means empty. It may run more than once and must not have side effects.
   /// - Returns: The new value.
-  /// - Throws: `ClientError` with the code `noQuorum` if too few clusters respond, `timedOut` if
+  /// - Throws: `RoostError` with the code `noQuorum` if too few clusters respond, `timedOut` if
   ///   concurrent updates prevent a definite result, or `unreadable` if the current value can't be
   ///   decoded. If the task is cancelled, the update may have been applied.
   @discardableResult
@@ -67,18 +67,18 @@ public struct MajorityRegister<Value: Storable>: Sendable {
 
   private static func decode(_ bytes: [UInt8]) throws -> Value? {
     do { return bytes.isEmpty ? nil : .some(try Value(decoding: Array(bytes.dropFirst()))) } catch {
-      throw ClientError(.unreadable, "cannot decode register value as \(Value.self): \(error)")
+      throw RoostError(.unreadable, "cannot decode register value as \(Value.self): \(error)")
     }
   }
 
   private static func encode(_ value: Value?) throws -> [UInt8] {
     let bytes: [UInt8]
     do { bytes = try value.map { [1] + (try $0.encoded()) } ?? [] } catch {
-      throw ClientError(.invalid, "cannot encode the value: \(error)")
+      throw RoostError(.invalid, "cannot encode the value: \(error)")
     }
     let limit = QuorumState.maxValueSize
     guard bytes.count <= limit else {
-      throw ClientError(.tooLarge, "value of \(bytes.count) bytes exceeds the limit of \(limit)")
+      throw RoostError(.tooLarge, "value of \(bytes.count) bytes exceeds the limit of \(limit)")
     }
     return bytes
   }
@@ -131,7 +131,7 @@ private struct RegisterOperation {
     for await input in inputs.stream {
       switch input {
       case .timeout where wasPreempted && respondingClusters.count > acceptors.clusters.count / 2:
-        throw ClientError.registerContention(mayHaveHappened: change.mayTakeEffect)
+        throw RoostError.registerContention(mayHaveHappened: change.mayTakeEffect)
       case .timeout: throw noMajority
       case .retry(let round):
         if round == change.round { send(change.begin(above: Acceptors.guessBallot())) }
@@ -145,14 +145,14 @@ private struct RegisterOperation {
         case .retry, .occupied: scheduleRetry()
         case .done(let state): return (true, state)
         case .rejected(let state): return (false, state)
-        case .unknown: throw ClientError.registerContention(mayHaveHappened: true)
+        case .unknown: throw RoostError.registerContention(mayHaveHappened: true)
         }
       }
     }
     throw CancellationError()
   }
 
-  private var noMajority: ClientError {
+  private var noMajority: RoostError {
     .noMajority(of: acceptors.clusters.count, mayHaveHappened: change.mayTakeEffect)
   }
 

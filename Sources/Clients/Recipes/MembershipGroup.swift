@@ -1,4 +1,5 @@
 public import RoostClient
+import Synchronization
 
 /// A registry of live group members and their metadata.
 ///
@@ -41,36 +42,31 @@ public struct MembershipGroup<Member: Storable>: Sendable {
   /// - Parameters:
   ///   - name: The member's name, which must be unique among current members.
   ///   - member: The metadata to publish, such as an address.
-  ///   - isolation: The actor on which `body` runs, which defaults to the caller's.
   ///   - body: The closure to run as a member.
   /// - Returns: The result of `body`.
   /// - Throws: ``NameInUse`` if the name is taken when joining or rejoining, any error thrown by
-  ///   `body`, or `ClientError` if joining fails or rejoining fails permanently.
-  public func join<Value: Sendable>(
+  ///   `body`, or `RoostError` if joining fails or rejoining fails permanently.
+  public func join<Value>(
     _ name: Key,
     as member: Member,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: () async throws -> Value
   ) async throws -> Value {
     try Task.checkCancellation()
     // A lock reserves the name, and the member's key expires with its grant. The client therefore
     // cleans up after requests with unknown outcomes, and never removes a successor's key.
-    let grant = try await withoutCancellation {
-      try await space.acquire(.exclusive(name), timeout: .zero)
+    guard let grant = try await space.acquire(.exclusive(name), timeout: .zero) else {
+      throw NameInUse(name: name)
     }
-    guard let grant else { throw NameInUse(name: name) }
-    var registration = Registration(grant: grant)
-    do {
-      registration.revision = try await publish(member, as: name, under: grant)
-      try Task.checkCancellation()
-    } catch {
-      await leave(grant)
-      throw error
+    let revision = try await space.releasingOnError(grant) {
+      try await space.put(name, member, expiration: .grant(grant))
     }
-    let (result, failure) = await runGuarded(isolation: isolation, body) { [registration] in
-      await maintain(registration, of: member, as: name)
+    let membership = Membership(Registration(grant: grant, revision: revision))
+    let (result, interruption) = await GuardedClosure(on: [space.cluster]).run(body) {
+      await maintain(membership, of: member, as: name)
     }
-    if let failure { throw failure }
+    // The name stays reserved until the closure has returned.
+    if let grant = membership.registration?.grant { await space.releaseEventually(grant) }
+    if let interruption { throw interruption }
     return try result.get()
   }
 
@@ -80,30 +76,39 @@ public struct MembershipGroup<Member: Storable>: Sendable {
     var revision: StoreRevision = 0
   }
 
-  /// Keeps the member listed and then removes it, returning the error that ended its membership.
+  /// The registration of a running member, which has none while it rejoins.
+  private final class Membership: Sendable {
+    private let state: Mutex<Registration?>
+
+    init(_ registration: Registration) { state = Mutex(registration) }
+
+    var registration: Registration? {
+      get { state.withLock { $0 } }
+      set { state.withLock { $0 = newValue } }
+    }
+  }
+
+  /// Keeps the member listed, and returns the error that ends its membership.
   ///
   /// Returns `nil` if the task is cancelled.
   private func maintain(
-    _ initial: Registration,
+    _ membership: Membership,
     of member: Member,
     as name: Key
   ) async -> (any Error)? {
-    var registration = Optional(initial)
     do {
       while true {
         try await space.retryingTransientErrors {
-          if let current = registration {
+          if let current = membership.registration {
             try await republish(member, as: name, untilLossOf: current)
-            registration = nil
-            await leave(current.grant)
+            membership.registration = nil
+            await space.releaseEventually(current.grant)
           }
-          registration = Registration(grant: try await reserveAgain(name))
+          membership.registration = Registration(grant: try await reserveAgain(name))
         }
       }
     } catch {
-      let wasCancelled = Task.isCancelled
-      if let registration { await leave(registration.grant) }
-      return wasCancelled ? nil : error
+      return Task.isCancelled ? nil : error
     }
   }
 
@@ -117,8 +122,8 @@ public struct MembershipGroup<Member: Storable>: Sendable {
     for try await entry in space.values(of: name, as: [UInt8].self) {
       if let entry, entry.modified <= revision { continue }
       do {
-        revision = try await publish(member, as: name, under: registration.grant)
-      } catch let error as ClientError where error.code == .fenced || error.code == .leaseNotFound {
+        revision = try await space.put(name, member, expiration: .grant(registration.grant))
+      } catch let error as RoostError where error.code == .fenced || error.code == .leaseNotFound {
         return
       }
     }
@@ -133,19 +138,5 @@ public struct MembershipGroup<Member: Storable>: Sendable {
       throw NameInUse(name: name)
     }
     return try await space.acquire(.exclusive(name))
-  }
-
-  private func publish(
-    _ member: Member,
-    as name: Key,
-    under grant: Grant
-  ) async throws -> StoreRevision {
-    // An abandoned write could be applied after the key has been removed.
-    try await withoutCancellation { try await space.put(name, member, expiration: .grant(grant)) }
-  }
-
-  private func leave(_ grant: Grant) async {
-    // The client retries a failed release in the background.
-    _ = try? await space.release(grant)
   }
 }

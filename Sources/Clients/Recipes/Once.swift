@@ -23,19 +23,17 @@ public struct Once<Value: Storable>: Sendable {
   ///
   /// - Parameters:
   ///   - expiration: The lifetime of a newly computed value.
-  ///   - isolation: The actor on which `compute` runs, which defaults to the caller's.
   ///   - compute: A closure that computes the value.
   /// - Returns: The value computed by this or another caller.
-  /// - Throws: Any error thrown by `compute`, or `ClientError`. The code is `lockLost` if the
+  /// - Throws: Any error thrown by `compute`, or `RoostError`. The code is `lockLost` if the
   ///   session is lost during the computation, and `unreadable` if the stored value can't be
   ///   decoded.
   public func value(
     expiration: Expiration = .unbounded,
-    isolation: isolated (any Actor)? = #isolation,
     _ compute: (Grant) async throws -> Value
   ) async throws -> Value {
     if let entry = try await space.get(key, as: Value.self) { return entry.value }
-    return try await space.withLock(.exclusive(key), isolation: isolation) { grant in
+    return try await space.withLock(.exclusive(key)) { grant in
       if let entry = try await space.get(key, as: Value.self) { return entry.value }
       let value = try await compute(grant)
       try await space.put(key, value, expiration: expiration, under: grant)
@@ -45,14 +43,14 @@ public struct Once<Value: Storable>: Sendable {
 
   /// Removes the stored value, so that the next caller computes it again.
   ///
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func reset() async throws { try await space.remove(key) }
 }
 
 /// Coalesces concurrent requests for an expensive value into one computation.
 ///
-/// **Guarantee:** Each caller gets a value whose computation finished after its call began. Only
-/// one caller computes at a time. Later calls get a fresh value. If the caller that is computing
+/// **Guarantee:** Each caller gets a value that was stored after its call began, although the
+/// computation may have finished just before. Only one caller computes at a time. If that caller
 /// crashes or throws, the next one takes over.
 ///
 /// The latest value is stored for 10 seconds, so that the waiting callers can read it.
@@ -70,27 +68,22 @@ public struct SingleFlight<Value: Storable>: Sendable {
 
   /// Waits for the computation in flight, or starts one if there is none.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `compute` runs, which defaults to the caller's.
-  ///   - compute: A closure that computes the value.
+  /// - Parameter compute: A closure that computes the value.
   /// - Returns: The value computed by this or another caller.
-  /// - Throws: Any error thrown by `compute`, or `ClientError` if a request fails.
-  public func value(
-    isolation: isolated (any Actor)? = #isolation,
-    _ compute: () async throws -> Value
-  ) async throws -> Value {
+  /// - Throws: Any error thrown by `compute`, or `RoostError` if a request fails.
+  public func value(_ compute: () async throws -> Value) async throws -> Value {
     let initial = try await space.get("value", as: [UInt8].self)?.modified ?? 0
-    let computed = try await space.withLockIfFree("making", isolation: isolation) { grant in
+    let computed = try await space.withLockIfFree("making") { grant in
       try await store(try await compute(), under: grant)
     }
     if let computed { return computed }
     // A shared lock lets all waiters proceed together once the computation finishes.
-    let shared: Value? = try await space.withLock(.shared("making"), isolation: isolation) { _ in
+    let shared: Value? = try await space.withLock(.shared("making")) { _ in
       try await storedValue(newerThan: initial)
     }
     if let shared { return shared }
     // The computation failed. Queue for the next turn instead of racing the other waiters.
-    return try await space.withLock("making", isolation: isolation) { grant in
+    return try await space.withLock("making") { grant in
       if let value = try await storedValue(newerThan: initial) { return value }
       return try await store(try await compute(), under: grant)
     }

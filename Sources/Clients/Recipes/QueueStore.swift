@@ -14,6 +14,9 @@ struct QueueStore: Sendable {
     let key: Key
     let name: ElementName
     let entry: Entry<[UInt8]>
+
+    /// The attempts before the element was last queued, plus the deliveries since.
+    var attempt: Int { name.attempts + Int(entry.version) }
   }
 
   /// The keyspace that contains the queue, in which a job's own writes take place.
@@ -38,11 +41,10 @@ struct QueueStore: Sendable {
     of element: some Storable,
     rank: Key = "",
     after delay: Duration = .zero,
-    attempts: Int = 0
+    name: ElementName = ElementName(base: [])
   ) -> TransactionRequest {
     var request = TransactionRequest()
-    let suffix = ElementName(base: [], attempts: attempts).key
-    request.enqueue(element, prefix: "\(livePrefix)\(rank)", suffix: suffix, after: delay)
+    request.enqueue(element, prefix: "\(livePrefix)\(rank)", suffix: name.key, after: delay)
     return request
   }
 
@@ -54,23 +56,58 @@ struct QueueStore: Sendable {
   /// if this client crashes.
   func claim(waits: Bool, countsDelivery: Bool) async throws -> ClaimedElement? {
     while let grant = try await space.claimFirst(under: livePrefix, waits: waits) {
-      let key = grant.locks[0].dropping(space.prefix) ?? grant.locks[0]
-      let entry = try await space.releasingOnError(grant) { () -> Entry<[UInt8]>? in
-        guard countsDelivery else { return try await space.get(key, as: [UInt8].self) }
-        do {
-          return try await withoutCancellation { try await space.touch(key, under: grant) }
-        } catch let error as ClientError where error.code == .fenced {
-          return nil
+      let element: ClaimedElement?
+      if countsDelivery {
+        element = try await space.withoutCancellation {
+          try await read(under: grant, countsDelivery: true)
+        } undo: { element in
+          if let element { try await requeue(element, attempts: element.attempt - 1) }
         }
+      } else {
+        element = try await read(under: grant, countsDelivery: false)
       }
-      if let entry {
-        let name = ElementName(key.dropping(livePrefix) ?? key)
-        return ClaimedElement(grant: grant, key: key, name: name, entry: entry)
-      }
-      // The claim has expired, or someone has removed the key.
-      await space.releaseEventually(grant)
+      if let element { return element }
     }
     return nil
+  }
+
+  /// Reads the element that a grant claims, and releases the grant unless that succeeds.
+  private func read(under grant: Grant, countsDelivery: Bool) async throws -> ClaimedElement? {
+    let key = grant.locks[0].dropping(space.prefix) ?? grant.locks[0]
+    let entry = try await space.releasingOnError(grant) { () -> Entry<[UInt8]>? in
+      guard countsDelivery else { return try await space.get(key, as: [UInt8].self) }
+      do {
+        return try await space.touch(key, under: grant)
+      } catch let error as RoostError where error.code == .fenced {
+        return nil
+      }
+    }
+    guard let entry else {
+      // The claim has expired, or someone has removed the key.
+      await space.releaseEventually(grant)
+      return nil
+    }
+    let name = ElementName(key.dropping(livePrefix) ?? key)
+    return ClaimedElement(grant: grant, key: key, name: name, entry: entry)
+  }
+
+  /// Moves an element to the end of the queue, with a backoff that doubles with each failure.
+  func requeue(
+    _ element: ClaimedElement,
+    attempts: Int,
+    skips: Int = 0,
+    failureCount: Int = 0
+  ) async throws {
+    let replacement = addition(
+      of: element.entry.value,
+      after: failureCount == 0 ? .zero : .milliseconds(100 << min(failureCount - 1, 9)),
+      name: ElementName(base: [], attempts: attempts, skips: skips)
+    )
+    do {
+      try await remove(element, replacingWith: replacement)
+    } catch let failure as RoostError where failure.code == .fenced {
+      // The job was lost, or completed although its commit reported an error.
+    }
   }
 
   /// Returns a request that removes a claimed element and ends the claim.
@@ -94,11 +131,14 @@ struct QueueStore: Sendable {
   /// Removes a claimed element, or makes it available again if that fails.
   func remove(
     _ element: ClaimedElement,
-    replacingWith replacement: TransactionRequest? = nil
+    replacingWith replacement: TransactionRequest? = nil,
+    undo: (@Sendable (TransactionResult) async throws -> Void)? = nil
   ) async throws {
-    try await space.releasingOnError(element.grant) {
-      try await perform(removal(of: element, replacingWith: replacement))
-    }
+    let request = removal(of: element, replacingWith: replacement)
+    _ = try await space.withoutCancellation(
+      { try await space.releasingOnError(element.grant) { try await space.perform(request) } },
+      undo: undo
+    )
   }
 
   /// Moves a claimed element to the dead letters, or makes it available again if that fails.
@@ -108,24 +148,22 @@ struct QueueStore: Sendable {
     attempts: Int,
     message: String
   ) async throws {
-    func move(message: String) async throws {
+    @Sendable func move(message: String) async throws {
       var name = element.name
       (name.reason, name.attempts, name.message) = (reason, attempts, message)
       var letter = TransactionRequest()
       letter.put("\(deadPrefix)\(name.key)", element.entry.value)
-      try await perform(removal(of: element, replacingWith: letter))
+      try await space.perform(removal(of: element, replacingWith: letter))
     }
-    try await space.releasingOnError(element.grant) {
-      do {
-        try await move(message: message)
-      } catch let error as ClientError where error.code == .storageFull {
-        try await move(message: "")
+    try await space.withoutCancellation {
+      try await space.releasingOnError(element.grant) {
+        do {
+          try await move(message: message)
+        } catch let error as RoostError where error.code == .storageFull {
+          try await move(message: "")
+        }
       }
     }
-  }
-
-  private func perform(_ request: TransactionRequest) async throws {
-    try await withoutCancellation { _ = try await space.perform(request) }
   }
 
   // MARK: At-most-once delivery
@@ -158,13 +196,14 @@ struct QueueStore: Sendable {
     do {
       switch Result(catching: { try Element(decoding: claimed.entry.value) }) {
       case .success(let element):
-        try await remove(claimed)
+        // If the caller gives up on a slow removal, nobody gets the element.
+        try await remove(claimed) { _ in try await space.put(claimed.key, claimed.entry.value) }
         return element
       case .failure(let error):
         try await setAside(claimed, .unreadable, attempts: 0, message: "\(error)")
         return nil
       }
-    } catch let error as ClientError where error.code == .fenced {
+    } catch let error as RoostError where error.code == .fenced {
       return nil
     }
   }
@@ -173,8 +212,8 @@ struct QueueStore: Sendable {
 /// The name of a queue element's key.
 ///
 /// A name consists of an optional rank, the stamp that the cluster generates, a character for the
-/// element's state, the number of earlier attempts as 8 hexadecimal digits, and an optional
-/// message.
+/// element's state, the number of skips as 2 hexadecimal digits, the number of earlier attempts as
+/// 6, and an optional message.
 struct ElementName: Sendable {
   private static let maxMessageByteCount = 256
   private static let attemptDigitCount = 8
@@ -185,13 +224,15 @@ struct ElementName: Sendable {
   /// The rank and the stamp.
   var base: [UInt8]
   var attempts = 0
+  /// The number of consecutive times that a worker couldn't decode the element.
+  var skips = 0
   /// The reason why the element was set aside, or `nil` if it is live.
   var reason: DeadLetterReason?
   var message = ""
 
   var key: Key {
     let code = Self.states.first { $0.reason == reason }?.code ?? "-"
-    let digits = String(UInt32(clamping: attempts), radix: 16)
+    let digits = String(min(skips, 0xFF) << 24 | min(attempts, 0xFF_FFFF), radix: 16)
     let padding = String(repeating: "0", count: Self.attemptDigitCount - digits.count)
     let text = message.utf8.prefix(Self.maxMessageByteCount)
     return Key(bytes: base + Array("\(code)\(padding)\(digits)".utf8) + text)
@@ -209,7 +250,9 @@ extension ElementName {
     base = Array(key.bytes[..<state])
     reason = Self.states.first { $0.code.asciiValue == key.bytes[state] }?.reason
     let digits = String(decoding: key.bytes[(state + 1)..<end], as: UTF8.self)
-    attempts = Int(UInt32(digits, radix: 16) ?? 0)
+    (skips, attempts) = Int(UInt32(digits, radix: 16) ?? 0).quotientAndRemainder(
+      dividingBy: 1 << 24
+    )
     message = String(decoding: key.bytes[end...], as: UTF8.self)
   }
 }

@@ -6,7 +6,7 @@ public import RoostClient
 /// in order, except that one whose consumer fails while dequeuing it can be delivered late. If a
 /// consumer crashes after dequeuing an element, the element is lost; use ``WorkQueue`` if you need
 /// redelivery. An element that can't be decoded becomes a dead letter.
-public struct Queue<Element: Storable>: Sendable {
+public struct SharedQueue<Element: Storable>: Sendable {
   private let store: QueueStore
 
   /// Creates a handle to the named queue.
@@ -40,7 +40,7 @@ public struct Queue<Element: Storable>: Sendable {
 ///
 /// **Guarantee:** Each element is delivered at most once, and never while an element with a lower
 /// priority value is waiting for a consumer. Elements with the same priority are delivered like
-/// those of a ``Queue``. An element that can't be decoded becomes a dead letter.
+/// those of a ``SharedQueue``. An element that can't be decoded becomes a dead letter.
 public struct PriorityQueue<Element: Storable>: Sendable {
   private let store: QueueStore
 
@@ -61,7 +61,7 @@ public struct PriorityQueue<Element: Storable>: Sendable {
   /// - Parameters:
   ///   - element: The element to add.
   ///   - priority: The element's priority. Lower values are delivered first.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func add(_ element: Element, priority: UInt32) async throws {
     let digits = String(priority)
     let rank = Key(String(repeating: "0", count: 10 - digits.count) + digits)
@@ -106,7 +106,7 @@ public struct DelayQueue<Element: Storable>: Sendable {
   /// - Parameters:
   ///   - element: The element to add.
   ///   - delay: The time until the element is due, at most 366 days.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func add(_ element: Element, after delay: Duration) async throws {
     try await store.space.perform(store.addition(of: element, after: delay))
   }

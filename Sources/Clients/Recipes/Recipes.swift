@@ -6,13 +6,6 @@
 
 @_exported public import RoostClient
 
-/// Runs `operation` to completion even if the calling task is cancelled.
-///
-/// Use this where an interrupted operation could block other clients or lose a dequeued element.
-func withoutCancellation<Result: Sendable>(
-  _ operation: @escaping @Sendable () async throws -> Result
-) async throws -> Result { try await Task { try await operation() }.value }
-
 extension Key {
   /// Returns the reserved path `_roost/KIND/NAME` under which a recipe stores its state.
   ///

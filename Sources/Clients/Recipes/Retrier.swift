@@ -2,14 +2,14 @@ public import RoostClient
 
 /// A policy for retrying transient failures with exponential backoff and jitter.
 ///
-///     let order = try await RetryPolicy().run { try await cluster.add(1, to: "orders") }
+///     let order = try await Retrier().run { try await cluster.add(1, to: "orders") }
 ///
 /// The client already retries each request until its timeout. Use a policy to keep trying after
 /// that.
 ///
 /// **Guarantee:** By default, an operation is retried only if the error is transient and the
 /// request is known to have had no effect. Any other error is rethrown immediately.
-public struct RetryPolicy: Sendable {
+public struct Retrier: Sendable {
   /// The maximum number of attempts, including the first.
   public var attempts: Int
   /// The maximum delay before the first retry.
@@ -34,7 +34,7 @@ public struct RetryPolicy: Sendable {
     initialBackoff: Duration = .milliseconds(100),
     maxBackoff: Duration = .seconds(10),
     shouldRetry: @escaping @Sendable (any Error) -> Bool = { error in
-      guard let error = error as? ClientError else { return false }
+      guard let error = error as? RoostError else { return false }
       return error.isTransient && !error.mayHaveHappened
     }
   ) {
@@ -66,11 +66,11 @@ public struct RetryPolicy: Sendable {
   }
 
   /// A policy that retries an idempotent operation after any transient error, without limit.
-  static var persistent: RetryPolicy {
-    var policy = RetryPolicy()
+  static var persistent: Retrier {
+    var policy = Retrier()
     policy.attempts = .max
     policy.maxBackoff = .seconds(1)
-    policy.shouldRetry = { ($0 as? ClientError)?.isTransient == true }
+    policy.shouldRetry = { ($0 as? RoostError)?.isTransient == true }
     return policy
   }
 }
@@ -78,47 +78,11 @@ public struct RetryPolicy: Sendable {
 extension Keyspace {
   /// Runs an idempotent operation until it succeeds, fails permanently, or is cancelled.
   func retryingTransientErrors<Value>(_ body: () async throws -> Value) async throws -> Value {
-    try await RetryPolicy.persistent.run(on: clock, body)
-  }
-
-  /// Reads a key, falling back to a possibly stale value if the cluster has no leader.
-  ///
-  /// **Guarantee:** If a linearizable read completes within the timeout, its result is returned
-  /// with an age of zero. Otherwise, the result comes from a member that had contact with a leader
-  /// within the given age, and includes its staleness.
-  ///
-  /// - Parameters:
-  ///   - key: The key to read.
-  ///   - type: The type to decode the value as.
-  ///   - timeout: The time limit for the linearizable read.
-  ///   - age: The maximum staleness of the fallback read.
-  /// - Returns: The entry, or `nil` if the key doesn't exist, and the staleness of the result.
-  /// - Throws: `ClientError` if no member is sufficiently up to date.
-  public func getNewest<Value: Storable>(
-    _ key: Key,
-    as type: Value.Type = Value.self,
-    timeout: Duration = .seconds(1),
-    orWithin age: Duration
-  ) async throws -> (entry: Entry<Value>?, age: Duration) {
-    let space = self
-    let readTask = Task { try await space.get(key, as: type) }
-    let timeoutTask = Task {
-      try await space.clock.sleep(for: timeout)
-      readTask.cancel()
-    }
-    defer { timeoutTask.cancel() }
-    do {
-      let entry = try await withTaskCancellationHandler {
-        try await readTask.value
-      } onCancel: {
-        readTask.cancel()
+    try await Retrier.persistent.run(on: clock) {
+      do { return try await body() } catch let error as RoostError where error.isTransient {
+        cluster.report(error, during: "retry")
+        throw error
       }
-      return (entry, .zero)
-    } catch {
-      try Task.checkCancellation()
-      if let error = error as? ClientError, !error.isTransient { throw error }
-      let read = try await space.getLocal(key, as: type, within: age)
-      return (read.entry, read.age ?? age)
     }
   }
 }

@@ -7,7 +7,7 @@ enum RetryTrigger: Sendable {
   case removal(Keys, after: StoreRevision)
 }
 
-extension ClientError {
+extension RoostError {
   /// Whether the client couldn't reach a leader, or lost its session because of that.
   var isOutage: Bool {
     [.unreachable, .noQuorum, .timedOut, .sessionEnded].contains(code)
@@ -26,7 +26,7 @@ extension Keyspace {
     while true {
       do {
         return try await operation()
-      } catch let error as ClientError where error.isOutage {
+      } catch let error as RoostError where error.isOutage {
         guard isRepeatable || !error.mayHaveHappened else { throw error }
       }
       try await cluster.clock.sleep(for: backoff)
@@ -39,7 +39,7 @@ extension Keyspace {
     _ operation: () async throws -> Result
   ) async throws -> Result {
     while true {
-      do { return try await operation() } catch let error as ClientError {
+      do { return try await operation() } catch let error as RoostError {
         guard error.code == .compacted else { throw error }
       }
     }
@@ -93,7 +93,7 @@ extension Keyspace {
     var iterator = removals.makeAsyncIterator()
     do {
       return try await iterator.next()?.revision
-    } catch let error as ClientError where error.code == .compacted {
+    } catch let error as RoostError where error.code == .compacted {
       return nil
     }
   }
@@ -105,7 +105,11 @@ extension Keyspace {
       var count = initialCount
       guard count > 0 else { return }
       for try await change in try await watch(keys, as: [UInt8].self, after: revision) {
-        if change.entry?.version == 1 { count += 1 } else if change.entry == nil { count -= 1 }
+        if change.rawEntry?.version == 1 {
+          count += 1
+        } else if change.rawEntry == nil {
+          count -= 1
+        }
         if count == 0 { return }
       }
     }

@@ -12,7 +12,7 @@ import Synchronization
 ///     }
 ///
 /// **Guarantee:** A job stays queued until a worker finishes it while still holding it, or until it
-/// becomes a dead letter because it is unreadable or has used up its attempts. Two workers never
+/// becomes a dead letter because it has used up its attempts. Two workers never
 /// process a job at the same time, provided that they stop when they are cancelled. A job is
 /// redelivered when a crashed worker's session expires, or after a backoff if the worker throws.
 /// Writes made through `Delivery.complete` take effect exactly once.
@@ -41,15 +41,18 @@ public struct WorkQueue<Job: Storable>: Sendable {
     /// Once it has committed, the job isn't redelivered, even if the worker throws or crashes.
     /// Finishing the job counts as two operations toward the transaction size limit.
     ///
-    /// - Parameter body: A closure that reads and writes keys. It may run more than once.
+    /// - Parameters:
+    ///   - timeout: The time limit for all attempts, or `nil` for the client's timeout.
+    ///   - body: A closure that reads and writes keys. It may run more than once.
     /// - Returns: The result of `body`.
-    /// - Throws: Any error thrown by `body`, or `ClientError`. The code `fenced` means that this
+    /// - Throws: Any error thrown by `body`, or `RoostError`. The code `fenced` means that this
     ///   worker has lost or already finished the job.
     @discardableResult
     public func complete<Result>(
+      timeout: Duration? = nil,
       _ body: (inout Transaction) async throws -> Result
     ) async throws -> Result {
-      let result = try await store.space.atomically { transaction in
+      let result = try await store.space.atomically(timeout: timeout) { transaction in
         let result = try await body(&transaction)
         transaction.requireHeld(grant)
         transaction.perform(store.removal(of: element))
@@ -62,7 +65,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
 
   /// An error that a worker pool has recovered from.
   public struct Failure: Sendable {
-    /// The error thrown by the job, or a `ClientError`.
+    /// The error thrown by the job, or a `RoostError`.
     public let error: any Error
     /// The job, or `nil` if it is unreadable or the error occurred between jobs.
     public let job: Job?
@@ -73,24 +76,30 @@ public struct WorkQueue<Job: Storable>: Sendable {
   }
 
   /// The result of one claim.
-  private enum Outcome<Value: Sendable>: Sendable {
+  private enum Outcome<Value> {
     case finished(Value)
     /// The job was started and failed.
     case failed(Failure)
-    /// The job became a dead letter without being started.
+    /// The job was queued again or became a dead letter without being started.
     case skipped(Failure)
+    /// The job was interrupted because its worker is shutting down.
+    case stopped(any Error)
   }
 
+  /// The number of times that an unreadable job is queued again, which takes about an hour.
+  private static var maxSkips: Int { 80 }
+
   /// The maximum number of unfinished jobs, or `nil` for no limit.
-  public let capacity: Int?
+  private let capacity: Int?
   /// The number of attempts after which a job becomes a dead letter, or `nil` for no limit.
-  public let maxAttempts: Int?
+  private let maxAttempts: Int?
   private let store: QueueStore
 
   /// Creates a handle to the named queue.
   ///
   /// The limits aren't stored: each producer applies its own `capacity`, and each worker its own
-  /// `maxAttempts`.
+  /// `maxAttempts`. A worker that can't decode a job leaves it for a newer worker, which isn't an
+  /// attempt. With `maxAttempts`, such a job becomes a dead letter after about an hour.
   ///
   /// - Parameters:
   ///   - name: The name of the queue.
@@ -114,7 +123,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
   /// of them.
   ///
   /// - Parameter job: The job to add.
-  /// - Throws: `ClientError` if a request fails.
+  /// - Throws: `RoostError` if a request fails.
   public func add(_ job: Job) async throws {
     try await store.space.waitInLine(store.path / "producers", isRepeatable: false) {
       try await tryToAdd(job)
@@ -125,7 +134,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
   ///
   /// - Parameter job: The job to add.
   /// - Returns: Whether the job was added.
-  /// - Throws: `ClientError` if the request fails.
+  /// - Throws: `RoostError` if the request fails.
   public func addIfNotFull(_ job: Job) async throws -> Bool { try await tryToAdd(job) == nil }
 
   private func tryToAdd(_ job: Job) async throws -> RetryTrigger? {
@@ -154,25 +163,31 @@ public struct WorkQueue<Job: Storable>: Sendable {
   ///
   /// - Parameters:
   ///   - workers: The number of concurrent workers.
+  ///   - drainTimeout: The time that jobs in progress get to finish once the task is cancelled or
+  ///     the client is closing. No new jobs are claimed in that time.
   ///   - work: A closure that processes a job, and is cancelled if the worker loses the job. If it
   ///     throws, the job is redelivered after 100 ms, doubling with each attempt up to 51 s.
   ///   - onError: A closure that receives each error that the workers recover from.
-  /// - Throws: `CancellationError` when the task is cancelled, or a `ClientError` that retrying
+  /// - Throws: `CancellationError` when the task is cancelled, or a `RoostError` that retrying
   ///   can't fix, such as `closed` or `permissionDenied`.
   public func run(
     workers: Int,
+    drainTimeout: Duration = .zero,
     _ work: @escaping @Sendable (Delivery) async throws -> Void,
     onError: @escaping @Sendable (Failure) async -> Void = { _ in }
   ) async throws {
     try requirePositive(workers, "workers")
     try await withThrowingTaskGroup(of: Void.self) { group in
-      for _ in 0..<workers { group.addTask { try await runWorker(work, onError: onError) } }
+      for _ in 0..<workers {
+        group.addTask { try await runWorker(drainTimeout: drainTimeout, work, onError: onError) }
+      }
       // Workers end only by throwing, and the first error cancels the others.
       try await group.next()
     }
   }
 
   private func runWorker(
+    drainTimeout: Duration,
     _ work: @Sendable (Delivery) async throws -> Void,
     onError: @Sendable (Failure) async -> Void
   ) async throws {
@@ -180,13 +195,12 @@ public struct WorkQueue<Job: Storable>: Sendable {
     while true {
       try Task.checkCancellation()
       do {
-        switch try await process(claim(), isolation: nil, work) {
-        case .finished: break
-        case .failed(let failure): if !Task.isCancelled { await onError(failure) }
-        case .skipped(let failure): await onError(failure)
+        switch try await process(claim(), drainTimeout: drainTimeout, work) {
+        case .finished, .stopped: break
+        case .failed(let failure), .skipped(let failure): await onError(failure)
         }
         backoff = .milliseconds(100)
-      } catch let error as ClientError where error.isTransient {
+      } catch let error as RoostError where error.isTransient {
         await onError(Failure(error: error, job: nil, attempt: 0, isDeadLetter: false))
         try await store.space.cluster.clock.sleep(for: backoff)
         backoff = min(backoff * 2, .seconds(2))
@@ -196,24 +210,20 @@ public struct WorkQueue<Job: Storable>: Sendable {
 
   /// Waits for a job and processes it.
   ///
-  /// - Parameters:
-  ///   - isolation: The actor on which `work` runs, which defaults to the caller's.
-  ///   - work: A closure that processes the job. If it throws, the job is redelivered.
+  /// - Parameter work: A closure that processes the job. If it throws, the job is redelivered.
   /// - Returns: The result of `work`.
-  /// - Throws: Any error thrown by `work`, or `ClientError`. The code `lockLost` means that this
+  /// - Throws: Any error thrown by `work`, or `RoostError`. The code `lockLost` means that this
   ///   worker lost the job.
   @discardableResult
-  public func next<Value: Sendable>(
-    isolation: isolated (any Actor)? = #isolation,
-    _ work: (Delivery) async throws -> Value
-  ) async throws -> Value {
+  public func next<Value>(_ work: (Delivery) async throws -> Value) async throws -> Value {
     // Report a cluster that can't be reached at all, instead of waiting for it.
     _ = try await store.space.cluster.openSession()
     while true {
       let element = try await store.space.outlastingOutages { try await claim() }
-      switch try await process(element, isolation: isolation, work) {
+      switch try await process(element, work) {
       case .finished(let value): return value
       case .failed(let failure): throw failure.error
+      case .stopped(let error): throw error
       case .skipped: continue
       }
     }
@@ -227,32 +237,54 @@ public struct WorkQueue<Job: Storable>: Sendable {
   }
 
   /// Runs or sets aside a claimed job, and throws only if the queue itself can't be updated.
-  private func process<Value: Sendable>(
+  private func process<Value>(
     _ element: QueueStore.ClaimedElement,
-    isolation: isolated (any Actor)?,
+    drainTimeout: Duration = .zero,
     _ work: (Delivery) async throws -> Value
   ) async throws -> Outcome<Value> {
-    // The key's name has the attempts before it was last queued, and its version those since.
-    let attempt = element.name.attempts + Int(element.entry.version)
+    store.space.cluster.beginCleanup()
+    defer { store.space.cluster.endCleanup() }
+    let attempt = element.attempt
     let job: Job
     do { job = try element.entry.decoded(as: Job.self).value } catch {
-      return .skipped(try await setAside(element, .unreadable, error, nil, attempt: attempt - 1))
+      return .skipped(try await skip(element, after: error, attempts: attempt - 1))
     }
     guard attempt <= maxAttempts ?? .max else {
-      let error = ClientError(.lockLost, "the job's worker crashed or lost its session")
+      let error = RoostError(.lockLost, "the job's worker crashed or lost its session")
       return .skipped(try await setAside(element, .workerLost, error, job, attempt: attempt - 1))
     }
+    guard !Task.isCancelled, !store.space.cluster.isClosing else {
+      try await store.requeue(element, attempts: attempt - 1)
+      return .stopped(Task.isCancelled ? CancellationError() : RoostError.closed)
+    }
     let delivery = Delivery(job: job, attempt: attempt, store: store, element: element)
-    let (result, loss) = await store.space.runHolding(element.grant, isolation: isolation) {
-      try await work(delivery)
+    return try await deliver(delivery, drainTimeout: drainTimeout, to: work)
+  }
+
+  /// Runs a job, and then removes it or queues it again.
+  private func deliver<Value>(
+    _ delivery: Delivery,
+    drainTimeout: Duration,
+    to work: (Delivery) async throws -> Value
+  ) async throws -> Outcome<Value> {
+    let (element, job, attempt) = (delivery.element, delivery.job, delivery.attempt)
+    // While the pool drains, its task is cancelled but the job's isn't.
+    var wasCancelled = false
+    let (result, interruption) = await store.space.runHolding(
+      element.grant,
+      drainTimeout: drainTimeout
+    ) {
+      defer { wasCancelled = Task.isCancelled }
+      return try await work(delivery)
     }
     func failure(_ error: any Error) -> Outcome<Value> {
       .failed(Failure(error: error, job: job, attempt: attempt, isDeadLetter: false))
     }
     let isCommitted = delivery.completion.isCommitted.load(ordering: .relaxed)
-    if let loss, !isCommitted {
+    let isClosing = (interruption as? RoostError)?.code == .closed
+    if let interruption, !isClosing, !isCommitted {
       await store.space.releaseEventually(element.grant)
-      return failure(ClientError.lockLost(loss))
+      return failure(interruption)
     }
     do {
       switch result {
@@ -260,32 +292,43 @@ public struct WorkQueue<Job: Storable>: Sendable {
         if !isCommitted { try await store.remove(element) }
         return .finished(value)
       case .failure(let error):
-        return isCommitted ? failure(error) : .failed(try await retry(delivery, after: error))
+        let wasRefused = (error as? RoostError)?.code == .closed && store.space.cluster.isClosing
+        guard isClosing || wasCancelled || wasRefused else {
+          return isCommitted ? failure(error) : .failed(try await retry(delivery, after: error))
+        }
+        // Shutting a worker down isn't the job's fault.
+        if !isCommitted { try await store.requeue(element, attempts: attempt - 1) }
+        return .stopped(interruption ?? error)
       }
-    } catch let error as ClientError where error.code == .fenced {
-      return failure(ClientError.lockLost(.sessionEnded))
+    } catch let error as RoostError where error.code == .fenced {
+      return failure(RoostError.lockLost(.sessionEnded))
     }
   }
 
   /// Queues a job that threw an error again, or sets it aside if it has no attempts left.
   private func retry(_ delivery: Delivery, after error: any Error) async throws -> Failure {
     let (element, attempt) = (delivery.element, delivery.attempt)
-    // Shutting a worker down isn't the job's fault.
-    let counts = !Task.isCancelled
-    if counts, attempt >= maxAttempts ?? .max {
+    guard attempt < maxAttempts ?? .max else {
       return try await setAside(element, .failed, error, delivery.job, attempt: attempt)
     }
-    let replacement = store.addition(
-      of: element.entry.value,
-      after: counts ? .milliseconds(100 << min(attempt - 1, 9)) : .zero,
-      attempts: counts ? attempt : attempt - 1
-    )
-    do {
-      try await store.remove(element, replacingWith: replacement)
-    } catch let failure as ClientError where failure.code == .fenced {
-      // The job was lost, or completed although its commit reported an error.
-    }
+    try await store.requeue(element, attempts: attempt, failureCount: attempt)
     return Failure(error: error, job: delivery.job, attempt: attempt, isDeadLetter: false)
+  }
+
+  /// Queues a job that this worker can't decode again, or sets it aside if no worker has for long.
+  ///
+  /// Old workers fail fastest during a deployment, so they would otherwise use up the attempts.
+  private func skip(
+    _ element: QueueStore.ClaimedElement,
+    after error: any Error,
+    attempts: Int
+  ) async throws -> Failure {
+    let skips = element.name.skips + 1
+    guard maxAttempts == nil || skips <= Self.maxSkips else {
+      return try await setAside(element, .unreadable, error, nil, attempt: attempts)
+    }
+    try await store.requeue(element, attempts: attempts, skips: skips, failureCount: skips)
+    return Failure(error: error, job: nil, attempt: attempts, isDeadLetter: false)
   }
 
   private func setAside(
@@ -298,7 +341,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
     var isDeadLetter = true
     do {
       try await store.setAside(element, reason, attempts: attempt, message: "\(error)")
-    } catch let failure as ClientError where failure.code == .fenced {
+    } catch let failure as RoostError where failure.code == .fenced {
       isDeadLetter = false
     }
     return Failure(error: error, job: job, attempt: attempt, isDeadLetter: isDeadLetter)
@@ -313,5 +356,5 @@ private final class JobCompletion: Sendable {
 /// Throws if a recipe's parameter is set and isn't positive.
 func requirePositive(_ value: Int?, _ name: String) throws {
   guard let value, value <= 0 else { return }
-  throw ClientError(.invalid, "\(name) must be positive, got \(value)")
+  throw RoostError(.invalid, "\(name) must be positive, got \(value)")
 }

@@ -316,7 +316,7 @@ package struct Replica: Sendable {
     loadSnapshotIfNeeded(into: &effects)
     advanceWatches(now: now, into: &effects)
     // Release reads after emitting events, because a read may start a watch that replaces another.
-    releaseReads(into: &effects)
+    releaseReads(now: now, into: &effects)
     completeAdminRequests(into: &effects)
   }
 

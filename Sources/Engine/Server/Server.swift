@@ -7,11 +7,11 @@
 // Protocol parsing is in `Codec`, consensus and state are in `Replica`, and files are in `Journal`.
 
 package import RoostBase
+package import RoostWire
 import RoostCodec
 import RoostRaft
 package import RoostReplica
 import RoostStore
-import RoostWire
 
 /// A state machine that turns a node's network input into replies and I/O requests.
 ///
@@ -307,4 +307,6 @@ package enum ServerNotice: Equatable, Sendable {
   case leadership(LeaderReport)
   case members([NodeID])
   case savedSnapshot(through: LogIndex)
+  /// The reply to a client's request, if ``ServerSettings/reportsReplies`` is set.
+  case reply(OperationKind, nanoseconds: UInt64, ErrorCode?)
 }

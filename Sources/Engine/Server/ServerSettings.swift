@@ -95,6 +95,8 @@ package struct ServerSettings: Sendable {
 
   /// Whether the audit log includes client writes in addition to administrative actions.
   package var auditsWrites = false
+  /// Whether to emit a notice for each reply, for tracing.
+  package var reportsReplies = false
 
   /// The name of the journal's I/O backend, as reported in the node status.
   package var journalBackend = ""

@@ -1,4 +1,5 @@
 public import RoostCodec
+package import RoostReports
 package import RoostWire
 
 extension Frontend {

@@ -11,26 +11,26 @@ import RoostWire
 /// A backup file that can be inspected or used to bootstrap a cluster.
 ///
 /// The file can also be the output of `etcdctl snapshot save`, from either etcd or Roost.
-public struct BackupFile: Sendable {
+package struct BackupFile: Sendable {
   /// A summary of a valid backup.
-  public struct Content: Equatable, Sendable {
+  package struct Content: Equatable, Sendable {
     /// The ID of the cluster that was backed up, or 0 for a snapshot of etcd.
-    public let cluster: UInt64
+    package let cluster: UInt64
     /// The identity of that cluster's data, which changes with every restore, or 0 if the file has
     /// etcd's format.
-    public let identity: UInt64
+    package let identity: UInt64
     /// The number of keys in the backup.
-    public let keys: Int
+    package let keys: Int
     /// The store revision at the time of the backup.
-    public let revision: UInt64
+    package let revision: UInt64
     /// The file size in bytes.
-    public let bytes: Int
+    package let bytes: Int
     /// Descriptions of the parts of an etcd snapshot that a restore wouldn't import.
-    public let warnings: [String]
+    package let warnings: [String]
   }
 
   /// An error that prevents a backup from being restored.
-  public enum ReadError: Error, Equatable, Sendable, CustomStringConvertible {
+  package enum ReadError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The file is corrupt or truncated at the given byte offset.
     case damaged(path: String, byte: Int)
     /// The file is an etcd snapshot that is corrupt or truncated.
@@ -43,7 +43,7 @@ public struct BackupFile: Sendable {
     case readFailed(String)
 
     /// A human-readable description of the error.
-    public var description: String {
+    package var description: String {
       switch self {
       case .damaged(let path, let byte):
         "\(path) is corrupt at byte \(byte) and cannot be restored"
@@ -64,7 +64,7 @@ public struct BackupFile: Sendable {
   private let path: String
 
   /// Creates a handle to the backup at `path` without opening the file.
-  public init(at path: String) { self.init(at: path, named: path) }
+  package init(at path: String) { self.init(at: path, named: path) }
 
   package init(at location: String, named name: String) { (self.location, path) = (location, name) }
 
@@ -75,7 +75,7 @@ public struct BackupFile: Sendable {
   /// - Parameter progress: Called periodically with the number of bytes read and the file size.
   /// - Returns: A summary of the backup.
   /// - Throws: ``ReadError`` if the file is corrupt or unreadable.
-  public func check(
+  package func check(
     progress: (_ bytesRead: Int, _ totalBytes: Int) -> Void = { _, _ in }
   ) throws(ReadError)
     -> Content

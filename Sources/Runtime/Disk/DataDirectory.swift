@@ -3,9 +3,9 @@ import RoostPlatform
 import RoostRaft
 
 /// A read-only view of a stopped node's data directory.
-public struct DataDirectory {
+package struct DataDirectory {
   /// The result of inspecting a data directory.
-  public enum Verdict: Equatable, Sendable {
+  package enum Verdict: Equatable, Sendable {
     /// No problems were found.
     case valid
     /// A crash interrupted the last write.
@@ -21,7 +21,7 @@ public struct DataDirectory {
   private let path: String
 
   /// Creates a handle to the data directory at `path` without opening it.
-  public init(at path: String) { self.path = path }
+  package init(at path: String) { self.path = path }
 
   /// Checks the directory by running startup recovery without modifying any files.
   ///
@@ -29,7 +29,7 @@ public struct DataDirectory {
   ///   - line: Called with each line of the human-readable report.
   ///   - progress: Called with the name of each log file before it is read.
   /// - Returns: The overall result of the check.
-  public func check(
+  package func check(
     line: (String) -> Void,
     progress: @escaping (String) -> Void = { _ in }
   ) -> Verdict {
@@ -59,7 +59,7 @@ public struct DataDirectory {
   ///   - line: Called with each line of output, in file order.
   ///   - progress: Called with the name of each log file before it is read.
   /// - Returns: `.valid` if the files could be read, even if they contain corrupt data.
-  public func dump(
+  package func dump(
     line: (String) -> Void,
     progress: (String) -> Void = { _ in }
   ) -> Verdict {

@@ -29,7 +29,7 @@ final class ArchiveManager {
   private var nextCopyAt: UInt64 = 0
   private let path: String
   private let retention: Duration
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private var nextSampleAt: UInt64 = 0
   private var lastSample = (wallTime: 0, time: ClusterTime.zero)
   /// The cluster time of the last call, or `nil` until the member has been up to date once.
@@ -41,7 +41,7 @@ final class ArchiveManager {
   init(
     in dataDirectory: String,
     keeping duration: Duration,
-    log: (@Sendable (NodeLogLevel, String) -> Void)?
+    log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(SystemError) {
     path = "\(dataDirectory)/\(Archive.directoryName)"
     retention = duration
@@ -189,7 +189,7 @@ final class ArchiveFiles: ReadableFiles {
   func prune(
     before cutoff: ClusterTime,
     leaving freeBytes: UInt64,
-    _ log: (@Sendable (NodeLogLevel, String) -> Void)?
+    _ log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(SystemError) {
     let clockFiles = [Archive.clockFileName, Archive.latestSampleFileName]
     let names = try directory.names().filter { !clockFiles.contains($0) }.sorted()

@@ -22,14 +22,14 @@ final class AuditFile: Sendable {
   private let rotatedName: String
   private let byteLimit: Int
   private let directory: Directory
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private let state = Mutex(State())
 
   init(
     _ stem: String,
     _ byteLimit: Int,
     in directory: consuming Directory,
-    log: (@Sendable (NodeLogLevel, String) -> Void)?
+    log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) {
     name = stem + ".jsonl"
     rotatedName = stem + ".1.jsonl"

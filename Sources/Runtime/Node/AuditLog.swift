@@ -45,7 +45,7 @@ final class AuditLog {
 
   init(
     in dataDirectory: String,
-    log: (@Sendable (NodeLogLevel, String) -> Void)?
+    log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(SystemError) {
     // Scale the limits down on disks below 4 GiB, so that all files take at most 5% of the disk.
     let diskMegabytes = min((try Directory(at: dataDirectory).space()?.total ?? .max) >> 20, 4096)

@@ -75,7 +75,7 @@ struct BackupLoader {
     return data
   }
 
-  private mutating func note(_ level: NodeLogLevel, _ text: String) {
+  private mutating func note(_ level: RoostLogLevel, _ text: String) {
     configuration.log?(level, text)
     notes.append(level == .info ? text : "\(level.rawValue): \(text)")
   }

@@ -1,6 +1,7 @@
 import RoostBase
 public import RoostClient
 public import RoostValues
+import Synchronization
 
 /// A cluster member that runs inside the current process.
 ///
@@ -10,11 +11,14 @@ public import RoostValues
 ///     try await node.run()
 ///
 /// A node owns a data directory, a listening socket, and an event loop thread. Access keys and
-/// locks through a `Cluster` client, since most requests involve another member anyway. A node
-/// doesn't exit the process on an unrecoverable error; it throws the error from ``run()``. A trap
-/// in your own state machine does crash the process.
+/// locks through a `ClusterClient`, since most requests involve another member anyway. A
+/// node doesn't exit the process on an unrecoverable error; it throws the error from ``run()``. A
+/// trap in your own state machine does crash the process.
 public final class ClusterNode: Sendable {
+  private struct WeakClient { weak var client: ClusterClient? }
+
   private let engine: NodeEngine
+  private let clients = Mutex<[WeakClient]>([])
   private let id: MemberID
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
@@ -25,17 +29,21 @@ public final class ClusterNode: Sendable {
   /// Starts a node by recovering its data directory and listening for connections.
   ///
   /// - Parameter configuration: The node's configuration.
-  /// - Throws: ``NodeError`` if the node can't start. Nothing is left running, although the data
+  /// - Throws: ``NodeError`` if the node can't start, or `CancellationError` if the task is
+  ///   canceled while it waits for the data directory. Nothing is left running, although the
   ///   directory may have been created.
-  public init(_ configuration: NodeConfiguration) async throws(NodeError) {
+  public init(_ configuration: NodeConfiguration) async throws {
     id = configuration.id
     engine = try NodeEngine(configuration)
-    address = try await engine.open()
+    do { address = try await engine.open() } catch {
+      try Task.checkCancellation()
+      throw error
+    }
   }
 
   deinit { engine.abandon() }
 
-  /// Waits until the node exits.
+  /// Waits until the node exits, and closes its clients.
   ///
   /// Cancelling the calling task stops the node.
   ///
@@ -45,20 +53,37 @@ public final class ClusterNode: Sendable {
   /// - Throws: ``NodeError`` if the node failed, for example because of a disk error or a log entry
   ///   that requires a newer version of Roost. After a disk error, the on-disk state is unknown.
   ///   Once the disk works again, create a new ``ClusterNode`` with the same directory to recover.
-  public func run() async throws(NodeError) {
+  public func run() async throws {
     let failure = await withTaskCancellationHandler {
       await engine.waitForExit()
     } onCancel: {
-      Task { await engine.stop() }
+      Task { await stop() }
     }
+    // A failed node's clients would otherwise wait for it forever.
+    await stop()
     if let failure { throw failure }
   }
 
   /// Shuts down the node gracefully.
   ///
-  /// The node transfers leadership, flushes pending responses, closes all connections, and stops
-  /// its thread. It remains a member of the cluster. It is safe to call this method more than once.
-  public func stop() async { await engine.stop() }
+  /// The node first closes the clients that ``client(_:)`` created, which waits for the closures
+  /// under their locks. It then transfers leadership, flushes pending responses, closes all
+  /// connections, and stops its thread. It remains a member of the cluster.
+  ///
+  /// It is safe to call this method more than once. If one of those closures calls it, it returns
+  /// at once and the node stops in the background.
+  public func stop() async {
+    let clients = clients.withLock { $0.compactMap(\.client) }
+    let closings = clients.map { $0.beginClosing() }
+    let task = Task {
+      for closing in closings { await closing.value }
+      await engine.stop()
+    }
+    if !clients.contains(where: \.isInsideGuardedClosure) { await task.value }
+  }
+
+  /// Returns the node's current metrics, or an empty array if it has stopped.
+  public func metrics() async -> [NodeMetric] { await engine.metrics }
 
   /// Reloads the ``NodeConfiguration/tls`` files immediately instead of waiting up to 10 seconds.
   ///
@@ -69,16 +94,19 @@ public final class ClusterNode: Sendable {
   /// Creates a client that connects to this node in memory, without a socket.
   ///
   /// The node forwards writes to the leader and serves reads from local state after obtaining a
-  /// read index. The client stops working when the node stops.
+  /// read index. Stopping the node closes the client.
   ///
   /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
   /// - Returns: A new client.
-  /// - Throws: `ClientError` if the client can't be created.
-  public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
-  {
+  /// - Throws: `RoostError` if the client can't be created.
+  public func client(
+    _ configuration: ClientConfiguration = ClientConfiguration()
+  ) throws -> ClusterClient {
     var configuration = configuration
     configuration.endpoints = ["this process"]
-    return try Cluster(configuration, inProcessNodes: engine.inProcessClients)
+    let client = try ClusterClient(configuration, inProcessNodes: engine.inProcessClients)
+    clients.withLock { $0 = $0.filter { $0.client != nil } + [WeakClient(client: client)] }
+    return client
   }
 
   /// A stream of this node's events, starting with the current membership and leadership state.
@@ -91,8 +119,8 @@ public final class ClusterNode: Sendable {
   ///
   /// Each element differs from the previous one, and none is dropped. When the node stops, the
   /// stream finishes, and its last element never says that this node is the leader.
-  public var leadership: AsyncStream<Leadership> {
-    engine.events.stream { [id] in Leadership($0, on: id) }
+  public var leadership: AsyncStream<NodeLeadership> {
+    engine.events.stream { [id] in NodeLeadership($0, on: id) }
   }
 
   /// Saves a snapshot of this node's state, so that its next start replays less of the log.
@@ -117,7 +145,7 @@ public final class ClusterNode: Sendable {
   public func appliedCommands<Machine: StateMachine>(
     of machine: Machine.Type,
     bufferLimit: Int = 10_000
-  ) async throws(NodeError) -> AppliedCommands<Machine> {
+  ) async throws -> AppliedCommands<Machine> {
     try await engine.appliedCommands(of: machine, bufferLimit: max(bufferLimit, 1))
   }
 

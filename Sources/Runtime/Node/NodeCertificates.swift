@@ -12,7 +12,7 @@ struct NodeCertificates {
 
   let acceptsPlaintext: Bool
   private var certificates: TLSCertificates
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private var nextPollAt: UInt64 = 0
   private var nextWarningAt: UInt64 = 0
   /// The error from the last reload, or `nil` if it succeeded.
@@ -21,7 +21,7 @@ struct NodeCertificates {
   init(
     _ tls: NodeTLS,
     for host: String?,
-    log: (@Sendable (NodeLogLevel, String) -> Void)?
+    log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(NodeError) {
     acceptsPlaintext = tls.acceptsPlaintext
     self.log = log

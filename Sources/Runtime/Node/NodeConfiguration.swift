@@ -1,4 +1,5 @@
 import RoostBase
+public import RoostClient
 import RoostPlatform
 import RoostRaft
 import RoostStore
@@ -12,7 +13,7 @@ public struct NodeConfiguration: Sendable {
   /// The cluster's ID, which must be nonzero and the same on every member.
   ///
   /// It keeps a node from using another cluster's directory, and needn't change in a restore.
-  public var cluster: UInt64
+  public var cluster: RoostClusterID
   /// The addresses of the initial members, including this one, keyed by member ID.
   ///
   /// This must be the same on every initial member.
@@ -75,7 +76,11 @@ public struct NodeConfiguration: Sendable {
   /// process's in-flight writes to finish.
   public var directoryLockTimeout: Duration = .seconds(60)
   /// The handler for log messages, or `nil` to discard them.
-  public var log: (@Sendable (NodeLogLevel, String) -> Void)?
+  public var log: (@Sendable (RoostLogLevel, String) -> Void)?
+  /// The handler for each client request that the node answers, or `nil` to skip tracing.
+  ///
+  /// It runs on the node's event loop thread and must not block.
+  public var trace: (@Sendable (NodeRequestTrace) -> Void)?
   /// The application-defined state machine to run alongside keys and locks, if any.
   ///
   /// Every member must run the same state machine. An existing cluster enables it once all members
@@ -99,7 +104,12 @@ public struct NodeConfiguration: Sendable {
   ///   - cluster: The cluster's ID.
   ///   - peers: The addresses of the initial members, keyed by member ID.
   ///   - dataDirectory: The directory in which the node stores its data.
-  public init(id: MemberID, cluster: UInt64, peers: [MemberID: String], dataDirectory: String) {
+  public init(
+    id: MemberID,
+    cluster: RoostClusterID,
+    peers: [MemberID: String],
+    dataDirectory: String
+  ) {
     self.id = id
     self.cluster = cluster
     self.peers = peers
@@ -111,7 +121,7 @@ public struct NodeConfiguration: Sendable {
   /// - Parameter text: A comma-separated list such as `1=127.0.0.1:7401,2=127.0.0.1:7402`.
   /// - Returns: The addresses keyed by member ID, suitable for ``peers``.
   /// - Throws: ``NodeError`` if an entry is malformed or an ID appears twice.
-  public static func parsePeers(_ text: String) throws(NodeError) -> [MemberID: String] {
+  package static func parsePeers(_ text: String) throws(NodeError) -> [MemberID: String] {
     var peers: [MemberID: String] = [:]
     for entry in text.split(separator: ",") {
       let parts = entry.split(separator: "=", maxSplits: 1)
@@ -146,17 +156,17 @@ public struct NodeLimits: Sendable, Equatable {
   /// The maximum number of client and peer connections combined.
   public var maxConnections = 20_000
   /// The time limit for an accepted connection to complete its handshake.
-  public var handshakeTimeout: Duration = .seconds(5)
+  package var handshakeTimeout: Duration = .seconds(5)
   /// The time limit for receiving a complete frame after its first byte arrives.
-  public var frameTimeout: Duration = .seconds(30)
+  package var frameTimeout: Duration = .seconds(30)
   /// The send buffer limit for each connection, in bytes.
   ///
   /// The node stops reading from a connection that exceeds this limit, or that has this many bytes
   /// of requests in flight. It closes the connection only if the client makes no progress.
-  public var maxSendBufferBytes = 4 << 20
+  package var maxSendBufferBytes = 4 << 20
 
   /// The interval between progress notifications for idle watches that request them.
-  public var progressInterval: Duration = .seconds(5)
+  package var progressInterval: Duration = .seconds(5)
 
   /// The maximum size of log segments in bytes: a multiple of 1 MiB from 16 MiB to 4 GiB.
   ///
@@ -189,11 +199,6 @@ public struct NodeLimits: Sendable, Equatable {
 
   /// Creates the default limits.
   public init() {}
-}
-
-/// The severity of a log message.
-public enum NodeLogLevel: String, Sendable {
-  case info, warning, error
 }
 
 /// An error that prevents a node from starting or continuing to run.

@@ -172,6 +172,8 @@ final class NodeDriver {
   /// The local copy of the application's state machine.
   var machine: (any ReplicatedMachine)? { server.replica.state.machine }
 
+  var metrics: [NodeMetric] { NodeMetric.all(in: server.status()) }
+
   var monitor: MachineMonitor? { application.monitor }
 
   func saveSnapshot() -> ApplicationBridge.SnapshotResult {
@@ -357,9 +359,11 @@ final class NodeDriver {
       backupReceiver?.perform(step, for: identity)
     case .pollStorage: if storage.needsPoll { try pollStorage() }
     case .log(let line):
-      configuration.log?(NodeLogLevel(line.severity), Escaping.field(Array(line.text.utf8)))
+      configuration.log?(RoostLogLevel(line.severity), Escaping.field(Array(line.text.utf8)))
     case .audit(let line): audit.add(line.record, isRejection: line.isRejection, from: line.address)
-    case .notify(let notice): events.send(NodeEvent(notice))
+    case .notify(.reply(let kind, let nanoseconds, let error)):
+      configuration.trace?(NodeRequestTrace(kind, nanoseconds: nanoseconds, error))
+    case .notify(let notice): if let event = NodeEvent(notice) { events.send(event) }
     case .exit(.outdated(let reason)): throw .outdated(reason)
     case .exit(.outOfMemory(let reason)), .exit(.unusableBackup(let reason)):
       throw .configuration(reason)
@@ -605,7 +609,7 @@ extension PeerCertificate {
   }
 }
 
-extension NodeLogLevel {
+extension RoostLogLevel {
   init(_ severity: LogSeverity) {
     self =
       switch severity {

@@ -44,6 +44,8 @@ actor NodeEngine: LoopDriver {
     }
   }
 
+  var metrics: [NodeMetric] { driver?.metrics ?? [] }
+
   func refreshCertificates() {
     driver?.refreshCertificates()
     loop.wakeUp()

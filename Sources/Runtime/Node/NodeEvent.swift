@@ -26,7 +26,7 @@ public enum NodeEvent: Sendable, Hashable {
 }
 
 extension NodeEvent {
-  init(_ notice: ServerNotice) {
+  init?(_ notice: ServerNotice) {
     switch notice {
     case .leadership(let report):
       let term = report.term.rawValue
@@ -37,6 +37,7 @@ extension NodeEvent {
       } else {
         self = .follows(MemberID(report.leader.rawValue), term: term)
       }
+    case .reply: return nil
     case .members(let members): self = .members(members.map { MemberID($0.rawValue) })
     case .savedSnapshot(let index): self = .savedSnapshot(index: index.rawValue)
     }
@@ -53,7 +54,7 @@ final class NodeEventBroadcaster: Sendable {
   private struct State {
     var listeners: [Int: Listener] = [:]
     var lastListenerID = 0
-    var leadership: (event: NodeEvent, value: Leadership)?
+    var leadership: (event: NodeEvent, value: NodeLeadership)?
     var members: NodeEvent?
     var halt: NodeEvent?
     var isFinished = false
@@ -66,7 +67,7 @@ final class NodeEventBroadcaster: Sendable {
 
   func send(_ event: NodeEvent) {
     state.withLock { state in
-      if let leadership = Leadership(event, on: id) {
+      if let leadership = NodeLeadership(event, on: id) {
         // A pre-vote changes the node's role, but not its term or leader.
         guard leadership != state.leadership?.value else { return }
         state.leadership = (event, leadership)

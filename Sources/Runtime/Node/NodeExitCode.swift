@@ -1,17 +1,17 @@
 /// The exit codes of a node process.
 ///
 /// The values follow `sysexits.h` and are stable, so service managers can rely on them.
-public enum NodeExitCode {
+package enum NodeExitCode {
   /// The command-line arguments are invalid.
-  public static let usage: Int32 = 64
+  package static let usage: Int32 = 64
   /// The data directory is corrupt, belongs to another node, or uses a newer format.
-  public static let data: Int32 = 65
+  package static let data: Int32 = 65
   /// The listen address is in use or otherwise unavailable.
-  public static let unavailable: Int32 = 69
+  package static let unavailable: Int32 = 69
   /// A thread or file descriptor couldn't be created.
-  public static let system: Int32 = 71
+  package static let system: Int32 = 71
   /// A disk operation failed while the node was running.
-  public static let inputOutput: Int32 = 74
+  package static let inputOutput: Int32 = 74
   /// The configuration is invalid, or the binary is too old for the cluster.
-  public static let configuration: Int32 = 78
+  package static let configuration: Int32 = 78
 }

@@ -4,7 +4,7 @@ public import RoostValues
 ///
 /// A partitioned leader takes at least an election timeout to notice that it has lost leadership,
 /// so use a lock for work that must never run on two members at once.
-public struct Leadership: Sendable, Hashable {
+public struct NodeLeadership: Sendable, Hashable {
   /// The leader's ID, or `nil` if this node doesn't know of one.
   public let leader: MemberID?
   /// The current Raft term.
@@ -13,7 +13,7 @@ public struct Leadership: Sendable, Hashable {
   public let isLeader: Bool
 }
 
-extension Leadership {
+extension NodeLeadership {
   /// Converts an event of the node with the given ID, unless it isn't about leadership.
   init?(_ event: NodeEvent, on id: MemberID) {
     switch event {

@@ -77,9 +77,7 @@ enum NodeStartup {
     into server: inout Server,
     _ configuration: NodeConfiguration
   ) throws(NodeError) {
-    guard case .restore(let path, let time, let salvages, let bump) = configuration.startMode else {
-      return
-    }
+    guard case .restore(let path, let options) = configuration.startMode else { return }
     guard server.awaitsConfiguredBackup else {
       let reason =
         server.replica.consensus.isNewCluster
@@ -88,10 +86,14 @@ enum NodeStartup {
       configuration.log?(.warning, "skipping restore of \(path): \(reason)")
       return
     }
-    var loader = BackupLoader(configuration, revisionBump: bump, salvages: salvages) {
+    var loader = BackupLoader(
+      configuration,
+      revisionBump: options.revisionBump,
+      salvages: options.salvages
+    ) {
       configuration.log?(.info, $0)
     }
-    server.didLoadBackup(.loaded(try loader.load(from: path, until: time)))
+    server.didLoadBackup(.loaded(try loader.load(from: path, until: options.timestamp)))
   }
 
   /// Instantiates the application's state machine, if there is one, and returns its monitor.
@@ -138,7 +140,7 @@ enum NodeStartup {
   /// Opens the audit log of a data directory that the caller has locked.
   static func openAuditLog(
     in directory: String,
-    log: (@Sendable (NodeLogLevel, String) -> Void)?
+    log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(NodeError) -> AuditLog {
     do throws(SystemError) {
       return try AuditLog(in: directory, log: log)
@@ -166,7 +168,7 @@ enum NodeStartup {
       let (journal, recovered, state) = try loader.openJournal(
         on: disk,
         as: JournalIdentity(
-          cluster: ClusterID(configuration.cluster),
+          cluster: ClusterID(configuration.cluster.rawValue),
           node: NodeID(configuration.id.rawValue)
         ),
         // Each journal gets a unique, nonzero incarnation.
@@ -240,7 +242,7 @@ enum NodeStartup {
   ) -> ServerSettings {
     var settings = ServerSettings(
       id: NodeID(configuration.id.rawValue),
-      cluster: ClusterID(configuration.cluster),
+      cluster: ClusterID(configuration.cluster.rawValue),
       host: { NodeConfiguration.host(of: $0) }
     )
     settings.peers = validated.members.map {
@@ -258,6 +260,7 @@ enum NodeStartup {
     settings.rejectsAnonymousClients = !validated.listen.isLoopback && !configuration.allowsRemote
     let listenHost = configuration.listen.flatMap { NodeConfiguration.host(of: $0) }
     settings.hostNames = [Process.hostName, listenHost].compactMap(\.self)
+    settings.reportsReplies = configuration.trace != nil
     settings.auditsWrites = configuration.auditsWrites
     let maxElectionTimeout = configuration.timing.election * 2
     settings.probeTimeout = maxElectionTimeout

@@ -21,11 +21,11 @@ public struct QuorumRecovery {
     /// The member's ID, which stays the same in the new cluster.
     public let member: MemberID
     /// The ID of the old cluster, in hexadecimal.
-    public let cluster: String
+    package let cluster: String
     /// The index of the last log entry.
-    public let lastIndex: UInt64
+    package let lastIndex: UInt64
     /// The term of the last log entry.
-    public let lastTerm: UInt64
+    package let lastTerm: UInt64
     /// The IDs of the other members, which won't be part of the new cluster.
     public let otherMembers: [MemberID]
     /// The number of keys recovered.
@@ -103,7 +103,7 @@ public struct QuorumRecovery {
   /// - Returns: The path of the directory that now contains the original files.
   /// - Throws: ``NodeError`` if the ID is invalid or a disk operation fails. The original files
   ///   stay intact, and ``resume(at:)`` completes an interrupted recovery.
-  public func perform(as cluster: UInt64? = nil) throws(NodeError) -> String {
+  public func perform(as cluster: RoostClusterID? = nil) throws(NodeError) -> String {
     guard cluster != 0 else { throw .usage("cluster ID must not be 0") }
     var random = SplitMix64(seed: SystemRandom.next())
     let journal = seed.journal(
@@ -112,7 +112,7 @@ public struct QuorumRecovery {
         incarnation: Incarnation(SystemRandom.next() | 1),
         contact: contact
       ),
-      in: cluster.map { ClusterID($0) } ?? identity.cluster,
+      in: cluster.map { ClusterID($0.rawValue) } ?? identity.cluster,
       identity: ClusterIdentity(random: &random)
     )
     let oldFiles: String

@@ -20,11 +20,11 @@ final class RecentLogCopier: Sendable {
   private static let minLargeSnapshotAge = 60
 
   private let path: String
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   /// The last problem that was logged, or `nil` if the last attempt succeeded.
   private let lastProblem = Mutex<String?>(nil)
 
-  init(in dataDirectory: String, log: (@Sendable (NodeLogLevel, String) -> Void)?) {
+  init(in dataDirectory: String, log: (@Sendable (RoostLogLevel, String) -> Void)?) {
     path = dataDirectory
     self.log = log
   }

@@ -1,9 +1,11 @@
+import RoostPlatform
 import RoostServer
 import RoostWire
 
 /// The behavior of a node whose data directory is empty.
 ///
 /// A node whose directory already contains a log always resumes from that log.
+@nonexhaustive
 public enum StartMode: Sendable, Hashable {
   /// Waits until `kvctl init` creates a cluster, or until a running cluster adds the node or
   /// replaces a member with it.
@@ -16,16 +18,36 @@ public enum StartMode: Sendable, Hashable {
   /// Creates a new cluster from a backup file, an etcd snapshot, or an archive directory.
   ///
   /// Every initial member must use this mode, but only the one with the lowest ID reads the backup.
-  /// For an archive, `until` is the time to restore to, such as `2026-12-17T13:59:00Z`. With
-  /// `salvages`, the readable parts of a damaged backup are restored and all losses are logged.
-  ///
-  /// A snapshot of etcd keeps its revision, which is safe only if writes stopped before it was
-  /// saved. Otherwise, set `revisionBump` to more than the number of later writes. It is added to
-  /// the restored revision.
-  case restore(from: String, until: String? = nil, salvages: Bool = false, revisionBump: UInt64 = 0)
+  case restore(from: String, options: RestoreOptions = RestoreOptions())
+
+  /// The settings of a restore.
+  public struct RestoreOptions: Sendable, Hashable {
+    /// The time to restore to, in the syntax of `kvd --restore-until`.
+    package var timestamp: String?
+    let salvages: Bool
+    let revisionBump: UInt64
+
+    /// Creates the settings of a restore.
+    ///
+    /// - Parameters:
+    ///   - timeSince1970: The wall-clock time to restore an archive to, rounded down to a second.
+    ///   - salvages: Whether to restore the readable parts of a damaged backup and log all losses.
+    ///   - revisionBump: A number to add to the restored revision. A snapshot of etcd keeps its
+    ///     revision, so pass more than the number of writes that followed the snapshot.
+    public init(
+      until timeSince1970: Duration? = nil,
+      salvages: Bool = false,
+      revisionBump: UInt64 = 0
+    ) {
+      timestamp = timeSince1970.map {
+        "\(CalendarTime(second: UInt64(clamping: $0.components.seconds)))"
+      }
+      (self.salvages, self.revisionBump) = (salvages, revisionBump)
+    }
+  }
 
   /// The largest revision bump that a restore accepts.
-  public static let maxRevisionBump = InitRequest.maxRevisionBump
+  package static let maxRevisionBump = InitRequest.maxRevisionBump
 
   var creationMode: ServerSettings.CreationMode {
     switch self {

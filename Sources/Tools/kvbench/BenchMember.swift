@@ -19,7 +19,9 @@ struct Values: StateMachine {
     return Command(length: values.count)
   }
 
-  var parts: [Command] { Array(values.values) }
+  func save(to parts: inout PartWriter<Command>) {
+    parts.write(contentsOf: values.values)
+  }
 
   mutating func restore(_ part: Command) { _ = apply(part, at: ApplyContext()) }
 }
@@ -46,7 +48,9 @@ enum BenchMember {
     var arguments = Arguments(commandLine, options: optionTable)
     var configuration = NodeConfiguration(
       id: MemberID(try arguments.unsigned("id")),
-      cluster: try arguments.parse("cluster-id", expected: "a hex ID") { UInt64($0, radix: 16) },
+      cluster: RoostClusterID(
+        try arguments.parse("cluster-id", expected: "a hex ID") { UInt64($0, radix: 16) }
+      ),
       peers: try NodeConfiguration.parsePeers(arguments.string("peers")),
       dataDirectory: try arguments.string("data-dir")
     )

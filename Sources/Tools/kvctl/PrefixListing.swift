@@ -32,7 +32,7 @@ struct PrefixListing {
 
   init(
     below prefix: [UInt8],
-    in cluster: Cluster,
+    in cluster: ClusterClient,
     _ consistency: ReadConsistency = .linearizable
   ) async throws {
     var query = PageQuery()
@@ -52,7 +52,7 @@ struct PrefixListing {
   static func scan(
     below prefix: [UInt8],
     depth: Int,
-    in cluster: Cluster,
+    in cluster: ClusterClient,
     _ query: PageQuery,
     _ body: (Item) -> Void
   ) async throws -> UInt64 {

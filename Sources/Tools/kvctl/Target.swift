@@ -84,7 +84,7 @@ struct Target {
     configuration.tokenFile =
       try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
       ?? saved.flatMap { usesSavedToken ? ClusterList.tokenFile(of: $0.name) : nil }
-    configuration.failsFast = true
+    (configuration.failsFast, configuration.prefersFirstEndpoint) = (true, true)
     let variables = ["KVCTL_TIMEOUT": Process.environment("KVCTL_TIMEOUT") ?? ""]
     arguments.addDefaults(
       from: Arguments(environment: variables, prefix: "KVCTL_", options: Self.options)
@@ -167,20 +167,20 @@ struct Target {
   func run(
     reportsDelay: Bool = true,
     requiring permission: String? = nil,
-    _ body: (Cluster) async throws -> Int32
+    _ body: (ClusterClient) async throws -> Int32
   ) async -> Int32 {
     do {
-      let cluster = try Cluster(configuration)
+      let cluster = try ClusterClient(configuration)
       let progressTask =
         reportsDelay && Process.errorIsTerminal ? Task { await reportDelay(cluster) } : nil
       defer { progressTask?.cancel() }
       return try await body(cluster)
-    } catch let error as ClientError {
+    } catch let error as RoostError {
       guard let permission, error.number == ErrorCode.permissionDenied.rawValue else {
         return report(error)
       }
       let message = "\(error); this command requires '\(permission)'"
-      return report(ClientError(error.code, message, number: error.number))
+      return report(RoostError(error.code, message, number: error.number))
     } catch let error as SystemError {
       Diagnostic("\(error)").emit(asJSON: format.isJSON)
       return ExitCode.failed
@@ -190,7 +190,7 @@ struct Target {
     }
   }
 
-  private func reportDelay(_ cluster: Cluster) async {
+  private func reportDelay(_ cluster: ClusterClient) async {
     let line = ProgressLine()
     let start = ContinuousClock.now
     defer { line.clear() }
@@ -218,11 +218,11 @@ struct Target {
   ///   - quorumHint: The command to suggest if the cluster is running but has no leader.
   /// - Returns: The exit code.
   func report(
-    _ error: ClientError,
+    _ error: RoostError,
     partialOutcome: [String]? = nil,
     quorumHint: String? = nil
   ) -> Int32 {
-    var diagnostic = Diagnostic(error.description)
+    var diagnostic = Diagnostic(error.summary)
     diagnostic.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
     diagnostic.isOutcomeUnknown = error.mayHaveHappened
     var code = ExitCode.failed
@@ -272,7 +272,7 @@ struct Target {
   }
 
   /// Returns the next step after no server responded, which is never another cluster command.
-  private func unreachableHint(_ error: ClientError) -> String {
+  private func unreachableHint(_ error: RoostError) -> String {
     let reasons = error.endpoints.compactMap { $0.failure?.lowercased() }
     let words = reasons.flatMap { $0.split { !$0.isLetter } }
     if words.contains("tls") || words.contains("certificate") {
@@ -285,11 +285,11 @@ struct Target {
     return "check the addresses and that kvd is running there ('systemctl status roost')"
   }
 
-  private static func isClusterUnreachable(_ error: ClientError) -> Bool {
+  private static func isClusterUnreachable(_ error: RoostError) -> Bool {
     error.endpoints.allSatisfy { $0.failure != nil }
   }
 
-  private static func describeEndpoints(_ error: ClientError) -> [String] {
+  private static func describeEndpoints(_ error: RoostError) -> [String] {
     let width = error.endpoints.map(\.address.count).max() ?? 0
     return error.endpoints.map { endpoint in
       let padding = String(repeating: " ", count: width - endpoint.address.count)

@@ -47,7 +47,7 @@ enum QuorumRecoveryCommand {
       printMessage("Nothing was changed.")
       return NodeExitCode.usage
     }
-    let oldFilesPath = try recovery.perform(as: cluster)
+    let oldFilesPath = try recovery.perform(as: cluster.map { RoostClusterID($0) })
     printMessage(
       "Member \(recovery.finding.member) now forms a cluster. Old files: \(oldFilesPath)"
     )

@@ -117,7 +117,7 @@ enum ServerArguments {
     ServerLog.isJSON.store(try arguments.string("log-format") == "json", ordering: .relaxed)
     var configuration = NodeConfiguration(
       id: MemberID(try arguments.number(of: "id") ?? 0),
-      cluster: try readClusterID(&arguments),
+      cluster: RoostClusterID(try readClusterID(&arguments)),
       peers: [:],
       dataDirectory: try arguments.string("data-dir")
     )
@@ -156,7 +156,9 @@ enum ServerArguments {
           "--restore requires --bootstrap; to restore onto waiting nodes, run kvctl init --restore"
         )
       }
-      return .restore(from: backup, until: time, salvages: salvages, revisionBump: bump ?? 0)
+      var options = StartMode.RestoreOptions(salvages: salvages, revisionBump: bump ?? 0)
+      options.timestamp = time
+      return .restore(from: backup, options: options)
     }
     guard bump == nil else { throw .configuration("--bump-revision requires --restore") }
     guard !salvages else {

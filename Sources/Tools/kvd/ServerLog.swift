@@ -9,7 +9,7 @@ enum ServerLog {
   /// Whether to write one JSON object per line, for log collectors.
   static let isJSON = Atomic(false)
 
-  static func write(_ level: NodeLogLevel, _ text: String) {
+  static func write(_ level: RoostLogLevel, _ text: String) {
     // Show the latest message in `systemctl status`.
     ServiceManager.notify("STATUS=\(text.prefix { $0 != "\n" })", blocking: false)
     let time = timestamp()

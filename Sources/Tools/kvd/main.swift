@@ -39,7 +39,7 @@ do throws(SystemError) {
 }
 
 var hasStarted = false
-do throws(NodeError) {
+do {
   let parsed = Result { () throws(NodeError) in try ServerArguments.parse(options) }
   // Parsing selects the log format, and a misspelled variable may be the reason that it failed.
   for warning in OptionSources.warnings(about: environment) { ServerLog.write(.warning, warning) }
@@ -69,5 +69,5 @@ do throws(NodeError) {
   Process.exit(0)
 } catch {
   ServerLog.write(.error, "\(error)")
-  Process.exit(ServerArguments.exitCode(for: error))
+  Process.exit(ServerArguments.exitCode(for: error as? NodeError ?? .system("\(error)")))
 }

@@ -30,15 +30,18 @@ final class TestClientHost: ClientHost {
   }
 
   /// Creates the client that runs on this host.
-  func makeClient(_ configuration: ClientConfiguration) throws -> Cluster {
+  func makeClient(_ configuration: ClientConfiguration) throws -> ClusterClient {
     var configuration = configuration
     state.withLock { $0.lifetime = configuration.sessionLifetime ?? .zero }
     configuration.endpoints = members.map { "member \($0 + 1)" }
+    configuration.prefersFirstEndpoint = true
     configuration.hooks.event = { [hook = configuration.hooks.event] event in
-      if case .sessionOpened(let session) = event { self.state.withLock { $0.session = session } }
+      if case .sessionOpened(let session) = event {
+        self.state.withLock { $0.session = session.rawValue }
+      }
       hook?(event)
     }
-    return try Cluster(configuration, inProcessNodes: self)
+    return try ClusterClient(configuration, inProcessNodes: self)
   }
 
   /// The ID of the session that the client opened most recently.

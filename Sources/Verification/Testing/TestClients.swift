@@ -4,7 +4,7 @@ import Synchronization
 /// The clients of a test cluster, and the error that ended the test early.
 final class TestClients: Sendable {
   private struct State {
-    var clients: [(cluster: Cluster, host: TestClientHost)] = []
+    var clients: [(cluster: ClusterClient, host: TestClientHost)] = []
     var failure: (any Error)?
     var users: Set<String> = []
     var isShutDown = false
@@ -16,10 +16,10 @@ final class TestClients: Sendable {
   var failure: (any Error)? { state.withLock { $0.failure } }
 
   /// Creates a client on `host`, unless the test has ended.
-  func add(_ configuration: ClientConfiguration, on host: TestClientHost) throws -> Cluster {
+  func add(_ configuration: ClientConfiguration, on host: TestClientHost) throws -> ClusterClient {
     try state.withLock { state in
       if let failure = state.failure { throw failure }
-      guard !state.isShutDown else { throw ClientError(.closed, "the test cluster has shut down") }
+      guard !state.isShutDown else { throw RoostError(.closed, "the test cluster has shut down") }
       let cluster = try host.makeClient(configuration)
       state.clients.append((cluster, host))
       return cluster
@@ -30,7 +30,7 @@ final class TestClients: Sendable {
   func register(user: String) -> Bool { state.withLock { $0.users.insert(user).inserted } }
 
   /// Returns the host of `cluster`, or `nil` if it isn't one of these clients.
-  func host(of cluster: Cluster) -> TestClientHost? {
+  func host(of cluster: ClusterClient) -> TestClientHost? {
     state.withLock { $0.clients.first { $0.cluster === cluster }?.host }
   }
 

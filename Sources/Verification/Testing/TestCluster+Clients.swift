@@ -4,6 +4,7 @@ import RoostWire
 
 extension TestCluster {
   /// A permission of a user in a test cluster that requires authentication.
+  @nonexhaustive
   public enum Permission: Sendable, Hashable {
     /// Allows reading and watching the keys with a prefix.
     case read(Key)
@@ -26,9 +27,10 @@ extension TestCluster {
   ///
   /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
   /// - Returns: A client that is closed automatically when the test cluster shuts down.
-  /// - Throws: `ClientError` if the client can't be created.
-  public func client(_ configuration: ClientConfiguration = ClientConfiguration()) throws -> Cluster
-  {
+  /// - Throws: `RoostError` if the client can't be created.
+  public func client(
+    _ configuration: ClientConfiguration = ClientConfiguration()
+  ) throws -> ClusterClient {
     try driver.makeClient(configuration, token: defaultToken)
   }
 
@@ -38,11 +40,11 @@ extension TestCluster {
   ///   - configuration: The client's configuration. Its endpoints are ignored.
   ///   - member: The member, which the client keeps using even if its role changes.
   /// - Returns: A client that is closed automatically when the test cluster shuts down.
-  /// - Throws: `ClientError` if the member doesn't exist or the client can't be created.
+  /// - Throws: `RoostError` if the member doesn't exist or the client can't be created.
   public func client(
     _ configuration: ClientConfiguration = ClientConfiguration(),
     through member: Member
-  ) async throws -> Cluster {
+  ) async throws -> ClusterClient {
     let index = try await requireIndex(of: member)
     return try driver.makeClient(configuration, of: index, token: defaultToken)
   }
@@ -58,20 +60,20 @@ extension TestCluster {
   ///   - permissions: The operations that the user may perform.
   ///   - member: The only member to connect to, or `nil` to use all of them.
   /// - Returns: A client that is closed automatically when the test cluster shuts down.
-  /// - Throws: `ClientError` if the cluster doesn't require authentication or the user can't be
+  /// - Throws: `RoostError` if the cluster doesn't require authentication or the user can't be
   ///   created.
   public func client(
     _ configuration: ClientConfiguration = ClientConfiguration(),
     user: String,
     permissions: [Permission],
     through member: Member? = nil
-  ) async throws -> Cluster {
+  ) async throws -> ClusterClient {
     guard !defaultToken.isEmpty else {
       let message = "users need a test cluster with authentication; set requiresAuthentication"
-      throw ClientError(.invalid, message)
+      throw RoostError(.invalid, message)
     }
     guard user != "admin" else {
-      throw ClientError(.invalid, "the user 'admin' is reserved for the test cluster's own clients")
+      throw RoostError(.invalid, "the user 'admin' is reserved for the test cluster's own clients")
     }
     var index: Int?
     if let member { index = try await requireIndex(of: member) }

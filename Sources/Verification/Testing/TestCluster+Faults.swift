@@ -2,6 +2,7 @@ public import RoostClient
 
 extension TestCluster {
   /// A failure that can be injected into a member.
+  @nonexhaustive
   public enum Fault: Sendable, Hashable, CaseIterable {
     /// The process is killed and later restarted.
     case crash
@@ -16,6 +17,7 @@ extension TestCluster {
   }
 
   /// A failure that can be injected into a client.
+  @nonexhaustive
   public enum ClientFault: Sendable, Hashable, CaseIterable {
     /// The client's connections break, and it can't open new ones.
     ///
@@ -40,6 +42,7 @@ extension TestCluster {
   }
 
   /// A member of the cluster.
+  @nonexhaustive
   public enum Member: Sendable, Hashable {
     /// The current leader.
     case leader
@@ -51,7 +54,7 @@ extension TestCluster {
 
   /// Injects a fault into a member.
   ///
-  /// If the member doesn't exist, the test ends with a `ClientError`.
+  /// If the member doesn't exist, the test ends with a `RoostError`.
   ///
   /// - Parameters:
   ///   - fault: The fault to inject.
@@ -69,7 +72,7 @@ extension TestCluster {
   /// Injects a fault into a client.
   ///
   /// If the client belongs to another cluster, or if the fault is `.sessionExpiry` and the cluster
-  /// can't expire the session because it has no quorum, the test ends with a `ClientError`.
+  /// can't expire the session because it has no quorum, the test ends with a `RoostError`.
   ///
   /// - Parameters:
   ///   - fault: The fault to inject.
@@ -77,12 +80,12 @@ extension TestCluster {
   ///   - duration: The duration of the fault.
   public func inject(
     _ fault: ClientFault,
-    into client: Cluster,
+    into client: ClusterClient,
     for duration: Duration = .zero
   ) async {
     guard let host = driver.clients.host(of: client) else {
       let message = "cannot inject \(fault): the client was not created by this test cluster"
-      return driver.clients.fail(with: ClientError(.invalid, message))
+      return driver.clients.fail(with: RoostError(.invalid, message))
     }
     switch fault {
     case .disconnect:
@@ -107,6 +110,12 @@ extension TestCluster {
     }
   }
 
+  /// Restores a cluster that has no users and no state machine from a new backup, in no time.
+  package func restoreFromBackup() async {
+    guard await !driver.restore() else { return }
+    driver.clients.fail(with: RoostError(.unreachable, "the test cluster could not be restored"))
+  }
+
   /// Fast-forwards until a condition holds, which a cluster without a quorum may never reach.
   func wait(
     for event: String,
@@ -119,7 +128,7 @@ extension TestCluster {
       if let failure = driver.clients.failure { throw failure }
       guard clock.now < deadline else {
         let message = "timed out after \(timeout) waiting for \(event); is a fault still active?"
-        throw ClientError(.timedOut, message)
+        throw RoostError(.timedOut, message)
       }
       await advance(by: .milliseconds(20))
     }
@@ -141,12 +150,12 @@ extension TestCluster {
     case .follower:
       let leader = await leader()
       guard let id = ids.first(where: { $0 != leader }) else {
-        throw ClientError(.invalid, "a cluster of one member has no follower")
+        throw RoostError(.invalid, "a cluster of one member has no follower")
       }
       return id - 1
     case .number(let id):
       guard ids.contains(id) else {
-        throw ClientError(.invalid, "invalid member ID \(id): expected 1 to \(ids.upperBound)")
+        throw RoostError(.invalid, "invalid member ID \(id): expected 1 to \(ids.upperBound)")
       }
       return id - 1
     }

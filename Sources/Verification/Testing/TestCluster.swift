@@ -29,7 +29,7 @@ public final class TestCluster: Sendable {
   }
 
   /// A client connected to the test cluster.
-  public let cluster: Cluster
+  public let cluster: ClusterClient
   let driver: TestClusterDriver
 
   /// The token of clients that belong to no particular user, or an empty array for none.
@@ -52,7 +52,7 @@ public final class TestCluster: Sendable {
   ///     you create them with ``client(_:user:permissions:through:)``.
   ///   - body: The test to run.
   /// - Returns: The result of `body`.
-  /// - Throws: Any error thrown by `body`, ``InvariantViolation``, or `ClientError` if the test
+  /// - Throws: Any error thrown by `body`, ``InvariantViolation``, or `RoostError` if the test
   ///   misuses the cluster.
   @discardableResult
   public static func with<Result: Sendable>(
@@ -80,7 +80,7 @@ public final class TestCluster: Sendable {
   ///   - body: The test to run.
   /// - Returns: The result of `body`.
   /// - Throws: ``StateMachineViolation``, any error thrown by `body`, ``InvariantViolation``, or
-  ///   `ClientError` if the test misuses the cluster.
+  ///   `RoostError` if the test misuses the cluster.
   @discardableResult
   public static func with<Machine: StateMachine, Result: Sendable>(
     members: Int = 3,
@@ -95,7 +95,7 @@ public final class TestCluster: Sendable {
 
   private static func makePlan(members: Int, seed: UInt64) throws -> SimulationPlan {
     guard (1...9).contains(members) else {
-      throw ClientError(.invalid, "expected 1 to 9 members, got \(members)")
+      throw RoostError(.invalid, "expected 1 to 9 members, got \(members)")
     }
     return SimulationPlan(forExternalClientsWithSeed: seed, nodeCount: members)
   }
@@ -109,7 +109,7 @@ public final class TestCluster: Sendable {
   ) async throws -> Result {
     let scheduler: TestScheduler
     do throws(SystemError) { scheduler = try TestScheduler.acquire() } catch {
-      throw ClientError(.system, "\(error)")
+      throw RoostError(.system, "\(error)")
     }
     let driver = TestClusterDriver(plan, running: machine, on: scheduler)
     let result: Swift.Result<Result, any Error> = await withTaskExecutorPreference(scheduler) {

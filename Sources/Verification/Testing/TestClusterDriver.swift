@@ -23,7 +23,7 @@ actor TestClusterDriver: LoopDriver {
   private nonisolated let loop: VirtualEventLoop
   /// The connections that clients have opened since the last turn, with their members' indexes.
   private nonisolated let openedPipes = Mutex<[(MemoryPipe, Int)]>([])
-  private let simulation: SimulatedCluster
+  private var simulation: SimulatedCluster
   /// The scheduler's time minus the simulation's.
   private var timeOffset: UInt64 = 0
   private var connections: [PipeClient] = []
@@ -51,9 +51,23 @@ actor TestClusterDriver: LoopDriver {
         simulation.restart(node, running: audit.makeMemberMachine(audit.type))
       }
     }
-    simulation.run(until: simulation.now + 60_000_000_000) { simulation.leader != nil }
-    timeOffset = scheduler.now - simulation.now
+    electLeader()
     loop.start(driving: self)
+  }
+
+  /// Replaces the cluster with a restore of its backup, and returns whether that succeeded.
+  func restore() -> Bool {
+    runSimulation()
+    for connection in exchange(&connections, with: []) { connection.didDisconnect() }
+    let restored = simulation.restoredCopy()
+    simulation = restored ?? simulation
+    electLeader()
+    return restored != nil
+  }
+
+  private func electLeader() {
+    simulation.run(until: simulation.now + 60_000_000_000) { simulation.leader != nil }
+    timeOffset = scheduler.now &- simulation.now
   }
 
   /// Stops the simulation.
@@ -70,7 +84,7 @@ actor TestClusterDriver: LoopDriver {
     _ configuration: ClientConfiguration,
     of member: Int? = nil,
     token: [UInt8]
-  ) throws -> Cluster {
+  ) throws -> ClusterClient {
     let members = member.map { [$0] } ?? Array(0..<memberCount)
     let host = TestClientHost(connectingTo: members, of: self, token: token)
     return try clients.add(configuration, on: host)
@@ -130,13 +144,13 @@ actor TestClusterDriver: LoopDriver {
   private func runTurn() -> UInt64? {
     runSimulation()
     guard !isStopped else { return nil }
-    return simulation.nextEventTime.map { $0 + timeOffset } ?? .max
+    return simulation.nextEventTime.map { $0 &+ timeOffset } ?? .max
   }
 
   /// Runs the simulation up to the current time, and then forwards the clients' input.
   private func runSimulation() {
     guard !isStopped else { return }
-    simulation.run(until: scheduler.now - timeOffset)
+    simulation.run(until: scheduler.now &- timeOffset)
     let opened = openedPipes.withLock { opened in
       defer { opened = [] }
       return opened

@@ -194,7 +194,7 @@ struct ClientMachineHarness {
 
   /// The rejection applies only to the retry, and the first attempt may already be in the log.
   // Invariants: E1.
-  @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded])
+  @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded, .notAuthenticated])
   func rejectedRetryKeepsCallPending(code: ErrorCode) throws {
     var harness = ClientMachineHarness()
     let id = harness.put()
@@ -272,7 +272,7 @@ struct ClientMachineHarness {
 
   // Invariants: E12.
   @Test func reconnectsUntilDeadlineWithoutRetryLimit() throws {
-    var harness = ClientMachineHarness { $0.unreachableRounds = nil }
+    var harness = ClientMachineHarness { $0.failsFast = false }
     let id = harness.call(.query(.linearizable, .status), within: .seconds(2))
     for _ in 0..<12 {
       if harness.effects.connects.isEmpty { harness.advanceTime(.milliseconds(100)) }
@@ -299,6 +299,22 @@ struct ClientMachineHarness {
   }
 
   /// Regression test: the outcome was unknown if a retry happened to be in flight at the timeout.
+  @Test func clientsStartAtRandomEndpoints() {
+    var settings = ClientSettings()
+    settings.prefersFirstEndpoint = false
+    let endpoints = (UInt64(1)...30).flatMap { seed in
+      var harness = ClientMachineHarness()
+      harness.machine = ClientMachine(
+        endpoints: ["a", "b", "c"],
+        settings: settings,
+        random: SplitMix64(seed: seed)
+      )
+      _ = harness.put()
+      return harness.effects.connects.map(\.endpoint)
+    }
+    #expect(Set(endpoints) == [0, 1, 2])
+  }
+
   @Test func quorumTimeoutWaitsForAttemptInFlight() throws {
     var harness = ClientMachineHarness(endpoints: 1)
     let id = harness.put()

@@ -36,7 +36,7 @@ import Testing
       let largeEntry = try await cluster.get("long", as: [UInt8].self)
       #expect(largeEntry?.value == largeValue)
       await node.stop()
-      await #expect(throws: ClientError.self) {
+      await #expect(throws: RoostError.self) {
         _ = try await cluster.get("greeting", as: String.self)
       }
     }
@@ -120,10 +120,10 @@ import Testing
       try #require(setImmutable(true, log))
       defer { setImmutable(false, log) }
       let service = Task { () -> NodeError? in
-        do throws(NodeError) {
+        do {
           try await node.run()
           return nil
-        } catch { return error }
+        } catch { return error as? NodeError }
       }
       let write = Task { try await cluster.put("after", 2) }
       guard case .disk(let reason) = await service.value else {
@@ -132,7 +132,7 @@ import Testing
       }
       #expect(reason.contains("cannot write the log"))
       await cluster.close()
-      await #expect(throws: ClientError.self) { try await write.value }
+      await #expect(throws: RoostError.self) { try await write.value }
     }
   }
 }

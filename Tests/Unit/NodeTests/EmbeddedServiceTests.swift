@@ -76,7 +76,7 @@ import Testing
   private func start(
     _ machine: any StateMachine.Type,
     id: MemberID = 1,
-    cluster: UInt64 = 1
+    cluster: RoostClusterID = 1
   ) async throws -> ClusterNode {
     var configuration = NodeConfiguration(
       id: id,
@@ -88,7 +88,12 @@ import Testing
     configuration.stateMachine = machine
     configuration.limits.segmentBytes = 16 << 20
     configuration.log = { [weak self] _, line in self?.logLines.withLock { $0.append(line) } }
+    configuration.trace = { [weak self] in self?.recordTrace($0) }
     return try await ClusterNode(configuration)
+  }
+
+  private func recordTrace(_ trace: NodeRequestTrace) {
+    logLines.withLock { $0.append("traced \(trace.operation) \(trace.error?.rawValue ?? "ok")") }
   }
 
   private func hasLogged(_ text: String) -> Bool {
@@ -120,7 +125,7 @@ import Testing
     let toolbox = Replicated<Toolbox>(on: try node.client(.patient()))
     #expect(try await toolbox.apply("a") == ["a"])
     #expect(try await toolbox.apply("a") == nil)
-    let error = await #expect(throws: ClientError.self) { try await toolbox.apply("throw") }
+    let error = await #expect(throws: RoostError.self) { try await toolbox.apply("throw") }
     #expect(error?.code == .commandFailed)
     #expect(error?.description == "the command failed: Problem.unknown")
     try await toolbox.apply("sleep")
@@ -132,7 +137,7 @@ import Testing
   func nameProtectsDataFromOtherStateMachine(savesSnapshot: Bool) async throws {
     let node = try await start(Counter.self)
     try await Replicated<Counter>(on: node.client(.patient())).apply(1)
-    let rejection = await #expect(throws: ClientError.self) {
+    let rejection = await #expect(throws: RoostError.self) {
       try await Replicated<Gauge>(on: node.client(.patient())).apply(5)
     }
     #expect(rejection?.code == .incompatible)
@@ -164,12 +169,14 @@ import Testing
     ]
     let cluster = try nodes[0].client(.patient())
     try await Replicated<Counter>(on: cluster).apply(7)
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await cluster.admin.change([MembershipUpdate(2, .voter, address: nodes[1].address)])
     }
     #expect(error?.description.contains("missing incarnation") == true)
     for address in [nodes[3].address, "unix:\(root)/nobody.sock"] {
-      await #expect(throws: ClientError.self) { try await cluster.admin.addMember(at: address) }
+      await #expect(throws: RoostError.self) {
+        try await cluster.admin.addMember(at: address, within: .seconds(1))
+      }
     }
     for id in [2, 2, 3] {
       #expect(try await cluster.admin.addMember(at: nodes[id - 1].address).rawValue == UInt64(id))
@@ -181,7 +188,7 @@ import Testing
     try await eventually { (try? await cluster.admin.transferLeadership(to: 3)) != nil }
     try await cluster.admin.removeMember(2)
     for node in nodes { await node.stop() }
-    var seen: [Leadership] = []
+    var seen: [NodeLeadership] = []
     for await leadership in changes { seen.append(leadership) }
     #expect(seen.contains { $0.isLeader && $0.leader == 3 })
     #expect(seen.last?.isLeader == false && Set(seen).count > 1)
@@ -194,8 +201,64 @@ import Testing
     try await cluster.admin.addMember(at: nodes[1].address)
     try await Replicated<Toolbox>(on: cluster).apply("dice")
     try await eventually { hasLogged("Check that the application's state machine is determin") }
-    let observer = try Cluster(.patient(nodes.map(\.address)))
+    let observer = try ClusterClient(.patient(nodes.map(\.address)))
     try await eventually { await observer.admin.status().compactMap(\.status).divergent == [1, 2] }
+    for node in nodes {
+      var configuration = ClientConfiguration()
+      configuration.timeout = .milliseconds(300)
+      let client = try node.client(configuration)
+      try await eventually {
+        do { _ = try await client.count() } catch {
+          return (error as? RoostError)?.code == .diverged
+        }
+        return false
+      }
+    }
     for node in nodes { await node.stop() }
+  }
+
+  @Test func reportsMetricsAndTraces() async throws {
+    let node = try await start(Counter.self)
+    let cluster = try node.client(.patient())
+    for _ in 0..<2 { _ = try await cluster.create("k", 1) }
+    let metrics = await node.metrics()
+    await node.stop()
+    #expect(metrics.contains { $0.name == "roost_keys" && $0.value == 1 && !$0.isCumulative })
+    #expect(metrics.contains { $0.labels == ["kind": "write", "le": "+Inf"] && $0.value >= 2 })
+    #expect(hasLogged("traced write ok") && hasLogged("traced write conditionFailed"))
+  }
+
+  @Test func startCanBeCancelledWhileDirectoryIsLocked() async throws {
+    let node = try await start(Counter.self)
+    let second = Task { try await start(Counter.self) }
+    try await eventually { hasLogged("to unlock") }
+    second.cancel()
+    await #expect(throws: CancellationError.self) { try await second.value }
+    await node.stop()
+  }
+
+  @Test func addMemberWaitsForNodeToStart() async throws {
+    let first = try await start(Counter.self)
+    let cluster = try first.client(.patient())
+    async let id = cluster.admin.addMember(at: "unix:\(root)/2.sock")
+    try await Task.sleep(for: .milliseconds(300))
+    let second = try await start(Counter.self, id: 2)
+    #expect(try await id == 2)
+    for node in [first, second] { await node.stop() }
+  }
+
+  @Test func stopWaitsForClosuresOfItsClients() async throws {
+    let node = try await start(Counter.self)
+    var configuration = ClientConfiguration.patient()
+    configuration.shutdownTimeout = patience
+    let cluster = try node.client(configuration)
+    var revision: StoreRevision?
+    _ = try? await cluster.withLock("l") { grant in
+      Task.detached { await node.stop() }
+      try? await Task.sleep(for: patience)
+      revision = try await Task { try await cluster.put("k", 1, under: grant) }.value
+    }
+    try await node.run()
+    #expect(revision == 1)
   }
 }

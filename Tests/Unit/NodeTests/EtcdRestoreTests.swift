@@ -25,7 +25,7 @@ import Testing
     while !stream.isFinished { bytes += stream.next(&budget) }
     let (path, file) = (root + "/snapshot.db", Data(bytes.dropFirst(8)))
     var configuration = NodeConfiguration.singleNode(in: root + "/data")
-    configuration.startMode = .restore(from: path, revisionBump: 5)
+    configuration.startMode = .restore(from: path, options: .init(revisionBump: 5))
 
     try file.dropLast(5000).write(to: URL(fileURLWithPath: path))
     do {

@@ -28,7 +28,7 @@ import Testing
       try await restarted.run()
       Issue.record("expected run() to throw NodeError.outdated")
     } catch {
-      guard case .outdated(let reason) = error else { throw error }
+      guard case NodeError.outdated(let reason) = error else { throw error }
       #expect(reason.contains("level 2") && reason.contains("up to 1"))
     }
   }

@@ -23,7 +23,7 @@ import Testing
   }
 
   private static func expectResponsive(_ node: ClusterNode) async throws {
-    let cluster = try Cluster(.patient([node.address]))
+    let cluster = try ClusterClient(.patient([node.address]))
     try await cluster.put([1], [2])
     let entry = try await cluster.get([1])
     #expect(entry?.value == [2])

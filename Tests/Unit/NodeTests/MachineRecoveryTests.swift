@@ -51,7 +51,7 @@ import Testing
   private func configuration(
     _ machine: (any StateMachine.Type)? = Notes.self,
     directory: String = "original",
-    cluster: UInt64 = 1
+    cluster: RoostClusterID = 1
   ) -> NodeConfiguration {
     var configuration = NodeConfiguration(
       id: 1,
@@ -80,7 +80,7 @@ import Testing
     }
     try await cluster.put("key", "value")
     for text in ["second", "third"] { try await notes.apply(.init(text: text)) }
-    await #expect(throws: ClientError.self) {
+    await #expect(throws: RoostError.self) {
       try await Replicated<ChangedCommand>(on: cluster).apply(.init(title: "invalid"))
     }
     var backup = try await cluster.admin.beginBackup()
@@ -146,8 +146,8 @@ import Testing
   @Test func pointInTimeRestoreFailsAfterEndOfArchiveAndCanBeRetried() async throws {
     let contents = try await populate(withSnapshot: true)
     var restored = configuration(directory: "restored", cluster: 2)
-    let time = ISO8601DateFormatter().string(from: Date() + 60)
-    restored.startMode = .restore(from: root + "/original", until: time)
+    let time = Duration.seconds(Date().timeIntervalSince1970 + 60)
+    restored.startMode = .restore(from: root + "/original", options: .init(until: time))
     #expect(await startupError(restored).contains("does not reach the requested time: it covers"))
     restored.startMode = .restore(from: root + "/original")
     try await expectContents(contents, restored)
@@ -156,7 +156,7 @@ import Testing
   @Test(arguments: [false, true])
   func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
     let contents = try await populate(withSnapshot: withSnapshot)
-    for cluster in [nil, 3, nil] as [UInt64?] {
+    for cluster in [nil, 3, nil] as [RoostClusterID?] {
       _ = try QuorumRecovery(of: root + "/original").perform(as: cluster)
     }
     #expect(await startupError(configuration(ChangedCommand.self, cluster: 3)).contains("entry"))
@@ -185,7 +185,7 @@ import Testing
     // Wait for the cluster to adopt the state machine's version by sending an invalid command. The
     // leader doesn't reject the command until the version has been adopted.
     let cluster = try node.client(.patient())
-    await #expect(throws: ClientError.self) {
+    await #expect(throws: RoostError.self) {
       try await Replicated<Notes>(on: cluster).apply(.init(text: "invalid"))
     }
     await node.stop()
@@ -206,7 +206,7 @@ import Testing
   @Test func rejectedCommandStaysRejectedWhenNewVersionCanDecodeIt() async throws {
     let command = ChangedCommand.Command(title: "note")
     let old = try await ClusterNode(configuration())
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await Replicated<ChangedCommand>(on: try old.client(.patient())).apply(command)
     }
     #expect(error?.code == .incompatible && error?.mayHaveHappened == false)

@@ -35,7 +35,7 @@ import Testing
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }
     var configuration = NodeConfiguration.singleNode(in: directory)
-    configuration.startMode = .restore(from: path, salvages: salvages)
+    configuration.startMode = .restore(from: path, options: .init(salvages: salvages))
     let error = await #expect(throws: NodeError.self) {
       try await ClusterNode(configuration).stop()
     }

@@ -16,8 +16,8 @@ import Testing
     var configuration = ClientConfiguration(endpoints: ["192.0.2.1:7401"])
     configuration.tokenFile = directory
     configuration.failsFast = true
-    let error = await #expect(throws: ClientError.self) {
-      _ = try await Cluster.with(configuration) { try await $0.revision() }
+    let error = await #expect(throws: RoostError.self) {
+      _ = try await ClusterClient.with(configuration) { try await $0.revision() }
     }
     #expect(error?.endpoints.first?.failure?.hasPrefix("refusing to send a token") == true)
   }

@@ -42,7 +42,7 @@ import Testing
     }
 
     /// Restarts each member with `features`, waiting for it to rejoin before stopping the next.
-    func rollingRestart(with features: Features, _ cluster: Cluster) async throws {
+    func rollingRestart(with features: Features, _ cluster: ClusterClient) async throws {
       for node in 1...3 {
         await nodes[node]?.stop()
         nodes[node] = nil
@@ -64,7 +64,7 @@ import Testing
   }
 
   private static func wait(
-    _ cluster: Cluster,
+    _ cluster: ClusterClient,
     until condition: ([MemberState]) -> Bool
   ) async throws {
     try await eventually(
@@ -80,7 +80,7 @@ import Testing
     on endpoints: [String]
   ) async -> (count: Int, failure: String?) {
     do {
-      return try await Cluster.with(.patient(endpoints)) { cluster in
+      return try await ClusterClient.with(.patient(endpoints)) { cluster in
         var count: Int = 0
         while !Task.isCancelled || count <= 20 {
           try? await Task.sleep(for: loadPacing)
@@ -104,7 +104,7 @@ import Testing
   @Test(.slow) func upgradesAndRollsBackUnderLoad() async throws {
     let members = try await Members()
     let endpoints = members.endpoints
-    let cluster = try Cluster(.patient(endpoints))
+    let cluster = try ClusterClient(.patient(endpoints))
     let counters = (1...scaled(2, full: 4)).map { index in
       Task { await Self.runCounter("counter \(index)", on: endpoints) }
     }

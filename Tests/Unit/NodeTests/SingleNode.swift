@@ -48,7 +48,7 @@ extension ClientConfiguration {
   static func patient(_ endpoints: [String] = []) -> Self {
     var configuration = Self(endpoints: endpoints)
     configuration.timeout = patience
-    configuration.quorumTimeout = patience
+    configuration.prefersFirstEndpoint = true
     configuration.sessionLifetime = patience
     return configuration
   }

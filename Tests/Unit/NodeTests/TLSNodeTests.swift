@@ -61,7 +61,7 @@ struct TLSNodeTests {
   }
 
   private func put(_ configuration: ClientConfiguration) async throws {
-    _ = try await Cluster.with(configuration) { try await $0.put("greeting", "hello") }
+    _ = try await ClusterClient.with(configuration) { try await $0.put("greeting", "hello") }
   }
 
   /// Checks that a write fails with a message, retrying if the handshake times out instead.
@@ -73,7 +73,7 @@ struct TLSNodeTests {
     var configuration = configuration
     configuration.failsFast = true
     try await eventually(sourceLocation: sourceLocation) {
-      let error = try await #require(throws: ClientError.self) { try await put(configuration) }
+      let error = try await #require(throws: RoostError.self) { try await put(configuration) }
       return error.endpoints.compactMap(\.failure)
     } satisfies: {
       $0.first == message
@@ -128,7 +128,7 @@ struct TLSNodeTests {
 
   @Test func servesLargeValuesAndLocksOverTLS() async throws {
     try await withNode { node in
-      let cluster = try Cluster(clientConfiguration(for: node))
+      let cluster = try ClusterClient(clientConfiguration(for: node))
       // This value spans many TLS records and is too large for a single read.
       let largeValue = repeatElement([UInt8](0..<250), count: 4800).flatMap { $0 }
       try await cluster.put("long", largeValue)
@@ -225,7 +225,7 @@ struct TLSNodeTests {
 
   @Test(.timed) func handshakeFloodDoesNotStallExistingClients() async throws {
     try await withNode { node in
-      let connectedClient = try Cluster(clientConfiguration(for: node))
+      let connectedClient = try ClusterClient(clientConfiguration(for: node))
       try await connectedClient.put("count", 0)
       let address = try #require(SocketAddress(node.address))
       let context = try #require(
@@ -255,7 +255,7 @@ struct TLSNodeTests {
     try await withNode {
       $0.log = { lines.add("\($0): \($1)") }
     } _: { node in
-      let existingClient = try Cluster(clientConfiguration(for: node))
+      let existingClient = try ClusterClient(clientConfiguration(for: node))
       try await existingClient.put("greeting", "hello")
       // Simulate a partial rotation, with the new certificate and the old key. The node keeps its
       // current certificates and logs the reason.

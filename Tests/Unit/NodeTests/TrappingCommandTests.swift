@@ -67,22 +67,22 @@ import Testing
   private var patientClient: ClientConfiguration { .patient(behaviors.keys.sorted().map(address)) }
 
   /// Starts a cluster, applies one command, and returns a patient client.
-  private func startCluster(_ members: [String]) async throws -> Cluster {
+  private func startCluster(_ members: [String]) async throws -> ClusterClient {
     for (index, behavior) in members.enumerated() { behaviors[index + 1] = behavior }
     for id in behaviors.keys { try start(id) }
-    let cluster = try Cluster(patientClient)
+    let cluster = try ClusterClient(patientClient)
     try await Replicated<Notes>(on: cluster).apply("before")
     return cluster
   }
 
-  private func sendPoison(to cluster: Cluster) -> Task<Int, any Error> {
+  private func sendPoison(to cluster: ClusterClient) -> Task<Int, any Error> {
     Task { try await Replicated<Notes>(on: cluster).apply("poison") }
   }
 
   /// Restarts crashed members, as a service manager would, until `condition` holds for all.
   @discardableResult
   private func supervise(
-    _ cluster: Cluster,
+    _ cluster: ClusterClient,
     until condition: (MemberState) -> Bool
   ) async throws -> [MemberState] {
     try await eventually {
@@ -93,7 +93,7 @@ import Testing
     }
   }
 
-  private func superviseUntilHalted(_ cluster: Cluster) async throws -> UInt64 {
+  private func superviseUntilHalted(_ cluster: ClusterClient) async throws -> UInt64 {
     let states = try await supervise(cluster) { $0.haltedEntry != nil }
     return try #require(states.first?.haltedEntry)
   }
@@ -101,15 +101,18 @@ import Testing
   /// Checks the state of each member, none of which may crash in the meantime.
   private func expectEveryMember(toHave lines: [String]) async throws {
     for id in processes.keys {
-      let actual = try await Cluster.with(.patient([address(id)])) {
+      let actual = try await ClusterClient.with(.patient([address(id)])) {
         try await Replicated<Notes>(on: $0).query(true)
       }
       #expect(actual == lines, "member \(id)")
     }
   }
 
-  private func embeddedNode(_ name: String, _ mode: StartMode, cluster: UInt64) -> NodeConfiguration
-  {
+  private func embeddedNode(
+    _ name: String,
+    _ mode: StartMode,
+    cluster: RoostClusterID
+  ) -> NodeConfiguration {
     let peers: [MemberID: String] = [1: "unix:\(root)/\(name).new.sock"]
     var configuration = NodeConfiguration(
       id: 1,

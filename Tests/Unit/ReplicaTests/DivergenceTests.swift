@@ -143,10 +143,7 @@ import Testing
     let read = cluster.query("k", .linearizable, at: 1, 4)
     cluster.run(for: .milliseconds(100))
     #expect(cluster.replies[rejectedWrite] == .failure(Failure(.diverged)))
-    guard case .value = cluster.replies[read] else {
-      Issue.record("expected a successful read, got \(String(describing: cluster.replies[read]))")
-      return
-    }
+    #expect(cluster.replies[read] == .failure(Failure(.diverged)))
     let change = MembershipChange([MemberUpdate(NodeID(1), .gone)])
     let ticket = ClientTicket(connection: 1, correlationID: 5)
     cluster.replicas[1].handleAdminRequest(

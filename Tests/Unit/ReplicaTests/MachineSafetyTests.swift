@@ -13,6 +13,7 @@ import Testing
     var parts: Set<Int> = []
 
     mutating func apply(_ command: Int, at context: ApplyContext) { parts.insert(command) }
+    func save(to writer: inout PartWriter<Int>) { writer.write(contentsOf: parts) }
     mutating func restore(_ part: Int) { parts.insert(part) }
   }
 
@@ -121,8 +122,10 @@ import Testing
     try restart(with: [[1], [2], [3]])
     for number in 1...10 {
       let ticket = submit(try Self.request(number))
+      let read = cluster.query("key", .linearizable, at: number % 3, 100 + lastID)
+      let inspection = cluster.query("key", .serializable, at: number % 3, 200 + lastID)
       cluster.run(for: .milliseconds(300))
-      #expect(code(of: ticket) == .diverged)
+      #expect([ticket, read, inspection].map(code) == [.diverged, .diverged, nil])
     }
   }
 

@@ -19,7 +19,7 @@ import Testing
   @Test func rejectsInvalidStateCheck() {
     let body = StateCheck(.verdict, at: LogIndex(1)).encoded().dropFirst()
     let encodings: [[UInt8]] = [
-      [0] + body, [8] + body, StateCheck(.request, at: LogIndex(1), hash: 1).encoded(),
+      [0] + body, [9] + body, StateCheck(.request, at: LogIndex(1), hash: 1).encoded(),
       StateCheck(.verdict, at: LogIndex(.max)).encoded(),
     ]
     for bytes in encodings {

@@ -27,7 +27,9 @@ struct Accounts: StateMachine, Codable, Storable {
 /// A machine whose state is a single part, stored without the cost of JSON encoding.
 private struct TextLog: StateMachine {
   var text = ""
-  var parts: [String] { [text] }
+  func save(to parts: inout PartWriter<String>) {
+    parts.write(contentsOf: [text])
+  }
 
   mutating func apply(_ command: String, at context: ApplyContext) -> Bool {
     text += command
@@ -46,7 +48,9 @@ struct Inventory: StateMachine {
   static func version(of command: Command) -> Int { if case .clear = command { 2 } else { 1 } }
 
   var counts = SortedMap<String, Int>()
-  var parts: SortedMap<String, Int> { counts }
+  func save(to parts: inout PartWriter<SortedMap<String, Int>.Element>) {
+    parts.write(contentsOf: counts)
+  }
 
   mutating func apply(_ command: Command, at context: ApplyContext) -> Int {
     switch command {
@@ -198,7 +202,9 @@ struct Inventory: StateMachine {
 
   struct Accumulator: StateMachine {
     var sum = SingleDigit(number: 0)
-    var parts: [SingleDigit] { [sum] }
+    func save(to parts: inout PartWriter<SingleDigit>) {
+      parts.write(contentsOf: [sum])
+    }
 
     mutating func apply(_ command: Int, at context: ApplyContext) -> SingleDigit {
       sum.number += command

@@ -8,7 +8,7 @@ import Testing
     try await TestCluster.with(members: 1) { test in
       let cluster = test.cluster
       try await Election<Int>("e", in: cluster).lead(as: 1) { _ in }
-      let lease = try await cluster.admin.grantLease(.seconds(60))
+      let lease = try await cluster.leases.grant(for: .seconds(60))
       for expiration in [Expiration.time(.seconds(60)), .client, .lease(lease.id)] {
         for key in ["a", "b/1", "c"] as [Key] {
           try await cluster.put(key, 1, expiration: expiration)

@@ -32,6 +32,54 @@ import Testing
     }
   }
 
+  @Test(arguments: ["timeout", "slow", "cancellation", "ignored"])
+  func countsHangsAndSlowCallsButNotIgnoredErrors(kind: String) async throws {
+    try await withFastCluster { test in
+      var breaker = try await CircuitBreaker("s", limit: 2, in: test.cluster)
+      if kind == "timeout" { breaker.callTimeout = .milliseconds(100) }
+      if kind == "slow" { breaker.slowCallThreshold = .milliseconds(100) }
+      breaker.isFailure = { !($0 is ServiceError) }
+      for _ in 0..<2 {
+        let didSucceed = try await breaker.run {
+          try await test.sleep(0.5)
+          if kind == "cancellation" { throw CancellationError() }
+          if kind == "ignored" { throw ServiceError() }
+          return true
+        } fallback: { _ in
+          false
+        }
+        #expect(didSucceed == (kind == "slow"))
+      }
+      #expect(breaker.isOpen == (kind != "ignored"))
+    }
+  }
+
+  @Test func forcedBreakerStaysOpenUntilReset() async throws {
+    try await withFastCluster { test in
+      let local = try await CircuitBreaker("s", cooldown: .seconds(1), in: test.cluster)
+      let remote = try await CircuitBreaker("s", cooldown: .seconds(1), in: test.client())
+      try await local.forceOpen()
+      #expect(local.isOpen)
+      try await test.sleep(3)
+      #expect(try await Self.call(remote, fails: false) == "skipped")
+      try await remote.reset()
+      try await test.sleep(0.1)
+      #expect(!local.isOpen && !remote.isOpen)
+    }
+  }
+
+  @Test func openingDuringOutageReachesOtherProcesses() async throws {
+    try await withFastCluster { test in
+      let client = try test.client()
+      let local = try await CircuitBreaker("s", limit: 3, cooldown: .seconds(30), in: client)
+      let remote = try await CircuitBreaker("s", limit: 3, in: test.cluster)
+      await test.inject(.disconnect, into: client, for: .seconds(7))
+      for _ in 0..<3 { _ = try await Self.call(local, fails: true) }
+      try await test.sleep(8)
+      #expect(remote.isOpen)
+    }
+  }
+
   @Test func trialSucceedsIfClusterFailsDuringCall() async throws {
     try await withFastCluster { test in
       let client = try test.client()

@@ -6,7 +6,7 @@ import Testing
 @Suite(.serialized) struct ClientFaultTests {
   /// A client that holds the lock "a" and the key "mine" until its work is canceled.
   private final class Holder: Sendable {
-    let client: Cluster
+    let client: ClusterClient
     private let state = Mutex<(grant: Grant?, isCancelled: Bool)>((nil, false))
 
     init(in test: TestCluster) throws {
@@ -67,9 +67,9 @@ import Testing
       #expect(try await test.cluster.get("mine", as: Int.self) == nil)
       #expect(holder.isCancelled == (fault != .freeze), "only a frozen client notices nothing")
       await test.advance(by: .seconds(5))
-      let loss = await #expect(throws: ClientError.self) { try await task.value }
+      let loss = await #expect(throws: RoostError.self) { try await task.value }
       #expect(loss?.code == .lockLost)
-      let error = await #expect(throws: ClientError.self) {
+      let error = await #expect(throws: RoostError.self) {
         try await holder.client.put("late", 1, under: holder.grant)
       }
       #expect(error?.code == (fault == .kill ? .closed : .fenced))
@@ -108,6 +108,6 @@ import Testing
       await test.inject(.freeze, into: test.cluster, for: .seconds(Int64.max))
       return Task { try await test.cluster.put("a", 1) }
     }
-    await #expect(throws: ClientError.self) { try await call.value }
+    await #expect(throws: RoostError.self) { try await call.value }
   }
 }

@@ -177,7 +177,9 @@ import Testing
         return computations.elements.count
       }
       /// Returns the results of twelve concurrent calls, with `nil` for a failure.
-      func results(_ call: @escaping @Sendable (Cluster) async throws -> Int) async -> Set<Int?> {
+      func results(
+        _ call: @escaping @Sendable (ClusterClient) async throws -> Int
+      ) async -> Set<Int?> {
         var results: Set<Int?> = []
         let tasks = (0..<12).map { index in Task { try await call(clients[index % 4]) } }
         for task in tasks { results.insert(try? await task.value) }

@@ -6,7 +6,10 @@ import Testing
 @Suite(.serialized, .hangTimeout) struct ErrorGroupTests {
   private struct ServiceError: Error {}
 
-  private static func participate(_ client: Cluster, for seconds: Int) -> Task<Void, any Error> {
+  private static func participate(
+    _ client: ClusterClient,
+    for seconds: Int
+  ) -> Task<Void, any Error> {
     Task {
       try await ErrorGroup("g", in: client).run {
         try await client.clock.sleep(for: .seconds(seconds))
@@ -47,7 +50,7 @@ import Testing
       try await test.sleep(1)
       await test.inject(.kill, into: client)
       let errors = await [crashed.failure, other.failure]
-      #expect(errors[0] is ClientError && errors[1] is ErrorGroup.Failure)
+      #expect(errors[0] is RoostError && errors[1] is ErrorGroup.Failure)
     }
   }
 

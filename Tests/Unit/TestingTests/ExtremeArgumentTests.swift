@@ -17,7 +17,7 @@ import Testing
     try await TestCluster.with(members: 1) { test in
       let cluster = test.cluster
       try await cluster.withLock("a", lockDelay: .seconds(60)) { _ in }
-      let calls: [(ClientError.Code, () async throws -> Void)] = [
+      let calls: [(RoostError.Code, () async throws -> Void)] = [
         (.invalid, { try await cluster.withLock("a", lockDelay: .milliseconds(60_001)) { _ in } }),
         (.invalid, { try await cluster.withLock("a", lockDelay: .seconds(Int.max)) { _ in } }),
         (.invalid, { _ = try await MajorityRegister<Int>("r", on: []).get() }),
@@ -29,11 +29,13 @@ import Testing
         ),
         (
           .tooLarge,
-          { try await Queue<Int>(Key(String(repeating: "n", count: 1100)), in: cluster).add(1) }
+          {
+            try await SharedQueue<Int>(Key(String(repeating: "n", count: 1100)), in: cluster).add(1)
+          }
         ),
       ]
       for (code, call) in calls {
-        let error = await #expect(throws: ClientError.self) { try await call() }
+        let error = await #expect(throws: RoostError.self) { try await call() }
         #expect(error?.code == code)
       }
       #expect(try await CountDownLatch("l", count: .min, in: cluster).countDown() == 0)

@@ -24,7 +24,7 @@ import Testing
         through: .follower
       )
       try await test.withFastForward {
-        let error = await #expect(throws: ClientError.self) {
+        let error = await #expect(throws: RoostError.self) {
           try await client.perform(Self.creation(endingWith: "other"))
         }
         #expect(error?.code == .permissionDenied)

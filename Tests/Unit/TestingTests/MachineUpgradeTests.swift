@@ -97,13 +97,13 @@ import Testing
   }
 
   @Test func rejectsDowngradeAndUpgradeWithoutMachine() async throws {
-    let downgrade = await #expect(throws: ClientError.self) {
+    let downgrade = await #expect(throws: RoostError.self) {
       try await TestCluster.with(members: 1, running: Doubling.self) {
         try await $0.upgrade(to: Original.self)
       }
     }
     #expect(downgrade?.description.contains("cannot downgrade from version 2") == true)
-    let missing = await #expect(throws: ClientError.self) {
+    let missing = await #expect(throws: RoostError.self) {
       try await TestCluster.with(members: 1) { try await $0.upgrade(to: Original.self) }
     }
     #expect(missing?.description.contains("runs no state machine") == true)

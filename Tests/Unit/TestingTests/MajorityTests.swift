@@ -55,7 +55,7 @@ import Testing
       #expect(counts == [10, 10, 10])
       await tests[2].inject(.freeze, into: .number(1), for: .seconds(100))
       let start = tests[0].clock.now
-      let error = await #expect(throws: ClientError.self) { try await register.update { $0 } }
+      let error = await #expect(throws: RoostError.self) { try await register.update { $0 } }
       #expect(error?.code == .noQuorum && error?.mayHaveHappened == false)
       #expect(start.duration(to: tests[0].clock.now) < .milliseconds(1100))
     }

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 @Suite(.serialized, .hangTimeout) struct MembershipGroupTests {
-  private static func join(_ client: Cluster, as value: Int) -> Task<Void, any Error> {
+  private static func join(_ client: ClusterClient, as value: Int) -> Task<Void, any Error> {
     Task {
       try await MembershipGroup<Int>("g", in: client).join("m", as: value) {
         try await client.clock.sleep(for: .seconds(100))

@@ -5,17 +5,23 @@ import Testing
 
 /// Tests deadlock detection and reentrancy for locks that are acquired inside other locks.
 @Suite(.serialized, .hangTimeout) struct NestedLockTests {
-  private static func code(of body: () async throws -> Void) async -> ClientError.Code? {
-    do { try await body() } catch { return (error as? ClientError)?.code ?? .invalid }
+  private static func code(of body: () async throws -> Void) async -> RoostError.Code? {
+    do { try await body() } catch { return (error as? RoostError)?.code ?? .invalid }
     return nil
   }
 
-  private static func waitForWaiters(_ count: Int, on name: Key, _ cluster: Cluster) async throws {
+  private static func waitForWaiters(
+    _ count: Int,
+    on name: Key,
+    _ cluster: ClusterClient
+  ) async throws {
     try await eventually { try await cluster.admin.lock(name, waiters: 1).waiterCount == count }
   }
 
-  @Test(arguments: [Lock.exclusive("m"), .permits(of: 1, "m"), .exclusive("m", reentrant: true)])
-  func siblingTasksQueueInsideElection(lock: Lock) async throws {
+  @Test(arguments: [
+    LockTarget.exclusive("m"), .permits(of: 1, "m"), .exclusive("m", reentrant: true),
+  ])
+  func siblingTasksQueueInsideElection(lock: LockTarget) async throws {
     try await TestCluster.with(members: 1) { test in
       let cluster = test.cluster
       try await Election<Int>("e", in: cluster).lead(as: 1) { _ in
@@ -80,7 +86,7 @@ import Testing
   @Test func nestedPermitWaitsForOtherHolder() async throws {
     try await TestCluster.with(members: 1) { test in
       let (cluster, other) = (test.cluster, try test.client())
-      let permit = Lock.permits(of: 2, "s")
+      let permit = LockTarget.permits(of: 2, "s")
       let grant = try await other.acquire(permit)
       async let nested = cluster.withLock(permit) { _ in
         try await cluster.withLock(permit) { _ in true }
@@ -110,7 +116,7 @@ import Testing
   @Test func reentrantRequestReusesEnclosingGrant() async throws {
     try await TestCluster.with(members: 1) { test in
       let cluster = test.cluster
-      let lock = Lock.exclusive("a", reentrant: true)
+      let lock = LockTarget.exclusive("a", reentrant: true)
       try await cluster.withLock(lock) { outer in
         var grants = [try await cluster.withLock(lock) { $0 }]
         try await cluster.withLock("b") { _ in
@@ -132,7 +138,7 @@ import Testing
   @Test func childTasksDoNotInheritReentrancy() async throws {
     try await TestCluster.with(members: 1) { test in
       let cluster = test.cluster
-      let lock = Lock.exclusive("a", reentrant: true)
+      let lock = LockTarget.exclusive("a", reentrant: true)
       let (released, didRelease) = AsyncStream.makeStream(of: Void.self)
       let (token, straggler) = try await cluster.withLock(lock) { grant in
         async let direct = Self.code { try await cluster.withLock(lock) { _ in } }
@@ -170,7 +176,7 @@ import Testing
   }
 
   @Test func withLockAcceptsKeyAndNonescapingClosure() async throws {
-    func increment(_ count: inout Int, _ name: Key, _ cluster: Cluster) async throws {
+    func increment(_ count: inout Int, _ name: Key, _ cluster: ClusterClient) async throws {
       try await cluster.withLock(name) { _ in count += 1 }
       try await cluster.withLockIfFree(name) { _ in count += 1 }
       try await cluster.withLockIfFree([.shared(name), "other"]) { _ in count += 1 }
@@ -183,13 +189,13 @@ import Testing
   }
 
   private actor Caller {
-    func run(_ cluster: Cluster) async throws {
+    func run(_ cluster: ClusterClient) async throws {
       try await NestedLockTests.checkIsolation(to: self, cluster)
     }
   }
 
   /// Checks that closures without an isolation of their own run on the calling actor.
-  private static func checkIsolation(to caller: Caller, _ cluster: Cluster) async throws {
+  private static func checkIsolation(to caller: Caller, _ cluster: ClusterClient) async throws {
     try await cluster.withLock("a") { _ in await check(isOn: caller) }
     try await MajorityLock("a", on: [cluster]).withLock { _ in await check(isOn: caller) }
   }
@@ -214,7 +220,7 @@ import Testing
           #expect(Task.isCancelled)
         }
       }
-      #expect(code == .lockLost)
+      #expect(code == .closed)
     }
   }
 }

@@ -11,7 +11,7 @@ import Testing
   @Test func queueDeliversOnceInOrderDuringLeaderCrash() async throws {
     try await TestCluster.with { test in
       try await test.withFastForward {
-        let queues = try (0..<4).map { _ in Queue<[Int]>("q", in: try test.client()) }
+        let queues = try (0..<4).map { _ in SharedQueue<[Int]>("q", in: try test.client()) }
         let senders = (0..<2).map { sender in
           Task { for index in 0..<12 { try await queues[sender].add([sender, index]) } }
         }
@@ -101,8 +101,8 @@ import Testing
       try await queue.add(1)
       try await queue.next { try await $0.complete { $0.add(1, to: "done") } }
       #expect(try await space.count() == 1)
-      try await Queue("q", in: space).add(2)
-      #expect(try await Queue<Int>("q", in: space).next() == 2)
+      try await SharedQueue("q", in: space).add(2)
+      #expect(try await SharedQueue<Int>("q", in: space).next() == 2)
       try await TokenBucket("b", capacity: 1, interval: .seconds(1), in: space).wait()
       try await DoubleBarrier("d", parties: 1, in: space).run {}
       let denied = Task { try await WorkQueue<Int>("w", in: client).run(workers: 2) { _ in } }

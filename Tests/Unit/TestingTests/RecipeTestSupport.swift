@@ -25,7 +25,7 @@ final class CallCounter: Sendable {
     return configuration
   }
 
-  func client(of test: TestCluster) throws -> Cluster { try test.client(configuration) }
+  func client(of test: TestCluster) throws -> ClusterClient { try test.client(configuration) }
 }
 
 extension TestCluster {
@@ -38,5 +38,5 @@ extension Task where Failure == any Error {
     get async { if case .failure(let error) = await result { error } else { nil } }
   }
 
-  var failureCode: ClientError.Code? { get async { (await failure as? ClientError)?.code } }
+  var failureCode: RoostError.Code? { get async { (await failure as? RoostError)?.code } }
 }

@@ -8,7 +8,7 @@ import Testing
   private struct ServiceError: Error {}
 
   /// Opens a circuit breaker and closes it again with a successful trial call.
-  private func cycleBreaker(_ name: Key, in cluster: Cluster) async throws {
+  private func cycleBreaker(_ name: Key, in cluster: ClusterClient) async throws {
     let breaker = try await CircuitBreaker(name, limit: 1, cooldown: .seconds(0.1), in: cluster)
     _ = try? await breaker.run { throw ServiceError() }
     #expect(breaker.isOpen)
@@ -16,7 +16,7 @@ import Testing
     try await breaker.run {}
   }
 
-  private func useEveryRecipe(named name: Key, in cluster: Cluster) async throws {
+  private func useEveryRecipe(named name: Key, in cluster: ClusterClient) async throws {
     try await cycleBreaker(name, in: cluster)
     #expect(try await Claim(name, in: cluster).make(for: "me") == "me")
     #expect(try await SharedCounter(name, in: cluster).add() == 1)
@@ -32,11 +32,11 @@ import Testing
     try await Barrier(name, in: cluster).close()
     try await CyclicBarrier(name, parties: 1, in: cluster).arrive()
     try await DoubleBarrier(name, parties: 1, in: cluster).run {}
-    try await Queue<Int>(name, in: cluster).add(1)
+    try await SharedQueue<Int>(name, in: cluster).add(1)
     try await PriorityQueue<Int>(name, in: cluster).add(2, priority: 0)
     try await DelayQueue<Int>(name, in: cluster).add(3, after: .seconds(60))
     try await WorkQueue<Int>(name, in: cluster).add(4)
-    #expect(try await Queue<Int>(name, in: cluster).count() == 1)
+    #expect(try await SharedQueue<Int>(name, in: cluster).count() == 1)
     try await MajorityLock(name, on: [cluster]).withLock { _ in }
     #expect(try await MajorityRegister<Int>(name, on: [cluster]).update { ($0 ?? 0) + 1 } == 1)
   }
@@ -62,7 +62,7 @@ import Testing
       let cluster = test.cluster
       let name = Key(String(repeating: "n", count: nameSize))
       let register = MajorityRegister<[UInt8]>(name, on: [cluster])
-      let error = await #expect(throws: ClientError.self) {
+      let error = await #expect(throws: RoostError.self) {
         try await register.update { _ in [UInt8](repeating: 0, count: valueSize) }
       }
       #expect(error?.code == .tooLarge && error?.mayHaveHappened == false)

@@ -10,7 +10,7 @@ import Testing
   /// Lets three clients call `take` in turn for two seconds, and returns when it succeeded.
   private static func admissions(
     in test: TestCluster,
-    _ take: (Cluster) async throws -> Bool
+    _ take: (ClusterClient) async throws -> Bool
   ) async throws -> [Duration] {
     let (clients, start) = (try (0..<3).map { _ in try test.client() }, test.clock.now)
     var admissions: [Duration] = []
@@ -94,24 +94,22 @@ import Testing
   }
 
   // Invariants: R11.
-  @Test func getNewestFallsBackToStaleReadWithoutLeader() async throws {
+  @Test func preferLinearizableFallsBackToStaleReadWithoutLeader() async throws {
     try await TestCluster.with { test in
       try await test.withFastForward {
-        let (cluster, timeout) = (test.cluster, Duration.milliseconds(300))
+        let (cluster, level) = (
+          test.cluster, ReadConsistency.preferLinearizable(orWithin: .seconds(60))
+        )
         try await cluster.put("k", 1)
-        let fresh = try await cluster.getNewest("k", as: Int.self, orWithin: .seconds(60))
-        #expect(fresh.entry?.value == 1 && fresh.age == .zero)
+        #expect(try await cluster.get("k", as: Int.self, consistency: level)?.value == 1)
         try await test.sleep(0.1)
         await test.inject(.crash, into: .follower, for: .seconds(60))
         await test.inject(.crash, into: .leader, for: .seconds(60))
         try await test.sleep(0.3)
-        let stale = try await cluster.getNewest(
-          "k",
-          as: Int.self,
-          timeout: timeout,
-          orWithin: .seconds(60)
-        )
-        #expect(stale.entry?.value == 1 && stale.age > timeout)
+        #expect(try await cluster.get("k", as: Int.self, consistency: level)?.value == 1)
+        await #expect(throws: RoostError.self) {
+          try await cluster.count(consistency: .preferLinearizable(orWithin: .milliseconds(300)))
+        }
       }
     }
   }
@@ -123,9 +121,9 @@ import Testing
       configuration.failsFast = true
       let client = try test.client(configuration)
       await test.inject(.disconnect, into: client, for: .seconds(600))
-      var (policy, count) = (RetryPolicy(), 0)
+      var (policy, count) = (Retrier(), 0)
       policy.initialBackoff = .milliseconds(1)
-      let error = await #expect(throws: ClientError.self) {
+      let error = await #expect(throws: RoostError.self) {
         try await policy.run {
           count += 1
           try await client.put("k", 1)

@@ -18,7 +18,7 @@ import Testing
     }
   }
 
-  private static func useRecipes(as client: Cluster, _ test: TestCluster) async throws {
+  private static func useRecipes(as client: ClusterClient, _ test: TestCluster) async throws {
     let space = client.namespace("app")
     let group = ErrorGroup("g", in: space)
     await #expect(throws: ServiceError.self) { try await group.run { throw ServiceError() } }
@@ -45,7 +45,7 @@ import Testing
     #expect(code == .permissionDenied)
   }
 
-  @Test func releaseStopsRemovingGrantKeysAfterPermissionIsRevoked() async throws {
+  @Test func removalOfGrantKeysBacksOffWhilePermissionIsRevoked() async throws {
     try await TestCluster.with(members: 1, requiresAuthentication: true) { test in
       let calls = CallCounter()
       let client = try await test.client(
@@ -60,11 +60,14 @@ import Testing
       await test.advance(by: .seconds(1))
       let callCount = calls.count
       await test.advance(by: .seconds(5))
-      #expect(calls.count == callCount)
+      #expect(calls.count == callCount + 2)
       #expect(try await test.cluster.count() == 1)
       await test.inject(.sessionExpiry, into: client)
       await test.advance(by: .seconds(1))
       #expect(try await test.cluster.count() == 0)
+      let finalCallCount = calls.count
+      await test.advance(by: .seconds(20))
+      #expect(calls.count == finalCallCount)
     }
   }
 }

@@ -27,7 +27,9 @@ import Testing
       total += command
       return true
     }
-    var parts: [Int] { [] }
+    func save(to parts: inout PartWriter<Int>) {
+      parts.write(contentsOf: [])
+    }
     mutating func restore(_ part: Int) {}
   }
 
@@ -40,7 +42,9 @@ import Testing
       history[command] = total
       return true
     }
-    var parts: [Int] { [total] }
+    func save(to parts: inout PartWriter<Int>) {
+      parts.write(contentsOf: [total])
+    }
     mutating func restore(_ part: Int) { total = part }
   }
 
@@ -53,7 +57,9 @@ import Testing
       return count
     }
     func answer(_ query: Int) -> Int { count }
-    var parts: [Int] { [0] }
+    func save(to parts: inout PartWriter<Int>) {
+      parts.write(contentsOf: [0])
+    }
     mutating func restore(_ part: Int) {}
     static func == (left: Self, right: Self) -> Bool { true }
   }
@@ -74,7 +80,9 @@ import Testing
       return records.count
     }
     func answer(_ query: Int) -> [String] { Array(records.keys) }
-    var parts: [Record] { Array(records.values) }
+    func save(to parts: inout PartWriter<Record>) {
+      parts.write(contentsOf: Array(records.values))
+    }
     mutating func restore(_ part: Record) {
       records[part.name] = part
       recordsByName[part.name] = part
@@ -91,7 +99,9 @@ import Testing
       total += cache[command] ?? 0
       return total
     }
-    var parts: [Int] { [total] }
+    func save(to parts: inout PartWriter<Int>) {
+      parts.write(contentsOf: [total])
+    }
     mutating func restore(_ part: Int) { total = part }
     static func == (left: Self, right: Self) -> Bool { left.total == right.total }
   }

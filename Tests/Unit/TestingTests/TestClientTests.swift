@@ -13,10 +13,10 @@ import Testing
       )
       let mail = client.namespace("mail")
       try await Election<Int>("e", in: mail).lead(as: 1) { try await mail.put("a", 1, under: $0) }
-      await #expect(throws: ClientError.self) { try await client.put("other", 1) }
+      await #expect(throws: RoostError.self) { try await client.put("other", 1) }
       #expect(try await test.client().get("mail/a", as: Int.self)?.value == 1)
       _ = try await test.client(user: "mail", permissions: [.read("mail/")])
-      await #expect(throws: ClientError.self) { try await mail.put("a", 2) }
+      await #expect(throws: RoostError.self) { try await mail.put("a", 2) }
       #expect(try await mail.get("a", as: Int.self)?.value == 1)
     }
   }
@@ -28,7 +28,7 @@ import Testing
       let client = try await test.client(configuration, through: .follower)
       try await client.put("a", 1)
       await test.inject(.crash, into: .follower, for: .seconds(100))
-      await #expect(throws: ClientError.self) {
+      await #expect(throws: RoostError.self) {
         try await test.withFastForward { try await client.put("a", 2) }
       }
       #expect(try await test.cluster.get("a", as: Int.self)?.value == 1)
@@ -50,7 +50,7 @@ import Testing
     members: Int = 1,
     _ body: (TestCluster) async throws -> Void
   ) async {
-    let error = await #expect(throws: ClientError.self) {
+    let error = await #expect(throws: RoostError.self) {
       try await TestCluster.with(members: members, body)
     }
     #expect(error?.description.contains(message) == true, "\(String(describing: error))")

@@ -78,11 +78,11 @@ import Testing
           // The lock has expired, so this task will be cancelled.
           while !Task.isCancelled { await Task.yield() }
         }
-      } catch let error as ClientError { loss = error.loss }
+      } catch let error as RoostError { loss = error.loss }
       #expect(loss != nil)
       try await test.withFastForward { try await otherClient.withLock("one") { _ in } }
       let grant = try #require(heldGrant.withLock { $0 })
-      await #expect(throws: ClientError.self) { try await cluster.put("late", 1, under: grant) }
+      await #expect(throws: RoostError.self) { try await cluster.put("late", 1, under: grant) }
       let entry = try await otherClient.get("late", as: Int.self)
       #expect(entry == nil)
     }

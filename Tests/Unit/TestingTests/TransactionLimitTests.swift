@@ -55,15 +55,15 @@ import Testing
   @Test func rejectsTransactionOverLimitWithoutEffect() async throws {
     try await withFastCluster { test in
       let cluster = test.cluster
-      var error = await #expect(throws: ClientError.self) {
+      var error = await #expect(throws: RoostError.self) {
         try await Self.fill(cluster, 0..<10_001)
       }
       #expect(
-        error == ClientError(.tooLarge, "transaction has 10001 operations; the limit is 10000")
+        error == RoostError(.tooLarge, "transaction has 10001 operations; the limit is 10000")
       )
       var request = TransactionRequest()
       for index in 0..<2 { request.put("k" / index, [UInt8](repeating: 0, count: 1 << 20)) }
-      error = await #expect(throws: ClientError.self) { try await cluster.perform(request) }
+      error = await #expect(throws: RoostError.self) { try await cluster.perform(request) }
       #expect(error?.code == .tooLarge && error?.description.hasSuffix("1638400 bytes") == true)
       let count = try await cluster.count()
       #expect(count == 0)
@@ -92,21 +92,26 @@ import Testing
     }
   }
 
-  @Test func firstSkipsRemovedKeysAndDetectsEarlierInsertion() async throws {
+  @Test func readsOfOwnAdditionsMatchServer() async throws {
     try await withFastCluster { test in
       let cluster = test.cluster
-      try await Self.fill(cluster, 1..<4)
-      var attempts: [[UInt64?]] = []
-      try await cluster.atomically { transaction in
-        var numbers: [UInt64?] = []
-        while numbers.count < 3, let first = try await transaction.first(as: Int.self) {
-          numbers.append(first.key.number)
-          transaction.remove(first.key)
+      for stored in ["\(Int.max)", "\(Int.min)", "007", "+1", " 1", "1.0", "", "-0"] {
+        for amounts in [[1], [-1], [1, -1], [.max, .max]] {
+          var results: [String] = []
+          for readsOwnWrite in [true, false] {
+            try await cluster.put("n", stored)
+            do {
+              let own = try await cluster.atomically { transaction in
+                for amount in amounts { transaction.add(amount, to: "n") }
+                return readsOwnWrite ? try await transaction.get("n", as: String.self) : nil
+              }
+              let committed = try await cluster.get("n", as: String.self)?.value
+              results.append(own ?? committed ?? "")
+            } catch let error as RoostError { results.append(error.code.rawValue) }
+          }
+          #expect(results[0] == results[1], "'\(stored)' plus \(amounts)")
         }
-        attempts.append(numbers)
-        if attempts.count == 1 { try await cluster.put("k" / 0, 0) }
       }
-      #expect(attempts == [[1, 2, 3], [0, 1, 2]])
     }
   }
 

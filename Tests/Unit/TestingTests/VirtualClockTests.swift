@@ -64,14 +64,14 @@ import Testing
 
   @Test func retryPolicyBacksOffOnVirtualClock() async throws {
     try await TestCluster.with(members: 1) { test in
-      var policy = RetryPolicy()
+      var policy = Retrier()
       policy.attempts = 2
       policy.initialBackoff = .seconds(8)
       policy.shouldRetry = { _ in true }
       let start = test.clock.now
-      await #expect(throws: ClientError.self) {
+      await #expect(throws: RoostError.self) {
         try await test.withFastForward {
-          try await policy.run { throw ClientError(.invalid, "always fails") }
+          try await policy.run { throw RoostError(.invalid, "always fails") }
         }
       }
       #expect((.seconds(4) ... .seconds(8)).contains(start.duration(to: test.clock.now)))
@@ -103,9 +103,9 @@ import Testing
       (test, Task { try await test.clock.sleep(for: .milliseconds(100)) })
     }
     try await sleeper.value
-    let error = await #expect(throws: ClientError.self) { try await test.cluster.put("a", 1) }
+    let error = await #expect(throws: RoostError.self) { try await test.cluster.put("a", 1) }
     #expect(error?.code == .closed)
-    #expect(throws: ClientError.self) { try test.client() }
+    #expect(throws: RoostError.self) { try test.client() }
   }
 
   @Test func systemClockSleepsAndCancels() async throws {

@@ -18,11 +18,11 @@ import Testing
   private static func client(
     of test: TestCluster,
     recording calls: Recording<String> = Recording()
-  ) throws -> Cluster {
+  ) throws -> ClusterClient {
     var configuration = ClientConfiguration()
     configuration.sessionLifetime = .seconds(2)
-    configuration.hooks.call = { operation in
-      calls.append(operation)
+    configuration.hooks.call = { call in
+      calls.append(call.operation)
       return { _ in }
     }
     return try test.client(configuration)
@@ -93,7 +93,7 @@ import Testing
     try await Self.withCluster { test in
       let calls = Recording<String>()
       let client = try Self.client(of: test, recording: calls)
-      for element in 0..<32 { try await Queue("q", in: test.cluster).add(element) }
+      for element in 0..<32 { try await SharedQueue("q", in: test.cluster).add(element) }
       func callsEach(_ body: @escaping @Sendable () async throws -> Bool) async throws -> (Int, Int)
       {
         let callCount = calls.elements.count
@@ -104,14 +104,16 @@ import Testing
         return ((calls.elements.count - callCount + 31) / 32, successCount)
       }
       #expect(
-        try await callsEach { try await Queue<Int>("q", in: client).nextIfAny() != nil } == (3, 32)
+        try await callsEach { try await SharedQueue<Int>("q", in: client).nextIfAny() != nil } == (
+          3, 32
+        )
       )
       let window = SlidingWindow("l", limit: 10, per: .seconds(9), in: client)
       #expect(try await callsEach { try await window.take() } == (1, 10))
       let bucket = TokenBucket("l", capacity: 10, interval: .seconds(9), in: client)
       #expect(try await callsEach { try await bucket.take() } == (1, 10))
       let barrier = CyclicBarrier("b", parties: 32, in: client)
-      #expect(try await callsEach { try await barrier.arrive() == () } == (5, 32))
+      #expect(try await callsEach { try await barrier.arrive() == () } == (4, 32))
     }
   }
 
@@ -144,7 +146,7 @@ import Testing
       try await queue.add(7)
       for attempt in 1...2 {
         let client = try Self.client(of: test)
-        await #expect(throws: ClientError.self) {
+        await #expect(throws: RoostError.self) {
           try await WorkQueue<Int>("w", in: client).next { delivery in
             #expect(delivery.attempt == attempt)
             await test.inject(.kill, into: client)
@@ -186,9 +188,57 @@ import Testing
         }
         try await delivery.complete { $0.add(1, to: "sent") }
       }
-      #expect(failures.map { ($0.error as? ClientError)?.code } == [.fenced])
+      #expect(failures.map { ($0.error as? RoostError)?.code } == [.fenced])
       #expect(try await test.cluster.entries(as: Int.self).all().map(\.key) == ["app/sent"])
       #expect(try await space.get("sent", as: Int.self)?.value == 1)
+    }
+  }
+
+  @Test func oldWorkersLeaveUnreadableJobsForNewOnes() async throws {
+    try await Self.withCluster { test in
+      let queue = WorkQueue<String>("w", maxAttempts: 1, in: test.cluster)
+      try await queue.add("new format")
+      let old = Task {
+        try await WorkQueue<Int>("w", maxAttempts: 1, in: test.cluster).next { _ in }
+      }
+      try await test.sleep(5)
+      old.cancel()
+      try #require(try await queue.deadLetters.count() == 0)
+      #expect(try await queue.next { $0.attempt } == 1)
+    }
+  }
+
+  @Test func jobThatStaysUnreadableBecomesDeadLetter() async throws {
+    try await Self.withCluster { test in
+      try await WorkQueue("w", in: test.cluster).add("text")
+      // Rename the job as if it had been skipped 80 times.
+      let job = try await test.cluster.entries(as: String.self).all()[0]
+      try await test.cluster.remove(job)
+      try await test.cluster.put("\(Key(bytes: job.key.bytes.dropLast(8)))50000000", job.value)
+      let queue = WorkQueue<Int>("w", maxAttempts: 1, in: test.cluster)
+      try await Self.drain(queue) { _ in }
+      #expect(try await queue.deadLetters.all().map(\.reason) == [.unreadable])
+    }
+  }
+
+  @Test(arguments: [false, true])
+  func poolDrainsJobsInProgress(closesClient: Bool) async throws {
+    try await Self.withCluster { test in
+      let (client, queue) = (try Self.client(of: test), WorkQueue<Int>("w", in: test.cluster))
+      for seconds in [3, 60, 1] { try await queue.add(seconds) }
+      let pool = Task {
+        try await WorkQueue<Int>("w", in: client).run(workers: 2, drainTimeout: .seconds(5)) {
+          try await test.sleep(Double($0.job))
+          try await client.withLock("nested") { _ in }
+        }
+      }
+      try await test.sleep(1)
+      let deadline = test.clock.now.advanced(by: .seconds(6))
+      if closesClient { await client.close() } else { pool.cancel() }
+      _ = await pool.result
+      #expect(test.clock.now < deadline)
+      #expect(try await queue.count() == 2)
+      for job in [1, 60] { #expect(try await queue.next { [$0.job, $0.attempt] } == [job, 1]) }
     }
   }
 
@@ -196,22 +246,17 @@ import Testing
     try await Self.withCluster { test in
       let cluster = test.cluster
       for text in ["x", "1"] {
-        try await WorkQueue("q", in: cluster).add(text)
-        try await Queue("q", in: cluster).add(text)
+        try await SharedQueue("q", in: cluster).add(text)
         try await PriorityQueue("q", in: cluster).add(text, priority: 3)
         try await DelayQueue("q", in: cluster).add(text, after: .milliseconds(5))
       }
-      let failures = try await Self.drain(WorkQueue("q", in: cluster)) { delivery in
-        #expect(delivery.job == 1)
-      }
-      #expect(failures.map { ($0.error as? ClientError)?.code } == [.unreadable])
-      #expect(try await Queue<Int>("q", in: cluster).nextIfAny() == 1)
+      #expect(try await SharedQueue<Int>("q", in: cluster).nextIfAny() == 1)
       #expect(try await PriorityQueue<Int>("q", in: cluster).next() == 1)
       #expect(try await DelayQueue<Int>("q", in: cluster).next() == 1)
       let queue = PriorityQueue<String>("q", in: cluster)
       let deadLetters = [
-        queue.deadLetters, WorkQueue("q", in: cluster).deadLetters,
-        Queue("q", in: cluster).deadLetters, DelayQueue("q", in: cluster).deadLetters,
+        queue.deadLetters,
+        SharedQueue("q", in: cluster).deadLetters, DelayQueue("q", in: cluster).deadLetters,
       ]
       for letters in deadLetters {
         let letter = try #require(try await letters.all().first)
@@ -234,7 +279,7 @@ import Testing
       }
       try await test.clock.sleep(for: .milliseconds(200))
       await client.close()
-      let error = await #expect(throws: ClientError.self) { try await pool.value }
+      let error = await #expect(throws: RoostError.self) { try await pool.value }
       #expect(error?.code == .closed)
       #expect(try await WorkQueue<Int>("w", in: test.cluster).count() == (isBusy ? 1 : 0))
     }
@@ -247,12 +292,12 @@ import Testing
         try await WorkQueue<Int>("w", in: client).run(workers: 2) { jobs.append($0.job) }
       }
       defer { pool.cancel() }
-      async let element = Queue<Int>("q", in: client).next()
+      async let element = SharedQueue<Int>("q", in: client).next()
       async let arrival: Void = CyclicBarrier("b", parties: 2, in: client).arrive()
       try await test.clock.sleep(for: .milliseconds(200))
       await test.inject(.disconnect, into: client, for: .seconds(12))
       try await test.clock.sleep(for: .seconds(12))
-      try await Queue("q", in: test.cluster).add(1)
+      try await SharedQueue("q", in: test.cluster).add(1)
       try await WorkQueue("w", in: test.cluster).add(2)
       try await CyclicBarrier("b", parties: 2, in: test.cluster).arrive()
       try await arrival
@@ -268,17 +313,17 @@ import Testing
     try await Self.withCluster { test in
       let cluster = test.cluster
       for text in ["1", "x", "2"] {
-        try await WorkQueue("q", in: cluster).add(text)
-        try await Queue("q", in: cluster).add(text)
+        try await SharedQueue("q", in: cluster).add(text)
       }
+      for job in [1, 2] { try await WorkQueue("q", in: cluster).add(job) }
       try await cluster.configure(.memoryQuota, to: 1)
       let queue = WorkQueue<Int>("q", maxAttempts: 2, in: cluster)
-      let error = await #expect(throws: ClientError.self) { try await queue.add(3) }
+      let error = await #expect(throws: RoostError.self) { try await queue.add(3) }
       #expect(error?.code == .storageFull)
       try await Self.drain(queue) { if $0.job == 2 { throw JobError() } }
-      #expect(try await queue.deadLetters.all().map(\.reason) == [.unreadable, .failed])
+      #expect(try await queue.deadLetters.all().map(\.reason) == [.failed])
       for expected in [1, 2, nil] {
-        #expect(try await Queue<Int>("q", in: cluster).nextIfAny() == expected)
+        #expect(try await SharedQueue<Int>("q", in: cluster).nextIfAny() == expected)
       }
     }
   }
@@ -292,7 +337,7 @@ import Testing
       }
       #expect(try await queue.next { _ in try await queue.addIfNotFull(3) } == false)
       #expect(try await queue.addIfNotFull(4))
-      let error = await #expect(throws: ClientError.self) {
+      let error = await #expect(throws: RoostError.self) {
         try await queue.run(workers: 0) { _ in }
       }
       #expect(error?.code == .invalid)

@@ -34,7 +34,7 @@ import Testing
 
   @Test func revisionBumpRequiresRestore() throws {
     let mode = try parse(["bootstrap", "restore=r", "bump-revision=5"]).startMode
-    #expect(mode == .restore(from: "r", revisionBump: 5))
+    #expect(mode == .restore(from: "r", options: .init(revisionBump: 5)))
     #expect(throws: NodeError.self) { try parse(["bump-revision=5"]) }
   }
 

@@ -84,15 +84,15 @@ import RoostNode
 
   static func withClient(
     of members: [MemberID] = [1, 2, 3],
-    _ body: @Sendable (Cluster) async throws -> Void
+    _ body: @Sendable (ClusterClient) async throws -> Void
   ) async throws {
     var configuration = ClientConfiguration(endpoints: members.map(address))
     // Allow enough time for restarts and elections.
     configuration.timeout = .seconds(30)
-    try await Cluster.with(configuration, body)
+    try await ClusterClient.with(configuration, body)
   }
 
-  static func backUp(_ cluster: Cluster, to path: String) async throws {
+  static func backUp(_ cluster: ClusterClient, to path: String) async throws {
     var backup = try await cluster.admin.beginBackup()
     var data = Data()
     while let chunk = try await backup.next() { data += chunk }

@@ -3,7 +3,7 @@ import RoostRecipes
 /// An in-memory price cache that the cluster updates whenever a price changes.
 @main struct Cache {
   static func main() async throws {
-    try await Cluster.with(.fromEnvironment()) { cluster in
+    try await ClusterClient.with(.fromEnvironment()) { cluster in
       let prices = try await cluster.namespace("prices").mirror(as: Int.self)
       var lastRevision: StoreRevision = 0
       while true {

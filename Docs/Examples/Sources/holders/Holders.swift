@@ -13,7 +13,7 @@ import RoostRecipes
     configuration.timeout = .seconds(30)
     configuration.sessionLifetime = .seconds(2)
     let deadline = uptime + seconds
-    try await Cluster.with(configuration) { cluster in
+    try await ClusterClient.with(configuration) { cluster in
       try await withThrowingTaskGroup(of: Void.self) { group in
         for _ in 0..<10 {
           group.addTask {
@@ -28,7 +28,7 @@ import RoostRecipes
   /// The system uptime in seconds, which is comparable across processes on this machine.
   static var uptime: Double { ProcessInfo.processInfo.systemUptime }
 
-  static func incrementUnderLock(_ cluster: Cluster) async throws {
+  static func incrementUnderLock(_ cluster: ClusterClient) async throws {
     do {
       let (token, start, end) = try await cluster.withLock("one") { grant in
         let start = uptime
@@ -42,7 +42,7 @@ import RoostRecipes
         return (grant.token, start, uptime)
       }
       print(token, start, end)
-    } catch let error as ClientError where error.code == .lockLost || error.code == .fenced {
+    } catch let error as RoostError where error.code == .lockLost || error.code == .fenced {
       // The lock expired while this process was paused or the cluster was unavailable.
       print("lost")
     }

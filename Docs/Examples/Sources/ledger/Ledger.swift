@@ -76,7 +76,7 @@ struct Ledger: StateMachine, Codable, Storable {
     var configuration = ClientConfiguration(endpoints: members.values.sorted())
     // Allow enough time for leader elections.
     configuration.timeout = .seconds(30)
-    try await Cluster.with(configuration) { cluster in
+    try await ClusterClient.with(configuration) { cluster in
       let ledger = Replicated<Ledger>(on: cluster)
       let (ann, bob) = (try await ledger.query("ann"), try await ledger.query("bob"))
       for _ in 0..<count {

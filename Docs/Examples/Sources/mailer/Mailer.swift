@@ -7,7 +7,7 @@ struct Mail: Codable, Storable {
 @main struct Mailer {
   static func main() async throws {
     let arguments = CommandLine.arguments.dropFirst()
-    try await Cluster.with(.fromEnvironment()) { cluster in
+    try await ClusterClient.with(.fromEnvironment()) { cluster in
       let queue = WorkQueue<Mail>("mails", in: cluster)
       switch arguments.first {
       case "add":

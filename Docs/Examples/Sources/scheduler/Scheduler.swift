@@ -8,7 +8,7 @@ import RoostRecipes
 
   static func main() async throws {
     let name = CommandLine.arguments.dropFirst().first ?? "scheduler"
-    try await Cluster.with(.fromEnvironment()) { cluster in
+    try await ClusterClient.with(.fromEnvironment()) { cluster in
       let election = Election<String>("scheduler", in: cluster)
       try await election.lead(as: name) { grant in
         print("\(name) is the leader")

@@ -11,7 +11,7 @@ import RoostRecipes
   static func main() async throws {
     var configuration = ClientConfiguration.fromEnvironment()
     configuration.timeout = .seconds(30)
-    try await Cluster.with(configuration) { cluster in
+    try await ClusterClient.with(configuration) { cluster in
       let start = ContinuousClock.now
       var round = 0
       repeat {
@@ -51,15 +51,11 @@ struct ValueChecks {
     let flight = try await SingleFlight("flight", in: namespace).value { 9 }
     Tour.check(flight == 9, "a single caller should get its own value")
     try await namespace.put("n", sum)
-    let newest = try await RetryPolicy().run {
-      try await namespace.getNewest(
-        "n",
-        as: Int.self,
-        timeout: .seconds(20),
-        orWithin: .seconds(60)
-      )
+    let newest = try await Retrier().run {
+      let level = ReadConsistency.preferLinearizable(timeout: .seconds(20), orWithin: .seconds(60))
+      return try await namespace.get("n", as: Int.self, consistency: level)
     }
-    Tour.check(newest.entry?.value == 5, "read should return the latest value")
+    Tour.check(newest?.value == 5, "read should return the latest value")
   }
 }
 
@@ -91,7 +87,7 @@ actor LockChecks {
       do {
         _ = try await namespace.add(1, to: "text")
         try await namespace.put("text", "no number")
-      } catch let error as ClientError where error.code == .notANumber { continue }
+      } catch let error as RoostError where error.code == .notANumber { continue }
     }
   }
 }
@@ -100,7 +96,7 @@ struct QueueChecks {
   let namespace: Namespace
 
   func run() async throws {
-    let queue = Queue<Int>("queue", in: namespace)
+    let queue = SharedQueue<Int>("queue", in: namespace)
     for number in 1...3 { try await queue.add(number) }
     let first = try await queue.next()
     let second = try await queue.next()

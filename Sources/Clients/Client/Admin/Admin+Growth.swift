@@ -12,9 +12,9 @@ extension Admin {
   /// - Parameters:
   ///   - address: The address at which this client and the members can reach the node.
   ///   - role: Either `voter` or `learner`.
-  ///   - timeout: The maximum time to wait for the node to catch up.
+  ///   - timeout: The maximum time to wait for the node to start and catch up.
   /// - Returns: The new member's ID.
-  /// - Throws: ``ClientError`` if the node is unreachable or belongs to another cluster, if its ID
+  /// - Throws: ``RoostError`` if the node is unreachable or belongs to another cluster, if its ID
   ///   is in use, if it has the data of a former member, or if the request fails.
   @discardableResult
   public func addMember(
@@ -23,19 +23,41 @@ extension Admin {
     within timeout: Duration = .seconds(60)
   ) async throws -> MemberID {
     guard role != .removed else {
-      throw ClientError(.invalid, "invalid role for a new member: expected voter or learner")
+      throw RoostError(.invalid, "invalid role for a new member: expected voter or learner")
     }
-    let node = try await state(ofNodeAt: address)
-    let states = await status().compactMap(\.status).filter { $0.role != .outsider }
+    return try await cluster.withDeadline(cluster.clock.now.advanced(by: timeout)) {
+      try await add(try await waitForNode(at: address), at: address, as: role)
+    }
+  }
+
+  /// Returns the status of a node that may still be starting.
+  private func waitForNode(at address: String) async throws -> MemberState {
+    let (clock, deadline) = (cluster.clock, cluster.callDeadline)
+    guard AddressBook.Endpoint(address) != nil else { throw ClusterClient.invalidEndpoint(address) }
+    while true {
+      do { return try await state(ofNodeAt: address) } catch let error as RoostError {
+        guard !cluster.didClose.hasHappened else { throw RoostError.closed }
+        try await clock.sleep(until: min(clock.now.advanced(by: .milliseconds(100)), deadline))
+        guard clock.now < deadline else { throw RoostError(.unreachable, error.summary) }
+      }
+    }
+  }
+
+  private func add(
+    _ node: MemberState,
+    at address: String,
+    as role: MembershipRole
+  ) async throws -> MemberID {
+    let states = await status().compactMap(\.status).filter { $0.role != .nonMember }
     if let member = states.first?.members.first(where: { $0.address.hasSuffix(":0") }) {
-      throw ClientError(
+      throw RoostError(
         .membershipRefused,
         "a new member couldn't connect to member \(member.id), whose address is \(member.address)"
       )
     }
     try await checkCanJoin(node, at: address)
     let update = MembershipUpdate(node.id, role, address: address, incarnation: node.incarnation)
-    try await change([update], within: timeout)
+    try await change([update])
     return node.id
   }
 
@@ -43,7 +65,7 @@ extension Admin {
   ///
   /// In the second case, the leader checks whether that data is the member's.
   package func checkCanJoin(_ node: MemberState, at address: String) async throws {
-    let states = await status().compactMap(\.status).filter { $0.role != .outsider }
+    let states = await status().compactMap(\.status).filter { $0.role != .nonMember }
     // The endpoints may include the node itself, even if it belongs to another cluster.
     let others = states.filter { $0.incarnation != node.incarnation }
     guard let known = others.max(by: { $0.membershipVersion < $1.membershipVersion }) else {
@@ -51,17 +73,17 @@ extension Admin {
     }
     let problem: String
     if known.cluster != node.cluster {
-      problem = "has cluster ID \(node.cluster); expected \(known.cluster)"
+      problem = "has cluster ID \(ClusterID(node.cluster)); expected \(ClusterID(known.cluster))"
     } else if node.members.isEmpty {
       return
     } else if node.identity != known.identity {
       problem = "\(MemberFault.otherCluster.summary); move its data directory aside and restart it"
-    } else if !known.members.contains(where: { $0.id == node.id && $0.targetRole != "removed" }) {
+    } else if !known.members.contains(where: { $0.id == node.id && $0.targetRole != .removed }) {
       problem = "has the data of a removed member; restart it with an empty data directory"
     } else {
       return
     }
-    throw ClientError(.membershipRefused, "the node at \(address) \(problem)")
+    throw RoostError(.membershipRefused, "the node at \(address) \(problem)")
   }
 
   /// Removes a member from the cluster, or does nothing if there is no such member.
@@ -69,9 +91,9 @@ extension Admin {
   /// - Parameters:
   ///   - id: The member's ID.
   ///   - timeout: The maximum time to wait.
-  /// - Throws: ``ClientError`` if the removal would lose the quorum or the request fails.
+  /// - Throws: ``RoostError`` if the removal would lose the quorum or the request fails.
   public func removeMember(_ id: MemberID, within timeout: Duration = .seconds(60)) async throws {
-    guard id > 0 else { throw ClientError(.invalid, "member ID must not be 0") }
+    guard id > 0 else { throw RoostError(.invalid, "member ID must not be 0") }
     try await change([MembershipUpdate(id, .removed)], within: timeout)
   }
 
@@ -87,11 +109,11 @@ extension Admin {
     configuration.failsFast = true
     configuration.sessionLifetime = nil
     configuration.hooks = ClientHooks()
-    let report = try await Cluster.with(configuration) { await $0.admin.status().first }
+    let report = try await ClusterClient.with(configuration) { await $0.admin.status().first }
     try Task.checkCancellation()
     guard let state = report?.status else {
       let reason = report?.failure ?? "no response"
-      throw ClientError(.invalid, "cannot reach a node at \(address): \(reason)")
+      throw RoostError(.invalid, "cannot reach a node at \(address): \(reason)")
     }
     return state
   }

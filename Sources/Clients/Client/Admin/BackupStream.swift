@@ -12,21 +12,21 @@ import RoostWire
 /// before it began. The file is complete and valid once ``next()`` returns `nil`.
 public struct BackupStream: Sendable {
   /// The address of the node that serves the backup.
-  public let address: String
+  package let address: String
   /// The store revision that the backup captures.
   public let revision: StoreRevision
   /// The total size of the keys and values in bytes, which is slightly less than the file size.
   public let contentBytes: Int
   /// The number of bytes received so far.
-  public private(set) var byteCount = 0
+  package private(set) var byteCount = 0
   /// The status of the node shortly before the backup began, if it reported one.
   package let source: MemberState?
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let endpoint: Int
   private let id: UInt64
   private var isFinished = false
 
-  init(_ start: BackupStart, of cluster: Cluster, at endpoint: Int, source: MemberState?) {
+  init(_ start: BackupStart, of cluster: ClusterClient, at endpoint: Int, source: MemberState?) {
     self.source = source
     address = cluster.configuration.endpoints[endpoint]
     revision = StoreRevision(start.revision.rawValue)
@@ -39,13 +39,13 @@ public struct BackupStream: Sendable {
   /// Downloads the next chunk of the backup.
   ///
   /// - Returns: The chunk, or `nil` if the backup is complete.
-  /// - Throws: ``ClientError`` if the node stops or doesn't respond. Start a new backup to retry.
+  /// - Throws: ``RoostError`` if the node stops or doesn't respond. Start a new backup to retry.
   public mutating func next() async throws -> [UInt8]? {
     guard !isFinished else { return nil }
     let request = BackupRequest.part(of: id, from: UInt64(byteCount))
     guard case .part(_, let isLast, let bytes) = try await cluster.send(request, at: endpoint)
     else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     byteCount += bytes.count
     if isLast {
@@ -62,7 +62,7 @@ extension Admin {
   /// The backup is taken from a follower if possible.
   ///
   /// - Returns: A stream of the backup file's contents.
-  /// - Throws: ``ClientError`` if no member can serve a backup.
+  /// - Throws: ``RoostError`` if no member can serve a backup.
   public func beginBackup() async throws -> BackupStream {
     try await beginBackup(.begin) { $0.role == .leader ? 0 : $0.applied + 1 }
   }
@@ -73,7 +73,7 @@ extension Admin {
   /// acknowledged writes.
   ///
   /// - Returns: A stream of the backup file's contents.
-  /// - Throws: ``ClientError`` if no member can serve a backup.
+  /// - Throws: ``RoostError`` if no member can serve a backup.
   public func beginLocalBackup() async throws -> BackupStream {
     try await beginBackup(.beginLocal) { $0.applied }
   }
@@ -86,7 +86,7 @@ extension Admin {
     let reports = await status()
     // A node that withholds its status is tried too, so that its error names the right permission.
     let candidates = reports.enumerated().filter { _, report in
-      report.status.map { $0.role != .outsider }
+      report.status.map { $0.role != .nonMember }
         ?? report.failure?.hasPrefix(ErrorCode.permissionDenied.message) ?? false
     }
     var firstError: (any Error)?
@@ -96,7 +96,7 @@ extension Admin {
     for (endpoint, report) in ordered {
       do {
         guard case .started(let start) = try await cluster.send(request, at: endpoint) else {
-          throw ClientError.unexpectedReply
+          throw RoostError.unexpectedReply
         }
         return BackupStream(start, of: cluster, at: endpoint, source: report.status)
       } catch {
@@ -104,35 +104,35 @@ extension Admin {
       }
     }
     if let firstError { throw firstError }
-    if request == .beginLocal, reports.allSatisfy({ $0.status?.role == .outsider }) {
-      throw ClientError(Failure(.notMember))
+    if request == .beginLocal, reports.allSatisfy({ $0.status?.role == .nonMember }) {
+      throw RoostError(Failure(.notMember))
     }
     // No member reported its status. Send a regular query to surface the underlying error.
     _ = try await cluster.send(.query(.linearizable, .status))
-    throw ClientError(.unreachable, "no member is available to serve a backup; retry later")
+    throw RoostError(.unreachable, "no member is available to serve a backup; retry later")
   }
 }
 
-extension Cluster {
+extension ClusterClient {
   fileprivate func send(_ request: BackupRequest, at endpoint: Int) async throws -> BackupReply {
     let timeout = max(configuration.timeout, .seconds(5))
     let completion = await engine.call(.backup(endpoint: endpoint, request), within: timeout)
     switch completion.result {
-    case .failed(let failure): throw ClientError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure)
     case .replied(let bytes):
       guard let reply = try? BackupReply(decodingAll: bytes) else {
-        throw ClientError.unexpectedReply
+        throw RoostError.unexpectedReply
       }
       if case .failure(let failure) = reply {
         // The node discarded the backup, either on restart or after a minute of inactivity.
         guard failure.code != .alreadyAcknowledged else {
-          throw ClientError(.unreachable, "the backup expired on the node; start a new backup")
+          throw RoostError(.unreachable, "the backup expired on the node; start a new backup")
         }
         guard failure.code != .unsupported || failure.bytes.isEmpty else {
           let reason = String(decoding: failure.bytes, as: UTF8.self)
-          throw ClientError(.unreadable, "the node cannot create a backup: \(reason)")
+          throw RoostError(.unreadable, "the node cannot create a backup: \(reason)")
         }
-        throw ClientError(failure)
+        throw RoostError(failure)
       }
       return reply
     }

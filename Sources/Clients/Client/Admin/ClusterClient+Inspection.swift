@@ -10,16 +10,16 @@ package struct ClusterStatusResult: Sendable {
   /// The merged status of all nodes, or `nil` if none responded.
   package let status: ClusterStatus?
   /// The error for each endpoint that didn't return a status.
-  package let failures: [ClientError.EndpointFailure]
+  package let failures: [RoostError.EndpointFailure]
   /// A sentence that describes how the responses come from separate clusters, if they do.
   package let conflict: String?
 }
 
-extension Cluster {
+extension ClusterClient {
   /// Runs a linearizable inspection query and returns its result.
   package func inspect(_ query: Query) async throws -> Inspection {
     let reply = try await send(.query(.linearizable, query))
-    guard case .inspection(let inspection) = reply else { throw ClientError.unexpectedReply }
+    guard case .inspection(let inspection) = reply else { throw RoostError.unexpectedReply }
     return inspection
   }
 
@@ -40,10 +40,10 @@ extension Cluster {
   package func send(_ request: InitRequest, at endpoint: Int) async throws -> InitReply {
     let call = CallKind.initialize(endpoint: endpoint, request)
     switch await engine.call(call, within: .seconds(5)).result {
-    case .failed(let failure): throw ClientError.error(for: failure)
+    case .failed(let failure): throw RoostError.error(for: failure)
     case .replied(let bytes):
       if let reply = try? InitReply(decodingAll: bytes) { return reply }
-      throw (try? Failure(decodingAll: bytes)).map { ClientError($0) } ?? .unexpectedReply
+      throw (try? Failure(decodingAll: bytes)).map { RoostError($0) } ?? .unexpectedReply
     }
   }
 
@@ -63,7 +63,7 @@ extension Cluster {
       return responses.sorted { $0.0 < $1.0 }
     }
     var merger = StatusMerger()
-    var failures: [ClientError.EndpointFailure] = []
+    var failures: [RoostError.EndpointFailure] = []
     for (index, nodeResult, clusterResult) in responses {
       let address = configuration.endpoints[index]
       if case .failed(let failure) = nodeResult {
@@ -88,11 +88,11 @@ extension Cluster {
   /// Returns all changes to `keys` that haven't been compacted, oldest first.
   package func history(of keys: Keys) async throws -> [Change<[UInt8]>] {
     guard case .status(let store) = try await inspect(.status) else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     do {
       return try await changes(of: keys, from: max(store.oldestRevision, 1), to: store.revision)
-    } catch let error as ClientError where error.code == .compacted {
+    } catch let error as RoostError where error.code == .compacted {
       return try await changes(of: keys, from: error.detail, to: store.revision)
     }
   }
@@ -112,7 +112,7 @@ extension Cluster {
         continue
       }
       for change in batch where change.entry.modified.rawValue <= last {
-        changes.append(try Change(change, below: ""))
+        changes.append(Change(change, below: ""))
       }
       if isComplete, revision.rawValue >= last { return changes }
     }
@@ -137,7 +137,7 @@ extension Entry where Value == [UInt8] {
       value: value,
       revisions: (Revision(created.rawValue), Revision(modified.rawValue)),
       version: version,
-      lease: lease ?? 0
+      lease: lease?.rawValue ?? 0
     )
   }
 }
@@ -148,6 +148,6 @@ extension CallResult {
     guard case .replied(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
       case .failure(let failure) = reply
     else { return "invalid response; check that the client and server versions match" }
-    return ClientError(failure).description
+    return RoostError(failure).description
   }
 }

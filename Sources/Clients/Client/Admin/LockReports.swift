@@ -4,7 +4,7 @@ public import RoostValues
 import RoostWire
 
 /// A summary of a lock that is in use.
-public struct LockSummaryReport: Sendable, Equatable {
+public struct LockSummaryReport: Sendable, Equatable, Codable {
   /// The lock's name.
   public let name: Key
   /// The number of holders.
@@ -14,20 +14,15 @@ public struct LockSummaryReport: Sendable, Equatable {
 }
 
 /// The current status of a lock, including its holders and waiters.
-public struct LockReport: Sendable, Equatable {
+public struct LockReport: Sendable, Equatable, Codable {
   /// A request that holds or is waiting for a lock.
-  public struct Claim: Sendable, Equatable {
+  public struct Claim: Sendable, Equatable, Codable {
     /// The ID of the acquire request.
-    public let request: RequestID
+    package let request: ClientRequestID
     /// The fencing token, or `nil` if the request is still waiting.
     public let token: FencingToken?
     /// The time spent holding or waiting for the lock.
     public let age: Duration
-    /// The lock mode: `exclusive`, `shared`, or `permits`.
-    public let mode: String
-    /// The number of permits if the mode is `permits`, or the reentrancy count for an exclusive or
-    /// shared lock.
-    public let depth: Int
     /// The label of the requesting session.
     public let label: String
   }
@@ -50,14 +45,14 @@ extension Admin {
   ///   - name: The lock name to start from.
   ///   - limit: The maximum number of locks to return, up to 250.
   /// - Returns: A summary of each lock.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func locks(
     from name: Key = "",
     limit: Int = 250
   ) async throws -> [LockSummaryReport] {
     let query = Query.locks(from: name.bytes, limit: UInt32(clamping: limit))
     let reply = try await cluster.send(.query(.linearizable, query))
-    guard case .inspection(.locks(let locks)) = reply else { throw ClientError.unexpectedReply }
+    guard case .inspection(.locks(let locks)) = reply else { throw RoostError.unexpectedReply }
     return locks.map {
       LockSummaryReport(
         name: Key(bytes: $0.name),
@@ -73,18 +68,18 @@ extension Admin {
   ///   - name: The lock's name.
   ///   - waiters: The maximum number of waiters to include.
   /// - Returns: The lock's current status.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func lock(_ name: Key, waiters: Int = 100) async throws -> LockReport {
     let query = Query.lock(name.bytes, limit: UInt32(clamping: waiters))
     let reply = try await cluster.send(.query(.linearizable, query))
-    guard case .inspection(.lock(let lock)) = reply else { throw ClientError.unexpectedReply }
+    guard case .inspection(.lock(let lock)) = reply else { throw RoostError.unexpectedReply }
     return LockReport(lock)
   }
 
   /// Revokes a lock from all holders, immediately invalidating their fencing tokens.
   ///
   /// - Parameter name: The name of the lock to release.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func forceRelease(_ name: Key) async throws {
     _ = try await cluster.run(.forceRelease(name.bytes))
   }
@@ -94,7 +89,7 @@ extension Admin {
   /// - Parameters:
   ///   - prefix: The key prefix to protect.
   ///   - lock: The name of the lock that writers must hold.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func bind(_ prefix: Key, to lock: Key) async throws {
     _ = try await cluster.run(.bindPrefix(BindPrefix(prefix: prefix.bytes, lock: lock.bytes)))
   }
@@ -102,7 +97,7 @@ extension Admin {
   /// Removes the fencing requirement from a prefix.
   ///
   /// - Parameter prefix: A prefix previously passed to ``bind(_:to:)``.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func unbind(_ prefix: Key) async throws {
     _ = try await cluster.run(.unbindPrefix(prefix.bytes))
   }
@@ -119,11 +114,9 @@ extension LockReport {
 
 extension LockReport.Claim {
   init(_ claim: LockRequestInfo) {
-    request = RequestID(session: claim.session.rawValue, sequence: claim.sequence.rawValue)
+    request = ClientRequestID(session: claim.session.rawValue, sequence: claim.sequence.rawValue)
     token = claim.token == 0 ? nil : FencingToken(claim.token)
     age = .milliseconds(Int64(clamping: claim.age))
-    mode = ["exclusive", "shared", "permits"][min(Int(claim.mode), 2)]
-    depth = Int(claim.depth)
     label = String(decoding: claim.label, as: UTF8.self)
   }
 }

@@ -4,7 +4,7 @@ public import RoostValues
 import RoostWire
 
 /// The result of querying one endpoint for its status.
-public struct MemberReport: Sendable, Equatable {
+public struct MemberReport: Sendable, Equatable, Codable {
   /// The address of the endpoint.
   public let address: String
   /// The node's status, or `nil` if the query failed.
@@ -32,7 +32,7 @@ extension Sequence<MemberState> {
   /// If the array isn't empty, at least one of these members is corrupt. Members with different
   /// applied indexes can't be compared, so check again when the write load is lower. If the
   /// leader has found that no majority has the same state, the array lists every member.
-  public var divergent: [MemberID] {
+  package var divergent: [MemberID] {
     for (_, group) in Dictionary(grouping: self, by: \.applied) {
       guard Set(group.map(\.stateHash)).count > 1 else { continue }
       return group.map(\.id).sorted()
@@ -42,10 +42,20 @@ extension Sequence<MemberState> {
 }
 
 /// The status that a node reports about itself.
-public struct MemberState: Sendable, Equatable {
+public struct MemberState: Sendable, Equatable, Codable {
   /// A node's role in the cluster.
-  public enum Role: String, Sendable {
-    case follower, candidate, leader, learner, outsider
+  @nonexhaustive
+  public enum Role: String, Sendable, Codable {
+    /// A voter that follows a leader or waits for one.
+    case follower
+    /// A voter that is asking for votes.
+    case candidate
+    /// The leader.
+    case leader
+    /// A member that replicates the log but doesn't vote.
+    case learner
+    /// A node that is waiting to be added, or has been removed.
+    case nonMember
   }
 
   /// The member ID.
@@ -53,19 +63,19 @@ public struct MemberState: Sendable, Equatable {
   /// The node's current role.
   public let role: Role
   /// The node's current Raft term.
-  public let term: UInt64
+  package let term: UInt64
   /// The ID of the current term's leader, or `nil` if it is unknown.
   public let leader: MemberID?
   /// The index of the last entry in the node's log.
-  public let lastIndex: UInt64
+  package let lastIndex: UInt64
   /// The node's commit index.
-  public let committed: UInt64
+  package let committed: UInt64
   /// The index of the last entry applied to the store.
-  public let applied: UInt64
+  package let applied: UInt64
   /// The current revision of the node's store.
   public let revision: StoreRevision
   /// A hash of the store, which should match on all members with the same applied index.
-  public let stateHash: UInt64
+  package let stateHash: UInt64
   /// Whether the node's store differs from the majority's.
   ///
   /// A diverged node doesn't serve requests until a snapshot replaces its state.
@@ -76,50 +86,48 @@ public struct MemberState: Sendable, Equatable {
   public let haltedEntry: UInt64?
   /// Whether the node is a leader that found no majority with the same state.
   let isStateSplit: Bool
-  let cluster: ClusterID
-  let identity: ClusterIdentity
+  let cluster: UInt64
+  let identity: UInt64
   /// The highest feature level that the node's binary supports.
-  public let supportedFeatureLevel: UInt64
+  package let supportedFeatureLevel: UInt64
   /// The log's active feature level.
-  public let featureLevel: UInt64
+  package let featureLevel: UInt64
   /// Whether the feature level is pinned so that members can be downgraded.
-  public let isFeatureLevelPinned: Bool
+  package let isFeatureLevelPinned: Bool
   /// The time since the node last heard from a leader or was the leader itself.
   ///
   /// A leader resets this value on every event loop iteration, even if it can't reach a quorum. An
   /// isolated leader steps down after one to three election timeouts, and the value then grows.
-  public let timeSinceLeaderContact: Duration
+  package let timeSinceLeaderContact: Duration
   /// The time since the node started.
   public let uptime: Duration
   /// A description of the journal's I/O mode.
-  public let journal: String
+  package let journal: String
   /// The version of the node's membership configuration.
-  public let membershipVersion: UInt64
+  package let membershipVersion: UInt64
   /// Whether a membership change is in progress.
-  public let isChanging: Bool
+  package let isChanging: Bool
   /// The ID of the node's data directory.
-  ///
-  /// Pass this ID in the membership update that adds the node to a cluster.
-  public let incarnation: UInt64
+  package let incarnation: UInt64
   /// The members in the node's membership configuration.
   public let members: [Member]
 
   /// A cluster member, as seen by the reporting node.
-  public struct Member: Sendable, Equatable {
+  public struct Member: Sendable, Equatable, Codable {
     /// The member ID.
     public let id: MemberID
     /// The member's advertised address.
     public let address: String
     /// Whether the member is a voter.
     public let isVoter: Bool
-    /// The member's role after any pending membership change: `learner`, `voter`, or `removed`.
-    public let targetRole: String
+    /// The member's role after any pending membership change.
+    public let targetRole: MembershipRole
     /// The member's leadership priority.
     ///
     /// The healthy voter with the highest priority is preferred as leader.
-    public let priority: Int
+    package let priority: Int
     /// The member's Raft match index, or 0 if the reporting node isn't the leader.
-    public let matched: UInt64
+    package let matched: UInt64
   }
 
   init(_ status: NodeStatus) {
@@ -130,7 +138,7 @@ public struct MemberState: Sendable, Equatable {
       case .candidate: .candidate
       case .leader: .leader
       case .learner: .learner
-      case .nonMember: .outsider
+      case .nonMember: .nonMember
       }
     term = status.term.rawValue
     leader = status.leader == .zero ? nil : MemberID(status.leader.rawValue)
@@ -142,8 +150,8 @@ public struct MemberState: Sendable, Equatable {
     hasDiverged = status[.hasDiverged] != 0
     haltedEntry = status[.haltedEntry] == 0 ? nil : status[.haltedEntry]
     isStateSplit = status[.isStateSplit] != 0
-    cluster = status.cluster
-    identity = ClusterIdentity(status[.clusterIdentity])
+    cluster = status.cluster.rawValue
+    identity = status[.clusterIdentity]
     supportedFeatureLevel = status[.supportedFeatureLevel]
     featureLevel = status[.featureLevel]
     isFeatureLevelPinned = status[.isLevelHeld] != 0
@@ -158,7 +166,7 @@ public struct MemberState: Sendable, Equatable {
         id: MemberID($0.id.rawValue),
         address: $0.address,
         isVoter: $0.isVoter,
-        targetRole: ["learner", "voter", "removed"][Int($0.targetRole.rawValue)],
+        targetRole: [.learner, .voter, .removed][Int($0.targetRole.rawValue)],
         priority: Int($0.priority),
         matched: $0.matchIndex.rawValue
       )

@@ -4,7 +4,8 @@ public import RoostValues
 import RoostWire
 
 /// The target role of a member in a membership change.
-public enum MembershipRole: Sendable, Hashable {
+@nonexhaustive
+public enum MembershipRole: String, Sendable, Codable {
   /// The member replicates the log but doesn't vote.
   case learner
   /// The member votes, after first catching up as a learner if it is new.
@@ -14,7 +15,7 @@ public enum MembershipRole: Sendable, Hashable {
 }
 
 /// The desired configuration of one member in a membership change.
-public struct MembershipUpdate: Sendable, Hashable {
+package struct MembershipUpdate: Sendable, Hashable {
   let update: MemberUpdate
 
   /// Creates an update for one member.
@@ -26,7 +27,7 @@ public struct MembershipUpdate: Sendable, Hashable {
   ///   - address: The member's address. Required for a new member.
   ///   - incarnation: The node's ``MemberState/incarnation``. Required for a new member, so prefer
   ///     ``Admin/addMember(at:as:within:)``, which looks it up.
-  public init(
+  package init(
     _ id: MemberID,
     _ targetRole: MembershipRole,
     priority: UInt8? = nil,
@@ -55,7 +56,7 @@ extension Admin {
   /// - Returns: One report per endpoint, in configuration order.
   public func status() async -> [MemberReport] {
     let configuration = cluster.configuration
-    let timeout = min(configuration.timeout, .seconds(2))
+    let timeout = cluster.clock.now.duration(to: cluster.callDeadline)
     return await withTaskGroup(of: (Int, MemberReport).self) { group in
       for (index, address) in configuration.endpoints.enumerated() {
         group.addTask {
@@ -76,11 +77,11 @@ extension Admin {
   /// - Parameters:
   ///   - updates: Between 1 and 64 updates, each for a different member.
   ///   - timeout: The maximum time to wait, or `nil` to use ``ClientConfiguration/timeout``.
-  /// - Throws: ``ClientError`` if the request fails.
-  public func change(_ updates: [MembershipUpdate], within timeout: Duration? = nil) async throws {
+  /// - Throws: ``RoostError`` if the request fails.
+  package func change(_ updates: [MembershipUpdate], within timeout: Duration? = nil) async throws {
     guard !updates.isEmpty, Set(updates.map(\.update.id)).count == updates.count,
       updates.count <= MembershipChange.maxUpdates
-    else { throw ClientError(.invalid, "membership change must list 1 to 64 distinct members") }
+    else { throw RoostError(.invalid, "membership change must list 1 to 64 distinct members") }
     let change = CallKind.admin(.change(MembershipChange(updates.map(\.update))))
     _ = try await cluster.send(change, within: timeout ?? cluster.configuration.timeout)
   }
@@ -90,15 +91,15 @@ extension Admin {
   /// Pin the level before an upgrade to keep the option of downgrading.
   ///
   /// - Parameter isPinned: `true` to pin the current level, or `false` to let it advance.
-  /// - Throws: ``ClientError`` if the request fails.
-  public func setFeatureLevelPinned(_ isPinned: Bool) async throws {
+  /// - Throws: ``RoostError`` if the request fails.
+  package func setFeatureLevelPinned(_ isPinned: Bool) async throws {
     _ = try await cluster.send(.admin(.holdLevel(isPinned)))
   }
 
   /// Transfers leadership to another member.
   ///
   /// - Parameter member: The ID of the new leader, or `nil` to choose the best candidate.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func transferLeadership(to member: MemberID? = nil) async throws {
     _ = try await cluster.send(.admin(.transferLeadership(NodeID(member?.rawValue ?? 0))))
   }

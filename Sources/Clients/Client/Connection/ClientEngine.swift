@@ -13,10 +13,11 @@ actor ClientEngine: LoopDriver {
     var isConnecting = true
   }
 
-  /// The result of a call and the number of times it was sent.
+  /// The result of a call, the number of times it was sent, and the index of its last endpoint.
   struct CallCompletion {
     let result: CallResult
-    let sendCount: Int
+    var sendCount = 0
+    var endpoint: Int?
   }
 
   /// The client's own event loop, or `nil` if it runs on `host`.
@@ -47,7 +48,7 @@ actor ClientEngine: LoopDriver {
   private var lastReportedSession: UInt64?
   private var isClosed = false
   /// Whether the client has started or finished closing.
-  private(set) var isClosing = false
+  private var isClosing = false
 
   nonisolated var unownedExecutor: UnownedSerialExecutor {
     // SAFETY: This actor retains the executor, so it stays valid for the actor's lifetime.
@@ -101,14 +102,26 @@ actor ClientEngine: LoopDriver {
 
   /// Submits a call and waits until it completes, times out, or is canceled.
   func call(_ kind: CallKind, within timeout: Duration?) async -> CallCompletion {
-    // A late acquire would open a new session, which would hold the lock until it expired.
-    let isAcquire = if case .command(.acquire) = kind { true } else { false }
-    guard !(isAcquire ? isClosing : isClosed) else {
-      return CallCompletion(result: .failed(.closed), sendCount: 0)
-    }
     let now = self.now
+    let deadline = timeout.map { now.advanced(by: max($0, .zero)) } ?? .distantFuture
+    let completion = await attempt(kind, until: deadline, now: now)
+    guard case .failed(let failure) = completion.result, failure.reason == .sessionEnded,
+      !failure.mayHaveExecuted, !isClosing
+    else { return completion }
+    // The session expired, for example while the process was suspended. The request wasn't
+    // executed, so it is safe to retry in a new session.
+    return await attempt(kind, until: deadline, now: self.now)
+  }
+
+  private func attempt(
+    _ kind: CallKind,
+    until deadline: Instant,
+    now: Instant
+  ) async -> CallCompletion {
+    guard !isClosed, !(isClosing && Self.takesWork(kind)) else {
+      return CallCompletion(result: .failed(.closed))
+    }
     refreshToken(now: now)
-    let deadline = timeout.map { now.advanced(by: $0) } ?? .distantFuture
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     return await withTaskCancellationHandler {
       // Results are delivered at the end of a turn, so the continuation is registered in time.
@@ -124,11 +137,23 @@ actor ClientEngine: LoopDriver {
 
   private func cancel(_ id: CallID) { machine.cancel(id, now: self.now, into: &effects) }
 
-  /// Resumes the tasks waiting in `waitForLoss(of:)` before closing the session frees their locks.
-  func willClose() {
-    isClosing = true
-    dispatcher.cancelLossWaiters()
+  /// Returns whether a call starts new work, unlike a lock that a running closure needs.
+  private static func takesWork(_ kind: CallKind) -> Bool {
+    guard case .command(.acquire(let acquire)) = kind else { return false }
+    return acquire.parent == 0 || acquire.isClaim
   }
+
+  /// Fails the pending and future calls that would start new work.
+  func stopTakingWork() {
+    guard !isClosed else { return }
+    isClosing = true
+    machine.closeCalls(where: Self.takesWork, now: self.now, into: &effects)
+  }
+
+  /// Resumes the tasks waiting in `waitForLoss(of:)` before closing the session frees their locks.
+  func cancelLossWaiters() { dispatcher.cancelLossWaiters() }
+
+  var endpointReports: [EndpointReport] { machine.reports }
 
   /// Fails all pending calls and closes all connections.
   func close() {
@@ -147,17 +172,6 @@ actor ClientEngine: LoopDriver {
     close()
   }
 
-  /// Waits until the client is closed or the task is canceled.
-  func waitForClose() async {
-    guard !isClosed, !Task.isCancelled else { return }
-    let waiterID = dispatcher.nextWaiterID()
-    await withTaskCancellationHandler {
-      await withCheckedContinuation { dispatcher.waitForClose(at: waiterID, $0) }
-    } onCancel: {
-      Task { await self.cancelWaiter(id: waiterID) }
-    }
-  }
-
   // MARK: Notifications
 
   /// The current session ID, or `nil` if no session is open.
@@ -171,7 +185,7 @@ actor ClientEngine: LoopDriver {
 
   /// Returns the reason that a grant can no longer be relied on, or `nil` if it is held.
   func currentLoss(of token: UInt64) -> ClientNotice.Loss? {
-    if machine.holds(token), !isClosing { return nil }
+    if machine.holds(token) { return nil }
     return dispatcher.knownLoss(of: token) ?? .sessionEnded
   }
 
@@ -180,7 +194,7 @@ actor ClientEngine: LoopDriver {
   /// Returns `nil` if the grant is released, the task is canceled, or the client is
   /// closed.
   func waitForLoss(of token: UInt64) async -> ClientNotice.Loss? {
-    guard !isClosing, !Task.isCancelled else { return nil }
+    guard !isClosed, !Task.isCancelled else { return nil }
     guard machine.holds(token) else {
       // The loss may have been detected earlier in this turn and not dispatched yet.
       for case .lockLost(token, let loss) in effects.notices { return loss }
@@ -204,24 +218,13 @@ actor ClientEngine: LoopDriver {
     dispatcher.didRelease(token)
   }
 
-  func keepAlive(_ lease: UInt64, ttl: Duration) {
-    guard !isClosed else { return }
-    machine.keepLeaseAlive(lease, ttl: ttl, now: self.now, into: &effects)
-    dispatcher.trackLease(lease)
-  }
-
-  func stopKeepAlive(_ lease: UInt64) {
-    machine.stopLeaseKeepAlive(lease)
-    dispatcher.untrackLease(lease)
-  }
-
-  /// Waits until a lease expires or is revoked, and returns `true`.
+  /// Renews a lease until it expires or is revoked, and returns `true`.
   ///
-  /// Returns `false` if the lease isn't being kept alive, the task is canceled, or the client is
-  /// closed.
-  func waitForExpiration(ofLease lease: UInt64) async -> Bool {
+  /// Returns `false` if the task is canceled or the client is closed.
+  func keepAlive(_ lease: UInt64, ttl: Duration) async -> Bool {
     guard !isClosed, !Task.isCancelled else { return false }
-    if let hasEnded = dispatcher.hasEnded(lease) { return hasEnded }
+    machine.keepLeaseAlive(lease, ttl: ttl, now: self.now, into: &effects)
+    defer { if !dispatcher.hasWaiter(forLease: lease) { machine.stopLeaseKeepAlive(lease) } }
     let waiterID = dispatcher.nextWaiterID()
     return await withTaskCancellationHandler {
       await withCheckedContinuation { dispatcher.waitForExpiration(of: lease, at: waiterID, $0) }
@@ -232,9 +235,14 @@ actor ClientEngine: LoopDriver {
 
   private func cancelWaiter(id waiterID: UInt64) { dispatcher.cancelWaiter(id: waiterID) }
 
-  func watch(_ request: WatchRequest) -> WatchID? {
+  func watch(_ request: WatchRequest, reportsInterruptions: Bool) -> WatchID? {
     guard !isClosed else { return nil }
-    let id = machine.watch(request, now: self.now, into: &effects)
+    let id = machine.watch(
+      request,
+      reportsInterruptions: reportsInterruptions,
+      now: self.now,
+      into: &effects
+    )
     dispatcher.open(id)
     return id
   }
@@ -370,7 +378,8 @@ actor ClientEngine: LoopDriver {
       for completedCall in batch.results {
         let completion = CallCompletion(
           result: completedCall.result,
-          sendCount: completedCall.sendCount
+          sendCount: completedCall.sendCount,
+          endpoint: completedCall.endpoint
         )
         continuations.removeValue(forKey: completedCall.call)?.resume(returning: completion)
       }
@@ -381,7 +390,7 @@ actor ClientEngine: LoopDriver {
       return
     }
     lastReportedSession = session
-    onEvent(.sessionOpened(session))
+    onEvent(.sessionOpened(ClientSessionID(session)))
   }
 
   private func handleNotice(_ notice: ClientNotice) {
@@ -389,7 +398,9 @@ actor ClientEngine: LoopDriver {
     switch notice {
     case .lockLost(let token, let loss):
       onEvent?(.lockLost(token: FencingToken(token), LockLoss(loss)))
-    case .sessionEnded(let session): onEvent?(.sessionEnded(session.rawValue))
+    case .sessionEnded(let session): onEvent?(.sessionEnded(ClientSessionID(session.rawValue)))
+    case .renewalRejected(let failure):
+      onEvent?(.backgroundFailure(activity: "lease renewal", RoostError(failure)))
     case .leaseEnded, .watch: break
     }
   }

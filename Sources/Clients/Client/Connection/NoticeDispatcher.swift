@@ -20,13 +20,10 @@ struct NoticeDispatcher {
   }
 
   private var mailboxes: [WatchID: Mailbox] = [:]
-  private var closeWaiters: [UInt64: CheckedContinuation<Void, Never>] = [:]
   private var lossWaiters: [UInt64: LossWaiter] = [:]
   private var leaseWaiters: [UInt64: LeaseWaiter] = [:]
   /// Recently lost grants, retained for callers that start waiting just after the loss.
   private var recentLosses: [(token: UInt64, loss: ClientNotice.Loss)] = []
-  /// The leases being kept alive, each mapped to whether it has expired.
-  private var leases: [UInt64: Bool] = [:]
   private var lastWaiterID: UInt64 = 0
 
   /// The number of tasks waiting for a lock loss or lease expiration.
@@ -48,12 +45,11 @@ struct NoticeDispatcher {
         waiter.continuation.resume(returning: loss)
       }
     case .leaseEnded(let lease):
-      if leases[lease] != nil { leases[lease] = true }
       for (waiterID, waiter) in leaseWaiters where waiter.lease == lease {
         leaseWaiters[waiterID] = nil
         waiter.continuation.resume(returning: true)
       }
-    case .sessionEnded: break
+    case .sessionEnded, .renewalRejected: break
     }
   }
 
@@ -62,8 +58,6 @@ struct NoticeDispatcher {
     for waiter in lossWaiters.values { waiter.continuation.resume(returning: nil) }
     for waiter in leaseWaiters.values { waiter.continuation.resume(returning: false) }
     for mailbox in mailboxes.values { mailbox.reader?.resume(returning: nil) }
-    for waiter in closeWaiters.values { waiter.resume() }
-    closeWaiters = [:]
     lossWaiters = [:]
     leaseWaiters = [:]
     mailboxes = [:]
@@ -72,14 +66,6 @@ struct NoticeDispatcher {
   mutating func cancelWaiter(id waiterID: UInt64) {
     lossWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: nil)
     leaseWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: false)
-    closeWaiters.removeValue(forKey: waiterID)?.resume()
-  }
-
-  mutating func waitForClose(
-    at waiterID: UInt64,
-    _ continuation: CheckedContinuation<Void, Never>
-  ) {
-    closeWaiters[waiterID] = continuation
   }
 
   // MARK: Locks and leases
@@ -106,23 +92,8 @@ struct NoticeDispatcher {
     for waiterID in lossWaiters.keys { cancelWaiter(id: waiterID) }
   }
 
-  mutating func trackLease(_ lease: UInt64) { leases[lease] = false }
-
-  /// Stops tracking a lease and resumes the tasks waiting for it to expire.
-  mutating func untrackLease(_ lease: UInt64) {
-    leases[lease] = nil
-    for (waiterID, waiter) in leaseWaiters where waiter.lease == lease {
-      cancelWaiter(id: waiterID)
-    }
-  }
-
-  /// Returns `true` if a lease has expired, `false` if it isn't tracked, or `nil` if it is active.
-  func hasEnded(_ lease: UInt64) -> Bool? {
-    switch leases[lease] {
-    case .some(true): true
-    case .some(false): nil
-    case nil: false
-    }
+  func hasWaiter(forLease lease: UInt64) -> Bool {
+    leaseWaiters.values.contains { $0.lease == lease }
   }
 
   mutating func waitForExpiration(

@@ -30,11 +30,11 @@ package struct TokenFile {
     do throws(SystemError) {
       bytes = try WholeFile.read(Array(path.utf8), limit: limit + 16) ?? []
     } catch {
-      throw ClientError(.invalid, "cannot read token file: \(error)")
+      throw RoostError(.invalid, "cannot read token file: \(error)")
     }
     let tokens = bytes.split { $0 <= 32 }
     guard tokens.count == 1, tokens[0].count <= limit else {
-      throw ClientError(.invalid, "\(path) must contain one token of at most \(limit) bytes")
+      throw RoostError(.invalid, "\(path) must contain one token of at most \(limit) bytes")
     }
     return Array(tokens[0])
   }

@@ -52,13 +52,13 @@ package struct PutOptions: Sendable, Hashable {
 /// The result of a write.
 public struct WriteResult: Sendable, Equatable {
   /// The store revision that the write produced.
-  public let revision: StoreRevision
+  package let revision: StoreRevision
   /// The number of times the key has been written since it was created.
   public let version: UInt64
   /// The new value after an add, min, or max operation, or the new length after an append.
   public let number: Int64?
   /// The previous entry, or `nil` if it wasn't requested or the key didn't exist.
-  public let previous: Entry<[UInt8]>?
+  package let previous: Entry<[UInt8]>?
 
   init(_ written: WriteReply) {
     revision = StoreRevision(written.revision.rawValue)
@@ -71,13 +71,13 @@ public struct WriteResult: Sendable, Equatable {
 /// The result of removing one or more keys.
 public struct RemovalResult: Sendable, Equatable {
   /// The store revision after the removal.
-  public let revision: StoreRevision
+  package let revision: StoreRevision
   /// The number of keys removed.
   public let count: Int
   /// Whether keys remain in the range because the limit was reached.
-  public let hasMore: Bool
+  package let hasMore: Bool
   /// The removed entries, if they were requested.
-  public let previous: [Entry<[UInt8]>]
+  package let previous: [Entry<[UInt8]>]
 
   init(_ deleted: DeleteReply) {
     revision = StoreRevision(deleted.revision.rawValue)
@@ -87,19 +87,19 @@ public struct RemovalResult: Sendable, Equatable {
   }
 }
 
-/// One page of results from a range read.
+/// The result of a range read.
 public struct KeyPage: Sendable, Equatable {
   /// The store revision at which the page was read.
-  public let revision: StoreRevision
+  package let revision: StoreRevision
   /// The entries in the page.
   public let values: [Entry<[UInt8]>]
   /// The number of keys in the page, or in the entire range for a count-only query.
-  public let count: Int
+  package let count: Int
   /// The cursor for the next page, or `nil` if this is the last page.
   ///
   /// To continue, read at the same revision with this key as the start of the range, or as its end
   /// when reading in reverse.
-  public let next: Key?
+  package let next: Key?
 
   init(_ page: Page) {
     revision = StoreRevision(page.revision.rawValue)
@@ -133,19 +133,9 @@ package struct PageQuery: Sendable, Hashable {
   package init() {}
 }
 
-extension ReadConsistency {
-  func call(_ query: Query) -> CallKind {
-    switch self {
-    case .linearizable: .query(.linearizable, query)
-    case .local: .query(.serializable, query)
-    case .recent(let age): .recent(query, age: max(1, age.wholeNanoseconds))
-    }
-  }
-}
-
 // MARK: Writes
 
-extension Cluster {
+extension ClusterClient {
   /// Sets the value of a key and returns the new store revision.
   @discardableResult
   package func put(_ key: [UInt8], _ value: [UInt8]) async throws -> StoreRevision {
@@ -179,6 +169,10 @@ extension Cluster {
     _ options: PutOptions,
     _ operation: (WriteOptions) -> Operation
   ) async throws -> WriteResult {
+    guard options.expiration != .client || Self.deadline != nil else {
+      // Opening the session takes a request of its own.
+      return try await withDeadline { try await write(key, options, operation) }
+    }
     while true {
       let wire = try await wireOptions(options)
       do {
@@ -187,9 +181,9 @@ extension Cluster {
         } revision: { reply in
           if case .written(let written) = reply { written.revision.rawValue } else { nil }
         }
-        guard case .written(let written) = reply else { throw ClientError.unexpectedReply }
+        guard case .written(let written) = reply else { throw RoostError.unexpectedReply }
         return WriteResult(written)
-      } catch let error as ClientError
+      } catch let error as RoostError
         where error.code == .leaseNotFound && options.expiration == .client
       {
         // The session expired after its ID was read. Nothing was written, so retry with a new
@@ -206,18 +200,18 @@ extension Cluster {
     return try options.wire(session: session)
   }
 
-  func validate(key: [UInt8]) throws(ClientError) {
-    guard !key.isEmpty else { throw ClientError(.invalid, "key must not be empty") }
+  func validate(key: [UInt8]) throws(RoostError) {
+    guard !key.isEmpty else { throw RoostError(.invalid, "key must not be empty") }
     guard key.count <= CommandLimits.keyByteCount else {
       let message = "key size of \(key.count) bytes exceeds the limit of 8 KiB"
-      throw ClientError(.tooLarge, message)
+      throw RoostError(.tooLarge, message)
     }
   }
 
-  func validate(value: [UInt8]) throws(ClientError) {
+  func validate(value: [UInt8]) throws(RoostError) {
     guard value.count <= CommandLimits.valueByteCount else {
       let message = "value size of \(value.count) bytes exceeds the limit of 1.5 MiB"
-      throw ClientError(.tooLarge, message)
+      throw RoostError(.tooLarge, message)
     }
   }
 
@@ -257,14 +251,14 @@ extension Cluster {
     transaction.mode = .complete
     let reply = try await readDeferredResults(of: transaction, transact(transaction))
     guard case .deleted(let deleted)? = reply.results.first else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return RemovalResult(deleted)
   }
 
   private func remove(_ operation: Operation) async throws -> RemovalResult {
     let reply = try await run(.operation(operation))
-    guard case .deleted(let deleted) = reply else { throw ClientError.unexpectedReply }
+    guard case .deleted(let deleted) = reply else { throw RoostError.unexpectedReply }
     return RemovalResult(deleted)
   }
 }
@@ -273,22 +267,22 @@ extension PutOptions {
   /// Returns the wire representation of the options.
   ///
   /// If the expiration is `.client`, the write attaches the key to `session`.
-  func wire(session: UInt64) throws(ClientError) -> WriteOptions {
+  func wire(session: UInt64) throws(RoostError) -> WriteOptions {
     var fence = guardedBy?.fence
     let lifetime: KeyLifetime
     switch expiration {
     case .unbounded: lifetime = .unbounded
     case .kept: lifetime = .keepExisting
     case .time(let time): lifetime = .milliseconds(time.wholeMilliseconds)
-    case .lease(let id): lifetime = .lease(id)
+    case .lease(let id): lifetime = .lease(id.rawValue)
     case .client: lifetime = .lease(session)
     case .grant(let grant):
       guard let session = grant.session else {
-        throw ClientError(.invalid, "Expiration.grant requires a grant acquired by this client")
+        throw RoostError(.invalid, "Expiration.grant requires a grant acquired by this client")
       }
       guard guardedBy == nil || guardedBy == grant else {
         let message = "a key that expires with one grant cannot be fenced by a different grant"
-        throw ClientError(.invalid, message)
+        throw RoostError(.invalid, message)
       }
       lifetime = .lease(session)
       fence = grant.fence
@@ -304,7 +298,7 @@ extension PutOptions {
 
 // MARK: Reads
 
-extension Cluster {
+extension ClusterClient {
   /// Reads a key at `revision` (0 for the latest), returning `nil` if the key doesn't exist.
   package func get(
     _ key: [UInt8],
@@ -313,28 +307,9 @@ extension Cluster {
   ) async throws -> Entry<[UInt8]>? {
     try validate(key: key)
     let get = Get(key: key, revision: Revision(revision))
-    let reply = try await send(consistency.call(.get(get)))
-    guard case .value(_, let keyValue) = reply else { throw ClientError.unexpectedReply }
+    let reply = try await read(.get(get), consistency)
+    guard case .value(_, let keyValue) = reply else { throw RoostError.unexpectedReply }
     return keyValue.map { Entry($0) }
-  }
-
-  /// Reads a key from one node's local state and reports how stale the result may be.
-  package func observe(
-    _ key: [UInt8],
-    within age: Duration? = nil
-  ) async throws -> LocalRead<[UInt8]> {
-    try validate(key: key)
-    let consistency = age.map { ReadConsistency.recent(within: $0) } ?? .local
-    let query = consistency.call(.get(Get(key: key)))
-    let reply = try await call(query, within: configuration.timeout)
-    guard case .boundedRead(let age, .value(let revision, let keyValue)) = reply else {
-      throw ClientError.unexpectedReply
-    }
-    return LocalRead(
-      entry: keyValue.map { Entry($0) },
-      revision: StoreRevision(revision.rawValue),
-      age: age == .max ? nil : .nanoseconds(Int64(clamping: age))
-    )
   }
 
   /// Reads one page of a range, bounded by the maximum reply size and the query's limit.
@@ -345,8 +320,8 @@ extension Cluster {
     range.isReverse = query.isReverse
     range.keysOnly = query.keysOnly
     range.includesValueSizes = query.includesValueSizes
-    let reply = try await send(query.consistency.call(.range(range)))
-    guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
+    let reply = try await read(.range(range), query.consistency)
+    guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
     return KeyPage(page)
   }
 
@@ -371,8 +346,8 @@ extension Cluster {
       var range = RangeQuery(KeyRange(from: start, to: keys.range.end))
       range.countOnly = true
       range.revision = Revision(revision)
-      let reply = try await send(consistency.call(.range(range)))
-      guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
+      let reply = try await read(.range(range), consistency)
+      guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
       count += Int(clamping: page.count)
       guard let next = page.next else { return count }
       start = next
@@ -382,7 +357,7 @@ extension Cluster {
   /// Returns the current store revision.
   package func revision() async throws -> UInt64 {
     let reply = try await send(.query(.linearizable, .status))
-    guard case .inspection(.status(let status)) = reply else { throw ClientError.unexpectedReply }
+    guard case .inspection(.status(let status)) = reply else { throw RoostError.unexpectedReply }
     return status.revision
   }
 }

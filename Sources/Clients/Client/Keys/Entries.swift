@@ -4,7 +4,7 @@ import RoostWire
 /// A reader that fetches a key range page by page, using the first page's revision for all later
 /// pages.
 struct PageReader {
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private var keys: Keys
   private var query: PageQuery
   private let limit: Int
@@ -13,7 +13,7 @@ struct PageReader {
   /// The cursor for the next page, or `nil` at the end of the range.
   private(set) var nextKey: Key?
 
-  init(_ cluster: Cluster, _ keys: Keys, _ query: PageQuery) {
+  init(_ cluster: ClusterClient, _ keys: Keys, _ query: PageQuery) {
     self.cluster = cluster
     self.keys = keys
     self.query = query
@@ -47,18 +47,15 @@ struct PageReader {
 /// An asynchronous sequence of the entries in a key range at a single revision.
 ///
 /// Entries are fetched one page at a time, so the range doesn't need to fit in memory. If iteration
-/// takes so long that the revision is compacted, the sequence throws a ``ClientError`` with the
+/// takes so long that the revision is compacted, the sequence throws a ``RoostError`` with the
 /// code `compacted`.
 public struct Entries<Value: Storable>: AsyncSequence, Sendable {
-  /// A key-value entry.
-  public typealias Element = Entry<Value>
-
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let prefix: Key
   private let keys: Keys
   private let query: PageQuery
 
-  init(_ cluster: Cluster, below prefix: Key, _ keys: Keys, _ query: PageQuery) {
+  init(_ cluster: ClusterClient, below prefix: Key, _ keys: Keys, _ query: PageQuery) {
     self.cluster = cluster
     self.prefix = prefix
     self.keys = keys
@@ -75,7 +72,7 @@ public struct Entries<Value: Storable>: AsyncSequence, Sendable {
   /// Use this method only for ranges that fit in memory.
   ///
   /// - Returns: The entries in iteration order.
-  /// - Throws: ``ClientError`` if a page can't be read or a value can't be decoded.
+  /// - Throws: ``RoostError`` if a page can't be read or a value can't be decoded.
   public func all() async throws -> [Entry<Value>] {
     var entries: [Entry<Value>] = []
     for try await entry in self { entries.append(entry) }
@@ -84,9 +81,6 @@ public struct Entries<Value: Storable>: AsyncSequence, Sendable {
 
   /// An iterator over the entries in a key range.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// A key-value entry.
-    public typealias Element = Entry<Value>
-
     private var pages: PageReader
     private let prefix: Key
     private var page: [Entry<[UInt8]>] = []
@@ -101,7 +95,7 @@ public struct Entries<Value: Storable>: AsyncSequence, Sendable {
     ///
     /// - Parameter actor: The caller's actor isolation.
     /// - Returns: The next entry, or `nil` at the end of the range.
-    /// - Throws: ``ClientError`` if a page can't be read or the value can't be decoded.
+    /// - Throws: ``RoostError`` if a page can't be read or the value can't be decoded.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Entry<Value>? {

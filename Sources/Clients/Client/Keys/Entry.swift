@@ -18,9 +18,22 @@ public struct Entry<Value: Storable>: Sendable {
   /// The number of times the key has been written, starting at 1 when it is created.
   public let version: UInt64
   /// The ID of the lease or session that the key is attached to, if any.
-  public let lease: UInt64?
+  public let lease: LeaseID?
   /// The full key, including any namespace prefix.
   let path: Key
+}
+
+extension Entry {
+  /// Creates an entry that has been written once, such as for a test double to return.
+  ///
+  /// - Parameters:
+  ///   - key: The key.
+  ///   - value: The value.
+  ///   - revision: The revision of the write.
+  public init(key: Key, value: Value, revision: StoreRevision = 1) {
+    (self.key, path, self.value) = (key, key, value)
+    (created, modified, version, lease) = (revision, revision, 1, nil)
+  }
 }
 
 extension Entry: Equatable where Value: Equatable {}
@@ -34,7 +47,7 @@ extension Entry<[UInt8]> {
     created = StoreRevision(entry.created.rawValue)
     modified = StoreRevision(entry.modified.rawValue)
     version = entry.version
-    lease = entry.lease == 0 ? nil : entry.lease
+    lease = entry.lease == 0 ? nil : LeaseID(entry.lease)
   }
 }
 
@@ -43,7 +56,7 @@ extension Entry where Value == [UInt8] {
   ///
   /// - Parameter type: The type to decode the value as.
   /// - Returns: A copy of the entry with the decoded value.
-  /// - Throws: ``ClientError`` with the code `unreadable` if decoding fails.
+  /// - Throws: ``RoostError`` with the code `unreadable` if decoding fails.
   public func decoded<Other: Storable>(as type: Other.Type) throws -> Entry<Other> {
     try decoded(as: type, below: nil)
   }
@@ -64,17 +77,7 @@ extension Entry where Value == [UInt8] {
         path: path
       )
     } catch {
-      throw ClientError(.unreadable, "cannot decode the value of '\(path)' as \(type): \(error)")
+      throw RoostError(.unreadable, "cannot decode the value of '\(path)' as \(type): \(error)")
     }
   }
-}
-
-/// The possibly stale result of reading a key from one node's local state.
-public struct LocalRead<Value: Storable>: Sendable {
-  /// The entry, or `nil` if the key doesn't exist.
-  public let entry: Entry<Value>?
-  /// The revision of the node's store.
-  public let revision: StoreRevision
-  /// The time since the node was last up to date, or `nil` if it hasn't caught up since starting.
-  public let age: Duration?
 }

@@ -2,6 +2,7 @@ public import RoostValues
 import RoostWire
 
 /// A selection of keys to operate on.
+@nonexhaustive
 public enum Keys: Sendable, Hashable {
   /// A single key.
   case key(Key)
@@ -43,6 +44,7 @@ public enum Keys: Sendable, Hashable {
 }
 
 /// The consistency level of a read.
+@nonexhaustive
 public enum ReadConsistency: Sendable, Hashable {
   /// Reads the latest committed state, confirmed by a quorum.
   case linearizable
@@ -52,9 +54,14 @@ public enum ReadConsistency: Sendable, Hashable {
   case local
   /// Reads the local state of a node that was up to date within the given duration.
   case recent(within: Duration)
+  /// Tries a linearizable read, and falls back to ``recent(within:)`` if there is no leader.
+  ///
+  /// The fallback starts after `timeout`, or after half of the client's timeout if that is less.
+  case preferLinearizable(timeout: Duration = .seconds(1), orWithin: Duration)
 }
 
 /// A policy that determines when a key is deleted automatically.
+@nonexhaustive
 public enum Expiration: Sendable, Hashable {
   /// The key never expires.
   case unbounded
@@ -68,11 +75,11 @@ public enum Expiration: Sendable, Hashable {
   ///
   /// The write is also fenced, so it fails if the grant is no longer held.
   ///
-  /// The client deletes the key before releasing the lock. If the client crashes, the key and the
+  /// The client deletes the key as it releases the lock. If the client crashes, the key and the
   /// lock both expire with its session.
   case grant(Grant)
   /// The key is deleted when the lease with the given ID expires or is revoked.
   ///
-  /// Use ``Admin/grantLease(_:)`` to create a lease.
-  case lease(UInt64)
+  /// Use ``Leases/grant(for:)`` to create a lease.
+  case lease(LeaseID)
 }

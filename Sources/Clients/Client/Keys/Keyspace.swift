@@ -1,7 +1,7 @@
 public import RoostValues
 import RoostWire
 
-/// A scope for key and lock operations, either an entire ``Cluster`` or a ``Namespace``.
+/// A scope for key and lock operations, either an entire ``ClusterClient`` or a ``Namespace``.
 ///
 ///     try await cluster.put("greeting", "hello")
 ///     let mail = cluster.namespace("mail")
@@ -9,37 +9,29 @@ import RoostWire
 ///
 /// Code that accepts a keyspace works the same way with both.
 ///
-/// Each write takes effect at most once. A failed call throws a ``ClientError`` that indicates
+/// Each write takes effect at most once. A failed call throws a ``RoostError`` that indicates
 /// whether it may have taken effect. A canceled call throws `CancellationError` and may also have
 /// taken effect. To shield a write from cancellation, run it in an unstructured task.
 public protocol Keyspace: Sendable {
   /// The cluster that stores the keys.
-  var cluster: Cluster { get }
+  var cluster: ClusterClient { get }
   /// The prefix prepended to every key and lock name.
   var prefix: Key { get }
 }
 
-extension Cluster: Keyspace {
+extension ClusterClient: Keyspace {
   /// This cluster.
-  public var cluster: Cluster { self }
+  public var cluster: ClusterClient { self }
   /// The empty prefix.
   public var prefix: Key { "" }
 }
 
 /// A keyspace whose keys and lock names share a prefix.
-public struct Namespace: Keyspace, Hashable {
+public struct Namespace: Keyspace {
   /// The cluster that stores the keys.
-  public let cluster: Cluster
+  public let cluster: ClusterClient
   /// The prefix prepended to every key and lock name, including its trailing slash.
   public let prefix: Key
-
-  /// Returns whether two namespaces have the same client instance and prefix.
-  public static func == (left: Namespace, right: Namespace) -> Bool {
-    left.cluster === right.cluster && left.prefix == right.prefix
-  }
-
-  /// Hashes the prefix.
-  public func hash(into hasher: inout Hasher) { hasher.combine(prefix) }
 }
 
 extension Keyspace {
@@ -66,7 +58,7 @@ extension Keyspace {
   ///   - expiration: The key's expiration policy.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The new store revision.
-  /// - Throws: ``ClientError`` if the request fails. The code is `fenced` if `grant` is no longer
+  /// - Throws: ``RoostError`` if the request fails. The code is `fenced` if `grant` is no longer
   ///   held.
   @discardableResult
   public func put(
@@ -87,7 +79,7 @@ extension Keyspace {
   ///   - expiration: The key's expiration policy.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: `true` if the key was created, or `false` if it already exists.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func create(
     _ key: Key,
     _ value: some Storable,
@@ -112,7 +104,7 @@ extension Keyspace {
   ///   - entry: A previously read entry that contains the new value.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The updated entry, which you can modify and write again, or `nil` on a conflict.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func replace<Value: Storable>(
     _ entry: Entry<Value>,
@@ -141,7 +133,7 @@ extension Keyspace {
   ///   - key: The key to remove.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: Whether the key existed.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func remove(_ key: Key, under grant: Grant? = nil) async throws -> Bool {
     try await cluster.delete(path(key).bytes, PutOptions(guardedBy: grant)).count > 0
@@ -153,7 +145,7 @@ extension Keyspace {
   ///   - entry: A previously read entry.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: Whether the key was removed.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func remove<Value>(_ entry: Entry<Value>, under grant: Grant? = nil) async throws -> Bool {
     let options = PutOptions(if: .modified(entry.modified), guardedBy: grant)
@@ -168,7 +160,7 @@ extension Keyspace {
   ///   - expiration: The new expiration policy.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: `true` if the key was renewed, or `false` if it doesn't exist.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func renew(
     _ key: Key,
@@ -190,7 +182,7 @@ extension Keyspace {
   ///   - keys: The keys to remove.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The number of keys removed.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func removeAll(_ keys: Keys, under grant: Grant? = nil) async throws -> Int {
     let keys = keys.within(prefix)
@@ -206,14 +198,14 @@ extension Keyspace {
 
   private func encode(_ value: some Storable) throws -> [UInt8] {
     do { return try value.encoded() } catch {
-      throw ClientError(.invalid, "cannot encode value: \(error)")
+      throw RoostError(.invalid, "cannot encode value: \(error)")
     }
   }
 
   /// Runs a conditional write, returning `nil` if the condition fails.
   private func conditionalWrite<Result>(_ write: () async throws -> Result) async throws -> Result?
   {
-    do { return try await write() } catch let error as ClientError {
+    do { return try await write() } catch let error as RoostError {
       guard error.code == .conditionFailed else { throw error }
       return nil
     }
@@ -231,7 +223,7 @@ extension Keyspace {
   ///   - expiration: The expiration policy if the key is created. An existing key keeps its own.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The new value.
-  /// - Throws: ``ClientError`` if the request fails. The code is `notANumber` if the existing value
+  /// - Throws: ``RoostError`` if the request fails. The code is `notANumber` if the existing value
   ///   isn't an integer.
   @discardableResult
   public func add(
@@ -250,7 +242,7 @@ extension Keyspace {
     request.add(amount, to: key, expiration: .kept, under: grant)
     request.otherwise { $0.add(amount, to: key, expiration: expiration, under: grant) }
     guard case .written(let result) = try await perform(request).steps.first else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return Int(result.number ?? 0)
   }
@@ -262,7 +254,7 @@ extension Keyspace {
   ///   - number: The lower bound for the value.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The resulting value.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func raise(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
     let options = PutOptions(expiration: .kept, guardedBy: grant)
@@ -277,7 +269,7 @@ extension Keyspace {
   ///   - number: The upper bound for the value.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The resulting value.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func lower(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
     let options = PutOptions(expiration: .kept, guardedBy: grant)
@@ -292,7 +284,7 @@ extension Keyspace {
   ///   - key: The key to update.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   /// - Returns: The new length of the value, in bytes.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func append(
     _ value: some Storable,
@@ -316,7 +308,7 @@ extension Keyspace {
   ///   - consistency: The consistency level of the read.
   ///   - revision: The revision to read at, or `nil` for the latest.
   /// - Returns: The entry, or `nil` if the key doesn't exist.
-  /// - Throws: ``ClientError`` if the request fails. The code is `unreadable` if the value can't be
+  /// - Throws: ``RoostError`` if the request fails. The code is `unreadable` if the value can't be
   ///   decoded.
   public func get<Value: Storable>(
     _ key: Key,
@@ -326,27 +318,6 @@ extension Keyspace {
   ) async throws -> Entry<Value>? {
     let entry = try await cluster.get(path(key).bytes, consistency, at: revision?.rawValue ?? 0)
     return try entry?.decoded(as: type, below: prefix)
-  }
-
-  /// Reads a key from one node's local state, without requiring a leader.
-  ///
-  /// - Parameters:
-  ///   - key: The key to read.
-  ///   - type: The type to decode values as.
-  ///   - age: The maximum acceptable staleness, or `nil` for no limit.
-  /// - Returns: The entry, along with the revision and staleness of the node's state.
-  /// - Throws: ``ClientError`` if the request fails.
-  public func getLocal<Value: Storable>(
-    _ key: Key,
-    as type: Value.Type = Value.self,
-    within age: Duration? = nil
-  ) async throws -> LocalRead<Value> {
-    let read = try await cluster.observe(path(key).bytes, within: age)
-    return LocalRead(
-      entry: try read.entry?.decoded(as: type, below: prefix),
-      revision: read.revision,
-      age: read.age
-    )
   }
 
   /// Returns the entries in a range, sorted by key and read at a single revision.
@@ -382,7 +353,7 @@ extension Keyspace {
   ///   - keys: The keys to count.
   ///   - consistency: The consistency level of the read.
   /// - Returns: The number of keys.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func count(
     _ keys: Keys = .all,
     consistency: ReadConsistency = .linearizable

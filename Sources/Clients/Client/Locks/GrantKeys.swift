@@ -4,8 +4,8 @@ import Synchronization
 
 /// A registry of the keys that this client wrote with `Expiration.grant`.
 ///
-/// The cluster attaches these keys to the session, so they expire if the client crashes. Before
-/// releasing a grant, the client deletes the grant's keys unless they have been overwritten.
+/// The cluster attaches these keys to the session, so they expire if the client crashes. When
+/// it releases a grant, the client deletes the grant's keys unless they have been overwritten.
 final class GrantKeys: Sendable {
   private struct TrackedKeys {
     /// A map from each key to the revision that wrote it, or to 0 if the revision is unknown.
@@ -70,7 +70,7 @@ final class GrantKeys: Sendable {
 
   /// Ends a failed write, attaching the key to its grant if the write may have been applied.
   func failWrite(_ key: [UInt8], _ expiration: Expiration, error: any Error) {
-    if case .grant(let grant) = expiration, (error as? ClientError)?.mayHaveHappened ?? true {
+    if case .grant(let grant) = expiration, (error as? RoostError)?.mayHaveHappened ?? true {
       grants.withLock { $0[grant.token]?.revisions[key] = 0 }
     }
     endWrite(key, expiration)
@@ -85,10 +85,11 @@ final class GrantKeys: Sendable {
     }
   }
 
-  /// Stops tracking a grant's keys and returns the transactions that delete them.
-  func takeRemovals(of grant: Grant) -> [RoostWire.TransactionOperation] {
-    guard let session = grant.session,
-      let keys = grants.withLock({ $0.removeValue(forKey: grant.token) })
+  func stopTracking(_ grant: Grant) { grants.withLock { $0[grant.token] = nil } }
+
+  /// Returns the operations of each transaction that deletes a grant's keys.
+  func removals(of grant: Grant) -> [[Operation]] {
+    guard let session = grant.session, let keys = grants.withLock({ $0[grant.token] })
     else { return [] }
     var revisions = keys.revisions
     for key in keys.pendingWrites.keys { revisions[key] = 0 }
@@ -106,7 +107,7 @@ final class GrantKeys: Sendable {
       batches[batches.count - 1].append(.transaction(removal))
       byteCount += removalByteCount
     }
-    return batches.map { TransactionOperation(then: $0) }
+    return batches
   }
 
   /// The size limit for one batch of removals.

@@ -26,7 +26,7 @@ extension Keyspace {
     let options = PutOptions(if: .present, expiration: .kept, guardedBy: grant, wantsPrevious: true)
     do {
       return try await cluster.update(path(key).bytes, .append([]), options).previous
-    } catch let error as ClientError where error.code == .conditionFailed {
+    } catch let error as RoostError where error.code == .conditionFailed {
       return nil
     }
   }
@@ -49,7 +49,7 @@ extension Keyspace {
     do {
       _ = try await cluster.update(path(key).bytes, change, PutOptions(expiration: expiration))
       return nil
-    } catch let error as ClientError where error.code == .conditionFailed {
+    } catch let error as RoostError where error.code == .conditionFailed {
       return .microseconds(error.detail)
     }
   }
@@ -59,7 +59,7 @@ extension Keyspace {
     var range = RangeQuery(keys.within(prefix).range)
     range.countOnly = true
     guard case .page(let page) = try await cluster.send(.query(.linearizable, .range(range))) else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return (Int(clamping: page.count), StoreRevision(page.revision.rawValue))
   }

@@ -9,7 +9,7 @@ extension Keyspace {
   /// The session is renewed in the background. If renewal fails, `body` is canceled while one tenth
   /// of the session TTL still remains, so no other client can have acquired the locks yet. If
   /// `body` ignores cancellation, writes fenced by its grant are rejected once the locks are lost.
-  /// Closing the client also cancels `body`.
+  /// Closing the client cancels `body` too, and waits for it. It runs on the caller's actor.
   ///
   /// Tasks that `body` starts queue for other locks like any other task. Roost assumes that `body`
   /// waits for them, and rejects their requests if that would deadlock. Use `Task.detached` for
@@ -19,21 +19,19 @@ extension Keyspace {
   ///   - locks: The locks to acquire atomically.
   ///   - timeout: The maximum time to wait for the locks, or `nil` to wait indefinitely.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the locks.
   /// - Returns: The value returned by `body`.
-  /// - Throws: Any error thrown by `body`, or ``ClientError``. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or ``RoostError``. The code is `lockBusy` if the wait
   ///   timed out, `lockAlreadyHeld` if an enclosing call holds one of the locks, and `deadlock` if
   ///   the wait could never end. If the locks are lost, `lockLost` is thrown after `body` finishes.
   @discardableResult
-  public func withLock<Result: Sendable>(
-    _ locks: Lock...,
+  public func withLock<Result>(
+    _ locks: LockTarget...,
     timeout: Duration? = nil,
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    try await withLock(locks, timeout: timeout, lockDelay: lockDelay, isolation: isolation, body)
+    try await withLock(locks, timeout: timeout, lockDelay: lockDelay, body)
   }
 
   /// Acquires the exclusive lock with the given name, runs a closure, and releases the lock.
@@ -42,25 +40,22 @@ extension Keyspace {
   ///   - name: The lock's name.
   ///   - timeout: The maximum time to wait for the lock, or `nil` to wait indefinitely.
   ///   - lockDelay: The time the lock stays unavailable if the session ends without releasing it.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the lock. It is canceled if the lock is lost.
   /// - Returns: The value returned by `body`.
-  /// - Throws: Any error thrown by `body`, or ``ClientError``. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or ``RoostError``. The code is `lockBusy` if the wait
   ///   timed out, and `lockLost` if the lock was lost.
   @discardableResult
-  public func withLock<Result: Sendable>(
+  public func withLock<Result>(
     _ name: Key,
     timeout: Duration? = nil,
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    let lock = Lock.exclusive(name)
+    let lock = LockTarget.exclusive(name)
     return try await withLock(
       [lock],
       timeout: timeout,
       lockDelay: lockDelay,
-      isolation: isolation,
       body
     )
   }
@@ -71,23 +66,21 @@ extension Keyspace {
   ///   - locks: The locks to acquire atomically.
   ///   - timeout: The maximum time to wait for the locks, or `nil` to wait indefinitely.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the locks. It is canceled if they are lost.
   /// - Returns: The value returned by `body`.
-  /// - Throws: Any error thrown by `body`, or ``ClientError``. The code is `lockBusy` if the wait
+  /// - Throws: Any error thrown by `body`, or ``RoostError``. The code is `lockBusy` if the wait
   ///   timed out, and `lockLost` if the locks were lost.
   @discardableResult
-  public func withLock<Result: Sendable>(
-    _ locks: [Lock],
+  public func withLock<Result>(
+    _ locks: [LockTarget],
     timeout: Duration? = nil,
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
     guard let entry = try await enter(locks, timeout: timeout, lockDelay: lockDelay) else {
-      throw ClientError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
+      throw RoostError(.lockBusy, "timed out after \(timeout ?? .zero) waiting for the lock")
     }
-    return try await run(body, after: entry, isolation: isolation)
+    return try await run(body, after: entry)
   }
 }
 
@@ -101,19 +94,17 @@ extension Keyspace {
   /// - Parameters:
   ///   - locks: The locks to acquire atomically.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the locks.
   /// - Returns: The value returned by `body`, or `nil` if the locks are unavailable.
-  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the request fails, an enclosing
+  /// - Throws: Any error thrown by `body`, or ``RoostError`` if the request fails, an enclosing
   ///   call holds one of the locks, or the locks are lost.
   @discardableResult
-  public func withLockIfFree<Result: Sendable>(
-    _ locks: Lock...,
+  public func withLockIfFree<Result>(
+    _ locks: LockTarget...,
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result? {
-    try await withLockIfFree(locks, lockDelay: lockDelay, isolation: isolation, body)
+    try await withLockIfFree(locks, lockDelay: lockDelay, body)
   }
 
   /// Runs a closure while holding the exclusive lock with the given name, if it is available.
@@ -121,19 +112,17 @@ extension Keyspace {
   /// - Parameters:
   ///   - name: The lock's name.
   ///   - lockDelay: The time the lock stays unavailable if the session ends without releasing it.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the lock.
   /// - Returns: The value returned by `body`, or `nil` if the lock is unavailable.
-  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the request fails, an enclosing
+  /// - Throws: Any error thrown by `body`, or ``RoostError`` if the request fails, an enclosing
   ///   call holds the lock, or the lock is lost.
   @discardableResult
-  public func withLockIfFree<Result: Sendable>(
+  public func withLockIfFree<Result>(
     _ name: Key,
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result? {
-    try await withLockIfFree([.exclusive(name)], lockDelay: lockDelay, isolation: isolation, body)
+    try await withLockIfFree([.exclusive(name)], lockDelay: lockDelay, body)
   }
 
   /// Runs a closure while holding an array of locks, if they are immediately available.
@@ -141,22 +130,20 @@ extension Keyspace {
   /// - Parameters:
   ///   - locks: The locks to acquire atomically.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
-  ///   - isolation: The caller's actor, on which `body` runs.
   ///   - body: The closure to run while holding the locks.
   /// - Returns: The value returned by `body`, or `nil` if the locks are unavailable.
-  /// - Throws: Any error thrown by `body`, or ``ClientError`` if the request fails, an enclosing
+  /// - Throws: Any error thrown by `body`, or ``RoostError`` if the request fails, an enclosing
   ///   call holds one of the locks, or the locks are lost.
   @discardableResult
-  public func withLockIfFree<Result: Sendable>(
-    _ locks: [Lock],
+  public func withLockIfFree<Result>(
+    _ locks: [LockTarget],
     lockDelay: Duration = .zero,
-    isolation: isolated (any Actor)? = #isolation,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result? {
     guard let entry = try await enter(locks, timeout: .zero, lockDelay: lockDelay) else {
       return nil
     }
-    return try await run(body, after: entry, isolation: isolation)
+    return try await run(body, after: entry)
   }
 }
 
@@ -164,21 +151,21 @@ extension Keyspace {
 
 /// The way in which a scoped call obtained its locks.
 private enum CriticalSectionEntry {
-  case acquired(LockScope.Holding)
+  case acquired(Grant, [Acquire.Target])
   case reentered(Grant)
 }
 
 extension Keyspace {
   /// Acquires the locks that can't be reentered, or returns `nil` if the wait times out.
   private func enter(
-    _ locks: [Lock],
+    _ locks: [LockTarget],
     timeout: Duration?,
     lockDelay: Duration
   ) async throws -> CriticalSectionEntry? {
     var missing: [Acquire.Target] = []
     var ownedGrants: [Grant] = []
     for (lock, target) in zip(locks, try targets(of: locks)) {
-      if lock.isReentrant, let grant = LockScope.ownedGrant(for: target, of: cluster) {
+      if lock.isReentrant, let grant = GuardedClosure.ownedGrant(for: target, of: cluster) {
         ownedGrants.append(grant)
       } else {
         missing.append(target)
@@ -186,7 +173,7 @@ extension Keyspace {
     }
     for grant in ownedGrants {
       if let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) {
-        throw ClientError.lockLost(LockLoss(loss))
+        throw RoostError.lockLost(LockLoss(loss))
       }
     }
     guard !missing.isEmpty else { return ownedGrants.first.map { .reentered($0) } }
@@ -194,7 +181,7 @@ extension Keyspace {
       let grant: Grant?
       do {
         grant = try await acquire(targets: missing, timeout: timeout, lockDelay: lockDelay)
-      } catch let error as ClientError where error.code == .sessionEnded && timeout == nil {
+      } catch let error as RoostError where error.code == .sessionEnded && timeout == nil {
         // The expired session holds nothing, so queue again in a new one.
         try Task.checkCancellation()
         continue
@@ -202,68 +189,55 @@ extension Keyspace {
       guard let grant else { return nil }
       // A client that was suspended while it waited can receive a grant that has already expired.
       guard let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) else {
-        return .acquired(LockScope.Holding(engine: cluster.engine, grant: grant, targets: missing))
+        return .acquired(grant, missing)
       }
       // The client retries a failed release in the background.
       _ = try? await release(grant)
-      guard await !cluster.engine.isClosing else { throw ClientError.closed }
-      guard timeout == nil else { throw ClientError.lockLost(LockLoss(loss)) }
+      guard timeout == nil else { throw RoostError.lockLost(LockLoss(loss)) }
       try Task.checkCancellation()
     }
   }
 
-  private func run<Result: Sendable>(
+  private func run<Result>(
     _ body: (Grant) async throws -> Result,
-    after entry: CriticalSectionEntry,
-    isolation: isolated (any Actor)?
+    after entry: CriticalSectionEntry
   ) async throws -> Result {
     switch entry {
-    case .acquired(let holding): try await run(body, holding: holding, isolation: isolation)
     // The enclosing call cancels this task if the grant is lost, and releases it.
-    case .reentered(let grant): try await body(grant)
+    case .reentered(let grant): return try await body(grant)
+    case .acquired(let grant, let targets):
+      cluster.beginCleanup()
+      defer { cluster.endCleanup() }
+      let closure = GuardedClosure(on: [cluster], holding: (grant, targets))
+      let (result, interruption) = await closure.run(
+        { try await body(grant) },
+        until: lossMonitor(of: grant)
+      )
+      // Ignore release errors. The work is complete, and the client retries in the background.
+      let wasHeld = (try? await release(grant)) ?? true
+      if let interruption { throw interruption }
+      // If the lock was lost without a notification, `body` may have run without mutual exclusion.
+      guard wasHeld else { throw RoostError.lockLost(.sessionEnded) }
+      return try result.get()
     }
-  }
-
-  private func run<Result: Sendable>(
-    _ body: (Grant) async throws -> Result,
-    holding: LockScope.Holding,
-    isolation: isolated (any Actor)?
-  ) async throws -> Result {
-    let grant = holding.grant
-    let (result, loss) = await guarding(holding, isolation: isolation) { try await body(grant) }
-    // Ignore release errors. The work is complete, and the client retries in the background.
-    let wasHeld = (try? await release(grant)) ?? true
-    if let loss { throw ClientError.lockLost(loss) }
-    // If the lock was lost without a notification, `body` may have run without mutual exclusion.
-    guard wasHeld else { throw ClientError.lockLost(.sessionEnded) }
-    return try result.get()
   }
 
   /// Runs `body` and cancels it if `grant` is lost, but leaves releasing the grant to the caller.
   ///
   /// The closure doesn't start if the grant has already been lost.
-  package func runHolding<Value: Sendable>(
+  package func runHolding<Value>(
     _ grant: Grant,
-    isolation: isolated (any Actor)?,
+    drainTimeout: Duration = .zero,
     _ body: () async throws -> Value
-  ) async -> GuardedResult<Value, LockLoss> {
+  ) async -> GuardedClosure.Outcome<Value> {
     if let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) {
-      return (.failure(CancellationError()), LockLoss(loss))
+      return (.failure(CancellationError()), RoostError.lockLost(LockLoss(loss)))
     }
-    let holding = LockScope.Holding(engine: cluster.engine, grant: grant, targets: [])
-    return await guarding(holding, isolation: isolation, body)
+    let closure = GuardedClosure(on: [cluster], holding: (grant, []), drainTimeout: drainTimeout)
+    return await closure.run(body, until: lossMonitor(of: grant))
   }
 
-  private func guarding<Value: Sendable>(
-    _ holding: LockScope.Holding,
-    isolation: isolated (any Actor)?,
-    _ body: () async throws -> Value
-  ) async -> GuardedResult<Value, LockLoss> {
-    let (engine, token) = (holding.engine, holding.grant.token.rawValue)
-    return await runGuarded(in: LockScope(adding: holding), isolation: isolation, body) {
-      () -> LockLoss? in
-      if let loss = await engine.waitForLoss(of: token) { return LockLoss(loss) }
-      return await engine.isClosing && !Task.isCancelled ? .sessionEnded : nil
-    }
+  private func lossMonitor(of grant: Grant) -> @Sendable () async -> (any Error)? {
+    { await loss(of: grant).map { RoostError.lockLost($0) } }
   }
 }

@@ -12,7 +12,7 @@ import RoostWire
 /// enclosing `withLock` call on the same task and client holds the lock, either in the same mode or
 /// exclusively. Its closure receives the enclosing grant, which stays held until the enclosing call
 /// returns. Child tasks don't inherit reentrancy, because they would run in parallel.
-public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
+public struct LockTarget: Sendable, Hashable, ExpressibleByStringInterpolation {
   enum Mode: Sendable, Hashable {
     case exclusive
     case shared
@@ -30,8 +30,8 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   ///   - name: The lock's name.
   ///   - reentrant: Whether a task that already holds the lock can enter it again.
   /// - Returns: A lock that only one owner can hold at a time.
-  public static func exclusive(_ name: Key, reentrant: Bool = false) -> Lock {
-    Lock(name: name, mode: .exclusive, isReentrant: reentrant)
+  public static func exclusive(_ name: Key, reentrant: Bool = false) -> LockTarget {
+    LockTarget(name: name, mode: .exclusive, isReentrant: reentrant)
   }
 
   /// Creates a shared lock.
@@ -41,8 +41,8 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   ///   - reentrant: Whether a task that already holds the lock can enter it again, even if a writer
   ///     is waiting.
   /// - Returns: A lock that can be held concurrently with other shared holders.
-  public static func shared(_ name: Key, reentrant: Bool = false) -> Lock {
-    Lock(name: name, mode: .shared, isReentrant: reentrant)
+  public static func shared(_ name: Key, reentrant: Bool = false) -> LockTarget {
+    LockTarget(name: name, mode: .shared, isReentrant: reentrant)
   }
 
   /// Creates a lock that acts as a counting semaphore.
@@ -52,8 +52,8 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
   ///   - total: The total number of permits. All concurrent users must specify the same total.
   ///   - name: The lock's name.
   /// - Returns: A lock that requests `count` permits.
-  public static func permits(_ count: Int = 1, of total: Int, _ name: Key) -> Lock {
-    Lock(name: name, mode: .permits(count, of: total), isReentrant: false)
+  public static func permits(_ count: Int = 1, of total: Int, _ name: Key) -> LockTarget {
+    LockTarget(name: name, mode: .permits(count, of: total), isReentrant: false)
   }
 
   /// Creates an exclusive lock from a string literal.
@@ -70,17 +70,17 @@ public struct Lock: Sendable, Hashable, ExpressibleByStringInterpolation {
     self.isReentrant = isReentrant
   }
 
-  fileprivate func target(below prefix: Key) throws(ClientError) -> Acquire.Target {
+  fileprivate func target(below prefix: Key) throws(RoostError) -> Acquire.Target {
     let name = prefix.bytes + name.bytes
     guard !self.name.bytes.isEmpty, name.count <= CommandLimits.lockNameByteCount else {
-      throw ClientError(.invalid, "lock name must be 1 to \(CommandLimits.lockNameByteCount) bytes")
+      throw RoostError(.invalid, "lock name must be 1 to \(CommandLimits.lockNameByteCount) bytes")
     }
     switch mode {
     case .exclusive: return Acquire.Target(name)
     case .shared: return Acquire.Target(name, .shared)
     case .permits(let count, let total):
       guard count > 0, count <= total, total < 1 << 32 else {
-        throw ClientError(.invalid, "invalid permit count: cannot acquire \(count) of \(total)")
+        throw RoostError(.invalid, "invalid permit count: cannot acquire \(count) of \(total)")
       }
       return Acquire.Target(name, .permits(UInt32(count), of: UInt32(total)))
     }
@@ -122,6 +122,7 @@ public struct Grant: Sendable, Hashable {
 }
 
 /// The reason a lock was lost or can no longer be assumed to be held.
+@nonexhaustive
 public enum LockLoss: Sendable, Hashable {
   /// An operator force-released the lock.
   case forced
@@ -144,11 +145,11 @@ extension Keyspace {
   ///   - locks: The locks to acquire.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
   /// - Returns: A grant that is renewed with the session until it is released.
-  /// - Throws: ``ClientError`` if the request fails. The client then cancels the request, or
+  /// - Throws: ``RoostError`` if the request fails. The client then cancels the request, or
   ///   releases the locks, as soon as the cluster is reachable.
-  public func acquire(_ locks: Lock..., lockDelay: Duration = .zero) async throws -> Grant {
+  public func acquire(_ locks: LockTarget..., lockDelay: Duration = .zero) async throws -> Grant {
     guard let grant = try await acquire(locks, timeout: nil, lockDelay: lockDelay) else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return grant
   }
@@ -160,9 +161,9 @@ extension Keyspace {
   ///   - timeout: The maximum time to wait. Pass `.zero` to try without waiting.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
   /// - Returns: The grant, or `nil` if the locks didn't become available in time.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func acquire(
-    _ locks: Lock...,
+    _ locks: LockTarget...,
     timeout: Duration,
     lockDelay: Duration = .zero
   ) async throws -> Grant? {
@@ -176,14 +177,14 @@ extension Keyspace {
   ///   - timeout: The maximum time to wait, or `nil` to wait indefinitely.
   ///   - lockDelay: The time the locks stay unavailable if the session ends without releasing them.
   /// - Returns: The grant, or `nil` if the locks didn't become available in time.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public func acquire(
-    _ locks: [Lock],
+    _ locks: [LockTarget],
     timeout: Duration?,
     lockDelay: Duration = .zero
   ) async throws -> Grant? {
     if let lock = locks.first(where: \.isReentrant) {
-      throw ClientError(.invalid, "cannot acquire reentrant lock '\(lock.name)'; use withLock")
+      throw RoostError(.invalid, "cannot acquire reentrant lock '\(lock.name)'; use withLock")
     }
     return try await acquire(
       targets: try targets(of: locks),
@@ -193,13 +194,13 @@ extension Keyspace {
   }
 
   /// Validates a request's locks and returns their full names and modes.
-  func targets(of locks: [Lock]) throws -> [Acquire.Target] {
+  func targets(of locks: [LockTarget]) throws -> [Acquire.Target] {
     guard cluster.configuration.sessionLifetime != nil else {
-      throw ClientError(.invalid, "locks require a session; set sessionLifetime")
+      throw RoostError(.invalid, "locks require a session; set sessionLifetime")
     }
     guard !locks.isEmpty, locks.count <= CommandLimits.maxLocksPerAcquire else {
       let message = "expected 1 to \(CommandLimits.maxLocksPerAcquire) locks, got \(locks.count)"
-      throw ClientError(.invalid, message)
+      throw RoostError(.invalid, message)
     }
     return try locks.map { try $0.target(below: prefix) }
   }
@@ -211,45 +212,48 @@ extension Keyspace {
   ) async throws -> Grant? {
     guard lockDelay.wholeMilliseconds <= CommandLimits.maxLockDelay else {
       let limit = CommandLimits.maxLockDelay / 1000
-      throw ClientError(.invalid, "lock delay must be at most \(limit) seconds")
+      throw RoostError(.invalid, "lock delay must be at most \(limit) seconds")
     }
     let acquire = Acquire(
       targets,
       owner: cluster.makeLockOwner(),
-      parent: LockScope.parentToken(for: cluster),
+      parent: GuardedClosure.parentToken(for: cluster),
       wait: timeout.map(\.wholeMilliseconds) ?? .max,
       delay: lockDelay.wholeMilliseconds
     )
     let callTimeout = timeout.map { max($0, .zero) + cluster.configuration.timeout }
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
-      guard let token = reply.grantedToken else { throw ClientError.unexpectedReply }
+      guard let token = reply.grantedToken else { throw RoostError.unexpectedReply }
       // The session may have ended since the reply arrived. Recording the wrong session ID is
       // harmless in that case, because the grant is already invalid.
       let session = await cluster.session()
       var names = targets.map { Key(bytes: $0.name) }
       if case .lock(.claimed(_, let key)) = reply { names = [Key(bytes: key)] }
       return Grant(locks: names, token: FencingToken(token), session: session)
-    } catch let error as ClientError where error.code == .lockBusy {
+    } catch let error as RoostError where error.code == .lockBusy {
       return nil
     }
   }
 
   /// Releases a grant and deletes the keys that expire with it.
   ///
-  /// This method ignores task cancellation because other clients may be waiting for the lock. If
-  /// the request times out, the client keeps retrying in the background. Keys that the client
-  /// can't delete, for example because it lost its write permission, expire with its session.
+  /// If the call times out or its task is canceled, the release continues in the background,
+  /// because other clients may be waiting for the lock. If the client has lost the permission to
+  /// delete the grant's keys, it releases the lock and keeps trying until its session ends.
   ///
   /// - Parameter grant: The grant to release.
   /// - Returns: Whether the grant was still held.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func release(_ grant: Grant) async throws -> Bool {
     let cluster = cluster
-    let result = await Task { try await cluster.releaseGrant(grant) }.result
-    await cluster.engine.didRelease(grant.token.rawValue)
-    return try result.get()
+    let removals = cluster.grantKeys.removals(of: grant)
+    // Only the removals have no deadline of their own.
+    let timeout = removals.isEmpty ? nil : cluster.configuration.timeout
+    return try await withoutCancellation(timeout: timeout) {
+      try await cluster.release(grant, after: removals)
+    }
   }
 
   /// Returns the time until which a grant is known to be valid, or `nil` if it isn't held.
@@ -269,49 +273,83 @@ extension Keyspace {
   }
 }
 
-extension Cluster {
+extension ClusterClient {
   /// Cleans up after a grant that a transaction has released.
   func didUnlock(_ grant: Grant) async {
     await engine.didRelease(grant.token.rawValue)
-    await removeKeys(of: grant)
+    guard !grantKeys.removals(of: grant).isEmpty else { return grantKeys.stopTracking(grant) }
+    // The transaction has committed, and the removals continue in the background.
+    try? await withoutCancellation(timeout: clock.now.duration(to: callDeadline)) {
+      await self.removeKeys(of: grant)
+    }
   }
 
-  private func removeKeys(of grant: Grant) async {
-    for removal in grantKeys.takeRemovals(of: grant) {
-      do { try await remove(removal) } catch {
-        // The keys must still be deleted, but retry in the background to avoid delaying the
-        // release.
-        Task { await retryRemoval(removal, of: grant) }
+  fileprivate func release(_ grant: Grant, after removals: [[Operation]]) async throws -> Bool {
+    // Releasing in the same transaction fences out an abandoned write that arrives late.
+    let unlock = TransactionOperation(
+      compares: [Compare(.lockHeld(grant.fence))],
+      then: [.unlock(grant.fence)]
+    )
+    var didRemove = true
+    for removal in removals.dropLast() where await remove(removal, of: grant) == nil {
+      didRemove = false
+    }
+    var lastReply: Reply?
+    if let last = removals.last {
+      lastReply = await remove(last + [.transaction(unlock)], of: grant)
+      if lastReply == nil { didRemove = false }
+    }
+    if didRemove { grantKeys.stopTracking(grant) } else { removeKeysLater(of: grant) }
+    var result = Result<Bool, any Error>.success(false)
+    if case .transaction(let reply)? = lastReply, reply.succeeded {
+      result = .success(true)
+    } else {
+      do {
+        _ = try await run(.release(Release(token: grant.token.rawValue)))
+        result = .success(true)
+      } catch {
+        if (error as? RoostError)?.code != .lockNotHeld { result = .failure(error) }
       }
     }
+    await engine.didRelease(grant.token.rawValue)
+    return try result.get()
   }
 
-  fileprivate func releaseGrant(_ grant: Grant) async throws -> Bool {
-    await removeKeys(of: grant)
-    do {
-      _ = try await run(.release(Release(token: grant.token.rawValue)))
-      return true
-    } catch let error as ClientError where error.code == .lockNotHeld {
-      return false
+  /// Deletes the keys of a released grant, except those that the client has written again.
+  private func removeKeys(of grant: Grant, failureCount: Int = 0) async {
+    for removal in grantKeys.removals(of: grant) where await remove(removal, of: grant) == nil {
+      guard !isClosing, await session() == grant.session else { break }
+      return removeKeysLater(of: grant, failureCount: failureCount + 1)
+    }
+    grantKeys.stopTracking(grant)
+  }
+
+  private func removeKeysLater(of grant: Grant, failureCount: Int = 1) {
+    Task { [weak self, clock] in
+      try await clock.sleep(for: .milliseconds(250 << min(failureCount, 6)))
+      await self?.removeKeys(of: grant, failureCount: failureCount)
     }
   }
 
-  private func remove(_ removal: RoostWire.TransactionOperation) async throws {
-    _ = try await run(.operation(.transaction(removal)))
-  }
-
-  /// Retries deleting a grant's keys until the deletion succeeds or fails permanently.
+  /// Deletes a grant's keys, and returns the last operation's result or `nil` if it is rejected.
   ///
   /// When the session ends, the cluster deletes the remaining keys itself.
-  private func retryRemoval(_ removal: RoostWire.TransactionOperation, of grant: Grant) async {
-    var backoff = Duration.milliseconds(200)
-    while await session() == grant.session, await !engine.isClosing {
-      do { return try await remove(removal) } catch {
-        guard (error as? ClientError)?.isTransient == true else { return }
-        try? await clock.sleep(for: backoff)
-        backoff = min(backoff * 2, .seconds(2))
+  private func remove(_ operations: [Operation], of grant: Grant) async -> Reply? {
+    let command = Command.operation(.transaction(TransactionOperation(then: operations)))
+    while await session() == grant.session {
+      do {
+        guard case .transaction(let reply) = try await send(.command(command), within: nil) else {
+          break
+        }
+        return reply.results.last
+      } catch {
+        guard let error = error as? RoostError, error.code != .closed else { break }
+        report(error, during: "cleanup")
+        guard error.isTransient else { break }
+        try? await clock.sleep(for: .milliseconds(500))
       }
     }
+    return nil
   }
 }
 

@@ -2,13 +2,13 @@ import RoostBase
 import RoostClientCore
 package import RoostWire
 
-extension Cluster {
+extension ClusterClient {
   /// Runs a wire-level transaction, for recipes that build protocol operations directly.
   package func transact(
     _ transaction: RoostWire.TransactionOperation
   ) async throws -> TransactionReply {
     guard case .transaction(let reply) = try await run(.operation(.transaction(transaction))) else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return reply
   }
@@ -23,9 +23,9 @@ extension Cluster {
     guard transaction.isReadOnly, !isEmpty else { return try await transact(transaction) }
     do {
       let reply = try await send(.query(.linearizable, .transaction(transaction)))
-      guard case .transaction(let result) = reply else { throw ClientError.unexpectedReply }
+      guard case .transaction(let result) = reply else { throw RoostError.unexpectedReply }
       return result
-    } catch let error as ClientError where error.number == ErrorCode.tooManyOperations.rawValue {
+    } catch let error as RoostError where error.number == ErrorCode.tooManyOperations.rawValue {
       // A command can visit more keys, because it runs over several turns.
       return try await transact(transaction)
     }
@@ -38,11 +38,11 @@ extension Cluster {
   ) async throws -> TransactionReply {
     do {
       return try await complete(transaction, reply, superseded: reply.superseded)
-    } catch let error as ClientError where Reply.transaction(reply).hasEffect {
-      throw ClientError(
+    } catch let error as RoostError where Reply.transaction(reply).hasEffect {
+      throw RoostError(
         error.code,
         "the write was applied at revision \(reply.revision), but reading its results failed: "
-          + error.description,
+          + error.summary,
         mayHaveHappened: true,
         number: error.number,
         detail: error.detail,
@@ -64,13 +64,13 @@ extension Cluster {
         results[index] = .transaction(try await complete(nested, result, superseded: superseded))
       case (_, .deferred(let deferred)):
         guard var reader = DeferredReader(operation, deferred, superseded: superseded) else {
-          throw ClientError.unexpectedReply
+          throw RoostError.unexpectedReply
         }
         var entries: [KeyValue] = []
         while let query = reader.nextQuery {
           // The node may not have applied the transaction yet, so the read must be linearizable.
           guard case .page(let page) = try await send(.query(.linearizable, .range(query))) else {
-            throw ClientError.unexpectedReply
+            throw RoostError.unexpectedReply
           }
           entries += reader.advance(past: page)
         }

@@ -3,36 +3,35 @@ import RoostClientCore
 public import RoostValues
 import RoostWire
 
-/// An optimistic transaction, used with ``Keyspace/atomically(_:)``.
+/// An optimistic transaction, used with ``Keyspace/atomically(timeout:_:)``.
 ///
 /// Reads see a snapshot of the store at one revision, plus the transaction's own writes. Writes are
 /// buffered until the closure returns, and commit only if nothing the transaction read has changed.
 public struct Transaction: Sendable {
-  /// A buffered write to one key.
-  private enum PendingWrite {
-    case value([UInt8])
-    case removed
-    /// An increment to apply to the stored value.
-    case added(Int)
+  /// The buffered writes to one key.
+  private struct PendingWrite {
+    /// Whether `value` replaces the stored value.
+    var isReplaced = false
+    var value: [UInt8]?
+    /// The amounts that are then added, in order.
+    var additions: [Int] = []
   }
 
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let prefix: Key
+  private let deadline: ClientClock.Instant
   /// The snapshot revision, or `nil` before the first read.
   private var revision: UInt64?
   /// The entries read so far, with `nil` for keys that didn't exist.
   private var readSet: [Key: Entry<[UInt8]>?] = [:]
   private var pendingWrites: [Key: PendingWrite] = [:]
   private(set) var request = TransactionRequest()
-  /// The progress of `first(_:as:)` in each range, so that it skips a written key only once.
-  private var searches: [Keys: (start: Key, skippedCount: Int)] = [:]
-  /// The check that protects the latest result of `first(_:as:)` in each range.
-  private(set) var searchChecks: [Keys: TransactionRequest.Check] = [:]
   private(set) var grants: [Grant] = []
   /// The first encoding error, which is thrown instead of committing.
   private(set) var encodingError: (any Error)?
 
-  init(_ cluster: Cluster, below prefix: Key) {
+  init(_ cluster: ClusterClient, below prefix: Key, until deadline: ClientClock.Instant) {
+    self.deadline = deadline
     self.cluster = cluster
     self.prefix = prefix
   }
@@ -47,7 +46,7 @@ public struct Transaction: Sendable {
   ///   - key: The key to read.
   ///   - type: The type to decode values as.
   /// - Returns: The value, or `nil` if the key doesn't exist.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public mutating func get<Value: Storable>(
     _ key: Key,
     as type: Value.Type = Value.self
@@ -59,19 +58,24 @@ public struct Transaction: Sendable {
   private func decode<Value: Storable>(_ bytes: [UInt8], of key: Key) throws -> Value {
     do { return try Value(decoding: bytes) } catch {
       let message = "cannot decode the value of '\(path(key))' as \(Value.self): \(error)"
-      throw ClientError(.unreadable, message)
+      throw RoostError(.unreadable, message)
     }
   }
 
   private mutating func bytes(of key: Key) async throws -> [UInt8]? {
-    switch pendingWrites[key] {
-    case .value(let bytes): return bytes
-    case .removed: return nil
-    case .added(let amount):
-      let oldValue: Int = try await storedValue(key).map { try decode($0, of: key) } ?? 0
-      return try (oldValue + amount).encoded()
-    case nil: return try await storedValue(key)
+    let write = pendingWrites[key] ?? PendingWrite()
+    let base = write.isReplaced ? write.value : try await storedValue(key)
+    guard !write.additions.isEmpty else { return base }
+    // Fail as the commit would.
+    guard var number = Int64(decimal: base ?? Array("0".utf8)) else {
+      throw RoostError(Failure(.notANumber))
     }
+    for amount in write.additions {
+      let (sum, overflow) = number.addingReportingOverflow(Int64(amount))
+      guard !overflow else { throw RoostError(Failure(.numberOverflow)) }
+      number = sum
+    }
+    return Array(String(number).utf8)
   }
 
   /// Returns a key's value in the snapshot and adds the key to the read set.
@@ -84,16 +88,11 @@ public struct Transaction: Sendable {
     return entry?.value
   }
 
-  private mutating func page(
-    _ keys: Keys,
-    limit: Int,
-    reversed: Bool = false
-  ) async throws -> KeyPage {
+  private mutating func page(_ keys: Keys, limit: Int) async throws -> KeyPage {
     var query = PageQuery()
     query.revision = revision ?? 0
     query.limit = limit
-    query.isReverse = reversed
-    let page = try await cluster.page(keys, query)
+    let page = try await cluster.withDeadline(deadline) { try await cluster.page(keys, query) }
     revision = page.revision.rawValue
     return page
   }
@@ -111,7 +110,7 @@ public struct Transaction: Sendable {
   ///   - keys: The keys to read.
   ///   - type: The type to decode values as.
   /// - Returns: The key-value pairs, sorted by key.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public mutating func entries<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self
@@ -142,53 +141,21 @@ public struct Transaction: Sendable {
     return try values.sorted { $0.key < $1.key }.map { ($0.key, try decode($0.value, of: $0.key)) }
   }
 
-  /// Reads the first key in a range, skipping keys that this transaction has written or removed.
-  ///
-  /// The transaction is retried if another writer changes that key or inserts an earlier one.
-  ///
-  /// - Parameters:
-  ///   - keys: The range to search.
-  ///   - type: The type to decode values as.
-  /// - Returns: The first key and its value, or `nil` if there is none.
-  /// - Throws: ``ClientError`` if the request fails.
-  public mutating func first<Value: Storable>(
-    _ keys: Keys = .all,
-    as type: Value.Type = Value.self
-  ) async throws -> (key: Key, value: Value)? {
-    let range = keys.within(prefix).range
-    let end = range.end.map { Key(bytes: $0) }
-    var search = searches[keys] ?? (Key(bytes: range.start), 0)
-    defer { searches[keys] = search }
-    while true {
-      let page = try await page(.range(from: search.start, to: end), limit: 1)
-      guard let entry = page.values.first else {
-        searchChecks[keys] = .count(keys, .equal, search.skippedCount)
-        return nil
-      }
-      let key = entry.path.dropping(prefix) ?? entry.path
-      recordRead(key, entry)
-      if pendingWrites[key] == nil {
-        let start = Key(bytes: range.start).dropping(prefix) ?? ""
-        searchChecks[keys] = .count(.range(from: start, to: key), .equal, search.skippedCount)
-        return (key, try decode(entry.value, of: key))
-      }
-      search = (Key(bytes: entry.path.bytes + [0]), search.skippedCount + 1)
-    }
-  }
-
   /// Counts the keys in a range.
   ///
   /// The transaction is retried if another writer changes the count before it commits.
   ///
   /// - Parameter keys: The keys to count.
   /// - Returns: The number of keys, taking this transaction's writes into account.
-  /// - Throws: ``ClientError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails.
   public mutating func count(_ keys: Keys = .all) async throws -> Int {
     var range = RangeQuery(keys.within(prefix).range)
     range.countOnly = true
     range.revision = Revision(revision ?? 0)
-    let reply = try await cluster.send(.query(.linearizable, .range(range)))
-    guard case .page(let page) = reply else { throw ClientError.unexpectedReply }
+    let reply = try await cluster.withDeadline(deadline) {
+      try await cluster.read(.range(range), .linearizable)
+    }
+    guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
     revision = page.revision.rawValue
     var count = Int(clamping: page.count)
     request.require(.count(keys, .equal, count))
@@ -211,10 +178,10 @@ public struct Transaction: Sendable {
   public mutating func put(_ key: Key, _ value: some Storable, expiration: Expiration = .unbounded)
   {
     do {
-      pendingWrites[key] = .value(try value.encoded())
+      pendingWrites[key] = PendingWrite(isReplaced: true, value: try value.encoded())
       request.put(key, value, expiration: expiration)
     } catch {
-      encodingError = encodingError ?? ClientError(.invalid, "cannot encode value: \(error)")
+      encodingError = encodingError ?? RoostError(.invalid, "cannot encode value: \(error)")
     }
   }
 
@@ -222,7 +189,7 @@ public struct Transaction: Sendable {
   ///
   /// - Parameter key: The key to remove.
   public mutating func remove(_ key: Key) {
-    pendingWrites[key] = .removed
+    pendingWrites[key] = PendingWrite(isReplaced: true)
     request.remove(key)
   }
 
@@ -234,14 +201,7 @@ public struct Transaction: Sendable {
   ///   - amount: The amount to add, which may be negative.
   ///   - key: The key to update.
   public mutating func add(_ amount: Int, to key: Key) {
-    switch pendingWrites[key] {
-    case .added(let pendingAmount): pendingWrites[key] = .added(pendingAmount + amount)
-    case .removed: pendingWrites[key] = .value(Array("\(amount)".utf8))
-    case .value(let bytes):
-      let sum = Int(String(decoding: bytes, as: UTF8.self)).map { $0 + amount }
-      if let sum { pendingWrites[key] = .value(Array("\(sum)".utf8)) }
-    case nil: pendingWrites[key] = .added(amount)
-    }
+    pendingWrites[key, default: PendingWrite()].additions.append(amount)
     request.add(amount, to: key)
   }
 
@@ -250,7 +210,7 @@ public struct Transaction: Sendable {
 
   /// Requires a grant to be held when the transaction commits.
   ///
-  /// Otherwise, ``Keyspace/atomically(_:)`` throws a ``ClientError`` with the code `fenced`.
+  /// Otherwise, ``Keyspace/atomically(timeout:_:)`` throws a ``RoostError`` with the code `fenced`.
   ///
   /// - Parameter grant: The grant that fences the transaction.
   public mutating func requireHeld(_ grant: Grant) { grants.append(grant) }
@@ -273,25 +233,35 @@ extension Keyspace {
   /// A transaction that writes can read 10,000 keys and make 10,000 writes. Reading a range counts
   /// as two reads. A larger transaction fails with the code `tooLarge` and has no effect.
   ///
-  /// - Parameter body: The closure to run, on the caller's actor.
+  /// - Parameters:
+  ///   - timeout: The time limit for all attempts together, or `nil` for the client's timeout.
+  ///   - body: The closure to run, on the caller's actor.
   /// - Returns: The value returned by the attempt that committed.
-  /// - Throws: ``ClientError`` if the commit fails, or any error thrown by `body`, in which case
-  ///   nothing is written.
+  /// - Throws: ``RoostError`` if the commit fails or the time runs out, or any error thrown by
+  ///   `body`, in which case nothing is written.
   public func atomically<Result>(
+    timeout: Duration? = nil,
     _ body: (inout Transaction) async throws -> Result
   ) async throws -> Result {
+    let deadline = timeout.map { clock.now.advanced(by: $0) } ?? cluster.callDeadline
     var attempt = 0
-    while true {
-      var transaction = Transaction(cluster, below: prefix)
+    repeat {
+      var transaction = Transaction(cluster, below: prefix, until: deadline)
       let result = try await body(&transaction)
       if let encodingError = transaction.encodingError { throw encodingError }
-      if try await commit(transaction) { return result }
+      if try await cluster.withDeadline(deadline, { try await commit(transaction) }) {
+        return result
+      }
       attempt += 1
       // Back off exponentially with jitter so that conflicting transactions don't retry in
       // lockstep.
-      let backoffSlots = UInt64.random(in: 0...(1 << UInt64(min(attempt, 8))))
-      try await clock.sleep(for: .microseconds(Int64(backoffSlots) * 250))
-    }
+      let backoff = Duration.microseconds(250) * Int.random(in: 0...(1 << min(attempt, 8)))
+      try await clock.sleep(until: min(clock.now.advanced(by: backoff), deadline))
+    } while clock.now < deadline
+    throw RoostError(
+      .timedOut,
+      "transaction timed out after \(attempt) conflicts with other writes"
+    )
   }
 
   /// Commits a transaction, returning `false` on a conflict.
@@ -300,13 +270,11 @@ extension Keyspace {
     guard transaction.request.hasOperations || !transaction.grants.isEmpty else { return true }
     var request = TransactionRequest()
     for grant in transaction.grants { request.require(.held(grant)) }
-    var body = transaction.request
-    for check in transaction.searchChecks.values { body.require(check) }
-    request.perform(body)
+    request.perform(transaction.request)
     let result = try await perform(request)
-    guard result.succeeded else { throw ClientError.fenced }
+    guard result.succeeded else { throw RoostError.fenced }
     guard case .transaction(let inner) = result.steps.first else {
-      throw ClientError.unexpectedReply
+      throw RoostError.unexpectedReply
     }
     return inner.succeeded
   }

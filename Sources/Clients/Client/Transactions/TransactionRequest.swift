@@ -3,8 +3,20 @@ public import RoostValues
 import RoostWire
 
 /// A comparison operator for a transaction check, with the stored value as its left operand.
+@nonexhaustive
 public enum Relation: Sendable, Hashable {
-  case equal, notEqual, less, lessOrEqual, greater, greaterOrEqual
+  /// The operator `==`.
+  case equal
+  /// The operator `!=`.
+  case notEqual
+  /// The operator `<`.
+  case less
+  /// The operator `<=`.
+  case lessOrEqual
+  /// The operator `>`.
+  case greater
+  /// The operator `>=`.
+  case greaterOrEqual
 
   var relation: Compare.Relation {
     switch self {
@@ -31,7 +43,7 @@ public enum Relation: Sendable, Hashable {
 /// take 1,600 KiB. A range counts as one check or operation. A larger transaction fails with the
 /// code `tooLarge` and has no effect.
 ///
-/// For read-modify-write logic, ``Keyspace/atomically(_:)`` is simpler.
+/// For read-modify-write logic, ``Keyspace/atomically(timeout:_:)`` is simpler.
 public struct TransactionRequest: Sendable {
   /// A condition that determines which branch of a transaction runs.
   public struct Check: Sendable {
@@ -103,8 +115,8 @@ public struct TransactionRequest: Sendable {
     ///   - relation: The comparison operator.
     ///   - id: The ID to compare against.
     /// - Returns: A check to pass to ``TransactionRequest/require(_:)``.
-    public static func lease(_ key: Key, _ relation: Relation, _ id: UInt64) -> Check {
-      Check(key, relation) { .lease(key: $0, id) }
+    public static func lease(_ key: Key, _ relation: Relation, _ id: LeaseID) -> Check {
+      Check(key, relation) { .lease(key: $0, id.rawValue) }
     }
     /// Compares the number of keys in a range.
     ///
@@ -371,6 +383,7 @@ public struct TransactionRequest: Sendable {
 /// The result of a transaction.
 public struct TransactionResult: Sendable, Equatable {
   /// The result of one operation in a transaction.
+  @nonexhaustive
   public indirect enum Step: Sendable, Equatable {
     /// The result of a write.
     case written(WriteResult)
@@ -391,7 +404,7 @@ public struct TransactionResult: Sendable, Equatable {
   /// The result of each operation in the branch that ran.
   public let steps: [Step]
 
-  init(_ reply: TransactionReply) throws(ClientError) {
+  init(_ reply: TransactionReply) throws(RoostError) {
     succeeded = reply.succeeded
     revision = StoreRevision(reply.revision.rawValue)
     var steps: [Step] = []
@@ -419,18 +432,19 @@ extension Keyspace {
   ///
   /// - Parameter request: The transaction to execute.
   /// - Returns: The result, whose entries have full keys that include any namespace prefix.
-  /// - Throws: ``ClientError`` if the request fails. If the transaction was applied but a large
-  ///   result couldn't be fetched, ``ClientError/mayHaveHappened`` is `true`.
+  /// - Throws: ``RoostError`` if the request fails. If the transaction was applied but a large
+  ///   result couldn't be fetched, ``RoostError/mayHaveHappened`` is `true`.
   @discardableResult
   public func perform(_ request: TransactionRequest) async throws -> TransactionResult {
     var session: UInt64 = 0
+    let deadline = cluster.callDeadline
     if request.expirations.contains(where: { $0.expiration == .client }) {
-      session = try await cluster.openSession()
+      session = try await cluster.withDeadline(deadline) { try await cluster.openSession() }
     }
     var transaction = try request.transaction(at: .init(prefix: prefix, session: session))
     transaction.mode = .complete
     if let violation = TransactionSize(transaction).violation {
-      throw ClientError(.tooLarge, violation)
+      throw RoostError(.tooLarge, violation)
     }
     try cluster.validate(transaction)
     let grantKeys = cluster.grantKeys
@@ -440,7 +454,9 @@ extension Keyspace {
     let reply: TransactionReply
     let result: TransactionResult
     do {
-      reply = try await cluster.transactOrQuery(transaction)
+      reply = try await cluster.withDeadline(deadline) {
+        try await cluster.transactOrQuery(transaction)
+      }
       result = try TransactionResult(reply)
     } catch {
       for (key, expiration) in request.expirations {
@@ -458,8 +474,8 @@ extension Keyspace {
   }
 }
 
-extension Cluster {
-  fileprivate func validate(_ transaction: RoostWire.TransactionOperation) throws(ClientError) {
+extension ClusterClient {
+  fileprivate func validate(_ transaction: RoostWire.TransactionOperation) throws(RoostError) {
     for operation in transaction.then + transaction.otherwise {
       switch operation {
       case .put(let put):
@@ -474,7 +490,7 @@ extension Cluster {
         let count = enqueue.prefix.count + KeyStamp.byteCount + enqueue.suffix.count
         guard count <= CommandLimits.lockNameByteCount else {
           let limit = CommandLimits.lockNameByteCount
-          throw ClientError(.tooLarge, "item key of \(count) bytes exceeds the limit of \(limit)")
+          throw RoostError(.tooLarge, "item key of \(count) bytes exceeds the limit of \(limit)")
         }
       case .deleteRange, .range, .unlock: break
       }

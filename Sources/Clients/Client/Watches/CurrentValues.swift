@@ -4,17 +4,15 @@ public import RoostValues
 ///
 /// By default, changes may be coalesced into the latest value, so a value that is quickly replaced
 /// may never appear. Like ``Watch``, the sequence ends only by throwing, but it recovers from
-/// compaction by skipping to the current value.
+/// compaction by skipping to the current value. An update that can't be decoded is skipped and
+/// reported to ``ClientHooks/event``, so the last valid value stays in effect.
 public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
-  /// The key's entry, or `nil` if the key doesn't exist.
-  public typealias Element = Entry<Value>?
-
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let prefix: Key
   private let key: Key
   private let isCoalescing: Bool
 
-  init(_ cluster: Cluster, below prefix: Key, _ key: Key, isCoalescing: Bool) {
+  init(_ cluster: ClusterClient, below prefix: Key, _ key: Key, isCoalescing: Bool) {
     self.isCoalescing = isCoalescing
     self.cluster = cluster
     self.prefix = prefix
@@ -26,9 +24,6 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
 
   /// An iterator over the values of a key.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// The key's entry, or `nil` if the key doesn't exist.
-    public typealias Element = Entry<Value>?
-
     fileprivate let sequence: CurrentValues
     private var changes: Watch<Value>.AsyncIterator?
 
@@ -38,15 +33,18 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
     ///
     /// - Parameter actor: The caller's actor isolation.
     /// - Returns: The entry, or `.some(nil)` if the key doesn't exist.
-    /// - Throws: ``ClientError`` if the read or watch fails, or `CancellationError`.
+    /// - Throws: ``RoostError`` if the read or watch fails, or `CancellationError`.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Entry<Value>?? {
-      if changes != nil {
+      while changes != nil {
         do {
           return .some(try await changes?.next()?.entry)
-        } catch let error as ClientError where error.code == .compacted {
+        } catch let error as RoostError where error.code == .unreadable {
+          sequence.cluster.report(error, during: "watch")
+        } catch let error as RoostError where error.code == .compacted {
           // The missed changes were compacted. Only the latest value matters, so read it again.
+          break
         }
       }
       let cluster = sequence.cluster

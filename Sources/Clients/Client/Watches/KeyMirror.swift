@@ -4,14 +4,25 @@ public import RoostValues
 import RoostWire
 import Synchronization
 
+/// Whether a local copy of the cluster's data is receiving updates.
+@nonexhaustive
+public enum MirrorStatus: Sendable, Hashable {
+  /// The copy is receiving updates.
+  case current
+  /// The copy has stopped receiving updates because of an error, and keeps trying to resume.
+  case stale(RoostError)
+  /// The client was closed, so the copy will never change again.
+  case closed
+}
+
 /// An in-memory copy of a key range that is kept up to date by a watch.
 ///
 ///     let settings = try await cluster.mirror(.prefix("settings/"), as: String.self)
 ///     let color = settings["settings/color"]?.value  // No network round trip.
 ///
 /// A mirror always reflects a single revision, which never decreases, and typically lags the
-/// cluster by the network latency. It keeps its contents while the cluster is unreachable. The
-/// watch is canceled when the mirror is deallocated.
+/// cluster by the network latency. After any failure, it keeps its contents and retries until it is
+/// deallocated or its client is closed. Check ``status`` to find out whether it is up to date.
 public final class KeyMirror<Value: Storable>: Sendable {
   private let core: MirrorCore<Value>
   private let task: Task<Void, Never>
@@ -37,27 +48,35 @@ public final class KeyMirror<Value: Storable>: Sendable {
   /// The revision at which the mirror was last loaded or updated.
   public var revision: StoreRevision { StoreRevision(core.state.withLock { $0.revision }) }
 
-  /// The keys omitted from ``entries`` because their values can't be decoded.
+  /// The keys whose latest values can't be decoded, each of which keeps its last valid entry.
   public var unreadable: Set<Key> { core.state.withLock { $0.unreadable } }
 
-  /// Waits until the mirror satisfies a condition.
+  /// Whether the mirror is receiving updates.
+  ///
+  /// It takes a few seconds to notice that a member hangs or has lost its leader.
+  public var status: MirrorStatus { core.state.withLock { $0.status } }
+
+  /// A stream that yields the status now and after each change to the contents or the status.
+  ///
+  /// Unread changes are coalesced. The stream finishes once the mirror has stopped for good.
+  public var updates: AsyncStream<MirrorStatus> { core.subscribe() }
+
+  /// Waits until the mirror satisfies a condition, even while it is stale.
   ///
   /// - Parameter predicate: The condition, evaluated immediately and after each change.
-  /// - Throws: `CancellationError` if the task is canceled, ``ClientError`` if the watch fails or
-  ///   the client is closed, or any error thrown by `predicate`.
+  /// - Throws: `CancellationError` if the task is canceled, ``RoostError`` if the client is closed,
+  ///   or any error thrown by `predicate`.
   public func wait(until predicate: (KeyMirror<Value>) throws -> Bool) async throws {
-    while true {
-      let version = core.state.withLock { $0.version }
-      if try predicate(self) { return }
-      try await core.waitForChange(after: version)
-    }
+    for await _ in updates where try predicate(self) { return }
+    try Task.checkCancellation()
+    throw RoostError.closed
   }
 
   /// Waits until the mirror reflects a write.
   ///
   /// - Parameter revision: The revision returned by a write to the mirrored range.
-  /// - Throws: `CancellationError` if the task is canceled, or ``ClientError`` if the watch fails
-  ///   or the client is closed.
+  /// - Throws: `CancellationError` if the task is canceled, or ``RoostError`` if the client is
+  ///   closed.
   public func wait(for revision: StoreRevision) async throws {
     try await wait { $0.revision >= revision }
   }
@@ -71,20 +90,16 @@ final class MirrorCore<Value: Storable>: Sendable {
     var entries: [Key: Entry<Value>] = [:]
     var unreadable: Set<Key> = []
     var revision: UInt64 = 0
-    /// A counter that is incremented on every update.
-    var version = 0
-    /// The error that stopped synchronization, if any.
-    var failure: (any Error)?
-    var waiters: [Int: CheckedContinuation<Void, any Error>] = [:]
-    var lastWaiterID = 0
+    var status = MirrorStatus.current
+    var subscribers: Set<AsyncStream<MirrorStatus>.Continuation> = []
   }
 
   let state = Mutex(State())
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let prefix: Key
   private let keys: Keys
 
-  init(_ cluster: Cluster, below prefix: Key, _ keys: Keys) {
+  init(_ cluster: ClusterClient, below prefix: Key, _ keys: Keys) {
     self.cluster = cluster
     self.prefix = prefix
     self.keys = keys
@@ -97,114 +112,118 @@ final class MirrorCore<Value: Storable>: Sendable {
     var pages = PageReader(cluster, keys, PageQuery())
     var fresh = State()
     while let page = try await pages.next() {
-      for entry in page { fresh.apply(entry, below: prefix) }
+      for entry in page { report(fresh.apply(entry, below: prefix)) }
     }
     let revision = pages.revision
     update { [fresh] state in
-      state.entries = fresh.entries
-      state.unreadable = fresh.unreadable
-      state.revision = revision
+      let oldEntries = exchange(&state.entries, with: fresh.entries)
+      for key in fresh.unreadable { state.entries[key] = oldEntries[key] }
+      (state.unreadable, state.revision) = (fresh.unreadable, revision)
     }
   }
 
+  /// Keeps the contents up to date until the task is canceled or the client is closed.
   func synchronize() async {
+    var (needsReload, backoff) = (false, Duration.zero)
     while true {
       do {
-        return try await watch()
-      } catch let error as ClientError where error.code == .compacted {
-        // The missed changes were compacted, so reload the entire range.
-        do { try await loadWithRetry() } catch { return fail(error) }
+        try await cluster.clock.sleep(for: backoff)
+        if needsReload { try await load() }
+        needsReload = false
+        try await watch()
+      } catch let error as RoostError where error.code != .closed {
+        let wasCurrent = state.withLock { $0.status == .current }
+        backoff = wasCurrent ? .zero : min(backoff * 2 + .milliseconds(50), .seconds(1))
+        if error.code == .compacted { needsReload = true }
+        setStatus(.stale(error))
       } catch {
-        return fail(error)
+        return setStatus(.closed)
       }
     }
   }
 
   private func watch() async throws {
     let start = Revision(state.withLock { $0.revision } + 1)
-    let handle = try await cluster.watch(WatchRequest(watch: 0, range: keys.range, start: start))
+    let request = WatchRequest(watch: 0, range: keys.range, start: start)
+    let handle = try await cluster.watch(request, reportsInterruptions: true)
     // A revision may span several events. Buffer them so that it is applied atomically.
     var pendingChanges: [WatchEvent.Change] = []
+    var interruption: RoostError?
     while true {
-      guard case .changes(let changes, let revision, let isComplete) = try await handle.next()
-      else {
-        continue
+      switch try await handle.next() {
+      case .changes(let changes, let revision, let isComplete):
+        pendingChanges += changes
+        if isComplete { apply(exchange(&pendingChanges, with: []), revision.rawValue) }
+      case .interruption(let reason): interruption = reason.map { RoostError(.unreachable, $0) }
+      default: break
       }
-      pendingChanges += changes
-      guard isComplete else { continue }
-      apply(pendingChanges, revision.rawValue)
-      pendingChanges = []
-    }
-  }
-
-  private func loadWithRetry() async throws {
-    while true {
-      do { return try await load() } catch let error as ClientError {
-        guard error.isTransient else { throw error }
-        try await cluster.clock.sleep(for: .milliseconds(100))
-      }
+      setStatus(interruption.map { .stale($0) } ?? .current)
     }
   }
 
   private func apply(_ changes: [WatchEvent.Change], _ revision: UInt64) {
+    var errors: [RoostError] = []
     update { state in
       for change in changes {
         let path = Key(bytes: change.entry.key)
-        state.remove(path.dropping(prefix) ?? path)
-        if !change.isRemoval { state.apply(Entry(change.entry), below: prefix) }
+        if change.isRemoval {
+          state.remove(path.dropping(prefix) ?? path)
+        } else if let error = state.apply(Entry(change.entry), below: prefix) {
+          errors.append(error)
+        }
       }
       state.revision = max(state.revision, revision)
     }
+    for error in errors { report(error) }
   }
 
-  private func fail(_ error: any Error) {
-    update { $0.failure = error }
+  private func setStatus(_ status: MirrorStatus) {
+    guard status != state.withLock({ $0.status }) else { return }
+    update { $0.status = status }
+    if case .stale(let error) = status { report(error) }
+  }
+
+  private func report(_ error: RoostError?) {
+    if let error { cluster.report(error, during: "mirror") }
   }
 
   private func update(_ change: (inout State) -> Void) {
-    let (waiters, failure) = state.withLock { state in
+    let (subscribers, status) = state.withLock { state in
       change(&state)
-      state.version += 1
-      defer { state.waiters = [:] }
-      return (Array(state.waiters.values), state.failure)
+      return (state.subscribers, state.status)
     }
-    for waiter in waiters {
-      if let failure { waiter.resume(throwing: failure) } else { waiter.resume() }
+    for subscriber in subscribers {
+      subscriber.yield(status)
+      if status == .closed { subscriber.finish() }
     }
   }
 
-  // MARK: Waiting
-
-  /// Waits until the update counter exceeds `version`.
-  func waitForChange(after version: Int) async throws {
-    let waiterID = state.withLock { state in
-      state.lastWaiterID += 1
-      return state.lastWaiterID
-    }
-    try await withTaskCancellationHandler {
-      try await withCheckedThrowingContinuation { continuation in
-        let result: Result<Void, any Error>? = state.withLock { state in
-          if Task.isCancelled { return .failure(CancellationError()) }
-          if let failure = state.failure { return .failure(failure) }
-          if state.version > version { return .success(()) }
-          state.waiters[waiterID] = continuation
-          return nil
-        }
-        if let result { continuation.resume(with: result) }
+  func subscribe() -> AsyncStream<MirrorStatus> {
+    AsyncStream(bufferingPolicy: .bufferingNewest(1)) { subscriber in
+      subscriber.onTermination = { [weak self] _ in
+        _ = self?.state.withLock { $0.subscribers.remove(subscriber) }
       }
-    } onCancel: {
-      let waiter = state.withLock { $0.waiters.removeValue(forKey: waiterID) }
-      waiter?.resume(throwing: CancellationError())
+      let status = state.withLock { state in
+        state.subscribers.insert(subscriber)
+        subscriber.yield(state.status)
+        return state.status
+      }
+      if status == .closed { subscriber.finish() }
     }
   }
 }
 
 extension MirrorCore.State {
-  mutating func apply(_ entry: Entry<[UInt8]>, below prefix: Key) {
-    if let decodedEntry = try? entry.decoded(as: Value.self, below: prefix) {
-      entries[decodedEntry.key] = decodedEntry
-    } else {
-      unreadable.insert(entry.path.dropping(prefix) ?? entry.path)
+  /// Stores an entry, or returns the reason that it can't be decoded.
+  mutating func apply(_ entry: Entry<[UInt8]>, below prefix: Key) -> RoostError? {
+    let key = entry.path.dropping(prefix) ?? entry.path
+    do {
+      entries[key] = try entry.decoded(as: Value.self, below: prefix)
+      unreadable.remove(key)
+      return nil
+    } catch {
+      unreadable.insert(key)
+      return error as? RoostError
     }
   }
 
@@ -221,7 +240,7 @@ extension Keyspace {
   ///   - keys: The keys to mirror.
   ///   - type: The type to decode values as.
   /// - Returns: A mirror loaded with the current contents of the range.
-  /// - Throws: ``ClientError`` if the initial read fails.
+  /// - Throws: ``RoostError`` if the initial read fails.
   public func mirror<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self

@@ -4,30 +4,40 @@ public import RoostValues
 import RoostWire
 
 /// A change to one key, reported by a watch.
-public struct Change<Value: Storable>: Sendable {
+///
+/// Values are decoded when you access them, so one that is invalid doesn't end the watch. Accessing
+/// it throws a ``RoostError`` with the code `unreadable`.
+public struct Change<Value: Storable>: Sendable, Equatable {
   /// The key that changed.
   public let key: Key
-  /// The new entry, or `nil` if the key was removed.
-  public let entry: Entry<Value>?
   /// The revision at which the change occurred.
   public let revision: StoreRevision
-  /// The previous entry, if it existed and ``WatchOptions/wantsPrevious`` is set.
-  public let previous: Entry<Value>?
+  package let rawEntry: Entry<[UInt8]>?
+  package let rawPrevious: Entry<[UInt8]>?
+  private let prefix: Key
+
+  /// The new entry, or `nil` if the key was removed.
+  public var entry: Entry<Value>? {
+    get throws { try rawEntry?.decoded(as: Value.self, below: prefix) }
+  }
 
   /// The new value, or `nil` if the key was removed.
-  public var value: Value? { entry?.value }
+  public var value: Value? { get throws { try entry?.value } }
 
-  init(_ change: WatchEvent.Change, below prefix: Key) throws {
+  /// The previous entry, if it existed and ``WatchOptions/wantsPrevious`` is set.
+  public var previous: Entry<Value>? {
+    get throws { try rawPrevious?.decoded(as: Value.self, below: prefix) }
+  }
+
+  init(_ change: WatchEvent.Change, below prefix: Key) {
     let path = Key(bytes: change.entry.key)
     key = path.dropping(prefix) ?? path
-    let rawEntry = change.isRemoval ? nil : Entry(change.entry)
-    entry = try rawEntry?.decoded(as: Value.self, below: prefix)
     revision = StoreRevision(change.entry.modified.rawValue)
-    previous = try change.previous.map { try Entry($0).decoded(as: Value.self, below: prefix) }
+    rawEntry = change.isRemoval ? nil : Entry(change.entry)
+    rawPrevious = change.previous.map { Entry($0) }
+    self.prefix = prefix
   }
 }
-
-extension Change: Equatable where Value: Equatable {}
 
 /// Options that control which changes a watch reports and what they include.
 public struct WatchOptions: Sendable, Hashable {
@@ -64,18 +74,15 @@ public struct WatchOptions: Sendable, Hashable {
 ///
 /// A watch resumes automatically after connection failures and leader changes. It ends only by
 /// throwing, so termination can't be mistaken for the end of the changes. It throws
-/// `CancellationError` if the task is canceled, or a ``ClientError`` with a code such as:
+/// `CancellationError` if the task is canceled, or a ``RoostError`` with a code such as:
 ///
 /// - `closed`: The client was closed.
 /// - `compacted`: Undelivered changes have been compacted.
-/// - `unreadable`: One change couldn't be decoded. The iterator can continue with the next one.
+/// - `permissionDenied`: The user may no longer read the keys.
 ///
 /// A slow consumer uses a bounded buffer in the client and no server resources. Only one task at a
 /// time may iterate over a watch.
 public struct Watch<Value: Storable>: AsyncSequence, Sendable {
-  /// A change to one key.
-  public typealias Element = Change<Value>
-
   private let handle: WatchHandle
   private let prefix: Key
 
@@ -89,9 +96,6 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
 
   /// An iterator over a watch's changes.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    /// A change to one key.
-    public typealias Element = Change<Value>
-
     private let handle: WatchHandle
     private let prefix: Key
     private var changes: [WatchEvent.Change] = []
@@ -106,7 +110,7 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
     ///
     /// - Parameter actor: The caller's actor isolation.
     /// - Returns: The next change, which is never `nil`.
-    /// - Throws: ``ClientError`` or `CancellationError`, as described in ``Watch``.
+    /// - Throws: ``RoostError`` or `CancellationError`, as described in ``Watch``.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Change<Value>? {
@@ -117,7 +121,7 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
         }
       }
       defer { index += 1 }
-      return try Change(changes[index], below: prefix)
+      return Change(changes[index], below: prefix)
     }
   }
 }
@@ -127,9 +131,9 @@ final class WatchHandle: Sendable {
   private let id: WatchID
   private let engine: ClientEngine
   /// A strong reference that keeps the client alive while the watch exists.
-  private let cluster: Cluster
+  private let cluster: ClusterClient
 
-  init(_ id: WatchID, _ cluster: Cluster) {
+  init(_ id: WatchID, _ cluster: ClusterClient) {
     self.id = id
     self.cluster = cluster
     engine = cluster.engine
@@ -144,12 +148,12 @@ final class WatchHandle: Sendable {
   func next() async throws -> ClientWatchUpdate {
     guard let update = await engine.nextUpdate(of: id) else {
       try Task.checkCancellation()
-      throw ClientError.closed
+      throw RoostError.closed
     }
     switch update {
-    case .started, .changes: return update
-    case .compacted(let oldest): throw ClientError.compacted(oldest: oldest.rawValue)
-    case .refused(let failure): throw ClientError(failure)
+    case .started, .changes, .interruption: return update
+    case .compacted(let oldest): throw RoostError.compacted(oldest: oldest.rawValue)
+    case .refused(let failure): throw RoostError(failure)
     }
   }
 }
@@ -158,7 +162,7 @@ extension Keyspace {
   /// Watches a key range for changes.
   ///
   ///     for try await change in try await cluster.watch(.prefix("jobs/"), as: Job.self) {
-  ///       print(change.key, change.value)
+  ///       print(change.key, try change.value)
   ///     }
   ///
   /// - Parameters:
@@ -168,7 +172,7 @@ extension Keyspace {
   ///     made after this method returns.
   ///   - options: The filters and delivery options.
   /// - Returns: An asynchronous sequence of changes.
-  /// - Throws: ``ClientError`` if the current revision can't be read or the client is closed.
+  /// - Throws: ``RoostError`` if the current revision can't be read or the client is closed.
   public func watch<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
@@ -190,9 +194,14 @@ extension Keyspace {
   }
 }
 
-extension Cluster {
-  func watch(_ request: WatchRequest) async throws -> WatchHandle {
-    guard let id = await engine.watch(request) else { throw ClientError.closed }
+extension ClusterClient {
+  func watch(
+    _ request: WatchRequest,
+    reportsInterruptions: Bool = false
+  ) async throws -> WatchHandle {
+    guard let id = await engine.watch(request, reportsInterruptions: reportsInterruptions) else {
+      throw RoostError.closed
+    }
     return WatchHandle(id, self)
   }
 }

@@ -11,7 +11,8 @@ import RoostRaft
 ///    hash, including the leader, is marked as diverged.
 ///
 /// A diverged member neither leads nor serves clients until a snapshot replaces its state. Its log
-/// is intact, so it still votes and acknowledges entries. If no majority agrees, writes stop.
+/// is intact, so it still votes and acknowledges entries. If no majority agrees, the states are
+/// *split*: writes and most queries stop.
 ///
 /// The state hash is updated incrementally, so it doesn't cover an application's state machine.
 /// Some comparisons therefore add a hash of the machine's parts, which each member computes from a
@@ -74,8 +75,10 @@ struct DivergenceDetector: Sendable {
   /// The last index at which the state machines of all reachable members were equal.
   private var lastMachineIndex = LogIndex.zero
   private var nextMachineComparison = Instant(nanoseconds: 0)
-  /// The earliest time to tell the other members again that this node is halted.
-  private var nextHaltNotice = Instant(nanoseconds: 0)
+  /// The time until which a leader's notice of a split holds, which lets its successor find it too.
+  private var splitNoticeExpiry: Instant?
+  /// The earliest time to tell the other members again about a halt or a split.
+  private var nextNotice = Instant(nanoseconds: 0)
 
   /// The index at which this node must record its state hash, or `nil` if none is pending.
   ///
@@ -94,7 +97,21 @@ struct DivergenceDetector: Sendable {
   /// The index of the most recently recorded hash, if any.
   var recordedIndex: LogIndex? { recordedCheck?.index }
 
+  /// Whether this node has found or been told that no majority shares one state.
+  var knowsOfSplit: Bool { isSplit || splitNoticeExpiry != nil }
+
   // MARK: All members
+
+  /// Repeats the notice of a split, or forgets one that the current leader no longer repeats.
+  mutating func announceSplit(in consensus: Consensus, now: Instant) -> [Action] {
+    if let expiry = splitNoticeExpiry, now >= expiry, consensus.leader != .zero {
+      splitNoticeExpiry = nil
+    }
+    guard isSplit, now >= nextNotice else { return [] }
+    nextNotice = now.advanced(by: consensus.settings.heartbeatInterval)
+    let (id, notice) = (consensus.id, StateCheck(.split, at: lastIndex))
+    return consensus.membership.members.filter { $0.id != id }.map { .send(notice, to: $0.id) }
+  }
 
   /// Handles a step of a comparison, given the version of this binary's state machine.
   mutating func receive(
@@ -114,6 +131,8 @@ struct DivergenceDetector: Sendable {
     case .verdict:
       guard let recordedCheck, recordedCheck.index == check.index else { break }
       if recordedCheck.hash != check.hash { return [.diverge(at: check.index)] }
+    case .split:
+      splitNoticeExpiry = now.advanced(by: consensus.settings.electionTimeout.upperBound * 5)
     case .halted, .applied: break
     }
     return []
@@ -157,8 +176,8 @@ struct DivergenceDetector: Sendable {
     in consensus: Consensus,
     now: Instant
   ) -> [Action] {
-    guard minRepairIndex == nil, now >= nextHaltNotice else { return [] }
-    nextHaltNotice = now.advanced(by: consensus.settings.heartbeatInterval)
+    guard minRepairIndex == nil, now >= nextNotice else { return [] }
+    nextNotice = now.advanced(by: consensus.settings.heartbeatInterval)
     let id = consensus.id
     let recipients =
       consensus.isLeader ? consensus.membership.members.map(\.id) : [consensus.leader]

@@ -23,8 +23,11 @@ extension Replica {
 
   var isHalted: Bool { applier.isHalted }
 
-  /// Runs the leader's comparisons, and announces a halt.
+  /// Runs the leader's comparisons, and announces a halt or a split.
   mutating func checkStates(now: Instant) {
+    if divergenceDetector.knowsOfSplit {
+      perform(divergenceDetector.announceSplit(in: consensus, now: now), now)
+    }
     guard consensus.isEstablished, !isDiverged, !isHalted else {
       divergenceDetector.stopComparing()
       guard let index = haltedEntry else { return }
@@ -35,6 +38,19 @@ extension Replica {
       divergenceDetector.compare(at: committed, in: consensus, machineVersion: version, now: now),
       now
     )
+  }
+
+  /// Returns whether a query, which starts with its level, must fail while the states are split.
+  ///
+  /// Operators still need inspections and local reads of keys to choose the state to keep.
+  static func needsAgreedState(query bytes: borrowing Span<UInt8>) -> Bool {
+    var input = bytes.extracting(droppingFirst: 1)
+    if bytes[0] == ReadLevel.bounded.rawValue { _ = try? ReadBound(decoding: &input) }
+    switch try? Query(decoding: &input) {
+    case .machine: return true
+    case .get, .range, .changes, .keyCount, .transaction: return !isLocal(query: bytes)
+    default: return false
+    }
   }
 
   /// Handles a message about the members' states.

@@ -16,6 +16,8 @@ struct StateCheck: Hashable, Sendable {
     case halted = 6
     /// The sender has applied the entry before which the recipient is halted.
     case applied = 7
+    /// The leader has found that no majority shares one state.
+    case split = 8
   }
 
   let step: Step

@@ -172,6 +172,9 @@ struct ReadTable: Sendable {
 
 /// Reads, which are served from the local state once it meets their consistency level.
 extension Replica {
+  /// The lag in both time and entries beyond which a follower doesn't hold linearizable reads.
+  private static let maxReadLag: (nanoseconds: UInt64, entries: UInt64) = (1_000_000_000, 16)
+
   /// Returns whether a query is served immediately instead of waiting for a read index.
   package static func isLocal(query: borrowing Span<UInt8>) -> Bool {
     query.count > 0
@@ -192,6 +195,8 @@ extension Replica {
       effects.reply(Failure(.malformed), to: client)
     } else if let rejection {
       effects.reply(Failure(rejection), to: client)
+    } else if divergenceDetector.knowsOfSplit, Self.needsAgreedState(query: bytes) {
+      effects.reply(Failure(.diverged), to: client)
     } else if Self.isLocal(query: bytes) {
       return serveLocal(bytes, for: client, now: now, into: &effects)
     } else {
@@ -330,7 +335,7 @@ extension Replica {
   }
 
   /// Starts the watches and copies whose read index is applied, and emits the queries.
-  mutating func releaseReads(into effects: inout ReplicaEffects) {
+  mutating func releaseReads(now: Instant, into effects: inout ReplicaEffects) {
     guard !isDiverged, !isLoadingState else {
       return fail(reads.takeAll(), isDiverged ? .diverged : .busy, into: &effects)
     }
@@ -350,6 +355,13 @@ extension Replica {
     // A member that is short of disk space may never get these entries, so send clients elsewhere.
     if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
     if isHalted { fail(reads.takeAll(), .halted, into: &effects) }
+    // Another member can answer sooner than a follower that is still catching up.
+    if !reads.groups.isEmpty, !consensus.isLeader,
+      leaderTracker.staleness(now: now) > Self.maxReadLag.nanoseconds
+    {
+      let reach = LogIndex(applied.rawValue + Self.maxReadLag.entries)
+      fail(reads.take(after: reach), .busy, into: &effects)
+    }
     guard !reads.pendingCopies.isEmpty, applier.isBetweenEntries else { return }
     for client in reads.pendingCopies { copyState(for: client, into: &effects) }
     reads.pendingCopies = []

@@ -93,6 +93,9 @@ extension Server {
   mutating func recordReply(_ reply: borrowing Span<UInt8>, to ticket: ClientTicket) {
     metrics.recordReply(to: ticket, error: ErrorCode(in: reply), now: now)
     recordIfDenied(reply, to: ticket)
+    guard settings.reportsReplies else { return }
+    let elapsed = now.nanoseconds(since: ticket.arrivedAt)
+    steps.append(.notify(.reply(ticket.operationKind, nanoseconds: elapsed, ErrorCode(in: reply))))
   }
 
   mutating func recordTurn() {

@@ -59,13 +59,13 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
   package func makeParts() -> any SnapshotPartIterator { TypedPartIterator(machine: machine) }
 
   package mutating func restore(_ part: [UInt8]) throws(WireError) {
-    let value: Machine.Parts.Element
-    do { value = try Machine.Parts.Element(decoding: part) } catch {
+    let value: Machine.Part
+    do { value = try Machine.Part(decoding: part) } catch {
       throw .incompatible(
         """
         \(Machine.self) version \(Machine.version) cannot decode the snapshot that version \
         \(WriterVersion.current ?? Machine.version) wrote (\(error)). Run the previous version of \
-        the application, or make \(Machine.Parts.Element.self) decode that format
+        the application, or make \(Machine.Part.self) decode that format
         """
       )
     }
@@ -85,25 +85,25 @@ extension StateMachine {
   }
 }
 
-/// An iterator that accesses a machine's `parts` lazily, so the work runs on the snapshot thread.
+/// An iterator that saves a machine lazily, so the work runs on the snapshot thread.
 private struct TypedPartIterator<Machine: StateMachine>: SnapshotPartIterator {
   private var machine: Machine?
-  private var iterator: Machine.Parts.Iterator?
+  private var parts = PartWriter<Machine.Part>()
 
   init(machine: Machine) { self.machine = machine }
 
   mutating func next() throws -> [UInt8]? {
     if let machine {
-      iterator = machine.parts.makeIterator()
+      machine.save(to: &parts)
       // Release the copy early so that writes to the original don't trigger copy-on-write.
       self.machine = nil
     }
-    return try iterator?.next()?.encoded()
+    return try parts.takePart()?.encoded()
   }
 
   func verify(_ part: [UInt8]) throws {
     do {
-      _ = try WriterVersion.with(Machine.version) { try Machine.Parts.Element(decoding: part) }
+      _ = try WriterVersion.with(Machine.version) { try Machine.Part(decoding: part) }
     } catch {
       throw ValueDecodingError("\(Machine.self) cannot decode its own snapshot part (\(error))")
     }

@@ -396,28 +396,6 @@ extension KeyRecord {
   }
 }
 
-extension Int64 {
-  /// Parses an optional minus sign followed by 1 to 19 digits, failing on any other input or on
-  /// overflow.
-  init?(decimal text: [UInt8]) {
-    let isNegative = text.first == UInt8(ascii: "-")
-    let digits = text.dropFirst(isNegative ? 1 : 0)
-    guard !digits.isEmpty, digits.count <= 19 else { return nil }
-    var number: Int64 = 0
-    for digit in digits {
-      guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(digit) else { return nil }
-      let (product, overflow) = number.multipliedReportingOverflow(by: 10)
-      let value = Int64(digit - UInt8(ascii: "0"))
-      let (sum, sumOverflow) =
-        isNegative
-        ? product.subtractingReportingOverflow(value) : product.addingReportingOverflow(value)
-      guard !overflow, !sumOverflow else { return nil }
-      number = sum
-    }
-    self = number
-  }
-}
-
 extension MVCCStore.PutResult {
   /// Appends the encoded reply to a write.
   ///

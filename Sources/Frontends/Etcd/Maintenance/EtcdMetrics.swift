@@ -1,6 +1,6 @@
 import RoostBase
 import RoostCodec
-import RoostHTTP
+import RoostReports
 import RoostWire
 
 extension NodeStatus {

@@ -32,11 +32,11 @@ final class CommandRecorder: Sendable {
   /// The entry that this process must halt before, if any.
   let haltIndex: LogIndex?
   private let path: String
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private let state: Mutex<State>
 
   /// Opens the record in a locked data directory, or starts a new one if the log is new.
-  init(in directory: String, isLogNew: Bool, log: (@Sendable (NodeLogLevel, String) -> Void)?) {
+  init(in directory: String, isLogNew: Bool, log: (@Sendable (RoostLogLevel, String) -> Void)?) {
     let path = "\(directory)/\(Self.fileName)"
     let stamp = Array((Process.executableStamp ?? "").utf8)
     let executable = CRC32C(of: stamp.span).value

@@ -25,7 +25,7 @@ final class MachineMonitor: CommandObserver {
   private static let warningInterval: UInt64 = 10_000_000_000
 
   let recorder: CommandRecorder
-  private let log: (@Sendable (NodeLogLevel, String) -> Void)?
+  private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private let electionTimeout: Duration
   private let state = Mutex(State())
 
@@ -58,7 +58,7 @@ final class MachineMonitor: CommandObserver {
   }
 
   /// Logs a message, or prints it if there is no handler, because it explains a crash.
-  private func report(_ level: NodeLogLevel, _ message: String) {
+  private func report(_ level: RoostLogLevel, _ message: String) {
     guard let log else { return Process.printError("roost: \(level.rawValue): \(message)") }
     log(level, message)
   }

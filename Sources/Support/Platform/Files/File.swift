@@ -56,7 +56,7 @@ package struct File: ~Copyable, Sendable {
   ///   - kind: The lock mode.
   ///   - timeout: The maximum time to wait for conflicting locks to be released.
   ///   - onWait: Called once if the wait exceeds 500 ms.
-  /// - Throws: `SystemError` if the timeout expires or `flock` fails.
+  /// - Throws: `SystemError` if the timeout expires, the task is canceled, or `flock` fails.
   package func lock(
     _ kind: Lock,
     timeout: Duration = .zero,
@@ -66,7 +66,7 @@ package struct File: ~Copyable, Sendable {
     var elapsed = Duration.zero
     while retryOnInterrupt({ flock(fd, operation) }) != 0 {
       let error = SystemError("lock \(name)")
-      guard error.isLocked, elapsed < timeout else { throw error }
+      guard error.isLocked, elapsed < timeout, !Task.isCancelled else { throw error }
       if elapsed == Self.lockNoticeDelay { onWait() }
       usleep(UInt32(Self.lockRetryInterval / .microseconds(1)))
       elapsed += Self.lockRetryInterval

@@ -143,9 +143,9 @@ enum AuthCommand {
     configuration.tokenFile = file
     configuration.failsFast = true
     do {
-      _ = try await currentUser(of: Cluster(configuration))
+      _ = try await currentUser(of: ClusterClient(configuration))
       return nil
-    } catch let error as ClientError
+    } catch let error as RoostError
       where error.code == .permissionDenied
       || error.endpoints.contains(where: { $0.failure == TokenFile.plaintextRefusal })
     {
@@ -155,7 +155,7 @@ enum AuthCommand {
 
   /// Prints a new admin token, and enables auth only if that succeeded.
   private static func printTokenAndSubmit(
-    to cluster: Cluster,
+    to cluster: ClusterClient,
     _ format: Format
   ) async throws -> Int32 {
     let token = NewToken()
@@ -172,7 +172,7 @@ enum AuthCommand {
     }
     do {
       _ = try await cluster.applyUserChange(.setAuthEnabled(true, initialAdmin: token.credential))
-    } catch let error as ClientError {
+    } catch let error as RoostError {
       Diagnostic.note(
         error.mayHaveHappened
           ? "Keep the printed token, because auth may have been enabled."
@@ -188,7 +188,7 @@ enum AuthCommand {
   /// The token is first written next to `path`. That proves that it can be saved, and preserves it
   /// if the reply is lost.
   private static func submit(
-    to cluster: Cluster,
+    to cluster: ClusterClient,
     savingTokenTo path: String?,
     _ format: Format
   ) async throws {
@@ -203,7 +203,7 @@ enum AuthCommand {
       reply = try await cluster.applyUserChange(
         .setAuthEnabled(true, initialAdmin: token.credential)
       )
-    } catch let error as ClientError {
+    } catch let error as RoostError {
       if error.mayHaveHappened {
         let location = path.map { "in \($0).new" } ?? token.text
         Diagnostic.note("If auth was enabled, the admin token is \(location)")
@@ -225,10 +225,10 @@ enum AuthCommand {
   // MARK: Status
 
   private static func currentUser(
-    of cluster: Cluster
+    of cluster: ClusterClient
   ) async throws -> (isAuthEnabled: Bool, user: UserInfo?) {
     guard case .users(let isAuthEnabled, let users) = try await cluster.inspect(.currentUser) else {
-      throw ClientError(.incompatible, "unexpected response to access control query")
+      throw RoostError(.incompatible, "unexpected response to access control query")
     }
     return (isAuthEnabled, users.first)
   }

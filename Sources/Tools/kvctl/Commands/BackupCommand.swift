@@ -74,7 +74,7 @@ enum BackupCommand {
     return await target.run(reportsDelay: false) { (cluster) async throws in
       do {
         return try await createBackup(from: cluster, to: path, isLocal: isLocal, rate: rate)
-      } catch let error as ClientError {
+      } catch let error as RoostError {
         let local = target.hint("backup --local \(Output.shellQuoted(Array(path.utf8)))")
         return target.report(error, quorumHint: isLocal ? nil : local)
       } catch let error as NewerBackupError {
@@ -98,7 +98,7 @@ enum BackupCommand {
   }
 
   private static func createBackup(
-    from cluster: Cluster,
+    from cluster: ClusterClient,
     to path: String,
     isLocal: Bool,
     rate bytesPerSecond: Int
@@ -136,7 +136,7 @@ enum BackupCommand {
         if output == nil { Process.printError(text) } else { Output.line(text) }
         if isLocal { warnAboutMissingWrites(of: backup) }
         return ExitCode.success
-      } catch let error as ClientError
+      } catch let error as RoostError
         where error.isTransient && output != nil && attempt < maxAttempts
       {
         attempt += 1

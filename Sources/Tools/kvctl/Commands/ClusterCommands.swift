@@ -63,16 +63,16 @@ enum ClustersCommand {
     configuration.tokenFile = ClusterList.tokenFile(of: item.name)
     configuration.sessionLifetime = nil
     configuration.failsFast = true
-    let cluster: Cluster
+    let cluster: ClusterClient
     do {
-      cluster = try Cluster(configuration)
+      cluster = try ClusterClient(configuration)
     } catch {
       return "\(error)"
     }
     let response = await cluster.status(within: .seconds(1))
     await cluster.close()
     if let status = response.status { return ClusterVerdict(status).finding }
-    let isDenied = ClientError.unreachable(response.failures).code == .permissionDenied
+    let isDenied = RoostError.unreachable(response.failures).code == .permissionDenied
     return isDenied ? "Permission denied." : "Unreachable."
   }
 }

@@ -131,7 +131,7 @@ struct Completion {
     }
     var arguments = Arguments(precedingWords, options: CLICommand.allOptions)
     guard let target = try? Target(&arguments),
-      let cluster = try? Cluster(target.with { $0.timeout = .seconds(1) }.configuration)
+      let cluster = try? ClusterClient(target.with { $0.timeout = .seconds(1) }.configuration)
     else { return [] }
     switch kind {
     case .key:
@@ -144,7 +144,9 @@ struct Completion {
         }
       }
     case .lock: return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }
-    case .lease: return ((try? await cluster.admin.leases()) ?? []).map { "\($0.lease.id)" }
+    case .lease:
+      let inspection = try? await cluster.inspect(.leases(after: 0, limit: 250))
+      return if case .leases(let leases)? = inspection { leases.map { "\($0.id)" } } else { [] }
     default: return (await cluster.status().status?.members ?? []).map { "\($0.id)" }
     }
   }

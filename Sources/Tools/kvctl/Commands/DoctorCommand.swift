@@ -69,7 +69,7 @@ enum DoctorCommand {
   }
 
   /// Times 20 sequential reads and returns a finding if the median exceeds 50 ms.
-  private static func checkReadLatency(_ cluster: Cluster) async throws -> Finding? {
+  private static func checkReadLatency(_ cluster: ClusterClient) async throws -> Finding? {
     var latencies: [Duration] = []
     for _ in 0..<20 {
       let start = ContinuousClock.now
@@ -115,7 +115,7 @@ private struct HealthChecks {
 
   init(
     _ status: ClusterStatus,
-    _ failures: [ClientError.EndpointFailure],
+    _ failures: [RoostError.EndpointFailure],
     _ target: Target
   ) {
     self.status = status
@@ -146,7 +146,7 @@ private struct HealthChecks {
     if let finding { findings.append(finding) }
   }
 
-  private func availability(_ failures: [ClientError.EndpointFailure]) -> Finding? {
+  private func availability(_ failures: [RoostError.EndpointFailure]) -> Finding? {
     let verdict = ClusterVerdict(status)
     guard verdict.level != .healthy, status.divergentNodes.isEmpty,
       verdict.finding != status.storageWarnings.first?.finding

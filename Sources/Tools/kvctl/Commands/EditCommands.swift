@@ -54,7 +54,7 @@ enum EditCommand {
         PutCommand.printResult(try await cluster.put(key, value, options), target.format)
         WholeFile.remove(draftPath)
         return ExitCode.success
-      } catch let error as ClientError where error.code == .conditionFailed {
+      } catch let error as RoostError where error.code == .conditionFailed {
         let name = Escaping.field(key)
         Diagnostic.note("\(name) was modified concurrently. Your text is in \(draftPath).")
         Diagnostic.hint(
@@ -185,12 +185,12 @@ enum HistoryCommand {
       }
       var rows = Rows(["REVISION", "CHANGE", "SIZE", "VALUE"], target.format)
       for change in changes.reversed().prefix(limit) {
-        let size = change.value.map { Field.size(UInt64($0.count)) } ?? .none
-        let operation = change.value == nil ? "rm" : "put"
+        let size = change.rawEntry.map { Field.size(UInt64($0.value.count)) } ?? .none
+        let operation = change.rawEntry == nil ? "rm" : "put"
         rows.add(
           [
             .number(change.revision.rawValue), .text(operation), size,
-            change.value.map { .bytes($0) } ?? .none,
+            change.rawEntry.map { .bytes($0.value) } ?? .none,
           ],
           change.json
         )
@@ -205,12 +205,12 @@ extension Change<[UInt8]> {
   /// The change in the JSON format of HTTP watch events.
   var json: JSON {
     .members(
-      ("change", .string(value == nil ? "delete" : "put")),
+      ("change", .string(rawEntry == nil ? "delete" : "put")),
       ("key", JSON(bytes: key.bytes)),
-      ("value", value.map { JSON(bytes: $0) }),
+      ("value", rawEntry.map { JSON(bytes: $0.value) }),
       ("revision", .number(revision.rawValue)),
-      ("version", entry.map { .number($0.version) }),
-      ("previous", previous.map(\.wire.json))
+      ("version", rawEntry.map { .number($0.version) }),
+      ("previous", rawPrevious.map(\.wire.json))
     )
   }
 }

@@ -83,7 +83,7 @@ enum ImportCommand {
       return ExitCode.success
     }
     let outcome = ["import stopped after \(keys): \(summary)"] + describeLines(of: importer)
-    let clientError = error as? ClientError ?? ClientError(.system, "\(error)")
+    let clientError = error as? RoostError ?? RoostError(.system, "\(error)")
     return target.report(clientError, partialOutcome: outcome)
   }
 

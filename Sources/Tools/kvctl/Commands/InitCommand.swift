@@ -95,7 +95,7 @@ private struct ClusterCreation {
 
   private static let pollInterval = Duration.milliseconds(50)
 
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let backupPath: String?
   private let timeout: Duration
   private var request: InitRequest
@@ -105,7 +105,7 @@ private struct ClusterCreation {
   /// The address of each endpoint.
   private var addresses: [String] = []
 
-  init(_ cluster: Cluster, _ request: InitRequest, backupPath: String?, timeout: Duration) {
+  init(_ cluster: ClusterClient, _ request: InitRequest, backupPath: String?, timeout: Duration) {
     self.cluster = cluster
     self.request = request
     self.backupPath = backupPath
@@ -186,10 +186,10 @@ private struct ClusterCreation {
     while true {
       do {
         return try await cluster.send(request, at: endpoint)
-      } catch let error as ClientError where error.code == .permissionDenied {
+      } catch let error as RoostError where error.code == .permissionDenied {
         guard !isCreating else { return nil }
         throw error
-      } catch let error as ClientError {
+      } catch let error as RoostError {
         // Among other causes, restored users can't be checked until the cluster has a leader.
         let address = addresses[endpoint]
         let outcome =
@@ -215,7 +215,7 @@ private struct ClusterCreation {
     while true {
       let response = await cluster.status()
       guard let status = response.status else {
-        let error = ClientError.unreachable(response.failures)
+        let error = RoostError.unreachable(response.failures)
         guard error.code != .permissionDenied else {
           return note("warning: the backup's users don't let this client read the cluster's status")
         }

@@ -38,7 +38,7 @@ enum PutCommand {
         let result = try await cluster.put(key, value, flags.options)
         printResult(result, target.format)
         return ExitCode.success
-      } catch let error as ClientError where error.code == .conditionFailed {
+      } catch let error as RoostError where error.code == .conditionFailed {
         try await flags.reportFailedCondition(of: key, cluster)
         return ExitCode.checkFailed
       }
@@ -247,7 +247,7 @@ enum RemoveCommand {
       let result: RemovalResult
       do {
         result = try await cluster.delete(key, flags.options)
-      } catch let error as ClientError where error.code == .conditionFailed {
+      } catch let error as RoostError where error.code == .conditionFailed {
         try await flags.reportFailedCondition(of: key, cluster)
         return ExitCode.checkFailed
       }
@@ -371,7 +371,7 @@ enum IncrementCommand {
       request.add(delta, to: Key(bytes: key))
       let result = try await cluster.perform(request)
       guard case .written(let writeResult) = result.steps.first, let sum = writeResult.number else {
-        throw ClientError(.incompatible, "increment response is missing the new value")
+        throw RoostError(.incompatible, "increment response is missing the new value")
       }
       if target.format.isJSON {
         PutCommand.printResult(writeResult, target.format)

@@ -49,12 +49,12 @@ enum LeasesCommand {
 
   private static func show(
     _ id: UInt64,
-    _ cluster: Cluster,
+    _ cluster: ClusterClient,
     _ format: Format
   ) async throws -> Int32 {
     do {
       guard case .lease(let lease, let keys) = try await cluster.inspect(.lease(id, limit: 250))
-      else { throw ClientError(.incompatible, "unexpected response to lease query") }
+      else { throw RoostError(.incompatible, "unexpected response to lease query") }
       guard format != .json else {
         Output.line(JSONReport.describe(lease, keys))
         return ExitCode.success
@@ -70,7 +70,7 @@ enum LeasesCommand {
         """
       )
       return ExitCode.success
-    } catch let error as ClientError where error.code == .leaseNotFound {
+    } catch let error as RoostError where error.code == .leaseNotFound {
       return LeaseCommand.reportExpired(id)
     }
   }
@@ -107,9 +107,9 @@ enum LeaseCommand {
         .duration(in: Option.Kind.timeRange, defaultUnit: "s")
       try arguments.finish()
       return await target.run { (cluster) async throws in
-        let lease = try await cluster.admin.grantLease(duration)
+        let lease = try await cluster.leases.grant(for: duration)
         guard target.format.isJSON else {
-          Output.line(lease.id)
+          Output.line(lease.id.rawValue)
           return ExitCode.success
         }
         let ttl = JSON.seconds(lease.lifetime.wholeNanoseconds)
@@ -134,28 +134,25 @@ enum LeaseCommand {
     }
   }
 
-  private static func renew(_ ids: [UInt64], _ cluster: Cluster) async throws -> Int32 {
-    let results = try await cluster.admin.renew(ids)
+  private static func renew(_ ids: [UInt64], _ cluster: ClusterClient) async throws -> Int32 {
+    let results = try await cluster.leases.renew(ids.map { LeaseID($0) })
     var code = ExitCode.success
     for (id, wasRenewed) in zip(ids, results) where !wasRenewed { code = reportExpired(id) }
     return code
   }
 
-  private static func keepAlive(_ id: UInt64, _ cluster: Cluster) async throws -> Int32 {
-    guard let (report, _) = try await cluster.admin.lease(id, keys: 0) else {
-      return reportExpired(id)
-    }
-    await cluster.admin.keepAlive(report.lease)
+  private static func keepAlive(_ id: UInt64, _ cluster: ClusterClient) async throws -> Int32 {
+    guard let lease = try await cluster.leases.get(LeaseID(id)) else { return reportExpired(id) }
     Diagnostic.note("keeping lease \(id) alive; press Ctrl-C to stop")
-    return await cluster.admin.waitForExpiration(of: report.lease)
-      ? reportExpired(id) : ExitCode.success
+    try await cluster.leases.keepAlive(lease)
+    return reportExpired(id)
   }
 
-  private static func revoke(_ id: UInt64, _ cluster: Cluster) async throws -> Int32 {
+  private static func revoke(_ id: UInt64, _ cluster: ClusterClient) async throws -> Int32 {
     do {
-      try await cluster.admin.revoke(id)
+      try await cluster.leases.revoke(LeaseID(id))
       return ExitCode.success
-    } catch let error as ClientError where error.code == .leaseNotFound {
+    } catch let error as RoostError where error.code == .leaseNotFound {
       return reportExpired(id)
     }
   }

@@ -160,7 +160,7 @@ enum TreeCommand {
   private static func summarize(
     below prefix: [UInt8],
     bySize: Bool,
-    in cluster: Cluster
+    in cluster: ClusterClient
   ) async throws -> [Line] {
     var query = PageQuery()
     (query.keysOnly, query.includesValueSizes) = (true, bySize)

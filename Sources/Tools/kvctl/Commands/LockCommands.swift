@@ -84,15 +84,15 @@ enum LocksCommand {
     }
   }
 
-  static func fetchLock(_ name: [UInt8], _ cluster: Cluster) async throws -> LockInfo {
+  static func fetchLock(_ name: [UInt8], _ cluster: ClusterClient) async throws -> LockInfo {
     let response = try await cluster.inspect(.lock(name, limit: maxQueueEntries))
     guard case .lock(let lock) = response else {
-      throw ClientError(.incompatible, "unexpected response to lock query")
+      throw RoostError(.incompatible, "unexpected response to lock query")
     }
     return lock
   }
 
-  private static func list(_ cluster: Cluster, _ format: Format) async throws -> Int32 {
+  private static func list(_ cluster: ClusterClient, _ format: Format) async throws -> Int32 {
     var rows = Rows(["LOCK", "HOLDER", "AGE", "WAITERS", "MAX WAIT", "NEXT"], format)
     var (heldCount, waiterCount) = (0, 0)
     var start: [UInt8] = []
@@ -132,7 +132,7 @@ enum LocksCommand {
 
   private static func show(
     _ name: [UInt8],
-    _ cluster: Cluster,
+    _ cluster: ClusterClient,
     _ format: Format
   ) async throws -> Int32 {
     let lock = try await fetchLock(name, cluster)
@@ -211,7 +211,7 @@ enum UnlockCommand {
     return await target.run { (cluster) async throws in
       do {
         try await cluster.admin.forceRelease(Key(bytes: name))
-      } catch let error as ClientError where error.code == .lockNotHeld {
+      } catch let error as RoostError where error.code == .lockNotHeld {
         Diagnostic.note("lock \(Escaping.field(name)) is no longer held")
         return ExitCode.notFound
       }

@@ -129,21 +129,23 @@ enum MemberCommand {
         let addresses = [address] + moreAddresses.map(HostAddress.addingDefaultPort)
         try await change.add(nodesAt: addresses, as: isLearner ? .learner : .voter)
         return ExitCode.success
-      } catch let error as ClientError where error.code == .membershipRefused {
+      } catch let error as RoostError where error.code == .membershipRefused {
         Diagnostic.note("\(error); nothing was changed")
         return ExitCode.checkFailed
-      } catch let error as ClientError where error.code == .timedOut && !error.mayHaveHappened {
+      } catch let error as RoostError where error.code == .timedOut && !error.mayHaveHappened {
         throw await explainTimeout(error, cluster)
       }
     }
   }
 
   /// Returns a quorum error if the cluster has no leader, and otherwise the original error.
-  private static func explainTimeout(_ error: ClientError, _ cluster: Cluster) async -> ClientError
-  {
+  private static func explainTimeout(
+    _ error: RoostError,
+    _ cluster: ClusterClient
+  ) async -> RoostError {
     guard let status = await cluster.status().status, status.leader == nil else { return error }
     let verdict = ClusterVerdict(status)
-    return ClientError(
+    return RoostError(
       .noQuorum,
       "a membership change requires a quorum. \(verdict.finding) \(verdict.outlook)"
     )
@@ -169,11 +171,11 @@ private struct MemberChange {
   /// The time that the leader has to find a node that is waiting to be replaced.
   private static let detectionTimeout = Duration.seconds(10)
 
-  let cluster: Cluster
+  let cluster: ClusterClient
   let timeout: Duration
   let format: Format
 
-  init(_ cluster: Cluster, _ timeout: Duration, _ target: Target) {
+  init(_ cluster: ClusterClient, _ timeout: Duration, _ target: Target) {
     self.cluster = cluster
     self.timeout = timeout
     format = target.format
@@ -203,7 +205,7 @@ private struct MemberChange {
     case ("move", let id?, let address?):
       let member = try await resolveMember(at: address, currentRole)
       guard member.id == id else {
-        throw ClientError(.invalid, "expected node \(id) at \(address), found node \(member.id)")
+        throw RoostError(.invalid, "expected node \(id) at \(address), found node \(member.id)")
       }
       try await apply([member.update], id)
       printResult(id, "Node \(id) has moved to \(address).")
@@ -219,9 +221,9 @@ private struct MemberChange {
 
   private func currentMembers() async throws -> [MemberSummary] {
     let response = await cluster.status()
-    guard let status = response.status else { throw ClientError.unreachable(response.failures) }
+    guard let status = response.status else { throw RoostError.unreachable(response.failures) }
     guard status.members.isEmpty else { return status.members }
-    throw ClientError(
+    throw RoostError(
       .noQuorum,
       """
       node \(status.responder) is waiting to join and doesn't know the membership; run this \
@@ -251,7 +253,7 @@ private struct MemberChange {
     if node.id != id, let other = members.first(where: { $0.id.rawValue == node.id.rawValue }) {
       // A retry finds the new node listed and the old member on its way out or gone.
       guard existing == nil || existing?.targetRole == .gone, other.targetRole == .voter else {
-        throw ClientError(
+        throw RoostError(
           .membershipRefused,
           "the node at \(address) is already member \(other.id), so it can't replace member \(id)"
         )
@@ -274,7 +276,7 @@ private struct MemberChange {
       )
     }
     guard node.members.isEmpty || node.incarnation == existing.incarnation else {
-      throw ClientError(
+      throw RoostError(
         .membershipRefused,
         "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
       )
@@ -299,7 +301,7 @@ private struct MemberChange {
     let wasJoining = original.isVoter != (original.targetRole == .voter)
     let deadline = ContinuousClock.now + min(timeout, Self.detectionTimeout)
     while true {
-      var refusal = ClientError(.membershipRefused, "node \(id) is not responding")
+      var refusal = RoostError(.membershipRefused, "node \(id) is not responding")
       do {
         try await showingProgress(of: original.id) {
           try await cluster.admin.replaceMember(MemberReplacement(original.id), within: timeout)
@@ -314,7 +316,7 @@ private struct MemberChange {
             return printResult(id, "Node \(id) doesn't need to be replaced.")
           }
         }
-      } catch let error as ClientError where error.code == .membershipRefused {
+      } catch let error as RoostError where error.code == .membershipRefused {
         refusal = error
       }
       guard ContinuousClock.now < deadline else { throw refusal }

@@ -28,7 +28,7 @@ enum OutcomeCommand {
     let sequence = try arguments.nextNumber("SEQUENCE")
     try arguments.finish()
     return await target.run { (cluster) async throws in
-      let request = RequestID(session: session, sequence: sequence)
+      let request = ClientRequestID(session: session, sequence: sequence)
       let outcome = try await cluster.outcome(of: request)
       let outcomeName =
         switch outcome {

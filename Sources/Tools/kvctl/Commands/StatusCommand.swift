@@ -58,7 +58,7 @@ enum StatusCommand {
 
   private static func reportUnreachable(_ response: ClusterStatusResult, _ target: Target) -> Int32
   {
-    let error = ClientError.unreachable(response.failures)
+    let error = RoostError.unreachable(response.failures)
     if target.format == .tsv, error.code == .unreachable {
       var rows = Rows([], target.format)
       for failure in response.failures {

@@ -44,7 +44,7 @@ enum TransactionCommand {
       let result: TransactionResult
       do {
         result = try await cluster.perform(request)
-      } catch let error as ClientError where error.code == .conditionFailed {
+      } catch let error as RoostError where error.code == .conditionFailed {
         Diagnostic.note("\(error); nothing was changed")
         return ExitCode.checkFailed
       }
@@ -144,7 +144,7 @@ enum TransactionCommand {
       check = .created(key, try tokens.relation(), StoreRevision(try tokens.number("number")))
     case "modified":
       check = .modified(key, try tokens.relation(), StoreRevision(try tokens.number("number")))
-    case "lease": check = .lease(key, try tokens.relation(), try tokens.number("number"))
+    case "lease": check = .lease(key, try tokens.relation(), LeaseID(try tokens.number("number")))
     default: throw UsageError("unknown condition '\(subject)'", hint: "kvctl help txn")
     }
     try tokens.finish()

@@ -35,7 +35,7 @@ enum UpgradeCommand {
       guard let lines = summaryLines(about: reports) else {
         // Send a regular request so that its error explains why the cluster is unreachable.
         _ = try await cluster.revision()
-        throw ClientError.unreachable(
+        throw RoostError.unreachable(
           reports.map { .init(address: $0.address, failure: $0.failure) }
         )
       }

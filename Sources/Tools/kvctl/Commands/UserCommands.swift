@@ -179,7 +179,7 @@ enum UserCommand {
     await target.run { (cluster) async throws in
       guard case .permission(let permission) = try await cluster.inspect(.permission(name, rule))
       else {
-        throw ClientError(.incompatible, "unexpected response to access control query")
+        throw RoostError(.incompatible, "unexpected response to access control query")
       }
       switch target.format {
       case .json, .jsonl:

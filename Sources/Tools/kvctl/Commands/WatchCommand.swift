@@ -86,9 +86,9 @@ enum WatchCommand {
   }
 
   private static func printChange(_ change: Change<[UInt8]>, _ format: Format) {
-    var fields = [change.value == nil ? "rm" : "put", Escaping.field(change.key.bytes)]
-    if let value = change.value { fields.append(Escaping.field(value)) }
-    if let previous = change.previous {
+    var fields = [change.rawEntry == nil ? "rm" : "put", Escaping.field(change.key.bytes)]
+    if let value = change.rawEntry?.value { fields.append(Escaping.field(value)) }
+    if let previous = change.rawPrevious {
       fields.append("previous " + Escaping.field(previous.value))
     }
     switch format {

@@ -47,7 +47,7 @@ enum WorkloadCommand {
           configuration.hooks.call = { _ in
             { call in if call.sendCount > 1 { Task { await tracker.didRetry() } } }
           }
-          let connection = try Cluster(configuration)
+          let connection = try ClusterClient(configuration)
           for index in 0..<workersPerClient {
             let worker = client * workersPerClient + index
             let transferWorker = TransferWorker(connection, tracker, worker: worker)
@@ -78,7 +78,10 @@ enum WorkloadCommand {
     }
   }
 
-  private static func check(_ tracker: WorkloadTracker, _ cluster: Cluster) async throws -> Int32 {
+  private static func check(
+    _ tracker: WorkloadTracker,
+    _ cluster: ClusterClient
+  ) async throws -> Int32 {
     let violations = try await tracker.violations(in: cluster)
     let convergence = await awaitConvergence(of: cluster)
     let style = Style.standardOutput
@@ -107,7 +110,7 @@ enum WorkloadCommand {
   /// Waits for all nodes to reach the same applied index.
   ///
   /// Returns a success message, or `nil` if the nodes diverge or the wait times out.
-  private static func awaitConvergence(of cluster: Cluster) async -> String? {
+  private static func awaitConvergence(of cluster: ClusterClient) async -> String? {
     let deadline = ContinuousClock.now + convergenceTimeout
     while ContinuousClock.now < deadline {
       if let status = await cluster.status().status, status.nodes.count == status.members.count {
@@ -183,7 +186,7 @@ actor WorkloadTracker {
   func didLeave(_ token: UInt64) { if holderToken == token { holderToken = nil } }
 
   /// Verifies the final cluster state and returns all violations found during the run.
-  func violations(in cluster: Cluster) async throws -> [String] {
+  func violations(in cluster: ClusterClient) async throws -> [String] {
     var violations = recordedViolations
     var sum = 0
     for account in 0..<TransferWorker.accountCount {
@@ -216,11 +219,11 @@ struct TransferWorker: Sendable {
   /// A prefix unique to this process, so that concurrent runs can't affect each other's checks.
   static let prefix = "demo" / Key(String(UInt64.random(in: 0 ... .max), radix: 36))
 
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let tracker: WorkloadTracker
   private let worker: Int
 
-  init(_ cluster: Cluster, _ tracker: WorkloadTracker, worker: Int) {
+  init(_ cluster: ClusterClient, _ tracker: WorkloadTracker, worker: Int) {
     self.cluster = cluster
     self.tracker = tracker
     self.worker = worker
@@ -230,7 +233,7 @@ struct TransferWorker: Sendable {
   static func counter(of worker: Int) -> Key { prefix / "transfers" / worker }
 
   /// Creates all accounts with equal balances.
-  static func createAccounts(_ cluster: Cluster) async throws {
+  static func createAccounts(_ cluster: ClusterClient) async throws {
     var request = TransactionRequest()
     for account in 0..<accountCount { request.put(key(of: account), totalBalance / accountCount) }
     try await cluster.perform(request)
@@ -266,7 +269,7 @@ struct TransferWorker: Sendable {
         revision: result.revision.rawValue,
         in: latency
       )
-    } catch let error as ClientError where error.isTransient {
+    } catch let error as RoostError where error.isTransient {
       if error.mayHaveHappened { try await resolveOutcome(error, [from, to], since: start) }
     }
   }
@@ -275,7 +278,7 @@ struct TransferWorker: Sendable {
   ///
   /// If the transfer hasn't executed, the outcome query aborts it so that it can't execute later.
   private func resolveOutcome(
-    _ error: ClientError,
+    _ error: RoostError,
     _ accounts: [Int],
     since start: ContinuousClock.Instant
   ) async throws {
@@ -290,7 +293,7 @@ struct TransferWorker: Sendable {
         case .refused, .aborted, .waiting: break
         }
         return
-      } catch let error as ClientError where error.isTransient {
+      } catch let error as RoostError where error.isTransient {
         try await Task.sleep(for: .milliseconds(100))
       }
     }
@@ -301,7 +304,7 @@ struct TransferWorker: Sendable {
     do {
       guard let entry = try await cluster.get(Self.key(of: account), as: Int.self) else { return }
       await tracker.didRead(account, revision: entry.modified.rawValue, atLeast: minimumRevision)
-    } catch let error as ClientError where error.isTransient {}
+    } catch let error as RoostError where error.isTransient {}
   }
 
   private func runCriticalSection() async throws {
@@ -312,7 +315,7 @@ struct TransferWorker: Sendable {
         try? await Task.sleep(for: .milliseconds(20))
         await tracker.didLeave(grant.token.rawValue)
       }
-    } catch let error as ClientError
+    } catch let error as RoostError
       where error.isTransient || [.lockBusy, .lockLost].contains(error.code)
     {}
   }

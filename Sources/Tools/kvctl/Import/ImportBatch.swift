@@ -48,8 +48,8 @@ struct ImportBatch: Sendable {
   ///   - cluster: The destination.
   ///   - expectsNewKeys: Whether to first try to create all keys, which saves reading them.
   /// - Returns: The effect of the lines.
-  /// - Throws: `ClientError`, in which case either all keys or none were written.
-  func store(in cluster: Cluster, expectsNewKeys: Bool) async throws -> Counts {
+  /// - Throws: `RoostError`, in which case either all keys or none were written.
+  func store(in cluster: ClusterClient, expectsNewKeys: Bool) async throws -> Counts {
     if expectsNewKeys, try await createAll(in: cluster) { return Counts(new: entries.count) }
     let keys = entries.map(\.key)
     let storedValues = try await Self.read(keys[...], from: cluster)
@@ -71,13 +71,13 @@ struct ImportBatch: Sendable {
   }
 
   /// Creates all keys, or changes nothing and returns `false` if any of them may exist.
-  private func createAll(in cluster: Cluster) async throws -> Bool {
+  private func createAll(in cluster: ClusterClient) async throws -> Bool {
     let options = WriteOptions(condition: .absent)
     let puts = entries.map { Operation.put(Put(key: $0.key, value: $0.value, options: options)) }
     do {
       _ = try await cluster.transact(TransactionOperation(then: puts))
       return true
-    } catch let error as ClientError where [.conditionFailed, .fenced].contains(error.code) {
+    } catch let error as RoostError where [.conditionFailed, .fenced].contains(error.code) {
       // A key under a fenced prefix can't be written, but it can be skipped if it is unchanged.
       return false
     }
@@ -86,14 +86,14 @@ struct ImportBatch: Sendable {
   /// Returns the value of each key, splitting the request if the values don't fit in one reply.
   private static func read(
     _ keys: ArraySlice<[UInt8]>,
-    from cluster: Cluster
+    from cluster: ClusterClient
   ) async throws -> [[UInt8]?] {
     let transaction = TransactionOperation(then: keys.map { .get(Get(key: $0)) })
     do {
       return try await cluster.transactOrQuery(transaction).results.map { result in
         if case .value(_, let entry) = result { entry?.value } else { nil }
       }
-    } catch let error as ClientError where error.code == .tooLarge && keys.count > 1 {
+    } catch let error as RoostError where error.code == .tooLarge && keys.count > 1 {
       let middle = keys.startIndex + keys.count / 2
       let first = try await read(keys[..<middle], from: cluster)
       return first + (try await read(keys[middle...], from: cluster))

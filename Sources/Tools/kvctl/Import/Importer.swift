@@ -10,7 +10,7 @@ struct Importer {
     let lines: ClosedRange<Int>
     let error: any Error
 
-    var isOutcomeUnknown: Bool { (error as? ClientError)?.mayHaveHappened ?? true }
+    var isOutcomeUnknown: Bool { (error as? RoostError)?.mayHaveHappened ?? true }
   }
 
   // With Swift 6.3, a task closure that built this as a tuple returned garbage in release builds.
@@ -18,7 +18,7 @@ struct Importer {
     let batch: ImportBatch
     let result: Result<ImportBatch.Counts, any Error>
 
-    init(storing batch: ImportBatch, in cluster: Cluster, expectsNewKeys: Bool) async {
+    init(storing batch: ImportBatch, in cluster: ClusterClient, expectsNewKeys: Bool) async {
       self.batch = batch
       do {
         result = .success(try await batch.store(in: cluster, expectsNewKeys: expectsNewKeys))
@@ -37,14 +37,14 @@ struct Importer {
   private(set) var inputError: (any Error)?
   private(set) var lastSentLine = 0
 
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private var progress: ProgressMeter
   private var inFlightCount = 0
   private var inFlightChecksums: Set<UInt32> = []
   /// Whether the most recently completed batch had only new keys.
   private var expectsNewKeys = true
 
-  init(into cluster: Cluster, total: Int?) {
+  init(into cluster: ClusterClient, total: Int?) {
     self.cluster = cluster
     progress = ProgressMeter("keys", of: total)
   }

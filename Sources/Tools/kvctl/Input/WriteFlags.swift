@@ -49,7 +49,7 @@ struct WriteFlags {
     guard !isRemoval else { return }
     var expirations: [Expiration] = []
     if let ttl = try arguments.time(of: "ttl") { expirations.append(.time(ttl)) }
-    if let id = try arguments.number(of: "lease") { expirations.append(.lease(id)) }
+    if let id = try arguments.number(of: "lease") { expirations.append(.lease(LeaseID(id))) }
     if arguments.flag("keep-ttl") { expirations.append(.kept) }
     guard expirations.count < 2 else {
       throw UsageError("--ttl, --lease, and --keep-ttl are mutually exclusive")
@@ -58,7 +58,7 @@ struct WriteFlags {
   }
 
   /// Reads the key's current state and prints why the condition failed.
-  func reportFailedCondition(of key: [UInt8], _ cluster: Cluster) async throws {
+  func reportFailedCondition(of key: [UInt8], _ cluster: ClusterClient) async throws {
     let entry = try await cluster.get(key)
     let name = Escaping.field(key)
     let reason =

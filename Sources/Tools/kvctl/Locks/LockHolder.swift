@@ -6,14 +6,14 @@ import RoostPlatform
 ///
 /// It acquires and renews the lock, and sends each new validity deadline to a ``LockWatchdog``.
 actor LockHolder {
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let gracePeriod: Duration
   private let pipe: NumberPipe
   private var acquireTask: Task<Grant?, any Error>?
   /// The termination signal that was received, if any.
   private var stopSignal: Int32?
 
-  private init(_ cluster: Cluster, gracePeriod: Duration) throws(SystemError) {
+  private init(_ cluster: ClusterClient, gracePeriod: Duration) throws(SystemError) {
     self.cluster = cluster
     self.gracePeriod = gracePeriod
     pipe = try NumberPipe()
@@ -33,7 +33,7 @@ actor LockHolder {
     guard !command.isEmpty, !names.isEmpty else {
       throw UsageError("missing lock name or command", hint: "kvctl lock NAME -- COMMAND")
     }
-    var locks: [Lock] = []
+    var locks: [LockTarget] = []
     for name in names {
       locks.append(try parseLock(Key(bytes: Array(name)), isShared: isShared, permits: permits))
     }
@@ -49,7 +49,7 @@ actor LockHolder {
     _ name: Key,
     isShared: Bool,
     permits: String?
-  ) throws(UsageError) -> Lock {
+  ) throws(UsageError) -> LockTarget {
     guard let permits else { return isShared ? .shared(name) : .exclusive(name) }
     let numbers = permits.split(separator: "/").compactMap { Int($0) }
     guard !isShared, numbers.count == 2, (1...max(1, numbers[1])).contains(numbers[0]) else {
@@ -62,25 +62,25 @@ actor LockHolder {
 
   private static func hold(
     _ target: Target,
-    _ locks: [Lock],
+    _ locks: [LockTarget],
     _ timeout: Duration?,
     _ command: [[UInt8]],
     gracePeriod: Duration
   ) async -> Int32 {
     do {
       try Signals.installHandlers()
-      let cluster = try Cluster(target.configuration)
+      let cluster = try ClusterClient(target.configuration)
       let holder = try LockHolder(cluster, gracePeriod: gracePeriod)
       let signalTask = Task { await holder.handleSignal(named: await Signals.waitForTermination()) }
       defer { signalTask.cancel() }
       let code = try await holder.run(locks, timeout, command)
       await cluster.close()
       return code
-    } catch let error as ClientError where error.code == .deadlock {
+    } catch let error as RoostError where error.code == .deadlock {
       Diagnostic("cannot acquire the lock: \(error)", details: ["the command was not started"])
         .emit(asJSON: false)
       return ExitCode.lockBusy
-    } catch let error as ClientError {
+    } catch let error as RoostError {
       return exitCode(for: error, target)
     } catch {
       Diagnostic("\(error)").emit(asJSON: false)
@@ -88,7 +88,7 @@ actor LockHolder {
     }
   }
 
-  private static func exitCode(for error: ClientError, _ target: Target) -> Int32 {
+  private static func exitCode(for error: RoostError, _ target: Target) -> Int32 {
     let code = target.report(error)
     return code == ExitCode.usage ? code : ExitCode.notLocked
   }
@@ -101,7 +101,7 @@ actor LockHolder {
   }
 
   private func run(
-    _ locks: [Lock],
+    _ locks: [LockTarget],
     _ timeout: Duration?,
     _ command: [[UInt8]]
   ) async throws -> Int32 {

@@ -9,10 +9,10 @@ struct LockWaitReporter {
   /// The delay before the first progress message.
   private static let noticeDelay = Duration.milliseconds(600)
 
-  private let cluster: Cluster
+  private let cluster: ClusterClient
   private let names: [Key]
 
-  init(_ cluster: Cluster, _ names: [Key]) {
+  init(_ cluster: ClusterClient, _ names: [Key]) {
     self.cluster = cluster
     self.names = names
   }
@@ -21,7 +21,7 @@ struct LockWaitReporter {
   ///
   /// Throws immediately if the cluster is unreachable at the start. Later outages are retried until
   /// the timeout, if any, because the command may be running unattended by then.
-  func acquire(_ locks: [Lock], _ timeout: Duration?) async throws -> Grant? {
+  func acquire(_ locks: [LockTarget], _ timeout: Duration?) async throws -> Grant? {
     let clock = ContinuousClock()
     let start = clock.now
     _ = try await cluster.admin.lock(names[0], waiters: 1)
@@ -46,7 +46,7 @@ struct LockWaitReporter {
           )
         }
         return grant
-      } catch let error as ClientError where error.isTransient && remaining != .zero {
+      } catch let error as RoostError where error.isTransient && remaining != .zero {
         try await Task.sleep(for: .milliseconds(200))
       }
     }

@@ -179,15 +179,52 @@ extension SimulatedCluster {
 
   /// Creates a new cluster from `input`, runs it, and adds the results to this cluster's report.
   func restore(_ input: RestoreInput) {
+    guard let origin = makeOrigin(from: input) else { return }
+    let source: LifecyclePlan.RestoreSource =
+      if case .backup = input.data { .backup } else { .survivor }
+    hit(source == .backup ? .backupRestored : .quorumRecovered)
+    trace("operator", "starting cluster \(origin.id) from the \(source)")
+    let newPlan = plan.restored(from: source, at: now, &operatorRandom)
+    let cluster = SimulatedCluster(newPlan, frontends: frontends, origin: origin, traceHandler)
+    cluster.finishCreation()
+    cluster.acquireRestoredLock()
+    report.append(cluster.run())
+  }
+
+  /// Backs up the leader and returns a cluster that is restored from that, or `nil` on failure.
+  package func restoredCopy() -> SimulatedCluster? {
+    let checkpoint = checker
+    guard let leader,
+      let bytes = downloadBackup(
+        from: nodes[leader],
+        with: OperatorClient(of: self),
+        crashing: false
+      ),
+      let origin = makeOrigin(
+        from: RestoreInput(
+          data: .backup(bytes),
+          checkpoint: checkpoint,
+          minIndex: checkpoint.commitIndex
+        )
+      )
+    else { return nil }
+    let cluster = SimulatedCluster(plan, frontends: frontends, origin: origin, traceHandler)
+    cluster.finishCreation()
+    return cluster
+  }
+
+  /// Checks that `input` restores correctly, and returns the new cluster's origin if it does.
+  private func makeOrigin(from input: RestoreInput) -> ClusterOrigin? {
     let id = ClusterID(clusterID.rawValue + 1)
     let restoredChecker: ClusterChecker?
     do {
       restoredChecker = try check(try prepareDisk(from: input.data, in: id), against: input)
     } catch {
-      return reportViolation("restore failed", "\(error)")
+      reportViolation("restore failed", "\(error)")
+      return nil
     }
-    guard let restoredChecker, report.passed else { return }
-    let origin = ClusterOrigin(
+    guard let restoredChecker, report.passed else { return nil }
+    return ClusterOrigin(
       id: id,
       formerIdentity: identity,
       startTime: now,
@@ -195,15 +232,6 @@ extension SimulatedCluster {
       isUpgraded: nodes[0].isUpgraded,
       checker: restoredChecker
     )
-    let source: LifecyclePlan.RestoreSource =
-      if case .backup = input.data { .backup } else { .survivor }
-    hit(source == .backup ? .backupRestored : .quorumRecovered)
-    trace("operator", "starting cluster \(id) from the \(source)")
-    let newPlan = plan.restored(from: source, at: now, &operatorRandom)
-    let cluster = SimulatedCluster(newPlan, frontends: frontends, origin: origin, traceHandler)
-    cluster.finishCreation()
-    cluster.acquireRestoredLock()
-    report.append(cluster.run())
   }
 
   /// Waits for the lock that the old cluster's operator held, so that the model checks its delay.

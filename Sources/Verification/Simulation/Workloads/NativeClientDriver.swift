@@ -325,6 +325,7 @@ final class NativeClientDriver: ClientDriver {
       handle(update, of: index, id, client)
     case .lockLost: cluster.hit(.lockLossReported)
     case .sessionEnded(let session): cluster.checkLoss(of: session.rawValue, "session", client)
+    case .renewalRejected: break
     case .leaseEnded(let lease):
       cluster.checkLoss(of: lease, "lease", client)
       client.keepAliveLeases.removeAll { $0 == lease }
@@ -338,6 +339,7 @@ final class NativeClientDriver: ClientDriver {
     _ client: SimulatedClient
   ) {
     switch update {
+    case .interruption: break
     case .started(let startRevision):
       if let violation = cluster.watches[index].didStart(
         at: startRevision,

@@ -41,7 +41,9 @@ struct TallyMachine: StateMachine {
     Report(isWrite: false, value: values[UInt64(query)] ?? Value())
   }
 
-  var parts: SortedMap<UInt64, Value> { values }
+  func save(to parts: inout PartWriter<SortedMap<UInt64, Value>.Element>) {
+    parts.write(contentsOf: values)
+  }
 
   mutating func restore(_ part: SortedMap<UInt64, Value>.Element) { values[part.key] = part.value }
 

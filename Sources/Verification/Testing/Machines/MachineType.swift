@@ -23,7 +23,7 @@ struct MachineType: Sendable {
   init<Machine: StateMachine>(_: Machine.Type) throws {
     guard (1...255).contains(Machine.version) else {
       let message = "invalid version \(Machine.version) of \(Machine.self): expected 1 to 255"
-      throw ClientError(.invalid, message)
+      throw RoostError(.invalid, message)
     }
     id = ObjectIdentifier(Machine.self)
     typeName = "\(Machine.self)"

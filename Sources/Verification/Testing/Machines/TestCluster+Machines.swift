@@ -10,6 +10,7 @@ extension TestCluster {
   /// `Equatable`, its `==` replaces the comparison of properties.
   public struct StateMachineViolation: Error, CustomStringConvertible {
     /// A kind of bug.
+    @nonexhaustive
     public enum Kind: Sendable, Hashable {
       /// Two instances that applied the same commands differ.
       case nondeterministic
@@ -32,7 +33,7 @@ extension TestCluster {
   ///
   /// - Parameter machine: The next version of the state machine.
   /// - Throws: ``StateMachineViolation`` if `machine` can't continue from the current data, or
-  ///   `ClientError` if the cluster runs no state machine, runs a newer one, or doesn't recover.
+  ///   `RoostError` if the cluster runs no state machine, runs a newer one, or doesn't recover.
   public func upgrade<Machine: StateMachine>(to machine: Machine.Type) async throws {
     for id in 1...driver.memberCount { try await upgrade(.number(id), to: machine) }
     try await wait(for: "version \(Machine.version) to become active") {
@@ -50,19 +51,19 @@ extension TestCluster {
   ///   - member: The member to upgrade.
   ///   - machine: The next version of the state machine.
   /// - Throws: ``StateMachineViolation`` if `machine` can't continue from the current data, or
-  ///   `ClientError` if the cluster runs no state machine, runs a newer one, or doesn't recover.
+  ///   `RoostError` if the cluster runs no state machine, runs a newer one, or doesn't recover.
   public func upgrade<Machine: StateMachine>(
     _ member: Member,
     to machine: Machine.Type
   ) async throws {
     guard let audit = driver.audit else {
       let message = "the test cluster runs no state machine; use TestCluster.with(running:)"
-      throw ClientError(.invalid, message)
+      throw RoostError(.invalid, message)
     }
     let (current, next) = (audit.type, try MachineType(machine))
     guard next.version >= current.version else {
       let message = "cannot downgrade from version \(current.version) to version \(next.version)"
-      throw ClientError(.invalid, message)
+      throw RoostError(.invalid, message)
     }
     let index = try await requireIndex(of: member)
     if next.id != current.id { try audit.upgrade(to: next) }

@@ -32,7 +32,8 @@ extension RecipeCase {
   private static let readWriteLock = RecipeCase("ReadWriteLock") { run in
     let (readers, writers) = (OccupancyGauge(), OccupancyGauge())
     let inside = Mutex<[Int: Bool]>([:])
-    let participants = try await run.participants(5) { participant in
+    let participants = try await run.participants(5, restartingVictims: run.scenario.disruptsAll) {
+      participant in
       let lock = ReadWriteLock("table", in: participant.cluster)
       let isWriter = participant.index == 0 || participant.index == 4
       @Sendable func work(_: Grant) async throws {
@@ -80,7 +81,8 @@ extension RecipeCase {
   private static let once = RecipeCase("Once") { run in
     let gauge = OccupancyGauge()
     let values = Mutex<Set<Int>>([])
-    let participants = try await run.participants(4) { participant in
+    let participants = try await run.participants(4, restartingVictims: run.scenario.disruptsAll) {
+      participant in
       let value = try await Once<Int>("seed", in: participant.cluster).value { _ in
         try await gauge.occupy { try await participant.work() }
         return participant.index

@@ -25,8 +25,8 @@ extension RecipeCase {
   /// Checks that four idle consumers each receive a different element.
   private static func consumers(
     _ name: String,
-    add: @escaping @Sendable (Int, Cluster) async throws -> Void,
-    next: @escaping @Sendable (Cluster) async throws -> Int
+    add: @escaping @Sendable (Int, ClusterClient) async throws -> Void,
+    next: @escaping @Sendable (ClusterClient) async throws -> Int
   ) -> RecipeCase {
     RecipeCase(name) { run in
       let received = Recording<Int>()
@@ -48,8 +48,8 @@ extension RecipeCase {
 
   private static let queue = consumers(
     "Queue",
-    add: { try await Queue("q", in: $1).add($0) },
-    next: { try await Queue("q", in: $0).next() }
+    add: { try await SharedQueue("q", in: $1).add($0) },
+    next: { try await SharedQueue("q", in: $0).next() }
   )
 
   private static let priorityQueue = consumers(
@@ -106,7 +106,7 @@ extension RecipeCase {
   /// Checks that a limiter that admits one caller per second spaces out four waiters.
   private static func limiter(
     _ name: String,
-    wait: @escaping @Sendable (Cluster) async throws -> Void
+    wait: @escaping @Sendable (ClusterClient) async throws -> Void
   ) -> RecipeCase {
     RecipeCase(name) { run in
       let start = run.clock.now
@@ -138,9 +138,9 @@ extension RecipeCase {
   /// Checks that waiters continue after a signal, even if it is withdrawn immediately.
   private static func gate(
     _ name: String,
-    close: @escaping @Sendable (Cluster) async throws -> Void,
-    open: @escaping @Sendable (Cluster) async throws -> Void,
-    wait: @escaping @Sendable (Cluster) async throws -> Void
+    close: @escaping @Sendable (ClusterClient) async throws -> Void,
+    open: @escaping @Sendable (ClusterClient) async throws -> Void,
+    wait: @escaping @Sendable (ClusterClient) async throws -> Void
   ) -> RecipeCase {
     RecipeCase(name) { run in
       try await close(run.cluster)
@@ -187,6 +187,8 @@ extension RecipeCase {
     async let waiter: Void = {
       try await run.clock.sleep(for: .milliseconds(250))
       try await WaitGroup("g", in: run.cluster).wait()
+      // A restore ends the sessions at once, and their clients find out when they reconnect.
+      if run.scenario.disruption == .restore { try await run.clock.sleep(for: .seconds(2)) }
       #expect(started.elements.count == 4 && ended.elements.count == 4)
     }()
     let participants = try await run.participants(4) { participant in
@@ -197,7 +199,7 @@ extension RecipeCase {
       }
     }
     try await waiter
-    run.expectCalls(atMost: 4, per: participants)
+    run.expectCalls(atMost: 3, per: participants)
   }
 
   /// Checks that two rounds each wait for a last party, which arrives after the disruption.
@@ -211,7 +213,7 @@ extension RecipeCase {
         #expect(Set(arrivals.elements).isSuperset(of: 4 * round..<4 * round + 4))
       }
     }
-    run.expectCalls(atMost: 2 * 5, per: participants)
+    run.expectCalls(atMost: 2 * 4, per: participants)
   }
 
   private static let doubleBarrier = RecipeCase("DoubleBarrier") { run in
@@ -225,6 +227,6 @@ extension RecipeCase {
       }
       #expect(ended.elements.count == 4)
     }
-    run.expectCalls(atMost: 7, per: participants)
+    run.expectCalls(atMost: 6, per: participants)
   }
 }

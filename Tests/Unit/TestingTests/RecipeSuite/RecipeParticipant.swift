@@ -4,6 +4,7 @@ import Synchronization
 /// One of the concurrent users of a recipe in a ``RecipeRun``.
 final class RecipeParticipant: Sendable {
   private struct State {
+    var clusters: [ClusterClient] = []
     var task: Task<Void, any Error>?
     var error: (any Error)?
     var attempt = 0
@@ -15,19 +16,25 @@ final class RecipeParticipant: Sendable {
 
   let index: Int
   /// The participant's client of each test cluster, which siblings in an election share.
-  let clusters: [Cluster]
-  /// Whether the scenario cancels this participant or expires its session.
+  var clusters: [ClusterClient] {
+    get { state.withLock { $0.clusters } }
+    set { state.withLock { $0.clusters = newValue } }
+  }
+  /// Whether the scenario disrupts this participant.
   let isVictim: Bool
+  /// The time that the work takes to stop once it is canceled.
+  private let stopTime: Duration
   private let state = Mutex(State())
 
-  init(_ index: Int, clusters: [Cluster], isVictim: Bool) {
+  init(_ index: Int, clusters: [ClusterClient], isVictim: Bool, stopTime: Duration) {
     self.index = index
-    self.clusters = clusters
     self.isVictim = isVictim
+    self.stopTime = stopTime
+    self.clusters = clusters
   }
 
   /// The participant's client of the first test cluster.
-  var cluster: Cluster { clusters[0] }
+  var cluster: ClusterClient { clusters[0] }
   /// The error that ended the latest attempt, or `nil` if it succeeded.
   var error: (any Error)? { state.withLock { $0.error } }
   /// The number of the current attempt, which is 2 for a restarted victim.
@@ -42,7 +49,13 @@ final class RecipeParticipant: Sendable {
   /// outlasts its session.
   func work() async throws {
     let isLong = isVictim && attempt == 1
-    try await cluster.clock.sleep(for: isLong ? RecipeRun.sessionLifetime * 2 : .milliseconds(400))
+    let clock = cluster.clock
+    do {
+      try await clock.sleep(for: isLong ? RecipeRun.sessionLifetime * 2 : .milliseconds(400))
+    } catch {
+      try await Task { try await clock.sleep(for: stopTime) }.value
+      throw error
+    }
   }
 
   // MARK: Harness

@@ -13,10 +13,12 @@ final class RecipeRun: Sendable {
   /// The virtual time after which a run counts as hung.
   private static let timeLimit = Duration.seconds(90)
 
+  private static let permissions: [TestCluster.Permission] = [.write(""), .lock("")]
+
   let scenario: RecipeScenario
   /// The test clusters, of which there is one unless the case asks for more.
   let tests: [TestCluster]
-  private let clients = Mutex<[(test: TestCluster, client: Cluster)]>([])
+  private let clients = Mutex<[(test: TestCluster, client: ClusterClient)]>([])
   private let totalCalls = Atomic(0)
   private let hasDisrupted = Atomic(false)
 
@@ -27,9 +29,9 @@ final class RecipeRun: Sendable {
 
   var clock: ClientClock { tests[0].clock }
   /// A client that is never disrupted, for setting up and checking results.
-  var cluster: Cluster { tests[0].cluster }
+  var cluster: ClusterClient { tests[0].cluster }
   /// A client of each test cluster that is never disrupted.
-  var clusters: [Cluster] { tests.map(\.cluster) }
+  var clusters: [ClusterClient] { tests.map(\.cluster) }
   /// The number of calls that all participants have started so far.
   var callCount: Int { totalCalls.load(ordering: .relaxed) }
 
@@ -40,7 +42,7 @@ final class RecipeRun: Sendable {
   /// The first call of a run injects the scenario's disruption after ``disruptionDelay``. It hits
   /// the first two participants (only the first if there are fewer than four), so that typically
   /// one is working and one is waiting. These victims may fail with `CancellationError` or
-  /// `ClientError`. Any other failure is recorded as an issue.
+  /// `RoostError`. Any other failure is recorded as an issue.
   ///
   /// With `restartingVictims`, a victim that failed runs `body` again. The method returns the
   /// participants after all of them have finished.
@@ -52,21 +54,32 @@ final class RecipeRun: Sendable {
   ) async throws -> [RecipeParticipant] {
     let isFirstCall = !hasDisrupted.exchange(true, ordering: .relaxed)
     let disruption = isFirstCall ? scenario.disruption : .contention
-    let teams = try makeTeams(count, disruption)
+    let teams = try await makeTeams(count, disruption)
     let participants = teams.flatMap(\.self)
     await withTaskGroup { group in
       for team in teams {
         group.addTask {
           await self.run(team, body)
           guard restartingVictims else { return }
-          await self.run(team.filter { $0.isVictim && $0.error != nil }, body)
+          let failed = team.filter { $0.isVictim && $0.error != nil }
+          if !failed.isEmpty,
+            [.close, .permissionLoss, .outageWithCancellation].contains(disruption)
+          {
+            // Start over as a new process would, once the old one's session has expired.
+            if disruption != .close {
+              try? await self.clock.sleep(for: Self.sessionLifetime + .seconds(1))
+            }
+            let clusters = (try? await self.makeClients(isVictim: false)) ?? []
+            for participant in failed { participant.clusters = clusters }
+          }
+          await self.run(failed, body)
         }
       }
       await inject(disruption, into: participants)
     }
     for participant in participants {
       guard let error = participant.error else { continue }
-      let isExpected = error is CancellationError || error is ClientError
+      let isExpected = error is CancellationError || error is RoostError
       if participant.isVictim, isExpected, !restartingVictims { continue }
       Issue.record(error, "participant \(participant.index) failed")
     }
@@ -77,21 +90,33 @@ final class RecipeRun: Sendable {
   private func makeTeams(
     _ count: Int,
     _ disruption: RecipeScenario.Disruption
-  ) throws -> [[RecipeParticipant]] {
+  ) async throws -> [[RecipeParticipant]] {
     let targetCount = count < 4 ? 1 : 2
     let ranges =
       scenario.isInsideElection
       ? [0..<targetCount, targetCount..<count] : (0..<count).map { $0..<$0 + 1 }
-    let hasVictims = disruption == .cancellation || disruption == .sessionExpiry
-    return try ranges.filter { !$0.isEmpty }.map { range in
-      let clusters = try tests.map { try makeClient(of: $0) }
-      return range.map {
-        RecipeParticipant($0, clusters: clusters, isVictim: hasVictims && $0 < targetCount)
+    let victimCount =
+      switch disruption {
+      case .contention, .leaderLoss: 0
+      case .restore: count
+      default: targetCount
       }
+    let stopTime: Duration = disruption == .close ? .milliseconds(300) : .zero
+    var teams: [[RecipeParticipant]] = []
+    for range in ranges where !range.isEmpty {
+      let isVictim = range.lowerBound < victimCount
+      let clusters = try await makeClients(isVictim: isVictim)
+      teams.append(
+        range.map {
+          RecipeParticipant($0, clusters: clusters, isVictim: isVictim, stopTime: stopTime)
+        }
+      )
     }
+    return teams
   }
 
-  private func makeClient(of test: TestCluster) throws -> Cluster {
+  /// Returns a new client of each test cluster.
+  private func makeClients(isVictim: Bool) async throws -> [ClusterClient] {
     var configuration = ClientConfiguration()
     configuration.sessionLifetime = Self.sessionLifetime
     configuration.hooks.call = { [weak self] _ in
@@ -102,9 +127,16 @@ final class RecipeRun: Sendable {
       }
       return { _ in }
     }
-    let client = try test.client(configuration)
-    clients.withLock { $0.append((test, client)) }
-    return client
+    var clusters: [ClusterClient] = []
+    for test in tests {
+      let client =
+        isVictim && scenario.disruption == .permissionLoss
+        ? try await test.client(configuration, user: "victim", permissions: Self.permissions)
+        : try test.client(configuration)
+      clients.withLock { $0.append((test, client)) }
+      clusters.append(client)
+    }
+    return clusters
   }
 
   /// Runs `body` once for each member of a team.
@@ -124,6 +156,9 @@ final class RecipeRun: Sendable {
         }
       }
     } catch {
+      if first.isVictim, scenario.disruption == .close, (error as? RoostError)?.code == .closed {
+        return
+      }
       Issue.record(error, "the enclosing election failed")
     }
   }
@@ -137,19 +172,41 @@ final class RecipeRun: Sendable {
     let victims = participants.filter(\.isVictim)
     let isAnyRunning = (victims.isEmpty ? participants : victims).contains(where: \.isRunning)
     #expect(isAnyRunning, "the participants finished before the disruption; call `work()`")
+    let targets = clients.withLock { $0 }.filter { _, client in
+      victims.contains { $0.clusters.contains { $0 === client } }
+    }
     switch disruption {
     case .contention: break
     case .cancellation: for victim in victims { victim.cancel() }
     case .leaderLoss: await tests[0].inject(.crash, into: .leader, for: .seconds(1000))
-    case .sessionExpiry:
-      let targets = clients.withLock { $0 }.filter { _, client in
-        victims.contains { $0.clusters.contains { $0 === client } }
-      }
+    case .restore:
+      await tests[0].restoreFromBackup()
+      // The restored locks stay reserved for as long as their sessions could have lived.
+      try? await clock.sleep(for: Self.sessionLifetime + .seconds(1))
+    case .sessionExpiry, .close:
       await withTaskGroup { group in
         for (test, client) in targets {
-          group.addTask { await test.inject(.sessionExpiry, into: client) }
+          group.addTask {
+            if disruption == .close { return await client.close() }
+            await test.inject(.sessionExpiry, into: client)
+          }
         }
       }
+    case .permissionLoss:
+      for permissions in [[], Self.permissions] {
+        await #expect(throws: Never.self) {
+          for test in tests { _ = try await test.client(user: "victim", permissions: permissions) }
+        }
+        try? await clock.sleep(for: .seconds(1))
+      }
+    case .outageWithCancellation:
+      for (test, client) in targets {
+        await test.inject(.disconnect, into: client, for: .seconds(12))
+      }
+      for victim in victims { victim.cancel() }
+      try? await clock.sleep(for: .seconds(1))
+      #expect(!victims.contains { $0.isRunning }, "a canceled call must return promptly")
+      try? await clock.sleep(for: .seconds(12))
     }
   }
 
@@ -198,7 +255,11 @@ final class RecipeRun: Sendable {
     guard tests.count == recipe.clusterCount else {
       // A single member is much cheaper to simulate.
       let members = tests.isEmpty && scenario.disruption == .leaderLoss ? 3 : 1
-      return try await TestCluster.with(members: members, seed: UInt64(tests.count + 1)) { test in
+      return try await TestCluster.with(
+        members: members,
+        seed: UInt64(tests.count + 1),
+        requiresAuthentication: scenario.disruption == .permissionLoss
+      ) { test in
         try await perform(recipe, in: scenario, on: tests + [test])
       }
     }

@@ -61,6 +61,14 @@ struct RecipeScenario: Sendable, CustomTestStringConvertible {
     case sessionExpiry
     /// The first cluster's leader crashes, which no participant may notice.
     case leaderLoss
+    /// The victims' clients are closed, and their work is slow to stop.
+    case close
+    /// The victims' user loses all permissions for a second.
+    case permissionLoss
+    /// The victims' clients are cut off for a long time, and then their tasks are canceled.
+    case outageWithCancellation
+    /// The first cluster is restored from a backup, which ends every session.
+    case restore
   }
 
   static let all = Disruption.allCases.flatMap { disruption in
@@ -70,6 +78,9 @@ struct RecipeScenario: Sendable, CustomTestStringConvertible {
   let disruption: Disruption
   /// Whether participants are sibling tasks of an elected leader, instead of separate clients.
   let isInsideElection: Bool
+
+  /// Whether every participant is a victim, so that none finishes unless it starts over.
+  var disruptsAll: Bool { disruption == .restore }
 
   var testDescription: String { "\(disruption)\(isInsideElection ? " inside election" : "")" }
 }

@@ -96,11 +96,11 @@ extension RecipeCase {
     }
   }
 
-  private static let retryPolicy = RecipeCase("RetryPolicy and getNewest") { run in
+  private static let retryPolicy = RecipeCase("Retrier") { run in
     try await checkIncrements(run) {
-      try await run.cluster.getNewest("n", as: Int.self, orWithin: .seconds(5)).entry?.value
+      try await run.cluster.get("n", as: Int.self)?.value
     } increment: { participant in
-      _ = try await RetryPolicy().run { try await participant.cluster.add(1, to: "n") }
+      _ = try await Retrier().run { try await participant.cluster.add(1, to: "n") }
     }
     try await run.cluster.remove("n")
   }
@@ -121,23 +121,24 @@ extension RecipeCase {
     let expected =
       switch run.scenario.disruption {
       case .contention, .leaderLoss: "ServiceError()"
-      case .cancellation: "CancellationError()"
-      case .sessionExpiry: "a participant crashed or lost its session"
+      case .cancellation, .close: "CancellationError()"
+      case .sessionExpiry, .permissionLoss, .outageWithCancellation, .restore:
+        "a participant crashed or lost its session"
       }
     let group = ErrorGroup("import", in: run.cluster)
     let failure = await #expect(throws: ErrorGroup.Failure.self) { try await group.wait() }
     #expect(failure?.description == expected)
-    #expect(reported.withLock { Set($0) } == [expected])
+    #expect(reported.withLock { Set($0) } == (run.scenario.disruptsAll ? [] : [expected]))
     try await group.reset()
   }
 
   /// Trips a breaker with failing calls, and checks that a single trial call closes it.
   private static func checkBreaker(
     _ run: RecipeRun,
-    _ make: @escaping @Sendable (Cluster) async throws -> CircuitBreaker
+    _ make: @escaping @Sendable (ClusterClient) async throws -> CircuitBreaker
   ) async throws {
     let observer = try await make(run.cluster)
-    try await run.participants(4) { participant in
+    try await run.participants(4, restartingVictims: run.scenario.disruptsAll) { participant in
       let result = try await make(participant.cluster).run {
         try await participant.work()
         throw ServiceError()

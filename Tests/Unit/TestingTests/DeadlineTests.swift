@@ -1,0 +1,75 @@
+import RoostRecipes
+import RoostTesting
+import TestSupport
+import Testing
+
+/// Tests that each call has one deadline, and says why it wasn't met.
+@Suite(.serialized, .hangTimeout) struct DeadlineTests {
+  @Test(arguments: [false, true])
+  func callWithoutQuorumUsesItsWholeTimeout(hasSession: Bool) async throws {
+    try await TestCluster.with(members: 2) { test in
+      try await test.withFastForward {
+        if hasSession { try await test.cluster.put("k", 1) }
+        await test.inject(.crash, into: .leader, for: .seconds(60))
+        try await test.sleep(1.5)
+        let start = test.clock.now
+        let error = await #expect(throws: RoostError.self) { try await test.cluster.put("k", 2) }
+        #expect(start.duration(to: test.clock.now) == .seconds(5))
+        #expect(error?.code == .noQuorum && error?.mayHaveHappened == false)
+      }
+    }
+  }
+
+  @Test func conflictingTransactionTimesOut() async throws {
+    try await withFastCluster { test in
+      let start = test.clock.now
+      let error = await #expect(throws: RoostError.self) {
+        try await test.cluster.atomically(timeout: .seconds(1)) { transaction in
+          transaction.put("copy", try await transaction.get("hot", as: Int.self))
+          try await test.cluster.add(1, to: "hot")
+        }
+      }
+      #expect(error?.code == .timedOut && start.duration(to: test.clock.now) < .seconds(1.1))
+    }
+  }
+
+  @Test func errorAndHookDescribeFailedCall() async throws {
+    try await withFastCluster { test in
+      var configuration = ClientConfiguration()
+      let calls = Recording<String>()
+      configuration.hooks.call = { call in
+        {
+          calls.append("\(call.key ?? "") \($0.endpoint ?? "-") \($0.duration.components.seconds)")
+        }
+      }
+      let client = try test.client(configuration)
+      try await client.put("a", 1)
+      await test.inject(.disconnect, into: client, for: .seconds(60))
+      try await test.sleep(0.1)
+      let error = await #expect(throws: RoostError.self) { try await client.put("b", 1) }
+      #expect(error?.description == "request timed out (member 1: network is down)")
+      #expect(calls.elements == ["a member 1 0", "b - 5"])
+    }
+  }
+
+  @Test func consumerThatAbandonsRemovalPutsElementBack() async throws {
+    try await withFastCluster { test in
+      var configuration = ClientConfiguration()
+      configuration.hooks.call = { call in
+        if call.operation == "get" {
+          return { _ in Task { await test.inject(.diskStall, into: .leader, for: .seconds(2)) } }
+        }
+        return { _ in }
+      }
+      try await SharedQueue("q", in: test.cluster).add(7)
+      let consumer = Task { [client = try test.client(configuration)] in
+        try await SharedQueue<Int>("q", in: client).next()
+      }
+      try await test.sleep(0.2)
+      consumer.cancel()
+      #expect(await consumer.failure is CancellationError)
+      try await test.sleep(4)
+      #expect(try await SharedQueue("q", in: test.cluster).nextIfAny() == 7)
+    }
+  }
+}

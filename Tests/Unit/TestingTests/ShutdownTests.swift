@@ -1,0 +1,110 @@
+import RoostRecipes
+import RoostTesting
+import TestSupport
+import Testing
+
+/// Tests the order in which a client closes.
+@Suite(.serialized, .hangTimeout) struct ShutdownTests {
+  @Test(arguments: [3.0, 6])
+  func closeKeepsLockUntilClosureReturns(stopSeconds: Double) async throws {
+    try await withFastCluster { test in
+      // The first closure outlasts the session's TTL, and the second outlasts the shutdown too.
+      var configuration = ClientConfiguration()
+      (configuration.sessionLifetime, configuration.shutdownTimeout) = (.seconds(2), .seconds(5))
+      let (client, gauge) = (try test.client(configuration), OccupancyGauge())
+      let holder = Task {
+        try await client.withLock("l") { _ in
+          try await gauge.occupy {
+            try? await test.sleep(60)
+            try await Task { try await test.sleep(stopSeconds) }.value
+          }
+        }
+      }
+      try await test.sleep(0.1)
+      let start = test.clock.now
+      async let next: Void = test.cluster.withLock("l") { _ in await gauge.occupy {} }
+      await client.close()
+      #expect(start.duration(to: test.clock.now) < .seconds(min(stopSeconds, 5) + 0.1))
+      try await next
+      #expect(gauge.peak == 1)
+      #expect(await holder.failureCode == .closed)
+    }
+  }
+
+  @Test func closureCanCloseItsOwnClient() async throws {
+    try await withFastCluster { test in
+      let (client, start) = (try test.client(), test.clock.now)
+      _ = try? await client.withLock("l") { _ in await client.close() }
+      try await client.run()
+      try await test.cluster.withLock("l") { _ in }
+      #expect(start.duration(to: test.clock.now) < .seconds(1))
+    }
+  }
+
+  @Test func lossOfEnclosingLockEndsDraining() async throws {
+    try await withFastCluster { test in
+      let (queue, start) = (WorkQueue<Int>("w", in: test.cluster), test.clock.now)
+      try await queue.add(1)
+      _ = try? await test.cluster.withLock("l") { _ in
+        try await queue.run(workers: 1, drainTimeout: .seconds(30)) { _ in
+          try await test.cluster.admin.forceRelease("l")
+          try await test.sleep(60)
+        }
+      }
+      #expect(start.duration(to: test.clock.now) < .seconds(1))
+    }
+  }
+
+  @Test func jobThatFailsWhileDrainingIsReported() async throws {
+    try await withFastCluster { test in
+      let queue = WorkQueue<Int>("w", maxAttempts: 1, in: test.cluster)
+      try await queue.add(1)
+      await confirmation { didReport in
+        let pool = Task {
+          try await queue.run(workers: 1, drainTimeout: .seconds(5)) { _ in
+            try await test.sleep(1)
+            throw RoostError(.invalid, "failed")
+          } onError: { failure in
+            if failure.isDeadLetter { didReport() }
+          }
+        }
+        try? await test.sleep(0.5)
+        pool.cancel()
+        #expect(await pool.failure is CancellationError)
+      }
+    }
+  }
+
+  @Test func jobThatIsRefusedByClosingClientKeepsItsAttempt() async throws {
+    try await withFastCluster { test in
+      let client = try test.client()
+      let queue = WorkQueue<Int>("w", maxAttempts: 1, in: client)
+      try await queue.add(1)
+      let pool = Task {
+        try await queue.run(workers: 1, drainTimeout: .seconds(5)) { _ in
+          try await WorkQueue<Int>("empty", in: client).next { _ in }
+        }
+      }
+      try await test.sleep(0.5)
+      await client.close()
+      #expect(await pool.failureCode == .closed)
+      let successor = WorkQueue<Int>("w", in: test.cluster)
+      try #require(try await successor.count() == 1)
+      #expect(try await successor.next { $0.attempt } == 1)
+    }
+  }
+
+  @Test func leaseIsKeptAliveUntilTaskIsCancelled() async throws {
+    try await withFastCluster { test in
+      let leases = test.cluster.leases
+      let lease = try await leases.grant(for: .seconds(1))
+      let task = Task { try await leases.keepAlive(lease) }
+      try await test.sleep(2)
+      #expect(try await leases.get(lease.id) != nil)
+      task.cancel()
+      #expect(await task.failure is CancellationError)
+      try await test.sleep(2)
+      #expect(try await leases.get(lease.id) == nil)
+    }
+  }
+}
