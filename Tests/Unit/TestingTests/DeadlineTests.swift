@@ -72,4 +72,18 @@ import Testing
       #expect(try await SharedQueue("q", in: test.cluster).nextIfAny() == 7)
     }
   }
+
+  @Test func callOfCancelledTaskIsNotSent() async throws {
+    try await withFastCluster { test in
+      try await test.cluster.put("k", 1)
+      let writer = Task {
+        try? await test.sleep(60)
+        try await test.cluster.put("k", 2)
+      }
+      writer.cancel()
+      #expect(await writer.failure is CancellationError)
+      try await test.sleep(1)
+      #expect(try await test.cluster.get("k")?.value == 1)
+    }
+  }
 }

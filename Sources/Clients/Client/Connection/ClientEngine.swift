@@ -121,6 +121,9 @@ actor ClientEngine: LoopDriver {
     guard !isClosed, !(isClosing && Self.takesWork(kind)) else {
       return CallCompletion(result: .failed(.closed))
     }
+    guard !Task.isCancelled else {
+      return CallCompletion(result: .failed(.init(reason: .cancelled, mayHaveExecuted: false)))
+    }
     refreshToken(now: now)
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     return await withTaskCancellationHandler {

@@ -31,9 +31,9 @@ extension ClusterClient {
   /// Closes the client, without releasing a lock while its closure is still running.
   ///
   /// 1. The client stops acquiring locks and claiming jobs, and lets worker pools drain.
-  /// 2. It cancels the closures that run under its locks, whose calls then throw `closed`, and
-  ///    waits up to ``ClientConfiguration/shutdownTimeout`` for them. They can still read and
-  ///    write, but can't start more such closures.
+  /// 2. It cancels the closures that run under its locks, and waits up to
+  ///    ``ClientConfiguration/shutdownTimeout`` for them. They can still read and write from a new
+  ///    task, but can't start more such closures. The call that ran each one throws `closed`.
   /// 3. It closes the session, which releases its locks and deletes its keys. If a closure is still
   ///    running or the cluster is unreachable, the session is left to expire instead.
   ///
