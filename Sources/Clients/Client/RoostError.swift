@@ -143,6 +143,9 @@ extension RoostError {
     }
   }
 
+  /// Whether the client couldn't reach a leader, or lost its session because of that.
+  package var isOutage: Bool { [.unreachable, .noQuorum, .timedOut, .sessionEnded].contains(code) }
+
   /// The oldest revision that can still be read, or `nil` unless the code is `compacted`.
   public var oldestRevision: StoreRevision? { code == .compacted ? StoreRevision(detail) : nil }
 

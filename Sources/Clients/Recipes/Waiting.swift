@@ -7,13 +7,6 @@ enum RetryTrigger: Sendable {
   case removal(Keys, after: StoreRevision)
 }
 
-extension RoostError {
-  /// Whether the client couldn't reach a leader, or lost its session because of that.
-  var isOutage: Bool {
-    [.unreachable, .noQuorum, .timedOut, .sessionEnded].contains(code)
-  }
-}
-
 extension Keyspace {
   /// Runs `operation` again for as long as it fails because of an outage.
   ///
@@ -51,13 +44,10 @@ extension Keyspace {
     _ body: () async throws -> Result
   ) async throws -> Result {
     do { return try await body() } catch {
-      await releaseEventually(grant)
+      await releaseEventually(grant, after: error)
       throw error
     }
   }
-
-  /// Releases a grant, leaving it to the client to retry in the background if that fails.
-  func releaseEventually(_ grant: Grant) async { _ = try? await release(grant) }
 
   /// Repeats `attempt` until it returns `nil`, taking turns with other callers in FIFO order.
   ///

@@ -1,5 +1,6 @@
 import RoostRecipes
 import RoostTesting
+import Synchronization
 import TestSupport
 import Testing
 
@@ -85,5 +86,45 @@ import Testing
       try await test.sleep(1)
       #expect(try await test.cluster.get("k")?.value == 1)
     }
+  }
+
+  @Test(arguments: ["SharedQueue", "MembershipGroup", "WaitGroup"])
+  func recipeThatTimesOutDoesNotWaitAgainForItsCleanup(recipe: String) async throws {
+    try await withFastCluster { test in
+      try await SharedQueue("q", in: test.cluster).add(7)
+      let client = try test.client(disconnectedAt: recipe == "SharedQueue" ? "get" : "put")
+      let start = test.clock.now
+      let error = await #expect(throws: RoostError.self) {
+        switch recipe {
+        case "SharedQueue": _ = try await SharedQueue<Int>("q", in: client).nextIfAny()
+        case "MembershipGroup": try await MembershipGroup("g", in: client).join("m", as: 1) {}
+        default: try await WaitGroup("g", in: client).run {}
+        }
+      }
+      #expect(error?.code == .timedOut && start.duration(to: test.clock.now) < .seconds(5.5))
+      // The client has reconnected, and its session is still open.
+      try await test.sleep(2)
+      #expect(try await test.cluster.admin.locks().isEmpty)
+    }
+  }
+}
+
+extension TestCluster {
+  /// Returns a client that is cut off for six seconds when it first starts the given operation.
+  fileprivate func client(
+    _ configuration: ClientConfiguration = ClientConfiguration(),
+    disconnectedAt operation: String
+  ) throws -> ClusterClient {
+    var configuration = configuration
+    let target = Mutex<ClusterClient?>(nil)
+    configuration.hooks.call = { call in
+      if call.operation == operation, let client = target.withLock({ $0.take() }) {
+        Task { await self.inject(.disconnect, into: client, for: .seconds(6)) }
+      }
+      return { _ in }
+    }
+    let client = try client(configuration)
+    target.withLock { $0 = client }
+    return client
   }
 }

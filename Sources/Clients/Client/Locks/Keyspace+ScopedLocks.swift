@@ -191,8 +191,7 @@ extension Keyspace {
       guard let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) else {
         return .acquired(grant, missing)
       }
-      // The client retries a failed release in the background.
-      _ = try? await release(grant)
+      await releaseEventually(grant)
       guard timeout == nil else { throw RoostError.lockLost(LockLoss(loss)) }
       try Task.checkCancellation()
     }
@@ -213,8 +212,8 @@ extension Keyspace {
         { try await body(grant) },
         until: lossMonitor(of: grant)
       )
-      // Ignore release errors. The work is complete, and the client retries in the background.
-      let wasHeld = (try? await release(grant)) ?? true
+      let error: (any Error)? = if case .failure(let error) = result { error } else { nil }
+      let wasHeld = await releaseEventually(grant, after: error)
       if let interruption { throw interruption }
       // If the lock was lost without a notification, `body` may have run without mutual exclusion.
       guard wasHeld else { throw RoostError.lockLost(.sessionEnded) }

@@ -256,6 +256,20 @@ extension Keyspace {
     }
   }
 
+  /// Releases a grant, leaving it to the client to retry in the background if that fails.
+  ///
+  /// If `error` is an outage, the caller has already used its timeout, so it waits only briefly.
+  ///
+  /// - Returns: `false` if the cluster reported that the grant was no longer held.
+  @discardableResult
+  package func releaseEventually(_ grant: Grant, after error: (any Error)? = nil) async -> Bool {
+    guard (error as? RoostError)?.isOutage == true else {
+      return (try? await release(grant)) ?? true
+    }
+    let timeout = ClusterClient.cancellationGracePeriod
+    return (try? await withoutCancellation(timeout: timeout) { try await release(grant) }) ?? true
+  }
+
   /// Returns the time until which a grant is known to be valid, or `nil` if it isn't held.
   ///
   /// The time is in nanoseconds on the local monotonic clock and allows for 1% clock drift.
