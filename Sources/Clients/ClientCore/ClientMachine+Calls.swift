@@ -202,6 +202,8 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
+    // A later timeout must not be blamed on an outage that has ended.
+    endpoints[index].failure = nil
     guard calls[id]?.acquire != nil, case .lock(.waiting) = try? Reply(decodingAll: body) else {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }

@@ -107,6 +107,22 @@ import Testing
       #expect(try await test.cluster.admin.locks().isEmpty)
     }
   }
+
+  @Test func timeoutDoesNotBlameOutageThatHasEnded() async throws {
+    try await TestCluster.with(members: 2) { test in
+      try await test.withFastForward {
+        let client = try await test.client(through: .leader)
+        try await client.put("k", 1)
+        await test.inject(.crash, into: .follower, for: .seconds(3))
+        try await test.sleep(1.5)
+        _ = try await client.count()
+        let error = await #expect(throws: RoostError.self) {
+          try await client.atomically(timeout: .zero) { $0.put("k", 2) }
+        }
+        #expect(error?.description == "request timed out")
+      }
+    }
+  }
 }
 
 extension TestCluster {
