@@ -123,6 +123,19 @@ import Testing
       }
     }
   }
+
+  @Test func backupStartsOrFailsWithinOneTimeout() async throws {
+    try await withFastCluster { test in
+      var configuration = ClientConfiguration()
+      configuration.timeout = .seconds(1)
+      let client = try test.client(configuration)
+      try await client.put("k", 1)
+      await test.inject(.freeze, into: .leader, for: .seconds(10))
+      let start = test.clock.now
+      await #expect(throws: RoostError.self) { try await client.admin.beginBackup() }
+      #expect(start.duration(to: test.clock.now) == .seconds(1))
+    }
+  }
 }
 
 extension TestCluster {

@@ -64,7 +64,9 @@ extension Admin {
   /// - Returns: A stream of the backup file's contents.
   /// - Throws: ``RoostError`` if no member can serve a backup.
   public func beginBackup() async throws -> BackupStream {
-    try await beginBackup(.begin) { $0.role == .leader ? 0 : $0.applied + 1 }
+    try await cluster.withDeadline {
+      try await beginBackup(.begin) { $0.role == .leader ? 0 : $0.applied + 1 }
+    }
   }
 
   /// Starts a backup of one node's state, which works without a quorum.
@@ -75,7 +77,7 @@ extension Admin {
   /// - Returns: A stream of the backup file's contents.
   /// - Throws: ``RoostError`` if no member can serve a backup.
   public func beginLocalBackup() async throws -> BackupStream {
-    try await beginBackup(.beginLocal) { $0.applied }
+    try await cluster.withDeadline { try await beginBackup(.beginLocal) { $0.applied } }
   }
 
   /// Sends the request to each member in descending order of `rank` until one starts a backup.
@@ -115,7 +117,7 @@ extension Admin {
 
 extension ClusterClient {
   fileprivate func send(_ request: BackupRequest, at endpoint: Int) async throws -> BackupReply {
-    let timeout = max(configuration.timeout, .seconds(5))
+    let timeout = clock.now.duration(to: callDeadline)
     let completion = await engine.call(.backup(endpoint: endpoint, request), within: timeout)
     switch completion.result {
     case .failed(let failure): throw RoostError.error(for: failure)
