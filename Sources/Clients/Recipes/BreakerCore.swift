@@ -194,7 +194,7 @@ final class BreakerCore: Sendable {
   private func publishOpening() async throws {
     var trip = opening()
     trip.require(.absent("state/rest"))
-    try await space.retryingTransientErrors {
+    try await space.retrying(while: \.isTransient) {
       if status == .coolingDown { try await space.perform(trip) }
     }
   }

@@ -89,7 +89,9 @@ struct Rendezvous: Sendable {
       if let members { return (grant, members) }
       await space.releaseEventually(grant)
       party = .unique()
-      grant = try await space.outlastingOutages { try await space.acquire(.exclusive(party)) }
+      grant = try await space.retrying(while: \.isOutage) {
+        try await space.acquire(.exclusive(party))
+      }
     }
   }
 
@@ -106,7 +108,7 @@ struct Rendezvous: Sendable {
     }
     if arrival.succeeded { return try await members(at: arrival.revision, last: party) }
     let revision = try await removal(of: "seats" / party, after: arrival.revision)
-    let opening = try await space.outlastingOutages {
+    let opening = try await space.retrying(while: \.isOutage) {
       try await space.get("open", as: [UInt8].self, at: revision)
     }
     guard let opening, opening.modified == revision else { return nil }
@@ -133,7 +135,9 @@ struct Rendezvous: Sendable {
       if let removal = try await space.nextRemoval(of: .key(seat), after: revision) {
         return removal
       }
-      let page = try await space.outlastingOutages { try await space.listWithRevision(.key(seat)) }
+      let page = try await space.retrying(while: \.isOutage) {
+        try await space.listWithRevision(.key(seat))
+      }
       guard !page.values.isEmpty else {
         let message = "cannot tell whether the barrier opened, because the history was compacted"
         throw RoostError(.compacted, message)
@@ -145,7 +149,7 @@ struct Rendezvous: Sendable {
   /// Returns the parties of the round that `last` filled at `revision`, if they are tracked.
   private func members(at revision: StoreRevision, last: Key) async throws -> Set<Key> {
     guard tracksMembers, parties > 1 else { return [] }
-    let seats = try await space.outlastingOutages {
+    let seats = try await space.retrying(while: \.isOutage) {
       try await space.namespace("seats").entries(as: Bool.self, at: revision - 1).all()
     }
     return Set(seats.map(\.key) + [last])
@@ -155,7 +159,9 @@ struct Rendezvous: Sendable {
   func waitForDeparture(of parties: Set<Key>) async throws {
     let members = space.namespace("members")
     try await members.restartingAfterCompaction {
-      let page = try await members.outlastingOutages { try await members.listWithRevision(.all) }
+      let page = try await members.retrying(while: \.isOutage) {
+        try await members.listWithRevision(.all)
+      }
       var remaining = parties.intersection(
         page.values.compactMap { $0.key.dropping(members.prefix) }
       )

@@ -39,12 +39,8 @@ public struct Election<Candidate: Storable>: Sendable {
     as candidate: Candidate,
     _ work: (Grant) async throws -> Value
   ) async throws -> Value {
-    var policy = Retrier.persistent
-    policy.shouldRetry = { error in
-      guard let error = error as? RoostError else { return false }
-      return error.code == .lockLost || error.isTransient
-    }
-    let result: Result<Value, any Error> = try await policy.run(on: space.clock) {
+    func canRetry(_ error: RoostError) -> Bool { error.code == .lockLost || error.isTransient }
+    let result: Result<Value, any Error> = try await space.retrying(while: canRetry) {
       try await space.withLock("leader") { grant in
         try await space.put("leader", candidate, expiration: .grant(grant))
         // Wrap errors from `work` so that they aren't mistaken for lock errors and retried.

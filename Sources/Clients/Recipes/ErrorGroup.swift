@@ -152,13 +152,9 @@ public struct ErrorGroup: Sendable {
     var request = TransactionRequest()
     if let failure { request.perform(Self.recording(failure)) }
     request.remove("running" / id, under: grant)
-    var policy = Retrier.persistent
     // A full store may stay full, and the others must not keep running in the meantime.
-    policy.shouldRetry = { error in
-      guard let error = error as? RoostError else { return false }
-      return error.isTransient && error.code != .storageFull
-    }
-    try await policy.run(on: space.clock) {
+    func canRetry(_ error: RoostError) -> Bool { error.isTransient && error.code != .storageFull }
+    try await space.retrying(while: canRetry) {
       guard await space.validityDeadline(grant) != nil else {
         throw RoostError.lockLost(.unproven)
       }
@@ -203,7 +199,7 @@ public struct ErrorGroup: Sendable {
 
   /// Returns the first state that satisfies `condition`, without skipping any.
   private func observe(until condition: (State) -> Bool) async throws -> State {
-    let (initial, revision) = try await space.retryingTransientErrors {
+    let (initial, revision) = try await space.retrying(while: \.isTransient) {
       var state = State()
       let revision = StoreRevision(try await space.cluster.revision())
       // Reading at revision 0 would return the latest entries instead of none.
@@ -223,11 +219,7 @@ public struct ErrorGroup: Sendable {
   }
 
   private func observeAcrossCompaction(until condition: (State) -> Bool) async throws -> State {
-    while true {
-      do { return try await observe(until: condition) } catch let error as RoostError {
-        guard error.code == .compacted else { throw error }
-      }
-    }
+    try await space.restartingAfterCompaction { try await observe(until: condition) }
   }
 }
 

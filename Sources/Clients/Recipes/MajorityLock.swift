@@ -250,7 +250,7 @@ private actor MajorityLockDriver {
     let key = Key(bytes: QuorumKeys(of: acceptors.name.bytes).lease)
     return Task {
       do {
-        try await cluster.retryingTransientErrors {
+        try await cluster.retrying(while: \.isTransient) {
           for try await lease in cluster.values(of: key, as: [UInt8].self, coalescing: false) {
             step { $0.handleLease(exists: lease != nil, now: $1, into: &$2) }
           }

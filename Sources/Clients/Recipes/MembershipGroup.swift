@@ -98,7 +98,7 @@ public struct MembershipGroup<Member: Storable>: Sendable {
   ) async -> (any Error)? {
     do {
       while true {
-        try await space.retryingTransientErrors {
+        try await space.retrying(while: \.isTransient) {
           if let current = membership.registration {
             try await republish(member, as: name, untilLossOf: current)
             membership.registration = nil

@@ -173,7 +173,7 @@ struct QueueStore: Sendable {
     // Report a cluster that can't be reached at all, instead of waiting for it.
     _ = try await space.cluster.openSession()
     while true {
-      let claimed = try await space.outlastingOutages {
+      let claimed = try await space.retrying(while: \.isOutage) {
         try await claim(waits: true, countsDelivery: false)
       }
       if let claimed, let element = try await take(claimed, as: type) { return element }

@@ -51,38 +51,13 @@ public struct Retrier: Sendable {
   /// - Throws: The error from the last attempt, or `CancellationError` if the task is cancelled
   ///   between attempts.
   public func run<Value>(_ body: () async throws -> Value) async throws -> Value {
-    try await run(on: .current, body)
-  }
-
-  func run<Value>(on clock: ClientClock, _ body: () async throws -> Value) async throws -> Value {
     var backoff = min(initialBackoff, maxBackoff)
     for _ in 1..<max(attempts, 1) {
       do { return try await body() } catch  where shouldRetry(error) {
-        try await clock.sleep(for: backoff * Double.random(in: 0.5...1))
+        try await ClientClock.current.sleep(for: backoff * Double.random(in: 0.5...1))
         backoff = min(backoff * 2, maxBackoff)
       }
     }
     return try await body()
-  }
-
-  /// A policy that retries an idempotent operation after any transient error, without limit.
-  static var persistent: Retrier {
-    var policy = Retrier()
-    policy.attempts = .max
-    policy.maxBackoff = .seconds(1)
-    policy.shouldRetry = { ($0 as? RoostError)?.isTransient == true }
-    return policy
-  }
-}
-
-extension Keyspace {
-  /// Runs an idempotent operation until it succeeds, fails permanently, or is cancelled.
-  func retryingTransientErrors<Value>(_ body: () async throws -> Value) async throws -> Value {
-    try await Retrier.persistent.run(on: clock) {
-      do { return try await body() } catch let error as RoostError where error.isTransient {
-        cluster.report(error, during: "retry")
-        throw error
-      }
-    }
   }
 }

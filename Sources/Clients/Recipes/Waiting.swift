@@ -8,22 +8,20 @@ enum RetryTrigger: Sendable {
 }
 
 extension Keyspace {
-  /// Runs `operation` again for as long as it fails because of an outage.
+  /// Runs `operation` again, with backoff, for as long as its errors satisfy a predicate.
   ///
-  /// Unless `isRepeatable` is set, an error with an unknown outcome is thrown instead.
-  func outlastingOutages<Result>(
-    isRepeatable: Bool = true,
+  /// The caller doesn't see these errors, so they are passed to the event hook.
+  func retrying<Result>(
+    while shouldRetry: (RoostError) -> Bool,
     _ operation: () async throws -> Result
   ) async throws -> Result {
     var backoff = Duration.milliseconds(100)
     while true {
-      do {
-        return try await operation()
-      } catch let error as RoostError where error.isOutage {
-        guard isRepeatable || !error.mayHaveHappened else { throw error }
+      do { return try await operation() } catch let error as RoostError where shouldRetry(error) {
+        cluster.report(error, during: "retry")
       }
-      try await cluster.clock.sleep(for: backoff)
-      backoff = min(backoff * 2, .seconds(2))
+      try await clock.sleep(for: backoff * Double.random(in: 0.5...1))
+      backoff = min(backoff * 2, .seconds(1))
     }
   }
 
@@ -62,9 +60,12 @@ extension Keyspace {
     _ attempt: () async throws -> RetryTrigger?
   ) async throws {
     guard try await attempt() != nil else { return }
-    let grant = try await outlastingOutages { try await acquire(.exclusive(line)) }
+    let grant = try await retrying(while: \.isOutage) { try await acquire(.exclusive(line)) }
     try await releasingOnError(grant) {
-      while let trigger = try await outlastingOutages(isRepeatable: isRepeatable, attempt) {
+      func canRetry(_ error: RoostError) -> Bool {
+        error.isOutage && (isRepeatable || !error.mayHaveHappened)
+      }
+      while let trigger = try await retrying(while: canRetry, attempt) {
         switch trigger {
         case .delay(let delay): try await cluster.clock.sleep(for: delay)
         case .removal(let keys, let revision): _ = try await nextRemoval(of: keys, after: revision)

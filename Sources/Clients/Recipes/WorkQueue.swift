@@ -219,12 +219,14 @@ public struct WorkQueue<Job: Storable>: Sendable {
     // Report a cluster that can't be reached at all, instead of waiting for it.
     _ = try await store.space.cluster.openSession()
     while true {
-      let element = try await store.space.outlastingOutages { try await claim() }
+      let element = try await store.space.retrying(while: \.isOutage) { try await claim() }
       switch try await process(element, work) {
       case .finished(let value): return value
       case .failed(let failure): throw failure.error
       case .stopped(let error): throw error
-      case .skipped: continue
+      case .skipped(let failure):
+        guard let error = failure.error as? RoostError else { continue }
+        store.space.cluster.report(error, during: "job delivery")
       }
     }
   }

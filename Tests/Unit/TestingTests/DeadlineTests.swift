@@ -136,6 +136,25 @@ import Testing
       #expect(start.duration(to: test.clock.now) == .seconds(1))
     }
   }
+
+  @Test func electionReportsFailuresThatItRetries() async throws {
+    try await withFastCluster { test in
+      let failures = Recording<String>()
+      let client = try test.client(.recordingFailures(in: failures), disconnectedAt: "put")
+      try await Election("e", in: client).lead(as: 1) { _ in }
+      #expect(failures.elements.contains("retry timedOut"))
+    }
+  }
+
+  @Test func workerReportsJobThatItSkips() async throws {
+    try await withFastCluster { test in
+      let failures = Recording<String>()
+      let client = try test.client(.recordingFailures(in: failures))
+      for job in ["typo", "2"] { try await WorkQueue("w", in: client).add(job) }
+      #expect(try await WorkQueue<Int>("w", in: client).next { $0.job } == 2)
+      #expect(failures.elements == ["job delivery unreadable"])
+    }
+  }
 }
 
 extension TestCluster {
@@ -155,5 +174,17 @@ extension TestCluster {
     let client = try client(configuration)
     target.withLock { $0 = client }
     return client
+  }
+}
+
+extension ClientConfiguration {
+  /// Returns a configuration that records the activity and the code of each background failure.
+  fileprivate static func recordingFailures(in failures: Recording<String>) -> Self {
+    var configuration = ClientConfiguration()
+    configuration.hooks.event = { event in
+      guard case .backgroundFailure(let activity, let error) = event else { return }
+      failures.append("\(activity) \(error.code)")
+    }
+    return configuration
   }
 }
