@@ -107,4 +107,58 @@ import Testing
       #expect(try await leases.get(lease.id) == nil)
     }
   }
+
+  @Test func poolOutlivesLostLockUnderWhichItsTaskWasCreated() async throws {
+    try await withFastCluster { test in
+      let (client, queue) = (test.cluster, WorkQueue<Int>("w", in: test.cluster))
+      var pool: Task<Void, any Error>?
+      _ = try? await client.withLock("setup") { _ in
+        pool = Task {
+          try await client.withLock("pool") { _ in
+            try await queue.run(workers: 1, drainTimeout: .seconds(5)) { _ in
+              try await test.sleep(0.1)
+            }
+          }
+        }
+        try await test.sleep(0.1)
+        try await client.admin.forceRelease("setup")
+        try await test.sleep(60)
+      }
+      try await queue.add(1)
+      try await test.sleep(0.5)
+      #expect(try await queue.count() == 0)
+      pool?.cancel()
+    }
+  }
+
+  @Test func concurrentClosesAllWaitForDrainingJobs() async throws {
+    try await withFastCluster { test in
+      let (client, gauge) = (try test.client(), OccupancyGauge())
+      let queue = WorkQueue<Int>("w", in: client)
+      for job in 0..<3 { try await queue.add(job) }
+      let pool = Task {
+        try await Election("e", in: client).lead(as: 1) { _ in
+          try await queue.run(workers: 2, drainTimeout: .seconds(30)) { delivery in
+            try await gauge.occupy {
+              try await test.sleep(15)
+              try await client.withLock("nested") { _ in await client.close() }
+              try await delivery.complete { $0.add(1, to: "done") }
+            }
+          }
+        }
+      }
+      try await test.sleep(1)
+      await withTaskGroup { group in
+        for _ in 0..<3 {
+          group.addTask {
+            await client.close()
+            #expect(gauge.completedCount == 2)
+          }
+        }
+      }
+      #expect(await pool.failureCode == .closed)
+      #expect(try await test.cluster.get("done")?.value == 2)
+      #expect(try await WorkQueue<Int>("w", in: test.cluster).next { $0.attempt } == 1)
+    }
+  }
 }

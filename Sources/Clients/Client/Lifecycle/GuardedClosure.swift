@@ -101,7 +101,7 @@ package final class GuardedClosure: Sendable {
     // Capturing `isolation` makes the task run on the caller's actor.
     let bodyTask = Task { await enter(isolation: isolation, body) }
     // Draining must not extend the closure beyond an enclosing lock.
-    let events = (drainTimeout > .zero ? lineage : [self]).map(\.didInterrupt)
+    let events = ([self] + (drainTimeout > .zero ? Self.enclosing : [])).map(\.didInterrupt)
     let handlers = events.map { $0.addHandler { bodyTask.cancel() } }
     await withTaskCancellationHandler {
       await bodyTask.value
@@ -129,7 +129,8 @@ package final class GuardedClosure: Sendable {
 
   /// The running closures that the current task is part of, innermost first.
   static var enclosing: [GuardedClosure] {
-    current?.lineage.filter { $0.task.withLock { $0 != nil } } ?? []
+    guard let current else { return [] }
+    return sequence(first: current, next: \.parent).filter { $0.task.withLock { $0 != nil } }
   }
 
   /// Returns the token of the client's innermost enclosing grant, or 0 if there is none.
@@ -147,8 +148,6 @@ package final class GuardedClosure: Sendable {
     }
     return nil
   }
-
-  private var lineage: [GuardedClosure] { Array(sequence(first: self, next: \.parent)) }
 
   private var isOwner: Bool { task.withLock { $0 != nil && $0 == Self.currentTask } }
 
