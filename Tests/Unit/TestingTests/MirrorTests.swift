@@ -51,4 +51,20 @@ import Testing
       #expect(try await values.next()??.value == 2)
     }
   }
+
+  @Test func valuesSkipUnreadableValueAfterCompaction() async throws {
+    try await withFastCluster { test in
+      try await test.cluster.put("k", 1)
+      var values = test.cluster.values(of: "k", as: Int.self).makeAsyncIterator()
+      #expect(try await values.next()??.value == 1)
+      try await test.cluster.put("k", "typo")
+      await test.restoreFromBackup()
+      let writer = Task {
+        try await test.sleep(5)
+        try await test.client().put("k", 2)
+      }
+      #expect(try await values.next()??.value == 2)
+      try await writer.value
+    }
+  }
 }

@@ -26,6 +26,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
   public struct AsyncIterator: AsyncIteratorProtocol {
     fileprivate let sequence: CurrentValues
     private var changes: Watch<Value>.AsyncIterator?
+    private var hasStarted = false
 
     fileprivate init(sequence: CurrentValues) { self.sequence = sequence }
 
@@ -33,20 +34,27 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
     ///
     /// - Parameter actor: The caller's actor isolation.
     /// - Returns: The entry, or `.some(nil)` if the key doesn't exist.
-    /// - Throws: ``RoostError`` if the read or watch fails, or `CancellationError`.
+    /// - Throws: ``RoostError`` if the read or watch fails or the first value can't be decoded, or
+    ///   `CancellationError`.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Entry<Value>?? {
-      while changes != nil {
+      let isFirst = !exchange(&hasStarted, with: true)
+      while true {
         do {
+          guard changes != nil else { return .some(try await restart()) }
           return .some(try await changes?.next()?.entry)
-        } catch let error as RoostError where error.code == .unreadable {
+        } catch let error as RoostError where error.code == .unreadable && !isFirst {
           sequence.cluster.report(error, during: "watch")
         } catch let error as RoostError where error.code == .compacted {
           // The missed changes were compacted. Only the latest value matters, so read it again.
-          break
+          changes = nil
         }
       }
+    }
+
+    /// Returns the current entry, and starts watching the changes that follow it.
+    private mutating func restart() async throws -> Entry<Value>? {
       let cluster = sequence.cluster
       let namespace = Namespace(cluster: cluster, prefix: sequence.prefix)
       let page = try await cluster.page(.key(namespace.path(sequence.key)))
@@ -60,7 +68,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
         options: options
       )
       changes = watch.makeAsyncIterator()
-      return .some(try page.values.first?.decoded(as: Value.self, below: sequence.prefix))
+      return try page.values.first?.decoded(as: Value.self, below: sequence.prefix)
     }
   }
 }
