@@ -18,7 +18,7 @@ public final class ClusterNode: Sendable {
   private struct WeakClient { weak var client: ClusterClient? }
 
   private let engine: NodeEngine
-  private let clients = Mutex<[WeakClient]>([])
+  private let state = Mutex((clients: [WeakClient](), isStopping: false))
   private let id: MemberID
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
@@ -73,7 +73,10 @@ public final class ClusterNode: Sendable {
   /// It is safe to call this method more than once. If one of those closures calls it, it returns
   /// at once and the node stops in the background.
   public func stop() async {
-    let clients = clients.withLock { $0.compactMap(\.client) }
+    let clients = state.withLock { state in
+      state.isStopping = true
+      return state.clients.compactMap(\.client)
+    }
     let closings = clients.map { $0.beginClosing() }
     let task = Task {
       for closing in closings { await closing.value }
@@ -98,15 +101,22 @@ public final class ClusterNode: Sendable {
   ///
   /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
   /// - Returns: A new client.
-  /// - Throws: `RoostError` if the client can't be created.
+  /// - Throws: `RoostError` if the client can't be created. The code is `closed` if the node has
+  ///   begun to stop.
   public func client(
     _ configuration: ClientConfiguration = ClientConfiguration()
   ) throws -> ClusterClient {
     var configuration = configuration
     configuration.endpoints = ["this process"]
-    let client = try ClusterClient(configuration, inProcessNodes: engine.inProcessClients)
-    clients.withLock { $0 = $0.filter { $0.client != nil } + [WeakClient(client: client)] }
-    return client
+    return try state.withLock { state in
+      // Nothing would close this client, so its calls could wait forever.
+      guard !state.isStopping else {
+        throw RoostError(.closed, "the node has stopped or is stopping")
+      }
+      let client = try ClusterClient(configuration, inProcessNodes: engine.inProcessClients)
+      state.clients = state.clients.filter { $0.client != nil } + [WeakClient(client: client)]
+      return client
+    }
   }
 
   /// A stream of this node's events, starting with the current membership and leadership state.

@@ -261,4 +261,12 @@ import Testing
     try await node.run()
     #expect(revision == 1)
   }
+
+  @Test func stoppedNodeCreatesNoClients() async throws {
+    let node = try await start(Counter.self)
+    await node.stop()
+    #expect(throws: RoostError(.closed, "the node has stopped or is stopping")) {
+      try node.client()
+    }
+  }
 }
