@@ -10,22 +10,16 @@ public import RoostClient
 /// **Guarantee:** By default, an operation is retried only if the error is transient and the
 /// request is known to have had no effect. Any other error is rethrown immediately.
 public struct Retrier: Sendable {
-  /// The maximum number of attempts, including the first.
-  public var attempts: Int
-  /// The maximum delay before the first retry.
-  ///
-  /// The maximum doubles with each later retry.
-  public var initialBackoff: Duration
-  /// The upper bound on the delay between attempts.
-  public var maxBackoff: Duration
-  /// A predicate that returns whether to retry after the given error.
-  public var shouldRetry: @Sendable (any Error) -> Bool
+  private let attempts: Int
+  private let initialBackoff: Duration
+  private let maxBackoff: Duration
+  private let shouldRetry: @Sendable (any Error) -> Bool
 
   /// Creates a policy.
   ///
   /// - Parameters:
   ///   - attempts: The maximum number of attempts, including the first.
-  ///   - initialBackoff: The maximum delay before the first retry.
+  ///   - initialBackoff: The maximum delay before the first retry, which doubles with each one.
   ///   - maxBackoff: The upper bound on the delay between attempts.
   ///   - shouldRetry: A predicate that returns whether to retry after an error. The default accepts
   ///     transient errors from requests that had no effect.

@@ -19,7 +19,6 @@ public final class ClusterNode: Sendable {
 
   private let engine: NodeEngine
   private let state = Mutex((clients: [WeakClient](), isStopping: false))
-  private let id: MemberID
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
 
@@ -33,7 +32,6 @@ public final class ClusterNode: Sendable {
   ///   canceled while it waits for the data directory. Nothing is left running, although the
   ///   directory may have been created.
   public init(_ configuration: NodeConfiguration) async throws {
-    id = configuration.id
     engine = try NodeEngine(configuration)
     do { address = try await engine.open() } catch {
       try Task.checkCancellation()
@@ -130,7 +128,7 @@ public final class ClusterNode: Sendable {
   /// Each element differs from the previous one, and none is dropped. When the node stops, the
   /// stream finishes, and its last element never says that this node is the leader.
   public var leadership: AsyncStream<NodeLeadership> {
-    engine.events.stream { [id] in NodeLeadership($0, on: id) }
+    engine.events.stream { if case .leadership(let leadership) = $0 { leadership } else { nil } }
   }
 
   /// Saves a snapshot of this node's state, so that its next start replays less of the log.

@@ -349,7 +349,7 @@ extension NodeConfiguration {
   /// Validates the configuration without accessing the data directory or the network.
   ///
   /// - Throws: ``NodeError`` if a setting or TLS file is invalid.
-  public func check() throws(NodeError) {
+  package func check() throws(NodeError) {
     let members = try validated().members
     _ = try loadCertificates()
     // A starting node makes this check against the addresses in its membership instead.

@@ -14,14 +14,13 @@ actor NodeEngine: LoopDriver {
   private let configuration: NodeConfiguration
   private var driver: NodeDriver?
   nonisolated let inProcessClients: InProcessClients
-  nonisolated let events: NodeEventBroadcaster
+  nonisolated let events = NodeEventBroadcaster()
   private var exitWaiters: [CheckedContinuation<Void, Never>] = []
   /// The fatal error that stopped the node, if any.
   private var failure: NodeError?
 
   init(_ configuration: NodeConfiguration) throws(NodeError) {
     self.configuration = configuration
-    events = NodeEventBroadcaster(id: configuration.id)
     do throws(SystemError) {
       loop = try EventLoop(spinLimit: configuration.limits.busyPollDuration)
       inProcessClients = InProcessClients(loop)

@@ -8,12 +8,8 @@ import Synchronization
 /// A change in a node's state that the embedding application can observe.
 @nonexhaustive
 public enum NodeEvent: Sendable, Hashable {
-  /// This node is the leader in the given term.
-  case leads(term: UInt64)
-  /// The member with the given ID is the leader in the given term.
-  case follows(MemberID, term: UInt64)
-  /// This node has no known leader in the given term.
-  case hasNoLeader(term: UInt64)
+  /// This node's view of the leader or the term has changed.
+  case leadership(NodeLeadership)
   /// The cluster now consists of the members with the given IDs.
   case members([MemberID])
   /// The node saved a snapshot and no longer needs the log up to `index`.
@@ -29,14 +25,9 @@ extension NodeEvent {
   init?(_ notice: ServerNotice) {
     switch notice {
     case .leadership(let report):
-      let term = report.term.rawValue
-      if report.role == .leader {
-        self = .leads(term: term)
-      } else if report.leader == .zero {
-        self = .hasNoLeader(term: term)
-      } else {
-        self = .follows(MemberID(report.leader.rawValue), term: term)
-      }
+      let leader = report.leader == .zero ? nil : MemberID(report.leader.rawValue)
+      let (term, isLeader) = (report.term.rawValue, report.role == .leader)
+      self = .leadership(NodeLeadership(leader: leader, term: term, isLeader: isLeader))
     case .reply: return nil
     case .members(let members): self = .members(members.map { MemberID($0.rawValue) })
     case .savedSnapshot(let index): self = .savedSnapshot(index: index.rawValue)
@@ -54,23 +45,20 @@ final class NodeEventBroadcaster: Sendable {
   private struct State {
     var listeners: [Int: Listener] = [:]
     var lastListenerID = 0
-    var leadership: (event: NodeEvent, value: NodeLeadership)?
+    var leadership: NodeEvent?
     var members: NodeEvent?
     var halt: NodeEvent?
     var isFinished = false
   }
 
-  private let id: MemberID
   private let state = Mutex(State())
-
-  init(id: MemberID) { self.id = id }
 
   func send(_ event: NodeEvent) {
     state.withLock { state in
-      if let leadership = NodeLeadership(event, on: id) {
+      if case .leadership = event {
         // A pre-vote changes the node's role, but not its term or leader.
-        guard leadership != state.leadership?.value else { return }
-        state.leadership = (event, leadership)
+        guard event != state.leadership else { return }
+        state.leadership = event
       }
       if case .members = event { state.members = event }
       if case .halted = event { state.halt = event }
@@ -91,7 +79,7 @@ final class NodeEventBroadcaster: Sendable {
       finish: { continuation.finish() }
     )
     let listenerID = state.withLock { state -> Int? in
-      for case let event? in [state.members, state.leadership?.event, state.halt] {
+      for case let event? in [state.members, state.leadership, state.halt] {
         listener.send(event)
       }
       guard !state.isFinished else { return nil }
@@ -111,8 +99,8 @@ final class NodeEventBroadcaster: Sendable {
 
   /// Ends the streams, after reporting that this node no longer leads if it did.
   func finish() {
-    if let last = state.withLock({ $0.leadership?.value }), last.isLeader {
-      send(.hasNoLeader(term: last.term))
+    if case .leadership(let last) = state.withLock({ $0.leadership }), last.isLeader {
+      send(.leadership(NodeLeadership(leader: nil, term: last.term, isLeader: false)))
     }
     let listeners = state.withLock { state in
       defer { state.listeners = [:] }

@@ -12,15 +12,3 @@ public struct NodeLeadership: Sendable, Hashable {
   /// Whether this node is the leader.
   public let isLeader: Bool
 }
-
-extension NodeLeadership {
-  /// Converts an event of the node with the given ID, unless it isn't about leadership.
-  init?(_ event: NodeEvent, on id: MemberID) {
-    switch event {
-    case .leads(let term): self.init(leader: id, term: term, isLeader: true)
-    case .follows(let leader, let term): self.init(leader: leader, term: term, isLeader: false)
-    case .hasNoLeader(let term): self.init(leader: nil, term: term, isLeader: false)
-    case .members, .savedSnapshot, .halted, .resumed: return nil
-    }
-  }
-}

@@ -91,7 +91,9 @@ import Testing
       // A new leader may report its membership after its leadership, so accept either order.
       let events = [await iterator.next(), await iterator.next()]
       #expect(events.contains(.members([1])), "\(events)")
-      let isLeader = events.contains { if case .leads = $0 { true } else { false } }
+      let isLeader = events.contains {
+        if case .leadership(let view) = $0 { view.isLeader && view.leader == 1 } else { false }
+      }
       #expect(isLeader, "expected a leadership event, got \(events)")
       let lateEvents = node.events
       await node.stop()

@@ -121,8 +121,7 @@ import Testing
       configuration.failsFast = true
       let client = try test.client(configuration)
       await test.inject(.disconnect, into: client, for: .seconds(600))
-      var (policy, count) = (Retrier(), 0)
-      policy.initialBackoff = .milliseconds(1)
+      var (policy, count) = (Retrier(initialBackoff: .milliseconds(1)), 0)
       let error = await #expect(throws: RoostError.self) {
         try await policy.run {
           count += 1
@@ -138,7 +137,7 @@ import Testing
         }
       }
       #expect(count == 1)
-      policy.shouldRetry = { $0 is ServiceError }
+      policy = Retrier(initialBackoff: .milliseconds(1)) { $0 is ServiceError }
       let result = try await policy.run {
         count += 1
         if count < 4 { throw ServiceError() }

@@ -64,10 +64,7 @@ import Testing
 
   @Test func retryPolicyBacksOffOnVirtualClock() async throws {
     try await TestCluster.with(members: 1) { test in
-      var policy = Retrier()
-      policy.attempts = 2
-      policy.initialBackoff = .seconds(8)
-      policy.shouldRetry = { _ in true }
+      let policy = Retrier(attempts: 2, initialBackoff: .seconds(8)) { _ in true }
       let start = test.clock.now
       await #expect(throws: RoostError.self) {
         try await test.withFastForward {

@@ -58,14 +58,11 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
       let cluster = sequence.cluster
       let namespace = Namespace(cluster: cluster, prefix: sequence.prefix)
       let page = try await cluster.page(.key(namespace.path(sequence.key)))
-      var options = WatchOptions()
-      options.newestOnly = sequence.isCoalescing
-      let keys = Keys.key(sequence.key)
       let watch = try await namespace.watch(
-        keys,
+        .key(sequence.key),
         as: Value.self,
         after: page.revision,
-        options: options
+        options: WatchOptions(newestOnly: sequence.isCoalescing)
       )
       changes = watch.makeAsyncIterator()
       return try page.values.first?.decoded(as: Value.self, below: sequence.prefix)

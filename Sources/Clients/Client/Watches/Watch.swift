@@ -24,7 +24,7 @@ public struct Change<Value: Storable>: Sendable, Equatable {
   /// The new value, or `nil` if the key was removed.
   public var value: Value? { get throws { try entry?.value } }
 
-  /// The previous entry, if it existed and ``WatchOptions/wantsPrevious`` is set.
+  /// The previous entry, if it existed and the watch's options include `wantsPrevious`.
   public var previous: Entry<Value>? {
     get throws { try rawPrevious?.decoded(as: Value.self, below: prefix) }
   }
@@ -41,14 +41,10 @@ public struct Change<Value: Storable>: Sendable, Equatable {
 
 /// Options that control which changes a watch reports and what they include.
 public struct WatchOptions: Sendable, Hashable {
-  /// Whether to filter out puts.
-  public var withoutPuts: Bool
-  /// Whether to filter out removals.
-  public var withoutRemovals: Bool
-  /// Whether each change includes the previous entry.
-  public var wantsPrevious: Bool
-  /// Whether to coalesce undelivered changes to the same key into the latest one.
-  public var newestOnly: Bool
+  package var withoutPuts: Bool
+  package var withoutRemovals: Bool
+  package var wantsPrevious: Bool
+  package var newestOnly: Bool
 
   /// Creates options, which by default report every change without previous entries.
   ///
