@@ -53,18 +53,21 @@ final class NodeEventBroadcaster: Sendable {
 
   private let state = Mutex(State())
 
+  /// Delivers an event, and must be called on the event loop thread to keep events in order.
   func send(_ event: NodeEvent) {
-    state.withLock { state in
+    let listeners = state.withLock { state -> [Listener] in
       if case .leadership = event {
         // A pre-vote changes the node's role, but not its term or leader.
-        guard event != state.leadership else { return }
+        guard event != state.leadership else { return [] }
         state.leadership = event
       }
       if case .members = event { state.members = event }
       if case .halted = event { state.halt = event }
       if event == .resumed { state.halt = nil }
-      for listener in state.listeners.values { listener.send(event) }
+      return Array(state.listeners.values)
     }
+    // Resuming a task waits for its cancellation handler, which takes the lock in `onTermination`.
+    for listener in listeners { listener.send(event) }
   }
 
   /// Returns a stream of the events that describe the current state, followed by all new events.
