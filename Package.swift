@@ -192,7 +192,10 @@ let package = Package(
       "Lint",
       ["Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"],
       path: "Lint",
-      exclude: ["MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt"]
+      exclude: [
+        "MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt",
+        "public-api.py", "public-api.txt",
+      ]
     ),
   ]
 )

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Generates DocC archives for the public modules from a debug build, treating warnings as errors.
-# The archives are discarded unless an output directory is given.
+# The archives are discarded unless an output directory is given. Also checks the public API against
+# public-api.txt.
 #
 # usage: bash Tests/Lint/docc.sh [OUTPUT_DIRECTORY]
 set -euo pipefail
@@ -11,11 +12,13 @@ build=$(swift build --show-bin-path)
 maps=()
 for headers in "$build"/RoostC*.build/module.modulemap; do maps+=(-Xcc "-fmodule-map-file=$headers"); done
 target=$(swift -print-target-info | sed -n 's/^ *"triple": "\(.*\)",$/\1/p' | head -n 1)
-modules="RoostClient RoostValues RoostNode RoostRecipes RoostTesting"
-for module in $modules; do
+for module in Roost{Client,Values,Node,Recipes,Testing,Foundation,HTTP,Etcd,Redis}; do
   mkdir "$work/$module"
   swift symbolgraph-extract -module-name "$module" -I "$build/Modules" "${maps[@]}" -target "$target" \
     -minimum-access-level public -output-dir "$work/$module"
+done
+python3 Tests/Lint/public-api.py "$work"
+for module in Roost{Client,Values,Node,Recipes,Testing}; do
   output=${1:-$work}/$module.doccarchive
   docc convert Sources/*/"${module#Roost}"/Documentation.docc \
     --additional-symbol-graph-dir "$work/$module" --fallback-display-name "$module" \
