@@ -57,7 +57,8 @@ def main():
     print(f"calls: {summarize(comparison.counts)}")
     print(f"documented differences: {summarize(differences.observed)}")
     print(f"etcd-differential.py: {comparison.counts.total()} calls matched, including "
-          f"{comparison.error_count} errors and {comparison.event_count} watch events")
+          f"{comparison.gateway_count} through the gateway, {comparison.error_count} errors, "
+          f"and {comparison.event_count} watch events")
 
 
 if __name__ == "__main__":

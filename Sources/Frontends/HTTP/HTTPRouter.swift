@@ -73,7 +73,10 @@ enum HTTPRouter {
       return try LeaseEndpoint.exchange(for: &call, id: id)
     }
     for route in routes {
-      if let exchange = try route.match(call) { return exchange }
+      guard let exchange = try route.match(call) else { continue }
+      // Another system's API keeps its own conventions, and etcd's ignores unknown parameters.
+      _ = call.target.takeAll()
+      return exchange
     }
     switch String(decoding: call.target.path, as: UTF8.self) {
     case "/v1/txn":
@@ -139,14 +142,27 @@ package struct HTTPCall: Sendable {
   var method: HTTPMethod { head.method == .head ? .get : head.method }
 
   /// Parses the body as JSON, within limits that bound the time that parsing takes.
-  package func decodeBody(isTransaction: Bool = false) throws(HTTPError) -> JSON {
+  func decodeBody(isTransaction: Bool = false) throws(HTTPError) -> JSON {
+    try decode(isTransaction) { (limits) throws(JSONError) in
+      try JSON(decoding: body, limits: limits)
+    }
+  }
+
+  /// Parses the body as one or more JSON values.
+  package func decodeBodySequence(isTransaction: Bool) throws(HTTPError) -> [JSON] {
+    try decode(isTransaction) { (limits) throws(JSONError) in
+      try JSON.sequence(decoding: body, limits: limits)
+    }
+  }
+
+  private func decode<Value>(
+    _ isTransaction: Bool,
+    _ parse: (JSON.Limits) throws(JSONError) -> Value
+  ) throws(HTTPError) -> Value {
     // A comparison takes about five values, and so does an operation in either branch.
     let valueCount = isTransaction ? 16 * CommandLimits.maxTransactionSize : 16_384
     do throws(JSONError) {
-      return try JSON(
-        decoding: body,
-        limits: JSON.Limits(valueCount: valueCount, nameByteCount: 32)
-      )
+      return try parse(JSON.Limits(valueCount: valueCount, nameByteCount: 32))
     } catch {
       throw HTTPError(
         .badRequest,

@@ -125,7 +125,7 @@ class Client:
         self.channel = grpc.insecure_channel(f"127.0.0.1:{port}", [
             ("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0),
             ("grpc.use_local_subchannel_pool", 1), ("grpc.enable_retries", 0)])
-        self.metadata = []
+        self.port, self.metadata = port, []
         if user:
             response = self.call(pb.AuthenticateRequest(name=user, password=password))
             if isinstance(response, Error):
@@ -148,6 +148,9 @@ class Client:
             return Error(error.code().name, error.details())
         return getattr(pb, method + "Response").FromString(data)
 
+    def open_watch_stream(self):
+        return WatchStream(self)
+
 
 class WatchStream:
     """A Watch call whose responses are read in the background."""
@@ -169,13 +172,6 @@ class WatchStream:
 
     def send(self, request):
         self.requests.put(request.SerializeToString())
-
-    def receive(self):
-        """Returns the next response, or an Error."""
-        try:
-            return self.responses.get(timeout=TIMEOUT)
-        except queue.Empty:
-            return Error("DEADLINE_EXCEEDED", f"no watch response within {TIMEOUT} s")
 
     def close(self):
         self.requests.put(None)

@@ -3,13 +3,18 @@
 import collections
 import difflib
 import itertools
+import queue
 
 from . import api, differences
 from .api import Error, pb
+from .gateway import GatewayClient
 from .servers import NODE_COUNT
 
 # The largest message that gRPC clients accept by default.
 MAX_FRAGMENT_SIZE = 4 << 20
+GATEWAY_SHARE = 0.2
+# The gateway's limit on a request's size applies to its JSON, so larger ones use gRPC.
+MAX_GATEWAY_REQUEST_SIZE = 1 << 20
 
 
 def describe(value, indent=""):
@@ -46,7 +51,7 @@ class WatchReader:
     """Sorts the responses on one stream into events per watch and other responses."""
 
     def __init__(self, client):
-        self.stream = api.WatchStream(client)
+        self.stream = client.open_watch_stream()
         self.events = collections.defaultdict(list)
         self.notices = collections.deque()
         self.last_responses = {}
@@ -54,7 +59,10 @@ class WatchReader:
         self.fragmented = set()
 
     def read(self):
-        response = self.stream.receive()
+        try:
+            response = self.stream.responses.get(timeout=api.TIMEOUT)
+        except queue.Empty:
+            response = Error("DEADLINE_EXCEEDED", f"no watch response within {api.TIMEOUT} s")
         if isinstance(response, Error) or response.created or response.canceled:
             return self.notices.append(response)
         if not response.events:
@@ -103,7 +111,7 @@ class Comparison:
         self.servers = servers
         self.random = random
         self.counts = collections.Counter()
-        self.error_count = self.event_count = 0
+        self.error_count = self.event_count = self.gateway_count = 0
         self.revision = 1
         self.compacted = 0
         self.readers = [self.open_streams(node) for node in range(NODE_COUNT)]
@@ -115,6 +123,13 @@ class Comparison:
         """Counts a call, and returns a random node. Two of the three nodes are followers."""
         self.counts[api.method_of(request)] += 1
         return self.random.randrange(NODE_COUNT)
+
+    def uses_gateway(self, request):
+        """Decides whether a request goes through the JSON gateway of both systems."""
+        result = (self.random.random() < GATEWAY_SHARE
+                  and request.ByteSize() < MAX_GATEWAY_REQUEST_SIZE)
+        self.gateway_count += result
+        return result
 
     def synchronize(self, node):
         """Waits until a node has applied all earlier calls, so that its local state is known."""
@@ -134,6 +149,8 @@ class Comparison:
         """Compares the responses to a request, and returns the response or None after an error."""
         node = self.choose_node(request)
         roost, etcd = self.clients(node, as_admin)
+        if self.uses_gateway(request):
+            roost, etcd = GatewayClient(roost), GatewayClient(etcd)
         if any(part.serializable for part in api.parts(request, pb.RangeRequest)):
             self.synchronize(node)
         actual = roost.call(request)
@@ -173,8 +190,11 @@ class Comparison:
         node = self.choose_node(request)
         self.synchronize(node)
         readers = self.readers[node]
+        if self.uses_gateway(request):
+            readers = tuple(WatchReader(GatewayClient(client)) for client in self.clients(node))
         response = self.exchange(request, node, readers, pb.WatchRequest(create=request))
         if response.canceled:
+            self.close_gateway_streams(readers)
             return None
         if request.fragment:
             for reader in readers:
@@ -186,10 +206,21 @@ class Comparison:
             differences.tolerate("compacted-watch")
             actual.cancel_reason = ""
         self.expect_equal(request, node, actual, expected)
+        self.close_gateway_streams(readers)
         return None
 
+    def close_gateway_streams(self, readers):
+        """Closes a watch's streams if they are its own, and returns whether they were."""
+        if readers in self.readers:
+            return False
+        for reader in readers:
+            reader.stream.close()
+        return True
+
     def repeat_watch_id(self, watch):
-        """Compares the responses to a new watch whose ID is in use."""
+        """Compares the responses to a new watch whose ID is in use on its gRPC stream."""
+        if watch.readers not in self.readers:
+            return
         request = pb.WatchCreateRequest(key=watch.request.key, watch_id=watch.id)
         self.counts[api.method_of(request)] += 1
         self.exchange(request, watch.node, watch.readers, pb.WatchRequest(create=request))
@@ -235,6 +266,8 @@ class Comparison:
 
     def cancel_watch(self, watch):
         self.check_watch(watch)
+        if self.close_gateway_streams(watch.readers):
+            return
         request = pb.WatchCancelRequest(watch_id=watch.id)
         self.counts[api.method_of(request)] += 1
         self.exchange(request, watch.node, watch.readers, pb.WatchRequest(cancel=request))

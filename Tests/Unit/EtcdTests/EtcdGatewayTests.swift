@@ -44,6 +44,20 @@ import Testing
     return (revision ?? "-") + " " + text[text.index(after: end)...].drop { $0 == "," }
   }
 
+  @Test mutating func ignoresUnknownFieldsAndParametersAndFurtherMessages() {
+    #expect(call("kv/put?pretty=1", "{\"key\":'a',\"client\":{\"id\":[1]}} {\"key\":'b'}") == "2 }")
+    #expect(call("kv/range", "{\"key\":'a',\"range_end\":'z'}").hasSuffix("\"count\":\"1\"}"))
+  }
+
+  /// The stream has more messages than a call may have in flight.
+  @Test mutating func answersEveryMessageOfStream() {
+    let body = (1...300).map { "{\"ID\":\($0)}" }.joined(separator: " ")
+    let response = call("lease/keepalive", body)
+    let ids = response.matches(of: #/"ID":"(\d+)"/#).compactMap { Int($0.output.1) }
+    #expect(ids.sorted() == Array(1...300), "\(response.suffix(500))")
+    #expect(call("lease/keepalive", #"{"ID":1} {"ID":"x"}"#).hasPrefix("400"))
+  }
+
   @Test mutating func multiPageRangeReturnsSingleResponse() {
     for index in 1000..<2300 { server.put("k\(index)", "v") }
     let all = call("kv/range", "{\"key\":'k',\"range_end\":'l'}")

@@ -114,6 +114,14 @@ import Testing
     #expect(node.driver.auditLines.filter(\.isRejection).map(\.record.action) == ["login"])
   }
 
+  @Test(arguments: [("app", "200"), ("wrong", "401")])
+  mutating func readsTokenFromGatewayMetadataHeader(token: String, status: String) throws {
+    let head = "POST /v3/auth/status HTTP/1.1\r\nHost: localhost\r\nGrpc-Metadata-Token: \(token)"
+    let id = try node.open(sending: head + "\r\n\r\n")
+    node.settle()
+    #expect(node.takeText(on: id).hasPrefix("HTTP/1.1 \(status)"))
+  }
+
   @Test mutating func servesDashboardWithoutAuthentication() throws {
     let id = try node.open(sending: "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
     node.settle()

@@ -13,6 +13,8 @@ struct EtcdGateway: HTTPExchange {
   ///
   /// A unary response up to this size has a `Content-Length`, and a larger one is chunked.
   private static let sliceByteCount = 64 << 10
+  /// The memory that a queued request message takes in addition to its bytes.
+  private static let messageOverhead = 48
 
   /// The `/version` response, which etcd clients use for feature detection.
   static let version = HTTPResponse(
@@ -23,8 +25,11 @@ struct EtcdGateway: HTTPExchange {
   )
 
   private let method: EtcdMethod
-  /// The request, until it has been converted and passed to the call.
-  private var request: JSON?
+  /// The values in the request's body, until they have been converted.
+  private var request: [JSON]?
+  /// The request messages that haven't been passed to the call.
+  private var messages = ReleasingQueue<[UInt8]>()
+  private var callID: UInt64 = 0
   private var calls = EtcdCalls()
   private var transcoder: ResponseTranscoder
   /// The call's output that hasn't been converted, of which the first ``offset`` bytes have been.
@@ -41,7 +46,13 @@ struct EtcdGateway: HTTPExchange {
   var heldByteCount: Int {
     calls.heldByteCount + calls.retainedByteCount + bufferedByteCount + message.count
   }
-  var hasPendingWork: Bool { request != nil || !responses.isEmpty || calls.hasRunnableCall }
+  var hasPendingWork: Bool {
+    request != nil || !responses.isEmpty || calls.hasRunnableCall || canDeliverMessage
+  }
+
+  private var canDeliverMessage: Bool {
+    !messages.isEmpty && calls.admission(of: callID, method, isBehindOthers: false) == .ready
+  }
 
   /// Returns the authentication that a path under `/v3/` needs.
   static func access(for path: String) -> HTTPAccess {
@@ -70,7 +81,8 @@ struct EtcdGateway: HTTPExchange {
     transcoder = ResponseTranscoder(method)
     calls.usesJSON = true
     let isTransaction = path.hasSuffix("/kv/txn")
-    request = call.body.isEmpty ? .object([]) : try call.decodeBody(isTransaction: isTransaction)
+    request =
+      call.body.isEmpty ? [.object([])] : try call.decodeBodySequence(isTransaction: isTransaction)
     bufferedByteCount = call.body.count
   }
 
@@ -81,18 +93,29 @@ struct EtcdGateway: HTTPExchange {
     advance(&turn)
   }
 
-  private mutating func beginCall(_ request: JSON, _ turn: inout HTTPTurn) {
+  private mutating func beginCall(_ request: [JSON], _ turn: inout HTTPTurn) {
     turn.context.budget.charge(jsonBytes: bufferedByteCount)
     bufferedByteCount = 0
-    let message: [UInt8]
-    do throws(EtcdError) {
-      message = try EtcdSchema.encodeRequest(request, for: method)
-    } catch {
-      return end(error, &turn)
+    // As in etcd, a call that takes one message ignores the others.
+    for value in request.prefix(method.isClientStreaming ? .max : 1) {
+      do throws(EtcdError) {
+        let message = try EtcdSchema.encodeRequest(value, for: method)
+        bufferedByteCount += message.count + Self.messageOverhead
+        messages.append(message)
+      } catch {
+        messages = ReleasingQueue()
+        return end(error, &turn)
+      }
     }
-    calls.begin(turn.exchangeID, method, for: turn.output.credential, now: turn.context.now)
-    calls.handle(message: message.span, for: turn.exchangeID, &turn.context, &turn.output)
-    calls.finish(turn.exchangeID, &turn.context, &turn.output)
+    callID = turn.exchangeID
+    calls.begin(callID, method, for: turn.output.credential, now: turn.context.now)
+  }
+
+  private mutating func deliverMessage(_ turn: inout HTTPTurn) {
+    guard let message = messages.popFirst() else { return }
+    bufferedByteCount -= message.count + Self.messageOverhead
+    calls.handle(message: message.span, for: callID, &turn.context, &turn.output)
+    if messages.isEmpty { calls.finish(callID, &turn.context, &turn.output) }
   }
 
   mutating func handleReply(
@@ -143,6 +166,8 @@ struct EtcdGateway: HTTPExchange {
         send(response, &turn)
       } else if let callID = calls.popRunnableCall() {
         calls.resume(callID, &turn.context, &turn.output)
+      } else if canDeliverMessage {
+        deliverMessage(&turn)
       } else {
         break
       }

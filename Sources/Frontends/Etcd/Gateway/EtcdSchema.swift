@@ -5,6 +5,7 @@ import RoostWire
 ///
 /// In JSON, bytes are Base64-encoded, 64-bit integers are strings, and zero or empty fields are
 /// omitted. Requests may also use JSON numbers, and field names may be in snake case or camel case.
+/// Unknown fields are ignored, so that clients of newer etcd versions work.
 package enum EtcdSchema {
   struct Field: Sendable {
     enum Kind: Sendable {
@@ -66,7 +67,7 @@ package enum EtcdSchema {
         let field = fields.first(where: {
           $0.name == member.name || $0.camelCaseName == member.name
         })
-      else { throw malformed("unknown field \"\(member.name)\" in \(typeName)") }
+      else { continue }
       if field.isRepeated {
         guard case .array(let elements) = member.value else {
           throw malformed("invalid \(field.name): expected a JSON array")

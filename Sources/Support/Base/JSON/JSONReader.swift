@@ -32,6 +32,17 @@ extension JSON {
     reader.skipWhitespace()
     guard reader.isAtEnd else { throw reader.failure("unexpected data after JSON value") }
   }
+
+  /// Parses `bytes` as one or more JSON values, which share the limits.
+  package static func sequence(decoding bytes: [UInt8], limits: Limits) throws(JSONError) -> [JSON]
+  {
+    var (reader, values) = (JSONReader(bytes, limits), [JSON]())
+    repeat {
+      values.append(try reader.parseValue(depth: 0))
+      reader.skipWhitespace()
+    } while !reader.isAtEnd
+    return values
+  }
 }
 
 private struct JSONReader {
