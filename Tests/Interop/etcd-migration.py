@@ -8,18 +8,20 @@ Set ETCD_BIN to a directory with the programs of another etcd version.
 
 import base64
 import contextlib
+import hashlib
 import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 
 from node_processes import (
-    BIN, ENVIRONMENT, ETCD, ROOT, STABLE_LEADER, EtcdCluster, RoostCluster, free_port)
+    BIN, ENVIRONMENT, ETCD, ROOT, STABLE_LEADER, EtcdCluster, RoostCluster, TLSFiles, free_port)
 
 BIN_DIR = ROOT / ".build/debug" if "--debug" in sys.argv else BIN
 ETCDCTL, ETCDUTL = (
@@ -41,11 +43,11 @@ def encode(data):
     return base64.b64encode(data if isinstance(data, bytes) else data.encode()).decode()
 
 
-def run(*command, code=0):
+def run(*command, code=0, input=""):
     """Runs a command, checks its exit code unless that is None, and returns its output."""
     result = subprocess.run(
         list(map(str, command)), env=ENVIRONMENT, text=True, timeout=120,
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        input=input, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     status = result.returncode
     check(code in (None, status), f"{command} exited with {status}: {result.stdout}")
     return result.stdout
@@ -111,6 +113,15 @@ def check_compacted(server, revision):
     check("compacted" in output, f"watch from {revision}: {output}")
 
 
+def check_watch_from_restored_revision(server, revision):
+    request = json.dumps({"create_request": {**EVERYTHING, "start_revision": revision}})
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            f"http://{server.address}/v3/watch", request.encode(), 120) as stream:
+        created, changes = (json.loads(stream.readline())["result"] for _ in range(2))
+    kinds = {event.get("type") for event in changes.get("events", [])}
+    check(created["created"] and kinds == {"DELETE"}, f"watch from {revision}: {changes}")
+
+
 def populate(etcd):
     """Writes keys of many sizes and histories, and ends with a deletion that is compacted."""
     etcd.call("lease/grant", ID=7, TTL=600)
@@ -145,6 +156,7 @@ def test_import():
             check(node.contents() == expected, f"contents of {node.address}")
         check("--bump-revision" in nodes[0].log.read_text(), "warning about the revision")
         check_compacted(nodes[1], expected[0] - 1)
+        check_watch_from_restored_revision(nodes[1], expected[0])
         check(nodes[2].put("k/5", "changed") == expected[0] + 1, "first revision after the import")
         nodes[0].call("kv/deleterange", key=encode("k/6"))
         return nodes[1].contents(), [node.save(f"export-{node.index}.db") for node in nodes[:2]]
@@ -191,24 +203,97 @@ def test_damaged_files(snapshot):
             check(message in output and not snapshots, f"{message}: {output}")
 
 
-def test_auth():
-    with start_etcd() as etcd:
-        etcd.put("a")
-        for args in ["user add root:secret", "user grant-role root root", "auth enable"]:
-            etcd.ctl(*args.split(), code=None)
-        snapshot = etcd.save("auth.db", "--user=root:secret")
-    with start_roost(snapshot) as [roost]:
-        log = roost.log.read_text()
-        check("AUTHENTICATION IS OFF" in log and "1 etcd user" in log, f"auth warnings: {log}")
-        output = run(BIN_DIR / "kvctl", "backup", "check", snapshot)
-        check("1 etcd user" in output, "kvctl backup check")
-        roost.cluster.enable_auth()
-        token = roost.cluster.token
-        snapshot = roost.save("roost-auth.db", f"--user=admin:{token}")
+def issue_certificate(name):
+    """Returns the files for a user or server. The first one that is issued must be "ca"."""
+    files = TLSFiles(WORK / "ca.crt", WORK / f"{name}.crt", WORK / f"{name}.key")
+    signer = [] if name == "ca" else [
+        "-CA", files.ca, "-CAkey", WORK / "ca.key", "-addext", "basicConstraints=CA:FALSE"]
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+        "-subj", f"/CN={name}", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", files.key,
+        "-out", files.certificate, *signer)
+    return files
+
+
+def check_clients(cluster, files):
+    """Runs the clients of etcd's users, which must get the same results from both systems."""
+    def ctl(identity, *args, user=None, code=0):
+        ca, certificate, key = files[identity]
+        return run(ETCDCTL, f"--endpoints=https://{cluster.endpoints[-1]}", f"--cacert={ca}",
+                   f"--cert={certificate}", f"--key={key}", *([f"--user={user}"] if user else []),
+                   *PATIENT, *args, code=code)
+
+    for identity, user, own, other in [
+        ("node", "app:secret", "/app/", "/web/"), ("node", "web:secret", "/web/", "/app/"),
+        ("batch", None, "/app/", "/web/"),
+    ]:
+        ctl(identity, "put", own + "key", "value", user=user)
+        check("value" in ctl(identity, "get", "--prefix", own, user=user), f"read of {own}")
+        check("permission denied" in ctl(identity, "get", other, user=user, code=1), "other prefix")
+        ctl(identity, "member", "list", user=user)
+        ctl(identity, "endpoint", "status", user=user)
+    ctl("node", "get", "--prefix", "/shared/", user="web:secret")
+    for denied in ["put /shared/a b", "get /inbox/a", "get /flag2"]:
+        output = ctl("node", *denied.split(), user="web:secret", code=1)
+        check("permission denied" in output, f"{denied}: {output}")
+    check("authentication failed" in ctl("node", "get", "a", user="app:x", code=None), "password")
+    ctl("writers", "get", "/app/key", code=1)
+    ctl("node", "put", "a", "v", user="root:secret")
+    return ctl
+
+
+def test_users():
+    """Follows the guide with TLS, and returns a snapshot of Roost that has auth on."""
+    files = {name: issue_certificate(name) for name in ["ca", "node", "batch", "writers"]}
+    flags = [*ETCD_FLAGS, "--bcrypt-cost=4"]
+    with EtcdCluster(1, flags, tls=files["node"], autostart=False) as etcd:
+        etcd.start(0)
+        ca, certificate, key = files["node"]
+        for args in [
+            "user add root:secret", "user grant-role root root", "role add writers",
+            "role grant-permission writers --prefix readwrite /app/", "role add web",
+            "role grant-permission web --prefix readwrite /web/",
+            "role grant-permission web --prefix read /shared/",
+            "role grant-permission web --prefix write /inbox/",
+            "role grant-permission web read /flag",
+            "user add app:secret", "user grant-role app writers", "user add web:secret",
+            "user grant-role web web", "user add batch --no-password",
+            "user grant-role batch writers", "auth enable",
+        ]:
+            run(ETCDCTL, f"--endpoints=https://{etcd.endpoints[0]}", f"--cacert={ca}",
+                f"--cert={certificate}", f"--key={key}", *PATIENT, *args.split())
+        ctl = check_clients(etcd, files)
+        ctl("node", "snapshot", "save", WORK / "users.db", user="root:secret")
+    report = run(BIN_DIR / "kvctl", "backup", "check", WORK / "users.db")
+    for text in ['read key "/flag", write prefix "/inbox/"', 'with one: "app", "root", "web"']:
+        check(text in report, f"kvctl backup check: {report}")
+    with RoostCluster(3, STABLE_LEADER, BIN_DIR, init_flags=[], tls=files["node"],
+                      autostart=False) as roost:
+        def kvctl(*args, **options):
+            socket = f"--endpoints=unix:{roost.data(0)}/admin.socket"
+            return run(BIN_DIR / "kvctl", socket, "--timeout=100s", *args, **options)
+
+        for index in range(3):
+            roost.start(index)
+        kvctl("init", "--restore", WORK / "users.db")
+        for user in "root", "app", "web":
+            kvctl("user", "password", user, input="secret\n")
+        check_clients(roost, files)
+        for index in range(3):
+            roost.kill(index)
+            roost.start(index)
+        ctl = check_clients(roost, files)
+        stored = b"".join(path.read_bytes() for path in roost.data(0).rglob("*") if path.is_file())
+        for prefix in b"", b"\0":
+            digest = hashlib.sha256(prefix + b"secret").digest()[:8]
+            check(not any(text in stored for text in [b"secret", digest, digest[::-1]]), "hash")
+        ctl("node", "snapshot", "save", WORK / "roost-users.db", user="root:secret")
+    return WORK / "roost-users.db"
+
+
+def test_auth_stays_on(snapshot):
     with start_roost(snapshot) as [roost]:
         check("error" in roost.call("kv/range", **EVERYTHING), "auth stays on in Roost")
-        roost.cluster.token = token
-        check(len(roost.contents()[1]) == 1, "the token still works")
+        check("v" in roost.ctl("--user=root:secret", "get", "a"), "the password still works")
     check_etcd_requires_root_certificate(snapshot)
 
 
@@ -235,5 +320,5 @@ with tempfile.TemporaryDirectory() as directory:
     WORK = Path(directory)
     check(shutil.which(ETCD) and ETCDCTL, "etcd and etcdctl must be installed")
     test_damaged_files(test_export(*test_import()))
-    test_auth()
+    test_auth_stays_on(test_users())
     print(f"etcd-migration.py: {passed} passed, 0 failed")

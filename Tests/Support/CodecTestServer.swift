@@ -15,6 +15,8 @@ package struct CodecTestServer {
   package var cluster = ClusterStatus(responder: .zero, nodes: [])
   /// If set, every command, query, and watch request fails with this error.
   package var failure: ErrorCode?
+  /// The error of the next read that confirms the user table for the gate.
+  package var nextGateFailure: ErrorCode?
   /// The error for each kind of command that fails without being applied.
   package var failures: [CommandKind: ErrorCode] = [:]
   /// Whether to drop all requests without replying.
@@ -192,7 +194,10 @@ package struct CodecTestServer {
   private mutating func resume() -> Bool {
     var didResume = false
     while !isClosed, gate.isPending || codec.hasPendingWork && !outbox.isFull {
-      if gate.isPending { (gate.isPending, gate.rejection) = (false, Failure(.notAuthenticated)) }
+      if gate.isPending {
+        gate.rejection = Failure(nextGateFailure.take() ?? .notAuthenticated)
+        gate.endWait()
+      }
       var output = CodecOutput()
       var context = context
       codec.resume(context: &context, outbox: &outbox, into: &output)

@@ -12,11 +12,27 @@ package struct AuthenticationGate: Sendable {
     case accepted
     /// The codec must send the error and discard the rest of the request without buffering it.
     case rejected(Failure)
-    /// The credential is unknown, but this node's copy of the user table may be out of date.
+    /// The credential is unknown, but it may be a password, or this node's copy of the user table
+    /// may be out of date.
     ///
     /// The codec must stop parsing, keep the request's header, and ask again when the server calls
     /// ``ConnectionCodec/resume(context:outbox:into:)``.
     case pending
+  }
+
+  /// A user name with a secret, which is either a token or the user's password.
+  package final class Login: Sendable {
+    package let name: [UInt8]
+    package let secret: [UInt8]
+    /// A fast hash of both, which must never leave the node's memory.
+    package let fingerprint: Credential
+
+    package init(name: [UInt8], secret: [UInt8]) {
+      self.name = name
+      self.secret = secret
+      let joined = Array("\(name.count):".utf8) + name + secret
+      fingerprint = Credential(token: joined.span)
+    }
   }
 
   /// The gate's state for one connection.
@@ -41,8 +57,18 @@ package struct AuthenticationGate: Sendable {
     package var rejection: Failure?
     /// Whether a decision is waiting for that confirmation.
     package var isPending = false
+    /// The login whose secret the server must check as a password before it ends the wait.
+    package fileprivate(set) var uncheckedLogin: Login?
+    /// The last login that the server checked, with its token if the password was right.
+    fileprivate var checkedLogin: (fingerprint: Credential, token: [UInt8]?)?
 
     package init() {}
+
+    /// Ends the wait, given the token that ``uncheckedLogin`` derives if its password is right.
+    package mutating func endWait(passwordToken: [UInt8]? = nil) {
+      isPending = false
+      if let login = uncheckedLogin.take() { checkedLogin = (login.fingerprint, passwordToken) }
+    }
   }
 
   /// The size above which a request must pass the gate before the rest of it is buffered.
@@ -77,6 +103,28 @@ package struct AuthenticationGate: Sendable {
     if let failure = connection.rejection { return reject(credential, failure) }
     connection.isPending = true
     return .pending
+  }
+
+  /// Checks a login, and returns the token with which the client continues if it is accepted.
+  ///
+  /// The caller must check that the token belongs to the named user.
+  package mutating func authenticate(login: Login) -> (decision: Decision, token: [UInt8]) {
+    let secret = login.secret
+    let credential = Credential(token: secret.span)
+    guard let isValid, connection.isPrivate, !isValid(credential),
+      secret.count <= PasswordSalt.maxPasswordByteCount
+    else { return (authenticate(credential), secret) }
+    if let (fingerprint, token) = connection.checkedLogin, fingerprint == login.fingerprint {
+      guard let token else {
+        connection.checkedLogin = nil
+        return (reject(credential, connection.rejection ?? Failure(.notAuthenticated)), [])
+      }
+      let derived = Credential(token: token.span)
+      if isValid(derived) { return (authenticate(derived), token) }
+    }
+    connection.uncheckedLogin = connection.uncheckedLogin ?? login
+    connection.isPending = true
+    return (.pending, [])
   }
 
   private mutating func reject(_ credential: Credential, _ failure: Failure) -> Decision {

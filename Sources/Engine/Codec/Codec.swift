@@ -101,7 +101,7 @@ package struct CodecRequest: Equatable, Sendable {
   package var retryTimeout: Duration
   /// The request's credential, or `nil` to use the connection's.
   package var credential: Credential?
-  /// Whether a write skips permission checks.
+  /// Whether a write or a status request needs a user, but none of its permissions.
   ///
   /// The user's quotas, rate limits, and auditing still apply.
   package var isDelegated = false

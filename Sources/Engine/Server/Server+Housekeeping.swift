@@ -38,6 +38,7 @@ extension Server {
       checkDeadlines(of: id)
     }
     scheduler.removeNewcomers(missingFrom: connections)
+    passwords.removeConnections(missingFrom: connections)
     closeStalledClients(among: ids)
   }
 

@@ -84,10 +84,10 @@ extension Server {
       replica.handleAdminRequest(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      sendStatus(to: ticket)
+      sendStatus(to: ticket, requiring: request.statusAccess)
     case .clusterStatus:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
+      if !rejectIfDenied(request.statusAccess, to: ticket) { collectClusterStatus(for: ticket) }
     case .backup:
       if !rejectIfDenied(.backup, to: ticket) { try handleBackup(body, from: ticket) }
     case .initialize: try handleInitRequest(body, from: ticket)
@@ -306,4 +306,9 @@ extension ClientTicket {
   fileprivate var watchByteCount: Int {
     WatchTable.byteCount(ofWatchWithBounds: reservedByteCount - ClientFlow.requestOverhead)
   }
+}
+
+extension CodecRequest {
+  /// The permission to request a status, of which a codec that delegates reveals only a part.
+  fileprivate var statusAccess: Access { isDelegated ? .authenticated : .monitor }
 }

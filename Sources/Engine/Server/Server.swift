@@ -67,6 +67,7 @@ package struct Server: Sendable {
   /// The rate limiters of recently active users, keyed by user ID.
   var rateLimiters: [RateLimits: RateLimiter] = [:]
   var rejections = RejectionThrottle()
+  var passwords = PasswordChecker()
   var backups = Backups()
 
   // Lifecycle and monitoring.
@@ -175,7 +176,7 @@ package struct Server: Sendable {
       replica.nextDeadline,
       timers.nextHousekeeping,
       nextFrontendDeadline,
-      statusCollector.deadline
+      min(statusCollector.deadline, passwords.nextDeadline)
     )
   }
 
@@ -193,6 +194,7 @@ package struct Server: Sendable {
         if let id = nextToRead() { return .receive(id, byteLimit: readByteLimit(of: id)) }
         replica.tick(now: now)
         if now >= nextFrontendDeadline { runFrontendTimers() }
+        if now >= passwords.nextDeadline { checkPasswords() }
         expireStatusCollection()
         stage = .settling
         return .pollStorage

@@ -245,7 +245,7 @@ extension ReplicatedState {
   package var status: StateStatus {
     var status = StateStatus()
     status.revision = keyspace.revision
-    status.oldestRevision = keyspace.oldestRevision
+    status.oldestRevision = keyspace.minReadableRevision
     status.time = time.rawValue
     status.keys = UInt64(keyspace.tree.liveCount)
     status.keyBytes = keyspace.liveBytes
@@ -268,7 +268,7 @@ extension ReplicatedState {
     guard !permits(.monitor, principal) else { return status }
     var visible = StateStatus()
     visible.revision = keyspace.revision
-    visible.oldestRevision = keyspace.oldestRevision
+    visible.oldestRevision = keyspace.minReadableRevision
     visible.time = time.rawValue
     return visible
   }

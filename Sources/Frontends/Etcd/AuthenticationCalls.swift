@@ -4,39 +4,54 @@ import RoostWire
 
 /// Implements `Authenticate`, which exchanges a user name and password for an auth token.
 ///
-/// The password is a Roost token. The response returns that same token, and the client attaches it
-/// to later calls.
+/// The password is the user's password or one of its tokens. The response has the token that the
+/// password derives, or that same token, and the client attaches it to later calls.
 struct AuthenticateCall: EtcdCall {
-  private var name: [UInt8] = []
-  private var token: [UInt8] = []
+  private var login = AuthenticationGate.Login(name: [], secret: [])
+  /// The token that the gate accepted, or `nil` if it hasn't accepted one.
+  private var token: [UInt8]?
+  private var hasAwaitedLeader = false
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    (name, token) = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var fields: (name: [UInt8], token: [UInt8]) = ([], [])
+    login = try EtcdError.decoding(message) { (input) throws(WireError) in
+      var fields: (name: [UInt8], secret: [UInt8]) = ([], [])
       while let (fieldNumber, wireType) = try input.readTag() {
         switch fieldNumber {
         case 1: fields.name = try input.readFieldBytes(wireType)
-        case 2: fields.token = try input.readFieldBytes(wireType)
+        case 2: fields.secret = try input.readFieldBytes(wireType)
         default: try input.skip(wireType)
         }
       }
-      return fields
+      return AuthenticationGate.Login(name: fields.name, secret: fields.secret)
     }
-    let credential = Credential(token: token.span)
-    switch turn.authenticate(credential) {
+    turn.context.budget.charge(bytes: 16 * message.count)
+    try resume(&turn)
+  }
+
+  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
+    // While auth seems to be off, only confirm that, without presenting the secret.
+    turn.output.credential = nil
+    guard turn.context.gate.isValid != nil else { return turn.submit(.currentUser) }
+    let (decision, accepted) = turn.authenticate(login)
+    switch decision {
     case .pending: break
+    case .rejected(let failure) where failure.code != .notAuthenticated && !hasAwaitedLeader:
+      // The gate couldn't confirm its user table. Unlike its read, this one outlasts an election.
+      hasAwaitedLeader = true
+      turn.submit(.currentUser)
     case .rejected(let failure):
       throw failure.code == .notAuthenticated ? .authenticationFailed : EtcdError(failure)
     case .accepted:
-      turn.output.credential = credential
+      token = accepted
+      turn.output.credential = Credential(token: accepted.span)
       turn.submit(.currentUser)
     }
   }
 
-  func handleReply(
+  mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout EtcdTurn
@@ -44,10 +59,10 @@ struct AuthenticateCall: EtcdCall {
     guard case .inspection(.users(let isAuthEnabled, let users)) = try Reply(reply) else {
       throw .unexpectedReply
     }
-    guard let user = users.first else {
-      throw isAuthEnabled ? .authenticationFailed : .authenticationNotEnabled
-    }
-    guard name.isEmpty || name == user.name else {
+    guard isAuthEnabled else { throw .authenticationNotEnabled }
+    guard let token else { return try resume(&turn) }
+    guard let user = users.first else { throw .authenticationFailed }
+    guard login.name.isEmpty || login.name == user.name else {
       turn.context.gate.rejectedCredentials.append(Credential(token: token.span))
       throw .authenticationFailed
     }

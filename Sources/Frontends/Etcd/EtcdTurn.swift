@@ -66,11 +66,13 @@ import RoostWire
   /// Releases a slot before the call ends.
   mutating func release(_ slot: CallSlot) { heldSlots.subtract(CallSlots(slot)) }
 
-  /// Passes a credential from a request message through the authentication gate.
-  mutating func authenticate(_ credential: Credential) -> AuthenticationGate.Decision {
-    let decision = context.gate.authenticate(credential)
-    isAwaitingGate = decision == .pending
-    return decision
+  /// Passes a login from a request message through the authentication gate.
+  mutating func authenticate(
+    _ login: AuthenticationGate.Login
+  ) -> (decision: AuthenticationGate.Decision, token: [UInt8]) {
+    let result = context.gate.authenticate(login: login)
+    isAwaitingGate = result.decision == .pending
+    return result
   }
 
   // MARK: Native requests
@@ -107,12 +109,13 @@ import RoostWire
   }
 
   /// Submits a request that has no body, such as a status or progress request.
-  mutating func submit(_ kind: FrameKind, step: Int = 0) {
+  mutating func submit(_ kind: FrameKind, step: Int = 0, isDelegated: Bool = false) {
     let isRetryable = kind == .progress
     output.appendRequest(
       kind,
       correlationID: correlationID(step),
-      retryTimeout: isRetryable ? retryTimeout : .zero
+      retryTimeout: isRetryable ? retryTimeout : .zero,
+      isDelegated: isDelegated
     ) { _ in }
   }
 

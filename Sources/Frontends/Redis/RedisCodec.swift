@@ -173,7 +173,11 @@ package struct RedisCodec: ConnectionCodec {
     let login = Login(in: command)
     guard login != nil || command.name == "HELLO" else { return enqueue(command) }
     context.budget.charge(bytes: login?.cost ?? 0)
-    switch context.gate.authenticate(login?.credential ?? session.credential) {
+    var command = command
+    let decision =
+      login?.authenticate(&command, at: &context.gate)
+      ?? context.gate.authenticate(session.credential)
+    switch decision {
     case .accepted: enqueue(command)
     case .pending: awaitGate(.command(command))
     case .rejected(let failure) where failure.isUnknownCredential:

@@ -13,6 +13,8 @@ import RoostRaft
 ///     meta    finishedCompactRev and          a key of the `key` bucket
 ///             scheduledCompactRev
 ///     auth    authEnabled                     1 if it is
+///     authUsers  name                         name (1), password hash (2), role names (3)
+///     authRoles  name                         name (1), permissions (2); see ``EtcdPermission``
 ///     roost   origin                          an ``Origin``
 ///             state, index (8)                part of a snapshot stream that has no keys
 ///
@@ -33,6 +35,8 @@ package enum EtcdSnapshotFormat {
   static let deletionMarker = UInt8(ascii: "t")
   static let compactionKeys = ["finishedCompactRev", "scheduledCompactRev"].map { Array($0.utf8) }
   static let authEnabledKey = Array("authEnabled".utf8)
+  /// The role that has every permission.
+  static let rootRole = Array("root".utf8)
 
   /// Returns whether the first 20 bytes of a file are those of a bbolt database.
   package static func matches(_ start: [UInt8]) -> Bool {
@@ -95,7 +99,9 @@ package struct EtcdRecord {
   package init() {}
 
   /// Decodes a message, or returns `nil` if it is malformed.
-  init?(decoding bytes: [UInt8]) {
+  ///
+  /// `visit` receives every byte string, including all elements of a repeated field.
+  init?(decoding bytes: [UInt8], _ visit: (_ field: Int, Range<Int>) -> Void = { _, _ in }) {
     self.bytes = bytes
     var input = bytes.span
     while !input.isEmpty {
@@ -109,6 +115,7 @@ package struct EtcdRecord {
         guard tag & 7 == 2, number <= UInt64(input.count) else { return nil }
         let offset = bytes.count - input.count
         if field < Self.fieldCount { ranges[field] = offset..<(offset + Int(number)) }
+        visit(field, offset..<(offset + Int(number)))
         input = input.extracting(droppingFirst: Int(number))
       }
     }

@@ -66,17 +66,18 @@ private final class EtcdSnapshotLoader {
       state.machine = machine
       importer = StateImporter(into: state, omitsValues: options.omitsValues)
       try readLeases()
+      try readUsers()
     }
-    try readKeys(checksLeases: !isFromRoost)
     // The latest revision has no entry if it was a deletion that has been compacted.
     try reader.forEachEntry(in: buckets["meta"]) { (key, value) throws(EtcdSnapshotError) in
       guard EtcdSnapshotFormat.compactionKeys.contains(key) else { return }
       revision = max(revision, try Self.revision(in: try read(value), at: value.lowerBound))
     }
+    try readKeys(checksLeases: !isFromRoost)
     if !isFromRoost { try reportOmissions() }
     let source = isFromRoost ? origin : nil
     return BackupContent(
-      state: importer.finish(at: Revision(revision - 1)),
+      state: importer.finish(),
       at: source?.position ?? LogPosition(term: Term(1), index: LogIndex(1)),
       of: source?.cluster,
       byteCount: file.byteCount,
@@ -131,12 +132,31 @@ private final class EtcdSnapshotLoader {
     return record
   }
 
+  private func readElements(
+    ofField number: Int,
+    in value: Range<Int>
+  ) throws(EtcdSnapshotError) -> [[UInt8]] {
+    let bytes = try readRecord(value).bytes
+    var elements: [[UInt8]] = []
+    _ = EtcdRecord(decoding: bytes) { if $0 == number { elements.append(Array(bytes[$1])) } }
+    return elements
+  }
+
   private static func revision(in key: [UInt8], at offset: Int) throws(EtcdSnapshotError) -> UInt64
   {
     guard key.count == EtcdSnapshotFormat.revisionKeyByteCount,
       case let revision = BoltFormat.integer(in: key, at: 0).byteSwapped, revision <= maxCounter
     else { throw .corrupt("invalid revision at byte \(offset)") }
     return revision
+  }
+
+  /// Returns the revision in a key of the `key` bucket, which may have a deletion marker.
+  private static func revision(
+    ofChange key: [UInt8],
+    at offset: Int
+  ) throws(EtcdSnapshotError) -> UInt64 {
+    let isDeletion = key.count > EtcdSnapshotFormat.revisionKeyByteCount
+    return try revision(in: isDeletion ? Array(key.dropLast()) : key, at: offset)
   }
 
   // MARK: Buckets
@@ -195,17 +215,101 @@ private final class EtcdSnapshotLoader {
     )
   }
 
+  /// Imports the users, each with the permissions of its roles, and the auth setting.
+  ///
+  /// Roles don't become users to inherit from, because a certificate could then log in as one.
+  private func readUsers() throws(EtcdSnapshotError) {
+    var roles: [[UInt8]: [EtcdPermission]] = [:]
+    try reader.forEachEntry(in: buckets["authRoles"]) { (name, value) throws(EtcdSnapshotError) in
+      for bytes in try readElements(ofField: 2, in: value) {
+        guard let permission = EtcdPermission(decoding: bytes) else {
+          throw .corrupt("invalid permission at byte \(value.lowerBound)")
+        }
+        roles[name, default: []].append(permission)
+      }
+    }
+    var (usedRoles, usersWithPasswords) = (Set<[UInt8]>(), [[UInt8]]())
+    try reader.forEachEntry(in: buckets["authUsers"]) { (name, value) throws(EtcdSnapshotError) in
+      let roleNames = try readElements(ofField: 3, in: value)
+      usedRoles.formUnion(roleNames)
+      let isRoot = roleNames.contains(EtcdSnapshotFormat.rootRole)
+      let permissions = isRoot ? nil : roleNames.flatMap { roles[$0] ?? [] }
+      guard addUser(name, permissions), try !readRecord(value).ranges[2].isEmpty else { return }
+      usersWithPasswords.append(name)
+    }
+    let unused = roles.keys.filter { !usedRoles.contains($0) }
+    if !unused.isEmpty {
+      warnings.append("not importing roles that no user has: \(Self.list(unused))")
+    }
+    if !usersWithPasswords.isEmpty {
+      warnings.append(
+        """
+        not importing passwords; run 'kvctl user password NAME' through an admin socket for each \
+        user that logs in with one: \(Self.list(usersWithPasswords))
+        """
+      )
+    }
+    try reader.forEachEntry(in: buckets["auth"]) { (key, value) throws(EtcdSnapshotError) in
+      if key == EtcdSnapshotFormat.authEnabledKey, try read(value) == [1] { importer.enableAuth() }
+    }
+  }
+
+  /// Adds a user, who is an admin if `permissions` is `nil`, and returns whether that succeeded.
+  private func addUser(_ name: [UInt8], _ permissions: [EtcdPermission]?) -> Bool {
+    let (rules, omitted) = permissions.map(EtcdPermission.rules) ?? ([.admin], [])
+    let user = "user \(Self.quoted(name[...]))"
+    guard (1...CommandLimits.labelByteCount).contains(name.count),
+      importer.addUser(name, rules: rules)
+    else {
+      warnings.append("not importing \(user), because its name or the user table is too large")
+      return false
+    }
+    guard !omitted.isEmpty else { return true }
+    let list = Set(omitted.map { $0.description(quoting: Self.quoted) }).sorted()
+    warnings.append(
+      """
+      not importing these permissions of \(user), because rules allow reading, or reading and \
+      writing, at most \(CommandLimits.maxRulesPerUser) prefixes: \(list.joined(separator: ", "))
+      """
+    )
+    return true
+  }
+
   private func readKeys(checksLeases: Bool) throws(EtcdSnapshotError) {
     let activity = "reading \(file.name)"
-    try reader.forEachEntry(in: buckets["key"]) { (key, value) throws(EtcdSnapshotError) in
-      try applyChange(key, value, checksLeases: checksLeases)
-      options.progress(RestoreProgress(activity, reader.visitedByteCount, of: reader.byteCount))
-      let byteCount = importer.footprint
-      guard !options.budget.fits(byteCount) else { return }
-      // Assume that the rest of the file is like the part that has been read.
-      let estimate = Double(byteCount) * Double(reader.byteCount) / Double(reader.visitedByteCount)
-      if let reason = options.budget.shortage(for: UInt64(estimate)) { throw .unsupported(reason) }
+    // Only the next entry shows whether a revision is the last one, so its changes wait until then.
+    var waiting: [(revisionKey: [UInt8], location: Range<Int>)] = []
+    func applyWaitingChanges() throws(EtcdSnapshotError) {
+      for (key, location) in waiting {
+        try applyChange(key, location, checksLeases: checksLeases)
+        try checkMemory()
+      }
+      waiting.removeAll(keepingCapacity: true)
     }
+    var waitingRevision: UInt64 = 0
+    try reader.forEachEntry(in: buckets["key"]) { (key, value) throws(EtcdSnapshotError) in
+      let modified = try Self.revision(ofChange: key, at: value.lowerBound)
+      if modified != waitingRevision { try applyWaitingChanges() }
+      waitingRevision = modified
+      waiting.append((key, value))
+      options.progress(RestoreProgress(activity, reader.visitedByteCount, of: reader.byteCount))
+    }
+    revision = max(revision, waitingRevision)
+    if waitingRevision < revision { try applyWaitingChanges() }
+    importer.beginLastRevision(Revision(revision - 1))
+    try applyWaitingChanges()
+    try reportInvalidKeys()
+  }
+
+  private func checkMemory() throws(EtcdSnapshotError) {
+    let byteCount = importer.footprint
+    guard !options.budget.fits(byteCount) else { return }
+    // Assume that the rest of the file is like the part that has been read.
+    let estimate = Double(byteCount) * Double(reader.byteCount) / Double(reader.visitedByteCount)
+    if let reason = options.budget.shortage(for: UInt64(estimate)) { throw .unsupported(reason) }
+  }
+
+  private func reportInvalidKeys() throws(EtcdSnapshotError) {
     if let example = oversizedKeys.values.min() {
       throw .unsupported(
         """
@@ -231,9 +335,7 @@ private final class EtcdSnapshotLoader {
   ) throws(EtcdSnapshotError) {
     let isDeletion = revisionKey.count > EtcdSnapshotFormat.revisionKeyByteCount
     let offset = location.lowerBound
-    let unmarkedKey = isDeletion ? Array(revisionKey.dropLast()) : revisionKey
-    let modified = try Self.revision(in: unmarkedKey, at: offset)
-    revision = max(revision, modified)
+    let modified = try Self.revision(ofChange: revisionKey, at: offset)
     // `etcdutl snapshot restore --bump-revision` records the new revision as an empty entry.
     guard !location.isEmpty else { return }
     let record = try readRecord(location)
@@ -281,31 +383,16 @@ private final class EtcdSnapshotLoader {
 
   /// Adds a warning for each kind of data that isn't imported from a snapshot that etcd wrote.
   private func reportOmissions() throws(EtcdSnapshotError) {
-    try reader.forEachEntry(in: buckets["auth"]) { (key, value) throws(EtcdSnapshotError) in
-      guard key == EtcdSnapshotFormat.authEnabledKey, try read(value) == [1] else { return }
-      warnings.append(
-        """
-        etcd had authentication enabled, but AUTHENTICATION IS OFF in the new cluster; create the \
-        users and run 'kvctl auth on' before allowing clients to connect. After that, only admins \
-        can renew or use the imported leases
-        """
-      )
-    }
     for (bucket, noun, advice) in [
-      ("authUsers", "user", "recreate users with 'kvctl user'"),
-      ("authRoles", "role", "recreate roles with 'kvctl user'"),
       ("alarm", "alarm", "the new cluster starts without alarms"),
       ("members", "member", "the new cluster has only its configured peers"),
     ] {
-      var (count, names) = (0, [String]())
-      try reader.forEachEntry(in: buckets[bucket]) { (key, _) throws(EtcdSnapshotError) in
-        count += 1
-        if bucket.hasPrefix("auth"), count <= 10 { names.append(Self.quoted(key[...])) }
+      var count = 0
+      try reader.forEachEntry(in: buckets[bucket]) { (_, _) throws(EtcdSnapshotError) in count += 1
       }
-      guard count > 0 else { continue }
-      let list = (count > names.count ? names + ["..."] : names).joined(separator: ", ")
-      let subject = Self.count(count, "etcd " + noun) + (names.isEmpty ? "" : " (\(list))")
-      warnings.append("not importing \(subject); \(advice)")
+      if count > 0 {
+        warnings.append("not importing \(Self.count(count, "etcd " + noun)); \(advice)")
+      }
     }
     for name in buckets.keys.sorted() where !Self.knownBuckets.contains(name) {
       warnings.append("not importing the unknown bucket \(Self.quoted(Array(name.utf8)[...]))")
@@ -321,14 +408,17 @@ private final class EtcdSnapshotLoader {
     guard revision > 1 else { return }
     warnings.append(
       """
-      not importing history; reads before revision \(revision) and watches that start at or before \
-      it fail as compacted
+      not importing history; reads and watches before revision \(revision) fail as compacted
       """
     )
   }
 
   private static func count(_ count: Int, _ noun: String) -> String {
     "\(count) \(noun)\(count == 1 ? "" : "s")"
+  }
+
+  private static func list(_ names: [[UInt8]]) -> String {
+    names.map { quoted($0[...]) }.sorted().joined(separator: ", ")
   }
 
   private static func quoted(_ name: ArraySlice<UInt8>) -> String {

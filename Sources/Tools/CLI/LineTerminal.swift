@@ -29,6 +29,25 @@ package struct LineTerminal: Sendable {
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &settings)
   }
 
+  /// Reads a line without showing it, and returns an empty one if the user interrupts.
+  package func readSecret(prompt: String) -> [UInt8] {
+    var hidden = settings
+    // A signal would leave the echo off, so let Control-C end the line instead.
+    hidden.c_lflag &= ~tcflag_t(ECHO | ISIG)
+    // SAFETY: `VEOL` is an index of `c_cc`, and `tcsetattr` only reads the local `termios`.
+    unsafe withUnsafeMutableBytes(of: &hidden.c_cc) { unsafe $0[Int(VEOL)] = 3 }
+    _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &hidden)
+    Process.prompt(prompt)
+    var line = readKeys()
+    while line.last.map({ $0 != 10 && $0 != 3 }) == true, case let more = readKeys(), !more.isEmpty
+    {
+      line += more
+    }
+    restore()
+    Process.prompt("\n")
+    return line.last == 10 ? line.dropLast() : []
+  }
+
   /// Blocks until input is available and returns it, or returns an empty array at EOF.
   package func readKeys() -> [UInt8] {
     var bytes = [UInt8](repeating: 0, count: 256)

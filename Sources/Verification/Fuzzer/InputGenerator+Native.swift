@@ -107,11 +107,14 @@ extension InputGenerator {
 
   private func userChange() -> UserChange {
     let (name, credential) = (expand("user"), Credential(token: "\(below(4))"))
-    switch below(5) {
+    switch below(6) {
     case 0: return .set(name, list(rule))
     case 1: return .remove(name)
     case 2: return .addToken(user: name, label: [UInt8(below(3))], ttl: ttl(), credential)
     case 3: return .removeToken(user: name, label: [UInt8(below(3))])
+    case 4:
+      let salt = PasswordSalt(Array(repeating: 1, count: PasswordSalt.byteCount), iterationCount: 1)
+      return .setPassword(user: name, salt, credential)
     default: return .setAuthEnabled(oneIn(2), initialAdmin: credential)
     }
   }

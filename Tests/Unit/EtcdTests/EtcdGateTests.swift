@@ -54,6 +54,12 @@ import Testing
     #expect(client.call(.authenticate, login(longName, "app")).status == "8")
   }
 
+  @Test mutating func loginWaitsForLeaderIfUserTableCannotBeConfirmed() {
+    client.server.nextGateFailure = .noQuorum
+    let response = client.call(.authenticate, field(1, text: "app") + field(2, text: "wrong"))
+    #expect(response.status == "3" && client.server.readLevels == [.linearizable])
+  }
+
   @Test mutating func chargesForIndexedHeaders() {
     let path = [0x44, 0x7F, 0xBE, 0x1D] + [UInt8](repeating: 0xFF, count: 3901)
     let type = [0x5F, 16] + Array("application/grpc".utf8)

@@ -20,7 +20,8 @@ import Testing
       let (bytes, first) = ([UInt8](repeating: 7, count: 500), Revision(1))
       let version = StateImporter.Version(created: first, modified: first, number: 1, lease: 0)
       importer.put(bytes.span, bytes.span, version)
-      let state = importer.finish(at: first)
+      importer.beginLastRevision(Revision(2))
+      let state = importer.finish()
       encoder = StateEncoder(of: state)
       footprint = (0..<8).map { UInt8(truncatingIfNeeded: state.footprint >> (8 * $0)) }
     }

@@ -45,6 +45,10 @@ import Testing
   @Test(arguments: [["AUTH"], ["AUTH", "app"], ["HELLO", "3", "AUTH", "app"]])
   mutating func gateSeesEveryLogin(prefix: [String]) {
     driver.parse(RedisTestClient.encode(prefix + ["wrong"]))
+    // The secret may be a password, which the server checks.
+    #expect(driver.context.gate.connection.uncheckedLogin?.secret == Array("wrong".utf8))
+    driver.context.gate.connection.endWait()
+    driver.resume()
     #expect(driver.readText().hasPrefix("-WRONGPASS") && driver.output.requests.isEmpty)
     #expect(driver.context.gate.rejectedCredentials == [Credential(token: "wrong")])
     #expect(driver.context.gate.connection.acceptedCredential == nil)

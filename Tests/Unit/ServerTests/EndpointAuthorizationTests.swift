@@ -262,9 +262,11 @@ import Testing
     let anonymousStatus = try fixture.httpStatus(request, body, nil)
     #expect((anonymousStatus == 401) == (access != .anonymous), "\(request): \(anonymousStatus)")
     #expect(try fixture.httpStatus(request, body, "guessed") == anonymousStatus, "\(request)")
-    guard case .rule(let rule) = access else { return }
+    guard access != .anonymous else { return }
     try fixture.setRules(["write other/", "lock other", "limit watches 5"])
-    #expect(try fixture.httpStatus(request, body, "token") == 403, "\(request)")
+    let isDenied = try fixture.httpStatus(request, body, "token") == 403
+    #expect(isDenied == (access != .authenticated), "\(request)")
+    guard case .rule(let rule) = access else { return }
     try fixture.setRules([rule])
     let status = try fixture.httpStatus(request, body, "token")
     #expect(![401, 403].contains(status), "\(request): \(status)")
@@ -284,9 +286,9 @@ import Testing
     .keepLeaseAlive: (.authenticated, "lease/keepalive", #"{"ID":5}"#),
     .leaseTimeToLive: (.authenticated, "lease/timetolive", #"{"ID":5}"#),
     .leases: (.rule("look"), "lease/leases", "{}"),
-    .members: (.rule("look"), "cluster/member/list", "{}"),
+    .members: (.authenticated, "cluster/member/list", "{}"),
     .alarm: (.authenticated, "maintenance/alarm", "{}"),
-    .status: (.rule("look"), "maintenance/status", "{}"),
+    .status: (.authenticated, "maintenance/status", "{}"),
     .defragment: (.authenticated, "maintenance/defragment", "{}"),
     .hash: (.rule("read"), "maintenance/hash", "{}"),
     .hashKV: (.rule("read"), "maintenance/hashkv", "{}"),

@@ -63,7 +63,7 @@ import Testing
     #expect(try content.state.entries() == state.entries())
     let ttls = try content.state.leaseTTLs()
     #expect(ttls.values.sorted() == [1000, 5000, 60_000] && ttls[session.rawValue] == 5000)
-    #expect(content.warnings.contains { $0.contains("etcd had authentication enabled") })
+    #expect(content.state.isAuthEnabled)
   }
 
   @Test func ignoresRoostStateThatEtcdHasCarriedButAdvancesEpoch() throws {

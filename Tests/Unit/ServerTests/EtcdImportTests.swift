@@ -70,11 +70,71 @@ import Testing
     for (revision, code) in [(latest - 1, .compacted), (latest, nil)] as [(UInt64, ErrorCode?)] {
       #expect(try state.query(.get(Get(key: [97], revision: Revision(revision)))).errorCode == code)
       var (watches, watchCode) = (WatchTable(state: state), ErrorCode?.none)
-      let request = WatchRequest(watch: 1, range: .all, start: Revision(revision + 1))
+      let request = WatchRequest(watch: 1, range: .all, start: Revision(revision))
       do throws(Failure) {
         _ = try watches.start(request, as: WatcherID(connection: 1, watch: 1), by: .none, on: state)
       } catch { watchCode = error.code }
       #expect(watchCode == code)
+    }
+  }
+
+  @Test(arguments: [false, true])
+  func watchFromRestoredRevisionGetsItsChanges(wasCompacted: Bool) throws {
+    var database = EtcdDatabase()
+    if !wasCompacted { database.put("a", at: 2) }
+    database.put("a", at: 7, history: (created: 2, version: 4))
+    var state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
+    var request = WatchRequest(watch: 1, range: .all, start: Revision(6))
+    request.wantsPrevious = true
+    guard case .inspection(.changes(_, let changes)) = try state.query(.changes(request, offset: 0))
+    else { throw CancellationError() }
+    #expect(changes.map(\.entry) == (try state.entries()) && changes.map(\.entry.version) == [4])
+    #expect(changes.map(\.previous?.value) == [wasCompacted ? nil : [2]])
+
+    state.beginNewEpoch()
+    request = WatchRequest(watch: 1, range: .all, start: state.revision)
+    var watches = WatchTable(state: state)
+    _ = try watches.start(request, as: WatcherID(connection: 1, watch: 1), by: .none, on: state)
+    #expect(
+      try state.query(.changes(request, offset: 0)) == .inspection(.changes(nextOffset: 0, []))
+    )
+  }
+
+  @Test(arguments: [false, true])
+  func importsUsersWithoutWideningPermissions(isAuthEnabled: Bool) throws {
+    var database = EtcdDatabase()
+    database.set("auth", Array("authEnabled".utf8), [isAuthEnabled ? 1 : 0])
+    database.addRole("app", [(2, "a/", "a0"), (0, "a/b", ""), (0, "r/", "r0"), (1, "w/", "w0")])
+    database.addRole("odd", [(2, "key", ""), (0, "m", "p"), (0, "x", "\0"), (1, "r/w/", "r/w0")])
+    database.addRole("all", [(0, "\0", "\0")])
+    database.addRole("many", (100..<170).map { (0, "\($0)/", "\($0)0") })
+    for (name, roles) in [
+      "app": ["app", "odd"], "reader": ["all"], "boss": ["root"], "root": [], "wide": ["many"],
+    ] {
+      database.addUser(name, roles: roles)
+    }
+    let content = try BackupContent.load(database.pages, salvages: true)
+    let state = try content.seed().reloadedState()
+    guard case .inspection(.users(_, let users)) = try state.query(.users(after: [], limit: 10))
+    else { throw CancellationError() }
+    #expect(state.isAuthEnabled == isAuthEnabled)
+    #expect(
+      users.map { $0.rules.map { "\($0)" } } == [
+        ["write a/", "write r/w/", "read r/"], ["admin"], ["read"], [],
+        (100..<164).map { "read \($0)/" },
+      ]
+    )
+    let omitted = content.warnings.filter { $0.contains("these permissions") }
+    #expect(
+      omitted.map { $0.components(separatedBy: "prefixes: ").last } == [
+        #"read keys from "m" to "p", read keys from "x", readwrite key "key", write prefix "w/""#,
+        (164..<170).map { #"read prefix "\#($0)/""# }.joined(separator: ", "),
+      ]
+    )
+    for (name, isAllowed) in [("app", true), ("odd", !isAuthEnabled), ("admin", !isAuthEnabled)] {
+      let certificate = Credential(commonName: Array(name.utf8).span)
+      let reply = try state.query(.get(Get(key: Array("a/1".utf8))), by: certificate)
+      #expect((reply.errorCode == nil) == isAllowed, "\(name)")
     }
   }
 
@@ -83,10 +143,13 @@ import Testing
     database.put("orphan", at: 2, lease: 9)
     database.grantLease(5, seconds: 9_000_000_000)
     database.set("auth", Array("authEnabled".utf8), [1])
-    for bucket in ["authUsers", "authRoles", "alarm", "plugin"] { database.set(bucket, [120]) }
+    database.addUser("x", roles: [], hasPassword: true)
+    database.addUser(String(repeating: "n", count: 257), roles: [])
+    database.addRole("x", [(0, "a", "b")])
+    for bucket in ["alarm", "plugin"] { database.set(bucket, [120]) }
     let content = try BackupContent.load(database.pages, salvages: true)
     for text in [
-      "AUTHENTICATION IS OFF", #"1 etcd user ("x")"#, #"1 etcd role ("x")"#, "1 etcd alarm",
+      #"logs in with one: "x""#, #"no user has: "x""#, "its name", "1 etcd alarm",
       "1 etcd member", "history", #"unknown bucket "plugin""#, "1 lease to 366 days",
       #"1 key without a lease, such as "orphan""#, "no checksum",
     ] {

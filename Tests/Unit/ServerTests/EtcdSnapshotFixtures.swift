@@ -75,6 +75,26 @@ struct EtcdDatabase {
     set("lease", Self.bigEndian(id), record.bytes)
   }
 
+  /// Adds a role with permissions of type 0 (read), 1 (write), or 2 (both).
+  mutating func addRole(_ name: String, _ permissions: [(type: UInt64, key: String, end: String)]) {
+    var role = EtcdRecord()
+    for (type, key, end) in permissions {
+      var permission = EtcdRecord()
+      permission.append(1, type)
+      permission.append(2, Array(key.utf8))
+      permission.append(3, Array(end.utf8))
+      role.append(2, permission.bytes)
+    }
+    set("authRoles", Array(name.utf8), role.bytes)
+  }
+
+  mutating func addUser(_ name: String, roles: [String], hasPassword: Bool = false) {
+    var user = EtcdRecord()
+    if hasPassword { user.append(2, Array("$2a$10$".utf8)) }
+    for role in roles { user.append(3, Array(role.utf8)) }
+    set("authUsers", Array(name.utf8), user.bytes)
+  }
+
   /// The database without its hash, in which the `key` bucket starts at page 3.
   var pages: [UInt8] {
     var writer = BoltWriter()

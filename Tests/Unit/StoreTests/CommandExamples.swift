@@ -106,6 +106,10 @@ enum CommandExamples {
     ),
     ("remove token", .user(.removeToken(user: bytes("billing"), label: bytes("prod")))),
     ("enable auth", .user(.setAuthEnabled(true, initialAdmin: token))),
+    (
+      "set password",
+      .user(.setPassword(user: bytes("billing"), PasswordSalt(Array(1...16)), token))
+    ),
   ]
 
   static let queries: [(name: String, query: Query)] = [

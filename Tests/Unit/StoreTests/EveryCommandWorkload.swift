@@ -169,7 +169,11 @@ struct EveryCommandWorkload {
     case 4, 5:
       let token = Credential(token: "token \(random.below(6))")
       let ttl = random.below(3) * 20_000
-      return .user(.addToken(user: user(), label: [UInt8(97 + random.below(2))], ttl: ttl, token))
+      let (name, label) = (user(), [UInt8(97 + random.below(2))])
+      guard requestCount % 3 == 0 else {
+        return .user(.addToken(user: name, label: label, ttl: ttl, token))
+      }
+      return .user(.setPassword(user: name, PasswordSalt(Array(1...16)), token))
     case 6: return .user(.removeToken(user: user(), label: [UInt8(97 + random.below(2))]))
     case 7:
       let token = Credential(token: "admin \(requestCount)")

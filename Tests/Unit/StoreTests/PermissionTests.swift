@@ -102,6 +102,7 @@ extension Reply {
     "remove user": ["admin"],
     "add token": ["admin"],
     "remove token": ["admin"],
+    "set password": ["admin"],
     "enable auth": ["admin"],
   ]
 

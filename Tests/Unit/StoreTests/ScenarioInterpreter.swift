@@ -72,7 +72,8 @@ final class ScenarioInterpreter {
       case "new-epoch":
         driver.state = driver.state.restoredInNewEpoch()
         driver.time = driver.state.time.rawValue
-        return ["revision \(driver.state.revision), readable from \(driver.state.oldestRevision)"]
+        let status = driver.state.status
+        return ["revision \(status.revision), readable from \(status.oldestRevision)"]
       case "due":
         guard let deadline = driver.state.nextDeadline else { return ["no pending deadline"] }
         return ["in \((max(deadline.rawValue, driver.time) - driver.time) / 1_000_000) ms"]

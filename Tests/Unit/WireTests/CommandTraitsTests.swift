@@ -5,7 +5,7 @@ import Testing
 @Suite struct CommandTraitsTests {
   private static let allKinds = (UInt8.min...UInt8.max).compactMap(CommandKind.init(rawValue:))
   private static let userKinds: Set<CommandKind> = [
-    .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled,
+    .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword,
   ]
 
   private func kinds(where predicate: (CommandTraits) -> Bool) -> Set<CommandKind> {

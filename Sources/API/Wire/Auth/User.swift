@@ -199,7 +199,7 @@ extension UserRule: CustomStringConvertible {
   }
 }
 
-/// A change to users, tokens, or authentication settings (command kinds 97 to 101).
+/// A change to users, tokens, or authentication settings (command kinds 97 to 102).
 package enum UserChange: Hashable, Sendable {
   /// Creates a user or replaces its rules, keeping any existing tokens (kind 97).
   ///
@@ -223,6 +223,10 @@ package enum UserChange: Hashable, Sendable {
   /// The body is a 1-byte flag and a ``Credential``. If the caller enabling access control isn't an
   /// admin, an `admin` user is created with that credential to prevent a lockout.
   case setAuthEnabled(Bool, initialAdmin: Credential)
+  /// Adds the token that a password derives, replacing that of any earlier password (kind 102).
+  ///
+  /// The body is the user name (2+n bytes), the ``PasswordSalt``, and the token's ``Credential``.
+  case setPassword(user: [UInt8], PasswordSalt, Credential)
 }
 
 extension UserChange {
@@ -233,6 +237,7 @@ extension UserChange {
     case .addToken: .addToken
     case .removeToken: .removeToken
     case .setAuthEnabled: .setAuthEnabled
+    case .setPassword: .setPassword
     }
   }
 
@@ -267,6 +272,9 @@ extension UserChange {
         ttl: try input.read(),
         try Credential(decoding: &input)
       )
+    case .setPassword:
+      let salt = try PasswordSalt(decoding: &input)
+      self = .setPassword(user: name, salt, try Credential(decoding: &input))
     default: self = .removeToken(user: name, label: try input.readUserName())
     }
   }
@@ -289,6 +297,10 @@ extension UserChange {
     case .setAuthEnabled(let isEnabled, let adminCredential):
       output.append(isEnabled ? 1 : 0)
       adminCredential.encode(into: &output)
+    case .setPassword(let name, let salt, let credential):
+      output.append(short: name)
+      salt.encode(into: &output)
+      credential.encode(into: &output)
     }
   }
 }

@@ -42,4 +42,5 @@ package enum CommandKind: UInt8, Sendable {
   case addToken = 99
   case removeToken = 100
   case setAuthEnabled = 101
+  case setPassword = 102
 }

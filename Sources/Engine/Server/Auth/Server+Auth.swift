@@ -81,9 +81,9 @@ extension Server {
 
   /// Replies with the node's status.
   ///
-  /// A client without monitoring permission receives only handshake and liveness information.
-  mutating func sendStatus(to client: ClientTicket) {
-    guard let failure = authorizationError(of: .monitor, by: client.credential) else {
+  /// A client without the permission receives only handshake and liveness information.
+  mutating func sendStatus(to client: ClientTicket, requiring access: Access) {
+    guard let failure = authorizationError(of: access, by: client.credential) else {
       // The report visits every connection.
       charge(16 * connections.count, to: ConnectionID(token: client.connection))
       return sendReply(status(for: client.credential).encoded().span, to: client)

@@ -7,7 +7,8 @@ import RoostWire
 /// The server's side of the ``AuthenticationGate``.
 ///
 /// A credential that this node doesn't know may have been added a moment ago. The server therefore
-/// pauses the connection and makes a linearizable read before it rejects a credential.
+/// pauses the connection and makes a linearizable read before it rejects a credential. The
+/// connection also stays paused while the ``PasswordChecker`` has its login.
 extension Server {
   /// The most that an unauthenticated connection may buffer, which is enough for an HTTP request
   /// head or an HTTP/2 frame.
@@ -20,6 +21,7 @@ extension Server {
         || replica.state.time >= gateVersion.until
     else { return }
     gateVersion = (replica.state.userVersion, replica.state.nextTokenExpiry)
+    passwords.didChangeUsers()
     let wasAuthEnabled = context.gate.isValid != nil
     context.gate.isValid = replica.state.credentialValidator
     guard wasAuthEnabled != replica.state.isAuthEnabled else { return }
@@ -70,7 +72,38 @@ extension Server {
     refreshGate()
     let failure = ErrorCode(in: reply) == nil ? nil : try? Failure(decodingAll: reply)
     connections[id].gate.rejection = failure ?? Failure(.notAuthenticated)
-    connections[id].gate.isPending = false
+    guard let login = connections[id].gate.uncheckedLogin,
+      replica.state.password(of: login.name) != nil
+    else { return endGateWait(on: id, passwordToken: nil) }
+    passwords.enqueue(id, from: connections[id].address, now: now)
+  }
+
+  /// Checks passwords for a fraction of the turn, and resumes the connections that have an answer.
+  mutating func checkPasswords() {
+    var budget = WorkBudget(limit: max(scheduler.heavyThreshold, scheduler.spent / 4))
+    while let (id, token) = nextPasswordAnswer(&budget) {
+      if hasConnection(id) { endGateWait(on: id, passwordToken: token) }
+    }
+    scheduler.charge(budget.spent)
+  }
+
+  private mutating func nextPasswordAnswer(
+    _ budget: inout WorkBudget
+  ) -> (id: ConnectionID, token: [UInt8]?)? {
+    // Move the checker out of `self`, which the closure reads.
+    var checker = PasswordChecker()
+    swap(&checker, &passwords)
+    defer { swap(&checker, &passwords) }
+    return checker.advance(now: now, &budget) { id in
+      guard hasConnection(id), let login = connections[id].gate.uncheckedLogin,
+        let (salt, credential) = replica.state.password(of: login.name)
+      else { return nil }
+      return PasswordChecker.Attempt(login: login, salt: salt, credential: credential)
+    }
+  }
+
+  private mutating func endGateWait(on id: ConnectionID, passwordToken: [UInt8]?) {
+    connections[id].gate.endWait(passwordToken: passwordToken)
     connections[id].flow.needsInput = false
     connections[id].flow.needsResume = connections[id].codec.isTranslated
     reschedule(id)

@@ -116,7 +116,7 @@ extension ReplicatedState {
       record.subjects = [Array(alarm.kind.name.utf8), Array("\(alarm.member)".utf8)]
     case .user(.set(let name, let rules)):
       record.subjects = [name] + rules.map { Array("\($0)".utf8) }
-    case .user(.remove(let name)): record.subjects = [name]
+    case .user(.remove(let name)), .user(.setPassword(let name, _, _)): record.subjects = [name]
     case .user(.addToken(let name, let label, _, _)), .user(.removeToken(let name, let label)):
       record.subjects = [name, label]
     case .user(.setAuthEnabled(let isEnabled, _)):
@@ -146,6 +146,7 @@ extension CommandKind {
     case .removeUser: "remove user"
     case .addToken: "add token"
     case .removeToken: "revoke token"
+    case .setPassword: "set password"
     case .setAuthEnabled: "enable or disable auth"
     case .put: "put"
     default: "\(self)"

@@ -48,6 +48,11 @@ extension ReplicatedState {
     rebuildQuotas()
   }
 
+  /// Returns the salt of a user's password and the credential of its token, if the user has one.
+  package func password(of name: [UInt8]) -> (salt: PasswordSalt, credential: Credential)? {
+    users.password(of: name)
+  }
+
   /// Returns the ID of the credential's user, or 0 if there is none.
   ///
   /// This also works while auth is disabled, so users keep their sessions and leases once it is
@@ -129,14 +134,18 @@ extension ReplicatedState {
       at: appliedIndex.rawValue,
       time.rawValue
     )
-    // The reply doesn't reflect the change, so hash the change to detect divergence.
-    let encodedChange = Command.user(change).encoded()
-    outputHash = StateHash.mix(outputHash ^ UInt64(CRC32C(of: encodedChange.span).value))
+    hash(change)
     quotas.reconcile(with: users)
     if case .remove = change { scheduleLeaseSweep() }
     guard case .setAuthEnabled(let isEnabled, _) = change else { return output.reply(.done) }
     let admins = initialAdmin.map { [describe($0, at: time)] } ?? []
     output.reply(.inspection(.users(isAuthEnabled: isEnabled, admins)))
+  }
+
+  /// Adds a change to the state hash, since no reply reflects it.
+  mutating func hash(_ change: UserChange) {
+    let encodedChange = Command.user(change).encoded()
+    outputHash = StateHash.mix(outputHash ^ UInt64(CRC32C(of: encodedChange.span).value))
   }
 
   private func describe(_ user: UserTable.User, at time: ClusterTime) -> UserInfo {

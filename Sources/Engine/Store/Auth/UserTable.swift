@@ -12,6 +12,8 @@ struct UserTable: Sendable {
     let credential: Credential
     /// The expiration in nanoseconds of cluster time, or `UInt64.max` if the token never expires.
     var expiry: UInt64
+    /// The salt that derives the token from the user's password, or `nil` if the token is random.
+    var salt: PasswordSalt?
   }
 
   struct User: Sendable {
@@ -112,6 +114,15 @@ struct UserTable: Sendable {
     guard credential != .none else { return nil }
     return credentials.userIndex(of: credential, at: time)
       ?? credentials.userIndex(of: credential.delegated, at: time)
+  }
+
+  /// Returns the salt of a user's password and the credential of its token, if the user has one.
+  func password(of name: [UInt8]) -> (salt: PasswordSalt, credential: Credential)? {
+    guard let index = userIndex(named: name) else { return nil }
+    for token in users[index].tokens {
+      if let salt = token.salt { return (salt, token.credential) }
+    }
+    return nil
   }
 
   private func userIndex(named name: [UInt8]) -> Int? {
@@ -238,6 +249,12 @@ struct UserTable: Sendable {
       let expiry = ttl == 0 ? UInt64.max : time.addingSaturating(ttl.millisecondsAsNanoseconds)
       edit = try adding(Token(label: label, credential: credential, expiry: expiry), to: find(name))
     case .removeToken(let name, let label): edit = try removingToken(label, of: name)
+    case .setPassword(let name, let salt, let credential):
+      var original = try find(name)
+      original.user.tokens.removeAll { $0.salt != nil }
+      let label = PasswordSalt.tokenLabel
+      let token = Token(label: label, credential: credential, expiry: .max, salt: salt)
+      edit = try adding(token, to: original)
     case .setAuthEnabled(let isEnabled, let credential):
       enablesAuth = isEnabled
       let isAdmin = userIndex(of: caller, at: time).map { self.isAdmin($0) } ?? false
@@ -414,8 +431,11 @@ struct UserTable: Sendable {
     var user = User(id: 1, name: Array(Credential.adminName.utf8))
     (user.rules, user.permissions) = ([.admin], Permissions([.admin]))
     commit(Edit(index: 0, user: user))
-    (isAuthEnabled, lastChangeIndex) = (true, 1)
+    enableAuthInNewCluster()
   }
+
+  /// Enables authentication before the first log entry, even if no admin has a token.
+  mutating func enableAuthInNewCluster() { (isAuthEnabled, lastChangeIndex) = (true, 1) }
 
   private mutating func rebuildCredentials() {
     credentials = CredentialIndex(indexesByName.flatMap { users[$0].credentialEntries(at: $0) })
@@ -458,7 +478,8 @@ package struct RateLimits: Hashable, Sendable {
 ///     8     ID
 ///     2+n   name
 ///     2     rule count, followed by the rules
-///     2     token count, followed by each token's label (2+n), credential, and expiry (8)
+///     2     token count, followed by each token's label (2+n), credential, expiry (8), and
+///           whether it has a ``PasswordSalt`` (1), which then follows
 extension UserTable: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
     isAuthEnabled = try input.readFlag("auth enabled")
@@ -477,7 +498,8 @@ extension UserTable: WireCodable {
           Token(
             label: try input.readUserName(),
             credential: try Credential(decoding: &input),
-            expiry: try input.read()
+            expiry: try input.read(),
+            salt: try input.readFlag("password") ? try PasswordSalt(decoding: &input) : nil
           )
         )
       }
@@ -502,6 +524,8 @@ extension UserTable: WireCodable {
         output.append(short: token.label)
         token.credential.encode(into: &output)
         output.append(littleEndian: token.expiry)
+        output.append(token.salt == nil ? 0 : 1)
+        token.salt?.encode(into: &output)
       }
     }
   }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// A multi-version key-value store.
 ///
@@ -161,10 +162,13 @@ struct MVCCStore: Sendable {
   }
 
   /// Writes a key that doesn't exist or that the current transaction has already written.
-  private mutating func putSlowPath(
+  ///
+  /// An import may write any key, and supplies the metadata that the previous version would.
+  mutating func putSlowPath(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
-    lease: UInt64
+    lease: UInt64,
+    imported: StateImporter.Version? = nil
   ) -> PutResult {
     let revision = pendingRevision
     let nextPosition = changes.nextPosition
@@ -182,8 +186,8 @@ struct MVCCStore: Sendable {
         value,
         KeyRecord.Metadata(
           modified: revision,
-          created: liveRecord?.created ?? revision,
-          version: version,
+          created: imported?.created.rawValue ?? liveRecord?.created ?? revision,
+          version: imported?.number ?? version,
           lease: lease,
           position: isRewrite ? (old?.position ?? nextPosition) : nextPosition
         )
@@ -356,6 +360,22 @@ extension MVCCStore {
     holds = HistoryHolds()
     changes = ChangeLog(startingAt: max(position, changes.nextPosition))
     transactionStart = changes.nextPosition
+  }
+
+  /// Commits the current transaction as `revision`, even if it is empty, and compacts the others.
+  ///
+  /// As after a compaction in etcd, a watch can still start at that revision.
+  mutating func commitAsOnlyRevision(_ revision: UInt64) {
+    precondition(!hasChanges || revision == pendingRevision, "changes must have that revision")
+    commit()
+    self.revision = revision
+    compactOnce(to: revision)
+  }
+
+  /// Discards all history and continues at a later revision, which has no changes.
+  mutating func skip(to revision: UInt64) {
+    restartHistory(at: self.revision)
+    commitAsOnlyRevision(revision)
   }
 
   /// Adds a restored record to the hash, the live byte total, and the lease index.

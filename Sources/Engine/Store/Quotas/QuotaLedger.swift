@@ -94,7 +94,7 @@ extension Array {
   ///
   /// All matching elements must come first.
   @inline(__always)
-  func partitionPoint(_ predicate: (Element) -> Bool) -> Int {
+  package func partitionPoint(_ predicate: (Element) -> Bool) -> Int {
     var (low, high) = (0, count)
     while low < high {
       let middle = (low + high) / 2

@@ -49,7 +49,7 @@ extension ReplicatedState {
     var summary = RestoreSummary()
     let revision = keyspace.revision.addingSaturating(Self.revisionJump)
     removeOrphanedKeys(&summary)
-    keyspace.restartHistory(at: revision)
+    keyspace.skip(to: revision)
     epoch += 1
     timers = TimerHeap()
     restartLeases(at: time.rawValue)

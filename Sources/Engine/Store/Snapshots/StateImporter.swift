@@ -3,8 +3,9 @@ package import RoostWire
 
 /// Builds a state from keys that already have revisions, such as those in an etcd snapshot.
 ///
-/// Add the writes and deletions in revision order, and then call ``finish(at:)``. Only the newest
-/// version of each key is kept.
+/// Add the writes and deletions in revision order, call ``beginLastRevision(_:)`` before those of
+/// the store's current revision, and then call ``finish()``. Only that revision stays in the
+/// history, so that a watch can start at it.
 package struct StateImporter {
   /// The metadata of an imported key.
   package struct Version {
@@ -24,6 +25,8 @@ package struct StateImporter {
   private var state: ReplicatedState
   private let omitsValues: Bool
   private var nextPosition: UInt64 = 0
+  /// The store's current revision, once the changes before it have been added.
+  private var lastRevision: UInt64?
 
   /// Creates an importer that adds to a state without keys.
   ///
@@ -57,12 +60,33 @@ package struct StateImporter {
     return true
   }
 
+  /// Adds a user that has no token, or returns `false` if the user table has no room for it.
+  package mutating func addUser(_ name: [UInt8], rules: [UserRule]) -> Bool {
+    let change = UserChange.set(name, rules)
+    do throws(Failure) { _ = try state.users.apply(change, by: .owner, at: 1, 0) } catch {
+      return false
+    }
+    state.hash(change)
+    return true
+  }
+
+  /// Enables authentication, after which only certificates and the admin socket give access.
+  package mutating func enableAuth() {
+    state.users.enableAuthInNewCluster()
+    state.hash(.setAuthEnabled(true, initialAdmin: .none))
+  }
+
   /// Sets a key, replacing any earlier version.
   package mutating func put(
     _ key: borrowing Span<UInt8>,
     _ value: borrowing Span<UInt8>,
     _ version: Version
   ) {
+    let kept = value.extracting(first: omitsValues ? 0 : value.count)
+    guard lastRevision == nil else {
+      _ = state.keyspace.putSlowPath(key, kept, lease: version.lease, imported: version)
+      return
+    }
     let metadata = KeyRecord.Metadata(
       modified: version.modified.rawValue,
       created: version.created.rawValue,
@@ -71,20 +95,33 @@ package struct StateImporter {
       position: nextPosition
     )
     nextPosition += 1
-    state.keyspace.tree.set(key, value.extracting(first: omitsValues ? 0 : value.count), metadata)
+    state.keyspace.tree.set(key, kept, metadata)
   }
 
-  package mutating func remove(_ key: borrowing Span<UInt8>) { state.keyspace.tree.remove(key) }
+  package mutating func remove(_ key: borrowing Span<UInt8>) {
+    guard lastRevision == nil else {
+      state.keyspace.remove(key)
+      return
+    }
+    state.keyspace.tree.remove(key)
+  }
 
-  /// Returns the state at `revision`, which must not be before that of any key.
-  package func finish(at revision: Revision) -> ReplicatedState {
-    var state = self.state
+  /// Sets the store's current revision, which must be after that of every key so far.
+  package mutating func beginLastRevision(_ revision: Revision) {
     let (tree, start) = (state.keyspace.tree, [UInt8]())
     tree.visit(from: start.span, to: nil) { record in
       state.keyspace.updateTotals(forRestored: record)
       return true
     }
-    state.resume(at: revision.rawValue, position: nextPosition)
+    lastRevision = revision.rawValue
+    state.keyspace.restartHistory(at: max(revision.rawValue, 1) - 1, position: nextPosition)
+    state.keyspace.begin(at: state.time.rawValue)
+  }
+
+  /// Returns the imported state.
+  package mutating func finish() -> ReplicatedState {
+    guard let lastRevision else { preconditionFailure("the last revision has not begun") }
+    if lastRevision > 0 { state.keyspace.commitAsOnlyRevision(lastRevision) }
     state.rebuildQuotas()
     return state
   }
@@ -100,14 +137,8 @@ extension ReplicatedState {
     return ReplicatedState(epoch: previousEpoch + 1)
   }
 
-  /// Raises the revision of a state that has no history, and makes the skipped ones unreadable.
+  /// Raises the revision of a restored state, and makes all earlier ones unreadable.
   package mutating func bumpRevision(by count: UInt64) {
-    if count > 0 { resume(at: keyspace.revision.addingSaturating(count), position: 0) }
-  }
-
-  fileprivate mutating func resume(at revision: UInt64, position: UInt64) {
-    keyspace.restartHistory(at: revision, position: position)
-    // A request to compact an earlier revision then fails, as it would in etcd.
-    if revision > 1 { keyspace.compactOnce(to: revision - 1) }
+    if count > 0 { keyspace.skip(to: keyspace.revision.addingSaturating(count)) }
   }
 }

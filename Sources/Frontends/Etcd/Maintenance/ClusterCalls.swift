@@ -3,9 +3,11 @@ import RoostCodec
 import RoostWire
 
 /// The cluster membership and maintenance RPCs.
+///
+/// As in etcd, every user may call `MemberList` and `Status`, which many programs do at startup.
 enum ClusterCalls {
   static let members = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.clusterStatus)
+    turn.submit(.clusterStatus, isDelegated: true)
   } onReply: { (reply, turn) throws(EtcdError) in
     let cluster = try ClusterStatus(decodingStatus: reply)
     var header = turn.header()
@@ -27,7 +29,7 @@ enum ClusterCalls {
   }
 
   static let status = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.status)
+    turn.submit(.status, isDelegated: true)
   } onReply: { (reply, turn) throws(EtcdError) in
     let status = try NodeStatus(decodingStatus: reply)
     let header = turn.header(status.revision)

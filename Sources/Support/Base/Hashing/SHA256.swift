@@ -13,7 +13,7 @@ package struct SHA256: Sendable {
     0xc671_78f2,
   ]
 
-  private var state: InlineArray<8, UInt32> = [
+  private(set) var state: InlineArray<8, UInt32> = [
     0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab,
     0x5be0_cd19,
   ]
@@ -68,26 +68,36 @@ package struct SHA256: Sendable {
         UInt32(bytes[offset]) << 24 | UInt32(bytes[offset + 1]) << 16
         | UInt32(bytes[offset + 2]) << 8 | UInt32(bytes[offset + 3])
     }
+    Self.compress(&words, into: &state)
+  }
+
+  /// Mixes the block in the first 16 words into `state`, using the others as scratch space.
+  static func compress(
+    _ words: inout InlineArray<64, UInt32>,
+    into state: inout InlineArray<8, UInt32>
+  ) {
     for index in 16..<64 {
       let (w15, w2) = (words[index - 15], words[index - 2])
-      let sigma0 = Self.rotate(w15, 7) ^ Self.rotate(w15, 18) ^ w15 >> 3
-      let sigma1 = Self.rotate(w2, 17) ^ Self.rotate(w2, 19) ^ w2 >> 10
+      let sigma0 = rotate(w15, 7) ^ rotate(w15, 18) ^ w15 >> 3
+      let sigma1 = rotate(w2, 17) ^ rotate(w2, 19) ^ w2 >> 10
       words[index] = words[index - 16] &+ sigma0 &+ words[index - 7] &+ sigma1
     }
     var (a, b, c, d) = (state[0], state[1], state[2], state[3])
     var (e, f, g, h) = (state[4], state[5], state[6], state[7])
+    let constants = roundConstants
     for index in 0..<64 {
       let temp1 =
-        h &+ (Self.rotate(e, 6) ^ Self.rotate(e, 11) ^ Self.rotate(e, 25)) &+ (e & f ^ ~e & g)
-        &+ Self.roundConstants[index] &+ words[index]
+        h &+ (rotate(e, 6) ^ rotate(e, 11) ^ rotate(e, 25)) &+ (e & f ^ ~e & g)
+        &+ constants[index] &+ words[index]
       let temp2 =
-        (Self.rotate(a, 2) ^ Self.rotate(a, 13) ^ Self.rotate(a, 22)) &+ (a & b ^ a & c ^ b & c)
+        (rotate(a, 2) ^ rotate(a, 13) ^ rotate(a, 22)) &+ (a & b ^ a & c ^ b & c)
       (h, g, f, e, d, c, b, a) = (g, f, e, d &+ temp1, c, b, a, temp1 &+ temp2)
     }
-    for (index, word) in [a, b, c, d, e, f, g, h].enumerated() { state[index] &+= word }
+    let result: InlineArray<8, UInt32> = [a, b, c, d, e, f, g, h]
+    for index in 0..<8 { state[index] &+= result[index] }
   }
 
   private static func rotate(_ word: UInt32, _ count: UInt32) -> UInt32 {
-    word >> count | word << (32 - count)
+    word &>> count | word &<< (32 - count)
   }
 }

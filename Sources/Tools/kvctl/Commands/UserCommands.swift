@@ -73,15 +73,19 @@ extension UserInfo {
 
 /// Implements `kvctl user`.
 enum UserCommand {
+  private static let actions = ["set", "remove", "token", "password", "revoke", "check"]
+
   static let command = CLICommand(
     name: "user",
     summary: "Manage a user's permissions and tokens",
-    argumentKinds: [.oneOf(["set", "remove", "token", "revoke", "check"]), .other],
+    argumentKinds: [.oneOf(actions), .other],
     help: """
       usage: kvctl user set NAME [RULE...]     Set a user's rules, keeping its tokens
              kvctl user remove NAME            Delete a user and its tokens
              kvctl user token NAME [OPTIONS]   Create a token and print it once
-             kvctl user revoke NAME LABEL      Revoke a token
+             kvctl user password NAME          Set a password for etcd and Redis
+                                               clients, from standard input
+             kvctl user revoke NAME LABEL      Revoke a token, or 'password'
              kvctl user check NAME RULE        Test a rule; exit with 4 if denied
 
       Quote each RULE as one argument, such as 'write orders/':
@@ -108,8 +112,8 @@ enum UserCommand {
     let target = try Target(&arguments)
     let label = try arguments.value(of: "label")
     let lifetime = try arguments.time(of: "expires")
-    let action = try arguments.next("set, remove, token, revoke or check")
-    guard ["set", "remove", "token", "revoke", "check"].contains(action) else {
+    let action = try arguments.next("set, remove, token, password, revoke or check")
+    guard actions.contains(action) else {
       let hint = action == "list" ? "kvctl users" : "kvctl help user"
       throw UsageError("unknown subcommand 'user \(action)'", hint: hint)
     }
@@ -119,6 +123,12 @@ enum UserCommand {
       try arguments.finish()
       let ttl = lifetime.map { UInt64($0.milliseconds) } ?? 0
       return await addToken(to: name, label, ttl, target)
+    case "password":
+      try arguments.finish()
+      let salt = PasswordSalt(
+        (0..<PasswordSalt.byteCount).map { _ in UInt8(truncatingIfNeeded: SystemRandom.next()) }
+      )
+      return await change(salt.change(settingPassword: try readPassword(), of: name), target)
     case "check":
       let rule = try parseRule(arguments.next("RULE"))
       try arguments.finish()
@@ -138,6 +148,27 @@ enum UserCommand {
       try arguments.finish()
       return await change(.remove(name), target)
     }
+  }
+
+  /// Reads a password from standard input, without its final newline.
+  private static func readPassword() throws(UsageError) -> [UInt8] {
+    var password: [UInt8]
+    if let terminal = LineTerminal() {
+      password = terminal.readSecret(prompt: "Password: ")
+      guard password.isEmpty || terminal.readSecret(prompt: "Repeat the password: ") == password
+      else {
+        throw UsageError("the passwords differ; nothing was changed")
+      }
+    } else {
+      password = try InputValue.read(Array("-".utf8))
+      if password.last == UInt8(ascii: "\n") { password.removeLast() }
+    }
+    guard (1...PasswordSalt.maxPasswordByteCount).contains(password.count) else {
+      throw UsageError(
+        "password must have 1 to \(PasswordSalt.maxPasswordByteCount) bytes, not \(password.count)"
+      )
+    }
+    return password
   }
 
   private static func parseRule(_ text: String) throws(UsageError) -> UserRule {
