@@ -89,7 +89,7 @@ import Testing
       try session.require("kvctl import keys")
       let expected =
         ["deep/\t2837"] + sizes.reversed().map { "deep/\($0)/\t\($0)" }
-        + ["users/\t601", "users/\t1"] + (1000..<1007).map { "users/\($0)/\t1" } + ["users\t1"]
+        + ["users/\t601"] + (1000..<1008).map { "users/\($0)/\t1" } + ["users\t1"]
       #expect(try session.require("kvctl tree").output == expected.joined(separator: "\n") + "\n")
       #expect(try session.require("kvctl ls deep/ | cut -f 2").output == "1\n1300\n511\n512\n513\n")
       #expect(try session.require("kvctl ls users/").output.split(separator: "\n").count == 601)

@@ -107,6 +107,8 @@ enum TreeCommand {
     /// Counts a child's keys, and keeps the child if it is among the largest so far.
     mutating func add(_ child: Line) {
       count += child.count
+      // A key that is named like its directory would repeat the directory's line.
+      guard depth < 0 || child.prefix != prefix else { return }
       let index = children.firstIndex { $0.count < child.count } ?? children.count
       guard index < maxChildren else { return }
       children.insert(child, at: index)
@@ -185,8 +187,6 @@ enum TreeCommand {
         "and \(HumanFormat.count(UInt64(parentCount - maxChildren))) more; see kvctl ls"
       )
     }
-    return root.children.flatMap { line in
-      [line] + line.children.filter { line.count > 1 && $0.prefix != line.prefix }
-    }
+    return root.children.flatMap { [$0] + ($0.count > 1 ? $0.children : []) }
   }
 }
