@@ -20,7 +20,6 @@ struct ExploredLogs {
 
   func length(of log: ID) -> UInt64 { lengths[Int(log)] }
   func lastTerm(of log: ID) -> UInt64 { terms[Int(log)] }
-  func lastEntry(of log: ID) -> LogEntry? { rows[Int(log)]?.entry }
 
   mutating func appending(_ entry: LogEntry, to log: ID) -> ID {
     let row = Row(parent: log, entry: entry)

@@ -60,9 +60,6 @@ enum ConnectionProtocol: Sendable {
     self = .native(codec)
   }
 
-  /// Whether the connection uses the native protocol, in which clients handle their own retries.
-  var isNative: Bool { if case .native = self { true } else { false } }
-
   /// Whether the connection uses a frontend protocol.
   var isTranslated: Bool { if case .translated = self { true } else { false } }
 

@@ -31,9 +31,6 @@ package final class ByteStream {
   /// The number of buffered bytes that haven't been sent.
   package var pendingByteCount: Int { sendBuffer.count - sentByteCount }
 
-  /// The number of bytes sent over the lifetime of the stream.
-  package private(set) var totalSentByteCount: UInt64 = 0
-
   /// Returns the error from a finished connection attempt, or `nil` if it succeeded.
   package func connectionError(to address: SocketAddress) -> SystemError? {
     channel.connectionError(to: address)
@@ -54,7 +51,6 @@ package final class ByteStream {
       let count = try channel.send(sendBuffer, from: sentByteCount)
       if count == 0 { break }
       sentByteCount += count
-      totalSentByteCount += UInt64(count)
     }
     if pendingByteCount == 0 {
       sendBuffer.removeAll(keepingCapacity: sendBuffer.capacity <= 1 << 18)
