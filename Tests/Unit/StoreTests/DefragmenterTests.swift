@@ -110,6 +110,24 @@ import Testing
     #expect(try ReplicatedState(chunks: driver.state.snapshotChunks()) == driver.state)
   }
 
+  /// Regression test: a user could pin a segment with each record that it kept.
+  @Test(arguments: 0..<3) mutating func returnsMemoryOfOtherTreesWithChosenSizes(kind: Int) throws {
+    let paths: [WritableKeyPath<ReplicatedState, RecordTree>] = [
+      \.replyCache.replies, \.locks.names, \.keyspace.attachments,
+    ]
+    let keys = (0..<3000).map { UInt64($0).bigEndianBytes + repeatElement(0, count: 900) }
+    for (slot, key) in keys.enumerated() {
+      driver.state[keyPath: paths[kind]].setSlot(UInt32(slot), forKey: key)
+    }
+    for (slot, key) in keys.enumerated() where slot % 50 != 0 {
+      driver.state[keyPath: paths[kind]].remove(key.span)
+    }
+    try finishPass()
+    let tree = driver.state[keyPath: paths[kind]]
+    #expect(try #require(tree.allocator).byteCount < 200_000)
+    #expect(keys.compactMap(tree.slot) == Array(stride(from: 0, to: 3000, by: 50)))
+  }
+
   /// Runs passes continually, in steps that are interleaved with writes, compaction, and copies.
   // Invariants: E4, A13, S7.
   @Test(arguments: UInt64(1)...scaled(2, full: 12))

@@ -339,4 +339,28 @@ import Testing
       #expect(index.count == ranges.count)
     }
   }
+
+  /// Regression test: the index stored the bounds, so each size of them pinned other segments.
+  @Test func groupIndexDoesNotGrowWithSizesOfBounds() throws {
+    let state = ReplicatedState()
+    var table = WatchTable(state: state)
+    for id in 1...50 as ClosedRange<UInt64> {
+      let range = KeyRange(prefix: Array(repeating: 1, count: 16 * Int(id)))
+      let request = WatchRequest(watch: id, range: range, start: .zero)
+      try table.start(request, as: WatcherID(connection: 1, watch: id), by: .none, on: state)
+    }
+    #expect(table.groups.count == 50)
+    #expect(try #require(table.groups.openGroups.allocator).byteCount <= 64 << 10)
+  }
+
+  /// Regression test: priorities were hashed from the IDs, so a client could make the tree a list.
+  @Test(arguments: [false, true]) func rangeIndexStaysShallowInAnyOrder(sortsByHash: Bool) {
+    let ids = (0..<2000).sorted { sortsByHash ? StateHash.mix($0) < StateHash.mix($1) : $0 < $1 }
+    let ranges = ids.indices.map { KeyRange(prefix: UInt64($0).bigEndianBytes) }
+    var index = RangeIndex()
+    for (id, range) in zip(ids, ranges) { index.insert(range, id: Int(id)) }
+    #expect(index.height <= 15)
+    for (id, range) in zip(ids, ranges).dropLast(100) { index.remove(range, id: Int(id)) }
+    #expect(index.count == 100 && index.height <= 9)
+  }
 }

@@ -2,12 +2,18 @@ package import RoostBase
 
 /// Returns the memory of freed records to the system, so that memory use follows the stored data.
 ///
-/// A few surviving records can keep a mostly empty segment allocated. Once a quarter of the memory
-/// is unused, the defragmenter retires such segments and moves their records in short steps: first
-/// the superseded versions in the history, and then the live keys. It changes nothing that is
-/// replicated, and it waits while a copy of the state exists, which would retain the old records.
+/// A few surviving records can keep a mostly empty segment allocated. Once a quarter of a tree's
+/// memory is unused, the defragmenter retires such segments and moves their records in short steps:
+/// first any superseded versions in the history, and then the live records. It changes nothing that
+/// is replicated, and it waits while a copy of the state exists, which would retain the old
+/// records.
 package struct Defragmenter: Sendable {
-  private enum Phase {
+  /// A tree whose records have sizes that clients choose.
+  fileprivate enum Tree: Int, CaseIterable {
+    case keys, attachments, replies, lockNames
+  }
+
+  private enum Phase: Equatable {
     case idle
     case movingHistory(from: UInt64)
     case movingKeys(from: [UInt8])
@@ -20,9 +26,11 @@ package struct Defragmenter: Sendable {
   /// Whether the last step did any work, in which case the caller should take another soon.
   package private(set) var hasWork = false
   private var phase = Phase.idle
+  /// The tree of the current or last pass.
+  private var tree = Tree.keys
   private var lastStepTime = Instant(nanoseconds: 0)
-  /// The least unused memory since the last pass, which that pass couldn't free.
-  private var baselineByteCount = 0
+  /// Each tree's least unused memory since its last pass, which that pass couldn't free.
+  private var baselineByteCounts = InlineArray<4, Int>(repeating: 0)
   /// The state's largest footprint since the current pass began.
   private var peakFootprint: UInt64 = 0
 
@@ -33,33 +41,71 @@ package struct Defragmenter: Sendable {
     guard now > lastStepTime else { return }
     (lastStepTime, hasWork) = (now, false)
     peakFootprint = max(peakFootprint, state.footprint)
-    guard !isBusy, let allocator = state.keyspace.tree.exclusiveAllocator() else { return }
+    guard !isBusy else { return }
+    if phase != .idle { advance(on: &state) }
+    for candidate in Tree.allCases where phase == .idle && !hasWork {
+      tree = candidate
+      advance(on: &state)
+    }
+  }
+
+  /// Abandons the current pass, because the state has been replaced.
+  package mutating func reset() {
+    (phase, baselineByteCounts, hasWork) = (.idle, InlineArray(repeating: 0), false)
+  }
+
+  /// Continues the pass over ``tree``, or begins one if it is worthwhile.
+  private mutating func advance(on state: inout ReplicatedState) {
+    guard let allocator = state[tree].exclusiveAllocator() else { return }
     guard !allocator.reclaimReleasedRecords() else { return hasWork = true }
     switch phase {
     case .idle:
       let unused = allocator.unusedByteCount
-      baselineByteCount = min(baselineByteCount, unused)
-      guard unused > max(allocator.byteCount / 4, baselineByteCount + minUnusedByteCount) else {
-        return
-      }
+      let baseline = min(baselineByteCounts[tree.rawValue], unused)
+      baselineByteCounts[tree.rawValue] = baseline
+      guard unused > max(allocator.byteCount / 4, baseline + minUnusedByteCount) else { return }
       peakFootprint = state.footprint
-      if allocator.beginDefragmentation() { phase = .movingHistory(from: 0) }
+      guard allocator.beginDefragmentation() else { break }
+      phase = tree == .keys ? .movingHistory(from: 0) : .movingKeys(from: [])
     case .movingHistory(let position):
       let next = state.keyspace.relocateHistory(from: position, count: stepCount, in: allocator)
       phase = next.map { .movingHistory(from: $0) } ?? .movingKeys(from: [])
     case .movingKeys(let key):
-      let next = state.keyspace.relocateKeys(from: key, count: stepCount, in: allocator)
+      let (moved, next) = state[tree].relocate(from: key, count: stepCount, in: allocator)
+      for record in moved
+      where tree == .keys && record.position >= state.keyspace.changes.firstPosition {
+        state.keyspace.changes.replaceRecord(at: record.position, with: record)
+      }
       phase = next.map { .movingKeys(from: $0) } ?? .idle
     }
     guard case .idle = phase else { return hasWork = true }
     allocator.endDefragmentation()
     // Another pass can free the memory of the history that expired during this one.
     let expiredByteCount = Int(peakFootprint - state.footprint)
-    baselineByteCount = max(allocator.unusedByteCount - expiredByteCount, 0)
+    baselineByteCounts[tree.rawValue] = max(allocator.unusedByteCount - expiredByteCount, 0)
   }
+}
 
-  /// Abandons the current pass, because the state has been replaced.
-  package mutating func reset() { (phase, baselineByteCount, hasWork) = (.idle, 0, false) }
+extension ReplicatedState {
+  /// Accesses a tree in place, because a copy would share its allocator.
+  fileprivate subscript(tree: Defragmenter.Tree) -> RecordTree {
+    get {
+      switch tree {
+      case .keys: keyspace.tree
+      case .attachments: keyspace.attachments
+      case .replies: replyCache.replies
+      case .lockNames: locks.names
+      }
+    }
+    _modify {
+      switch tree {
+      case .keys: yield &keyspace.tree
+      case .attachments: yield &keyspace.attachments
+      case .replies: yield &replyCache.replies
+      case .lockNames: yield &locks.names
+      }
+    }
+  }
 }
 
 extension MVCCStore {
@@ -81,18 +127,20 @@ extension MVCCStore {
     }
     return end < changes.nextPosition ? end : nil
   }
+}
 
+extension RecordTree {
   /// Moves the live records among `count` keys out of retired segments.
   ///
-  /// Returns the key to resume from, or `nil` if no keys remain.
-  fileprivate mutating func relocateKeys(
+  /// Returns the new records, and the key to resume from or `nil` if no keys remain.
+  fileprivate mutating func relocate(
     from start: [UInt8],
     count: Int,
     in allocator: RecordAllocator
-  ) -> [UInt8]? {
-    var keys: [[UInt8]] = []
+  ) -> (moved: [KeyRecord], nextKey: [UInt8]?) {
+    var (keys, moved) = ([[UInt8]](), [KeyRecord]())
     var (remainingCount, nextKey): (Int, [UInt8]?) = (count, nil)
-    tree.visit(from: start.span, to: nil) { record in
+    visit(from: start.span, to: nil) { record in
       guard remainingCount > 0 else {
         nextKey = record.key
         return false
@@ -102,14 +150,12 @@ extension MVCCStore {
       return true
     }
     for key in keys {
-      guard let slot = unsafe tree.pointerToLiveRecord(key.span) else { continue }
+      guard let slot = unsafe pointerToLiveRecord(key.span) else { continue }
       // SAFETY: The tree hasn't been modified since it returned the pointer.
       let record = unsafe allocator.relocate(slot.pointee)
       unsafe slot.pointee = record
-      if record.position >= changes.firstPosition {
-        changes.replaceRecord(at: record.position, with: record)
-      }
+      moved.append(record)
     }
-    return nextKey
+    return (moved, nextKey)
   }
 }

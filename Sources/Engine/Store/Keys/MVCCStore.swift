@@ -33,7 +33,7 @@ struct MVCCStore: Sendable {
   /// An index of the keys attached to each lease or session.
   ///
   /// Each index key is the big-endian lease or session ID followed by the attached key.
-  private(set) var attachments = RecordTree()
+  var attachments = RecordTree()
 
   /// A running total of key and value bytes written, used to measure the work done within a log
   /// entry.

@@ -6,7 +6,7 @@ struct ReplyCache: Sendable {
   /// The replies by ``OneShotKey/bytes``.
   ///
   /// Snapshots store only this map.
-  private(set) var replies = RecordTree()
+  var replies = RecordTree()
   /// An index from ``OneShotKey/indexBytes`` to the expiry under which the reply is stored.
   ///
   /// Only standalone IDs are indexed. A standalone ID identifies a request by itself, even if a

@@ -2,14 +2,14 @@ import RoostWire
 
 /// An interval tree for finding the key ranges that contain a given key.
 ///
-/// The tree is a treap ordered by range start, and each node stores the maximum end in its subtree.
-/// Priorities are hashed from the IDs, so balance doesn't depend on insertion order. Lookup time
-/// grows with the number of matches and the logarithm of the number of ranges.
+/// It is an AVL tree ordered by range start, and each node stores the maximum end in its subtree.
+/// Clients choose the ranges and their order, so its balance must hold in the worst case. Lookup
+/// time grows with the number of matches and the logarithm of the number of ranges.
 struct RangeIndex: Sendable {
   private struct Node: Sendable {
     let range: KeyRange
     let id: Int
-    let priority: UInt64
+    var height = 1
     var left = -1
     var right = -1
     /// The maximum range end in this subtree, or `nil` if a range is unbounded.
@@ -29,11 +29,12 @@ struct RangeIndex: Sendable {
   init() {}
 
   var count: Int { nodes.count - freeIndexes.count }
+  /// The number of nodes on the longest path from the root.
+  var height: Int { height(of: root) }
 
   /// Inserts a range with an ID that must not already be in use.
   mutating func insert(_ range: KeyRange, id: Int) {
-    let priority = StateHash.mix(UInt64(bitPattern: Int64(id)))
-    let node = Node(range: range, id: id, priority: priority, maxEnd: range.end)
+    let node = Node(range: range, id: id, maxEnd: range.end)
     let index: Int
     if let freeIndex = freeIndexes.popLast() {
       nodes[freeIndex] = node
@@ -42,19 +43,12 @@ struct RangeIndex: Sendable {
       nodes.append(node)
       index = nodes.count - 1
     }
-    let (left, right) = split(root, before: range.start, id)
-    root = merge(merge(left, index), right)
+    root = inserting(index, at: Position(start: range.start, id: id), into: root)
   }
 
   /// Removes the range that was inserted with `id`.
   mutating func remove(_ range: KeyRange, id: Int) {
-    let (left, remainder) = split(root, before: range.start, id)
-    let (match, right) = split(remainder, before: range.start, id + 1)
-    if match >= 0 {
-      nodes[match] = Node(range: KeyRange(from: [], to: []), id: -1, priority: 0, maxEnd: [])
-      freeIndexes.append(match)
-    }
-    root = merge(left, right)
+    root = removing(Position(start: range.start, id: id), from: root)
   }
 
   /// Visits the ranges that contain `key`, in sorted order.
@@ -106,54 +100,85 @@ struct RangeIndex: Sendable {
     return order < 0 || (order == 0 && position.id < id)
   }
 
-  /// Splits a subtree into the nodes that sort before (`start`, `id`) and the remaining nodes.
-  private mutating func split(_ index: Int, before start: [UInt8], _ id: Int) -> (Int, Int) {
-    guard index >= 0 else { return (-1, -1) }
-    let (isLeft, left, right) = nodes.withElement(index) { node in
-      let order = KeyRecord.compare(node.range.start.span, start.span)
-      return (order < 0 || (order == 0 && node.id < id), node.left, node.right)
-    }
-    if isLeft {
-      let (lower, upper) = split(right, before: start, id)
-      nodes.update(index) { $0.right = lower }
-      updateMaxEnd(index)
-      return (index, upper)
-    }
-    let (lower, upper) = split(left, before: start, id)
-    nodes.update(index) { $0.left = upper }
-    updateMaxEnd(index)
-    return (lower, index)
+  // MARK: Balancing
+
+  // Each of these methods returns the new root of the subtree that it changes.
+
+  private mutating func inserting(_ new: Int, at position: Position, into index: Int) -> Int {
+    guard index >= 0 else { return new }
+    let isLeft = nodes.withElement(index) { Self.isBefore(position, $0.range.start, $0.id) }
+    let subtree = inserting(new, at: position, into: child(of: index, isLeft: isLeft))
+    return rebalancing(index, withChild: subtree, isLeft: isLeft)
   }
 
-  /// Merges two subtrees, where every node in `left` sorts before every node in `right`.
-  private mutating func merge(_ left: Int, _ right: Int) -> Int {
-    guard left >= 0 else { return right }
+  private mutating func removing(_ position: Position, from index: Int) -> Int {
+    guard index >= 0 else { return index }
+    let (id, left, right) = nodes.withElement(index) { ($0.id, $0.left, $0.right) }
+    guard id == position.id else {
+      let isLeft = nodes.withElement(index) { Self.isBefore(position, $0.range.start, $0.id) }
+      let subtree = removing(position, from: isLeft ? left : right)
+      return rebalancing(index, withChild: subtree, isLeft: isLeft)
+    }
+    nodes[index] = Node(range: KeyRange(from: [], to: []), id: -1, maxEnd: [])
+    freeIndexes.append(index)
     guard right >= 0 else { return left }
-    let (leftPriority, leftInnerChild) = nodes.withElement(left) { ($0.priority, $0.right) }
-    let (rightPriority, rightInnerChild) = nodes.withElement(right) { ($0.priority, $0.left) }
-    if leftPriority > rightPriority {
-      let merged = merge(leftInnerChild, right)
-      nodes.update(left) { $0.right = merged }
-      updateMaxEnd(left)
-      return left
-    }
-    let merged = merge(left, rightInnerChild)
-    nodes.update(right) { $0.left = merged }
-    updateMaxEnd(right)
-    return right
+    let (successor, rest) = detachingFirst(of: right)
+    nodes.update(successor) { $0.left = left }
+    return rebalancing(successor, withChild: rest, isLeft: false)
   }
 
-  private mutating func updateMaxEnd(_ index: Int) {
-    let (end, left, right) = nodes.withElement(index) { ($0.range.end, $0.left, $0.right) }
-    var maxEnd = end
-    for child in [left, right] where child >= 0 {
-      guard let current = maxEnd else { break }
-      guard let childMaxEnd = nodes.withElement(child, { $0.maxEnd }) else {
-        maxEnd = nil
-        break
-      }
-      if Self.isBefore(current, childMaxEnd) { maxEnd = childMaxEnd }
+  private mutating func detachingFirst(of index: Int) -> (first: Int, rest: Int) {
+    let left = child(of: index, isLeft: true)
+    guard left >= 0 else { return (index, child(of: index, isLeft: false)) }
+    let (first, rest) = detachingFirst(of: left)
+    return (first, rebalancing(index, withChild: rest, isLeft: true))
+  }
+
+  /// Replaces a node's child, and rotates the node if its children's heights then differ by two.
+  private mutating func rebalancing(_ index: Int, withChild subtree: Int, isLeft: Bool) -> Int {
+    setChild(of: index, to: subtree, isLeft: isLeft)
+    let difference = leftExcess(of: index)
+    guard abs(difference) > 1 else { return index }
+    let isLeftTaller = difference > 0
+    var taller = child(of: index, isLeft: isLeftTaller)
+    if leftExcess(of: taller) * difference < 0 {
+      taller = raisingChild(of: taller, isLeft: !isLeftTaller)
+      setChild(of: index, to: taller, isLeft: isLeftTaller)
     }
-    nodes.update(index) { $0.maxEnd = maxEnd }
+    return raisingChild(of: index, isLeft: isLeftTaller)
+  }
+
+  private mutating func raisingChild(of index: Int, isLeft: Bool) -> Int {
+    let raised = child(of: index, isLeft: isLeft)
+    setChild(of: index, to: child(of: raised, isLeft: !isLeft), isLeft: isLeft)
+    setChild(of: raised, to: index, isLeft: !isLeft)
+    return raised
+  }
+
+  private func child(of index: Int, isLeft: Bool) -> Int {
+    nodes.withElement(index) { isLeft ? $0.left : $0.right }
+  }
+
+  private func height(of index: Int) -> Int {
+    index < 0 ? 0 : nodes.withElement(index) { $0.height }
+  }
+
+  private func leftExcess(of index: Int) -> Int {
+    height(of: child(of: index, isLeft: true)) - height(of: child(of: index, isLeft: false))
+  }
+
+  /// Replaces a node's child, and updates the node's height and maximum end.
+  private mutating func setChild(of index: Int, to subtree: Int, isLeft: Bool) {
+    let other = child(of: index, isLeft: !isLeft)
+    let height = 1 + max(height(of: subtree), height(of: other))
+    var maxEnd = nodes.withElement(index) { $0.range.end }
+    for child in [subtree, other] where child >= 0 {
+      let childMaxEnd = nodes.withElement(child) { $0.maxEnd }
+      if let current = maxEnd, Self.isBefore(current, childMaxEnd) { maxEnd = childMaxEnd }
+    }
+    nodes.update(index) { node in
+      (node.left, node.right) = isLeft ? (subtree, other) : (other, subtree)
+      (node.height, node.maxEnd) = (height, maxEnd)
+    }
   }
 }

@@ -23,12 +23,16 @@ extension WatchTable {
     /// Whether the group matches a change in the current round and has yet to be notified.
     var isPending = false
 
-    /// The grouping key: the connection, the credential, and the request without its ID and start
-    /// revision.
+    /// The request without its ID and start revision.
+    fileprivate var options: ArraySlice<UInt8> { request.encoded().dropFirst(8).dropLast(8) }
+
+    /// The connection, followed by a checksum of the credential and the options.
+    ///
+    /// With keys of many sizes, a client could keep many nearly empty segments allocated. A
+    /// collision only keeps some of that client's own watches from sharing events.
     fileprivate var key: [UInt8] {
-      let fieldSize = 8
-      let options = request.encoded().dropFirst(fieldSize).dropLast(fieldSize)
-      return connection.bigEndianBytes + credential.encoded() + options
+      let shared = credential.encoded() + options
+      return connection.bigEndianBytes + UInt64(CRC32C(of: shared.span).value).bigEndianBytes
     }
   }
 
@@ -38,7 +42,7 @@ extension WatchTable {
     private var freeIDs: [Int] = []
     private var index = RangeIndex()
     /// An index from grouping keys to the group that is accepting new members.
-    private var openGroups = RecordTree()
+    private(set) var openGroups = RecordTree()
 
     init() {}
 
@@ -64,13 +68,13 @@ extension WatchTable {
       )
       let key = group.key
       if let groupID = openGroups.slot(forKey: key).map({ Int($0) }),
-        groups.update(groupID, { $0?.add(member) ?? false })
+        groups.update(groupID, { $0?.add(member, of: group) ?? false })
       {
         return groupID
       }
       let groupID = freeIDs.popLast() ?? groups.count
       if groupID == groups.count { groups.append(group) } else { groups[groupID] = group }
-      _ = groups.update(groupID) { $0?.add(member) }
+      groups.update(groupID) { $0?.members.append(member) }
       openGroups.setSlot(UInt32(groupID), forKey: key)
       index.insert(group.request.range, id: groupID)
       return groupID
@@ -172,9 +176,12 @@ extension WatchTable.WatchGroup {
     return (watches, lateMembers)
   }
 
-  /// Adds a member, or returns `false` if the group is full.
-  fileprivate mutating func add(_ member: Member) -> Bool {
-    guard members.count < Self.memberLimit else { return false }
+  /// Adds a member that needs a group like `wanted`, or returns `false` if this one is different or
+  /// full.
+  fileprivate mutating func add(_ member: Member, of wanted: Self) -> Bool {
+    guard members.count < Self.memberLimit, credential == wanted.credential,
+      options == wanted.options
+    else { return false }
     members.append(member)
     return true
   }

@@ -155,7 +155,7 @@ package struct WatchTable: Sendable {
 
   /// Returns the memory of a watch whose range bounds have the given total size.
   ///
-  /// The bounds are stored in the watcher and again in the key of its group.
+  /// The bounds count twice, because a client chooses their sizes and can fragment the heap.
   package static func byteCount(ofWatchWithBounds size: Int) -> Int { 768 + 2 * size }
 
   /// Returns the memory that a connection's watches take.
