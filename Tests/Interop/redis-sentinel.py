@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that redis-py's locks stay exclusive while each node is killed in turn.
+"""Checks that redis-py's locks stay exclusive while nodes are killed or partitioned.
 
 The clients find the cluster through Sentinel discovery, as a user who may write only one prefix.
 Requires the PyPI package `redis`.
@@ -8,6 +8,8 @@ Requires the PyPI package `redis`.
 import argparse
 import concurrent.futures
 import contextlib
+import select
+import socket
 import sys
 import threading
 import time
@@ -17,7 +19,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import redis
-from node_processes import BIN, RoostCluster, wait_until
+from node_processes import BIN, RoostCluster, free_port, wait_until
 
 # Long enough that no lock expires during the test, so every loss of a lock is a failure.
 LOCK_SECONDS = 3600
@@ -36,6 +38,53 @@ def retry(operation):
             if not is_transient or time.monotonic() > deadline:
                 raise
             time.sleep(0.05)
+
+
+class PartitionableCluster(RoostCluster):
+    """Three nodes behind proxies, which can drop one node's traffic with the other members.
+
+    Clients use the same proxies and are never affected. This needs no privileges.
+    """
+
+    # The start of a native Hello, and the position of its sender's ID, which is 0 for a client.
+    MAGIC, SENDER = b"\x89", slice(24, 32)
+
+    def __init__(self, flags, bin_dir):
+        super().__init__(3, flags, bin_dir)
+        self.backends = [free_port() for _ in self.ports]
+        self.isolated = None
+        for index, port in enumerate(self.ports):
+            listener = socket.create_server(("127.0.0.1", port))
+            threading.Thread(target=self.accept, args=(listener, index), daemon=True).start()
+
+    def command(self, index):
+        return [*super().command(index), "--listen", f"127.0.0.1:{self.backends[index]}"]
+
+    def accept(self, listener, index):
+        while True:
+            arguments = listener.accept()[0], index
+            threading.Thread(target=self.relay, args=arguments, daemon=True).start()
+
+    def relay(self, client, index):
+        with client, contextlib.suppress(OSError), \
+                socket.create_connection(("127.0.0.1", self.backends[index])) as server:
+            members = ()
+            if client.recv(1, socket.MSG_PEEK) == self.MAGIC:
+                hello = client.recv(self.SENDER.stop, socket.MSG_WAITALL)
+                server.sendall(hello)
+                if sender := int.from_bytes(hello[self.SENDER], "little"):
+                    members = index, sender - 1
+            peers = {client: server, server: client}
+            for end in peers:
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while True:
+                for source in select.select(list(peers), [], [])[0]:
+                    # Like TCP, deliver the data once the partition has healed.
+                    while self.isolated in members:
+                        time.sleep(0.05)
+                    if not (data := source.recv(1 << 16)):
+                        return
+                    peers[source].sendall(data)
 
 
 class Test:
@@ -115,6 +164,36 @@ class Test:
         retry(lambda: redis.Redis(*self.addresses[victim], **self.login).get(held.name))
         return was_leader
 
+    def partition_leader(self, workers):
+        """Cuts off the node that a lock's holder is connected to, which the client must leave."""
+        # Without a timeout, only the node can make the client reconnect.
+        client = self.sentinel(2).master_for("roost", socket_timeout=None)
+        held = client.lock("locks:partitioned", LOCK_SECONDS)
+        held.local.token = b"holder"
+        retry(lambda: client.set(held.name, held.local.token, ex=LOCK_SECONDS))
+        victim = self.addresses.index(client.connection_pool.master_address)
+        bystander = socket.create_connection(self.addresses[victim], 120)
+        replies = bystander.makefile("rb")
+        bystander.sendall(f"AUTH {self.login['password']}\r\n".encode())
+        assert replies.readline() == b"+OK\r\n"
+
+        self.nodes.isolated = victim
+        assert retry(held.reacquire)
+        assert client.connection_pool.master_address != self.addresses[victim]
+        self.await_progress(workers)
+        with bystander, replies:
+            bystander.sendall(f"GET {held.name}\r\n".encode())
+            # This returns only once the node has closed the connection.
+            assert replies.read().startswith(b"-CLUSTERDOWN")
+        # A new client must get past the partitioned node, where it can't even log in.
+        newcomer = self.sentinel(2)
+        newcomer.sentinels.insert(0, newcomer.sentinels.pop(victim))
+        assert retry(lambda: newcomer.discover_master("roost")) != self.addresses[victim]
+
+        self.nodes.isolated = None
+        healed = redis.Redis(*self.addresses[victim], **self.login)
+        assert retry(lambda: healed.get(held.name)) == held.local.token
+
     def run(self):
         with concurrent.futures.ThreadPoolExecutor(len(self.acquisitions)) as pool:
             workers = [pool.submit(self.contend, index) for index in range(len(self.acquisitions))]
@@ -126,12 +205,13 @@ class Test:
                     victim = leader if leader in remaining else min(remaining)
                     remaining.remove(victim)
                     leader_kills += self.kill_and_restart(victim, workers, 2 + len(remaining) % 2)
+                self.partition_leader(workers)
             finally:
                 self.is_done.set()
             for worker in workers:
                 worker.result()
         print(f"redis-sentinel.py: {sum(self.acquisitions)} exclusive acquisitions while 3 nodes "
-              f"were killed, {leader_kills} of them as the leader")
+              f"were killed, {leader_kills} of them as the leader, and 1 was partitioned")
 
     def check_minority(self):
         """Checks that a node without a quorum names no master, even if it was the leader."""
@@ -147,7 +227,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bin", type=Path, default=BIN,
                         help="directory that contains kvd and kvctl")
-    with RoostCluster(3, ["--no-busy-poll"], parser.parse_args().bin) as nodes:
+    with PartitionableCluster(["--no-busy-poll"], parser.parse_args().bin) as nodes:
         test = Test(nodes)
         test.run()
         test.check_minority()

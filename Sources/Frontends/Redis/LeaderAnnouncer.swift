@@ -7,9 +7,16 @@ import RoostCodec
 struct LeaderAnnouncer: Sendable {
   static let channelName = Array("+switch-master".utf8)
   private static let pollInterval = Duration.milliseconds(100)
+  /// The time between noticing a new leader and announcing it.
+  ///
+  /// The election also completes the queries for the master that waited for it. ioredis gives up
+  /// for good if the message arrives while it is making such a query.
+  private static let announcementDelay = Duration.seconds(1)
 
   /// The time of the next poll, or `distantFuture` if the connection isn't subscribed.
   private(set) var nextDeadline = Instant.distantFuture
+  /// The leader that the client hasn't been told of, and the time to announce it.
+  private var pendingChange: (leader: SentinelNode, deadline: Instant)?
 
   /// Starts or stops polling after the session's subscriptions may have changed.
   mutating func update(for session: inout RedisSession, _ context: CodecContext) {
@@ -34,9 +41,14 @@ struct LeaderAnnouncer: Sendable {
   ) -> [RedisReply] {
     guard context.now >= nextDeadline else { return [] }
     nextDeadline = context.now.advanced(by: Self.pollInterval)
-    guard canSend, let leader = SentinelNode(leaderOf: context.node),
-      leader != session.reportedLeader
-    else { return [] }
+    guard let leader = SentinelNode(leaderOf: context.node), leader != session.reportedLeader else {
+      pendingChange = nil
+      return []
+    }
+    if pendingChange?.leader != leader {
+      pendingChange = (leader, context.now.advanced(by: Self.announcementDelay))
+    }
+    guard canSend, let change = pendingChange, context.now >= change.deadline else { return [] }
     let old = session.reportedLeader ?? leader
     session.reportedLeader = leader
     let text = RedisReply.text(

@@ -14,8 +14,16 @@ package struct RedisCodec: ConnectionCodec {
     case admit, startBatch, continueBatch, resumePop, reportProtocolError, write
   }
 
+  /// The node's record that a batch has waited for a leader in vain.
+  private struct QuorumLoss: Sendable {
+    /// The time until which the lack of a leader counts as the same outage.
+    let deadline: Instant
+  }
+
   /// The time limit for retrying a batch during a leader election or under write contention.
   private static let retryTimeout = Duration.seconds(10)
+  /// The time limit that applies instead after a ``QuorumLoss``.
+  private static let outageRetryTimeout = Duration.milliseconds(100)
   private static let maxBatchCommands = 128
   private static let maxBatchBytes = 1 << 20
 
@@ -228,9 +236,14 @@ package struct RedisCodec: ConnectionCodec {
       switch step {
       case .admit: admit(&context)
       case .startBatch:
+        let isOutage =
+          !context.node.hasLeader
+          && context.shared[QuorumLoss.self].map { context.now < $0.deadline } ?? false
         batch = RedisBatch(
           commands: Array(pendingCommands.prefix(batchSize)),
-          deadline: context.now.advanced(by: Self.retryTimeout),
+          deadline: context.now.advanced(
+            by: isOutage ? Self.outageRetryTimeout : Self.retryTimeout
+          ),
           firstCorrelationID: nextCorrelationID
         )
         batch?.delegation = lastDelegation
@@ -277,6 +290,9 @@ package struct RedisCodec: ConnectionCodec {
     for case (.failure(.wrongPassword), _) in outcome.replies {
       context.gate.rejectedCredentials.append(Credential(token: ""))
     }
+    closeIfUnavailable(after: outcome, &context)
+    // Sentinel clients try the next node after a lost connection, but not after a failed login.
+    if isClosing, pendingCommands.first?.isPublic == true { return }
     let count = outcome.replies.count
     let commandByteCount = pendingCommands.prefix(count).reduce(0) { $0 + $1.byteCount }
     pendingByteCount -= commandByteCount
@@ -301,6 +317,24 @@ package struct RedisCodec: ConnectionCodec {
     output.credential = session.credential
     popWaiter.didFinishBatch(blocking: session.blockedPop.take(), &context, &output)
     if session.hasQuit { isClosing = true }
+  }
+
+  /// Ends the connection if the node couldn't reach a quorum.
+  ///
+  /// Many Sentinel clients ask for the master only when they connect, so an error alone would leave
+  /// them on a partitioned node.
+  private mutating func closeIfUnavailable(
+    after outcome: RedisBatch.Outcome,
+    _ context: inout CodecContext
+  ) {
+    let hasLeader = context.node.hasLeader
+    for case (.failure(let error), _) in outcome.replies
+    where error.requiresFailover(hasLeader: hasLeader) {
+      isClosing = true
+      guard !hasLeader else { return }
+      let deadline = context.now.advanced(by: Self.retryTimeout)
+      return context.shared[QuorumLoss.self] = QuorumLoss(deadline: deadline)
+    }
   }
 
   package mutating func resume(

@@ -108,6 +108,15 @@ struct RedisError: Error, Hashable, Sendable {
     code = failure.code
   }
 
+  /// Returns whether the client is better off on another node.
+  func requiresFailover(hasLeader: Bool) -> Bool {
+    switch code {
+    case .notLeader?, .noQuorum?, .notMember?, .diverged?, .halted?, .shuttingDown?: true
+    case .leadershipLost?, .timedOut?: !hasLeader
+    default: false
+    }
+  }
+
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {
     self == .readLimitExceeded || code == .permissionDenied || code == .quotaExceeded

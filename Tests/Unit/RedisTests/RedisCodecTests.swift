@@ -216,9 +216,10 @@ import Testing
     client.expectTranscript("SET a 1 -> +OK")
     client.server.failure = .noQuorum
     let clusterDownError = "-CLUSTERDOWN cannot reach a quorum of nodes: no changes were made"
-    #expect(client.send("GET a") == clusterDownError)
-    #expect(client.send("SET a 2") == clusterDownError)
-    #expect(client.send("SET a 2 NX") == clusterDownError)
+    for command in ["GET a", "SET a 2", "SET a 2 NX", "EVAL 'return 1' 0"] {
+      #expect(client.send(command) == clusterDownError && client.server.isClosed)
+      client.server.reconnect(codec: RedisCodec())
+    }
     #expect(client.send("PING") == "+PONG")
     client.server.failure = .leadershipLost
     #expect(client.send("SET a 2").contains("may have been applied"))

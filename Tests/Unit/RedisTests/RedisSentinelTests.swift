@@ -28,10 +28,15 @@ import Testing
     return driver.readText()
   }
 
-  /// Changes the leader, fires the codec's timer, and returns the messages.
+  /// Changes the leader and returns the messages that follow.
   private mutating func elect(_ leader: UInt64) -> String {
     driver.context.node.leader = NodeID(leader)
-    driver.context.now = driver.context.now.advanced(by: .seconds(1))
+    return wait(.seconds(1)) + wait(.seconds(1))
+  }
+
+  /// Advances the clock, fires the codec's timer, and returns the messages.
+  private mutating func wait(_ duration: Duration) -> String {
+    driver.context.now = driver.context.now.advanced(by: duration)
     driver.codec.tick(context: &driver.context, outbox: &driver.outbox, into: &driver.output)
     return driver.readText()
   }
@@ -71,6 +76,50 @@ import Testing
     #expect(elect(1) == "")
     #expect(send("UNSUBSCRIBE") == "*3 $11 unsubscribe $14 +switch-master :0")
     #expect(driver.codec.nextDeadline == .distantFuture)
+  }
+
+  @Test mutating func switchMasterIsDelayedUntilPendingQueriesHaveFinished() {
+    _ = send("SUBSCRIBE +switch-master")
+    driver.context.node.leader = NodeID(1)
+    #expect(wait(.milliseconds(100)) + wait(.milliseconds(900)) == "")
+    #expect(wait(.milliseconds(100)).hasSuffix("roost b 2 a 1"))
+  }
+
+  @Test(arguments: [
+    (ErrorCode.noQuorum, true, true), (.shuttingDown, true, true), (.leadershipLost, false, true),
+    (.leadershipLost, true, false), (.busy, true, false),
+  ])
+  mutating func closesConnectionOnlyIfAnotherNodeMayServeIt(
+    code: ErrorCode,
+    hasLeader: Bool,
+    closes: Bool
+  ) throws {
+    driver.context.node.hasLeader = hasLeader
+    driver.parse(Array("SET a 1\r\n".utf8))
+    driver.reply(.failure(Failure(code)), to: try #require(driver.output.requests.first))
+    #expect(driver.readText().hasPrefix("-") && driver.output.shouldClose == closes)
+  }
+
+  @Test mutating func loginWithoutQuorumClosesConnectionWithoutReply() {
+    #expect(send("AUTH default secret", hasQuorum: false) == "" && driver.output.shouldClose)
+  }
+
+  @Test mutating func commandsFailFastOnlyDuringKnownOutage() throws {
+    func failOnNewConnection() throws -> Duration {
+      driver.codec = RedisCodec()
+      driver.parse(Array("GET a\r\n".utf8))
+      let request = try #require(driver.output.requests.first)
+      driver.reply(.failure(Failure(.noQuorum)), to: request)
+      return request.retryTimeout
+    }
+    driver.context.node.hasLeader = false
+    #expect(try failOnNewConnection() == .seconds(10))
+    #expect(try failOnNewConnection() == .milliseconds(100))
+    driver.context.node.hasLeader = true
+    #expect(try failOnNewConnection() == .seconds(10))
+    driver.context.node.hasLeader = false
+    driver.context.now = driver.context.now.advanced(by: .seconds(10))
+    #expect(try failOnNewConnection() == .seconds(10))
   }
 
   @Test mutating func switchMasterCoversElectionBetweenQueryAndSubscription() {
