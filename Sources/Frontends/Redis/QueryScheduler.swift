@@ -19,6 +19,8 @@ struct QueryScheduler: Sendable {
   private(set) var failure: RedisError?
   /// Whether a result is stale, which requires restarting the batch.
   private(set) var isStale = false
+  /// The highest revision at which a key was read, or 0 if none was.
+  private(set) var newestRevision = Revision.zero
   private(set) var nextCorrelationID: UInt64
   /// The results of the subscriptions, which outlive a restart because their watches are running.
   private var subscriptions: [(query: RedisQuery, watchID: UInt64)] = []
@@ -51,6 +53,7 @@ struct QueryScheduler: Sendable {
     resultByteCount = 0
     failure = nil
     isStale = false
+    newestRevision = .zero
   }
 
   mutating func submit(_ round: Round, _ budget: inout WorkBudget, _ output: inout CodecOutput) {
@@ -106,6 +109,7 @@ struct QueryScheduler: Sendable {
       subscriptions.append((query, watchID))
     }
     guard failure == nil else { return }
+    if case .key(let revision, _) = result { newestRevision = max(newestRevision, revision) }
     let previous = results.updateValue(result, forKey: query)
     resultByteCount += result.byteCount - (previous?.byteCount ?? -query.byteCount)
     guard resultByteCount <= round.maxResultBytes else { return failure = .readLimitExceeded }

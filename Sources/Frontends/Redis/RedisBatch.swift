@@ -5,7 +5,8 @@ import RoostWire
 /// The state of a group of pipelined commands that execute as one transaction.
 ///
 /// An attempt runs the commands against the data fetched so far. If they need more, the batch
-/// fetches it and makes another attempt. Otherwise, it commits their writes.
+/// fetches it and makes another attempt. Otherwise, it commits their writes. A script that
+/// needs more, or that uses up the turn, suspends the attempt instead of ending it.
 ///
 /// A client's batch that runs into contention hands its commands to a ``RedisWorker``, which runs
 /// those of many clients in a *shared* batch.
@@ -34,6 +35,8 @@ struct RedisBatch: Sendable {
   private enum Phase: Sendable {
     case ready
     case reading
+    /// A script has yielded or is waiting for a read.
+    indirect case suspended(BatchAttempt, byteCount: Int)
     case backingOff(until: Instant)
     /// A worker is running this client's commands.
     case delegated(worker: UInt64)
@@ -45,18 +48,14 @@ struct RedisBatch: Sendable {
 
   /// The delay before rereading a key that has expired but hasn't been deleted yet.
   private static let retryDelay = Duration.milliseconds(10)
-  /// The cost after which an attempt leaves the remaining commands to the next batch.
-  private static let targetCost = WorkBudget.maxAtomicCost / 8
-  /// The number of bytes that a batch of several commands may read, or return before it ends.
-  private static let targetByteCount = 2 << 20
-  /// The maximum cost of all attempts, which a script can multiply by reading one key at a time.
-  private static let maxTotalCost = 64 * WorkBudget.maxAtomicCost
+  /// The size up to which a script may be suspended even if its user has no memory left.
+  private static let scriptAllowance = 16 << 10
   /// The number of conflicts after which a client's batch starts a worker.
   private static let maxConflictCount = 2
 
   private var commands: [RedisCommand]
-  /// The clients of a shared batch, each with the index of its first command.
-  private var clients: [(start: Int, session: RedisSession)] = []
+  /// The clients of a shared batch.
+  private var clients: [BatchAttempt.Client] = []
   /// The number of commands that were in the batch before its reads began, or `nil` if all were.
   private var earlyCommandCount: Int?
   private var attemptCount = 0
@@ -77,7 +76,8 @@ struct RedisBatch: Sendable {
   private var failure: RedisError?
   /// The number of commands that the last attempt ran.
   private var commandCount = 0
-  private var totalCost = 0
+  /// The time at which a suspended script fails, or `nil` if none was suspended since a restart.
+  private var scriptDeadline: Instant?
   /// The size of the last attempt's replies, queries, and writes.
   private var attemptByteCount = 0
   /// Whether commands were left to a later batch because of a limit or a failure.
@@ -97,8 +97,10 @@ struct RedisBatch: Sendable {
   }
 
   private var isShared: Bool { !clients.isEmpty }
+  private var isSuspended: Bool { if case .suspended = phase { true } else { false } }
   var hasFailed: Bool { failure != nil }
   var heldByteCount: Int { queries.heldByteCount + attemptByteCount }
+  var retainedByteCount: Int { if case .suspended(_, let count) = phase { count } else { 0 } }
   var nextCorrelationID: UInt64 { queries.nextCorrelationID }
 
   var nextDeadline: Instant {
@@ -110,6 +112,7 @@ struct RedisBatch: Sendable {
     switch phase {
     case .ready, .completed: true
     case .reading: queries.hasPageToFilter
+    case .suspended: queries.hasPageToFilter || queries.isIdle
     case .backingOff, .delegated, .waitingForTurn, .committing: false
     }
   }
@@ -123,13 +126,12 @@ struct RedisBatch: Sendable {
     _ output: inout CodecOutput,
     reservation: KeyReservation? = nil
   ) -> Outcome? {
-    switch phase {
-    case .ready: attempt(from: session, reservation, &context, &output)
-    case .reading:
+    if case .completed(let outcome) = phase { return outcome }
+    if queries.hasPageToFilter {
       queries.filterPage(&context.budget, &output)
       finishReadingIfIdle(now: context.now)
-    case .completed(let outcome): return outcome
-    case .backingOff, .delegated, .waitingForTurn, .committing: break
+    } else if isRunnable {
+      attempt(from: session, reservation, &context, &output)
     }
     return nil
   }
@@ -138,28 +140,24 @@ struct RedisBatch: Sendable {
 
   // MARK: Attempts
 
-  private mutating func makeTurn(
+  /// Takes the suspended attempt, or starts a new one.
+  private mutating func takeAttempt(
     from session: RedisSession,
     _ context: inout CodecContext
-  ) -> RedisTurn {
+  ) -> BatchAttempt {
+    defer { phase = .ready }
+    if case .suspended(let attempt, _) = phase { return attempt }
+    attemptCount += 1
     let random = self.random ?? OpaqueRandom(&context.random)
     self.random = random
     var turn = RedisTurn(
       session: session,
-      transaction: TransactionBuffer(
-        queryResults: queries.results,
-        failure: failure,
-        canDefer: canDefer
-      ),
-      scripts: context.shared[ScriptCache.self] ?? ScriptCache(),
+      transaction: TransactionBuffer(failure: failure, canDefer: canDefer),
       random: random,
-      node: context.node,
       wallTime: context.wallTime
     )
     turn.sessionByteLimit = min(context.freeStateByteCount, .max / 2) + session.retainedByteCount
-    turn.localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
-    turn.subscribers = context.shared[SubscriberCounts.self] ?? SubscriberCounts()
-    return turn
+    return BatchAttempt(turn)
   }
 
   private mutating func attempt(
@@ -169,14 +167,77 @@ struct RedisBatch: Sendable {
     _ output: inout CodecOutput
   ) {
     if attemptCount == 0, delegateIfRepeated(session, &context, &output) { return attemptCount = 1 }
-    var turn = makeTurn(from: session, &context)
-    attemptCount += 1
-    let replies = run(on: &turn)
-    let transaction = turn.transaction
-    context.budget.charge(bytes: transaction.meter.spent)
-    totalCost += transaction.meter.spent
-    commandCount = replies.count
-    attemptByteCount = replies.reduce(transaction.heldByteCount) { $0 + $1.0.byteCount }
+    var attempt = takeAttempt(from: session, &context)
+    let earlierCost = attempt.turn.meter.spent
+    attempt.turn.attach(queries.results, context)
+    attempt.run(commands, of: clients)
+    context.budget.charge(bytes: attempt.turn.meter.spent - earlierCost)
+    commandCount = attempt.replies.count + (attempt.turn.isSuspended ? 1 : 0)
+    attemptByteCount = attempt.heldByteCount
+    if attempt.wasCutShort { wasCutShort = true }
+    if attempt.turn.isSuspended {
+      suspend(&attempt, from: session, &context, &output)
+    } else {
+      finish(attempt, from: session, reservation, &context, &output)
+    }
+  }
+
+  /// Keeps an attempt whose script is within its limits, and starts the reads that it waits for.
+  private mutating func suspend(
+    _ attempt: inout BatchAttempt,
+    from session: RedisSession,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) {
+    let byteCount = attempt.turn.detach(&context.budget)
+    if let error = limitError(cost: attempt.turn.meter.spent, byteCount: byteCount, context) {
+      // Only a command that has the limits to itself fails. The ones before it go first.
+      context.budget.charge(bytes: byteCount / 8)
+      keepCommands(max(commandCount - 1, 1))
+      return restart(commandCount == 1 ? error : nil)
+    }
+    if !attempt.turn.transaction.pendingQueries.isEmpty, !attempt.hasWaited {
+      attempt.hasWaited = true
+      if !isShared, context.now < deadline,
+        delegateIfContended(attempt.turn, session, &context, &output)
+      {
+        return
+      }
+    }
+    // Read at the revision of the earlier reads, so that the script sees one snapshot.
+    read(
+      attempt.turn.transaction.takePendingQueries(),
+      at: queries.newestRevision,
+      &context,
+      &output
+    )
+    phase = .suspended(attempt, byteCount: byteCount)
+  }
+
+  private mutating func limitError(
+    cost: Int,
+    byteCount: Int,
+    _ context: CodecContext
+  ) -> RedisError? {
+    let deadline = scriptDeadline ?? context.now.advanced(by: RedisLimits.scriptTimeout)
+    scriptDeadline = deadline
+    guard cost <= RedisLimits.maxScriptWork, context.now < deadline else { return .scriptTimedOut }
+    guard byteCount <= RedisLimits.maxScriptMemoryBytes else { return .scriptTooLarge }
+    // Comparing the whole size, not just the growth, leaves as much again for other connections.
+    let freeByteCount = max(context.freeStateByteCount, Self.scriptAllowance)
+    return byteCount <= freeByteCount ? nil : .outOfConnectionMemory
+  }
+
+  /// Decides what follows an attempt that has run all the commands that it can.
+  private mutating func finish(
+    _ attempt: BatchAttempt,
+    from session: RedisSession,
+    _ reservation: KeyReservation?,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) {
+    let (turn, replies, transaction) = (attempt.turn, attempt.replies, attempt.turn.transaction)
+    if transaction.needsDeferredValue { canDefer = false }
     if transaction.meter.isExceeded {
       // Only a command that has the whole limit to itself fails. Its writes are rolled back.
       guard commandCount == 1 else { return keepCommands(commandCount - 1) }
@@ -186,7 +247,7 @@ struct RedisBatch: Sendable {
       let isDeferred =
         isShared
         ? waitIfReserved(transaction, reservation, &context)
-        : delegateIfContended(transaction, session, &context, &output)
+        : delegateIfContended(turn, session, &context, &output)
       if isDeferred { return }
     }
     if !transaction.pendingQueries.isEmpty {
@@ -198,10 +259,15 @@ struct RedisBatch: Sendable {
     }
     // Saving the cache any earlier would let the next attempt's first commands see scripts that its
     // later commands loaded.
-    if turn.didCacheScript { context.shared[ScriptCache.self] = turn.scripts }
+    if !turn.newScripts.isEmpty {
+      var scripts = turn.scripts
+      scripts.merge(turn.newScripts)
+      context.shared[ScriptCache.self] = scripts
+    }
     if !turn.newCursors.isEmpty {
-      turn.localCursors.insert(turn.newCursors)
-      context.shared[ScanCursorCache.self] = turn.localCursors
+      var cursors = turn.localCursors
+      cursors.insert(turn.newCursors)
+      context.shared[ScanCursorCache.self] = cursors
     }
     if let error = transaction.commitError {
       splitOrFail(error)
@@ -212,50 +278,6 @@ struct RedisBatch: Sendable {
     } else {
       phase = .completed(makeOutcome(replies, turn))
     }
-  }
-
-  /// Runs as many of the commands as can share one transaction, and returns their replies.
-  private mutating func run(on turn: inout RedisTurn) -> [(RedisReply, version: Int)] {
-    var replies: [(RedisReply, version: Int)] = []
-    var replyByteCount = 0
-    var nextClients = clients.dropFirst()
-    let targetCost = isShared ? 2 * Self.targetCost : Self.targetCost
-    for command in commands {
-      let isFull =
-        replyByteCount >= Self.targetByteCount || turn.meter.spent >= targetCost
-        || turn.transaction.isFull
-      // After a failure, a command that was left to the next batch might take effect twice.
-      guard !isFull || failure != nil else {
-        wasCutShort = true
-        break
-      }
-      let isNextClient = nextClients.first?.start == replies.count
-      if isNextClient, let client = nextClients.popFirst() {
-        turn.earlierSessions.append(turn.session)
-        turn.session = client.session
-      }
-      let reply: RedisReply
-      do throws(CommandInterruption) {
-        reply = try turn.run(command)
-      } catch {
-        switch error {
-        case .failure(let failure): reply = .failure(failure)
-        // Run the remaining commands to collect their queries into the same round trip.
-        case .needsQuery: reply = .null
-        case .needsOwnBatch:
-          if isNextClient { turn.session = turn.earlierSessions.removeLast() }
-          guard replies.isEmpty else { return replies }
-          reply = .failure(TransactionCommands.notAllowedInTransaction(command))
-        }
-      }
-      replies.append((turn.session.filter(reply), turn.session.version))
-      replyByteCount += reply.byteCount
-      turn.commandCount += 1
-      // A client that blocks on its last command doesn't hold up the clients after it.
-      if nextClients.first?.start == replies.count { turn.isComplete = false }
-      if turn.isComplete || turn.session.hasQuit { break }
-    }
-    return replies
   }
 
   private func makeOutcome(_ replies: [(RedisReply, version: Int)], _ turn: RedisTurn) -> Outcome {
@@ -277,7 +299,7 @@ struct RedisBatch: Sendable {
     queries.discardReads()
     self.failure = failure
     earlyCommandCount = nil
-    totalCost = 0
+    scriptDeadline = nil
     phase = .ready
   }
 
@@ -306,13 +328,12 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    guard totalCost <= Self.maxTotalCost else { return splitOrFail(.tooManyRoundTrips) }
     phase = .reading
     let round = QueryScheduler.Round(
       queries: pendingQueries[...],
       revision: revision,
       retryTimeout: retryTimeout(at: context.now),
-      maxResultBytes: commands.count > 1 ? Self.targetByteCount : RedisLimits.maxReadBytes
+      maxResultBytes: commands.count > 1 ? BatchAttempt.targetByteCount : RedisLimits.maxReadBytes
     )
     queries.submit(round, &context.budget, &output)
   }
@@ -322,8 +343,10 @@ struct RedisBatch: Sendable {
     if let error = queries.failure {
       if error.isCommandSpecific { splitOrFail(error) } else { restart(error) }
     } else if !queries.isStale {
-      phase = .ready
+      if !isSuspended { phase = .ready }
     } else if now < deadline {
+      // A script whose keys keep changing may never get as far as a commit.
+      if isSuspended { conflictCount += 1 }
       // An expired key hasn't been deleted through the log yet. Back off, because retrying
       // immediately would starve the event loop.
       restart()
@@ -366,7 +389,7 @@ struct RedisBatch: Sendable {
   ) {
     context.budget.charge(bytes: reply.count)
     switch phase {
-    case .reading:
+    case .reading, .suspended:
       queries.handleReply(reply, to: correlationID, &context.budget, &output)
       finishReadingIfIdle(now: context.now)
     case .committing(let commit) where commit.correlationID == correlationID:
@@ -447,13 +470,13 @@ extension RedisBatch {
 
   /// Hands the attempt's commands to a worker if they may write and one of their keys is hot.
   private mutating func delegateIfContended(
-    _ transaction: TransactionBuffer,
+    _ turn: RedisTurn,
     _ session: RedisSession,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) -> Bool {
     let credential = session.credential ?? context.gate.connection.credential
-    guard let key = hotKey(of: transaction, credential, &context) else { return false }
+    guard let key = hotKey(of: turn, credential, &context) else { return false }
     return delegate(to: .init(credential: credential, key: key), session, &context, &output)
   }
 
@@ -505,17 +528,18 @@ extension RedisBatch {
 
   /// Returns a key that has a worker, is reserved, or keeps causing conflicts.
   private func hotKey(
-    of transaction: TransactionBuffer,
+    of turn: RedisTurn,
     _ credential: Credential,
     _ context: inout CodecContext
   ) -> RedisKey? {
+    let transaction = turn.transaction
     if let directory = context.shared[WorkerDirectory.self], !directory.isEmpty {
       let keys = transaction.firstKeys
       context.budget.charge(steps: 2 * keys.count)
       let key = keys.first { directory[.init(credential: credential, key: $0)] != nil }
       if let key { return key }
     }
-    guard transaction.isReadyToCommit else { return nil }
+    guard transaction.isReadyToCommit || turn.isSuspended else { return nil }
     if conflictCount >= Self.maxConflictCount {
       let reads = transaction.firstReads
       let changed = zip(reads, committedReads).first {
@@ -548,7 +572,11 @@ extension RedisBatch {
   var isWaitingForTurn: Bool { if case .waitingForTurn = phase { true } else { false } }
 
   /// The keys that the worker should reserve, or `nil` if the batch has had no competition.
-  var contendedKeys: [RedisKey]? { conflictCount > 0 || hasWaitedForTurn ? sharedKeys : nil }
+  ///
+  /// It is also `nil` while a script is suspended, so that a slow one lets its reservation expire.
+  var contendedKeys: [RedisKey]? {
+    !isSuspended && (conflictCount > 0 || hasWaitedForTurn) ? sharedKeys : nil
+  }
 
   mutating func addClient(_ clientCommands: [RedisCommand], session: RedisSession) {
     if attemptCount > 0, earlyCommandCount == nil { earlyCommandCount = commands.count }
@@ -564,6 +592,8 @@ extension RedisBatch {
     let indices = (clients[index].start..<end).clamped(to: commands.indices)
     for index in indices.drop(while: { !["BLPOP", "BRPOP"].contains(commands[$0].name) }) {
       commands[index] = RedisCommand([Array("PING".utf8)])
+      // A suspended attempt may have popped already, so start over once its reads have arrived.
+      if isSuspended { phase = queries.isIdle ? .ready : .reading }
     }
   }
 

@@ -75,7 +75,7 @@ package struct RedisCodec: ConnectionCodec {
   }
 
   package var retainedByteCount: Int {
-    session.retainedByteCount + stream.retainedByteCount
+    session.retainedByteCount + stream.retainedByteCount + (batch?.retainedByteCount ?? 0)
       + pendingCommands.capacity * MemoryLayout<RedisCommand>.stride
       + (lastDelegation?.key.name.bytes.count ?? 0)
   }

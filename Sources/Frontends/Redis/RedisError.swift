@@ -41,8 +41,12 @@ struct RedisError: Error, Hashable, Sendable {
     "ERR work limit exceeded: no changes were made, split the command, script, or transaction",
     abortsTransaction: true
   )
-  static let tooManyRoundTrips = RedisError(
-    "ERR too many dependent reads: no changes were made, pass the script's keys in KEYS"
+  static let scriptTimedOut = RedisError(
+    "ERR script exceeded its time limit: no changes were made"
+  )
+  static let scriptTooLarge = RedisError(
+    "ERR script exceeded its memory limit of \(RedisLimits.maxScriptMemoryBytes >> 20) MiB: "
+      + "no changes were made"
   )
   static let wrongPassword = RedisError(
     "WRONGPASS invalid username-password pair or user is disabled."
@@ -128,6 +132,8 @@ enum CommandInterruption: Error, Hashable, Sendable {
   case failure(RedisError)
   /// The command needs data from the node and reruns from the start once it arrives.
   case needsQuery
+  /// A script has yielded or is waiting for data, and continues when the command is run again.
+  case suspended
   /// The command can't run until the writes of earlier commands are committed.
   case needsOwnBatch
 

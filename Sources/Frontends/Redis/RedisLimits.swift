@@ -28,12 +28,14 @@ package enum RedisLimits {
 
   package static let maxScriptBytes = 64 << 10
   package static let maxStoredScriptsPerUser = 1024
-  /// The maximum number of statements and expressions that one script evaluates.
-  package static let maxScriptSteps = 50_000
+  /// The maximum work of one run of a script, in the units of `WorkBudget`.
+  package static let maxScriptWork = 256 << 20
+  /// The maximum time for which a script stays suspended, including its waits for reads.
+  package static let scriptTimeout = Duration.seconds(5)
+  /// The maximum memory of a suspended script.
+  package static let maxScriptMemoryBytes = 32 << 20
   /// The length at which a script's status or error message is truncated.
   package static let maxScriptMessageBytes = 4 << 10
   /// The maximum nesting depth of expressions, blocks, and calls.
   static let maxScriptDepth = 120
-  /// The maximum depth of a parsed script, including operator, index, and call chains.
-  static let maxSyntaxTreeDepth = 4 * maxScriptDepth
 }

@@ -198,9 +198,10 @@ struct PendingRedisQuery: Sendable {
       }
     }
     // A lease's TTL can be read locally. This node just returned a key attached to that lease, so
-    // its state is recent enough.
+    // its state is recent enough. So can a key at a revision that this node has returned.
     var level = ReadLevel.linearizable
     if case .remainingTTL = query { level = .serializable }
+    if case .key = query, revision != .zero { level = .serializable }
     output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {
       bytes in
       bytes.append(level.rawValue)

@@ -12,11 +12,20 @@ struct RedisTurn: Sendable {
 
   var session: RedisSession
   var transaction: TransactionBuffer
-  var scripts: ScriptCache
   var random: OpaqueRandom
-  let node: NodeInfo
   /// The node's Unix time in milliseconds, used only for TIME and absolute expiration times.
   let wallTime: Int64
+  var node = NodeInfo()
+  var scripts = ScriptCache()
+  /// The scripts that commands have compiled, which the node caches after the last attempt.
+  var newScripts = ScriptCache()
+  /// The total cost at which a script yields.
+  var yieldCost = 0
+  // Each has at most one element. Optionals would enlarge the turn, which each script moves.
+  var suspendedScripts: [ScriptCommands.Run] = []
+  var suspendedExecs: [TransactionCommands.Run] = []
+  /// The savepoints of the suspended commands, with the outermost last.
+  var suspendedSavepoints: [TransactionBuffer.Savepoint] = []
   /// The limit on the session's ``RedisSession/retainedByteCount``.
   var sessionByteLimit = Int.max
   /// The number of commands that ran before the current one.
@@ -26,7 +35,6 @@ struct RedisTurn: Sendable {
   /// Whether a script is running, which disallows deferred replies and control commands.
   var isInScript = false
   var isInReadOnlyScript = false
-  var didCacheScript = false
   /// The last script that was hashed, because the clients of a hot key all send the same one.
   var lastScript: (source: [UInt8], digest: HashedBytes)?
   var subscribers = SubscriberCounts()
@@ -43,10 +51,38 @@ struct RedisTurn: Sendable {
     set { transaction.meter = newValue }
   }
 
+  var isSuspended: Bool { !suspendedScripts.isEmpty }
+
+  /// Provides the query results and the node's caches, before commands run or continue.
+  mutating func attach(_ results: [RedisQuery: RedisQueryResult], _ context: CodecContext) {
+    transaction.queryResults = results
+    node = context.node
+    scripts = context.shared[ScriptCache.self] ?? ScriptCache()
+    localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
+    subscribers = context.shared[SubscriberCounts.self] ?? SubscriberCounts()
+    yieldCost = meter.spent + min(max(context.budget.remaining, 1), WorkBudget.maxAtomicCost)
+  }
+
+  /// Releases what ``attach(_:_:)`` provided, so that changing the originals doesn't copy them.
+  ///
+  /// - Returns: The approximate size of the suspended commands' state.
+  mutating func detach(_ budget: inout WorkBudget) -> Int {
+    transaction.queryResults = [:]
+    (scripts, localCursors, subscribers) = (ScriptCache(), ScanCursorCache(), SubscriberCounts())
+    return MemoryLayout<Self>.stride + transaction.indexByteCount + newScripts.byteCount
+      + (suspendedScripts.last?.state.measure(&budget) ?? 0) + (suspendedExecs.last?.byteCount ?? 0)
+  }
+
   /// Validates a command and runs it, or queues it if a transaction is open.
+  ///
+  /// After `suspended` is thrown, the next call must pass the same command, which then continues.
   mutating func run(_ command: RedisCommand) throws(CommandInterruption) -> RedisReply {
-    let savepoint = transaction.savepoint
+    let resumedSavepoint = suspendedSavepoints.popLast()
+    let savepoint = resumedSavepoint ?? transaction.savepoint
     do throws(CommandInterruption) {
+      if resumedSavepoint != nil, let spec = CommandSpec.all[command.name] {
+        return try spec.body(command, &self)
+      }
       try meter.charge(steps: 6, bytes: command.byteCount / 4)
       let spec = try validate(command)
       if session.isInTransaction, !spec.runsImmediately {
@@ -60,8 +96,12 @@ struct RedisTurn: Sendable {
       try meter.charge(bytes: spec.extraCost)
       return try spec.body(command, &self)
     } catch {
+      switch error {
+      case .suspended: suspendedSavepoints.append(savepoint)
+      case .needsQuery: break
       // Roll back commands that failed or will run again in the next batch.
-      if error != .needsQuery { transaction.rollBack(to: savepoint) }
+      case .failure, .needsOwnBatch: transaction.rollBack(to: savepoint)
+      }
       if case .failure(let failure) = error {
         try meter.charge(bytes: Self.messageByteCost * failure.message.utf8.count)
       }
@@ -100,6 +140,10 @@ struct RedisTurn: Sendable {
       throw .failure("ERR Write commands are not allowed from read-only scripts.")
     }
     return spec
+  }
+
+  func cachedScript(_ digest: HashedBytes, of user: RedisUser) -> Script? {
+    scripts[digest, of: user] ?? newScripts[digest, of: user]
   }
 
   /// Returns the owner of the client's scripts and cursors.

@@ -1,7 +1,7 @@
-/// A node's parsed scripts, keyed by user and hexadecimal SHA-1 digest.
+/// A node's compiled scripts, keyed by user and hexadecimal SHA-1 digest.
 ///
 /// Each user has a separate capacity, so one user can't evict another's scripts. An evicted script
-/// is parsed again from the command or from the copy stored in the cluster.
+/// is compiled again from the command or from the copy stored in the cluster.
 struct ScriptCache: Sendable {
   private struct UserScripts: Sendable {
     var scripts: [HashedBytes: Script] = [:]
@@ -14,6 +14,9 @@ struct ScriptCache: Sendable {
 
   private var users: [HashedBytes: UserScripts] = [:]
 
+  var isEmpty: Bool { users.isEmpty }
+  var byteCount: Int { users.values.reduce(0) { $0 + $1.byteCount } }
+
   subscript(digest: HashedBytes, of user: RedisUser) -> Script? {
     users[user.directory]?.scripts[digest]
   }
@@ -23,9 +26,18 @@ struct ScriptCache: Sendable {
     users.count + (users[user.directory]?.scripts.count ?? 0)
   }
 
+  /// Adds the scripts of another cache that this one lacks.
+  mutating func merge(_ other: ScriptCache) {
+    for (directory, cache) in other.users {
+      for digest in cache.insertionOrder where users[directory]?.scripts[digest] == nil {
+        if let script = cache.scripts[digest] { insert(script, as: digest, in: directory) }
+      }
+    }
+  }
+
   /// Adds a script that isn't cached yet, evicting the user's oldest scripts to make room.
-  mutating func insert(_ script: Script, as digest: HashedBytes, of user: RedisUser) {
-    var cache = users.removeValue(forKey: user.directory) ?? UserScripts()
+  mutating func insert(_ script: Script, as digest: HashedBytes, in directory: HashedBytes) {
+    var cache = users.removeValue(forKey: directory) ?? UserScripts()
     while let oldest = cache.insertionOrder.first,
       cache.scripts.count >= Self.maxScriptsPerUser
         || cache.byteCount + script.byteCount > Self.maxBytesPerUser
@@ -36,7 +48,7 @@ struct ScriptCache: Sendable {
     cache.scripts[digest] = script
     cache.insertionOrder.append(digest)
     cache.byteCount += script.byteCount
-    users[user.directory] = cache
+    users[directory] = cache
   }
 
   mutating func removeAll(of user: RedisUser) { users[user.directory] = nil }

@@ -48,14 +48,16 @@ struct TransactionBuffer: Sendable {
   private static let maxWrittenBytes = 4 << 20
 
   var meter = WorkMeter()
-  private let queryResults: [RedisQuery: RedisQueryResult]
+  var queryResults: [RedisQuery: RedisQueryResult] = [:]
   /// The error that every store access throws, if an earlier attempt failed.
-  private let failure: RedisError?
+  let failure: RedisError?
   /// Whether increments and deletes can skip reading the key and defer their reply to the commit.
   ///
   /// Deferring saves a round trip and avoids conflicts between clients that share a counter.
   /// Scripts can't defer, because they may inspect the reply.
   var canDefer: Bool
+  /// Whether a script needs the result of a deferred increment, which takes another attempt.
+  private(set) var needsDeferredValue = false
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
   /// The keys that were read, in order of first access.
@@ -71,6 +73,8 @@ struct TransactionBuffer: Sendable {
   private var bufferedWrites: [RedisKey: BufferedWrite] = [:]
   /// The previous `bufferedWrites` entry for each write, used to roll back to a savepoint.
   private var undoLog: [(key: RedisKey, previous: BufferedWrite?)] = []
+  /// The total size of the values that were ever added to `undoLog`.
+  private var undoByteCount = 0
   /// Whether the buffer holds a range deletion, which can't be combined with other operations.
   private var isSealed = false
   /// The user whose scripts the range deletion removes, in which case it needs no permission.
@@ -78,13 +82,14 @@ struct TransactionBuffer: Sendable {
   /// The total size of the keys and values in `operations`.
   private var writtenByteCount = 0
 
-  init(queryResults: [RedisQuery: RedisQueryResult], failure: RedisError?, canDefer: Bool) {
-    self.queryResults = queryResults
+  init(failure: RedisError?, canDefer: Bool) {
     self.failure = failure
     self.canDefer = canDefer
   }
 
   var heldByteCount: Int { queryByteCount + writtenByteCount }
+  /// The approximate size of the read set and the undo log.
+  var indexByteCount: Int { 384 * (readSet.count + undoLog.count) + readByteCount + undoByteCount }
 
   // MARK: Savepoints
 
@@ -121,7 +126,9 @@ struct TransactionBuffer: Sendable {
   }
 
   private mutating func bufferWrite(_ key: RedisKey, as write: BufferedWrite) {
-    undoLog.append((key, bufferedWrites.updateValue(write, forKey: key)))
+    let previous = bufferedWrites.updateValue(write, forKey: key)
+    if case .present(let entry)? = previous { undoByteCount += entry.value.count }
+    undoLog.append((key, previous))
   }
 
   // MARK: Queries
@@ -142,6 +149,11 @@ struct TransactionBuffer: Sendable {
     guard pendingQuerySet.insert(query).inserted else { return }
     pendingQueries.append(query)
     queryByteCount += 64 + query.byteCount
+  }
+
+  mutating func takePendingQueries() -> [RedisQuery] {
+    defer { (pendingQueries, pendingQuerySet, queryByteCount) = ([], [], 0) }
+    return pendingQueries
   }
 
   /// Adds a query to the next round trip without waiting for its result.
@@ -173,6 +185,7 @@ struct TransactionBuffer: Sendable {
     case .absent?: return nil
     case .present(let entry)?: return entry
     case .incremented?:
+      if !canDefer { needsDeferredValue = true }
       try enqueue(.key(key))
       throw .needsQuery
     case nil:

@@ -2,22 +2,28 @@ import RoostBase
 
 /// The cost of one attempt at running a batch, in the units of `WorkBudget`.
 ///
-/// An attempt can't yield, so it fails instead when it reaches `WorkBudget.maxAtomicCost` plus an
-/// allowance for its writes. Callers charge before they do the work. Costs don't depend on the
-/// node's load, so a command that fits the limit once always fits on the same data.
+/// Only a script can yield, between two of its steps. The work in between fails instead when it
+/// reaches `WorkBudget.maxAtomicCost` plus an allowance for the writes. Callers charge before they
+/// do the work. Costs don't depend on the node's load, so a command that fits the limit once always
+/// fits on the same data.
 struct WorkMeter: Sendable {
   /// The cost that each buffered write adds to the limit, so that a full transaction fits.
   static let writeAllowance = 5 * WorkBudget.keyCost
 
   private var limit = WorkBudget.maxAtomicCost
+  /// The cost up to the last point at which the attempt could yield.
+  private var stepStart = 0
   private(set) var spent = 0
   private(set) var isExceeded = false
 
   var remaining: Int { limit - spent }
 
+  /// Renews the limit at a point where the attempt could yield.
+  mutating func beginStep() { (stepStart, limit) = (spent, spent + WorkBudget.maxAtomicCost) }
+
   /// Raises the limit for an attempt that has buffered `writeCount` writes.
   mutating func allow(writeCount: Int) {
-    limit = max(limit, WorkBudget.maxAtomicCost + writeCount * Self.writeAllowance)
+    limit = max(limit, stepStart + WorkBudget.maxAtomicCost + writeCount * Self.writeAllowance)
   }
 
   mutating func charge(

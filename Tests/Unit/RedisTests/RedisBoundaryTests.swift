@@ -118,13 +118,17 @@ import Testing
     #expect(client.call("EVAL", "return " + expression, "0").contains(reply))
   }
 
+  @Test(arguments: ["+1", " or 1", ".a", "[1]", "()", ":a()", "''"])
+  func compilesLongChainsWithoutRecursion(link: String) {
+    var client = RedisTestClient()
+    let reply = client.call("EVAL", "return a" + Self.repeated(link, 5000), "0")
+    #expect(reply.contains("nonexistent global variable 'a'"))
+  }
+
   @Test func rejectsDeepRecursion() {
     let repeated = Self.repeated
     let scripts =
-      ["+1", " or 1", "..a", "^1", ".a", "[1]", "()", ":a()", "''"].map {
-        "return a" + repeated($0, 64_000 / $0.count)
-      } + [
-        "return " + repeated("(", 100) + "1" + repeated(repeated("+1", 300) + ")", 100),
+      ["..a", "^1"].map { "return a" + repeated($0, 64_000 / $0.count) } + [
         "local function f() return \(repeated("f(", 110))\(repeated(")", 110)) end f()",
         "return pcall(" + repeated("pcall,", 300) + "1)",
       ]
@@ -138,13 +142,13 @@ import Testing
   }
 
   @Test(arguments: [
-    ("for i = 1, 99 do t[i] = s end return t", "too long"),
+    ("for i = 1, 9 do t[i] = s end return t", "too long"),
     ("local e = {ok = s} for i = 1, 999 do t[i] = e end return t", "work limit"),
-    ("for i = 1, 99 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
+    ("for i = 1, 9 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
     ("for i = 1, 999 do redis.call('set', i, s) end", "1.5 MiB per value"),
-    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "work limit"),
+    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
     ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "work limit"),
-    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "work limit"),
+    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
   ])
   func rejectsHugeAllocations(script: String, error: String) {
     var client = RedisTestClient()

@@ -75,9 +75,10 @@ import Testing
     #expect(add(limit..<(limit + 1)).contains("exceeds \(limit) elements"))
     let list = ["RPUSH": "LRANGE k 0 -1", "SADD": "SMEMBERS k"][name] ?? "ZRANGE k 0 -1 WITHSCORES"
     #expect(client.send(list).hasPrefix("*\(name == "ZADD" ? 2 * limit : limit) "))
-    let script = "for i = 1, 1000 do redis.call(unpack(ARGV)) end"
+    let script =
+      "for i = 1, 38 do ('x'):rep(7e4):rep(99) end for i = 1, 99 do redis.call(unpack(ARGV)) end"
     let count = ["RPUSH": "LLEN", "SADD": "SCARD"][name] ?? "ZCARD"
-    #expect(client.call("EVAL", script, "0", count, "k").hasPrefix("-ERR work limit exceeded"))
+    #expect(client.call("EVAL", script, "0", count, "k").contains("time limit"))
   }
 
   @Test mutating func commitsOneCopyOfRepeatedlyChangedCollection() {

@@ -98,7 +98,7 @@ import Testing
       "INCR limit\nSELECT 1\nINCR limit",
       "EVAL \"redis.call('incr', KEYS[1]) error('x')\" 1 limit",
       "MULTI\nINCR limit\nINCR other\nEXEC",
-      "EVAL \"redis.call('incr', KEYS[1]) while true do end\" 1 limit",
+      "EVAL \"redis.call('incr', KEYS[1]) \(RedisSuspensionTests.endlessLoop)\" 1 limit",
       "INCR limit\nMULTI",
     ]
     for (client, text) in zip(clients, commands) { cluster.send(text, on: client) }
@@ -179,6 +179,37 @@ import Testing
     }
     #expect(cluster.isBusy(loser))
     #expect(cluster.read(writer) == ":1")
+  }
+
+  @Test mutating func slowScriptLetsItsReservationExpire() {
+    let (slow, writer) = (cluster.connect(to: 2), cluster.connect())
+    // The script loses conflicts until its worker has a reservation, and then never ends.
+    let script = """
+      redis.call('incr', KEYS[2]) if redis.call('get', KEYS[1]) ~= 'stop' then return end \
+      for i = 1, 1e9 do redis.call('get', i) end
+      """
+    cluster.send("EVAL \"\(script)\" 2 busy limit", on: slow)
+    for tick in 0..<2000 {
+      let value = Array((tick < 60 ? "go" : "stop").utf8)
+      cluster.apply(.operation(.put(Put(key: Array("redis/0/busy".utf8), value: value))))
+      if tick == 100 { cluster.send(Self.limiter, on: writer) }
+      if tick == 500 { #expect(cluster.isBusy(writer)) }
+      cluster.tick()
+    }
+    #expect(cluster.isBusy(slow) && cluster.read(writer) == ":1")
+  }
+
+  @Test(arguments: 0..<12)
+  mutating func clientThatDisconnectsDuringAnotherScriptPopsNothing(afterTicks tickCount: Int) {
+    let clients = connectToHotKey(4)
+    cluster.send("RPUSH list a", on: clients[0])
+    #expect(cluster.replies(of: [clients[0]]) == [":1"])
+    cluster.send("INCR limit\nBLPOP list 0", on: clients[0])
+    let script = "for i = 1, 10 do redis.call('get', i) end return redis.call('llen', 'list')"
+    cluster.send("EVAL \"\(script)\" 1 limit", on: clients[1])
+    for _ in 0..<tickCount { cluster.tick() }
+    cluster.disconnect(clients[0])
+    #expect(cluster.replies(of: [clients[1]]) == [":1"])
   }
 
   @Test(arguments: [1, 8])

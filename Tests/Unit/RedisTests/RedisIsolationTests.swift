@@ -10,7 +10,7 @@ import Testing
   @Test(
     arguments: [
       "error('x')", "redis.call('dbsize')", "redis.pcall('keys', '*')", "redis.call('flushdb')",
-      "while true do end", "redis.call('reset')", "redis.call('quit')",
+      "local function f() f() end f()", "redis.call('reset')", "redis.call('quit')",
     ],
     [false, true]
   )
@@ -44,10 +44,10 @@ import Testing
     #expect(client.send("WATCH a\nSET a 1\nMULTI\nSET a 2\nEXEC\nGET a").hasSuffix("*-1 $1 1"))
   }
 
-  @Test mutating func transactionOverWorkLimitIsDiscarded() {
-    let scripts = String(repeating: "EVAL 'while true do end' 0\n", count: 5)
-    let reply = client.send("SET a 1\nMULTI\nSET a 2\nSELECT 1\n\(scripts)EXEC\nGET a")
-    #expect(reply.contains("+QUEUED -ERR work limit exceeded") && reply.hasSuffix(" $1 1"))
+  @Test mutating func transactionOverTimeLimitIsDiscarded() {
+    let script = "EVAL \"\(RedisSuspensionTests.endlessLoop)\" 0"
+    let reply = client.send("SET a 1\nMULTI\nSET a 2\nSELECT 1\n\(script)\nEXEC\nGET a")
+    #expect(reply.contains("+QUEUED -ERR script exceeded its time") && reply.hasSuffix(" $1 1"))
   }
 
   @Test(arguments: RedisBoundaryTests.calls)

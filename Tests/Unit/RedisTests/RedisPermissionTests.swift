@@ -151,6 +151,12 @@ import Testing
     #expect(client.send("GET app:k") + client.server.wait(.milliseconds(50)) == "$-1\r\n")
   }
 
+  @Test mutating func deniedReadFailsSuspendedScriptAndNothingElse() {
+    let script = "redis.call('incr', 'app:n') redis.pcall('get', ARGV[1]) return 1"
+    let commands = "EVAL \"\(script)\" 0 app:a\nEVAL \"\(script)\" 0 secret\nGET app:n"
+    #expect(sendIgnoringReasons(commands) == ":1 \(permissionError) $1 1")
+  }
+
   @Test mutating func treatsForgedScriptAsMissingUntilOriginalIsLoaded() {
     client.server.put("redis-scripts/app/" + digest, "return 2")
     #expect(client.send("EVALSHA \(digest) 0").hasPrefix("-NOSCRIPT"))
@@ -197,8 +203,8 @@ import Testing
   @Test mutating func scriptCacheEvictsOnlyOwnScripts() {
     client.expectTranscript("EVAL 'return 1' 0 -> :1")
     let others = (0..<ScriptCache.maxScriptsPerUser).map { "EVAL 'return -\($0)' 0\n" }.joined()
-    let reply = client.send("AUTH reader\nEVAL 'return 1' 0\n\(others)SCRIPT EXISTS \(digest)")
-    #expect(reply.hasSuffix("*1 :0"))
+    _ = client.send("AUTH reader\nEVAL 'return 1' 0\n\(others)")
+    #expect(client.send("SCRIPT EXISTS \(digest)") == "*1 :0")
     #expect(client.send("AUTH app\nEVALSHA \(digest) 0") == "+OK :1")
   }
 

@@ -80,6 +80,8 @@ struct RedisTestCluster {
     !connections[client].isClosed && connections[client].codec.isPaused
   }
 
+  func retainedByteCount(of client: Int) -> Int { connections[client].codec.retainedByteCount }
+
   mutating func read(_ client: Int) -> String {
     var bytes: [UInt8] = []
     _ = connections[client].outbox.send { buffer, offset in

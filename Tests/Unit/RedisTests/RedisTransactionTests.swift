@@ -183,6 +183,25 @@ import Testing
       "return {tonumber(' 0x1F '), tonumber('1e2'), tonumber('z', 36), '\\65\\t' < 'B'}",
       "*4 :31 :100 :35 :1"
     ),
+    ("local t, i = {}, 1; i, t[i] = 2, 5; return {i, t[1]}", "*2 :2 :5"),
+    ("local t = {}; t[nil or 1], t.x = 1; return {t[1], t.x == nil}", "*2 :1 :1"),
+    (
+      "local function f() return 1, 2 end; return {f(), (f()), nil or f(), f(),}",
+      "*5 :1 :1 :1 :1 :2"
+    ),
+    (
+      "local n = 0; for i = 1, 3 do for k in pairs({1, 2}) do n = n + i; break end end; return n",
+      ":6"
+    ),
+    (
+      "local f; for i = 1, 3 do local a = i; if i == 2 then f = function() return a end "
+        + "end end; return f()",
+      ":2"
+    ),
+    (
+      "local t = {n = 1}; function t:add(a, ...) return self.n + a + ... end; return t:add(2, 3)",
+      ":6"
+    ),
     // These chains would overflow the stack if they were deallocated recursively.
     ("local t = {}; for i = 1, 9000 do t = {t} end; return 1", ":1"),
     ("local t = {}; local e = t; for i = 1, 5000 do e.n = {}; e = e.n end; return 1", ":1"),
@@ -196,7 +215,8 @@ import Testing
     ("return 1 +", "user_script:1: "), ("if x then", "user_script:1: "),
     ("x = 1", "global variable 'x'"), ("return x", "nonexistent global variable 'x'"),
     ("return nil + 1", "arithmetic on a nil value"), ("return ({})()", "call a table value"),
-    ("while true do end", "steps"), ("local s = 'x'; while true do s = s .. s end", "work limit"),
+    ("break", "no loop to break"), (RedisSuspensionTests.endlessLoop, "time limit"),
+    ("local s = 'x'; while true do s = s .. s end", "work limit"),
     ("local function f() return f() end; return f()", "nested too deeply"),
     (String(repeating: "(", count: 5000), "nested too deeply"),
     ("local t = {}; for i = 1, 20 do t = {t, t} end; return t", "work limit"),

@@ -9,6 +9,7 @@ import Testing
 /// Expensive commands must yield or fail, and large replies must wait for the client.
 @Suite struct RedisWorkLimitTests {
   private var client = RedisTestClient()
+  private let timeLimitError = "-" + RedisError.scriptTimedOut.message
   private let workLimitError = "-" + RedisError.workLimitExceeded.message
 
   private func repeated(_ text: String, _ count: Int) -> String {
@@ -131,12 +132,12 @@ import Testing
     // Use up most of the limit cheaply, because a debug build is slow at the operation itself. The
     // rest is enough for the loop's steps.
     let script = """
-      redis.call('incr', 'n') local s, t, _ = ARGV[1], {}, ('x'):rep(7e6)
-      for i = 1, 400 do if ARGV[2] then \(statement) end end return 1
+      redis.call('incr', 'n') local s, t = ARGV[1], {} for i = 1, 38 do s:rep(107) end
+      for i = 1, 1000 do if ARGV[2] then \(statement) end end return 1
       """
     let text = repeated("x", 1 << 16)
     #expect(call(["EVAL", script, "0", text]).hasPrefix(":1 "))
-    #expect(call(["EVAL", script, "0", text, "run"]).hasPrefix(workLimitError))
+    #expect(call(["EVAL", script, "0", text, "run"]).hasPrefix(timeLimitError))
     #expect(client.send("GET n") == "$1 1")
   }
 
@@ -146,26 +147,23 @@ import Testing
     ("for i = 1, 500 do redis.call('set', 'k' .. i, i) end return 1", ":1"),
     ("local n = 0 " + String(repeating: "n = n + 1 -- one\n", count: 3800) + "return n", ":3800"),
   ])
-  mutating func scriptNearStepOrSizeLimitSucceeds(script: String, reply: String) {
+  mutating func longOrLargeScriptSucceeds(script: String, reply: String) {
     #expect(call(["EVAL", script, "0"]).hasPrefix(reply + " "))
   }
 
   @Test(arguments: ["'incrbyfloat', 'k'", "'hincrbyfloat', 'k', 'f'"])
   mutating func floatIncrementIsChargedForDigits(command: String) {
     let count = WorkBudget.maxAtomicCost / (16 * 4900) + 2
-    let script = "for i = 1, \(count) do redis.call(\(command), '1e4900') end"
-    #expect(call(["EVAL", script, "0"]).hasPrefix(workLimitError))
+    let script = """
+      for i = 1, 38 do ('x'):rep(7e4):rep(99) end
+      for i = 1, \(count) do redis.call(\(command), '1e4900') end
+      """
+    #expect(call(["EVAL", script, "0"]).hasPrefix(timeLimitError))
   }
 
   @Test mutating func scriptIsChargedForParsing() {
     #expect(call(["SCRIPT", "LOAD", repeated(";", 1 << 16)]).hasPrefix(workLimitError))
     #expect(call(["EVAL", repeated(" ", 1 << 20), "0"]).contains("script exceeds 64 KiB"))
-  }
-
-  @Test mutating func limitsRerunsOfScriptWithDependentReads() {
-    let script = "local _ = ('x'):rep(7e6) for i = 1, ARGV[1] do redis.call('get', i) end return 1"
-    #expect(call(["EVAL", script, "0", "3"]).hasPrefix(":1 "))
-    #expect(call(["EVAL", script, "0", "100"]).hasPrefix("-ERR too many dependent reads"))
   }
 
   // MARK: Backpressure

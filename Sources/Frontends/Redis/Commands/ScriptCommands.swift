@@ -6,6 +6,13 @@ import RoostBase
 /// needs no key permissions, because the node reads and stores it with its own credential. The
 /// commands that a script calls run with the client's permissions.
 enum ScriptCommands {
+  /// A script that has started.
+  struct Run: Sendable {
+    var state: LuaState
+    let digest: HashedBytes
+    let isReadOnly: Bool
+  }
+
   static let specs: [String: CommandSpec] = [
     "EVAL": .control(-3, runsImmediately: false, evaluate),
     "EVALSHA": .control(-3, runsImmediately: false, evaluate),
@@ -42,19 +49,18 @@ enum ScriptCommands {
     return digest
   }
 
-  /// Returns the parsed script, compiling and caching it if necessary.
+  /// Returns the script, compiling and caching it if necessary.
   private static func compile(
     _ source: [UInt8],
     as digest: HashedBytes,
     of user: RedisUser,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> Script {
-    if let script = turn.scripts[digest, of: user] { return script }
+    if let script = turn.cachedScript(digest, of: user) { return script }
     let script = try Script(source, &turn.meter)
     let copyCount = turn.scripts.copyCount(for: user)
     try turn.meter.charge(steps: copyCount)
-    turn.scripts.insert(script, as: digest, of: user)
-    turn.didCacheScript = true
+    turn.newScripts.insert(script, as: digest, in: user.directory)
     return script
   }
 
@@ -78,7 +84,7 @@ enum ScriptCommands {
 
   // MARK: EVAL
 
-  /// Returns the parsed script and its digest for an EVAL or EVALSHA command.
+  /// Returns the script and its digest for an EVAL or EVALSHA command.
   private static func script(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
@@ -89,16 +95,16 @@ enum ScriptCommands {
       return (try compile(command[1], as: digest, of: user, &turn), digest)
     }
     guard let digest = try parseDigest(command[1], &turn) else { throw .failure(.noScript) }
-    if let script = turn.scripts[digest, of: user] { return (script, digest) }
+    if let script = turn.cachedScript(digest, of: user) { return (script, digest) }
     let key = try key(of: digest, user, &turn)
     guard let source = try storedSource(at: key, &turn) else { throw .failure(.noScript) }
     return (try compile(source, as: digest, of: user, &turn), digest)
   }
 
-  @Sendable private static func evaluate(
+  private static func start(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> RedisReply {
+  ) throws(CommandInterruption) -> Run {
     let keyCount = try command.integer(2)
     guard keyCount >= 0 else { throw .failure("ERR Number of keys can't be negative") }
     guard keyCount <= command.count - 3 else {
@@ -113,19 +119,39 @@ enum ScriptCommands {
     if isReadOnlyCommand, script.header?.isReadOnly == false {
       throw .failure("ERR Can not execute a script with write flag using *_ro command.")
     }
+    // An earlier command lacks data, so this attempt can't be the last.
+    guard turn.transaction.pendingQueries.isEmpty else { throw .needsQuery }
+    try turn.meter.charge(keys: 6, steps: command.count / 2)
+    var state = LuaState(script)
+    state.begin(keys: keys, arguments: command.arguments[keys.endIndex...])
+    let isReadOnly = isReadOnlyCommand || script.header?.isReadOnly == true
+    return Run(state: state, digest: digest, isReadOnly: isReadOnly)
+  }
+
+  @Sendable private static func evaluate(
+    _ command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
+    var run =
+      if let run = turn.suspendedScripts.popLast() { run } else { try start(command, &turn) }
     let previousCanDefer = turn.transaction.canDefer
     turn.transaction.canDefer = false
     turn.isInScript = true
-    turn.isInReadOnlyScript = isReadOnlyCommand || script.header?.isReadOnly == true
-    // Move the turn, because the script's first write to a copy would copy the whole buffer.
-    var interpreter = LuaInterpreter(consume turn)
-    let result = interpreter.run(script, keys: keys, arguments: command.arguments[keys.endIndex...])
+    turn.isInReadOnlyScript = run.isReadOnly
+    // Move the turn and the state, because the script's first change to a copy would copy it all.
+    var interpreter = LuaInterpreter(turn: consume turn, state: run.state)
+    run.state = LuaState(run.state.script)
+    let result = interpreter.run()
     turn = interpreter.turn
     turn.transaction.canDefer = previousCanDefer
     turn.isInScript = false
     turn.isInReadOnlyScript = false
     switch result {
     case .success(let reply): return reply
+    case .failure(.interrupted(.suspended)):
+      run.state = interpreter.state
+      turn.suspendedScripts.append(run)
+      throw .suspended
     case .failure(.interrupted(let interruption)): throw interruption
     case .failure(.raised(let text, let line)):
       let code = text.prefix(RedisLimits.maxScriptMessageBytes).prefix { $0 != UInt8(ascii: " ") }
@@ -133,7 +159,7 @@ enum ScriptCommands {
       throw .failure(
         """
         \(hasCode ? "" : "ERR ")\(String(scriptMessage: text)) script: \
-        \(String(decoding: digest.bytes, as: UTF8.self)), on @user_script:\(line).
+        \(String(decoding: run.digest.bytes, as: UTF8.self)), on @user_script:\(line).
         """
       )
     }
@@ -194,7 +220,7 @@ enum ScriptCommands {
       var exists = false
       if let digest = try parseDigest(argument, &turn) {
         do throws(CommandInterruption) {
-          exists = turn.scripts[digest, of: user] != nil
+          exists = turn.cachedScript(digest, of: user) != nil
           if !exists {
             exists = try storedSource(at: try key(of: digest, user, &turn), &turn) != nil
           }

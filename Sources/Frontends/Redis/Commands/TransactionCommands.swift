@@ -3,6 +3,18 @@ import RoostWire
 
 /// Transaction commands: MULTI, EXEC, DISCARD, WATCH, and UNWATCH.
 enum TransactionCommands {
+  /// An EXEC that has started.
+  struct Run: Sendable {
+    /// The session before EXEC, which has the queue and the watches.
+    fileprivate let session: RedisSession
+    fileprivate let savepoint: TransactionBuffer.Savepoint
+    /// The commands that haven't completed, with the next one last.
+    fileprivate var commands: [RedisCommand]
+    fileprivate var replies = AggregateReplyBuilder()
+
+    var byteCount: Int { replies.reply().byteCount + session.queuedByteCount }
+  }
+
   static let specs: [String: CommandSpec] = [
     "MULTI": .control(1, begin), "EXEC": .control(1, execute), "DISCARD": .control(1, discard),
     "WATCH": .control(-2, watch), "UNWATCH": .control(1, runsImmediately: false, unwatch),
@@ -72,39 +84,50 @@ enum TransactionCommands {
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    guard turn.session.isInTransaction else { throw .failure("ERR EXEC without MULTI") }
-    let session = turn.session
-    turn.session.endTransaction()
+    var resumed = turn.suspendedExecs.popLast()
+    guard resumed != nil || turn.session.isInTransaction else {
+      throw .failure("ERR EXEC without MULTI")
+    }
+    let session = resumed?.session ?? turn.session
+    if resumed == nil { turn.session.endTransaction() }
     guard !session.hasQueueError, !session.watches.isIncomplete else {
       throw .failure("EXECABORT Transaction discarded because of previous errors.")
     }
     do throws(CommandInterruption) {
-      return try run(session.queue, watching: session.watches.entries, &turn)
+      if var run = resumed.take() { return try runQueue(&run, &turn) }
+      guard try areUnchanged(session.watches.entries, &turn) else { return .nullArray }
+      let commands = session.queue.reversed()
+      var run = Run(session: session, savepoint: turn.transaction.savepoint, commands: commands)
+      return try runQueue(&run, &turn)
     } catch {
       // Restore the session. If EXEC was postponed to the next batch, it needs its queue again. If
       // it failed, session changes made by commands such as SELECT must be undone.
-      if error != .needsQuery { turn.session = session }
+      if error != .needsQuery, error != .suspended { turn.session = session }
       if case .failure = error { turn.session.endTransaction() }
       throw error
     }
   }
 
-  private static func run(
-    _ queue: some Sequence<RedisCommand>,
-    watching watches: [TransactionBuffer.Read],
+  private static func areUnchanged(
+    _ watches: [TransactionBuffer.Read],
     _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> RedisReply {
+  ) throws(CommandInterruption) -> Bool {
     // Earlier commands in the pipeline may have modified a watched key.
     if !watches.isEmpty { try turn.transaction.requireNoWrites() }
     try turn.transaction.fetch(watches.map(\.key))
     for watch in watches {
       let modRevision = try turn.transaction.committedValue(of: watch.key)?.modified ?? .zero
-      guard modRevision == watch.modified else { return .nullArray }
+      guard modRevision == watch.modified else { return false }
     }
-    let (savepoint, session) = (turn.transaction.savepoint, turn.session)
-    var replies = AggregateReplyBuilder()
+    return true
+  }
+
+  private static func runQueue(
+    _ run: inout Run,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RedisReply {
     var hasPendingQuery = false
-    for queuedCommand in queue {
+    while let queuedCommand = run.commands.popLast() {
       var reply = RedisReply.null
       do throws(CommandInterruption) {
         reply = try turn.run(queuedCommand)
@@ -114,22 +137,27 @@ enum TransactionCommands {
         case .failure(let failure): reply = .failure(failure)
         // Run the remaining commands to collect their queries into the same round trip.
         case .needsQuery: hasPendingQuery = true
+        case .suspended:
+          run.commands.append(queuedCommand)
+          turn.suspendedExecs.append(run)
+          throw error
         case .needsOwnBatch:
           guard turn.commandCount == 0 else { throw error }
           reply = .failure(notAllowedInTransaction(queuedCommand))
         }
       }
-      try replies.append(reply, &turn.meter)
+      try run.replies.append(reply, &turn.meter)
     }
     if hasPendingQuery { throw .needsQuery }
     // This check comes last, so that it covers the time of the reads even if nothing is committed.
-    let missingKeys = watches.filter { $0.modified == .zero }
+    let missingKeys = run.session.watches.entries.filter { $0.modified == .zero }
     guard try turn.transaction.requireNeverCreated(since: missingKeys) else {
-      turn.transaction.rollBack(to: savepoint)
-      turn.session = session
+      turn.transaction.rollBack(to: run.savepoint)
+      turn.session = run.session
+      turn.session.endTransaction()
       return .nullArray
     }
-    return replies.reply()
+    return run.replies.reply()
   }
 
   static func notAllowedInTransaction(_ command: RedisCommand) -> RedisError {

@@ -75,8 +75,8 @@ struct RedisWorker: ConnectionCodec {
   var nextDeadline: Instant { min(timer, batch?.nextDeadline ?? .distantFuture) }
   var hasPendingWork: Bool { batch?.isRunnable ?? !waitingJobs.isEmpty }
   var heldByteCount: Int { batch?.heldByteCount ?? 0 }
-  /// Zero, because the queued commands are charged to the connections that wait for them.
-  var retainedByteCount: Int { 0 }
+  /// The size of a suspended script, because queued commands are charged to their connections.
+  var retainedByteCount: Int { batch?.retainedByteCount ?? 0 }
 
   // MARK: Running jobs
 

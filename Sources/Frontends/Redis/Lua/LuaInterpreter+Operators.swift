@@ -49,7 +49,7 @@ extension LuaInterpreter {
     _ line: Int
   ) throws(ExecutionError) -> LuaValue {
     switch receiver {
-    case .table(let table): return try key(field).map { table[$0] } ?? .nilValue
+    case .table(let table): return try key(field).map { state.heap[table][$0] } ?? .nilValue
     case .library(let library):
       if let key = try key(field), let member = library.members[key] { return member.value }
       let name = String(scriptMessage: try string(field) ?? [])
@@ -62,14 +62,14 @@ extension LuaInterpreter {
   mutating func set(
     _ field: LuaValue,
     to value: LuaValue,
-    in table: LuaTable,
+    in table: TableID,
     _ line: Int
   ) throws(ExecutionError) {
     guard let key = try key(field) else {
       throw Self.runtimeError("invalid table key: expected a string, number, or boolean", line)
     }
-    try charge(keys: table.listIndex(of: key) == nil ? 1 : 0, values: 1)
-    table[key] = value
+    try charge(keys: state.heap[table].listIndex(of: key) == nil ? 1 : 0, values: 1)
+    state.heap.update(table) { $0[key] = value }
   }
 
   // MARK: Operators
@@ -82,7 +82,7 @@ extension LuaInterpreter {
     switch (symbol, value) {
     case (.not, _): .boolean(!value.isTruthy)
     case (.length, .text(let text)): .number(Double(text.count))
-    case (.length, .table(let table)): .number(Double(table.list.count))
+    case (.length, .table(let table)): .number(Double(state.heap[table].list.count))
     case (.minus, _): .number(-(try operand(value, line)))
     default: throw Self.runtimeError("attempt to get length of a \(value.typeName) value", line)
     }

@@ -34,9 +34,15 @@ extension LuaInterpreter {
       throw Self.runtimeError("command exceeds \(RedisLimits.maxCommandBytes >> 20) MiB", line)
     }
     let reply: RedisReply
+    let savepoint = turn.transaction.savepoint
     do throws(CommandInterruption) {
       reply = try turn.run(command)
     } catch {
+      if error == .needsQuery, !turn.transaction.needsDeferredValue {
+        // The call is repeated from the start when the script resumes.
+        turn.transaction.rollBack(to: savepoint)
+        throw .interrupted(.suspended)
+      }
       guard case .failure(let failure) = error, !failure.abortsTransaction else {
         throw .interrupted(error)
       }
@@ -100,7 +106,7 @@ extension LuaInterpreter {
   mutating func makeTable(_ key: LuaTable.Key, _ text: [UInt8]) throws(ExecutionError) -> LuaValue {
     try charge(keys: 1)
     let table = try makeTable()
-    table[key] = .text(text)
+    state.heap.update(table) { $0[key] = .text(text) }
     return .table(table)
   }
 
@@ -116,8 +122,9 @@ extension LuaInterpreter {
     case .boolean(true): return .integer(1)
     case .number(let number): return .integer(Int64(exactly: number.rounded(.towardZero)) ?? .min)
     case .text(let text): return .bulk(text)
-    case .table(let table):
+    case .table(let id):
       try charge(keys: 1)
+      let table = state.heap[id]
       if let text = try string(table[.ok]) { return .status(try message(text)) }
       if let text = try string(table[.error]) { return .failure(RedisError(try message(text))) }
       var replies: [RedisReply] = []

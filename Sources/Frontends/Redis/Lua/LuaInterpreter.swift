@@ -1,81 +1,57 @@
-import RoostBase
-
-/// A tree-walking interpreter for one execution of a Lua script.
+/// Runs a script's instructions until the script ends or must be suspended.
 ///
 /// Like any other command, a script operates on its turn's transaction buffer, which makes it
-/// atomic. If it needs a key that hasn't been fetched, it aborts and later reruns from the start.
+/// atomic. It is suspended when it needs a key that hasn't been fetched, or when the turn's work is
+/// used up. Lua calls never recurse in Swift, so the ``LuaState`` is all that has to be kept.
 ///
-/// Each step takes constant time. Everything else, including every allocation, is charged to the
-/// turn's meter, which therefore limits both the script's time and its memory.
+/// A *step* is one instruction or call. It can't yield, so it has its own work limit.
 struct LuaInterpreter {
-  /// An error that ends a script early.
+  /// An error that ends or suspends a script.
   enum ExecutionError: Error {
     case raised(text: [UInt8], line: Int)
     case interrupted(CommandInterruption)
   }
 
-  /// The effect of a statement on control flow.
-  enum ControlFlow {
-    case next
-    case breakLoop
-    case returnValues([LuaValue])
-
-    /// The loop's result if this flow exits a loop, or `nil` to keep iterating.
-    var loopExit: ControlFlow? {
-      switch self {
-      case .next: nil
-      case .breakLoop: .next
-      case .returnValues: self
-      }
-    }
-  }
-
-  typealias Expression = Script.Expression
-  typealias Statement = Script.Statement
+  typealias TableID = LuaHeap.TableID
 
   /// The cost of copying, storing, and eventually releasing one value.
   private static let valueCost = 24
+  /// The number of values that a generic `for` keeps on the stack.
+  static let iteratorValueCount = 5
 
   var turn: RedisTurn
-  /// The generator for `math.random`, which is seeded on first use.
-  var generator: SplitMix64?
-  /// Every variable that the script has declared.
-  private var variables: [LuaValue] = []
-  /// The index in `variables` of each variable in scope.
-  private var slots: [Int] = []
-  /// The variadic arguments (`...`) of the running function.
-  private var varargs: [LuaValue] = []
-  /// Every table that the script has created.
-  ///
-  /// Tables can form reference cycles and long chains. Clearing each one when the script ends
-  /// breaks the cycles and avoids recursive deallocation, which could overflow the stack.
-  private var tables: [LuaTable] = []
-  private var depth = 0
-  private var stepCount = 0
+  var state: LuaState
 
-  init(_ turn: consuming RedisTurn) { self.turn = turn }
+  /// Runs the script and returns its reply.
+  mutating func run() -> Result<RedisReply, ExecutionError> {
+    do throws(ExecutionError) { return .success(try runSteps()) } catch { return .failure(error) }
+  }
 
-  mutating func run(
-    _ script: Script,
-    keys: ArraySlice<[UInt8]>,
-    arguments: ArraySlice<[UInt8]>
-  ) -> Result<RedisReply, ExecutionError> {
-    defer { for table in tables { table.clear() } }
-    do throws(ExecutionError) {
-      try charge(keys: 4)
-      for list in [keys, arguments] { declare(.table(try makeTable(list.map { .text($0) }))) }
-      guard case .returnValues(let values) = try run(script.body) else { return .success(.null) }
-      return .success(try reply(for: values.first ?? .nilValue))
-    } catch {
-      return .failure(error)
+  private mutating func runSteps() throws(ExecutionError) -> RedisReply {
+    while turn.meter.spent < turn.yieldCost {
+      turn.meter.beginStep()
+      do throws(ExecutionError) {
+        try charge(steps: 1)
+        if let call = state.pendingCall {
+          try perform(call)
+          continue
+        }
+        let instruction = state.script.code[state.address]
+        if case .returnValues = instruction, state.frames.isEmpty {
+          return try reply(for: try takeList().first ?? .nilValue)
+        }
+        state.address += 1
+        try execute(instruction)
+      } catch {
+        try unwind(after: error)
+      }
     }
+    throw .interrupted(.suspended)
   }
 
   static func runtimeError(_ message: String, _ line: Int) -> ExecutionError {
     .raised(text: Array("user_script:\(line): \(message)".utf8), line: line)
   }
-
-  // MARK: Limits
 
   mutating func charge(
     keys: Int = 0,
@@ -91,347 +67,261 @@ struct LuaInterpreter {
     }
   }
 
-  private mutating func countStep() throws(ExecutionError) {
-    stepCount += 1
-    guard stepCount < RedisLimits.maxScriptSteps else {
-      throw .interrupted(
-        .failure(
-          "ERR script exceeded the limit of \(RedisLimits.maxScriptSteps) steps and was rolled back"
-        )
-      )
-    }
-    try charge(steps: 1)
-  }
-
-  /// Increments the nesting depth, throwing at the limit to prevent a stack overflow.
-  private mutating func incrementDepth() throws(ExecutionError) {
-    depth += 1
-    guard depth <= 2 * RedisLimits.maxScriptDepth else {
-      throw .interrupted(.failure("ERR script calls are nested too deeply"))
-    }
-  }
-
-  mutating func makeTable(_ list: [LuaValue] = []) throws(ExecutionError) -> LuaTable {
+  mutating func makeTable(_ list: [LuaValue] = []) throws(ExecutionError) -> TableID {
     try charge(keys: 1, values: list.count)
-    let table = LuaTable(list)
-    tables.append(table)
+    return state.heap.add(LuaTable(list))
+  }
+
+  // MARK: Instructions
+
+  private mutating func execute(_ instruction: LuaInstruction) throws(ExecutionError) {
+    switch instruction {
+    case .constant(let value): state.push(value)
+    case .variable(let slot): state.push(state[slot: slot])
+    case .undefinedGlobal(let name):
+      throw Self.runtimeError("Script attempted to access nonexistent global variable '\(name)'", 1)
+    case .varargs(isExpanded: false): state.push(state.varargs.first ?? .nilValue)
+    case .varargs(isExpanded: true):
+      try charge(values: state.varargs.count)
+      state.stack += state.varargs
+    case .function(let prototype):
+      // The next change to the slots copies them.
+      try charge(steps: 2, bytes: MemoryLayout<Int>.stride * state.slots.count)
+      state.push(state.makeFunction(prototype))
+    case .index(let line):
+      let (field, receiver) = (state.pop(), state.pop())
+      state.push(try element(field, of: receiver, line))
+    case .unary(let symbol, let line): state.push(try evaluateUnary(symbol, state.pop(), line))
+    case .binary(let symbol, let line):
+      let (right, left) = (state.pop(), state.pop())
+      state.push(try evaluateBinary(symbol, left, right, line))
+    case .newTable: state.push(.table(try makeTable()))
+    case .appendElements:
+      let values = try takeList()
+      state.heap.update(tableUnderConstruction) { $0.insert(values, at: $0.list.count) }
+    case .setField:
+      let (value, field) = (state.pop(), state.pop())
+      try set(field, to: value, in: tableUnderConstruction, 1)
+    case .endTable: state.heap.update(tableUnderConstruction) { $0.removeTrailingNils() }
+    case .mark: state.mark()
+    case .adjust(let count): state.resizeStack(to: state.marks.removeLast() + count)
+    case .discard(let count): state.stack.removeLast(count)
+    case .declare(let count): try declare(count: count, from: state.marks.removeLast())
+    case .assign(let targets, let line): try assign(to: targets, line)
+    case .endScope(let count): state.endScope(keeping: count)
+    case .jump(let condition, let address): if try evaluate(condition) { state.address = address }
+    case .beginNumericFor(let line): try beginNumericFor(line)
+    case .callIterator(let line): try callIterator(line)
+    case .method(let name, let line):
+      let receiver = state.pop()
+      state.push(try element(.text(name), of: receiver, line))
+      state.mark()
+      state.push(receiver)
+    case .call(let isExpanded, let line):
+      let base = state.marks.removeLast() - 1
+      state.pendingCall = LuaState.Call(base: base, isExpanded: isExpanded, line: line)
+    case .returnValues: state.leave(returning: try takeList())
+    case .continueLibraryCall: try continueLibraryCall()
+    }
+  }
+
+  private var tableUnderConstruction: TableID {
+    guard case .table(let table)? = state.stack.last else { preconditionFailure("missing table") }
     return table
   }
 
-  // MARK: Statements
-
-  private mutating func declare(_ value: LuaValue) {
-    slots.append(variables.count)
-    variables.append(value)
-  }
-
-  /// Declares `count` variables, padding or truncating `values` to match.
-  private mutating func declare(_ values: [LuaValue], count: Int) throws(ExecutionError) {
-    try charge(values: count)
-    for index in 0..<count { declare(index < values.count ? values[index] : .nilValue) }
-  }
-
-  private mutating func endScope(keeping count: Int) {
-    if slots.count > count { slots.removeLast(slots.count - count) }
-  }
-
-  /// Runs a block whose first `count` variables are initialized from `values`.
-  private mutating func run(
-    _ body: [Statement],
-    declaring values: [LuaValue] = [],
-    count: Int = 0
-  ) throws(ExecutionError) -> ControlFlow {
-    let outerCount = slots.count
-    defer { endScope(keeping: outerCount) }
-    try declare(values, count: count)
-    return try runStatements(body)
-  }
-
-  private mutating func runStatements(_ body: [Statement]) throws(ExecutionError) -> ControlFlow {
-    defer { depth -= 1 }
-    try incrementDepth()
-    for statement in body {
-      try countStep()
-      let flow = try run(statement)
-      guard case .next = flow else { return flow }
-    }
-    return .next
-  }
-
-  private mutating func run(_ statement: Statement) throws(ExecutionError) -> ControlFlow {
-    switch statement {
-    case .local(let count, let expressions): try declare(try evaluate(expressions), count: count)
-    case .localFunction(let body):
-      declare(.nilValue)
-      let function = try makeFunction(body)
-      variables[variables.count - 1] = function
-    case .assign(let targets, let expressions, let line):
-      let values = try evaluate(expressions)
-      try charge(values: targets.count)
-      for (index, target) in targets.enumerated() {
-        try assign(index < values.count ? values[index] : .nilValue, to: target, line)
-      }
-    case .call(let call): _ = try evaluateAll(call)
-    case .ifElse(let branches, let elseBody):
-      for branch in branches where try evaluate(branch.condition).isTruthy {
-        return try run(branch.body)
-      }
-      return try run(elseBody)
-    case .block(let body): return try run(body)
-    case .returnStatement(let expressions): return .returnValues(try evaluate(expressions))
-    case .breakStatement: return .breakLoop
-    case .whileLoop(let condition, let body):
-      while try evaluate(condition).isTruthy {
-        try countStep()
-        if let result = try run(body).loopExit { return result }
-      }
-    case .repeatUntil(let body, let condition): return try runRepeat(body, until: condition)
-    case .numericFor(let first, let last, let increment, let body, let line):
-      return try runNumericFor([first, last, increment ?? .number(1)], body, line)
-    case .genericFor(let variableCount, let expressions, let body, let line):
-      return try runGenericFor(variableCount, expressions, body, line)
-    }
-    return .next
-  }
-
-  private mutating func assign(
-    _ value: LuaValue,
-    to target: Expression,
-    _ line: Int
-  ) throws(ExecutionError) {
-    switch target {
-    case .variable(let slot): variables[slots[slot]] = value
-    case .global(let name, _):
-      throw Self.runtimeError(
-        "Attempt to create global variable '\(name)': declare it 'local'",
-        line
-      )
-    case .index(let receiver, let field, let line):
-      guard case .table(let table) = try evaluate(receiver) else {
-        throw Self.runtimeError("attempt to index a non-table value", line)
-      }
-      try set(try evaluate(field), to: value, in: table, line)
-    default: throw Self.runtimeError("invalid assignment target", line)
-    }
-  }
-
-  // MARK: Loops
-
-  private mutating func runRepeat(
-    _ body: [Statement],
-    until condition: Expression
-  ) throws(ExecutionError) -> ControlFlow {
-    let outerCount = slots.count
-    while true {
-      defer { endScope(keeping: outerCount) }
-      try countStep()
-      if let result = try runStatements(body).loopExit { return result }
-      if try evaluate(condition).isTruthy { return .next }
-    }
-  }
-
-  private mutating func runNumericFor(
-    _ controlExpressions: [Expression],
-    _ body: [Statement],
-    _ line: Int
-  ) throws(ExecutionError) -> ControlFlow {
-    try charge(keys: 1)
-    var values: [Double] = []
-    for expression in controlExpressions {
-      guard let value = try number(try evaluate(expression)) else {
-        throw Self.runtimeError("'for' initial value, limit, and step must be numbers", line)
-      }
-      values.append(value)
-    }
-    guard values[2] != 0 else { throw Self.runtimeError("'for' step is zero", line) }
-    var counter = values[0]
-    while values[2] > 0 ? counter <= values[1] : counter >= values[1] {
-      try countStep()
-      let flow = try run(body, declaring: [.number(counter)], count: 1)
-      if let result = flow.loopExit { return result }
-      counter += values[2]
-    }
-    return .next
-  }
-
-  private mutating func runGenericFor(
-    _ variableCount: Int,
-    _ expressions: [Expression],
-    _ body: [Statement],
-    _ line: Int
-  ) throws(ExecutionError) -> ControlFlow {
-    let values = try evaluate(expressions) + [.nilValue, .nilValue, .nilValue]
-    if case .builtIn(let kind) = values[0], case .table(let table) = values[1],
-      kind == .ipairs || kind == .pairs
-    {
-      return try iterate(over: table, with: kind, variableCount, body)
-    }
-    var control = values[2]
-    while true {
-      try countStep()
-      let results = try call(values[0], [values[1], control], line)
-      control = results.first ?? .nilValue
-      if control.isNil { return .next }
-      if let result = try run(body, declaring: results, count: variableCount).loopExit {
-        return result
-      }
-    }
-  }
-
-  /// Runs a loop over `ipairs` or `pairs` without calling an iterator function.
-  private mutating func iterate(
-    over table: LuaTable,
-    with kind: LibraryFunction,
-    _ variableCount: Int,
-    _ body: [Statement]
-  ) throws(ExecutionError) -> ControlFlow {
-    var (listIndex, fieldIndex) = (0, 0)
-    while true {
-      let pair: [LuaValue]
-      if listIndex < table.list.count {
-        pair = [.number(Double(listIndex + 1)), table.list[listIndex]]
-        listIndex += 1
-      } else if kind == .pairs, fieldIndex < table.fields.count {
-        pair = [table.fields[fieldIndex].key.value, table.fields[fieldIndex].value]
-        fieldIndex += 1
-      } else {
-        return .next
-      }
-      try countStep()
-      guard !pair[1].isNil else {
-        if kind == .ipairs { return .next }
-        continue
-      }
-      if let result = try run(body, declaring: pair, count: variableCount).loopExit {
-        return result
-      }
-    }
-  }
-
-  // MARK: Expressions
-
-  /// Evaluates an expression list, in which only the last expression can yield multiple values.
-  private mutating func evaluate(_ expressions: [Expression]) throws(ExecutionError) -> [LuaValue] {
-    guard let last = expressions.last else { return [] }
-    try charge(steps: 1)
-    guard expressions.count > 1 else { return try evaluateAll(last) }
-    var values: [LuaValue] = []
-    values.reserveCapacity(expressions.count)
-    for expression in expressions.dropLast() { values.append(try evaluate(expression)) }
-    let lastValues = try evaluateAll(last)
-    try charge(values: lastValues.count)
-    values += lastValues
+  private mutating func takeList() throws(ExecutionError) -> [LuaValue] {
+    let values = state.takeValues(from: state.marks.removeLast())
+    try charge(values: values.count)
     return values
   }
 
-  /// Evaluates a call's arguments, counting `f(g(h()))` toward the depth limit.
-  private mutating func evaluate(arguments: [Expression]) throws(ExecutionError) -> [LuaValue] {
-    defer { depth -= 1 }
-    try incrementDepth()
-    return try evaluate(arguments)
+  private mutating func declare(count: Int, from start: Int) throws(ExecutionError) {
+    try charge(values: count)
+    state.declare(count: count, from: start)
   }
 
-  private mutating func evaluateAll(_ expression: Expression) throws(ExecutionError) -> [LuaValue] {
-    switch expression {
-    case .call(let function, let arguments, let line):
-      let function = try evaluate(function)
-      return try call(function, try evaluate(arguments: arguments), line)
-    case .methodCall(let receiver, let name, let arguments, let line):
-      let receiver = try evaluate(receiver)
-      let function = try element(.text(name), of: receiver, line)
-      return try call(function, [receiver] + (try evaluate(arguments: arguments)), line)
-    case .varargs: return varargs
-    default: return [try evaluate(expression)]
-    }
-  }
-
-  private mutating func evaluate(_ expression: Expression) throws(ExecutionError) -> LuaValue {
-    try countStep()
-    defer { depth -= 1 }
-    try incrementDepth()
-    switch expression {
-    case .nilLiteral: return .nilValue
-    case .boolean(let flag): return .boolean(flag)
-    case .number(let number): return .number(number)
-    case .string(let text): return .text(text)
-    case .variable(let slot): return variables[slots[slot]]
-    case .global(let name, let member):
-      if let member { return member.value }
-      throw Self.runtimeError("Script attempted to access nonexistent global variable '\(name)'", 1)
-    case .index(let receiver, let field, let line):
-      let receiver = try evaluate(receiver)
-      return try element(try evaluate(field), of: receiver, line)
-    case .and(let left, let right):
-      let value = try evaluate(left)
-      return value.isTruthy ? try evaluate(right) : value
-    case .or(let left, let right):
-      let value = try evaluate(left)
-      return value.isTruthy ? value : try evaluate(right)
-    case .parenthesized(let inner): return try evaluate(inner)
-    case .unary(let symbol, let operand, let line):
-      return try evaluateUnary(symbol, try evaluate(operand), line)
-    case .binary(let symbol, let left, let right, let line):
-      let left = try evaluate(left)
-      return try evaluateBinary(symbol, left, try evaluate(right), line)
-    case .table(let fields): return try evaluateTable(fields)
-    case .function(let body): return try makeFunction(body)
-    case .call, .methodCall, .varargs: return try evaluateAll(expression).first ?? .nilValue
-    }
-  }
-
-  private mutating func evaluateTable(
-    _ fields: [(key: Expression?, value: Expression)]
-  ) throws(ExecutionError) -> LuaValue {
-    let table = try makeTable()
-    for (index, field) in fields.enumerated() {
-      if let expression = field.key {
-        let key = try evaluate(expression)
-        try set(key, to: try evaluate(field.value), in: table, 1)
-        continue
+  private mutating func assign(
+    to targets: [LuaInstruction.AssignmentTarget],
+    _ line: Int
+  ) throws(ExecutionError) {
+    try charge(values: targets.count)
+    let start = state.marks.removeLast()
+    state.resizeStack(to: start + targets.count)
+    var operandIndex = start
+    for target in targets.reversed() {
+      switch target {
+      case .variable(let slot): state[slot: slot] = state.pop()
+      case .global(let name):
+        throw Self.runtimeError(
+          "Attempt to create global variable '\(name)': declare it 'local'",
+          line
+        )
+      case .field(let line):
+        operandIndex -= 2
+        guard case .table(let table) = state.stack[operandIndex] else {
+          throw Self.runtimeError("attempt to index a non-table value", line)
+        }
+        try set(state.stack[operandIndex + 1], to: state.pop(), in: table, line)
       }
-      let isLast = index == fields.count - 1
-      let values = isLast ? try evaluateAll(field.value) : [try evaluate(field.value)]
-      try charge(values: values.count)
-      table.list += values
     }
-    while case .nilValue? = table.list.last { table.list.removeLast() }
-    return .table(table)
+    state.resizeStack(to: operandIndex)
+  }
+
+  // MARK: Branches and loops
+
+  /// Returns whether to jump.
+  private mutating func evaluate(
+    _ condition: LuaInstruction.JumpCondition
+  ) throws(ExecutionError) -> Bool {
+    switch condition {
+    case .always: return true
+    case .ifFalse: return !state.pop().isTruthy
+    case .shortCircuit(let truth):
+      if state.stack.last?.isTruthy == truth { return true }
+      state.stack.removeLast()
+    case .ifPastLimit:
+      let start = state.stack.count - 3
+      let (counter, limit, step) = (loopNumber(start), loopNumber(start + 1), loopNumber(start + 2))
+      guard step > 0 ? counter <= limit : counter >= limit else { return true }
+      state.stack[start] = .number(counter + step)
+      state.declare(.number(counter))
+    case .ifExhausted(let count):
+      let start = state.marks.removeLast()
+      guard start < state.stack.count, !state.stack[start].isNil else {
+        state.resizeStack(to: start)
+        return true
+      }
+      state.stack[start - Self.iteratorValueCount + 2] = state.stack[start]
+      try declare(count: count, from: start)
+    }
+    return false
+  }
+
+  /// Returns a number that a loop keeps on the stack.
+  private func loopNumber(_ index: Int) -> Double {
+    guard case .number(let number) = state.stack[index] else { preconditionFailure("not a number") }
+    return number
+  }
+
+  private mutating func beginNumericFor(_ line: Int) throws(ExecutionError) {
+    for index in state.stack.indices.suffix(3) {
+      guard let value = try number(state.stack[index]) else {
+        throw Self.runtimeError("'for' initial value, limit, and step must be numbers", line)
+      }
+      state.stack[index] = .number(value)
+    }
+    guard loopNumber(state.stack.count - 1) != 0 else {
+      throw Self.runtimeError("'for' step is zero", line)
+    }
+  }
+
+  private mutating func callIterator(_ line: Int) throws(ExecutionError) {
+    let start = state.stack.count - Self.iteratorValueCount
+    state.mark()
+    guard case .builtIn(let kind) = state.stack[start], kind == .ipairs || kind == .pairs,
+      case .table(let id) = state.stack[start + 1]
+    else {
+      let arguments = Array(state.stack[(start + 1)...(start + 2)])
+      return state.call(state.stack[start], with: arguments, isExpanded: true, line: line)
+    }
+    // `ipairs` and `pairs` need no call. The two positions are separate because the loop's body
+    // can change the length of the array part.
+    let table = state.heap[id]
+    while true {
+      let (listIndex, fieldIndex) = (Int(loopNumber(start + 3)), Int(loopNumber(start + 4)))
+      let isInList = listIndex < table.list.count
+      guard isInList || kind == .pairs,
+        let (key, value) = table.entry(at: isInList ? listIndex : table.list.count + fieldIndex)
+      else { return }
+      try charge(steps: 1)
+      state.stack[start + (isInList ? 3 : 4)] =
+        .number(Double((isInList ? listIndex : fieldIndex) + 1))
+      guard value.isNil else {
+        state.push(key)
+        return state.push(value)
+      }
+      if kind == .ipairs { return }
+    }
   }
 
   // MARK: Calls
 
-  private mutating func makeFunction(
-    _ body: Script.FunctionBody
-  ) throws(ExecutionError) -> LuaValue {
-    // The next change to the slots copies them.
-    try charge(steps: 2, bytes: MemoryLayout<Int>.stride * slots.count)
-    return .function(LuaFunction(body, slots: slots))
+  private mutating func perform(_ call: LuaState.Call) throws(ExecutionError) {
+    let start = call.base + 1
+    try charge(values: state.stack.count - start)
+    switch state.stack[call.base] {
+    case .builtIn(let function):
+      let arguments = Array(state.stack[start...])
+      let libraryCall = LibraryCall(function: function, arguments: arguments, line: call.line)
+      if let values = try callLibrary(libraryCall) { state.complete(call, returning: values) }
+    case .matchIterator(let iterator):
+      state.complete(call, returning: try advance(iterator, call.line))
+    case .function(let function):
+      let prototype = function.prototype
+      try charge(bytes: function.slots.count)
+      try enter(at: prototype.address)
+      state.slots = function.slots
+      let end = min(start + prototype.parameterCount, state.stack.count)
+      state.varargs = prototype.isVariadic ? state.takeValues(from: end) : []
+      try declare(count: prototype.parameterCount, from: start)
+      state.resizeStack(to: call.base)
+    case let value: throw Self.runtimeError("attempt to call a \(value.typeName) value", call.line)
+    }
   }
 
-  mutating func call(
-    _ function: LuaValue,
-    _ arguments: [LuaValue],
-    _ line: Int
-  ) throws(ExecutionError) -> [LuaValue] {
-    try charge(steps: 1, values: arguments.count)
-    switch function {
-    case .builtIn(let function):
-      // Count the call toward the depth limit here, because `pcall(pcall, pcall, ...)` recurses
-      // without evaluating an expression.
-      defer { depth -= 1 }
-      try incrementDepth()
-      return try callLibrary(LibraryCall(function: function, arguments: arguments, line: line))
-    case .matchIterator(let iterator): return try advance(iterator, line)
-    case .function(let function):
-      try charge(steps: 2, bytes: function.slots.count)
-      let (body, callerSlots, callerVarargs) = (function.body, slots, varargs)
-      defer { (slots, varargs) = (callerSlots, callerVarargs) }
-      slots = function.slots
-      varargs = body.isVariadic ? Array(arguments.dropFirst(body.parameterCount)) : []
-      try declare(arguments, count: body.parameterCount)
-      guard case .returnValues(let values) = try runStatements(body.body) else { return [] }
-      return values
-    default: throw Self.runtimeError("attempt to call a \(function.typeName) value", line)
+  /// Pushes a frame for the pending call.
+  private mutating func enter(at address: Int) throws(ExecutionError) {
+    guard let call = state.pendingCall else { preconditionFailure("no call is pending") }
+    guard state.frames.count < 2 * RedisLimits.maxScriptDepth else {
+      throw .interrupted(.failure("ERR script calls are nested too deeply"))
     }
+    try charge(steps: 2)
+    state.enter(call, at: address)
+  }
+
+  /// Pushes a frame for a library function that takes several steps, and lets `body` fill it in.
+  ///
+  /// At each of those steps, the stack ends with the results of the function's last callback.
+  mutating func enterLibrary(_ body: (inout LuaState.Frame) -> Void) throws(ExecutionError) {
+    try enter(at: LuaInstruction.libraryAddress)
+    let top = state.frames.count - 1
+    body(&state.frames[top])
+    state.resizeStack(to: state.frames[top].call.base)
+  }
+
+  private mutating func continueLibraryCall() throws(ExecutionError) {
+    state.address = LuaInstruction.libraryAddress
+    let top = state.frames.count - 1
+    let base = state.frames[top].call.base
+    if state.frames[top].isProtected {
+      try charge(values: state.stack.count - base)
+      return state.leave(returning: [.boolean(true)] + state.takeValues(from: base))
+    }
+    let result = state.stack.count > base ? state.pop() : nil
+    if var sort = state.frames[top].sort.take() {
+      guard let values = try advance(&sort, after: result) else {
+        return state.frames[top].sort = sort
+      }
+      state.leave(returning: values)
+    } else if var substitution = state.frames[top].substitution.take() {
+      guard let values = try advance(&substitution, after: result) else {
+        return state.frames[top].substitution = substitution
+      }
+      state.leave(returning: values)
+    } else {
+      preconditionFailure("the top frame isn't a library call")
+    }
+  }
+
+  /// Returns from the innermost `pcall` with the error, or rethrows an error that none can catch.
+  private mutating func unwind(after error: ExecutionError) throws(ExecutionError) {
+    guard case .raised(let text, _) = error,
+      let index = state.frames.lastIndex(where: \.isProtected)
+    else { throw error }
+    // Raising an error is charged here, because an uncaught error ends the script.
+    try charge(keys: 4, bytes: RedisTurn.messageByteCost * text.count)
+    state.frames.removeSubrange((index + 1)...)
+    state.leave(returning: [.boolean(false), .text(text)])
   }
 }

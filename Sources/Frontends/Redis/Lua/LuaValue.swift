@@ -1,10 +1,10 @@
 /// A Lua runtime value.
-enum LuaValue {
+enum LuaValue: Sendable {
   case nilValue
   case boolean(Bool)
   case number(Double)
   case text([UInt8])
-  case table(LuaTable)
+  case table(LuaHeap.TableID)
   case function(LuaFunction)
   case builtIn(LibraryFunction)
   case library(LibraryTable)
@@ -33,6 +33,16 @@ enum LuaValue {
     }
   }
 
+  /// The approximate memory that the value keeps allocated outside the heap, even if it is shared.
+  var payloadByteCount: Int {
+    switch self {
+    case .text(let text): 48 + text.count
+    case .function(let function): 96 + MemoryLayout<Int>.stride * function.slots.count
+    case .matchIterator(let iterator): 144 + iterator.subject.count + iterator.pattern.count
+    default: 0
+    }
+  }
+
   var isNil: Bool { if case .nilValue = self { true } else { false } }
 
   func equals(_ other: LuaValue) -> Bool {
@@ -41,7 +51,7 @@ enum LuaValue {
     case (.boolean(let left), .boolean(let right)): left == right
     case (.number(let left), .number(let right)): left == right
     case (.text(let left), .text(let right)): left == right
-    case (.table(let left), .table(let right)): left === right
+    case (.table(let left), .table(let right)): left == right
     case (.function(let left), .function(let right)): left === right
     case (.matchIterator(let left), .matchIterator(let right)): left === right
     case (.builtIn(let left), .builtIn(let right)): left == right
@@ -73,20 +83,27 @@ enum LuaValue {
   }
 }
 
+extension [LuaValue] {
+  /// The approximate memory footprint, including spare capacity.
+  var byteCount: Int { 2 * MemoryLayout<LuaValue>.stride * count + payloadByteCount }
+
+  fileprivate var payloadByteCount: Int { reduce(0) { $0 + $1.payloadByteCount } }
+}
+
 /// A closure defined by a script.
-final class LuaFunction {
-  let body: Script.FunctionBody
+final class LuaFunction: Sendable {
+  let prototype: LuaInstruction.FunctionPrototype
   /// The interpreter's slots at the function's definition.
   let slots: [Int]
 
-  init(_ body: Script.FunctionBody, slots: [Int]) {
-    self.body = body
+  init(_ prototype: LuaInstruction.FunctionPrototype, slots: [Int]) {
+    self.prototype = prototype
     self.slots = slots
   }
 }
 
 /// A Lua table, stored as an array part and an insertion-ordered hash part.
-final class LuaTable {
+struct LuaTable: Sendable {
   enum Key: Hashable {
     case number(Double)
     case text(HashedBytes)
@@ -104,16 +121,47 @@ final class LuaTable {
     }
   }
 
-  var list: [LuaValue]
+  private static let fieldByteCount = 160
+
+  private(set) var list: [LuaValue]
   /// The hash part, in which a removed field keeps its position and has a nil value.
   private(set) var fields: [(key: Key, value: LuaValue)] = []
   private var fieldIndices: [Key: Int] = [:]
+  /// The total payload of the keys and values.
+  private var payloadByteCount: Int
+  /// The longest that the list was before it shrank, which doesn't release its storage.
+  private var peakCount = 0
 
-  init(_ list: [LuaValue]) { self.list = list }
+  init(_ list: [LuaValue]) {
+    self.list = list
+    payloadByteCount = list.payloadByteCount
+  }
 
-  func clear() {
-    list = []
-    fields = []
+  /// The approximate memory footprint.
+  var byteCount: Int {
+    128 + 2 * MemoryLayout<LuaValue>.stride * max(list.count, peakCount) + Self.fieldByteCount
+      * fields.count
+      + payloadByteCount
+  }
+
+  mutating func insert(_ values: [LuaValue], at index: Int) {
+    list.insert(contentsOf: values, at: index)
+    payloadByteCount += values.payloadByteCount
+  }
+
+  mutating func remove(at index: Int) -> LuaValue {
+    payloadByteCount -= list[index].payloadByteCount
+    peakCount = max(peakCount, list.count)
+    return list.remove(at: index)
+  }
+
+  mutating func replaceList(with values: [LuaValue]) {
+    payloadByteCount += values.payloadByteCount - list.payloadByteCount
+    list = values
+  }
+
+  mutating func removeTrailingNils() {
+    while case .nilValue? = list.last { _ = remove(at: list.count - 1) }
   }
 
   /// Returns the key's index if it is in the array part or would extend it.
@@ -148,32 +196,36 @@ final class LuaTable {
     set {
       guard let index = listIndex(of: key) else { return setField(key, to: newValue) }
       guard index == list.count else {
+        payloadByteCount += newValue.payloadByteCount - list[index].payloadByteCount
         list[index] = newValue
-        while case .nilValue? = list.last { list.removeLast() }
-        return
+        return removeTrailingNils()
       }
       guard !newValue.isNil else { return setField(key, to: newValue) }
       _ = removeField(key)
       var next = newValue
       while !next.isNil {
         list.append(next)
+        payloadByteCount += next.payloadByteCount
         next = removeField(.number(Double(list.count + 1)))
       }
     }
   }
 
-  private func removeField(_ key: Key) -> LuaValue {
+  private mutating func removeField(_ key: Key) -> LuaValue {
     guard let index = fieldIndices.removeValue(forKey: key) else { return .nilValue }
+    payloadByteCount -= fields[index].value.payloadByteCount
     defer { fields[index].value = .nilValue }
     return fields[index].value
   }
 
-  private func setField(_ key: Key, to value: LuaValue) {
+  private mutating func setField(_ key: Key, to value: LuaValue) {
     if let index = fieldIndices[key] {
+      payloadByteCount += value.payloadByteCount - fields[index].value.payloadByteCount
       fields[index].value = value
     } else if !value.isNil {
       fieldIndices[key] = fields.count
       fields.append((key, value))
+      payloadByteCount += key.value.payloadByteCount + value.payloadByteCount
     }
   }
 }

@@ -1,5 +1,5 @@
 /// A call to a library function.
-struct LibraryCall {
+struct LibraryCall: Sendable {
   let function: LibraryFunction
   let arguments: [LuaValue]
   let line: Int
@@ -19,7 +19,7 @@ struct LibraryCall {
     badArgument(index, "\(expected) expected, got \(self[index].typeName)")
   }
 
-  func table(_ index: Int) throws(LuaInterpreter.ExecutionError) -> LuaTable {
+  func table(_ index: Int) throws(LuaInterpreter.ExecutionError) -> LuaHeap.TableID {
     guard case .table(let table) = self[index] else { throw wrongType(index, expected: "table") }
     return table
   }

@@ -40,7 +40,8 @@ extension LuaInterpreter {
       if let length = try arrayLength(keys: entries.map(\.key), call) {
         for index in 1...length {
           output.append(UInt8(ascii: index == 1 ? "[" : ","))
-          try encodeJSON(table[.number(Double(index))], to: &output, depth: depth + 1, call)
+          let element = state.heap[table][.number(Double(index))]
+          try encodeJSON(element, to: &output, depth: depth + 1, call)
         }
         return output.append(UInt8(ascii: "]"))
       }
@@ -118,7 +119,7 @@ extension LuaInterpreter {
     let terminator: Unicode.Scalar = isArray ? "]" : "}"
     if input.skip(terminator) { return .table(table) }
     repeat {
-      var key = LuaValue.number(Double(table.list.count + 1))
+      var key = LuaValue.number(Double(state.heap[table].list.count + 1))
       if !isArray {
         guard input.skip("\"") else { throw call.expected("object key string", at: input) }
         key = .text(try decodeJSONString(&input, call))

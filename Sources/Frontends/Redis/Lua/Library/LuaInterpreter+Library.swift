@@ -5,7 +5,8 @@ import RoostBase
 /// The caller has charged for passing the arguments. Each function charges for any other work
 /// before it does that work.
 extension LuaInterpreter {
-  mutating func callLibrary(_ call: LibraryCall) throws(ExecutionError) -> [LuaValue] {
+  /// Returns a function's results, or `nil` if it has pushed a frame and continues in later steps.
+  mutating func callLibrary(_ call: LibraryCall) throws(ExecutionError) -> [LuaValue]? {
     switch call.function {
     case .redisCall: return [try callRedis(call.arguments, isProtected: false, call.line)]
     case .redisProtectedCall: return [try callRedis(call.arguments, isProtected: true, call.line)]
@@ -29,11 +30,18 @@ extension LuaInterpreter {
     case .assert:
       if call[0].isTruthy { return call.arguments }
       throw try makeError(call[1].isNil ? .text("assertion failed!") : call[1], call.line)
-    case .pcall: return try callProtected(call[0], Array(call.arguments.dropFirst()), call.line)
+    case .pcall:
+      try enterLibrary { $0.isProtected = true }
+      state.call(
+        call[0],
+        with: Array(call.arguments.dropFirst()),
+        isExpanded: true,
+        line: call.line
+      )
     case .floor, .ceil, .min, .max, .abs, .sqrt, .fmod, .pow, .exp, .logarithm, .random:
       return [.number(try callMath(call))]
     case .randomSeed:
-      generator = SplitMix64(seed: try number(call, 0).bitPattern)
+      state.generator = SplitMix64(seed: try number(call, 0).bitPattern)
       return []
     case .toBit, .bitNot, .bitAnd, .bitOr, .bitXor, .leftShift, .rightShift, .arithmeticShift:
       return [.number(Double(try callBit(call)))]
@@ -41,8 +49,9 @@ extension LuaInterpreter {
     case .format: return [.text(try format(call))]
     case .find, .match: return try find(call)
     case .gmatch: return [try makeMatchIterator(call)]
-    case .gsub: return try substitute(call)
-    case .next, .unpack, .tableUnpack, .insert, .remove, .concat, .getn, .sort:
+    case .gsub: try beginSubstitution(call)
+    case .sort: try beginSort(call)
+    case .next, .unpack, .tableUnpack, .insert, .remove, .concat, .getn:
       return try callTable(call)
     case .encodeJSON: return [.text(try encodeJSON(call))]
     case .decodeJSON: return [try decodeJSON(call)]
@@ -51,6 +60,7 @@ extension LuaInterpreter {
     case .packStruct: return [.text(try packStruct(call))]
     case .unpackStruct: return try unpackStruct(call)
     }
+    return nil
   }
 
   private mutating func description(of value: LuaValue) throws(ExecutionError) -> [UInt8] {
@@ -82,24 +92,7 @@ extension LuaInterpreter {
     _ line: Int
   ) throws(ExecutionError) -> ExecutionError {
     var message = value
-    if case .table(let table) = value { message = table[.error] }
+    if case .table(let table) = value { message = state.heap[table][.error] }
     return .raised(text: try string(message) ?? Array("ERR unknown script error".utf8), line: line)
-  }
-
-  private mutating func callProtected(
-    _ function: LuaValue,
-    _ arguments: [LuaValue],
-    _ line: Int
-  ) throws(ExecutionError) -> [LuaValue] {
-    do throws(ExecutionError) {
-      let values = try call(function, arguments, line)
-      try charge(steps: 2, values: values.count)
-      return [.boolean(true)] + values
-    } catch {
-      guard case .raised(let text, _) = error else { throw error }
-      // Raising an error is charged here, because an uncaught error ends the script.
-      try charge(keys: 4, bytes: RedisTurn.messageByteCost * text.count)
-      return [.boolean(false), .text(text)]
-    }
   }
 }

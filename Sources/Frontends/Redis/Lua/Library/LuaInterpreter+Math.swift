@@ -41,7 +41,7 @@ extension LuaInterpreter {
   private mutating func random(_ call: LibraryCall) throws(ExecutionError) -> Double {
     var source: SplitMix64
     do throws(CommandInterruption) {
-      if let generator {
+      if let generator = state.generator {
         source = generator
       } else {
         source = SplitMix64(seed: try turn.nextRandomNumber())
@@ -49,7 +49,7 @@ extension LuaInterpreter {
     } catch {
       throw .interrupted(error)
     }
-    defer { generator = source }
+    defer { state.generator = source }
     if call.arguments.isEmpty { return Double(source.next() >> 11) * 0x1p-53 }
     guard call.arguments.count <= 2 else { throw call.error("wrong number of arguments") }
     let last = call.arguments.count - 1

@@ -1,13 +1,32 @@
 /// The state of the function that `string.gmatch` returns.
-final class MatchIterator {
+final class MatchIterator: Sendable {
   let subject: [UInt8]
   let pattern: [UInt8]
-  var position = 0
+  /// The index of the iterator's position in ``LuaHeap/matchPositions``.
+  let index: Int
 
-  init(subject: [UInt8], pattern: [UInt8]) {
+  init(subject: [UInt8], pattern: [UInt8], index: Int) {
     self.subject = subject
     self.pattern = pattern
+    self.index = index
   }
+}
+
+/// The state of `string.gsub`, which pauses at each match.
+struct Substitution: Sendable {
+  fileprivate let call: LibraryCall
+  fileprivate let subject: [UInt8]
+  fileprivate let pattern: [UInt8]
+  fileprivate let maxCount: Int
+  /// The size of the call's arguments.
+  fileprivate let argumentByteCount: Int
+  fileprivate var result: [UInt8] = []
+  fileprivate var count = 0
+  /// The length of the part of the subject that `result` stands for.
+  fileprivate var copiedCount = 0
+  fileprivate var lastMatch: Range<Int>?
+
+  var byteCount: Int { argumentByteCount + 2 * result.count }
 }
 
 /// The pattern matching functions of the `string` library.
@@ -35,57 +54,71 @@ extension LuaInterpreter {
     try charge(keys: 1, bytes: pattern.count)
     // A leading caret is an ordinary byte here, because an anchor would end the iteration.
     if pattern.first == UInt8(ascii: "^") { pattern.insert(UInt8(ascii: "%"), at: 0) }
-    return .matchIterator(MatchIterator(subject: try string(call, 0), pattern: pattern))
+    let (subject, index) = (try string(call, 0), state.heap.matchPositions.count)
+    state.heap.matchPositions.append(0)
+    return .matchIterator(MatchIterator(subject: subject, pattern: pattern, index: index))
   }
 
-  mutating func advance(_ state: MatchIterator, _ line: Int) throws(ExecutionError) -> [LuaValue] {
-    guard let match = try search(state.subject, for: state.pattern, from: state.position, line)
+  mutating func advance(
+    _ iterator: MatchIterator,
+    _ line: Int
+  ) throws(ExecutionError) -> [LuaValue] {
+    let position = state.heap.matchPositions[iterator.index]
+    guard let match = try search(iterator.subject, for: iterator.pattern, from: position, line)
     else { return [] }
-    state.position = match.range.upperBound + (match.range.isEmpty ? 1 : 0)
-    return try captures(of: match, in: state.subject, line)
+    state.heap.matchPositions[iterator.index] = match.range.nextSearchPosition
+    return try captures(of: match, in: iterator.subject, line)
   }
 
-  /// Implements `string.gsub`.
-  mutating func substitute(_ call: LibraryCall) throws(ExecutionError) -> [LuaValue] {
+  mutating func beginSubstitution(_ call: LibraryCall) throws(ExecutionError) {
     let (subject, pattern) = (try string(call, 0), try string(call, 1))
-    var maxCount = try integer(call, 3, default: .max)
-    if pattern.first == UInt8(ascii: "^") { maxCount = min(maxCount, 1) }
-    var result: [UInt8] = []
-    var (count, copiedCount, position) = (0, 0, 0)
-    while count < maxCount,
-      let match = try search(subject, for: pattern, from: position, call.line)
-    {
-      // If there is no replacement, the matched text is copied with the bytes that follow it.
-      if let text = try replacement(for: match, in: subject, call) {
-        try append(subject[copiedCount..<match.range.lowerBound], to: &result)
-        try append(text, to: &result)
-        copiedCount = match.range.upperBound
-      }
-      position = match.range.upperBound + (match.range.isEmpty ? 1 : 0)
-      count += 1
-    }
-    try append(subject[copiedCount...], to: &result)
-    return [.text(result), .number(Double(count))]
+    let maxCount = try integer(call, 3, default: .max)
+    let substitution = Substitution(
+      call: call,
+      subject: subject,
+      pattern: pattern,
+      maxCount: pattern.first == UInt8(ascii: "^") ? min(maxCount, 1) : maxCount,
+      argumentByteCount: call.arguments.byteCount
+    )
+    try enterLibrary { $0.substitution = substitution }
   }
 
-  private mutating func replacement(
-    for match: PatternMatcher.Match,
-    in subject: [UInt8],
-    _ call: LibraryCall
-  ) throws(ExecutionError) -> [UInt8]? {
+  /// Replaces the last match and finds the next, or returns the results of `string.gsub`.
+  mutating func advance(
+    _ gsub: inout Substitution,
+    after replacement: LuaValue?
+  ) throws(ExecutionError) -> [LuaValue]? {
+    let (call, subject) = (gsub.call, gsub.subject)
+    // If there is no replacement, the matched text is copied with the bytes that follow it.
+    if let replacement, replacement.isTruthy, let range = gsub.lastMatch {
+      guard let text = try string(replacement) else {
+        throw call.error("invalid replacement value (a \(replacement.typeName))")
+      }
+      try append(subject[gsub.copiedCount..<range.lowerBound], to: &gsub.result)
+      try append(text, to: &gsub.result)
+      gsub.copiedCount = range.upperBound
+    }
+    guard gsub.result.count + subject.count - gsub.copiedCount <= RedisLimits.maxCommandBytes else {
+      throw call.error("resulting string too large")
+    }
+    let position = gsub.lastMatch?.nextSearchPosition ?? 0
+    guard gsub.count < gsub.maxCount,
+      let match = try search(subject, for: gsub.pattern, from: position, call.line)
+    else {
+      try append(subject[gsub.copiedCount...], to: &gsub.result)
+      return [.text(gsub.result), .number(Double(gsub.count))]
+    }
+    gsub.lastMatch = match.range
+    gsub.count += 1
     let values = try captures(of: match, in: subject, call.line)
-    let value: LuaValue
     switch call[2] {
-    case .text, .number: return try expandTemplate(call, subject[match.range], captures: values)
-    case .table: value = try element(values[0], of: call[2], call.line)
-    case .function, .builtIn: value = try self.call(call[2], values, call.line).first ?? .nilValue
+    case .text, .number:
+      state.push(.text(try expandTemplate(call, subject[match.range], captures: values)))
+    case .table: state.push(try element(values[0], of: call[2], call.line))
+    case .function, .builtIn: state.call(call[2], with: values, line: call.line)
     default: throw call.wrongType(2, expected: "string, function, or table")
     }
-    guard value.isTruthy else { return nil }
-    guard let text = try string(value) else {
-      throw call.error("invalid replacement value (a \(value.typeName))")
-    }
-    return text
+    return nil
   }
 
   private mutating func expandTemplate(
@@ -150,4 +183,9 @@ extension LuaInterpreter {
     }
     return values
   }
+}
+
+extension Range<Int> {
+  /// The position at which to search for the match after this one.
+  fileprivate var nextSearchPosition: Int { upperBound + (isEmpty ? 1 : 0) }
 }

@@ -1,0 +1,77 @@
+import RoostBase
+
+/// One pass over a batch's commands, which can be suspended in the middle of a script.
+struct BatchAttempt: Sendable {
+  /// A client of a shared batch, with the index of its first command.
+  typealias Client = (start: Int, session: RedisSession)
+
+  /// The number of bytes that a batch of several commands may read, or return before it ends.
+  static let targetByteCount = 2 << 20
+  /// The cost after which an attempt leaves the remaining commands to the next batch.
+  private static let targetCost = WorkBudget.maxAtomicCost / 8
+
+  var turn: RedisTurn
+  /// Whether a script has waited for a read.
+  var hasWaited = false
+  /// The replies so far, each with the RESP version in effect for its command.
+  private(set) var replies: [(RedisReply, version: Int)] = []
+  /// Whether commands were left to a later batch because of a limit.
+  private(set) var wasCutShort = false
+  private var replyByteCount = 0
+
+  init(_ turn: RedisTurn) { self.turn = turn }
+
+  /// The size of the replies, queries, and writes.
+  var heldByteCount: Int { replyByteCount + turn.transaction.heldByteCount }
+
+  /// Runs as many of the remaining commands as can share one transaction, or until one suspends.
+  ///
+  /// `clients` is empty unless the batch is shared.
+  mutating func run(_ commands: [RedisCommand], of clients: [Client]) {
+    let targetCost = clients.isEmpty ? Self.targetCost : 2 * Self.targetCost
+    for command in commands.dropFirst(replies.count) {
+      let isFull =
+        replyByteCount >= Self.targetByteCount || turn.meter.spent >= targetCost
+        || turn.transaction.isFull
+      // After a failure, a command that was left to the next batch might take effect twice.
+      guard !isFull || turn.isSuspended || turn.transaction.failure != nil else {
+        return wasCutShort = true
+      }
+      if let session = sessionOfNextClient(in: clients) {
+        turn.earlierSessions.append(turn.session)
+        turn.session = session
+      }
+      let reply: RedisReply
+      do throws(CommandInterruption) {
+        reply = try turn.run(command)
+      } catch {
+        switch error {
+        case .failure(let failure): reply = .failure(failure)
+        // Run the remaining commands to collect their queries into the same round trip.
+        case .needsQuery: reply = .null
+        case .suspended: return
+        case .needsOwnBatch:
+          let index = turn.earlierSessions.count
+          if index > 0, clients[index].start == replies.count {
+            turn.session = turn.earlierSessions.removeLast()
+          }
+          guard replies.isEmpty else { return }
+          reply = .failure(TransactionCommands.notAllowedInTransaction(command))
+        }
+      }
+      replies.append((turn.session.filter(reply), turn.session.version))
+      replyByteCount += reply.byteCount
+      turn.commandCount += 1
+      // A client that blocks on its last command doesn't hold up the clients after it.
+      if sessionOfNextClient(in: clients) != nil { turn.isComplete = false }
+      if turn.isComplete || turn.session.hasQuit { return }
+    }
+  }
+
+  /// Returns the next client's session if the next command is its first.
+  private func sessionOfNextClient(in clients: [Client]) -> RedisSession? {
+    let index = turn.earlierSessions.count + 1
+    guard index < clients.count, clients[index].start == replies.count else { return nil }
+    return clients[index].session
+  }
+}

@@ -1,0 +1,204 @@
+import RoostBase
+@testable import RoostRedis
+import RoostStore
+import RoostWire
+import TestSupport
+import Testing
+
+/// Scripts wait for reads and yield without restarting, within limits on their time and memory.
+@Suite struct RedisSuspensionTests {
+  /// An endless loop that reaches the limit on work quickly, even in a debug build.
+  static let endlessLoop = "while true do ('x'):rep(7e4):rep(100) end"
+  /// A script that stores the sum of the keys `1` to `ARGV[1]`, none of which it declares.
+  private static let sum = """
+    local n = 0 for i = 1, ARGV[1] do n = n + (redis.call('get', i) or 0) end \
+    if ARGV[2] then redis.call('set', ARGV[2], n) end return n
+    """
+
+  private var client = RedisTestClient()
+  private var cluster = RedisTestCluster()
+  private let timeLimitError = "-" + RedisError.scriptTimedOut.message
+
+  private mutating func put(_ value: Int, at keys: some Sequence<Int>) {
+    for key in keys {
+      let put = Put(key: Array("redis/0/\(key)".utf8), value: Array("\(value)".utf8))
+      cluster.apply(.operation(.put(put)))
+    }
+  }
+
+  /// Starts ``sum`` over 20 ones on a follower, and returns its client while it is halfway.
+  private mutating func startSum(storingAt key: String = "") -> Int {
+    put(1, at: 1...20)
+    let client = cluster.connect(to: 1)
+    cluster.send("EVAL \"\(Self.sum)\" 0 20 \(key)", on: client)
+    for _ in 0..<40 { cluster.tick() }
+    #expect(cluster.isBusy(client))
+    return client
+  }
+
+  // MARK: Data that has grown
+
+  @Test mutating func limiterRecoversAfterBurst() {
+    for start in stride(from: 0, to: 12_000, by: 4000) {
+      let entries = (start..<(start + 4000)).flatMap { ["1", "\u{5}\(10_000 + $0)\u{1}\0\0\0"] }
+      _ = client.server.exchange(RedisTestClient.encode(["ZADD", "permits"] + entries))
+    }
+    let script = """
+      local freed = 0
+      for _, entry in ipairs(redis.call('zrangebyscore', KEYS[1], 0, 1)) do
+        local id, permits = struct.unpack('Bc0I', entry)
+        freed = freed + permits
+      end
+      redis.call('zremrangebyscore', KEYS[1], 0, 1)
+      return freed
+      """
+    #expect(client.call("EVAL", script, "1", "permits") == ":12000")
+    #expect(client.send("EXISTS permits") == ":0")
+  }
+
+  @Test mutating func dependentReadsRunOnceAndOnlyFirstNeedsQuorum() {
+    _ = client.server.exchange(
+      RedisTestClient.encode(["MSET"] + (1...2000).flatMap { ["\($0)", "1"] })
+    )
+    let start = client.server.readLevels.count
+    #expect(client.call("EVAL", Self.sum, "0", "2000", "total") == ":2000")
+    // The other two reads are for the user and for the first key.
+    let levels = client.server.readLevels[start...]
+    #expect(levels.count == 2001 && levels.count { $0 == .linearizable } == 2)
+    #expect(client.send("GET total") == "$4 2000")
+  }
+
+  @Test(arguments: [
+    ("return {pcall(function() return get('a') + get('b') end)}", "*2 :1 :3"),
+    ("return {pcall(pcall, redis.call, 'get', 'a')}", "*3 :1 :1 $1 1"),
+    ("return {pcall(function() error(get('a') .. get('b')) end)}", "*2 $-1 $2 12"),
+    ("return {('a b d'):gsub('%a', get)}", "*2 $5 1 2 d :3"),
+    (
+      "local t = {'c', 'a', 'b'} table.sort(t, function(x, y) return get(x) > get(y) end) return t",
+      "*3 $1 c $1 b $1 a"
+    ),
+    ("local s = '' for k in ('abc'):gmatch('.') do s = s .. get(k) end return s", "$3 123"),
+    ("for v in function() return get('c') end do return v end", "$1 3"),
+    ("return {get('a'), x = get('b'), get('c')}", "*2 $1 1 $1 3"),
+    ("get('a') redis.call('rename', 'a', 'b') return {get('a'), get('b')}", "*2 $-1 $1 1"),
+    ("local t = {} for i = 1, 3e3 do t[i] = -i end table.sort(t) return t[1] + #t", ":0"),
+  ])
+  mutating func scriptContinuesInsideCallsAndLoops(script: String, reply: String) {
+    client.expectTranscript("MSET a 1 b 2 c 3 -> +OK")
+    let prelude = "local function get(key) return redis.call('get', key) end "
+    #expect(client.call("EVAL", prelude + script, "0") == reply)
+  }
+
+  @Test mutating func transactionContinuesAfterSuspendedScripts() {
+    client.expectTranscript("MSET 1 1 2 2 3 3 -> +OK")
+    let commands = """
+      MULTI
+      INCR 1
+      EVAL "\(Self.sum)" 0 3 4
+      EVAL "redis.call('del', 2) redis.call('get', 'x') error('y')" 0
+      GET y
+      EVAL "\(Self.sum)" 0 5
+      EXEC
+      GET 1
+      """
+    let reply = client.send(commands)
+    #expect(reply.contains("*5 :2 :7 -ERR y") && reply.hasSuffix(" $-1 :14 $1 2"), "\(reply)")
+  }
+
+  // MARK: Isolation
+
+  @Test mutating func suspendedScriptReadsOneRevision() {
+    let client = startSum()
+    put(2, at: 1...20)
+    #expect(cluster.replies(of: [client]) == [":20"])
+  }
+
+  @Test(arguments: [1, 20])
+  mutating func suspendedScriptRunsAgainAfterConflict(changedKey: Int) {
+    let client = startSum(storingAt: "total")
+    put(2, at: [changedKey])
+    #expect(cluster.replies(of: [client]) == [":21"] && cluster.value(of: "redis/0/total") == "21")
+  }
+
+  @Test mutating func suspendedScriptRunsAgainAfterCompaction() {
+    let client = startSum()
+    put(2, at: 1...20)
+    cluster.apply(.compact(cluster.state.revision))
+    #expect(cluster.replies(of: [client]) == [":40"])
+  }
+
+  @Test mutating func disconnectDiscardsSuspendedScript() {
+    cluster.disconnect(startSum(storingAt: "total"))
+    for _ in 0..<200 { cluster.tick() }
+    #expect(cluster.commitCount == 0)
+  }
+
+  @Test mutating func suspendedScriptKeepsScriptsThatOthersCached() {
+    let (client, other) = (startSum(), cluster.connect(to: 1))
+    cluster.send("EVAL 'return 1' 0", on: other)
+    #expect(cluster.replies(of: [client, other]) == [":20", ":1"])
+    cluster.send("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0", on: other)
+    #expect(cluster.replies(of: [other]) == [":1"])
+  }
+
+  @Test mutating func slowScriptIsNotStarvedByWritersOfItsKey() {
+    put(1, at: 1...20)
+    let (slow, writers) = (cluster.connect(to: 2), [cluster.connect(), cluster.connect(to: 1)])
+    cluster.send("EVAL \"redis.call('incr', KEYS[1]) \(Self.sum)\" 1 lock 20", on: slow)
+    for _ in 0..<2000 where cluster.isBusy(slow) {
+      for writer in writers where !cluster.isBusy(writer) {
+        cluster.send("EVAL \"return redis.call('incr', KEYS[1])\" 1 lock", on: writer)
+      }
+      cluster.tick()
+    }
+    #expect(cluster.read(slow) == ":20")
+  }
+
+  // MARK: Limits
+
+  @Test mutating func endlessScriptYieldsUntilItsWorkLimit() {
+    #expect(client.call("EVAL", "pcall(function() while true do end end)", "0") == timeLimitError)
+    #expect(client.server.maxWorkPerCall < 2 * RedisCodecDriver.sliceCost)
+  }
+
+  @Test mutating func endlessReadsTimeOutWithoutDelayingOtherClients() {
+    let (endless, other) = (cluster.connect(to: 2), cluster.connect(to: 2))
+    cluster.send("EVAL \"redis.call('set', 'a', 1) \(Self.sum)\" 0 1e9\nGET a", on: endless)
+    cluster.send("INCR b", on: other)
+    #expect(cluster.replies(of: [other]) == [":1"] && cluster.isBusy(endless))
+    #expect(cluster.replies(of: [endless]) == [timeLimitError + " $-1"])
+  }
+
+  @Test(arguments: [
+    "local t = {} for i = 1, 1e9 do t[i] = s .. i end",
+    "local t = {} for i = 1, 1e9 do t[s .. i] = true end",
+    "for i = 1, 1e9 do local v = s .. i local function g() return v end end",
+    "local function f(v) local w = f(v:rep(1)) end f(s:rep(4))",
+    "for i = 1, 1e9 do redis.call('hset', 'h', 'f', s .. i) end",
+  ])
+  mutating func scriptFailsAtMemoryLimit(script: String) {
+    let reply = client.call("EVAL", "local s = ('x'):rep(1e5) " + script, "0")
+    #expect(reply == "-" + RedisError.scriptTooLarge.message)
+  }
+
+  @Test mutating func temporaryStringsAndVariablesDoNotCountTowardMemoryLimit() {
+    let script = "local s = ('x'):rep(1e5) for i = 1, 1000 do local t = s .. i end return 1"
+    #expect(client.call("EVAL", script, "0") == ":1")
+  }
+
+  @Test mutating func suspendedScriptIsChargedToConnection() {
+    let script = "local s = ('x'):rep(1e6) return redis.call('get', 'a')"
+    let connection = cluster.connect()
+    cluster.send("EVAL \"\(script)\" 0", on: connection)
+    var byteCounts: [Int] = []
+    while cluster.isBusy(connection) {
+      cluster.tick()
+      byteCounts.append(cluster.retainedByteCount(of: connection))
+    }
+    #expect(byteCounts.contains { $0 > 1_000_000 } && byteCounts.last ?? .max < 1000)
+    client.server.freeStateByteCount = 500_000
+    #expect(client.call("EVAL", script, "0").hasPrefix("-OOM"))
+    client.server.freeStateByteCount = 0
+    #expect(client.call("EVAL", "return redis.call('get', 'a')", "0") == "$-1")
+  }
+}
