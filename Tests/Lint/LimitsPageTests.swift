@@ -75,6 +75,7 @@ import Testing
       ("Claimed keys per prefix (jobs in progress)", formatCount(CommandLimits.maxKeysPerClaim)),
       ("Rules per user", formatCount(CommandLimits.maxRulesPerUser)),
       ("Tokens per user", formatCount(CommandLimits.maxTokensPerUser)),
+      ("Password", formatBytes(PasswordSalt.maxPasswordByteCount)),
       ("Rule prefix size", formatBytes(CommandLimits.ruleByteCount)),
       ("Write reply size, excluding deferred results", formatBytes(limits.replyBytes)),
       ("Range page size", "\(formatCount(limits.pageKeys)) keys, \(formatBytes(limits.pageBytes))"),

@@ -38,7 +38,7 @@ extension Server {
       checkDeadlines(of: id)
     }
     scheduler.removeNewcomers(missingFrom: connections)
-    passwords.removeConnections(missingFrom: connections)
+    passwords.prune(connections, now: now)
     closeStalledClients(among: ids)
   }
 

@@ -60,8 +60,9 @@ struct EtcdPermission: Hashable {
   /// The prefix that matches exactly the permission's keys and fits in a rule, if there is one.
   private var prefix: [UInt8]? {
     let start = range.start
-    return start.count <= CommandLimits.ruleByteCount && KeyRange(prefix: start) == range
-      ? start : nil
+    // etcd sorts an empty bound last, so a range that starts with one has no keys.
+    guard !key.isEmpty, start.count <= CommandLimits.ruleByteCount else { return nil }
+    return KeyRange(prefix: start) == range ? start : nil
   }
 
   /// Returns whether one prefix matches all of the keys, given the result of ``outermost(_:)``.

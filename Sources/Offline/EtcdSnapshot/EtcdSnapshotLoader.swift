@@ -228,15 +228,22 @@ private final class EtcdSnapshotLoader {
         roles[name, default: []].append(permission)
       }
     }
-    var (usedRoles, usersWithPasswords) = (Set<[UInt8]>(), [[UInt8]]())
+    var users: [(name: [UInt8], roles: [[UInt8]], hasPassword: Bool)] = []
     try reader.forEachEntry(in: buckets["authUsers"]) { (name, value) throws(EtcdSnapshotError) in
-      let roleNames = try readElements(ofField: 3, in: value)
-      usedRoles.formUnion(roleNames)
-      let isRoot = roleNames.contains(EtcdSnapshotFormat.rootRole)
-      let permissions = isRoot ? nil : roleNames.flatMap { roles[$0] ?? [] }
-      guard addUser(name, permissions), try !readRecord(value).ranges[2].isEmpty else { return }
-      usersWithPasswords.append(name)
+      let hasPassword = try !readRecord(value).ranges[2].isEmpty
+      users.append((name, try readElements(ofField: 3, in: value), hasPassword))
     }
+    var usersWithPasswords: [[UInt8]] = []
+    // Admins go first, in case the user table fills up.
+    for isAdmin in [true, false] {
+      for user in users where user.roles.contains(EtcdSnapshotFormat.rootRole) == isAdmin {
+        let permissions = isAdmin ? nil : user.roles.flatMap { roles[$0] ?? [] }
+        if addUser(user.name, permissions), user.hasPassword {
+          usersWithPasswords.append(user.name)
+        }
+      }
+    }
+    let usedRoles = Set(users.flatMap(\.roles))
     let unused = roles.keys.filter { !usedRoles.contains($0) }
     if !unused.isEmpty {
       warnings.append("not importing roles that no user has: \(Self.list(unused))")
@@ -265,7 +272,7 @@ private final class EtcdSnapshotLoader {
       return false
     }
     guard !omitted.isEmpty else { return true }
-    let list = Set(omitted.map { $0.description(quoting: Self.quoted) }).sorted()
+    let list = Set(omitted).map { $0.description(quoting: Self.quoted) }.sorted()
     warnings.append(
       """
       not importing these permissions of \(user), because rules allow reading, or reading and \
@@ -423,7 +430,7 @@ private final class EtcdSnapshotLoader {
 
   private static func quoted(_ name: ArraySlice<UInt8>) -> String {
     let maxByteCount = 80
-    return String(decoding: name.prefix(maxByteCount), as: UTF8.self).debugDescription
+    return "\"\(Escaping.field(Array(name.prefix(maxByteCount))))\""
       + (name.count > maxByteCount ? "..." : "")
   }
 }

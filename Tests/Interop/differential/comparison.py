@@ -184,12 +184,16 @@ class Comparison:
 
     def create_watch(self, request):
         """Compares the responses to a new watch, and returns it unless it was canceled."""
-        is_old_etcd = self.servers.etcd_version.startswith("3.4.")
-        if is_old_etcd and self.servers.options.auth and request.range_end == b"\0":
-            return differences.tolerate("permission-checks")
         node = self.choose_node(request)
         self.synchronize(node)
         readers = self.readers[node]
+        if self.servers.options.auth and request.range_end == b"\0":
+            # etcd may accept this watch beyond the user's prefix, so only Roost gets it.
+            readers[0].stream.send(pb.WatchRequest(create=request))
+            response = readers[0].next_notice()
+            if "permission denied" not in getattr(response, "cancel_reason", ""):
+                raise Mismatch(request, node, response, "permission denied")
+            return differences.tolerate("permission-checks")
         if self.uses_gateway(request):
             readers = tuple(WatchReader(GatewayClient(client)) for client in self.clients(node))
         response = self.exchange(request, node, readers, pb.WatchRequest(create=request))

@@ -100,16 +100,27 @@ import Testing
     )
   }
 
+  @Test func watchFromRestoredRevisionFailsIfItWouldMissDeletion() throws {
+    var database = EtcdDatabase()
+    database.put("a", at: 2)
+    database.delete("compacted", at: 7)
+    let state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
+    let request = WatchRequest(watch: 1, range: .all, start: state.revision)
+    #expect(try state.query(.changes(request, offset: 0)).errorCode == .compacted)
+  }
+
   @Test(arguments: [false, true])
   func importsUsersWithoutWideningPermissions(isAuthEnabled: Bool) throws {
     var database = EtcdDatabase()
     database.set("auth", Array("authEnabled".utf8), [isAuthEnabled ? 1 : 0])
     database.addRole("app", [(2, "a/", "a0"), (0, "a/b", ""), (0, "r/", "r0"), (1, "w/", "w0")])
     database.addRole("odd", [(2, "key", ""), (0, "m", "p"), (0, "x", "\0"), (1, "r/w/", "r/w0")])
+    database.addRole("none", [(2, "", "\0")])
     database.addRole("all", [(0, "\0", "\0")])
     database.addRole("many", (100..<170).map { (0, "\($0)/", "\($0)0") })
     for (name, roles) in [
-      "app": ["app", "odd"], "reader": ["all"], "boss": ["root"], "root": [], "wide": ["many"],
+      "app": ["app", "odd", "none"], "reader": ["all"], "boss": ["root"], "root": [],
+      "wide": ["many"],
     ] {
       database.addUser(name, roles: roles)
     }
@@ -127,7 +138,8 @@ import Testing
     let omitted = content.warnings.filter { $0.contains("these permissions") }
     #expect(
       omitted.map { $0.components(separatedBy: "prefixes: ").last } == [
-        #"read keys from "m" to "p", read keys from "x", readwrite key "key", write prefix "w/""#,
+        #"read keys from "m" to "p", read keys from "x", readwrite key "key", "#
+          + #"readwrite keys from "", write prefix "w/""#,
         (164..<170).map { #"read prefix "\#($0)/""# }.joined(separator: ", "),
       ]
     )

@@ -137,6 +137,24 @@ import Testing
     #expect(responses[0].contains("authentication failed") && Self.token(in: responses[1]) != nil)
   }
 
+  @Test mutating func delayedLoginOutlastsHandshakeTimeout() throws {
+    for _ in 0..<9 { _ = try beginLogin("app", "wrong") }
+    node.settle()
+    let id = try beginLogin("app", "secret")
+    node.wait(seconds: 12)
+    #expect(Self.token(in: node.takeText(on: id)) != nil)
+  }
+
+  @Test mutating func rememberedPasswordDoesNotWaitForOtherAddresses() throws {
+    try setPassword("secret", of: "other", iterations: 2000)
+    #expect(Self.token(in: try logIn("app", "secret")) != nil)
+    _ = try beginLogin("other", "wrong", from: "10.0.0.2")
+    node.driver.turn()
+    let id = try beginLogin("app", "secret")
+    for _ in 0..<5 { node.driver.turn() }
+    #expect(Self.token(in: node.takeText(on: id)) != nil)
+  }
+
   @Test mutating func guessCountsEvenIfClientLeavesBeforeAnswer() throws {
     try setPassword("secret", of: "app", iterations: 600)
     for _ in 0..<5 {

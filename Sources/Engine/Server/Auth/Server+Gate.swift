@@ -73,33 +73,29 @@ extension Server {
     let failure = ErrorCode(in: reply) == nil ? nil : try? Failure(decodingAll: reply)
     connections[id].gate.rejection = failure ?? Failure(.notAuthenticated)
     guard let login = connections[id].gate.uncheckedLogin,
-      replica.state.password(of: login.name) != nil
+      let (salt, credential) = replica.state.password(of: login.name)
     else { return endGateWait(on: id, passwordToken: nil) }
-    passwords.enqueue(id, from: connections[id].address, now: now)
+    let attempt = PasswordChecker.Attempt(
+      id: id,
+      address: connections[id].address,
+      login: login,
+      salt: salt,
+      credential: credential
+    )
+    if let token = passwords.submit(attempt, now: now) {
+      return endGateWait(on: id, passwordToken: token)
+    }
+    // The wait can exceed the handshake timeout.
+    didServePublicRequest(on: id)
   }
 
   /// Checks passwords for a fraction of the turn, and resumes the connections that have an answer.
   mutating func checkPasswords() {
     var budget = WorkBudget(limit: max(scheduler.heavyThreshold, scheduler.spent / 4))
-    while let (id, token) = nextPasswordAnswer(&budget) {
+    while let (id, token) = passwords.advance(now: now, &budget) {
       if hasConnection(id) { endGateWait(on: id, passwordToken: token) }
     }
     scheduler.charge(budget.spent)
-  }
-
-  private mutating func nextPasswordAnswer(
-    _ budget: inout WorkBudget
-  ) -> (id: ConnectionID, token: [UInt8]?)? {
-    // Move the checker out of `self`, which the closure reads.
-    var checker = PasswordChecker()
-    swap(&checker, &passwords)
-    defer { swap(&checker, &passwords) }
-    return checker.advance(now: now, &budget) { id in
-      guard hasConnection(id), let login = connections[id].gate.uncheckedLogin,
-        let (salt, credential) = replica.state.password(of: login.name)
-      else { return nil }
-      return PasswordChecker.Attempt(login: login, salt: salt, credential: credential)
-    }
   }
 
   private mutating func endGateWait(on id: ConnectionID, passwordToken: [UInt8]?) {

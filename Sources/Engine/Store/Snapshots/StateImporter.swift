@@ -27,6 +27,8 @@ package struct StateImporter {
   private var nextPosition: UInt64 = 0
   /// The store's current revision, once the changes before it have been added.
   private var lastRevision: UInt64?
+  /// Whether that revision deletes a key that was compacted away, which a watch couldn't report.
+  private var isLastRevisionIncomplete = false
 
   /// Creates an importer that adds to a state without keys.
   ///
@@ -100,7 +102,7 @@ package struct StateImporter {
 
   package mutating func remove(_ key: borrowing Span<UInt8>) {
     guard lastRevision == nil else {
-      state.keyspace.remove(key)
+      if state.keyspace.remove(key) == nil { isLastRevisionIncomplete = true }
       return
     }
     state.keyspace.tree.remove(key)
@@ -122,6 +124,7 @@ package struct StateImporter {
   package mutating func finish() -> ReplicatedState {
     guard let lastRevision else { preconditionFailure("the last revision has not begun") }
     if lastRevision > 0 { state.keyspace.commitAsOnlyRevision(lastRevision) }
+    if isLastRevisionIncomplete { state.keyspace.restartHistory(at: lastRevision) }
     state.rebuildQuotas()
     return state
   }

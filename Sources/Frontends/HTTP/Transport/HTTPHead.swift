@@ -42,7 +42,7 @@ struct HTTPHead: Equatable, Sendable {
   var fingerprint: UInt64 = 0
   var lastEventID: String?
   var userAgent: String?
-  /// The token from the `Authorization` header, or from the one that some etcd clients use instead.
+  /// The token from the `Authorization` header, or from those that some etcd clients use instead.
   ///
   /// The `Bearer` prefix is optional because etcd clients omit it.
   var token: String?
@@ -91,7 +91,8 @@ struct HTTPHead: Equatable, Sendable {
     idempotencyKey = headers["idempotency-key"]
     lastEventID = headers["last-event-id"]
     userAgent = headers["user-agent"]
-    token = try (headers["grpc-metadata-token"] ?? headers["authorization"]).map(Self.token)
+    let metadata = headers["grpc-metadata-token"] ?? headers["grpc-metadata-authorization"]
+    token = try (metadata ?? headers["authorization"]).map(Self.token)
     for option in headers.connectionOptions {
       if option == "close" { isPersistent = false }
       if option == "keep-alive", isHTTP10 { isPersistent = true }
@@ -166,7 +167,7 @@ private struct RequestHeaders {
   private static let recognizedNames: Set<String> = [
     "host", "origin", "content-length", "transfer-encoding", "expect", "if-match",
     "if-none-match", "idempotency-key", "last-event-id", "user-agent", "authorization",
-    "grpc-metadata-token",
+    "grpc-metadata-token", "grpc-metadata-authorization",
   ]
 
   private var values: [String: String] = [:]

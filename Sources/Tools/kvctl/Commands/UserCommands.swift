@@ -161,7 +161,7 @@ enum UserCommand {
       }
     } else {
       password = try InputValue.read(Array("-".utf8))
-      if password.last == UInt8(ascii: "\n") { password.removeLast() }
+      for byte in "\n\r".utf8 where password.last == byte { password.removeLast() }
     }
     guard (1...PasswordSalt.maxPasswordByteCount).contains(password.count) else {
       throw UsageError(
