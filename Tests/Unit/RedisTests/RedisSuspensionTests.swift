@@ -186,6 +186,35 @@ import Testing
     #expect(client.call("EVAL", script, "0") == ":1")
   }
 
+  @Test mutating func closuresKeepOnlyVariablesThatTheyUse() {
+    let script = """
+      local s = ('x'):rep(1e5) \
+      for i = 1, 500 do local t = s .. i pcall(function() return i end) end return 1
+      """
+    #expect(client.call("EVAL", script, "0") == ":1")
+  }
+
+  @Test mutating func closuresShareCapturedVariables() {
+    let script = """
+      local t, total = {}, 0
+      for i = 1, 3 do
+        local n = i
+        t[i] = function(step) return function() n = n + step total = total + n return n end end
+        n = 10 * n
+        if i == 2 then break end
+      end
+      local function f(n) if n == 0 then return total end return f(n - 1) end
+      return {t[1](1)(), t[1](2)(), t[2](1)(), f(3), total}
+      """
+    #expect(client.call("EVAL", script, "0") == "*5 :11 :13 :21 :45 :45")
+  }
+
+  @Test mutating func spareCapacityOfStackIsCharged() {
+    let script = "local function f(...) end f(('x'):rep(7e3):byte(1, -1)) redis.call('get', 'a')"
+    client.server.freeStateByteCount = 80_000
+    #expect(client.call("EVAL", script, "0").hasPrefix("-OOM"))
+  }
+
   @Test mutating func suspendedScriptIsChargedToConnection() {
     let script = "local s = ('x'):rep(1e6) return redis.call('get', 'a')"
     let connection = cluster.connect()

@@ -27,6 +27,8 @@ enum LuaInstruction: Sendable {
     let address: Int
     let parameterCount: Int
     let isVariadic: Bool
+    /// The slots, in the enclosing function, of the outer variables that the function uses.
+    let capturedSlots: [Int]
   }
 
   /// The address of ``continueLibraryCall`` in every script.
@@ -36,7 +38,7 @@ enum LuaInstruction: Sendable {
   case variable(slot: Int)
   case undefinedGlobal(String)
   case varargs(isExpanded: Bool)
-  case function(FunctionPrototype)
+  indirect case function(FunctionPrototype)
   case index(line: Int)
   case unary(LuaSymbol, line: Int)
   case binary(LuaSymbol, line: Int)

@@ -85,8 +85,7 @@ struct LuaInterpreter {
       try charge(values: state.varargs.count)
       state.stack += state.varargs
     case .function(let prototype):
-      // The next change to the slots copies them.
-      try charge(steps: 2, bytes: MemoryLayout<Int>.stride * state.slots.count)
+      try charge(steps: 2, values: prototype.capturedSlots.count)
       state.push(state.makeFunction(prototype))
     case .index(let line):
       let (field, receiver) = (state.pop(), state.pop())
@@ -259,9 +258,8 @@ struct LuaInterpreter {
       state.complete(call, returning: try advance(iterator, call.line))
     case .function(let function):
       let prototype = function.prototype
-      try charge(bytes: function.slots.count)
       try enter(at: prototype.address)
-      state.slots = function.slots
+      state.beginScope(of: function)
       let end = min(start + prototype.parameterCount, state.stack.count)
       state.varargs = prototype.isVariadic ? state.takeValues(from: end) : []
       try declare(count: prototype.parameterCount, from: start)

@@ -15,7 +15,8 @@ struct LuaState: Sendable {
     fileprivate let returnAddress: Int
     fileprivate let markCount: Int
     fileprivate let variableCount: Int
-    fileprivate let slots: [Int]
+    fileprivate let variableBase: Int
+    fileprivate let captures: [Int]
     fileprivate let varargs: [LuaValue]
     /// Whether the call is a `pcall`.
     var isProtected = false
@@ -23,9 +24,15 @@ struct LuaState: Sendable {
     var substitution: Substitution?
 
     fileprivate var byteCount: Int {
-      2 * MemoryLayout<Frame>.stride + MemoryLayout<Int>.stride * slots.count + varargs.byteCount
-        + (sort?.byteCount ?? 0) + (substitution?.byteCount ?? 0)
+      MemoryLayout<Int>.stride * captures.capacity + varargs.byteCount + (sort?.byteCount ?? 0)
+        + (substitution?.byteCount ?? 0)
     }
+  }
+
+  private enum Variable: Sendable {
+    case value(LuaValue)
+    /// A variable that a closure has captured, whose value is now in the heap.
+    case cell(Int)
   }
 
   let script: Script
@@ -40,13 +47,14 @@ struct LuaState: Sendable {
   var heap = LuaHeap()
   /// The variadic arguments (`...`) of the running function.
   var varargs: [LuaValue] = []
-  /// The index in `variables` of each variable in scope.
-  var slots: [Int] = []
   /// The generator for `math.random`, which is seeded on first use.
   var generator: SplitMix64?
-  private var variables: [LuaValue] = []
-  /// The number of variables that outlive their scopes, because a closure may refer to them.
-  private var capturedCount = 0
+  /// The local variables of all frames.
+  private var variables: [Variable] = []
+  /// The index in `variables` of the running function's first variable.
+  private var variableBase = 0
+  /// The cells that the running function has captured.
+  private var captures: [Int] = []
 
   init(_ script: Script) { self.script = script }
 
@@ -54,7 +62,6 @@ struct LuaState: Sendable {
   mutating func begin(keys: ArraySlice<[UInt8]>, arguments: ArraySlice<[UInt8]>) {
     stack.reserveCapacity(16)
     marks.reserveCapacity(8)
-    slots.reserveCapacity(8)
     variables.reserveCapacity(8)
     declare(.table(heap.add(LuaTable(keys.map { .text($0) }))))
     declare(.table(heap.add(LuaTable(arguments.map { .text($0) }))))
@@ -66,8 +73,12 @@ struct LuaState: Sendable {
       $0 + 1 + $1.varargs.count
     }
     budget.charge(bytes: 8 * count)
-    return script.byteCount + heap.byteCount + stack.byteCount + variables.byteCount
-      + varargs.byteCount + frames.reduce(0) { $0 + $1.byteCount }
+    var byteCount = script.byteCount + heap.byteCount + stack.byteCount + varargs.byteCount
+    byteCount += MemoryLayout<Int>.stride * (marks.capacity + captures.capacity)
+    byteCount += MemoryLayout<Variable>.stride * variables.capacity
+    byteCount += MemoryLayout<Frame>.stride * frames.capacity
+    for case .value(let value) in variables { byteCount += value.payloadByteCount }
+    return frames.reduce(byteCount) { $0 + $1.byteCount }
   }
 
   // MARK: The stack
@@ -91,14 +102,21 @@ struct LuaState: Sendable {
   // MARK: Variables
 
   subscript(slot slot: Int) -> LuaValue {
-    get { variables[slots[slot]] }
-    set { variables[slots[slot]] = newValue }
+    get {
+      switch variable(at: slot) {
+      case .value(let value): value
+      case .cell(let cell): heap[cell: cell]
+      }
+    }
+    set {
+      switch variable(at: slot) {
+      case .value: variables[variableBase + slot] = .value(newValue)
+      case .cell(let cell): heap[cell: cell] = newValue
+      }
+    }
   }
 
-  mutating func declare(_ value: LuaValue) {
-    slots.append(variables.count)
-    variables.append(value)
-  }
+  mutating func declare(_ value: LuaValue) { variables.append(.value(value)) }
 
   /// Moves the values from `start` on to `count` new variables, padding or truncating them.
   mutating func declare(count: Int, from start: Int) {
@@ -107,18 +125,31 @@ struct LuaState: Sendable {
   }
 
   mutating func endScope(keeping count: Int) {
-    guard slots.count > count else { return }
-    releaseVariables(from: slots[count])
-    slots.removeLast(slots.count - count)
+    variables.removeLast(variables.count - variableBase - count)
   }
 
   mutating func makeFunction(_ prototype: LuaInstruction.FunctionPrototype) -> LuaValue {
-    capturedCount = variables.count
-    return .function(LuaFunction(prototype, slots: slots))
+    .function(LuaFunction(prototype, captures: prototype.capturedSlots.map { capture($0) }))
   }
 
-  private mutating func releaseVariables(from index: Int) {
-    variables.removeLast(variables.count - max(index, capturedCount))
+  /// Switches to the variables of a function whose frame was just pushed.
+  mutating func beginScope(of function: LuaFunction) {
+    (variableBase, captures) = (variables.count, function.captures)
+  }
+
+  private func variable(at slot: Int) -> Variable {
+    slot < 0 ? .cell(captures[~slot]) : variables[variableBase + slot]
+  }
+
+  /// Returns a variable's cell, moving its value to the heap if necessary.
+  private mutating func capture(_ slot: Int) -> Int {
+    switch variable(at: slot) {
+    case .cell(let cell): return cell
+    case .value(let value):
+      let cell = heap.addCell(value)
+      variables[variableBase + slot] = .cell(cell)
+      return cell
+    }
   }
 
   // MARK: Calls
@@ -143,7 +174,8 @@ struct LuaState: Sendable {
         returnAddress: address,
         markCount: marks.count,
         variableCount: variables.count,
-        slots: slots,
+        variableBase: variableBase,
+        captures: captures,
         varargs: varargs
       )
     )
@@ -153,9 +185,10 @@ struct LuaState: Sendable {
   /// Pops the top frame and completes its call.
   mutating func leave(returning values: [LuaValue]) {
     let frame = frames.removeLast()
-    (address, slots, varargs) = (frame.returnAddress, frame.slots, frame.varargs)
+    (address, varargs) = (frame.returnAddress, frame.varargs)
+    (variableBase, captures) = (frame.variableBase, frame.captures)
     marks.removeLast(marks.count - frame.markCount)
-    releaseVariables(from: frame.variableCount)
+    variables.removeLast(variables.count - frame.variableCount)
     complete(frame.call, returning: values)
   }
 

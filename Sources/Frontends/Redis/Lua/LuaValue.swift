@@ -36,9 +36,10 @@ enum LuaValue: Sendable {
   /// The approximate memory that the value keeps allocated outside the heap, even if it is shared.
   var payloadByteCount: Int {
     switch self {
-    case .text(let text): 48 + text.count
-    case .function(let function): 96 + MemoryLayout<Int>.stride * function.slots.count
-    case .matchIterator(let iterator): 144 + iterator.subject.count + iterator.pattern.count
+    case .text(let text): 48 + text.capacity
+    case .function(let function): 128 + MemoryLayout<Int>.stride * function.captures.capacity
+    case .matchIterator(let iterator):
+      144 + iterator.subject.capacity + iterator.pattern.capacity
     default: 0
     }
   }
@@ -85,7 +86,7 @@ enum LuaValue: Sendable {
 
 extension [LuaValue] {
   /// The approximate memory footprint, including spare capacity.
-  var byteCount: Int { 2 * MemoryLayout<LuaValue>.stride * count + payloadByteCount }
+  var byteCount: Int { MemoryLayout<LuaValue>.stride * capacity + payloadByteCount }
 
   fileprivate var payloadByteCount: Int { reduce(0) { $0 + $1.payloadByteCount } }
 }
@@ -93,12 +94,12 @@ extension [LuaValue] {
 /// A closure defined by a script.
 final class LuaFunction: Sendable {
   let prototype: LuaInstruction.FunctionPrototype
-  /// The interpreter's slots at the function's definition.
-  let slots: [Int]
+  /// The heap cells of the outer variables that the function uses.
+  let captures: [Int]
 
-  init(_ prototype: LuaInstruction.FunctionPrototype, slots: [Int]) {
+  init(_ prototype: LuaInstruction.FunctionPrototype, captures: [Int]) {
     self.prototype = prototype
-    self.slots = slots
+    self.captures = captures
   }
 }
 
@@ -129,8 +130,6 @@ struct LuaTable: Sendable {
   private var fieldIndices: [Key: Int] = [:]
   /// The total payload of the keys and values.
   private var payloadByteCount: Int
-  /// The longest that the list was before it shrank, which doesn't release its storage.
-  private var peakCount = 0
 
   init(_ list: [LuaValue]) {
     self.list = list
@@ -139,8 +138,7 @@ struct LuaTable: Sendable {
 
   /// The approximate memory footprint.
   var byteCount: Int {
-    128 + 2 * MemoryLayout<LuaValue>.stride * max(list.count, peakCount) + Self.fieldByteCount
-      * fields.count
+    128 + MemoryLayout<LuaValue>.stride * list.capacity + Self.fieldByteCount * fields.count
       + payloadByteCount
   }
 
@@ -151,7 +149,6 @@ struct LuaTable: Sendable {
 
   mutating func remove(at index: Int) -> LuaValue {
     payloadByteCount -= list[index].payloadByteCount
-    peakCount = max(peakCount, list.count)
     return list.remove(at: index)
   }
 

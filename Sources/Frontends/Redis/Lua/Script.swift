@@ -3,8 +3,9 @@ import RoostBase
 /// A compiled script in the supported subset of Lua 5.1.
 ///
 /// Local variables are resolved to slots, so that accessing one takes constant time. A variable's
-/// slot is the number of variables in scope at its declaration, counting those of enclosing
-/// functions. `KEYS` and `ARGV` occupy the first two slots.
+/// slot is the number of its function's variables in scope at its declaration. `KEYS` and `ARGV`
+/// occupy the script's first two slots. A negative slot, `~index`, refers to a variable that the
+/// function has captured from an enclosing one.
 struct Script: Sendable {
   /// The cost of scanning one byte of source code.
   private static let sourceByteCost = 8

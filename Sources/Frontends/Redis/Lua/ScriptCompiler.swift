@@ -15,6 +15,26 @@ struct ScriptCompiler {
     var exits: [Int] = []
   }
 
+  private struct Function {
+    /// The number of variables in scope outside the function.
+    let base: Int
+    /// The positions of the outer variables that the function uses.
+    var captures: [Int] = []
+    private var captureIndices: [Int: Int] = [:]
+
+    init(base: Int) { self.base = base }
+
+    /// Returns the slot of the variable at `position`, capturing it if it is an outer one.
+    mutating func slot(at position: Int) -> Int {
+      guard position < base else { return position - base }
+      if let index = captureIndices[position] { return ~index }
+      captureIndices[position] = captures.count
+      captures.append(position)
+      return ~(captures.count - 1)
+    }
+  }
+
+  private var function = Function(base: 0)
   private var code: [LuaInstruction] = [.continueLibraryCall]
   /// The innermost loop of the current function.
   private var loop: Loop?
@@ -24,10 +44,11 @@ struct ScriptCompiler {
   /// The line number of the current token.
   private var line = 1
   private var depth = 0
-  /// The variables in scope, indexed by slot, each with the slot of the variable that it shadows.
-  private var variables: [(name: String, shadowedSlot: Int?)] = []
-  private var slots: [String: Int] = [:]
+  /// The variables in scope, each with the position of the variable that it shadows.
+  private var variables: [(name: String, shadowed: Int?)] = []
+  private var positions: [String: Int] = [:]
   private let maxTokenCount: Int
+  /// The number of tokens, plus one for each variable that each function captures.
   private(set) var tokenCount = 0
 
   init(_ source: [UInt8], maxTokenCount: Int) {
@@ -74,20 +95,23 @@ struct ScriptCompiler {
   // MARK: Variables
 
   private mutating func declare(_ names: [String]) {
-    for name in names { variables.append((name, slots.updateValue(variables.count, forKey: name))) }
+    for name in names {
+      variables.append((name, positions.updateValue(variables.count, forKey: name)))
+    }
   }
 
   /// Ends the scope of all but the first `count` variables.
   private mutating func endScope(keeping count: Int) {
-    if variables.count > count { emit(.endScope(keeping: count)) }
-    while variables.count > count, let (name, shadowedSlot) = variables.popLast() {
-      slots[name] = shadowedSlot
+    if variables.count > count { emit(.endScope(keeping: count - function.base)) }
+    while variables.count > count, let (name, shadowed) = variables.popLast() {
+      positions[name] = shadowed
     }
   }
 
   private mutating func parseVariable() throws(ScriptError) -> ExpressionKind {
     let name = try parseName()
-    if let slot = slots[name] {
+    if let position = positions[name] {
+      let slot = function.slot(at: position)
       emit(.variable(slot: slot))
       return .assignable(.variable(slot: slot))
     }
@@ -216,7 +240,7 @@ struct ScriptCompiler {
       emit(.returnValues)
     case .break:
       guard let count = loop?.variableCount else { throw syntaxError("no loop to break") }
-      emit(.endScope(keeping: count))
+      emit(.endScope(keeping: count - function.base))
       let exit = emitJump(.always)
       loop?.exits.append(exit)
     default: throw syntaxError("unexpected symbol near '\(symbol.rawValue)'")
@@ -229,7 +253,7 @@ struct ScriptCompiler {
       declare([try parseName()])
       code += [.declare(count: 1), .mark]
       try parseFunctionBody()
-      return emit(.assign([.variable(slot: variables.count - 1)], line: line))
+      return emit(.assign([.variable(slot: variables.count - 1 - function.base)], line: line))
     }
     var names = [try parseName()]
     while try consumeIfPresent(.comma) { names.append(try parseName()) }
@@ -523,13 +547,21 @@ struct ScriptCompiler {
     }
     try expect(.closeParen)
     let (skip, outerLoop) = (emitJump(.always), loop.take())
+    var other = Function(base: variables.count)
+    swap(&function, &other)
     try parseBlock(declaring: parameters)
+    swap(&function, &other)
+    tokenCount += other.captures.count
     try expect(.end)
     code += [.mark, .returnValues]
     loop = outerLoop
     land(skip)
-    emit(
-      .function(.init(address: skip + 1, parameterCount: parameters.count, isVariadic: isVariadic))
+    let prototype = LuaInstruction.FunctionPrototype(
+      address: skip + 1,
+      parameterCount: parameters.count,
+      isVariadic: isVariadic,
+      capturedSlots: other.captures.map { function.slot(at: $0) }
     )
+    emit(.function(prototype))
   }
 }
