@@ -73,7 +73,7 @@ struct TransactionBuffer: Sendable {
   private var bufferedWrites: [RedisKey: BufferedWrite] = [:]
   /// The previous `bufferedWrites` entry for each write, used to roll back to a savepoint.
   private var undoLog: [(key: RedisKey, previous: BufferedWrite?)] = []
-  /// The total size of the values that were ever added to `undoLog`.
+  /// The total size of the values in `undoLog`.
   private var undoByteCount = 0
   /// Whether the buffer holds a range deletion, which can't be combined with other operations.
   private var isSealed = false
@@ -118,11 +118,30 @@ struct TransactionBuffer: Sendable {
     if !isSealed { flushedUser = nil }
     while undoLog.count > savepoint.undoLogCount, let (key, previous) = undoLog.popLast() {
       bufferedWrites[key] = previous
+      if case .present(let entry)? = previous { undoByteCount -= entry.value.count }
       if case .present(let entry)? = previous, let index = entry.putIndex, index < operations.count
       {
         replaceValue(ofPutAt: index, with: entry.value)
       }
     }
+  }
+
+  /// Gives up `savepoint`, and drops the versions that only a rollback to it would need.
+  ///
+  /// `loggedKeys` are keys that are known to have a version in the log since the enclosing
+  /// savepoint. A rollback to that savepoint ends with the earliest version of each.
+  mutating func release(_ savepoint: Savepoint, loggedKeys: inout Set<RedisKey>) {
+    var count = savepoint.undoLogCount
+    for index in count..<undoLog.count {
+      let (key, previous) = undoLog[index]
+      if case .present(let entry)? = previous, !loggedKeys.insert(key).inserted {
+        undoByteCount -= entry.value.count
+      } else {
+        undoLog.swapAt(count, index)
+        count += 1
+      }
+    }
+    undoLog.removeLast(undoLog.count - count)
   }
 
   private mutating func bufferWrite(_ key: RedisKey, as write: BufferedWrite) {

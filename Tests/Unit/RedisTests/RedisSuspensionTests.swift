@@ -174,7 +174,6 @@ import Testing
     "local t = {} for i = 1, 1e9 do t[s .. i] = true end",
     "for i = 1, 1e9 do local v = s .. i local function g() return v end end",
     "local function f(v) local w = f(v:rep(1)) end f(s:rep(4))",
-    "for i = 1, 1e9 do redis.call('hset', 'h', 'f', s .. i) end",
   ])
   mutating func scriptFailsAtMemoryLimit(script: String) {
     let reply = client.call("EVAL", "local s = ('x'):rep(1e5) " + script, "0")
@@ -213,6 +212,27 @@ import Testing
     let script = "local function f(...) end f(('x'):rep(7e3):byte(1, -1)) redis.call('get', 'a')"
     client.server.freeStateByteCount = 80_000
     #expect(client.call("EVAL", script, "0").hasPrefix("-OOM"))
+  }
+
+  @Test mutating func replacedVersionsDoNotCountTowardMemoryLimit() {
+    let script = """
+      local s = ('x'):rep(1e5) for i = 1, 400 do redis.call('hset', 'h', 'f', s .. i) end \
+      return redis.call('hstrlen', 'h', 'f')
+      """
+    #expect(client.call("EVAL", script, "0") == ":100003")
+  }
+
+  @Test mutating func failedScriptRestoresValueThatItReplacedRepeatedly() {
+    let script = "for i = 1, 5 do redis.call('rpush', KEYS[1], i) end"
+    let commands = """
+      MULTI
+      RPUSH l a
+      EVAL "\(script)" 1 l
+      EVAL "\(script) redis.call('del', 'l') \(script) error('x')" 1 l
+      EXEC
+      """
+    _ = client.send(commands)
+    #expect(client.send("LRANGE l 0 -1") == "*6 $1 a $1 1 $1 2 $1 3 $1 4 $1 5")
   }
 
   @Test mutating func suspendedScriptIsChargedToConnection() {

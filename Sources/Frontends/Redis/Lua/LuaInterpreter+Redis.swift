@@ -48,6 +48,7 @@ extension LuaInterpreter {
       }
       return try failCall(failure, isProtected: isProtected, line)
     }
+    turn.transaction.release(savepoint, loggedKeys: &state.loggedKeys)
     try charge(bytes: reply.byteCount)
     return try value(for: reply)
   }

@@ -47,6 +47,8 @@ struct LuaState: Sendable {
   var heap = LuaHeap()
   /// The variadic arguments (`...`) of the running function.
   var varargs: [LuaValue] = []
+  /// The keys for which the undo log has a value that this script replaced.
+  var loggedKeys: Set<RedisKey> = []
   /// The generator for `math.random`, which is seeded on first use.
   var generator: SplitMix64?
   /// The local variables of all frames.
