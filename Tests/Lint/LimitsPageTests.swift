@@ -151,7 +151,6 @@ import Testing
       ("Stored scripts per user", formatCount(RedisLimits.maxStoredScriptsPerUser)),
       ("Script size", formatBytes(RedisLimits.maxScriptBytes)),
       ("Work per script, at about 1 ns per unit", formatCount(RedisLimits.maxScriptWork)),
-      ("Time per script, including waits", formatDuration(RedisLimits.scriptTimeout)),
       ("Memory per script", formatBytes(RedisLimits.maxScriptMemoryBytes)),
       ("Status or error message from a script", formatBytes(RedisLimits.maxScriptMessageBytes)),
     ]

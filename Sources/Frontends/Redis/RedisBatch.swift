@@ -32,11 +32,21 @@ struct RedisBatch: Sendable {
     let outcome: Outcome
   }
 
+  private struct Suspension: Sendable {
+    let start: Instant
+    /// The size of everything that the batch held when it was suspended.
+    let byteCount: Int
+    /// The part of `byteCount` that otherwise counts as buffers.
+    ///
+    /// Other clients wait for buffers, so a script must not occupy them for as long as it runs.
+    let bufferByteCount: Int
+  }
+
   private enum Phase: Sendable {
     case ready
     case reading
     /// A script has yielded or is waiting for a read.
-    indirect case suspended(BatchAttempt, byteCount: Int)
+    indirect case suspended(BatchAttempt, Suspension)
     case backingOff(until: Instant)
     /// A worker is running this client's commands.
     case delegated(worker: UInt64)
@@ -66,7 +76,10 @@ struct RedisBatch: Sendable {
   private var sharedKeys: [RedisKey] = []
   private var hasWaitedForTurn = false
   /// The time after which the commands fail instead of being retried.
-  private let deadline: Instant
+  ///
+  /// The time for which the first run is suspended doesn't count, because it depends on the load.
+  private var deadline: Instant
+  private var isFirstRun = true
   private var phase = Phase.ready
   private var queries: QueryScheduler
   private var canDefer = true
@@ -76,8 +89,6 @@ struct RedisBatch: Sendable {
   private var failure: RedisError?
   /// The number of commands that the last attempt ran.
   private var commandCount = 0
-  /// The time at which a suspended script fails, or `nil` if none was suspended since a restart.
-  private var scriptDeadline: Instant?
   /// The size of the last attempt's replies, queries, and writes.
   private var attemptByteCount = 0
   /// Whether commands were left to a later batch because of a limit or a failure.
@@ -97,11 +108,17 @@ struct RedisBatch: Sendable {
   }
 
   private var isShared: Bool { !clients.isEmpty }
-  private var isSuspended: Bool { if case .suspended = phase { true } else { false } }
+  private var isSuspended: Bool { suspension != nil }
+  private var suspension: Suspension? {
+    if case .suspended(_, let suspension) = phase { suspension } else { nil }
+  }
   var hasFailed: Bool { failure != nil }
-  var heldByteCount: Int { queries.heldByteCount + attemptByteCount }
-  var retainedByteCount: Int { if case .suspended(_, let count) = phase { count } else { 0 } }
+  var retainedByteCount: Int { suspension?.byteCount ?? 0 }
   var nextCorrelationID: UInt64 { queries.nextCorrelationID }
+
+  var heldByteCount: Int {
+    max(queries.heldByteCount + attemptByteCount - (suspension?.bufferByteCount ?? 0), 0)
+  }
 
   var nextDeadline: Instant {
     if case .backingOff(let deadline) = phase { deadline } else { .distantFuture }
@@ -146,7 +163,11 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext
   ) -> BatchAttempt {
     defer { phase = .ready }
-    if case .suspended(let attempt, _) = phase { return attempt }
+    if case .suspended(let attempt, let suspension) = phase {
+      let wait = Duration.nanoseconds(context.now.nanoseconds(since: suspension.start))
+      if isFirstRun { deadline = deadline.advanced(by: wait) }
+      return attempt
+    }
     attemptCount += 1
     let random = self.random ?? OpaqueRandom(&context.random)
     self.random = random
@@ -189,7 +210,8 @@ struct RedisBatch: Sendable {
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    let byteCount = attempt.turn.detach(&context.budget)
+    let bufferByteCount = heldByteCount
+    let byteCount = attempt.turn.detach(&context.budget) + bufferByteCount
     if let error = limitError(cost: attempt.turn.meter.spent, byteCount: byteCount, context) {
       // Only a command that has the limits to itself fails. The ones before it go first.
       context.budget.charge(bytes: byteCount / 8)
@@ -211,17 +233,14 @@ struct RedisBatch: Sendable {
       &context,
       &output
     )
-    phase = .suspended(attempt, byteCount: byteCount)
+    phase = .suspended(
+      attempt,
+      Suspension(start: context.now, byteCount: byteCount, bufferByteCount: bufferByteCount)
+    )
   }
 
-  private mutating func limitError(
-    cost: Int,
-    byteCount: Int,
-    _ context: CodecContext
-  ) -> RedisError? {
-    let deadline = scriptDeadline ?? context.now.advanced(by: RedisLimits.scriptTimeout)
-    scriptDeadline = deadline
-    guard cost <= RedisLimits.maxScriptWork, context.now < deadline else { return .scriptTimedOut }
+  private func limitError(cost: Int, byteCount: Int, _ context: CodecContext) -> RedisError? {
+    guard cost <= RedisLimits.maxScriptWork else { return .scriptTimedOut }
     guard byteCount <= RedisLimits.maxScriptMemoryBytes else { return .scriptTooLarge }
     // Comparing the whole size, not just the growth, leaves as much again for other connections.
     let freeByteCount = max(context.freeStateByteCount, Self.scriptAllowance)
@@ -299,7 +318,7 @@ struct RedisBatch: Sendable {
     queries.discardReads()
     self.failure = failure
     earlyCommandCount = nil
-    scriptDeadline = nil
+    isFirstRun = false
     phase = .ready
   }
 

@@ -30,8 +30,6 @@ package enum RedisLimits {
   package static let maxStoredScriptsPerUser = 1024
   /// The maximum work of one run of a script, in the units of `WorkBudget`.
   package static let maxScriptWork = 256 << 20
-  /// The maximum time for which a script stays suspended, including its waits for reads.
-  package static let scriptTimeout = Duration.seconds(5)
   /// The maximum memory of a suspended script.
   package static let maxScriptMemoryBytes = 32 << 20
   /// The length at which a script's status or error message is truncated.

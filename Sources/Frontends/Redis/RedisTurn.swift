@@ -9,6 +9,8 @@ import RoostWire
 struct RedisTurn: Sendable {
   /// The cost per byte of building an error or status message.
   static let messageByteCost = 16
+  /// The cost of a read that a script waits for, including the check of the key's TTL.
+  private static let scriptReadCost = 8 * WorkBudget.requestCost
 
   var session: RedisSession
   var transaction: TransactionBuffer
@@ -61,6 +63,10 @@ struct RedisTurn: Sendable {
     localCursors = context.shared[ScanCursorCache.self] ?? ScanCursorCache()
     subscribers = context.shared[SubscriberCounts.self] ?? SubscriberCounts()
     yieldCost = meter.spent + min(max(context.budget.remaining, 1), WorkBudget.maxAtomicCost)
+    // When memory is short, let a short script finish instead of failing when it is suspended.
+    if context.freeStateByteCount < RedisLimits.maxScriptMemoryBytes {
+      yieldCost = max(yieldCost, WorkBudget.maxAtomicCost)
+    }
   }
 
   /// Releases what ``attach(_:_:)`` provided, so that changing the originals doesn't copy them.
@@ -69,8 +75,12 @@ struct RedisTurn: Sendable {
   mutating func detach(_ budget: inout WorkBudget) -> Int {
     transaction.queryResults = [:]
     (scripts, localCursors, subscribers) = (ScriptCache(), ScanCursorCache(), SubscriberCounts())
+    let earlierCost = budget.spent
+    let stateByteCount = suspendedScripts.last?.state.measure(&budget) ?? 0
+    let readCost = Self.scriptReadCost * transaction.pendingQueries.count
+    meter.chargeSuspension(budget.spent - earlierCost + readCost)
     return MemoryLayout<Self>.stride + transaction.indexByteCount + newScripts.byteCount
-      + (suspendedScripts.last?.state.measure(&budget) ?? 0) + (suspendedExecs.last?.byteCount ?? 0)
+      + stateByteCount + (suspendedExecs.last?.byteCount ?? 0)
   }
 
   /// Validates a command and runs it, or queues it if a transaction is open.

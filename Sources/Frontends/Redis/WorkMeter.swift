@@ -21,6 +21,12 @@ struct WorkMeter: Sendable {
   /// Renews the limit at a point where the attempt could yield.
   mutating func beginStep() { (stepStart, limit) = (spent, spent + WorkBudget.maxAtomicCost) }
 
+  /// Charges for work between two steps, which only the limit on a whole script restricts.
+  mutating func chargeSuspension(_ cost: Int) {
+    spent += cost
+    beginStep()
+  }
+
   /// Raises the limit for an attempt that has buffered `writeCount` writes.
   mutating func allow(writeCount: Int) {
     limit = max(limit, stepStart + WorkBudget.maxAtomicCost + writeCount * Self.writeAllowance)

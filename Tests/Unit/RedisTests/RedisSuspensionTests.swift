@@ -5,10 +5,12 @@ import RoostWire
 import TestSupport
 import Testing
 
-/// Scripts wait for reads and yield without restarting, within limits on their time and memory.
+/// Scripts wait for reads and yield without restarting, within limits on their work and memory.
 @Suite struct RedisSuspensionTests {
   /// An endless loop that reaches the limit on work quickly, even in a debug build.
   static let endlessLoop = "while true do ('x'):rep(7e4):rep(100) end"
+  /// A loop that uses nearly all of a script's work.
+  private static let mostWork = "for i = 1, 37 do ('x'):rep(7e4):rep(99) end"
   /// A script that stores the sum of the keys `1` to `ARGV[1]`, none of which it declares.
   private static let sum = """
     local n = 0 for i = 1, ARGV[1] do n = n + (redis.call('get', i) or 0) end \
@@ -163,7 +165,8 @@ import Testing
 
   @Test mutating func endlessReadsTimeOutWithoutDelayingOtherClients() {
     let (endless, other) = (cluster.connect(to: 2), cluster.connect(to: 2))
-    cluster.send("EVAL \"redis.call('set', 'a', 1) \(Self.sum)\" 0 1e9\nGET a", on: endless)
+    let script = "redis.call('set', 'a', 1) \(Self.mostWork) \(Self.sum)"
+    cluster.send("EVAL \"\(script)\" 0 1e9\nGET a", on: endless)
     cluster.send("INCR b", on: other)
     #expect(cluster.replies(of: [other]) == [":1"] && cluster.isBusy(endless))
     #expect(cluster.replies(of: [endless]) == [timeLimitError + " $-1"])
@@ -233,6 +236,47 @@ import Testing
       """
     _ = client.send(commands)
     #expect(client.send("LRANGE l 0 -1") == "*6 $1 a $1 1 $1 2 $1 3 $1 4 $1 5")
+  }
+
+  @Test mutating func waitingCountsTowardNeitherLimitsNorRetries() {
+    let client = startSum(storingAt: "total")
+    put(2, at: [1])
+    for _ in 0..<20 { cluster.tick(after: 1000) }
+    #expect(cluster.replies(of: [client]) == [":21"])
+  }
+
+  @Test mutating func measuringSuspendedScriptCountsTowardWorkLimit() {
+    let script = """
+      local function f(depth, ...)
+        if depth > 0 then return f(depth - 1, ...) end
+        for i = 1, 200 do redis.call('get', i) end
+      end
+      f(40, ('x'):rep(7e3):byte(1, -1))
+      """
+    #expect(client.call("EVAL", script, "0") == timeLimitError)
+  }
+
+  @Test mutating func readsCountTowardWorkLimit() {
+    let start = client.server.readLevels.count
+    #expect(client.call("EVAL", "\(Self.mostWork) \(Self.sum)", "0", "1e9") == timeLimitError)
+    let spareWork = RedisLimits.maxScriptWork - 37 * 70_000 * 99
+    #expect(client.server.readLevels.count - start < spareWork / (8 * WorkBudget.requestCost))
+  }
+
+  @Test mutating func shortScriptFinishesWithoutFreeMemory() {
+    client.server.freeStateByteCount = 0
+    let script = "local s = ('x'):rep(1e5) for i = 1, 2e4 do end return #s"
+    #expect(client.call("EVAL", script, "0") == ":100000")
+  }
+
+  @Test mutating func suspendedScriptHoldsItsReadsAsStateInsteadOfBuffers() {
+    let value = [UInt8](repeating: 120, count: 1_000_000)
+    cluster.apply(.operation(.put(Put(key: Array("redis/0/a".utf8), value: value))))
+    let connection = cluster.connect()
+    cluster.send("EVAL \"redis.call('strlen', 'a') while true do end\" 0", on: connection)
+    for _ in 0..<20 { cluster.tick() }
+    #expect(cluster.retainedByteCount(of: connection) > value.count)
+    #expect(cluster.heldByteCount(of: connection) < 1000)
   }
 
   @Test mutating func suspendedScriptIsChargedToConnection() {

@@ -80,6 +80,7 @@ struct RedisTestCluster {
     !connections[client].isClosed && connections[client].codec.isPaused
   }
 
+  func heldByteCount(of client: Int) -> Int { connections[client].codec.heldByteCount }
   func retainedByteCount(of client: Int) -> Int { connections[client].codec.retainedByteCount }
 
   mutating func read(_ client: Int) -> String {
@@ -122,8 +123,8 @@ struct RedisTestCluster {
     return Array(applied.replyBytes[applied.replyRange(0)])
   }
 
-  mutating func tick() {
-    tickCount += 1
+  mutating func tick(after milliseconds: Int = 1) {
+    tickCount += milliseconds
     let dueCalls = calls.filter { $0.dueTick <= tickCount }
     calls.removeAll { $0.dueTick <= tickCount }
     for dueCall in dueCalls { advance(dueCall) }
