@@ -15,9 +15,13 @@ package struct RedisCodec: ConnectionCodec {
   }
 
   /// The node's record that a batch has waited for a leader in vain.
-  private struct QuorumLoss: Sendable {
-    /// The time until which the lack of a leader counts as the same outage.
-    let deadline: Instant
+  ///
+  /// A new term or revision shows that there has been a leader since.
+  private struct QuorumLoss: Equatable, Sendable {
+    private let term: Term
+    private let revision: Revision
+
+    init(_ node: NodeInfo) { (term, revision) = (node.term, node.revision) }
   }
 
   /// The time limit for retrying a batch during a leader election or under write contention.
@@ -236,9 +240,9 @@ package struct RedisCodec: ConnectionCodec {
       switch step {
       case .admit: admit(&context)
       case .startBatch:
-        let isOutage =
-          !context.node.hasLeader
-          && context.shared[QuorumLoss.self].map { context.now < $0.deadline } ?? false
+        let loss = context.shared[QuorumLoss.self]
+        if loss != nil, context.node.hasLeader { context.shared[QuorumLoss.self] = nil }
+        let isOutage = !context.node.hasLeader && loss == QuorumLoss(context.node)
         batch = RedisBatch(
           commands: Array(pendingCommands.prefix(batchSize)),
           deadline: context.now.advanced(
@@ -332,8 +336,7 @@ package struct RedisCodec: ConnectionCodec {
     where error.requiresFailover(hasLeader: hasLeader) {
       isClosing = true
       guard !hasLeader else { return }
-      let deadline = context.now.advanced(by: Self.retryTimeout)
-      return context.shared[QuorumLoss.self] = QuorumLoss(deadline: deadline)
+      return context.shared[QuorumLoss.self] = QuorumLoss(context.node)
     }
   }
 

@@ -114,11 +114,13 @@ import Testing
     }
     driver.context.node.hasLeader = false
     #expect(try failOnNewConnection() == .seconds(10))
+    driver.context.now = driver.context.now.advanced(by: .seconds(60))
     #expect(try failOnNewConnection() == .milliseconds(100))
+    driver.context.node.term = Term(99)
+    #expect(try failOnNewConnection() == .seconds(10))
     driver.context.node.hasLeader = true
     #expect(try failOnNewConnection() == .seconds(10))
     driver.context.node.hasLeader = false
-    driver.context.now = driver.context.now.advanced(by: .seconds(10))
     #expect(try failOnNewConnection() == .seconds(10))
   }
 
