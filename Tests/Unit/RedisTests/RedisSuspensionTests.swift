@@ -279,6 +279,11 @@ import Testing
     #expect(cluster.heldByteCount(of: connection) < 1000)
   }
 
+  @Test mutating func positionalElementReplacesFieldWithSameKey() {
+    let script = "local n = 0 for _ in pairs({[2] = 'x', 'a', 'b'}) do n = n + 1 end return n"
+    #expect(client.call("EVAL", script, "0") == ":2")
+  }
+
   @Test mutating func suspendedScriptIsChargedToConnection() {
     let script = "local s = ('x'):rep(1e6) return redis.call('get', 'a')"
     let connection = cluster.connect()

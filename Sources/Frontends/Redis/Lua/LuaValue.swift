@@ -145,6 +145,8 @@ struct LuaTable: Sendable {
   mutating func insert(_ values: [LuaValue], at index: Int) {
     list.insert(contentsOf: values, at: index)
     payloadByteCount += values.payloadByteCount
+    guard !fieldIndices.isEmpty else { return }
+    for index in list.indices.suffix(values.count) { _ = removeField(.number(Double(index + 1))) }
   }
 
   mutating func remove(at index: Int) -> LuaValue {
