@@ -162,6 +162,8 @@ extension ClientMachine {
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
     case .diskFull, .overloaded, .outOfMemory, .windowExceeded, .notAuthenticated:
+      // An abandoned request would otherwise keep the cluster's window from moving.
+      if failure.code == .windowExceeded { refreshAcknowledgment(id) }
       guard !mustRetry(call, after: failure) else { return scheduleRetry(id, now: now) }
       finish(id, with: .replied(body), now: now, into: &effects)
       guard call.mayBeInLog, let acquire = call.acquire, let request = call.request else { return }

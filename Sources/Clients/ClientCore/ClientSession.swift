@@ -88,7 +88,7 @@ extension ClientMachine {
     return true
   }
 
-  /// Prepares a request for a retry after a `storedReplyLimit` error.
+  /// Prepares a request for a retry after a `storedReplyLimit` or `windowExceeded` error.
   ///
   /// The updated request acknowledges as many earlier replies as possible, so that the cluster can
   /// discard its stored copies of them.

@@ -157,6 +157,16 @@ import Testing
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
   }
 
+  @Test func acknowledgesCancelledRequestsIfClusterHasSmallerWindow() throws {
+    var (harness, link, firstCall) = try Self.makeSession()
+    harness.machine.cancel(firstCall, now: harness.now, into: &harness.effects)
+    let id = harness.put()
+    _ = try harness.takeFrames()
+    harness.deliverReply(id, .failure(Failure(.windowExceeded)), on: link)
+    _ = harness.put()
+    #expect(try Self.sequenceNumbers(in: harness.takeFrames()).last?.first == 3)
+  }
+
   @Test func rejectsOversizedRequestWithoutSendingIt() throws {
     var (harness, _, _) = try Self.makeSession()
     _ = try harness.takeFrames()
