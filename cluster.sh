@@ -526,7 +526,8 @@ upgrade() {
 # Waits until every node is reachable and caught up.
 wait_until_healthy() {
   local attempts=600 output
-  until output=$(kvctl status -o json 2>/dev/null) || exit_if_denied $?; [[ $output == '{"state":"ok"'* ]]; do
+  until output=$(kvctl status -o json 2>/dev/null) || exit_if_denied $?
+    [[ $output == *'"available":true'* && $output != *'"code":"member'* ]]; do
     ((attempts-- > 0)) || die "timed out after 60 s waiting for the cluster to become healthy" "$program status$(cluster_flags)"
     sleep 0.1
   done

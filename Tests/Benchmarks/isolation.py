@@ -68,7 +68,7 @@ class Leader:
 
     def turn_counts(self):
         """Returns the number of turns in total, over 10 ms, and over 50 ms of elapsed time."""
-        pattern = r'roost_turn_seconds_bucket\{.*le="(.*?)"\} (\d+)'
+        pattern = r'roost_event_loop_duration_seconds_bucket\{.*le="(.*?)"\} (\d+)'
         buckets = dict(re.findall(pattern, self.http("GET", "/metrics").decode()))
         total = int(buckets["+Inf"])
         return total, total - int(buckets["0.01"]), total - int(buckets["0.05"])

@@ -12,7 +12,7 @@ import Testing
     let session = KvctlSession(servers: servers)
     try session.enableAuth(addingUser: "app", rules: "'write app/'")
     try session.require("kvctl put app/k v --token-file app", through: follower)
-    let status = "'look' permission to view the cluster's status"
+    let status = "'monitor' permission to view the cluster's status"
     let cases = [
       ("put k v", "'write' permission for key 'k'"),
       ("get k", "'read' permission for key 'k'"),
@@ -21,7 +21,7 @@ import Testing
       ("rm -r k --yes", "'read' permission for prefix 'k'; this command requires 'write'"),
       ("txn 'then put app/k v' 'then del k'", "'write' permission for key 'k'"),
       ("lock l -- true", "'lock' permission for lock 'l'"),
-      ("locks", "'look' permission to list locks"),
+      ("locks", "'monitor' permission to list locks"),
       ("status", status), ("doctor", status), ("settings", status), ("upgrade status", status),
       ("users", "'admin' permission to list users"),
       ("upgrade hold", "'admin' permission to manage the cluster"),

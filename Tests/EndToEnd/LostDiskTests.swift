@@ -21,8 +21,10 @@ import Testing
     try FileManager.default.removeItem(atPath: servers.directory + "/d3")
     try servers.start(3, ["--bootstrap"])
 
-    try await waitForStatus(containing: "must be replaced. If another node fails, writes stop.")
-    try await waitForStatus(containing: "2 of 3 voters available; node 3 lost its data")
+    try await waitForStatus(
+      containing: #"must be replaced.","impact":"If another node fails, writes stop."#
+    )
+    try await waitForStatus(containing: #""code":"memberLostData","severity":"warning","node":3"#)
     #expect(try kvctl("status").output.contains("\tlost its data"))
     let doctor = try kvctl("doctor")
     #expect(doctor.code == 4 && doctor.output.contains("member replace 3"))

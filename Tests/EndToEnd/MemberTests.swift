@@ -63,7 +63,7 @@ import Testing
     )
     let updates = [
       try await Self.makeUpdate(4, .voter, on: servers),
-      MemberUpdate(NodeID(UInt64(lostNode)), .gone),
+      MemberUpdate(NodeID(UInt64(lostNode)), .removed),
     ]
     #expect(try await Self.changeMembership(updates, on: servers) == .done)
     // The change is idempotent.
@@ -125,7 +125,7 @@ import Testing
     let cluster = try servers.client()
     try await cluster.put([1], [1])
     let removedNode = try await servers.leader()
-    let update = MemberUpdate(NodeID(UInt64(removedNode)), .gone)
+    let update = MemberUpdate(NodeID(UInt64(removedNode)), .removed)
     #expect(try await Self.changeMembership([update], on: servers) == .done)
     let client = try WireClient(to: servers.endpoint(removedNode))
     try await client.waitForStatus { $0.role == .nonMember }
@@ -227,7 +227,7 @@ import Testing
     let invalidAddress = MemberUpdate(NodeID(9), .voter, address: Array("nowhere".utf8))
     #expect(try await errorCode([invalidAddress]) == .invalidMembership)
     #expect(
-      try await errorCode((1...3).map { MemberUpdate(NodeID($0), .gone) }) == .invalidMembership
+      try await errorCode((1...3).map { MemberUpdate(NodeID($0), .removed) }) == .invalidMembership
     )
     #expect(try await errorCode([MemberUpdate(NodeID(2), .voter, incarnation: 77)]) == .memberInUse)
     var versionedChange = MembershipChange([MemberUpdate(NodeID(3), .learner)])

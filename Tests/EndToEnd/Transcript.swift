@@ -18,7 +18,7 @@ struct Transcript {
     (#"unix:/tmp/roost-[0-9A-F]{8}/n"#, "unix:n"),
     (#"/tmp/roost-[0-9A-F]{8}"#, "FOLDER"),
     (#"(^|[ "\t])[A-Za-z0-9._-]+ \d+ (?=kvctl\b)"#, "$1HOST PID "),
-    (#""(for|left|up|ago|silentFor|leaderFor|sync|writeMedian|write99)":[0-9.]+"#, #""$1":TIME"#),
+    (#""((?!ttl)\w+Seconds)":[0-9.]+"#, #""$1":TIME"#),
     (#"\t\d+\.\d+"#, "\tTIME"),
     (#"\b\d\d:\d\d:\d\d\b|\b\d+ [A-Z][a-z]{2} \d\d:\d\d\b"#, "CLOCK"),
     (#"\b\d+(\.\d)? (ms|s|min|h|d)\b"#, "TIME"),

@@ -64,7 +64,7 @@ import Testing
     let status = try ShellCommand("kvctl status -o table", endpoints: endpoints)
     #expect(status.code == 6 && status.output.hasPrefix("No leader"), "\(status)")
     #expect(
-      status.output.contains("down") && status.standardError.contains("kvctl doctor"),
+      status.output.contains("unreachable") && status.standardError.contains("kvctl doctor"),
       "\(status)"
     )
     let doctor = try ShellCommand("kvctl doctor", endpoints: endpoints)

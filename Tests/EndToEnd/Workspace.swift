@@ -128,7 +128,11 @@ final class Workspace {
 
   func waitUntilEmptyAndListening(_ ids: [Int]) async throws {
     for id in ids {
-      try await waitFor("kvctl status --endpoints unix:d\(id)/admin.socket", code: 6, "kvctl init")
+      try await waitFor(
+        "kvctl status --endpoints unix:d\(id)/admin.socket",
+        code: 6,
+        "empty and waiting"
+      )
     }
   }
 }

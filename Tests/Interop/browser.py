@@ -266,8 +266,8 @@ def check_failover(cluster, browser, node):
 
 def check_authentication(cluster, browser):
     kvctl(cluster, "user", "set", "accounting", "write billing/", "lock billing/")
-    kvctl(cluster, "user", "set", "billing", "like accounting", "read users/")
-    kvctl(cluster, "user", "set", "viewer", "look")
+    kvctl(cluster, "user", "set", "billing", "inherit accounting", "read users/")
+    kvctl(cluster, "user", "set", "viewer", "monitor")
     token, viewer_token = (kvctl(cluster, "user", "token", user, "--label", "page", "--expires", "90d")
                            for user in ("billing", "viewer"))
     call(cluster, "PUT", "/v1/keys/billing/mailer?ttl=1h", "original")
@@ -304,7 +304,7 @@ def check_authentication(cluster, browser):
     browser.expect("dialog", count=0)
     sign_in(browser, admin_token)
     browser.click("nav a", "Users")
-    browser.expect(".line", "like accounting")
+    browser.expect(".line", "inherit accounting")
     browser.check_layout("users")
     # Without a quorum, the page still shows the node's own copy of the keys.
     os.kill(cluster.pid(2 if follower == 3 else 3), signal.SIGKILL)

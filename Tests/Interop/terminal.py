@@ -100,7 +100,6 @@ def main():
 
         top = TopProcess(cluster)
         top.wait(lambda frame: healthy in frame and "q quit" in frame)
-        # kvctl connects to node 1 first, so killing that node forces a failover.
         os.kill(cluster.pid(1), signal.SIGKILL)
         top.wait(lambda frame: "Node 1 is unreachable." in frame and "leader" in frame)
         top.resize(9, 40)

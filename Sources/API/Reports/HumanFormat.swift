@@ -1,3 +1,5 @@
+package import RoostBase
+
 /// Human-readable formatting shared by the dashboard, `kvctl`, and health checks.
 package enum HumanFormat {
   /// Formats a number with thousands separators, such as `84,120,331`.
@@ -9,6 +11,17 @@ package enum HumanFormat {
       text.append(digit)
     }
     return text
+  }
+
+  /// Formats a number with a noun, such as `1 key` or `2,408 keys`.
+  package static func count(_ number: UInt64, _ noun: String) -> String {
+    "\(count(number)) \(noun)\(number == 1 ? "" : "s")"
+  }
+
+  /// Returns the start of a sentence about nodes, such as `Node 1 is` or `Nodes 1 and 2 are`.
+  package static func subject(_ nodes: [NodeID]) -> String {
+    let names = list(nodes.map { "\($0)" })
+    return nodes.count == 1 ? "Node \(names) is" : "Nodes \(names) are"
   }
 
   /// Formats a duration in a suitable unit, such as `0.4 ms`, `41 s`, `6 h`, or `12 d`.

@@ -10,22 +10,22 @@ extension KeyValue {
       ("value", withValue ? JSON(bytes: value) : nil),
       ("size", .number(value.count)),
       ("revision", .number(modified.rawValue)),
-      ("created", .number(created.rawValue)),
+      ("createRevision", .number(created.rawValue)),
       ("version", .number(version)),
       ("lease", lease > 0 ? .string("\(lease)") : nil)
     )
   }
 }
 
-/// JSON representations shared by the HTTP API and `kvctl --json`.
+/// JSON representations shared by the HTTP API and `kvctl -o json`.
 package enum JSONReport {
   /// Returns the JSON representation of a lease, including `keys` if provided.
   package static func describe(_ lease: LeaseInfo, _ keys: [[UInt8]]? = nil) -> JSON {
     .members(
       ("lease", .string("\(lease.id)")),
-      ("ttl", .seconds(lease.ttl * 1_000_000)),
-      ("left", .seconds(lease.remaining * 1_000_000)),
-      ("count", .number(lease.keyCount)),
+      ("ttlSeconds", .seconds(lease.ttl * 1_000_000)),
+      ("remainingSeconds", .seconds(lease.remaining * 1_000_000)),
+      ("keyCount", .number(lease.keyCount)),
       ("keys", keys.map { .array($0.map { JSON(bytes: $0) }) })
     )
   }
@@ -49,19 +49,22 @@ package enum JSONReport {
     .members(
       ("session", .string("\(session.id)")),
       ("label", JSON(bytes: session.label)),
-      ("ttl", .seconds(session.ttl * 1_000_000)),
-      ("left", .seconds(session.remaining * 1_000_000)),
-      ("keys", .number(session.keyCount)),
-      ("locks", .number(session.lockRequestCount))
+      ("ttlSeconds", .seconds(session.ttl * 1_000_000)),
+      ("remainingSeconds", .seconds(session.remaining * 1_000_000)),
+      ("keyCount", .number(session.keyCount)),
+      ("lockCount", .number(session.lockRequestCount))
     )
   }
 
   package static func describe(_ name: [UInt8], _ lock: LockInfo) -> JSON {
     .members(
       ("lock", JSON(bytes: name)),
-      ("held", .number(lock.holderCount)),
-      ("waiting", .number(lock.waiterCount)),
-      ("rests", lock.remainingLockDelay == 0 ? nil : .seconds(lock.remainingLockDelay * 1_000_000)),
+      ("holderCount", .number(lock.holderCount)),
+      ("waiterCount", .number(lock.waiterCount)),
+      (
+        "lockDelaySeconds",
+        lock.remainingLockDelay == 0 ? nil : .seconds(lock.remainingLockDelay * 1_000_000)
+      ),
       ("holders", .array(lock.holders.map(describe))),
       ("waiters", .array(lock.waiters.map(describe)))
     )
@@ -71,8 +74,8 @@ package enum JSONReport {
     .members(
       ("session", .string("\(request.session)")),
       ("label", JSON(bytes: request.label)),
-      ("token", request.token == 0 ? nil : .string("\(request.token)")),
-      ("for", .seconds(request.age.multipliedReportingOverflow(by: 1_000_000).partialValue)),
+      ("fence", request.token == 0 ? nil : .string("\(request.token)")),
+      ("ageSeconds", .seconds(request.age.multipliedReportingOverflow(by: 1_000_000).partialValue)),
       ("mode", .string(["exclusive", "shared", "permits"][Int(min(request.mode, 2))]))
     )
   }

@@ -14,10 +14,10 @@ package enum MemberList {
     .members(
       ("id", .number(member.id.rawValue)),
       ("address", .string(member.address)),
-      ("is", .string(member.isVoter ? "voter" : "learner")),
-      ("becomes", .string(name(for: member.targetRole))),
+      ("type", .string(member.isVoter ? "voter" : "learner")),
+      ("targetType", .string(name(for: member.targetRole))),
       ("priority", .number(member.priority)),
-      ("answers", .bool(cluster[member.id] != nil))
+      ("reachable", .bool(cluster[member.id] != nil))
     )
   }
 
@@ -25,7 +25,7 @@ package enum MemberList {
     switch role {
     case .voter: "voter"
     case .learner: "learner"
-    case .gone: "gone"
+    case .removed: "removed"
     }
   }
 }

@@ -129,16 +129,16 @@ package struct MetricsPage {
       "Number of leader changes observed by this node.",
       .leaderChanges
     )
-    appendFamily(
-      "roost_log_index",
-      .gauge,
-      "Index of the last, committed, and applied log entries."
-    )
-    appendSample("roost_log_index", "at=\"last\"", "\(status.lastIndex)")
-    appendSample("roost_log_index", "at=\"committed\"", "\(status.committed)")
-    appendSample("roost_log_index", "at=\"applied\"", "\(status.applied)")
+    for (name, index, help) in [
+      ("roost_log_last_index", status.lastIndex, "Index of the last log entry."),
+      ("roost_log_commit_index", status.committed, "Index of the last committed log entry."),
+      ("roost_log_applied_index", status.applied, "Index of the last applied log entry."),
+    ] {
+      appendFamily(name, .gauge, help)
+      appendSample(name, "\(index)")
+    }
     appendMetric(
-      "roost_state_differs",
+      "roost_state_diverged",
       .gauge,
       "1 if this node's state has diverged from the leader's, otherwise 0.",
       .hasDiverged
@@ -167,11 +167,11 @@ package struct MetricsPage {
     appendReplacementMetrics()
     guard status.role == .leader else { return }
     appendFamily(
-      "roost_voters_heard",
+      "roost_voters_available",
       .gauge,
       "Voters that can vote and replicate, including the leader. Reported by the leader."
     )
-    appendSample("roost_voters_heard", "\(voters.count(where: \.isAvailable))")
+    appendSample("roost_voters_available", "\(voters.count(where: \.isAvailable))")
     appendFamily(
       "roost_member_available",
       .gauge,
@@ -201,34 +201,34 @@ package struct MetricsPage {
   private mutating func appendRequestMetrics() {
     if !status.durations.isEmpty {
       appendFamily(
-        "roost_disk_sync_seconds",
+        "roost_fsync_duration_seconds",
         .histogram,
         "Latency of log writes, including fsync."
       )
-      appendHistogram("roost_disk_sync_seconds", "", .diskSync)
+      appendHistogram("roost_fsync_duration_seconds", "", .diskSync)
       appendFamily(
-        "roost_request_seconds",
+        "roost_request_duration_seconds",
         .histogram,
-        "Request latency, from receiving the request to sending the response."
+        "Time from a request to its response, excluding failed and rejected requests."
       )
-      appendHistogram("roost_request_seconds", "kind=\"write\"", .write)
-      appendHistogram("roost_request_seconds", "kind=\"read\"", .read)
-      appendHistogram("roost_request_seconds", "kind=\"lock\"", .lock)
+      appendHistogram("roost_request_duration_seconds", "kind=\"write\"", .write)
+      appendHistogram("roost_request_duration_seconds", "kind=\"read\"", .read)
+      appendHistogram("roost_request_duration_seconds", "kind=\"lock\"", .lock)
       appendFamily(
-        "roost_turn_seconds",
+        "roost_event_loop_duration_seconds",
         .histogram,
         "Duration of each event loop iteration."
       )
-      appendHistogram("roost_turn_seconds", "", .turn)
+      appendHistogram("roost_event_loop_duration_seconds", "", .turn)
     }
     appendLabeledMetric(
       "roost_requests_failed_total",
       .counter,
-      "Number of requests that failed with a server-side error.",
+      "Number of requests that the cluster failed or rejected.",
       "reason",
       [
         "no_quorum": .failedNoQuorum, "leadership_lost": .failedLeadershipLost,
-        "busy": .failedBusy, "no_space": .failedNoSpace,
+        "busy": .failedBusy, "no_space": .failedNoSpace, "denied": .failedDenied,
       ]
     )
   }
@@ -311,19 +311,19 @@ package struct MetricsPage {
     if status.fields[StatusField.connections.rawValue] != nil {
       appendFamily("roost_connections", .gauge, "Number of open connections.")
       let clientCount = status[.clientConnections]
-      appendSample("roost_connections", "from=\"client\"", "\(clientCount)")
+      appendSample("roost_connections", "type=\"client\"", "\(clientCount)")
       let peerCount = status[.connections] - min(clientCount, status[.connections])
-      appendSample("roost_connections", "from=\"member\"", "\(peerCount)")
+      appendSample("roost_connections", "type=\"peer\"", "\(peerCount)")
     }
     appendLabeledMetric(
-      "roost_connections_refused_total",
+      "roost_connections_rejected_total",
       .counter,
       "Number of connections rejected or closed because of a limit or protocol error.",
       "reason",
       [
-        "too_many": .rejectedAtConnectionLimit, "bad_hello": .rejectedHandshakes,
-        "no_hello": .timedOutConnections,
-        "malformed": .protocolErrors, "oversized": .oversizedFrames, "slow": .slowReaders,
+        "connection_limit": .rejectedAtConnectionLimit, "invalid_handshake": .rejectedHandshakes,
+        "timeout": .timedOutConnections, "protocol_error": .protocolErrors,
+        "frame_too_large": .oversizedFrames, "slow_reader": .slowReaders,
       ]
     )
   }
@@ -331,11 +331,11 @@ package struct MetricsPage {
   private mutating func appendDiskMetrics() {
     appendMetric("roost_disk_free_bytes", .gauge, "Free space on the data volume.", .diskFreeBytes)
     appendLabeledMetric(
-      "roost_data_bytes",
+      "roost_disk_used_bytes",
       .gauge,
       "Disk space used by the log and snapshots in bytes.",
-      "of",
-      ["log": .logBytes, "snapshots": .snapshotFileBytes]
+      "type",
+      ["log": .logBytes, "snapshot": .snapshotFileBytes]
     )
     appendMetric(
       "roost_scrubbed_bytes_total",
@@ -356,17 +356,22 @@ package struct MetricsPage {
       .repairedFiles
     )
     appendMetric(
-      "roost_snapshot_time_seconds",
+      "roost_last_snapshot_timestamp_seconds",
       .gauge,
       "Unix time of the latest snapshot.",
       .snapshotTime
     )
-    appendLabeledMetric(
-      "roost_certificate_expiry_seconds",
+    appendMetric(
+      "roost_certificate_expiry_timestamp_seconds",
       .gauge,
       "Earliest expiration of any certificate in use, as Unix time.",
-      "of",
-      ["node": .certificateExpiry]
+      .certificateExpiry
+    )
+    appendMetric(
+      "roost_certificate_reload_failed",
+      .gauge,
+      "1 if the TLS files are invalid and the previous ones are still in use, otherwise 0.",
+      .certificateFault
     )
   }
 

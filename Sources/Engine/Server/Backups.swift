@@ -171,7 +171,7 @@ extension Server {
         revision: copy.state.revision,
         contentByteCount: copy.state.status.keyBytes
       )
-      let action = client.exportsSnapshot ? "snapshot" : "backup"
+      let action = client.exportsSnapshot ? "snapshot.export" : "backup.create"
       recordAction(action, to: client)
       log(
         .info,

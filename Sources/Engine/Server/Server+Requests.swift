@@ -122,7 +122,7 @@ extension Server {
     on id: ConnectionID
   ) throws(WireError) {
     guard admitPeerFrame(request, body, from: member, on: id) else { return }
-    metrics.recordContact(member, now: now)
+    metrics.nodeMetrics.recordContact(member, now: now)
     peers.recordContact(member, on: id)
     let ticket = ForwardTicket(member: member, correlationID: request.correlationID)
     switch request.kind {

@@ -28,6 +28,8 @@ package struct ServerSettings: Sendable {
 
   package var id: NodeID
   package var cluster: ClusterID
+  /// The name from which ``cluster`` was derived, or an empty string if there is none.
+  package var clusterName = ""
   /// The initial members, sorted by ID.
   ///
   /// The first one is the *founder*, which is the only node that can create the cluster.

@@ -106,7 +106,7 @@ enum HTTPRouter {
     case "/v1/openapi.json": return StaticResponse(response: OpenAPIDocument.response)
     case "/metrics": return MetricsExchange()
     case "/v1/status":
-      return StatusExchange(clusterStatus: { HTTPResponse(json: ClusterReport($0).json) })
+      return StatusExchange(clusterStatus: { HTTPResponse(json: Diagnosis($0).json) })
     case "/v1/members":
       return StatusExchange(clusterStatus: { HTTPResponse(json: MemberList.json($0)) })
     case "/v1/live": return LiveStream()

@@ -61,7 +61,7 @@ final class AuditFile: Sendable {
           try open(&state)
         }
         let note = state.failure.map {
-          AuditLog.line(AuditRecord("lose records", [[UInt8]($0.utf8)]))
+          AuditLog.line(AuditRecord("audit.recordsLost", [[UInt8]($0.utf8)]))
         }
         let bytes = note.map { $0 + lines } ?? lines
         try state.file?.write(bytes, at: state.byteCount)

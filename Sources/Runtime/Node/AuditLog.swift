@@ -60,7 +60,7 @@ final class AuditLog {
     let last = try changes.file.lastLine().flatMap { try? JSON(decoding: $0) }
     recoveredPosition = Position(
       index: last?["index"]?.unsigned ?? 0,
-      sequence: last?["seq"]?.unsigned ?? 0
+      sequence: last?["sequence"]?.unsigned ?? 0
     )
   }
 
@@ -71,7 +71,10 @@ final class AuditLog {
   /// Records that have a log index must be added in log order, starting at an entry boundary.
   func add(_ record: AuditRecord, isRejection: Bool = false, from address: String? = nil) {
     guard let index = record.index?.rawValue else {
-      let line = Self.line(record, address.map { [JSON.Member("from", .string($0))] } ?? [])
+      let line = Self.line(
+        record,
+        address.map { [JSON.Member("remoteAddress", .string($0))] } ?? []
+      )
       if isRejection { rejections.lines += line } else { access.lines += line }
       return
     }
@@ -123,7 +126,10 @@ final class AuditLog {
   }
 
   private static func members(of position: Position) -> [JSON.Member] {
-    [JSON.Member("index", .number(position.index)), JSON.Member("seq", .number(position.sequence))]
+    [
+      JSON.Member("index", .number(position.index)),
+      JSON.Member("sequence", .number(position.sequence)),
+    ]
   }
 
   /// Encodes a line with the current time, followed by `prefix` and the record.

@@ -96,6 +96,8 @@ public struct NodeConfiguration: Sendable {
   /// The path of a file that lists faults to inject for testing, or `nil` to disable fault
   /// injection.
   package var faultFile: String?
+  /// The ASCII name from which ``cluster`` was derived, which the node reports in its status.
+  package var clusterName = ""
 
   /// Creates a configuration with default values for all optional settings.
   ///

@@ -159,7 +159,7 @@ enum NodeStartup {
     let path = configuration.dataDirectory
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
-      if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "create log") }
+      if !exists, audit.recoveredPosition.index > 0 { audit.restart(because: "log.create") }
       configuration.log?(.info, exists ? "loading the snapshot and log" : "creating a new log")
       var loader = loader
       loader.supportedLevel = configuration.features.level
@@ -248,6 +248,7 @@ enum NodeStartup {
     settings.peers = validated.members.map {
       ServerSettings.Peer(id: NodeID($0.id), address: $0.address)
     }
+    settings.clusterName = String(configuration.clusterName.prefix(64))
     settings.isLoopback = { SocketAddress($0)?.isLoopback ?? false }
     settings.listenAddress = "\(validated.listen)"
     settings.creationMode = configuration.startMode.creationMode

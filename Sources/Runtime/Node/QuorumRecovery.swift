@@ -123,7 +123,7 @@ public struct QuorumRecovery {
     } catch {
       throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
-    try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "force new cluster")
+    try NodeStartup.openAuditLog(in: path, log: nil).restart(because: "cluster.forceNew")
     return "\(path)/\(oldFiles)"
   }
 

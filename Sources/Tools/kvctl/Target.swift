@@ -153,6 +153,11 @@ struct Target {
   /// Returns a kvctl command line that targets the same cluster.
   func hint(_ command: String) -> String { "kvctl \(command)\(hintSuffix)" }
 
+  /// Returns a `cluster.sh` command line that targets the same cluster.
+  func scriptHint(_ command: String) -> String {
+    "./cluster.sh \(command)" + (name.flatMap { $0 == "main" ? nil : " --name \($0)" } ?? "")
+  }
+
   // MARK: Running commands
 
   /// Runs `body` against the cluster, printing any error and mapping it to an exit code.
@@ -198,8 +203,8 @@ struct Target {
     while !Task.isCancelled {
       let status = await cluster.status(within: .milliseconds(300)).status
       let reason =
-        status.map { ClusterVerdict($0) }
-        .map { $0.level == .healthy ? "no response yet" : $0.finding } ?? "cluster unreachable"
+        status.map { Diagnosis($0).mainProblem?.message ?? "no response yet" }
+        ?? "cluster unreachable"
       if Task.isCancelled { return }
       line.show(
         "waiting for \(HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)): \(reason)"
@@ -266,7 +271,7 @@ struct Target {
   }
 
   /// Whether the cluster may be one that the `cluster.sh` in the working directory manages.
-  private var isScriptManaged: Bool {
+  var isScriptManaged: Bool {
     (name != nil || usesDefaultEndpoints) && WholeFile.exists("cluster.sh")
       && configuration.endpoints.allSatisfy { $0.hasPrefix("127.") }
   }
@@ -278,7 +283,7 @@ struct Target {
     if words.contains("tls") || words.contains("certificate") {
       return "check --tls-ca, --tls-certificate, and --tls-key, or the files saved for the cluster"
     }
-    if isScriptManaged { return "./cluster.sh start" }
+    if isScriptManaged { return scriptHint("start") }
     if usesDefaultEndpoints {
       return "select a cluster with --endpoints HOST:PORT, or start a node with 'kvd --dev'"
     }

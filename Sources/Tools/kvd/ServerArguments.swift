@@ -121,6 +121,7 @@ enum ServerArguments {
       peers: [:],
       dataDirectory: try arguments.string("data-dir")
     )
+    configuration.clusterName = try arguments.value(of: "cluster") ?? ""
     configuration.listen = try arguments.value(of: "listen").map(HostAddress.addingDefaultPort)
     configuration.frontends = try readFrontends(&arguments)
     configuration.tls = try readTLS(&arguments)

@@ -33,7 +33,7 @@ extension InputGenerator {
     case 5, 6:
       let member = NodeID(pick([1, 2, .max]))
       let address = pick([[], Array("127.0.0.1:1".utf8), Array(key().prefix(255))])
-      let update = MemberUpdate(member, pick([.learner, .voter, .gone]), address: address)
+      let update = MemberUpdate(member, pick([.learner, .voter, .removed]), address: address)
       let request: AdminRequest = pick([
         .change(MembershipChange([update])), .transferLeadership(member), .holdLevel(oneIn(2)),
         .replaceMember(MemberReplacement(member)),

@@ -89,11 +89,11 @@ import Testing
   @Test mutating func whoamiIncludesInheritedRules() throws {
     server.run(.user(.set(Array("base".utf8), [.read([0xFF])])))
     server.run(.user(.set(Array("team".utf8), [.write([])])))
-    server.enableAuth(rules: ["like team", "like base"])
+    server.enableAuth(rules: ["inherit team", "inherit base"])
     let caller = try get("/v1/whoami", Self.asApp)
     #expect(caller["auth"] == .bool(true) && caller["user"] == .string("app"))
     let rules = Self.texts(caller["rules"]).sorted()
-    #expect(rules == ["like base", "like team", "read \u{FFFD}", "write"])
+    #expect(rules == ["inherit base", "inherit team", "read \u{FFFD}", "write"])
     let binaryRule = JSON(bytes: Array("read ".utf8) + [0xFF]).encoded()
     #expect(caller.encoded().firstRange(of: binaryRule) != nil)
     let anonymous = server.sendRequest("GET /v1/whoami")
@@ -101,7 +101,7 @@ import Testing
   }
 
   @Test mutating func listsUsersOnlyForAdmins() throws {
-    server.enableAuth(rules: ["look"])
+    server.enableAuth(rules: ["monitor"])
     let names = try pages(of: "/v1/users?limit=1", cursor: "after", "users", "user")
     #expect(names.flatMap(\.self) == ["admin", "app"])
     let denied = server.sendRequest("GET /v1/users", Self.asApp)

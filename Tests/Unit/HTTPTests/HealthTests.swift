@@ -67,9 +67,9 @@ import Testing
     server.cluster = ClusterStatus(responder: NodeID(2), nodes: [ClusterStatus.example.nodes[1]])
     let text = server.sendRequest("GET /metrics").body
     #expect(text.split(separator: "\n").count { $0.hasPrefix("# TYPE") } == 46)
-    #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"0.00025\"} 25\n"))
-    #expect(text.contains("\nroost_disk_sync_seconds_bucket{le=\"+Inf\"} 50\n"))
-    #expect(text.contains("\nroost_disk_sync_seconds_sum 0.01275\n"))
+    #expect(text.contains("\nroost_fsync_duration_seconds_bucket{le=\"0.00025\"} 25\n"))
+    #expect(text.contains("\nroost_fsync_duration_seconds_bucket{le=\"+Inf\"} 50\n"))
+    #expect(text.contains("\nroost_fsync_duration_seconds_sum 0.01275\n"))
     #expect(text.contains("\nroost_member_lag_entries{member=\"1\"} 0\n"))
   }
 
@@ -79,7 +79,7 @@ import Testing
     var server = CodecTestServer()
     server.cluster = ClusterStatus(responder: NodeID(2), nodes: [leader])
     let metrics = server.sendRequest("GET /metrics").body
-    #expect(metrics.contains("\nroost_voters_heard 2\n"))
+    #expect(metrics.contains("\nroost_voters_available 2\n"))
     #expect(metrics.contains("\nroost_member_available{member=\"3\"} 0\n"))
     #expect(
       server.sendRequest("GET /readyz").body.contains("2 of 3 voters available; unavailable: 3")

@@ -10,13 +10,13 @@ import Testing
     let first = server.send("GET /v1/live HTTP/1.1\nHost: localhost\n\n")
     #expect(
       first.contains(
-        "data: {\"state\":\"ok\",\"verdict\":\"All three nodes agree. The cluster can lose one"
+        "data: {\"state\":\"ok\",\"summary\":\"All three nodes agree."
       )
     )
     let lines = server.wait(.milliseconds(1001)).split(separator: "\n\n")
     #expect(lines.count == 4)
     let line = try JSON(decoding: Array(try #require(lines.first).dropFirst(6).utf8))
-    #expect(line["pace"]?["writes"]?.unsigned == 0)
+    #expect(line["rates"]?["writesPerSecond"]?.unsigned == 0)
     // The stream stays open between updates.
     #expect(!server.isClosed)
   }
@@ -27,6 +27,6 @@ import Testing
     _ = server.send("GET /v1/live HTTP/1.1\nHost: localhost\n\n")
     #expect(server.wait(.seconds(1)) == "")
     server.dropsRequests = false
-    #expect(server.wait(.seconds(2)).contains("\r\n\r\nevent: past\ndata: [{"))
+    #expect(server.wait(.seconds(2)).contains("\r\n\r\nevent: history\ndata: [{"))
   }
 }

@@ -39,7 +39,7 @@ import Testing
     file.append(Array("a\n".utf8))
     try Directory(at: path).rename("audit.jsonl", to: "audit.1.jsonl")
     for line in ["b\n", "c\n"] { file.append(Array(line.utf8)) }
-    #expect(try contents().contains("lose records") && contents().hasSuffix("}\nc\n"))
+    #expect(try contents().contains("audit.recordsLost") && contents().hasSuffix("}\nc\n"))
   }
 
   @Test func limitsOutputWhileDiskIsFullAndNotesLoss() throws {
@@ -95,6 +95,6 @@ import Testing
       }
       await node.stop()
     }
-    #expect(try values(of: "what").dropFirst() == keys[...])
+    #expect(try values(of: "subjects").dropFirst() == keys[...])
   }
 }

@@ -56,7 +56,7 @@ import Testing
       await node.stop()
       lines = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
     }
-    #expect(lines.count { $0.contains(#""action":"put""#) } == count)
+    #expect(lines.count { $0.contains(#""action":"key.put""#) } == count)
     for index in 0..<count { #expect(lines.contains { $0.contains("\"key \(index)\"") }) }
     #expect(!lines.contains { $0.contains("secret") })
   }

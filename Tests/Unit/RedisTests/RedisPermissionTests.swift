@@ -14,7 +14,7 @@ import Testing
 
   init() {
     let users = [
-      ("app", ["write redis/0/app:", "read redis/channels/app:"]), ("peer", ["like app"]),
+      ("app", ["write redis/0/app:", "read redis/channels/app:"]), ("peer", ["inherit app"]),
       ("other", ["write redis/1/"]), ("reader", ["read redis/"]), ("app/x", ["write redis/2/"]),
     ]
     for (name, rules) in users {

@@ -144,7 +144,7 @@ import Testing
     cluster.run(for: .milliseconds(100))
     #expect(cluster.replies[rejectedWrite] == .failure(Failure(.diverged)))
     #expect(cluster.replies[read] == .failure(Failure(.diverged)))
-    let change = MembershipChange([MemberUpdate(NodeID(1), .gone)])
+    let change = MembershipChange([MemberUpdate(NodeID(1), .removed)])
     let ticket = ClientTicket(connection: 1, correlationID: 5)
     cluster.replicas[1].handleAdminRequest(
       AdminRequest.change(change).encoded().span,

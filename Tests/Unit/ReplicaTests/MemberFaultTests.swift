@@ -15,7 +15,7 @@ import Testing
       responder: NodeID(1),
       nodes: [cluster.replicas[0].status(now: cluster.now)]
     )
-    #expect(ClusterVerdict(status).level == .failed)
+    #expect(!Diagnosis(status).isAvailable)
     #expect(status.faultyVoters.first?.fault == .lagging)
   }
 

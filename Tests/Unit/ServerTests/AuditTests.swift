@@ -82,8 +82,9 @@ struct AdminFixture {
     var fixture = try AdminFixture { $0.auditsWrites = auditsWrites }
     let anna = try fixture.logIn("anna", ["write a"])
     try fixture.run(Self.put("a"), on: anna)
-    let line = #"{"user":"anna","action":"put","what":["a"],"revision":1,"outcome":"done"}"#
-    #expect(fixture.lines("put") == (auditsWrites ? [line] : []))
+    let line =
+      #"{"user":"anna","action":"key.put","subjects":["a"],"revision":1,"outcome":"success"}"#
+    #expect(fixture.lines("key.put") == (auditsWrites ? [line] : []))
   }
 
   // Invariants: U9.
@@ -95,8 +96,8 @@ struct AdminFixture {
     let second = fixture.request(.user(.set([98], [])))
     let frames = [first, second, first].flatMap { [UInt8].frame(.request, 1, $0) }
     _ = try fixture.exchange(frames, on: fixture.owner)
-    #expect(fixture.lines("set user").count == 2)
-    #expect(fixture.lines("set user").first?.contains(#""admin"]"#) == true)
+    #expect(fixture.lines("user.set").count == 2)
+    #expect(fixture.lines("user.set").first?.contains(#""admin"]"#) == true)
     #expect(fixture.node.auditLines.allSatisfy { $0.record.index != nil })
   }
 
@@ -109,9 +110,9 @@ struct AdminFixture {
     try fixture.run(.revokeLease(7))
     for _ in 0..<5 { fixture.node.turn(after: .milliseconds(50)) }
     try fixture.run(.operation(.deleteRange(DeleteRange(KeyRange(from: [97], to: [122])))))
-    #expect(fixture.lines("revoke lease").first?.contains(#"["a"],"revision":4"#) == true)
-    #expect(fixture.lines("expire").first?.contains(#"["b"],"revision":5"#) == true)
-    #expect(fixture.lines("delete range").first?.contains(#""revision":6,"count":1"#) == true)
+    #expect(fixture.lines("lease.revoke").first?.contains(#"["a"],"revision":4"#) == true)
+    #expect(fixture.lines("key.expire").first?.contains(#"["b"],"revision":5"#) == true)
+    #expect(fixture.lines("key.deleteRange").first?.contains(#""revision":6,"count":1"#) == true)
   }
 
   @Test func recordsDeniedRequestsOnlyAsRejections() throws {
@@ -121,7 +122,7 @@ struct AdminFixture {
     try fixture.run(.forceRelease([97]), on: anna)
     _ = try fixture.exchange(.frame(.backup, 1, BackupRequest.begin.encoded()), on: anna)
     let lines = fixture.node.auditLines[count...]
-    #expect(lines.map(\.record.action) == ["force release", "backup"])
+    #expect(lines.map(\.record.action) == ["lock.forceRelease", "request.backup"])
     #expect(lines.allSatisfy { $0.isRejection && $0.record.actor == .user(Array("anna".utf8)) })
   }
 
@@ -189,11 +190,11 @@ struct AdminFixture {
       fixture.node.receive(Array(request.utf8), on: try #require(accepted))
       for _ in 0..<10 { fixture.node.turn() }
     }
-    for action in ["backup", "snapshot", "transfer leadership"] {
+    for action in ["backup.create", "snapshot.export", "leader.transfer"] {
       let lines = fixture.lines(action).filter { !$0.contains("permissionDenied") }
       #expect(lines.map { $0.hasPrefix(#"{"user":"anna""#) } == [true], "\(action)")
     }
-    let denials = fixture.lines("snapshot").filter { $0.contains("permissionDenied") }
+    let denials = fixture.lines("snapshot.export").filter { $0.contains("permissionDenied") }
     #expect(denials.map { $0.hasPrefix(#"{"user":"bob""#) } == [true])
   }
 }

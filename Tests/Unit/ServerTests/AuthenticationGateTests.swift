@@ -111,7 +111,7 @@ import Testing
     let id = try node.open(sending: command + "\r\n")
     node.settle()
     #expect(node.takeText(on: id).hasPrefix("-WRONGPASS"))
-    #expect(node.driver.auditLines.filter(\.isRejection).map(\.record.action) == ["login"])
+    #expect(node.driver.auditLines.filter(\.isRejection).map(\.record.action) == ["auth.login"])
   }
 
   @Test(arguments: [("app", "200"), ("wrong", "401")])

@@ -125,7 +125,7 @@ import Testing
     .query: (
       .rule("read a"), [ReadLevel.linearizable.rawValue] + Query.get(Get(key: [97])).encoded()
     ),
-    .status: (.rule("look"), []),
+    .status: (.rule("monitor"), []),
     .watch: (.rule("read a"), WatchRequest(watch: 1, range: KeyRange(prefix: [97])).encoded()),
     // These frames affect only the connection's own state.
     .cancelWatch: (.authenticated, [1, 0, 0, 0, 0, 0, 0, 0]),
@@ -133,7 +133,7 @@ import Testing
     .authenticate: (.anonymous, bytes("token")),
     .admin: (.rule("admin"), AdminRequest.transferLeadership(NodeID(1)).encoded()),
     .backup: (.rule("backup"), BackupRequest.begin.encoded()),
-    .clusterStatus: (.rule("look"), []),
+    .clusterStatus: (.rule("monitor"), []),
     .reply: (.member, []), .event: (.member, []), .consensus: (.member, []),
     .forward: (.member, []), .forwardReply: (.member, []), .forwardAdmin: (.member, []),
     .bootstrap: (.member, []), .probe: (.member, []), .probeReply: (.member, []),
@@ -179,7 +179,7 @@ import Testing
       try fixture.setRules(["backup"])
       let client = try fixture.connect(token: "token")
       let code = try errorCode(fixture.send(kind, body, on: client))
-      #expect(code == (["backup", "look"].contains(rule) ? nil : .permissionDenied), "\(kind)")
+      #expect(code == (["backup", "monitor"].contains(rule) ? nil : .permissionDenied), "\(kind)")
     }
   }
 
@@ -187,7 +187,7 @@ import Testing
   @Test(arguments: [BackupRequest.begin, .beginLocal])
   func backupIsDeniedDespiteAllOtherRules(request: BackupRequest) throws {
     var fixture = try Fixture()
-    try fixture.setRules(["write", "lock", "look"])
+    try fixture.setRules(["write", "lock", "monitor"])
     let client = try fixture.connect(token: "token")
     #expect(
       try errorCode(fixture.send(.backup, request.encoded(), on: client)) == .permissionDenied
@@ -234,12 +234,12 @@ import Testing
     "/readyz": (.anonymous, "GET /readyz"),
     "/health": (.anonymous, "GET /health"),
     "/version": (.anonymous, "GET /version"),
-    "/metrics": (.rule("look"), "GET /metrics"),
-    "/v1/status": (.rule("look"), "GET /v1/status"),
-    "/v1/members": (.rule("look"), "GET /v1/members"),
-    "/v1/live": (.rule("look"), "GET /v1/live"),
-    "/v1/locks": (.rule("look"), "GET /v1/locks"),
-    "/v1/sessions": (.rule("look"), "GET /v1/sessions"),
+    "/metrics": (.rule("monitor"), "GET /metrics"),
+    "/v1/status": (.rule("monitor"), "GET /v1/status"),
+    "/v1/members": (.rule("monitor"), "GET /v1/members"),
+    "/v1/live": (.rule("monitor"), "GET /v1/live"),
+    "/v1/locks": (.rule("monitor"), "GET /v1/locks"),
+    "/v1/sessions": (.rule("monitor"), "GET /v1/sessions"),
   ]
 
   // Invariants: U1.
@@ -285,7 +285,7 @@ import Testing
     .revokeLease: (.authenticated, "lease/revoke", #"{"ID":5}"#),
     .keepLeaseAlive: (.authenticated, "lease/keepalive", #"{"ID":5}"#),
     .leaseTimeToLive: (.authenticated, "lease/timetolive", #"{"ID":5}"#),
-    .leases: (.rule("look"), "lease/leases", "{}"),
+    .leases: (.rule("monitor"), "lease/leases", "{}"),
     .members: (.authenticated, "cluster/member/list", "{}"),
     .alarm: (.authenticated, "maintenance/alarm", "{}"),
     .status: (.authenticated, "maintenance/status", "{}"),
@@ -388,8 +388,8 @@ import Testing
     _ = try fixture.send(.admin, body, on: id)
     let lines = fixture.node.auditLines.map(\.text)
     #expect(lines.count == 4, "\(lines)")
-    #expect(lines.contains { $0.contains(#""action":"set user","what":["anna","write a"]"#) })
-    #expect(lines.last?.contains(#""user":"anna","action":"admin""#) == true)
+    #expect(lines.contains { $0.contains(#""action":"user.set","subjects":["anna","write a"]"#) })
+    #expect(lines.last?.contains(#""user":"anna","action":"request.admin""#) == true)
     #expect(lines.last?.contains(#""outcome":"permissionDenied""#) == true)
     #expect(!lines.contains { $0.contains("token\"]") })
   }

@@ -128,7 +128,7 @@ import Testing
   }
 
   @Test func snapshotRequiresAdmin() throws {
-    var node = try SingleNode(users: ["reader": ["read", "look"]])
+    var node = try SingleNode(users: ["reader": ["read", "monitor"]])
     let id = try requestSnapshot(as: "reader", of: &node)
     let response = node.takeText(on: id)
     #expect(response.contains("permission denied") && !response.contains("blob"))

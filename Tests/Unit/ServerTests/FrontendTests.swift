@@ -84,7 +84,7 @@ import Testing
       }
       node.turn(after: .zero)
       let event = output(of: &node, on: live)
-      let field = try #require(event.firstRange(of: #""pace":{"writes":"#))
+      let field = try #require(event.firstRange(of: #""rates":{"writesPerSecond":"#))
       let rate = try #require(Int(event[field.upperBound...].prefix { $0.isNumber }))
       #expect(rate > 0)
     }

@@ -51,7 +51,7 @@ import Testing
   @Test(arguments: [false, true])
   func rejectsCertificateOfRemovedAddressUnderAnyID(hasLeader: Bool) throws {
     let network = try Self.makeCluster()
-    try network.change(MemberUpdate(NodeID(3), .gone))
+    try network.change(MemberUpdate(NodeID(3), .removed))
     if !hasLeader { try stopAllButNode2(of: network) }
     let verdicts = try [1, 3, 9].map { try verdict(as: $0, .member("m3"), in: network) }
     #expect(verdicts == [.unknownMember, .unknownMember, .unknownMember])
@@ -79,7 +79,7 @@ import Testing
     )
     network.write(.frame(.bootstrap, 0, notice.encoded()), to: 2, over: peer.id)
     try network.run(for: .milliseconds(100))
-    try network.change(MemberUpdate(NodeID(3), .gone))
+    try network.change(MemberUpdate(NodeID(3), .removed))
     try network.run(for: .seconds(1))
     #expect(try verdict(as: 1, .member("m3"), in: network) == .unknownMember)
   }
@@ -88,7 +88,7 @@ import Testing
   func removedMemberLearnsOfRemovalOverTLS(id: UInt64) throws {
     let network = try Self.makeCluster()
     // A leader that removes itself steps down before it can confirm the change.
-    var change = MembershipChange([MemberUpdate(NodeID(id), .gone)])
+    var change = MembershipChange([MemberUpdate(NodeID(id), .removed)])
     change.repliesImmediately = true
     try network.administer(.change(change))
     try network.run(for: .seconds(2))
@@ -98,7 +98,7 @@ import Testing
 
   @Test func removedAddressWorksAgainAfterItIsAdded() throws {
     let network = try Self.makeCluster()
-    try network.change(MemberUpdate(NodeID(3), .gone))
+    try network.change(MemberUpdate(NodeID(3), .removed))
     network.stop(3)
     try network.start(4, at: "m3")
     let incarnation = network[4].consensus.incarnation.rawValue
@@ -121,7 +121,7 @@ import Testing
     for id in UInt64(10)..<14 {
       let address = Array("m\(id)".utf8)
       try network.change(MemberUpdate(NodeID(id), .learner, incarnation: id, address: address))
-      try network.change(MemberUpdate(NodeID(id), .gone))
+      try network.change(MemberUpdate(NodeID(id), .removed))
     }
     try network.change(MemberUpdate(NodeID(1), .voter, address: Array("new".utf8)))
     try network.start(1, at: "new", on: network.stop(1))

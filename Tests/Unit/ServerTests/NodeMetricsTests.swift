@@ -85,26 +85,22 @@ import Testing
     #expect(status.historyEvents.map(\.detail) == ["", "No leader for 360 ms."])
   }
 
-  @Test func leaderRecordsMemberReachabilityChanges() {
+  @Test func keepsReachabilityEventsOfExpectedContacts() {
     let start = Instant(nanoseconds: 1_000_000_000)
     var metrics = NodeMetrics(of: NodeID(2), startedAt: start)
-    metrics.didFinishTurn(
-      leader: NodeID(2),
-      term: Term(1),
-      lastIndex: LogIndex(1),
-      nanosecondsSinceContact: 0,
-      now: start
-    )
-    metrics.recordContact(NodeID(1), now: start)
-    func titles(_ seconds: Int) -> [String] {
+    func titles(_ seconds: Int, expecting members: [UInt64]) -> [String] {
+      let now = start.advanced(by: .seconds(seconds))
+      metrics.reviewContacts(expecting: members.map { NodeID($0) }, now: now)
       var status = NodeStatus()
-      metrics.report(into: &status, now: start.advanced(by: .seconds(seconds)))
-      return status.historyEvents.dropFirst().map {
-        "\($0.title) \($0.ageNanoseconds / 1_000_000_000)"
-      }
+      metrics.report(into: &status, now: now)
+      return status.historyEvents.map { "\($0.title) \($0.ageNanoseconds / 1_000_000_000)" }
     }
-    #expect(titles(5) == ["Node 1 became unreachable 5"])
+    metrics.recordContact(NodeID(3), now: start)
+    #expect(titles(0, expecting: [1]) == [])
+    #expect(titles(5, expecting: [1]) == ["Node 1 became unreachable 5"])
     metrics.recordContact(NodeID(1), now: start.advanced(by: .seconds(6)))
-    #expect(titles(7) == ["Node 1 became unreachable 7", "Node 1 is reachable again 1"])
+    #expect(
+      titles(9, expecting: []) == ["Node 1 became unreachable 9", "Node 1 is reachable again 3"]
+    )
   }
 }

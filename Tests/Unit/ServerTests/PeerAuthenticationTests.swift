@@ -106,7 +106,7 @@ import Testing
     }
   }
 
-  @Test(arguments: ["look", "admin"])
+  @Test(arguments: ["monitor", "admin"])
   func statusShowsIncarnationsOnlyToAdmins(rule: String) throws {
     var fixture = try AdminFixture(incarnation: Self.incarnation) { $0.encryption = .required }
     let id = try fixture.logIn("anna", [rule])

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostReplica
+import RoostReports
 import RoostWire
 @testable import RoostServer
 import Testing
@@ -21,17 +22,32 @@ import Testing
     #expect(status.durations[.diskSync]?.count == 3)
   }
 
-  @Test mutating func statusIncludesCountersLatencyAndUptime() {
+  @Test mutating func statusIncludesCountersAndUptime() {
     metrics.increment(\.watchEvents)
     metrics.increment(\.watchEvents, by: 4)
-    metrics.recordReply(
-      to: ClientTicket(connection: 0, correlationID: 0),
-      error: .busy,
-      now: .ms(2)
-    )
     #expect(status[.events] == 5)
-    #expect(status[.failedBusy] == 1)
-    #expect(status.durations[.read]?.count == 1)
     #expect(status.uptimeNanoseconds == 9_000_000)
+  }
+
+  @Test(arguments: [(true, false), (false, false), (false, true)])
+  func diagnosesUnprotectedNetworkAddress(isLoopback: Bool, hasUsers: Bool) throws {
+    var node = try SingleNode {
+      $0.listenAddress = "host:7401"
+      $0.isLoopback = { $0 != "host:7401" || isLoopback }
+    }
+    if hasUsers { try node.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "a")))) }
+    let cluster = ClusterStatus(responder: NodeID(1), nodes: [node.driver.server.status()])
+    let codes = Diagnosis(cluster).problems.map(\.code)
+    #expect(codes.contains(.plaintextClients) == !isLoopback)
+    #expect(codes.contains(.anonymousClients) == (!isLoopback && !hasUsers))
+  }
+
+  @Test mutating func countsFailuresInsteadOfTheirLatency() {
+    let ticket = ClientTicket(connection: 0, correlationID: 0)
+    for error: ErrorCode? in [nil, .conditionFailed, .busy, .noQuorum, .permissionDenied] {
+      metrics.recordReply(to: ticket, error: error, now: .ms(2))
+    }
+    #expect([.failedBusy, .failedNoQuorum, .failedDenied].map { status[$0] } == [1, 1, 1])
+    #expect(status.durations[.read]?.count == 2)
   }
 }

@@ -36,7 +36,7 @@ import Testing
     #expect(try driver.applyOneShot(.revokeLease(lease), as: anna).code == .permissionDenied)
     #expect(driver.state.status.keys == 3)
     _ = try driver.setUser("role", ["write b"])
-    _ = try driver.setUser("anna", ["write a", "like role"])
+    _ = try driver.setUser("anna", ["write a", "inherit role"])
     #expect(try driver.applyOneShot(.revokeLease(lease), as: anna) == .done)
     #expect(driver.state.status.keys == 0)
   }
@@ -214,7 +214,7 @@ import Testing
     var visible = StateStatus()
     (visible.revision, visible.time) = (1, driver.time)
     #expect(try driver.read(.status, as: bert) == .inspection(.status(visible)))
-    _ = try driver.setUser("bert", ["look"])
+    _ = try driver.setUser("bert", ["monitor"])
     #expect(try driver.read(.status, as: bert) == .inspection(.status(driver.state.status)))
   }
 

@@ -114,13 +114,13 @@ extension Reply {
     "changes": ["read jobs/"],
     "key count": ["read jobs/"],
     "status query": [],
-    "sessions": ["look"],
-    "leases": ["look"],
+    "sessions": ["monitor"],
+    "leases": ["monitor"],
     "lease": ["own"],
     "lease keys": ["own"],
-    "locks": ["look"],
+    "locks": ["monitor"],
     // Permission to acquire the lock also allows inspecting it.
-    "lock": ["look"],
+    "lock": ["monitor"],
     "machine query": ["write"],
     "current user": [],
     "current roles": [],
@@ -130,7 +130,7 @@ extension Reply {
 
   /// One rule of each kind, none of which can substitute for a missing rule.
   private static let unrelatedRules = [
-    "read other/", "write other/", "lock other", "look", "limit requests 5",
+    "read other/", "write other/", "lock other", "monitor", "limit requests 5",
   ]
 
   @Test func tableCoversAllCommandsAndQueries() {

@@ -147,7 +147,7 @@ import Testing
   @Test func userInheritsRolePermissions() throws {
     var driver = try Driver.withAuthEnabled()
     _ = try driver.setUser("reader", ["read"])
-    let anna = try driver.setUser("anna", ["write orders/", "like reader"])
+    let anna = try driver.setUser("anna", ["write orders/", "inherit reader"])
     #expect(try driver.applyOneShot(put("orders/1", "1"), as: anna).code == nil)
     #expect(try driver.applyOneShot(put("order", "1"), as: anna).code == .permissionDenied)
     #expect(try driver.read(.get(Get(key: bytes("x"))), as: anna).code == nil)
@@ -201,7 +201,10 @@ import Testing
   // Invariants: U5.
   @Test func snapshotsAndBackupsPreserveUsersWithoutExposingTokens() throws {
     var driver = try Driver.withAuthEnabled()
-    let anna = try driver.setUser("anna", ["write a", "limit bytes 7", "look", "lock x", "read b"])
+    let anna = try driver.setUser(
+      "anna",
+      ["write a", "limit bytes 7", "monitor", "lock x", "read b"]
+    )
     let secret = "roost_secret"
     let add = UserChange.addToken(
       user: bytes("anna"),
@@ -265,7 +268,7 @@ import Testing
     var driver = try Driver.withAuthEnabled()
     _ = try driver.setUser("first", ["write a/b", "write c/"])
     _ = try driver.setUser("second", ["write a/", "read d/"])
-    let anna = try driver.setUser("anna", ["like first", "like second", "write e"])
+    let anna = try driver.setUser("anna", ["inherit first", "inherit second", "write e"])
     let keys = (0..<100).map { ["a/z", "a/b", "c/", "e"][$0 % 4] }
     for (lastKey, code) in [
       ("c/1", nil), ("d/1", ErrorCode.permissionDenied), ("a", .permissionDenied),
@@ -310,13 +313,14 @@ import Testing
 
   @Test func rulesRoundTripThroughText() {
     let rules = [
-      "read", "read a b", "write orders/", "lock", "lock deploy", "look", "admin", "like reader",
+      "read", "read a b", "write orders/", "lock", "lock deploy", "monitor", "admin",
+      "inherit reader",
       "limit sessions 5", "limit watches 5", "limit requests 5", "limit bytes 5",
       "limit leases 5", "limit locks 5", "limit replies 5",
     ]
     for text in rules { #expect(UserRule(text)?.description == text) }
     for text in [
-      "", "reads a", "like", "look a", "admin all", "limit", "limit keys 5", "limit bytes x",
+      "", "reads a", "inherit", "monitor a", "admin all", "limit", "limit keys 5", "limit bytes x",
     ] {
       #expect(UserRule(text) == nil, "\(text)")
     }

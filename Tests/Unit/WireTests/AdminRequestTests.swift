@@ -7,7 +7,7 @@ import Testing
   private static let change: MembershipChange = {
     var change = MembershipChange([
       MemberUpdate(NodeID(4), .voter, incarnation: 9, address: Array("127.0.0.1:7404".utf8)),
-      MemberUpdate(NodeID(1), .gone),
+      MemberUpdate(NodeID(1), .removed),
     ])
     change.version = 3
     return change

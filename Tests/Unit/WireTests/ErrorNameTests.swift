@@ -6,7 +6,7 @@ import Testing
   private static let published = """
     1=malformed 2=unsupported 3=tooLarge 4=sessionExpired 5=alreadyAcknowledged 6=windowExceeded
     7=sessionRequired 8=tooManySessions 9=oneShotExpired 10=oneShotTooFarAhead 11=overloaded
-    12=replyTooLarge 13=conditionFailed 14=fenced 15=fencingTokenRequired 16=leaseNotFound
+    12=replyTooLarge 13=conditionFailed 14=fenced 15=fenceRequired 16=leaseNotFound
     17=invalidTTL 18=notANumber 19=numberOverflow 20=compacted 21=futureRevision 22=lockNotHeld
     23=lockBusy 24=lockTimedOut 25=lockCancelled 26=deadlock 27=lockAlreadyHeld 28=lockModeMismatch
     29=tooManyOperations 30=nestedTooDeep 31=requestAborted 32=permissionDenied 33=limitReached

@@ -143,6 +143,8 @@ import Testing
     status.members[1].nanosecondsSinceContact = 5
     status.members[1].fault = .lagging
     status.durations[.write, default: DurationHistogram()].add(400_000)
+    (status.version, status.clusterName) = ("1.2.3", "prod")
+    status.initialPeers = [InitialPeer(id: NodeID(1), isReachable: true, address: "a:1")]
     status.samples = [NodeSample(), NodeSample()]
     status.historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(1), value: 4)]
     EncodingChecks.expectRoundTrip(status)

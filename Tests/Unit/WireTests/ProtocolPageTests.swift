@@ -88,7 +88,7 @@ import Testing
 
   private static let replacement = AdminRequest.change(
     MembershipChange([
-      MemberUpdate(NodeID(1), .gone),
+      MemberUpdate(NodeID(1), .removed),
       MemberUpdate(
         NodeID(4),
         .voter,

@@ -1,55 +1,71 @@
 import RoostBase
+import RoostReports
+import RoostWire
 import Testing
 
 @testable import kvctl
 
-/// Tests how `kvctl top` renders the status stream that it shares with the dashboard.
+/// Tests how `kvctl top` renders a diagnosis and the last minute of activity.
 @Suite struct ClusterRendererTests {
   private static let second: UInt64 = 1_000_000_000
 
   /// Returns a one-minute trace of a failover.
   ///
   /// Node 1 was the leader until it crashed 20 s ago. Node 2 took over one second later.
-  private static func trace(isKnown: Bool = true) throws -> ClusterTrace {
-    func samples(of id: Int) -> String {
-      (0..<240).reversed().compactMap { index -> String? in
-        let age = index * 250 + 10
-        let isLeader = age > 20_000 ? id == 1 : id == 2 && age < 19_000
-        let lastIndex = 1000 + (240 - index) * 5
-        if id == 1, age < 20_000 { return nil }
-        let writes = isLeader ? 5 : 0
-        return
-          "[\(age),\(isLeader ? 1 : 0),\(age > 20_000 ? 7 : 8),\(lastIndex),\(writes),0,400,900]"
-      }.joined(separator: ",")
+  private static func trace() -> ClusterTrace {
+    func diagnosis(of ids: [UInt64], secondsAgo: UInt32) -> Diagnosis {
+      Diagnosis(ClusterStatus(responder: NodeID(2), nodes: ids.map { status(of: $0, secondsAgo) }))
     }
-    let history = (1...3).map { "{\"id\":\($0),\"samples\":[\(samples(of: $0))]}" }
-    var trace = ClusterTrace()
-    let now = 100 * second
-    try trace.record(
-      past: JSON(decoding: Array("[\(history.joined(separator: ","))]".utf8)),
-      at: now
-    )
-    try trace.record(JSON(decoding: Array(statusJSON.utf8)), at: now)
+    var trace = ClusterTrace(diagnosis(of: [1, 2, 3], secondsAgo: 20), at: 80 * second)
+    trace.record(diagnosis(of: [2, 3], secondsAgo: 0), at: 100 * second)
     return trace
   }
 
-  private static let statusJSON = """
-    {"state":"attention","finding":"Node 1 is unreachable.","outlook":"If another node fails, writes stop.",
-    "cluster":"00000000000000c1","asked":2,"leader":2,"term":8,"leaderFor":19,"pace":{"writes":20,"reads":0,"write99":0.0009},
-    "nodes":[{"id":1,"address":"10.0.4.11:7401","role":"silent","silentFor":20.1,"behind":95},
-    {"id":2,"address":"10.0.4.12:7401","role":"leader","last":2205,"behind":0,"sync":0.0004},
-    {"id":3,"address":"10.0.4.13:7401","role":"follower","last":2205,"behind":0,"sync":0.0003}],
-    "checks":[{"state":"attention","name":"Quorum","finding":"2 of 3 voters answer; 1 silent for 20 s"}],
-    "history":[{"ago":19,"what":"Node 2 became leader in term 8","more":"No leader for 340 ms."}]}
-    """.replacing("\n", with: "")
+  private static func status(of id: UInt64, _ secondsAgo: UInt32) -> NodeStatus {
+    var status = NodeStatus()
+    (status.node, status.term, status.lastIndex) = (NodeID(id), Term(8), LogIndex(2205))
+    (status.role, status.version, status.clusterName) = (
+      id == 2 ? .leader : .follower, "1.\(id)", "prod"
+    )
+    status[.leaderNanoseconds] = 19 * second
+    status.members = (UInt64(1)...3).map { member in
+      var summary = MemberSummary(
+        id: NodeID(member),
+        isVoter: true,
+        address: "h",
+        matchIndex: LogIndex(2205)
+      )
+      summary.nanosecondsSinceContact = member == 1 ? 20 * second : 1
+      return summary
+    }
+    var event = NodeHistoryEvent(
+      .elected,
+      subject: NodeID(2),
+      value: 8,
+      durationNanoseconds: 340_000_000
+    )
+    event.ageNanoseconds = 19 * second
+    status.historyEvents = [event]
+    status.samples = (4 * secondsAgo..<240).reversed().map { index in
+      let age = index * 250 + 10
+      var sample = NodeSample()
+      sample.ageMilliseconds = age - secondsAgo * 1000
+      sample.isLeader = age > 20_000 ? id == 1 : id == 2 && age < 19_000
+      sample.lastIndex = LogIndex(1000 + UInt64(240 - index) * 5)
+      (sample.writes, sample.errors) = (sample.isLeader ? 5 : 0, id == 3 ? 1 : 0)
+      (sample.p99Microseconds, sample.syncMicroseconds) = (900, 400)
+      return sample
+    }
+    return status
+  }
 
   private static func makeRenderer(
     columns: Int = 80,
     after seconds: UInt64 = 0,
     configure: (inout ClusterRenderer) -> Void = { _ in }
-  ) throws -> ClusterRenderer {
+  ) -> ClusterRenderer {
     var renderer = ClusterRenderer(
-      trace: try trace(),
+      trace: trace(),
       now: (100 + seconds) * second,
       columns: columns,
       formatTime: { "12:00:\(60 - min($0 / second, 50))" }
@@ -63,27 +79,25 @@ import Testing
   }
 
   @Test func rendersHealthSummaryAndNodeTimelines() throws {
-    let lines = Self.text(try Self.makeRenderer())
+    let lines = Self.text(Self.makeRenderer())
     #expect(lines[0].hasPrefix("Node 1 is unreachable. If another node fails, writes stop."))
-    #expect(lines[0].hasSuffix("c1 12:00:60") && lines[0].count == 80)
+    #expect(lines[0].hasSuffix("prod 12:00:60") && lines[0].count == 80)
     #expect(lines[1].hasPrefix("Leader: node 2 since 12:00:41, term 8. "))
-    #expect(lines[1].hasSuffix("p99 0.9 ms."))
+    #expect(lines[1].contains("20 writes/s, p99 latency 0.9 ms, 4 errors"))
+    #expect(lines[2] == "Version 1.2 on 2, 1.3 on 3.")
     let nodeRows = lines.filter { $0.first?.isNumber == true }
-    #expect(nodeRows[0].hasPrefix("1 silent    ") && nodeRows[0].hasSuffix("down for 20 s"))
+    #expect(nodeRows[0].hasPrefix("1 unreachable ") && nodeRows[0].hasSuffix("down for 20 s"))
     #expect(nodeRows[0].contains("▆▆▆▆▆▆▆") && nodeRows[0].contains("···········"), "\(nodeRows)")
     #expect(nodeRows[1].hasPrefix("2 leader    ") && nodeRows[1].hasSuffix("2,205  fsync 0.4 ms"))
     #expect(!nodeRows[1].contains("·"), "node 2 was never down")
-    #expect(
-      lines.contains(
-        "!  Quorum".replacing("  ", with: " ") + "     2 of 3 voters answer; 1 silent for 20 s"
-      )
-    )
+    #expect(lines.contains { $0.hasPrefix("! Node 1 is unreachable. h: no response.") })
+    #expect(lines.contains { $0.hasPrefix("errors") && $0.hasSuffix("4/s  peak 4/s") })
     #expect(lines.last == "12:00:41  Node 2 became leader in term 8. No leader for 340 ms.")
   }
 
   @Test(arguments: [20, 40, 60, 80, 133, 300])
   func outputFitsTerminalSize(columns: Int) throws {
-    let renderer = try Self.makeRenderer(columns: columns)
+    let renderer = Self.makeRenderer(columns: columns)
     for rows in [1, 3, 13, 60] {
       let lines = Self.text(renderer, rows: rows)
       #expect(lines.count <= rows && lines.allSatisfy { $0.count <= columns })
@@ -91,13 +105,13 @@ import Testing
   }
 
   @Test func fallsBackToASCIIWithoutUnicode() throws {
-    let lines = Self.text(try Self.makeRenderer { $0.showsUnicode = false })
+    let lines = Self.text(Self.makeRenderer { $0.showsUnicode = false })
     #expect(lines.allSatisfy { $0.utf8.allSatisfy { $0 < 128 } }, "\(lines)")
     #expect(lines.contains { $0.hasPrefix("2 leader") && $0.contains("=") })
   }
 
   @Test func textIsIdenticalWithAndWithoutColor() throws {
-    let renderer = try Self.makeRenderer()
+    let renderer = Self.makeRenderer()
     for line in renderer.lines(atMost: 40) {
       let colored = line.text(width: 80, hasColors: true)
       let plain = colored.replacing(/\u{1B}\[[0-9]+m/, with: "")
@@ -106,15 +120,15 @@ import Testing
   }
 
   @Test func warnsAboutStaleData() throws {
-    let lines = Self.text(try Self.makeRenderer(after: 3))
+    let lines = Self.text(Self.makeRenderer(after: 3))
     #expect(lines[0].hasPrefix("No response from any node for 3.0 s. Showing stale data."))
   }
 
   @Test func showsHistoricalValuesAtCursor() throws {
-    let renderer = try Self.makeRenderer { $0.cursorOffset = 30 }
+    let renderer = Self.makeRenderer { $0.cursorOffset = 30 }
     let lines = Self.text(renderer)
     #expect(lines.contains { $0.contains("▲") })
-    let first = try #require(lines.first { $0.hasPrefix("1 silent") })
+    let first = try #require(lines.first { $0.hasPrefix("1 unreachable") })
     #expect(first.contains("wrote "), "node 1 was still writing at the cursor position: \(first)")
   }
 }

@@ -49,7 +49,7 @@ package enum MemberTargetRole: UInt8, Hashable, Sendable {
   /// The member votes. A new member joins as a learner and is promoted once it has caught up.
   case voter = 1
   /// The member is removed from the cluster.
-  case gone = 2
+  case removed = 2
 }
 
 /// The desired state of one member after a membership change.

@@ -105,11 +105,11 @@ package enum UserRule: Hashable, Sendable {
   case write([UInt8])
   /// Allows acquiring locks whose names have the given prefix.
   case lock([UInt8])
-  /// Allows viewing cluster status and listing sessions, leases, and locks (the `look` rule).
+  /// Allows viewing cluster status and listing sessions, leases, and locks.
   case monitor
   /// Allows all operations, including user and membership management.
   case admin
-  /// Inherits the permissions of the named user (the `like` rule).
+  /// Inherits the permissions of the named user.
   case inherit([UInt8])
   case limit(Limit, UInt64)
   /// Allows downloading backups, which contain all data, and everything that ``monitor`` allows.
@@ -167,10 +167,10 @@ extension UserRule: CustomStringConvertible {
     case "read": self = .read(argument)
     case "write": self = .write(argument)
     case "lock": self = .lock(argument)
-    case "look" where argument.isEmpty: self = .monitor
+    case "monitor" where argument.isEmpty: self = .monitor
     case "backup" where argument.isEmpty: self = .backup
     case "admin" where argument.isEmpty: self = .admin
-    case "like" where !argument.isEmpty: self = .inherit(argument)
+    case "inherit" where !argument.isEmpty: self = .inherit(argument)
     case "limit":
       let pair = components.count > 1 ? components[1].split(separator: " ") : []
       guard pair.count == 2, let limit = Limit.allCases.first(where: { "\($0)" == pair[0] }),
@@ -186,10 +186,10 @@ extension UserRule: CustomStringConvertible {
     case .read(let prefix): Self.format("read", prefix)
     case .write(let prefix): Self.format("write", prefix)
     case .lock(let prefix): Self.format("lock", prefix)
-    case .monitor: "look"
+    case .monitor: "monitor"
     case .backup: "backup"
     case .admin: "admin"
-    case .inherit(let name): Self.format("like", name)
+    case .inherit(let name): Self.format("inherit", name)
     case .limit(let limit, let maximum): "limit \(limit) \(maximum)"
     }
   }

@@ -18,7 +18,7 @@ extension ErrorCode: CustomStringConvertible {
     case .replyTooLarge: "replyTooLarge"
     case .conditionFailed: "conditionFailed"
     case .fenced: "fenced"
-    case .fencingTokenRequired: "fencingTokenRequired"
+    case .fencingTokenRequired: "fenceRequired"
     case .leaseNotFound: "leaseNotFound"
     case .invalidTTL: "invalidTTL"
     case .notANumber: "notANumber"

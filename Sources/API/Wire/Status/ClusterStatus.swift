@@ -77,18 +77,12 @@ package struct ClusterStatus: Equatable, Sendable {
     return leader?[.isStateSplit] == 1 ? nodes.map(\.node) : []
   }
 
-  /// Recent events from all nodes, newest first, with cluster-wide events deduplicated.
+  /// Recent events from all nodes, newest first, without those that several nodes report.
   package var historyEvents: [NodeHistoryEvent] {
     var events: [NodeHistoryEvent] = []
     // If several nodes report the same event, keep the report from the longest-running node.
     for node in nodes.sorted(by: { $0.uptimeNanoseconds > $1.uptimeNanoseconds }) {
-      for event in node.historyEvents {
-        let isDuplicate = events.contains {
-          $0.kind == event.kind && $0.subject == event.subject
-            && $0.value == event.value && event.kind.isClusterWide
-        }
-        if !isDuplicate { events.append(event) }
-      }
+      events += node.historyEvents.filter { event in !events.contains(where: event.isSame) }
     }
     return events.enumerated()
       .sorted { ($0.element.ageNanoseconds, $0.offset) < ($1.element.ageNanoseconds, $1.offset) }
@@ -96,9 +90,13 @@ package struct ClusterStatus: Equatable, Sendable {
   }
 }
 
-extension NodeHistoryEvent.Kind {
-  /// Whether every node records events of this kind.
-  fileprivate var isClusterWide: Bool { self == .elected || self == .membershipChanged }
+extension NodeHistoryEvent {
+  /// Returns whether another node's event describes the same occurrence.
+  fileprivate func isSame(as other: NodeHistoryEvent) -> Bool {
+    guard kind == other.kind, subject == other.subject, value == other.value else { return false }
+    let gap = max(ageNanoseconds, other.ageNanoseconds) - min(ageNanoseconds, other.ageNanoseconds)
+    return kind == .elected || kind == .membershipChanged || gap < 2_000_000_000
+  }
 }
 
 extension ClusterStatus: WireCodable {

@@ -14,9 +14,9 @@ package struct NodeHistoryEvent: Equatable, Sendable {
     case started = 1
     /// `subject` became leader in term `value`, after `durationNanoseconds` without a leader.
     case elected = 2
-    /// The leader lost contact with `subject`.
+    /// The node lost contact with `subject`.
     case becameUnreachable = 3
-    /// The leader regained contact with `subject` after `durationNanoseconds`.
+    /// The node regained contact with `subject` after `durationNanoseconds`.
     case becameReachable = 4
     /// The node wrote a snapshot of `value` bytes in `durationNanoseconds`.
     case snapshotWritten = 5

@@ -13,6 +13,8 @@ package import RoostBase
 ///     4     reads       number of client reads
 ///     4     median      median write latency in microseconds, or 0 if there were no writes
 ///     4     p99         99th percentile write latency in microseconds
+///     4     errors      number of requests that the node failed or rejected
+///     4     sync        median fsync latency in microseconds, or 0 if there was no fsync
 package struct NodeSample: Equatable, Sendable {
   package static let intervalNanoseconds: UInt64 = 250_000_000
   /// The number of samples in one minute of history.
@@ -26,6 +28,8 @@ package struct NodeSample: Equatable, Sendable {
   package var reads: UInt32 = 0
   package var medianMicroseconds: UInt32 = 0
   package var p99Microseconds: UInt32 = 0
+  package var errors: UInt32 = 0
+  package var syncMicroseconds: UInt32 = 0
 
   package init() {}
 }
@@ -40,6 +44,8 @@ extension NodeSample: WireCodable {
     reads = try input.read()
     medianMicroseconds = try input.read()
     p99Microseconds = try input.read()
+    errors = try input.read()
+    syncMicroseconds = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -51,5 +57,7 @@ extension NodeSample: WireCodable {
     output.append(littleEndian: reads)
     output.append(littleEndian: medianMicroseconds)
     output.append(littleEndian: p99Microseconds)
+    output.append(littleEndian: errors)
+    output.append(littleEndian: syncMicroseconds)
   }
 }

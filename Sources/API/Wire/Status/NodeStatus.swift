@@ -85,6 +85,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case failedNoSpace = 51
   /// Attempts to write that failed because no leader or quorum was available.
   case failedProposals = 52
+  /// Requests that were rejected because of their credential or their user's limits.
+  case failedDenied = 53
 
   /// The number of keys in the store.
   case keys = 64
@@ -128,6 +130,10 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case corruptFiles = 89
   /// The number of corrupt or missing files that have been repaired since startup.
   case repairedFiles = 90
+  /// 1 if the node accepts plaintext connections from other hosts.
+  case acceptsRemotePlaintext = 91
+  /// 1 if the node serves clients on other hosts that present no credential.
+  case acceptsRemoteAnonymous = 92
 
   /// The CPU time consumed by the process.
   case cpuNanoseconds = 96
@@ -154,7 +160,7 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case quotaReserveBytes = 113
 
   package static let failures: [StatusField] = [
-    .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace,
+    .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace, .failedDenied,
   ]
 }
 
@@ -193,6 +199,19 @@ package struct MemberSummary: Equatable, Sendable {
   }
 }
 
+/// A configured peer of a node that has no membership yet.
+package struct InitialPeer: Equatable, Sendable {
+  package let id: NodeID
+  package let isReachable: Bool
+  package let address: String
+
+  package init(id: NodeID, isReachable: Bool, address: String) {
+    self.id = id
+    self.isReachable = isReachable
+    self.address = address
+  }
+}
+
 /// A node's status, sent in response to a status frame.
 ///
 ///     offset  size  field
@@ -224,6 +243,8 @@ package struct MemberSummary: Equatable, Sendable {
 /// 7. Each member's `MemberFault`, or 0 if healthy (1).
 /// 8. The active `Alarm` values (9 each). The section is omitted if there are none.
 /// 9. Each member's `LinkStatistics` (128). The section is omitted if all are zero.
+/// 10. The program's version (1+n) and the cluster's name (1+n).
+/// 11. The configured peers of a node without data: ID (8), is reachable (1), and address (1+n).
 ///
 /// Decoders must skip unknown fields and sections, which later versions may add.
 package struct NodeStatus: Equatable, Sendable {
@@ -258,6 +279,12 @@ package struct NodeStatus: Equatable, Sendable {
   package var samples: [NodeSample] = []
   /// The alarms that are active as of the applied index.
   package var alarms: [Alarm] = []
+  /// The version of the node's program.
+  package var version = ""
+  /// The name from which the cluster's ID was derived, or an empty string if there is none.
+  package var clusterName = ""
+  /// The configured peers, if the node has no membership yet.
+  package var initialPeers: [InitialPeer] = []
 
   package init() {}
 
@@ -360,6 +387,17 @@ extension NodeStatus: WireCodable {
         for index in members.indices {
           members[index].link = try LinkStatistics(decoding: &section)
         }
+      case 10:
+        version = try section.readShortText("version")
+        clusterName = try section.readShortText("cluster name")
+      case 11:
+        while !section.isEmpty {
+          let (id, isReachable) = (
+            try NodeID(decoding: &section), try section.readFlag("reachable")
+          )
+          let address = try section.readShortText("address")
+          initialPeers.append(InitialPeer(id: id, isReachable: isReachable, address: address))
+        }
       default: break
       }
     }
@@ -399,7 +437,7 @@ extension NodeStatus: WireCodable {
 
   private func encodeSections(into output: inout [UInt8]) {
     let hasLinks = members.contains { $0.link != LinkStatistics() }
-    output.append(7 + (alarms.isEmpty ? 0 : 1) + (hasLinks ? 1 : 0))
+    output.append(9 + (alarms.isEmpty ? 0 : 1) + (hasLinks ? 1 : 0))
     output.appendSection(1) { output in
       for (tag, value) in fields.sorted(by: { $0.key < $1.key }) {
         output.append(littleEndian: tag)
@@ -432,6 +470,17 @@ extension NodeStatus: WireCodable {
     output.appendSection(7) { $0 += members.map { $0.fault?.rawValue ?? 0 } }
     if !alarms.isEmpty { output.appendSection(8) { $0 += alarms.flatMap { $0.encoded() } } }
     if hasLinks { output.appendSection(9) { $0 += members.flatMap { $0.link.encoded() } } }
+    output.appendSection(10) { output in
+      output.append(shortText: version)
+      output.append(shortText: clusterName)
+    }
+    output.appendSection(11) { output in
+      for peer in initialPeers {
+        peer.id.encode(into: &output)
+        output.append(peer.isReachable ? 1 : 0)
+        output.append(shortText: peer.address)
+      }
+    }
   }
 }
 

@@ -38,7 +38,7 @@ package struct MembershipUpdate: Sendable, Hashable {
       switch targetRole {
       case .learner: .learner
       case .voter: .voter
-      case .removed: .gone
+      case .removed: .removed
       }
     update = MemberUpdate(
       NodeID(max(id.rawValue, 1)),

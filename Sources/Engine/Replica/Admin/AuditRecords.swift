@@ -12,13 +12,13 @@ extension AdminRequest {
     var subjects: [String] = []
     switch self {
     case .change(let change):
-      action = "change members"
+      action = "member.change"
       subjects = change.updates.map { describeMember($0.id, "\($0.targetRole)", at: $0.address) }
     case .transferLeadership(let member):
-      action = "transfer leadership"
+      action = "leader.transfer"
       if member != .zero { subjects = ["\(member)"] }
-    case .holdLevel(let isHeld): action = isHeld ? "hold level" : "release level"
-    case .replaceMember(let member): (action, subjects) = ("replace member", ["\(member.id)"])
+    case .holdLevel(let isHeld): action = isHeld ? "featureLevel.pin" : "featureLevel.unpin"
+    case .replaceMember(let member): (action, subjects) = ("member.replace", ["\(member.id)"])
     }
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })
     record.outcome = "requested"
@@ -30,15 +30,15 @@ extension LogEntry {
   /// The record of a membership or feature level change, or `nil` for other entries.
   package var auditRecord: AuditRecord? {
     if kind == .level, let change = try? LevelChange(decodingAll: payload) {
-      let action = change.isHeld ? "hold level" : "set level"
+      let action = change.isHeld ? "featureLevel.pin" : "featureLevel.set"
       return AuditRecord(at: index, action, [Array("\(change.level)".utf8)])
     }
     guard let membership else { return nil }
     let members = membership.members.map {
       Array(describeMember($0.id, "\($0.targetRole)", at: $0.contact).utf8)
     }
-    var record = AuditRecord(at: index, "set members", members)
-    if membership.phase != .settled { record.outcome = "in progress" }
+    var record = AuditRecord(at: index, "membership.set", members)
+    if membership.phase != .settled { record.outcome = "inProgress" }
     return record
   }
 }

@@ -85,6 +85,8 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     scheduleMaintenance()
+    // A change that has completed in this turn must be answered before the next one can undo it.
+    completeAdminRequests(into: &effects)
     var input = bytes.extracting(...)
     guard let request = try? AdminRequest(decoding: &input), input.isEmpty else {
       return respond(waiter, Failure(.malformed), into: &effects)
@@ -161,7 +163,7 @@ extension Replica {
     in members: inout [Member]
   ) throws(Failure) {
     let index = members.firstIndex { $0.id == update.id }
-    guard update.targetRole != .gone else {
+    guard update.targetRole != .removed else {
       if let index { members.remove(at: index) }
       return
     }
@@ -354,7 +356,7 @@ extension Membership {
   /// Returns whether `update` is in effect, or will be once the current change completes.
   func isTargeting(_ update: MemberUpdate) -> Bool {
     guard let member = self[update.id], member.targetRole != .removed else {
-      return update.targetRole == .gone
+      return update.targetRole == .removed
     }
     guard member.targetRole == TargetRole(update.targetRole) else { return false }
     guard update.priority == MemberUpdate.unchangedPriority || update.priority == member.priority
@@ -374,7 +376,7 @@ extension TargetRole {
       switch goal {
       case .learner: .learner
       case .voter: .voter
-      case .gone: .removed
+      case .removed: .removed
       }
   }
 }
@@ -385,7 +387,7 @@ extension MemberTargetRole {
       switch goal {
       case .learner: .learner
       case .voter: .voter
-      case .removed: .gone
+      case .removed: .removed
       }
   }
 }

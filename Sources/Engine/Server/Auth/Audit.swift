@@ -34,7 +34,7 @@ extension Server {
   mutating func recordSkippedEntries(after index: LogIndex) {
     let gap = "entries \(index.rawValue + 1) to \(replica.applied) were not applied on this node"
     effects.auditRecords.append(
-      AuditRecord(at: replica.applied, "install snapshot", [Array(gap.utf8)])
+      AuditRecord(at: replica.applied, "snapshot.install", [Array(gap.utf8)])
     )
   }
 
@@ -75,7 +75,7 @@ extension Server {
       return logThrottled(.info, text, about: id, from: "users")
     }
     recordRejection(
-      action: "connect",
+      action: "connection.open",
       code: .notAuthenticated,
       credential: .none,
       reason: reason,
@@ -87,7 +87,7 @@ extension Server {
   /// Records a reply if it reports that the user lacks a permission.
   mutating func recordIfDenied(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
     guard ErrorCode(in: reply) == .permissionDenied else { return }
-    let kind = client.exportsSnapshot ? "snapshot" : "\(client.frameKind)"
+    let kind = client.exportsSnapshot ? "snapshot.export" : "request.\(client.frameKind)"
     recordRejection(
       action: client.commandKind?.auditAction ?? kind,
       code: .permissionDenied,

@@ -46,7 +46,7 @@ extension Server {
       !Self.isPublic(request, body)
     {
       recordRejection(
-        action: "request",
+        action: "request.send",
         code: .notAuthenticated,
         credential: client.credential,
         on: id

@@ -50,7 +50,7 @@ extension Server {
       didServePublicRequest(on: id)
     }
     while let credential = context.gate.rejectedCredentials.popLast() {
-      let action = credential == .none ? "request" : "login"
+      let action = credential == .none ? "request.send" : "auth.login"
       recordRejection(action: action, code: .notAuthenticated, credential: credential, on: id)
     }
     if let credential = connections[id].gate.acceptedCredential, previousCredential == nil {

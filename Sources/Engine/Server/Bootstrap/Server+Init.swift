@@ -31,7 +31,7 @@ extension Server {
       return sendReply(failure.encoded().span, to: client)
     }
     if request.identity == .zero, bootstrap != nil {
-      recordAction(request.backupByteCount == 0 ? "init" : "restore", to: client)
+      recordAction(request.backupByteCount == 0 ? "cluster.init" : "cluster.restore", to: client)
     }
     guard bootstrap != nil, replica.consensus.isNewCluster, !isWaitingFounder else {
       return sendReply(perform(request).encoded().span, to: client)

@@ -5,13 +5,24 @@ package import RoostWire
 ///
 /// Recording a request costs two additions. All other work runs at most once per turn.
 package struct NodeMetrics: Sendable {
+  /// What this node has heard from another member.
+  private struct Contact {
+    let member: NodeID
+    var lastMessageAt: Instant?
+    /// The time since which the member should have been sending messages, or `nil` if it needn't.
+    var expectedSince: Instant?
+    var isUnreachable = false
+
+    /// The start of the current period in which the member has failed to send messages.
+    var silentSince: Instant? { expectedSince.map { max($0, lastMessageAt ?? $0) } }
+  }
+
   private static let maxHistoryEvents = 24
 
   private let node: NodeID
-  /// The nanoseconds without contact after which the leader considers a member unreachable.
+  /// The nanoseconds without contact after which a member is considered unreachable.
   private let unreachableThreshold: UInt64
-  /// The last contact time for each member, in order of first contact.
-  private var contacts: [(member: NodeID, time: Instant)] = []
+  private var contacts: [Contact] = []
   private var durations = [DurationHistogram](
     repeating: DurationHistogram(),
     count: OperationKind.allCases.count
@@ -20,9 +31,9 @@ package struct NodeMetrics: Sendable {
   private var history: [(at: Instant, event: NodeHistoryEvent)] = []
   private var samples: [(endedAt: Instant, sample: NodeSample)] = []
   private var sampledAt: Instant
-  /// The cumulative write histogram as of the last sample.
-  private var sampledWrites = DurationHistogram()
-  private var sampledReads: UInt64 = 0
+  /// The histograms as of the last sample.
+  private var sampledDurations: [DurationHistogram]
+  private var errorsSinceSample: UInt32 = 0
 
   private var leader = NodeID.zero
   private var term = Term.zero
@@ -40,6 +51,7 @@ package struct NodeMetrics: Sendable {
     leaderSince = now
     lastLeaderContact = now
     sampledAt = now
+    sampledDurations = durations
   }
 
   // MARK: Recording
@@ -49,45 +61,59 @@ package struct NodeMetrics: Sendable {
     durations[Int(kind.rawValue) - 1].add(nanoseconds)
   }
 
-  /// Counts an error reply, ignoring errors caused by the client.
-  package mutating func didFail(_ code: ErrorCode) {
+  /// Counts an error reply, and returns `false` instead if it is an answer to the request.
+  ///
+  /// A failed condition or a busy lock is an answer, so it has a latency like any other.
+  package mutating func countFailure(_ code: ErrorCode) -> Bool {
+    let field: StatusField
     switch code {
-    case .noQuorum, .notLeader: failures[.failedNoQuorum, default: 0] += 1
-    case .leadershipLost, .timedOut: failures[.failedLeadershipLost, default: 0] += 1
-    case .busy, .overloaded, .shuttingDown: failures[.failedBusy, default: 0] += 1
-    case .diskFull, .storageQuotaExceeded, .outOfMemory: failures[.failedNoSpace, default: 0] += 1
-    default: break
+    case .noQuorum, .notLeader, .replicaTooStale: field = .failedNoQuorum
+    case .leadershipLost, .timedOut: field = .failedLeadershipLost
+    case .busy, .overloaded, .shuttingDown, .notMember, .diverged, .halted: field = .failedBusy
+    case .diskFull, .storageQuotaExceeded, .outOfMemory: field = .failedNoSpace
+    case .notAuthenticated, .permissionDenied, .rateLimited, .quotaExceeded: field = .failedDenied
+    default: return false
     }
+    failures[field, default: 0] += 1
+    errorsSinceSample &+= 1
+    return true
   }
 
   /// Records that a message arrived from a member.
   package mutating func recordContact(_ member: NodeID, now: Instant) {
     guard let index = contacts.firstIndex(where: { $0.member == member }) else {
-      return contacts.append((member, now))
+      return contacts.append(Contact(member: member, lastMessageAt: now))
     }
-    if let downtime = unreachableDuration(of: contacts[index], now: now) {
-      recordEvent(
-        NodeHistoryEvent(.becameUnreachable, subject: member),
-        now: now.earlier(by: downtime)
-      )
+    if contacts[index].isUnreachable, let start = contacts[index].silentSince {
+      contacts[index].isUnreachable = false
+      let downtime = now.nanoseconds(since: start)
       recordEvent(
         NodeHistoryEvent(.becameReachable, subject: member, durationNanoseconds: downtime),
         now: now
       )
     }
-    contacts[index].time = now
+    contacts[index].lastMessageAt = now
   }
 
-  /// Returns how long a member has been unreachable in nanoseconds, or `nil` if it is reachable.
-  ///
-  /// Only the leader tracks reachability, because followers don't normally contact each other.
-  private func unreachableDuration(
-    of contact: (member: NodeID, time: Instant),
-    now: Instant
-  ) -> UInt64? {
-    guard leader == node else { return nil }
-    let elapsed = now.nanoseconds(since: max(contact.time, leaderSince))
-    return elapsed > unreachableThreshold ? elapsed : nil
+  /// Records an event for each of `members` that has stopped sending messages to this node.
+  package mutating func reviewContacts(expecting members: [NodeID], now: Instant) {
+    for member in members where !contacts.contains(where: { $0.member == member }) {
+      contacts.append(Contact(member: member))
+    }
+    for index in contacts.indices {
+      var contact = contacts[index]
+      defer { contacts[index] = contact }
+      guard members.contains(contact.member) else {
+        (contact.expectedSince, contact.isUnreachable) = (nil, false)
+        continue
+      }
+      contact.expectedSince = contact.expectedSince ?? now
+      guard !contact.isUnreachable, let start = contact.silentSince,
+        now.nanoseconds(since: start) > unreachableThreshold
+      else { continue }
+      contact.isUnreachable = true
+      recordEvent(NodeHistoryEvent(.becameUnreachable, subject: contact.member), now: start)
+    }
   }
 
   /// Appends an event to the history, dropping the oldest one if the history is full.
@@ -96,21 +122,21 @@ package struct NodeMetrics: Sendable {
     history.append((now, event))
   }
 
-  /// Records leader changes and takes periodic samples.
+  /// Records leader changes and takes periodic samples, and returns whether it took one.
   ///
   /// Call this once per turn.
+  @discardableResult
   package mutating func didFinishTurn(
     leader: NodeID,
     term: Term,
     lastIndex: LogIndex,
     nanosecondsSinceContact: UInt64,
     now: Instant
-  ) {
-    if now.nanoseconds(since: sampledAt) >= NodeSample.intervalNanoseconds {
-      sample(term: term, lastIndex: lastIndex, now: now)
-    }
+  ) -> Bool {
+    let isSampleDue = now.nanoseconds(since: sampledAt) >= NodeSample.intervalNanoseconds
+    if isSampleDue { sample(term: term, lastIndex: lastIndex, now: now) }
     defer { if leader != .zero { lastLeaderContact = now.earlier(by: nanosecondsSinceContact) } }
-    guard leader != self.leader || term != self.term else { return }
+    guard leader != self.leader || term != self.term else { return isSampleDue }
     if leader != .zero {
       let gap = now.nanoseconds(since: lastLeaderContact)
       let isFirst = leaderChanges == 0
@@ -129,23 +155,30 @@ package struct NodeMetrics: Sendable {
     }
     self.leader = leader
     self.term = term
+    return isSampleDue
   }
 
   private mutating func sample(term: Term, lastIndex: LogIndex, now: Instant) {
-    let writes = durations[Int(OperationKind.write.rawValue) - 1]
-    let reads = durations[Int(OperationKind.read.rawValue) - 1].count
-    let recent = writes.since(sampledWrites)
+    func recent(_ kind: OperationKind) -> DurationHistogram {
+      durations[Int(kind.rawValue) - 1].since(sampledDurations[Int(kind.rawValue) - 1])
+    }
+    func microseconds(_ nanoseconds: UInt64?) -> UInt32 {
+      UInt32(clamping: (nanoseconds ?? 0) / 1000)
+    }
+    let writes = recent(.write)
     var sample = NodeSample()
     sample.isLeader = leader == node
     sample.term = term
     sample.lastIndex = lastIndex
-    sample.writes = UInt32(clamping: recent.count)
-    sample.reads = UInt32(clamping: reads - sampledReads)
-    sample.medianMicroseconds = UInt32(clamping: (recent.quantile(permille: 500) ?? 0) / 1000)
-    sample.p99Microseconds = UInt32(clamping: (recent.quantile(permille: 990) ?? 0) / 1000)
+    sample.writes = UInt32(clamping: writes.count)
+    sample.reads = UInt32(clamping: recent(.read).count)
+    sample.errors = errorsSinceSample
+    sample.medianMicroseconds = microseconds(writes.quantile(permille: 500))
+    sample.p99Microseconds = microseconds(writes.quantile(permille: 990))
+    sample.syncMicroseconds = microseconds(recent(.diskSync).quantile(permille: 500))
     if samples.count == NodeSample.maxCount { samples.removeFirst() }
     samples.append((now, sample))
-    (sampledWrites, sampledReads) = (writes, reads)
+    (sampledDurations, errorsSinceSample) = (durations, 0)
     // Advance by a fixed interval so that irregular turns don't make the sample times drift.
     let next = sampledAt.advanced(byNanoseconds: NodeSample.intervalNanoseconds)
     sampledAt = now.nanoseconds(since: next) < NodeSample.intervalNanoseconds ? next : now
@@ -163,7 +196,7 @@ package struct NodeMetrics: Sendable {
     status[.leaderNanoseconds] = leader == .zero ? 0 : now.nanoseconds(since: leaderSince)
     for index in status.members.indices {
       let id = status.members[index].id
-      let lastContact = contacts.first { $0.member == id }?.time
+      let lastContact = contacts.first { $0.member == id }?.lastMessageAt
       status.members[index].nanosecondsSinceContact =
         id == node ? 0 : lastContact.map { now.nanoseconds(since: $0) } ?? .max
     }
@@ -176,12 +209,6 @@ package struct NodeMetrics: Sendable {
       var sample = sample
       sample.ageMilliseconds = UInt32(clamping: now.nanoseconds(since: endedAt) / 1_000_000)
       return sample
-    }
-    for contact in contacts {
-      guard let downtime = unreachableDuration(of: contact, now: now) else { continue }
-      var event = NodeHistoryEvent(.becameUnreachable, subject: contact.member)
-      event.ageNanoseconds = downtime
-      status.historyEvents.append(event)
     }
   }
 }

@@ -43,7 +43,25 @@ extension Server {
   package func status() -> NodeStatus {
     var status = replica.status(now: now)
     status.cluster = settings.cluster
+    status.clusterName = settings.clusterName
+    status.version = Program.version
     status.journal = settings.journalBackend
+    if let bootstrap {
+      status.initialPeers = settings.peers.map {
+        let isReachable = $0.id == settings.id || bootstrap[$0.id] != nil
+        return InitialPeer(id: $0.id, isReachable: isReachable, address: $0.address)
+      }
+    }
+    if settings.listenAddress.map(settings.isLoopback) == false {
+      let acceptsPlaintext = settings.encryption != .required
+      if acceptsPlaintext { status[.acceptsRemotePlaintext] = 1 }
+      // Before it has caught up, a node may not have applied the entry that enables auth.
+      if peerPolicy.hasCaughtUp, !replica.state.isAuthEnabled,
+        acceptsPlaintext || !requiresClientCertificate
+      {
+        status[.acceptsRemoteAnonymous] = 1
+      }
+    }
     if bootstrap?.hasLostDisk == true { status[.fault] = UInt64(MemberFault.lostData.rawValue) }
     if replica.admission.isBootstrapping { status[.isBootstrapping] = 1 }
     if acceptsPlaintextPeersDespiteAuth { status[.acceptsPlaintextPeers] = 1 }
@@ -99,13 +117,26 @@ extension Server {
   }
 
   mutating func recordTurn() {
-    metrics.didFinishTurn(
+    let didSample = metrics.nodeMetrics.didFinishTurn(
       leader: replica.leader,
       term: replica.consensus.term,
       lastIndex: replica.consensus.lastIndex,
       nanosecondsSinceContact: replica.nanosecondsSinceLeaderContact(now: now),
       now: now
     )
+    if didSample { metrics.nodeMetrics.reviewContacts(expecting: expectedContacts, now: now) }
+  }
+
+  /// The members that send messages to this node regularly while they are reachable.
+  ///
+  /// A leader exchanges heartbeats with every member. Without one, the voters exchange pre-votes.
+  private var expectedContacts: [NodeID] {
+    let membership = replica.consensus.membership
+    let others = membership.members.map(\.id).filter { $0 != settings.id }
+    guard replica.leader == .zero else {
+      return replica.leader == settings.id ? others : [replica.leader]
+    }
+    return membership.isVoter(settings.id) ? others.filter { membership.isVoter($0) } : []
   }
 
   mutating func recordSyncs(through ticket: UInt64) {

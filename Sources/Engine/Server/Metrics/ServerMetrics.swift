@@ -7,7 +7,7 @@ struct ServerMetrics: Sendable {
   private let node: NodeID
   private let startedAt: Instant
   private(set) var counters = ServerCounters()
-  private var nodeMetrics: NodeMetrics
+  var nodeMetrics: NodeMetrics
   /// Values measured by the driver, such as CPU time, memory, and free disk space.
   private var gauges: [StatusField: UInt64] = [:]
   /// Log writes that aren't durable yet, in ticket order.
@@ -33,9 +33,10 @@ struct ServerMetrics: Sendable {
   }
 
   mutating func recordReply(to ticket: ClientTicket, error: ErrorCode?, now: Instant) {
-    nodeMetrics.recordDuration(ticket.operationKind, in: now.nanoseconds(since: ticket.arrivedAt))
-    guard let error else { return }
-    nodeMetrics.didFail(error)
+    guard let error, nodeMetrics.countFailure(error) else {
+      let elapsed = now.nanoseconds(since: ticket.arrivedAt)
+      return nodeMetrics.recordDuration(ticket.operationKind, in: elapsed)
+    }
     if ticket.operationKind != .read, [.noQuorum, .leadershipLost, .timedOut].contains(error) {
       counters.failedProposals += 1
     }
@@ -51,29 +52,6 @@ struct ServerMetrics: Sendable {
       _ = pendingWrites.popFirst()
       nodeMetrics.recordDuration(.diskSync, in: now.nanoseconds(since: write.startedAt))
     }
-  }
-
-  mutating func recordContact(_ member: NodeID, now: Instant) {
-    nodeMetrics.recordContact(member, now: now)
-  }
-
-  /// Samples the Raft state.
-  ///
-  /// Call this once per turn.
-  mutating func didFinishTurn(
-    leader: NodeID,
-    term: Term,
-    lastIndex: LogIndex,
-    nanosecondsSinceContact: UInt64,
-    now: Instant
-  ) {
-    nodeMetrics.didFinishTurn(
-      leader: leader,
-      term: term,
-      lastIndex: lastIndex,
-      nanosecondsSinceContact: nanosecondsSinceContact,
-      now: now
-    )
   }
 
   /// Adds an event to the node's history.

@@ -262,7 +262,13 @@ extension Server {
     }
     let failure: Failure?
     if !isCurrentMember {
-      recordRejection(action: "forward as \(member)", code: .notMember, credential: .none, on: id)
+      recordRejection(
+        action: "member.forward",
+        code: .notMember,
+        credential: .none,
+        reason: "member \(member)",
+        on: id
+      )
       failure = Failure(.notMember)
     } else if request.kind == .forward {
       failure = peerTLSError(for: RequestHeader(body), body)

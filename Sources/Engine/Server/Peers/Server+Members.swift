@@ -88,7 +88,14 @@ extension Server {
     let isTLSError = [.notEncrypted, .wrongCertificate].contains(result)
     let code: ErrorCode = isTLSError ? .notAuthenticated : .notMember
     // The peer chooses the ID, so the log's own throttling can't recognize repeats.
-    guard recordRejection(action: "connect as \(member)", code: code, credential: .none, on: id)
+    guard
+      recordRejection(
+        action: "member.connect",
+        code: code,
+        credential: .none,
+        reason: "member \(member)",
+        on: id
+      )
     else { return }
     var reason = result == .otherCluster ? otherClusterReason(hello.identity) : nil
     if isTLSError || result == .unknownMember {

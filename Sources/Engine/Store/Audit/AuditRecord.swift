@@ -30,7 +30,7 @@ package struct AuditRecord: Equatable, Sendable {
   package var revision: UInt64?
   /// The number of changed keys if they are too many to list, or of identical rejections.
   package var count: Int?
-  package var outcome = "done"
+  package var outcome = "success"
 
   package init(
     at index: LogIndex? = nil,
@@ -54,7 +54,7 @@ package struct AuditRecord: Equatable, Sendable {
       }
     var members = [
       JSON.Member("user", user), JSON.Member("action", .string(action)),
-      JSON.Member("what", .array(subjects.map { JSON(bytes: $0) })),
+      JSON.Member("subjects", .array(subjects.map { JSON(bytes: $0) })),
     ]
     if let revision { members.append(JSON.Member("revision", .number(revision))) }
     if let count { members.append(JSON.Member("count", .number(count))) }

@@ -78,7 +78,7 @@ extension ReplicatedState {
     for position in firstChange..<keyspace.changes.nextPosition {
       let revision = keyspace.changes.revisionAndTime(of: position).revision
       if revision != lastRevision {
-        var record = AuditRecord(at: appliedIndex, "expire")
+        var record = AuditRecord(at: appliedIndex, "key.expire")
         record.revision = revision
         output.auditRecords.append(record)
         lastRevision = revision
@@ -112,7 +112,7 @@ extension ReplicatedState {
       guard ClusterSetting.configurable.contains(setting) else { return false }
       record.subjects = [Array(setting.name.utf8), Array("\(value)".utf8)]
     case .setAlarm(let alarm, let isActive):
-      record.action = isActive ? "raise alarm" : "disarm alarm"
+      record.action = isActive ? "alarm.activate" : "alarm.disarm"
       record.subjects = [Array(alarm.kind.name.utf8), Array("\(alarm.member)".utf8)]
     case .user(.set(let name, let rules)):
       record.subjects = [name] + rules.map { Array("\($0)".utf8) }
@@ -120,7 +120,7 @@ extension ReplicatedState {
     case .user(.addToken(let name, let label, _, _)), .user(.removeToken(let name, let label)):
       record.subjects = [name, label]
     case .user(.setAuthEnabled(let isEnabled, _)):
-      record.action = isEnabled ? "enable auth" : "disable auth"
+      record.action = isEnabled ? "auth.enable" : "auth.disable"
     default: break
     }
     return true
@@ -131,25 +131,34 @@ extension CommandKind {
   /// The command's name in the audit log.
   package var auditAction: String {
     switch self {
-    case .deleteRange: "delete range"
-    case .completeTransaction: "transaction"
-    case .closeSession: "close session"
-    case .revokeLease: "revoke lease"
-    case .acquire: "lock"
-    case .forceRelease: "force release"
-    case .bindPrefix: "bind prefix"
-    case .unbindPrefix: "unbind prefix"
-    case .compactOnce: "compact"
-    case .setAlarm: "raise or disarm alarm"
-    case .machine: "apply to the application's state machine"
-    case .setUser: "set user"
-    case .removeUser: "remove user"
-    case .addToken: "add token"
-    case .removeToken: "revoke token"
-    case .setPassword: "set password"
-    case .setAuthEnabled: "enable or disable auth"
-    case .put: "put"
-    default: "\(self)"
+    case .put, .update, .enqueue: "key.put"
+    case .delete: "key.delete"
+    case .deleteRange: "key.deleteRange"
+    case .get, .range: "key.get"
+    case .transaction, .completeTransaction: "key.transaction"
+    case .openSession: "session.open"
+    case .keepAlive: "session.renew"
+    case .closeSession: "session.close"
+    case .outcome: "session.getOutcome"
+    case .grantLease, .grantNamedLease: "lease.grant"
+    case .renewLeases: "lease.renew"
+    case .revokeLease: "lease.revoke"
+    case .acquire: "lock.acquire"
+    case .release, .unlock, .releaseGrant, .cancelAcquire: "lock.release"
+    case .renewGrant: "lock.renew"
+    case .forceRelease: "lock.forceRelease"
+    case .bindPrefix: "prefix.bind"
+    case .unbindPrefix: "prefix.unbind"
+    case .compact, .compactOnce: "history.compact"
+    case .configure: "setting.set"
+    case .setAlarm: "alarm.set"
+    case .machine: "stateMachine.apply"
+    case .setUser: "user.set"
+    case .removeUser: "user.remove"
+    case .addToken: "token.create"
+    case .removeToken: "token.revoke"
+    case .setPassword: "password.set"
+    case .setAuthEnabled: "auth.set"
     }
   }
 }

@@ -4,7 +4,7 @@ import RoostWire
 /// The users, their permissions, and their credentials.
 ///
 /// A user is a name with a list of rules. A user with no token or certificate acts as a role, which
-/// other users inherit from with a `like` rule. There are no deny rules.
+/// other users inherit from with a `inherit` rule. There are no deny rules.
 struct UserTable: Sendable {
   /// A bearer token that authenticates a user until it expires.
   struct Token: Sendable {
@@ -326,7 +326,7 @@ struct UserTable: Sendable {
     }
     if !edit.user.inheritedRoles.isEmpty, let inheritor = firstInheritor(of: edit.index) {
       throw Self.invalidConfiguration(
-        "cannot nest 'like' rules: '\(inheritor)' inherits from this user"
+        "cannot nest 'inherit' rules: '\(inheritor)' inherits from this user"
       )
     }
     return edit

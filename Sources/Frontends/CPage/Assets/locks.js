@@ -77,7 +77,7 @@ const nativeTable = onChange => ({
   items: nativeLocks,
   text: lock => [display(lock.name), lock.holders.concat(lock.waiters).map(requestLabel)].join(),
   empty: canMonitor() ? 'No native locks.'
-    : 'Listing native locks requires the “look” permission. Search for a lock’s full name instead.',
+    : 'Listing native locks requires the “monitor” permission. Search for a lock’s full name instead.',
   cells: lock => [
     [h('span.name', display(lock.name)), lock.held > 0 && h('small', 'token ' + tokensOf(lock)[0])],
     renderNativeHolders(lock),

@@ -4,7 +4,7 @@ import RoostWire
 
 /// The handler for `GET /v1/whoami`, which describes the caller and the node that it reached.
 ///
-/// Any user may call it, so that a client without the `look` rule can find the other nodes.
+/// Any user may call it, so that a client without the `monitor` rule can find the other nodes.
 struct WhoAmIExchange: HTTPExchange {
   private let level: ReadLevel
 

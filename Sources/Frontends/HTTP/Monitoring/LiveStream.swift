@@ -5,8 +5,8 @@ import RoostWire
 
 /// The handler for `/v1/live`, which streams cluster status until the client disconnects.
 ///
-/// The first event has the type `past` and contains each node's samples from the last minute. This
-/// lets a dashboard show a failure that happened just before it was opened.
+/// The first event has the type `history` and contains each node's samples from the last minute.
+/// This lets a dashboard show a failure that happened just before it was opened.
 ///
 /// Slow clients skip updates instead of accumulating a backlog.
 struct LiveStream: HTTPExchange {
@@ -48,7 +48,7 @@ struct LiveStream: HTTPExchange {
     if !hasSentHistory {
       hasSentHistory = true
       let history = Self.history(of: update.cluster)
-      turn.send(HTTPBody(prefix: "event: past\ndata: ", history, suffix: "\n\n"))
+      turn.send(HTTPBody(prefix: "event: history\ndata: ", history, suffix: "\n\n"))
     }
     turn.send(HTTPBody(update.encodedEvent))
   }
@@ -56,7 +56,7 @@ struct LiveStream: HTTPExchange {
   /// Returns each node's recent samples.
   ///
   /// A sample is an array of the age in milliseconds, leader flag, term, last log index, write
-  /// count, read count, and median and p99 write latency in microseconds.
+  /// count, read count, median and p99 write latency in microseconds, and error count.
   private static func history(of cluster: ClusterStatus) -> JSON {
     .array(
       cluster.nodes.map { node in
@@ -71,6 +71,7 @@ struct LiveStream: HTTPExchange {
                   .number(sample.term.rawValue), .number(sample.lastIndex.rawValue),
                   .number(sample.writes), .number(sample.reads),
                   .number(sample.medianMicroseconds), .number(sample.p99Microseconds),
+                  .number(sample.errors),
                 ])
               }
             )
@@ -85,14 +86,10 @@ struct LiveStream: HTTPExchange {
 private struct LiveUpdate: Sendable {
   /// The cache lifetime of an update in nanoseconds, which is shorter than the update interval.
   private static let maxAge: UInt64 = 100_000_000
-  /// The longest gap between updates over which rates are computed, in nanoseconds.
-  private static let maxRateInterval: UInt64 = 1_000_000_000
 
   let cluster: ClusterStatus
   let encodedEvent: [UInt8]
   private let createdAt: Instant
-  /// The latest log index at which two nodes were observed to have the same state.
-  private let agreedIndex: LogIndex?
   private let checksum: CRC32C
 
   /// Reuses the server's cached update if it matches `reply`, or creates and caches a new one.
@@ -108,26 +105,10 @@ private struct LiveUpdate: Sendable {
       return
     }
     guard let cluster = try? ClusterStatus(decodingAll: reply) else { throw .unexpectedReply }
-    self.init(cluster, checksum, after: previous, now: context.now)
-    context.shared[Self.self] = self
-  }
-
-  private init(
-    _ cluster: ClusterStatus,
-    _ checksum: CRC32C,
-    after previous: LiveUpdate?,
-    now: Instant
-  ) {
-    var report = ClusterReport(cluster)
-    if let previous, case 1...Self.maxRateInterval = now.nanoseconds(since: previous.createdAt) {
-      let elapsed = now.nanoseconds(since: previous.createdAt)
-      report.rates = ClusterRates(from: previous.cluster, to: cluster, in: elapsed)
-    }
-    report.lastAgreedIndex = cluster.agreedIndex ?? previous?.agreedIndex
     self.cluster = cluster
     self.checksum = checksum
-    createdAt = now
-    agreedIndex = report.lastAgreedIndex
-    encodedEvent = Array("data: ".utf8) + report.json.encoded() + Array("\n\n".utf8)
+    createdAt = context.now
+    encodedEvent = Array("data: ".utf8) + Diagnosis(cluster).json.encoded() + Array("\n\n".utf8)
+    context.shared[Self.self] = self
   }
 }

@@ -71,7 +71,7 @@ enum ClustersCommand {
     }
     let response = await cluster.status(within: .seconds(1))
     await cluster.close()
-    if let status = response.status { return ClusterVerdict(status).finding }
+    if let status = response.status { return Diagnosis(status).summary }
     let isDenied = RoostError.unreachable(response.failures).code == .permissionDenied
     return isDenied ? "Permission denied." : "Unreachable."
   }

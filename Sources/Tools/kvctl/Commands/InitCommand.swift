@@ -235,7 +235,7 @@ private struct ClusterCreation {
         deadline = .now + timeout
         if backupPath != nil { note("waiting for \(Self.describe(pending)) to load the data") }
       }
-      try await pause(because: ClusterVerdict(status).finding, outcome: Self.createdOutcome)
+      try await pause(because: Diagnosis(status).summary, outcome: Self.createdOutcome)
     }
   }
 

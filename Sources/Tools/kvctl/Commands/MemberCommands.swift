@@ -35,16 +35,15 @@ enum MembersCommand {
         Output.line(MemberList.json(status))
         return ExitCode.success
       }
-      let leader = status.leader?.node
       var rows = Rows(["NODE", "ADDRESS", "TYPE", "TARGET", "PRIORITY", "ROLE"], target.format)
       for member in status.members {
-        let role = status[member.id].map { ClusterReport.name(for: $0.role) } ?? "down"
+        let role = NodeReport(member, in: status).role
         rows.add(
           [
             .text("\(member.id)"), .text(member.address),
             .text(member.isVoter ? "voter" : "learner"),
             .text(MemberList.name(for: member.targetRole)),
-            .number(UInt64(member.priority)), .text(member.id == leader ? "leader" : role),
+            .number(UInt64(member.priority)), .text(role),
           ],
           MemberList.json(member, status)
         )
@@ -144,10 +143,10 @@ enum MemberCommand {
     _ cluster: ClusterClient
   ) async -> RoostError {
     guard let status = await cluster.status().status, status.leader == nil else { return error }
-    let verdict = ClusterVerdict(status)
+    let diagnosis = Diagnosis(status)
     return RoostError(
       .noQuorum,
-      "a membership change requires a quorum. \(verdict.finding) \(verdict.outlook)"
+      "a membership change requires a quorum. \(diagnosis.summary) \(diagnosis.impact)"
     )
   }
 
@@ -252,7 +251,7 @@ private struct MemberChange {
     let existing = members.first { $0.id.rawValue == id.rawValue }
     if node.id != id, let other = members.first(where: { $0.id.rawValue == node.id.rawValue }) {
       // A retry finds the new node listed and the old member on its way out or gone.
-      guard existing == nil || existing?.targetRole == .gone, other.targetRole == .voter else {
+      guard existing == nil || existing?.targetRole == .removed, other.targetRole == .voter else {
         throw RoostError(
           .membershipRefused,
           "the node at \(address) is already member \(other.id), so it can't replace member \(id)"

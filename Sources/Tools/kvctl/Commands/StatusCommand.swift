@@ -12,16 +12,16 @@ enum StatusCommand {
     help: """
       usage: kvctl status
 
-      Shows the cluster's health and fault tolerance, then each node's replication
-      lag, median fsync latency, memory use, and free disk space.
+      Shows the cluster's health and fault tolerance, then each node's version,
+      replication lag, median fsync latency, memory use, and free disk space.
 
-      When piped, prints these columns without a header: node, address, role, behind,
-      sync, memory, disk free, up. A node that is down shows the reason instead, and a
-      node that can't replicate has an extra column with the cause.
+      When piped, prints these columns without a header: node, address, role,
+      version, lag, fsync, memory, disk free, uptime. A node that is unreachable shows
+      the reason instead, and one that can't replicate has the cause as a last column.
 
       Exits with 0 if a leader is serving, 1 if nodes have diverged or belong to
       separate clusters, 5 if no node responds, 6 if there is no leader or too few
-      voters are available, or 11 if you lack the 'look' permission.
+      voters are available, or 11 if you lack the 'monitor' permission.
       """,
     run: run
   )
@@ -30,131 +30,85 @@ enum StatusCommand {
     let target = try Target(&arguments)
     try arguments.finish()
     return await target.run(reportsDelay: false) { (cluster) async throws in
-      let response = await cluster.status()
-      guard let status = response.status else { return reportUnreachable(response, target) }
-      if let conflict = response.conflict {
-        var diagnostic = Diagnostic(conflict)
-        diagnostic.hint = target.hint("doctor")
-        diagnostic.emit(asJSON: target.format.isJSON)
-        return ExitCode.failed
+      let diagnosis = try await target.diagnose(cluster)
+      let isSplit = diagnosis.problems.contains {
+        [.separateClusters, .diverged].contains($0.code)
       }
-      let verdict = ClusterVerdict(status)
-      if target.format == .json {
-        Output.line(ClusterReport(status).json)
+      if target.format.isJSON {
+        Output.line(diagnosis.json)
+      } else if target.format == .table {
+        printHeadline(diagnosis)
+        printNodes(diagnosis, .table)
+        printTotals(diagnosis)
+        if diagnosis.severity != nil { Diagnostic.hint(target.hint("doctor")) }
       } else {
-        if target.format == .table { printVerdict(verdict, status) }
-        printNodes(response, status, target.format)
-        if target.format == .table {
-          printTotals(status)
-          if verdict.level != .healthy { Diagnostic.hint(target.hint("doctor")) }
-        } else if status.members.isEmpty {
-          Diagnostic.note("\(verdict.finding) \(verdict.outlook)")
+        printNodes(diagnosis, target.format)
+        if isSplit || !diagnosis.isAvailable {
+          Diagnostic.note("\(diagnosis.summary) \(diagnosis.impact)")
         }
       }
-      if !status.divergentNodes.isEmpty { return ExitCode.failed }
-      return verdict.level == .failed ? ExitCode.noQuorum : ExitCode.success
+      return isSplit
+        ? ExitCode.failed : diagnosis.isAvailable ? ExitCode.success : ExitCode.noQuorum
     }
   }
 
-  private static func reportUnreachable(_ response: ClusterStatusResult, _ target: Target) -> Int32
-  {
-    let error = RoostError.unreachable(response.failures)
-    if target.format == .tsv, error.code == .unreachable {
-      var rows = Rows([], target.format)
-      for failure in response.failures {
-        let reason = failure.failure ?? "no response"
-        rows.add([.text("-"), .text(failure.address), .text("down"), .text(reason)], .null)
-      }
-      rows.finish("nodes")
-    }
-    return target.report(error)
+  private static func printHeadline(_ diagnosis: Diagnosis) {
+    let color = diagnosis.mainProblem?.severity.color ?? .green
+    Output.line("\(Style.standardOutput(color, diagnosis.summary)) \(diagnosis.impact)")
+    let rates = RequestRates(diagnosis.cluster).text
+    guard let leader = diagnosis.cluster.leader else { return Output.line(rates + "\n") }
+    let time = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
+    Output.line(
+      "Node \(leader.node) has been leader since \(time), term \(leader.term). \(rates)\n"
+    )
   }
 
-  private static func printVerdict(_ verdict: ClusterVerdict, _ status: ClusterStatus) {
-    let style = Style.standardOutput
-    Output.line("\(style(verdict.level.color, verdict.finding)) \(verdict.outlook)")
-    if let leader = status.leader {
-      let electionTime = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
-      // Use only the last five seconds of samples, so that the rates reflect the current load.
-      let recentSamples = status.nodes.flatMap(\.samples).filter { $0.ageMilliseconds < 5000 }
-      let writesPerSecond = recentSamples.map { UInt64($0.writes) }.reduce(0, +) / 5
-      let p99Microseconds = recentSamples.map { UInt64($0.p99Microseconds) }.max() ?? 0
-      let loadSummary =
-        writesPerSecond == 0
-        ? ""
-        : """
-         \(HumanFormat.count(writesPerSecond)) writes/s, p99 latency \
-        \(HumanFormat.time(p99Microseconds * 1000)).
-        """
-      Output.line(
-        """
-        Node \(leader.node) has been leader since \(electionTime), term \
-        \(leader.term).\(loadSummary)
-        """
-      )
-    }
-    Output.line("")
-  }
-
-  private static func printNodes(
-    _ response: ClusterStatusResult,
-    _ status: ClusterStatus,
-    _ format: Format
-  ) {
-    let headers = ["NODE", "ADDRESS", "ROLE", "BEHIND", "SYNC", "MEMORY", "DISK FREE", "UP"]
+  private static func printNodes(_ diagnosis: Diagnosis, _ format: Format) {
+    let headers = [
+      "NODE", "ADDRESS", "ROLE", "VERSION", "LAG", "FSYNC", "MEMORY", "DISK FREE", "UPTIME",
+    ]
     var rows = Rows(headers, format)
-    let descriptions = ClusterReport(status).nodes
-    for (member, json) in zip(status.members, descriptions) {
-      guard let node = status[member.id] else {
-        let reason = response.failures.first { $0.address == member.address }?.failure
-        let timeSinceContact = status.leader?.members.first { $0.id == member.id }?
-          .nanosecondsSinceContact
-        let downtime =
-          timeSinceContact.flatMap { $0 == .max ? nil : " for \(HumanFormat.time($0))" } ?? ""
-        let text = format == .table ? "down\(downtime): \(reason ?? "no response")" : "down"
-        let reasonColumn: [Field] = format == .table ? [] : [.text(reason ?? "no response")]
-        rows.add([.text("\(member.id)"), .text(member.address), .text(text)] + reasonColumn, json)
-        continue
+    for node in diagnosis.nodes {
+      var row: [Field] = [.text("\(node.id)"), .text(node.address)]
+      if let status = node.status {
+        row += [
+          .text(node.role), .text(status.version), node.lag.map(Field.number) ?? .none,
+          node.syncLatency.map(Field.time) ?? .none, node[.residentBytes].map(Field.size) ?? .none,
+          node[.diskFreeBytes].map(Field.size) ?? .none, .time(status.uptimeNanoseconds),
+        ]
+        if format == .tsv, let fault = node.fault { row.append(.text(fault.summary)) }
+      } else {
+        let reason = node.failure ?? (node.fault == nil ? "not among the endpoints" : "no response")
+        let duration = node.silence.map { " for \(HumanFormat.time($0))" } ?? ""
+        row +=
+          format == .table
+          ? [.text("\(node.role)\(duration): \(reason)")] : [.text(node.role), .text(reason)]
       }
-      let syncLatency = node.durations[.diskSync]?.quantile(permille: 500)
-      let fault = format == .tsv ? status.fault(of: member) : nil
-      let faultColumn = fault.map { [Field.text($0.summary)] } ?? []
-      rows.add(
-        [
-          .text("\(member.id)"), .text(member.address), .text(ClusterReport.name(for: node.role)),
-          json["behind"]?.unsigned.map { .number($0) } ?? .none,
-          syncLatency.map { .time($0) } ?? .none,
-          size(.residentBytes, of: node), size(.diskFreeBytes, of: node),
-          .time(node.uptimeNanoseconds),
-        ] + faultColumn,
-        json
-      )
+      rows.add(row, node.json)
     }
     rows.finish("nodes")
   }
 
-  private static func size(_ field: StatusField, of node: NodeStatus) -> Field {
-    node.fields[field.rawValue].map { .size($0) } ?? .none
-  }
-
-  private static func printTotals(_ status: ClusterStatus) {
-    guard let node = status.leader ?? status.nodes.first else { return }
-    defer {
-      let headline = ClusterVerdict(status).finding
-      for warning in status.storageWarnings where warning.finding != headline {
-        Output.line("\(warning.finding) \(warning.outlook)")
-      }
+  /// Prints the size of the data, and the problems that the headline and the table don't show.
+  private static func printTotals(_ diagnosis: Diagnosis) {
+    var lines =
+      diagnosis.cluster.dataSource.map { node in
+        [
+          """
+          \(HumanFormat.count(node[.keys], "key")), \(HumanFormat.bytes(node[.stateBytes])). \
+          \(HumanFormat.count(node[.heldLocks], "lock")) held, \
+          \(HumanFormat.count(node[.waitingAcquires])) waiting.
+          """
+        ]
+      } ?? []
+    let headline = diagnosis.summary + diagnosis.impact
+    for problem in diagnosis.problems
+    where problem.severity != .info && problem.code != .memberUnreachable
+      && !headline.contains(problem.message)
+    {
+      lines.append([problem.message, problem.impact].compactMap(\.self).joined(separator: " "))
     }
-    let heldCount = node[.heldLocks]
-    let locks = "\(HumanFormat.count(heldCount)) \(heldCount == 1 ? "lock" : "locks") held"
-    Output.line(
-      """
-
-      \(ExportCommand.formatKeyCount(Int(clamping: node[.keys]))), \
-      \(HumanFormat.bytes(node[.stateBytes])). \(locks), \
-      \(HumanFormat.count(node[.waitingAcquires])) waiting.
-      """
-    )
+    if !lines.isEmpty { Output.line("\n" + lines.joined(separator: "\n")) }
   }
 }
 

@@ -93,10 +93,10 @@ enum UserCommand {
         read [PREFIX]    read and watch keys; all keys if PREFIX is omitted
         write [PREFIX]   read and modify keys
         lock [PREFIX]    acquire locks
-        look             view status, sessions, leases, and locks
-        backup           create backups, which reveal all data; includes look
+        monitor          view status, sessions, leases, and locks
+        backup           create backups, which reveal all data; includes monitor
         admin            full access
-        like USER        inherit another user's permissions
+        inherit USER     inherit another user's permissions
         limit KIND N     limit sessions, leases, locks, or replies (per cluster),
                          watches (per node), or requests or bytes (per node per
                          second)

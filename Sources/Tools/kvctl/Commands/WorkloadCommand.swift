@@ -86,8 +86,8 @@ enum WorkloadCommand {
     let convergence = await awaitConvergence(of: cluster)
     let style = Style.standardOutput
     func printCheck(_ passed: Bool, _ text: String) {
-      let level = passed ? ClusterVerdict.Level.healthy : .failed
-      Output.line("\(style(level.color, level.symbol)) \(text)")
+      let symbol = passed ? Style.successSymbol : Problem.Severity.critical.symbol
+      Output.line("\(style(passed ? .green : .red, symbol)) \(text)")
     }
     for violation in violations.prefix(10) { printCheck(false, violation) }
     let statistics = await tracker.statistics

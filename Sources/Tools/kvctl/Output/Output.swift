@@ -83,6 +83,7 @@ struct Style {
     isEnabled = isTerminal && !isDisabled && Process.environment("TERM") != "dumb"
   }
 
+  static var successSymbol: String { Process.supportsUTF8 ? "✓" : "ok" }
   static var standardOutput: Style { Style(isTerminal: Process.outputIsTerminal) }
   static var standardError: Style { Style(isTerminal: Process.errorIsTerminal) }
 
@@ -91,22 +92,14 @@ struct Style {
   }
 }
 
-extension ClusterVerdict.Level {
-  /// The status symbol for this level.
+extension Problem.Severity {
   var symbol: String {
-    let isUnicode = Process.supportsUTF8
-    return switch self {
-    case .healthy: isUnicode ? "✓" : "ok"
-    case .attention: "!"
-    case .failed: isUnicode ? "✕" : "x"
+    switch self {
+    case .critical: Process.supportsUTF8 ? "✕" : "x"
+    case .warning: "!"
+    case .info: "i"
     }
   }
 
-  var color: Style.Color {
-    switch self {
-    case .healthy: .green
-    case .attention: .yellow
-    case .failed: .red
-    }
-  }
+  var color: Style.Color { self == .critical ? .red : self == .warning ? .yellow : .bold }
 }

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostReports
+import RoostWire
 
 /// A line of styled text that can be truncated to the terminal width.
 struct StyledLine {
@@ -12,7 +13,6 @@ struct StyledLine {
     case green = "32"
     case yellow = "33"
     case blue = "34"
-    case magenta = "35"
     case cyan = "36"
   }
 
@@ -59,14 +59,16 @@ struct ClusterRenderer {
   /// The cursor's distance from the newest column, or `nil` to show current values.
   var cursorOffset: Int?
 
-  private static let nameWidth = 12
+  private static let nameWidth = 14
   private static let captionWidth = 18
-  private var status: JSON { trace.status }
-
-  /// The nodes in the latest status report.
-  private var nodes: [JSON] { status["nodes"]?.elements ?? [] }
+  private var diagnosis: Diagnosis { trace.diagnosis }
+  /// The age of the diagnosis in nanoseconds.
+  private var staleness: UInt64 { now - min(now, trace.lastUpdateTime) }
   private var numberWidth: Int {
-    max(9, nodes.map { HumanFormat.count($0["last"]?.unsigned ?? 0).count }.max() ?? 0)
+    max(
+      9,
+      diagnosis.cluster.nodes.map { HumanFormat.count($0.lastIndex.rawValue).count }.max() ?? 0
+    )
   }
 
   /// The number of columns in a sparkline.
@@ -76,14 +78,16 @@ struct ClusterRenderer {
 
   /// Returns at most `limit` lines, dropping the least important sections first.
   func lines(atMost limit: Int) -> [StyledLine] {
-    let sparklines = nodes.map(sparkline) + [latency, requests, axis]
-    var lines = [verdict, summary]
-    let checks = checks
-    let history = history
-    let usesSpacing = limit >= lines.count + sparklines.count + checks.count + 4
+    let sparklines =
+      diagnosis.nodes.map(sparkline) + [
+        latency, rates("requests") { $0.reads &+ $0.writes }, rates("errors", \.errors), axis,
+      ]
+    var lines = [headline, summary, versions]
+    let (problems, history) = (problems, history)
+    let usesSpacing = limit >= lines.count + sparklines.count + problems.count + 4
     if usesSpacing { lines.append(StyledLine()) }
     lines += sparklines
-    for section in [checks, history] where !section.isEmpty && lines.count + 2 <= limit {
+    for section in [problems, history] where !section.isEmpty && lines.count + 2 <= limit {
       if usesSpacing { lines.append(StyledLine()) }
       lines += section.prefix(limit - lines.count)
     }
@@ -92,20 +96,16 @@ struct ClusterRenderer {
 
   // MARK: Text sections
 
-  private var verdict: StyledLine {
+  private var headline: StyledLine {
     var line: StyledLine
-    let staleness = now - min(now, trace.lastUpdateTime)
     if staleness > ClusterTrace.staleThreshold {
       line = StyledLine("No response from any node for \(HumanFormat.time(staleness)).", .red)
       line.add(" Showing stale data.")
     } else {
-      let level = ClusterVerdict.Level(rawValue: status["state"]?.string ?? "")
-      let style: StyledLine.Style = level == .healthy ? .green : level == .failed ? .red : .yellow
-      line = StyledLine(status["finding"]?.string ?? "", style)
-      line.add(" " + (status["outlook"]?.string ?? ""))
+      line = StyledLine(diagnosis.summary, diagnosis.mainProblem.map(Self.style) ?? .green)
+      line.add(" " + diagnosis.impact)
     }
-    let cluster = (status["cluster"]?.string ?? "").drop { $0 == "0" }
-    let label = "\(cluster) \(formatTime(0))"
+    let label = [diagnosis.clusterName, formatTime(0)].compactMap(\.self).joined(separator: " ")
     if line.count + label.count + 2 <= columns {
       line.pad(to: columns - label.count)
       line.add(label, .dim)
@@ -113,49 +113,45 @@ struct ClusterRenderer {
     return line
   }
 
+  private static func style(of problem: Problem) -> StyledLine.Style {
+    problem.severity == .critical ? .red : problem.severity == .warning ? .yellow : .dim
+  }
+
   private var summary: StyledLine {
-    let recent = trace.ticks.suffix(8)
-    let writes = recent.map(\.writes).reduce(0, +) / Double(max(1, recent.count))
-    let term = "term \(status["term"]?.unsigned ?? 0)"
-    guard let leader = status["leader"]?.unsigned else {
-      return StyledLine("T\(term.dropFirst()).")
+    let rates = RequestRates(diagnosis.cluster).text
+    guard let leader = diagnosis.cluster.leader else {
+      return StyledLine("Term \(diagnosis.term). \(rates)")
     }
-    let leaderAge = (status["leaderFor"]?.nanoseconds ?? 0) + now - min(now, trace.lastUpdateTime)
-    var line = StyledLine("Leader: node \(leader)", .bold)
-    line.add(" since \(formatTime(leaderAge)), \(term). ")
-    guard writes >= 1 else {
-      line.add("No recent writes.")
-      return line
-    }
-    line.add("\(HumanFormat.count(UInt64(writes))) writes/s")
-    let p99 = recent.compactMap(\.p99).max()
-    line.add(p99.map { ", p99 \(HumanFormat.time($0))." } ?? ".")
+    var line = StyledLine("Leader: node \(leader.node)", .bold)
+    let time = formatTime(leader[.leaderNanoseconds] + staleness)
+    line.add(" since \(time), term \(leader.term). \(rates)")
     return line
   }
 
-  private var checks: [StyledLine] {
-    (status["checks"]?.elements ?? []).map { check in
-      let level = ClusterVerdict.Level(rawValue: check["state"]?.string ?? "")
-      var line: StyledLine
-      switch level {
-      case .healthy: line = StyledLine(showsUnicode ? "✓" : "ok", .green)
-      case .failed: line = StyledLine(showsUnicode ? "✕" : "x", .red)
-      default: line = StyledLine("!", .yellow)
-      }
-      line.pad(to: showsUnicode ? 2 : 3)
-      line.add(check["name"]?.string ?? "")
-      line.pad(to: Self.nameWidth)
-      line.add(" " + (check["finding"]?.string ?? ""), .dim)
+  private var versions: StyledLine {
+    let groups = Dictionary(grouping: diagnosis.cluster.nodes, by: \.version)
+    let parts = groups.sorted { $0.key < $1.key }.map { version, nodes in
+      let names = HumanFormat.list(nodes.map { "\($0.node)" })
+      return groups.count == 1 ? version : "\(version) on \(names)"
+    }
+    return StyledLine("Version \(parts.joined(separator: ", ")).", .dim)
+  }
+
+  private var problems: [StyledLine] {
+    diagnosis.problems.map { problem in
+      let symbol = problem.severity == .critical && !showsUnicode ? "x" : problem.severity.symbol
+      var line = StyledLine(symbol, Self.style(of: problem))
+      line.add(" " + problem.message)
+      line.add(problem.advice.map { " " + $0 } ?? "", .dim)
       return line
     }
   }
 
   private var history: [StyledLine] {
-    let staleness = now - min(now, trace.lastUpdateTime)
-    return (status["history"]?.elements ?? []).map { event in
-      var line = StyledLine(formatTime((event["ago"]?.nanoseconds ?? 0) + staleness), .dim)
-      line.add("  \(event["what"]?.string ?? "").")
-      line.add(event["more"]?.string.map { " " + $0 } ?? "", .dim)
+    diagnosis.cluster.historyEvents.prefix(12).map { event in
+      var line = StyledLine(formatTime(event.ageNanoseconds + staleness), .dim)
+      line.add("  \(event.title).")
+      line.add(event.detail.isEmpty ? "" : " " + event.detail, .dim)
       return line
     }
   }
@@ -170,12 +166,12 @@ struct ClusterRenderer {
     let last = now / bucketDuration
     var remaining = trace.ticks[...]
     return (0..<UInt64(sparklineWidth)).map { index in
-      let end = (last + 2 + index - UInt64(sparklineWidth)) * bucketDuration
-      let start = end - bucketDuration
+      let end =
+        (max(last + 2 + index, UInt64(sparklineWidth)) - UInt64(sparklineWidth)) * bucketDuration
+      // A column on a wide terminal is shorter than a tick.
+      let start = end - min(end, max(bucketDuration, ClusterTrace.tickInterval))
       remaining = remaining.drop { $0.timestamp < start }
-      let bucket = remaining.prefix { $0.timestamp < end }
-      remaining = remaining.dropFirst(bucket.count)
-      return bucket
+      return remaining.prefix { $0.timestamp < end }
     }
   }
 
@@ -185,64 +181,49 @@ struct ClusterRenderer {
     return String(bars[index])
   }
 
-  /// Returns a node's write sparkline, colored by term, with dots where the node was unreachable.
-  private func sparkline(of node: JSON) -> StyledLine {
-    let id = node["id"]?.unsigned ?? 0
-    let role = node["role"]?.string ?? ""
-    var line = StyledLine("\(id) ")
-    line.add(role, role == "leader" ? .bold : role == "silent" ? .red : .plain)
+  /// Returns a sparkline of the entries that a node appended, with dots where it was unreachable.
+  private func sparkline(of node: NodeReport) -> StyledLine {
+    var line = StyledLine("\(node.id) ")
+    line.add(node.role, node.fault != nil ? .red : node.role == "leader" ? .bold : .plain)
     line.pad(to: Self.nameWidth)
-    let peak =
-      trace.ticks.flatMap { $0.nodeSamples.values.filter(\.isLeader).map(\.entriesWritten) }.max()
-      ?? 0
-    let scale = Double(max(4, peak)) * 1.5
+    let leaderCounts = trace.ticks.flatMap { $0.nodes.values.filter(\.sample.isLeader) }
+    let scale = Double(max(4, leaderCounts.map(\.entryCount).max() ?? 0)) * 1.5
     for ticks in buckets {
-      let samples = ticks.compactMap { $0.nodeSamples[id] }
-      let averageWritten =
-        Double(samples.map(\.entriesWritten).reduce(0, +)) / Double(max(1, samples.count))
+      let samples = ticks.compactMap { $0.nodes[node.id] }
+      let average = Double(samples.map(\.entryCount).reduce(0, +)) / Double(max(1, samples.count))
       if ticks.isEmpty {
         line.add(" ")
       } else if samples.count * 2 <= ticks.count {
         line.add(showsUnicode ? "·" : " ", .red)
       } else {
-        line.add(bar(averageWritten / scale), color(of: ticks.last?.term ?? 0))
+        line.add(bar(average / scale), samples.last?.sample.isLeader == true ? .cyan : .blue)
       }
     }
     line.add("  ")
-    let (number, caption) = labels(of: node, id)
+    let (number, caption) = labels(of: node)
     line.pad(to: line.count + numberWidth - number.count)
     line.add(number)
     line.add("  " + caption, .dim)
     return line
   }
 
-  private func color(of term: UInt64) -> StyledLine.Style {
-    [StyledLine.Style.blue, .magenta, .cyan, .yellow][Int(term % 4)]
-  }
-
   /// The index of the bucket under the cursor.
   private var selectedBucket: Int? { cursorOffset.map { max(0, sparklineWidth - 1 - $0) } }
 
-  private func labels(of node: JSON, _ id: UInt64) -> (String, String) {
+  private func labels(of node: NodeReport) -> (String, String) {
     if let selectedBucket {
-      let samples = buckets[selectedBucket].compactMap { $0.nodeSamples[id] }
-      guard let last = samples.last else { return ("-", "down") }
-      return (
-        HumanFormat.count(last.lastIndex),
-        "wrote \(HumanFormat.count(samples.map(\.entriesWritten).reduce(0, +)))"
-      )
+      let samples = buckets[selectedBucket].compactMap { $0.nodes[node.id] }
+      guard let last = samples.last?.sample else { return ("-", "down") }
+      let count = HumanFormat.count(samples.map(\.entryCount).reduce(0, +))
+      return (HumanFormat.count(last.lastIndex.rawValue), "wrote \(count)")
     }
-    let last = node["last"]?.unsigned.map(HumanFormat.count) ?? "-"
-    if node["role"]?.string == "silent" {
-      return (
-        last, node["silentFor"]?.nanoseconds.map { "down for \(HumanFormat.time($0))" } ?? ""
-      )
+    guard let status = node.status else {
+      return ("-", node.silence.map { "down for \(HumanFormat.time($0))" } ?? "")
     }
-    if node["fault"] != nil { return (last, "unavailable") }
-    if let lag = node["behind"]?.unsigned, lag > 9 {
-      return (last, "\(HumanFormat.count(lag)) behind")
-    }
-    return (last, node["sync"]?.nanoseconds.map { "fsync \(HumanFormat.time($0))" } ?? "")
+    let last = HumanFormat.count(status.lastIndex.rawValue)
+    if node.fault != nil { return (last, "unavailable") }
+    if let lag = node.lag, lag > 9 { return (last, "\(HumanFormat.count(lag)) behind") }
+    return (last, node.syncLatency.map { "fsync \(HumanFormat.time($0))" } ?? "")
   }
 
   /// The p99 write latency sparkline, on a logarithmic scale from 0.1 ms to 1 s.
@@ -267,15 +248,14 @@ struct ClusterRenderer {
     [0, 0, 0.3, 0.48, 0.6, 0.7, 0.78, 0.85, 0.9, 0.95][String(number).first?.wholeNumberValue ?? 0]
   }
 
-  private var requests: StyledLine {
+  private func rates(_ name: String, _ count: (NodeSample) -> UInt32) -> StyledLine {
     let rates = buckets.map { ticks in
-      (ticks.map { $0.reads + $0.writes }.reduce(0, +)) / Double(max(1, ticks.count))
+      ticks.map { $0.rate(of: count) }.reduce(0, +) / Double(max(1, ticks.count))
     }
     let peak = max(10, rates.max() ?? 0)
-    let displayedValue =
-      selectedBucket.map { rates[$0] } ?? trace.ticks.last.map { $0.reads + $0.writes } ?? 0
+    let displayedValue = selectedBucket.map { rates[$0] } ?? trace.ticks.last?.rate(of: count) ?? 0
     return sparkline(
-      "requests",
+      name,
       zip(rates, buckets).map { $1.isEmpty ? nil : $0 / peak },
       number: HumanFormat.count(UInt64(displayedValue)) + "/s",
       caption: "peak \(HumanFormat.count(UInt64(rates.max() ?? 0)))/s"

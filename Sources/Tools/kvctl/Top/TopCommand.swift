@@ -2,6 +2,8 @@ import RoostBase
 import RoostCLI
 import RoostClient
 import RoostPlatform
+import RoostReports
+import Synchronization
 
 /// Implements `kvctl top`, the terminal version of the dashboard.
 struct TopCommand {
@@ -11,21 +13,26 @@ struct TopCommand {
     help: """
       usage: kvctl top
 
-      Shows write throughput, latency, fault tolerance, and recent events, updated
-      four times per second. When piped, prints one frame. Set NO_COLOR to disable
-      colors.
+      Shows throughput, latency, errors, problems, and recent events, updated four
+      times per second. When piped, prints one frame. With -o json, prints the same
+      object as 'kvctl status'. Set NO_COLOR to disable colors.
 
         q  quit     space  pause     arrows  scroll through history
 
-      Requires a node that serves HTTP (see 'kvd --protocols'), and fails over between
-      nodes. Exits with 5 if none responds at startup.
+      Exits with 5 if no node responds at startup.
       """,
     run: run
   )
 
-  private let poller: Poller
-  private let reader: LiveReader
-  private var trace = ClusterTrace()
+  /// The trace, which a background task updates while the main thread waits for keys.
+  private final class SharedTrace: Sendable {
+    let value: Mutex<ClusterTrace>
+
+    init(_ trace: ClusterTrace) { value = Mutex(trace) }
+  }
+
+  private let shared: SharedTrace
+  private var trace: ClusterTrace { shared.value.withLock { $0 } }
   /// The frozen trace and the time it was captured, while the display is paused.
   private var pausedState: (trace: ClusterTrace, at: UInt64)?
   private var cursorOffset: Int?
@@ -37,114 +44,59 @@ struct TopCommand {
     static let escape: UInt8 = 27
   }
 
-  private init(_ configuration: ClientConfiguration) throws {
-    poller = try Poller()
-    reader = LiveReader(
-      configuration.endpoints.flatMap(Self.resolve),
-      try configuration.tls?.certificates(),
-      tokenFile: configuration.tokenFile,
-      poller
-    )
-  }
+  private init(_ shared: SharedTrace) { self.shared = shared }
 
   private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
     let target = try Target(&arguments)
     try arguments.finish()
-    do {
-      var top = try TopCommand(target.configuration)
-      let code = try top.run()
-      guard code == ExitCode.permissionDenied else { return code }
-      // The native protocol explains the rejection.
-      return await target.run { target.report(.unreachable(await $0.status().failures)) }
-    } catch {
-      Process.printError("error: \(error)")
-      return ExitCode.failed
-    }
-  }
-
-  /// Resolves a host name to its addresses.
-  ///
-  /// An unresolvable endpoint is returned unchanged so that it appears in the error message.
-  private static func resolve(_ endpoint: String) -> [(address: String, host: String?)] {
-    guard SocketAddress(endpoint) == nil, let name = HostName(endpoint),
-      let addresses = try? name.addresses()
-    else { return [(endpoint, nil)] }
-    return addresses.map { ("\($0)", name.host) }
-  }
-
-  private mutating func run() throws(SystemError) -> Int32 {
-    // The first status report has no rates, so wait for one that does.
-    while trace.status["pace"] == nil {
-      guard !reader.hasFailed else { return reportFailure() }
-      processEvents(atMost: 20_000_000)
-    }
-    guard Process.outputIsTerminal else {
-      write(render(columns: 80, rows: .max).map { $0 + "\n" }.joined())
+    return await target.run(reportsDelay: false) { (cluster) async throws in
+      let diagnosis = try await target.diagnose(cluster)
+      let shared = SharedTrace(ClusterTrace(diagnosis, at: SystemClock.monotonicNanoseconds()))
+      var top = TopCommand(shared)
+      if target.format.isJSON {
+        Output.line(diagnosis.json)
+      } else if Process.outputIsTerminal {
+        let updates = Task.detached { try await update(shared, from: cluster, target) }
+        defer { updates.cancel() }
+        try top.runInteractively()
+      } else {
+        Output.line(top.render(columns: 80, rows: .max).joined(separator: "\n"))
+      }
       return ExitCode.success
     }
-    try runInteractively()
-    return ExitCode.success
   }
 
-  private func reportFailure() -> Int32 {
-    let isDenied = reader.failures.values.contains {
-      $0.hasPrefix("HTTP/1.1 401") || $0.hasPrefix("HTTP/1.1 403")
+  private static func update(
+    _ shared: SharedTrace,
+    from cluster: ClusterClient,
+    _ target: Target
+  ) async throws {
+    while true {
+      try await Task.sleep(for: .nanoseconds(ClusterTrace.tickInterval))
+      // The display reports an outage through the age of the trace.
+      guard let diagnosis = try? await target.diagnose(cluster, within: .seconds(1)) else {
+        continue
+      }
+      shared.value.withLock { $0.record(diagnosis, at: SystemClock.monotonicNanoseconds()) }
     }
-    if isDenied { return ExitCode.permissionDenied }
-    Process.printError("error: no node responded (\(reader.addresses.count) tried)")
-    for address in reader.addresses {
-      Process.printError("  \(address)  \(reader.failures[address] ?? "")")
-    }
-    Process.printError("kvctl top requires a node that serves HTTP (see kvd --protocols)")
-    Diagnostic.hint("check that kvd is running, or select other nodes with --endpoints")
-    return ExitCode.unreachable
   }
 
   /// Redraws until the user quits, then prints the last frame to the main screen.
   private mutating func runInteractively() throws(SystemError) {
+    let poller = try Poller()
     Terminal.enter()
     defer { Terminal.leave() }
     if Terminal.isInteractive { try poller.register(Terminal.keyDescriptor, token: 0) }
-    var nextDrawTime: UInt64 = 0
     while !isFinished {
-      let now = SystemClock.monotonicNanoseconds()
-      if now >= nextDrawTime {
-        guard draw() else { return }
-        nextDrawTime = now + ClusterTrace.tickInterval
-      }
-      if processEvents(atMost: nextDrawTime - min(nextDrawTime, now)) { nextDrawTime = 0 }
+      guard draw() else { return }
+      guard poller.wait(atMost: ClusterTrace.tickInterval) > 0 else { continue }
+      if let keys = Terminal.readKeys() { handleKeys(keys) } else { isFinished = true }
     }
     cursorOffset = nil
     let size = Terminal.size
     let lastFrame = render(columns: size.columns, rows: max(size.rows - 2, 1))
     Terminal.leave()
     write(lastFrame.map { $0 + "\n" }.joined())
-  }
-
-  /// Waits for cluster events or key presses and returns whether a redraw is needed.
-  @discardableResult
-  private mutating func processEvents(atMost nanoseconds: UInt64) -> Bool {
-    let count = poller.wait(atMost: nanoseconds)
-    var needsRedraw = false
-    for index in 0..<count where poller[index].token == 0 {
-      needsRedraw = true
-      guard let keys = Terminal.readKeys() else {
-        isFinished = true
-        return true
-      }
-      handleKeys(keys)
-    }
-    let now = SystemClock.monotonicNanoseconds()
-    for event in reader.advance(now: now) {
-      needsRedraw = true
-      switch event {
-      case .history(let nodes): trace.record(past: nodes, at: now)
-      case .status(let line):
-        trace.record(line, at: now)
-        reader.addAddresses((line["nodes"]?.elements ?? []).compactMap { $0["address"]?.string })
-      }
-    }
-    return needsRedraw
   }
 
   private mutating func handleKeys(_ keys: [UInt8]) {

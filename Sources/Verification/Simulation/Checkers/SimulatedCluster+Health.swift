@@ -25,39 +25,39 @@ extension SimulatedCluster {
     for voter in nodes where voter !== impaired || impairment == .healthy {
       // A node notices a full disk only when it next allocates space, and may free some later.
       if impairment == .fullDisk, impaired.admitsRequests { break }
-      guard let verdict = fetchVerdict(from: voter, client) else { break }
-      guard verdict.outlook.hasPrefix("The cluster can lose") else {
+      guard let diagnosis = fetchDiagnosis(from: voter, client) else { break }
+      guard diagnosis.failureTolerance > 0 else {
         hit(.healthReportDegraded)
         break
       }
-      guard checkWritable(without: voter, client, despite: verdict) else { break }
+      guard checkWritable(without: voter, client, despite: diagnosis) else { break }
       hit(impairment == .healthy ? .healthReportVerified : .degradedHealthReportVerified)
     }
     repair(impaired, from: impairment)
     isReconcilingMembership = true
   }
 
-  private func fetchVerdict(from node: SimulatedNode, _ client: OperatorClient) -> ClusterVerdict? {
+  private func fetchDiagnosis(from node: SimulatedNode, _ client: OperatorClient) -> Diagnosis? {
     guard let bytes = client.call(.cluster(endpoint: node.index)),
       let status = try? ClusterStatus(decodingAll: bytes)
     else { return nil }
-    let verdict = ClusterVerdict(InjectedBug.apply(plan.bug, to: status))
-    trace("operator", "health report: \(verdict.finding) \(verdict.outlook)")
-    return verdict
+    let diagnosis = Diagnosis(InjectedBug.apply(plan.bug, to: status))
+    trace("operator", "health report: \(diagnosis.summary) \(diagnosis.impact)")
+    return diagnosis
   }
 
   /// Kills a voter, checks that a write commits, and waits for the voter to catch up again.
   private func checkWritable(
     without voter: SimulatedNode,
     _ client: OperatorClient,
-    despite verdict: ClusterVerdict
+    despite diagnosis: Diagnosis
   ) -> Bool {
     kill(voter, downtime: 2 * OperatorClient.retryTimeout)
     // A quota error also shows that the write was committed.
     if client.put("health") == nil, report.passed {
       reportViolation(
         "health report",
-        "writes stopped without node \(voter.id), despite '\(verdict.finding) \(verdict.outlook)'"
+        "writes stopped without node \(voter.id), despite '\(diagnosis.impact)'"
       )
     }
     start(voter, after: voter.startCount)
