@@ -194,7 +194,7 @@ let package = Package(
       path: "Lint",
       exclude: [
         "MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt",
-        "public-api.py", "public-api.txt",
+        "public-api.py",
       ]
     ),
   ]

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Generates DocC archives for the public modules from a debug build, treating warnings as errors.
 # The archives are discarded unless an output directory is given. Also checks the public API against
-# public-api.txt.
+# Tests/Compatibility/Interfaces/swift.txt.
 #
 # usage: bash Tests/Lint/docc.sh [OUTPUT_DIRECTORY]
 set -euo pipefail

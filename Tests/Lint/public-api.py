@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
 """Checks the public API in a directory of symbol graphs, which docc.sh extracts.
 
-Every symbol must be documented, and the declarations must match public-api.txt, so that a breaking
-change shows up in review as a removed line. Set ROOST_REWRITE=1 to update that file.
+Every symbol must be documented, and no declaration in the frozen list may be missing.
 """
-import difflib
 import json
-import os
 import pathlib
 import sys
 
-LISTING = pathlib.Path(__file__).with_suffix(".txt")
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "Compatibility"))
+
+import frozen
 
 
 def load_symbols(directory):
@@ -31,14 +31,8 @@ def describe(symbol):
 
 def main():
     symbols = load_symbols(sys.argv[1])
-    lines = sorted(describe(symbol) for symbol in symbols)
-    if os.environ.get("ROOST_REWRITE") == "1":
-        LISTING.write_text("".join(line + "\n" for line in lines))
     problems = sorted(f"undocumented: {describe(s)}" for s in symbols if "docComment" not in s)
-    changes = list(difflib.unified_diff(LISTING.read_text().splitlines(), lines, n=0, lineterm=""))
-    if changes:
-        problems += changes[2:]
-        problems.append("the public API changed; note it in CHANGELOG.md and set ROOST_REWRITE=1")
+    problems += frozen.compare("swift", map(describe, symbols))
     if problems:
         sys.exit("\n".join(problems))
     print(f"{len(symbols)} public symbols")

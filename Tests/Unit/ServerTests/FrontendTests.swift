@@ -75,7 +75,7 @@ import Testing
     let live = try connect(to: &node, sending: "GET /v1/live HTTP/1.1\r\nHost: localhost\r\n\r\n")
     #expect(output(of: &node, on: live).hasPrefix("HTTP/1.1 200"))
     let redis = try connect(to: &node)
-    for _ in 0..<4 {
+    for interval in 0..<5 {
       // One write every 50 ms, for one dashboard interval.
       for _ in 0..<5 {
         node.receive(Array(Self.setCommand.utf8), on: redis)
@@ -86,7 +86,8 @@ import Testing
       let event = output(of: &node, on: live)
       let field = try #require(event.firstRange(of: #""rates":{"writesPerSecond":"#))
       let rate = try #require(Int(event[field.upperBound...].prefix { $0.isNumber }))
-      #expect(rate > 0)
+      // The first update can precede the first sample that has a write.
+      #expect(rate > 0 || interval == 0)
     }
   }
 }

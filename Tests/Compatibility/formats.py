@@ -1,0 +1,153 @@
+#!/usr/bin/env python3
+"""Checks that this build works with the data directory, backup, and client of every release.
+
+usage: formats.py [--record]
+
+Each directory in Releases holds what that release produced:
+
+  data.tar.gz   the data directory of a killed node, with a snapshot and later log entries
+  backup.roost  a backup of the same state
+  keys.jsonl    the keys in both
+  session.txt   the frames that a client exchanged with a node after it restarted on that directory
+
+--record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
+the directory of the programs.
+"""
+
+import json
+import struct
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from native_client import (Connection, Session, acquire, fenced_put, get, prefix16, put,
+                           release)
+from node_processes import BIN, RoostCluster
+
+RELEASES = Path(__file__).with_name("Releases")
+AUTHENTICATE = 12
+FLAGS = ["--segment-size", "16MiB", "--snapshot-threshold", "1MiB", "--no-busy-poll"]
+
+
+class Node(RoostCluster):
+    """A single node, which is administered through the socket in its data directory."""
+
+    def __init__(self, **options):
+        super().__init__(1, FLAGS, **options)
+        self.id = 1
+
+    def admin(self, *arguments):
+        return self.kvctl("--endpoints", f"unix:{self.data(0)}/admin.socket", *arguments)
+
+    def start_from(self, archive):
+        with tarfile.open(archive) as files:
+            files.extractall(self.data(0))
+        self.data(0).chmod(0o700)
+        self.start(0, "--allow-moved-data")
+        self.wait_until_ready()
+
+    def keys(self):
+        names = "key", "value", "revision", "createRevision", "version"
+        lines = self.admin("get", "--prefix", "", "-o", "jsonl").splitlines()
+        return [{name: json.loads(line)[name] for name in names} for line in lines]
+
+
+def populate(node):
+    """Creates one of each kind of state, and returns a token and a session that holds a lock."""
+    session = Session(node.endpoints[0], ttl_seconds=300 * 86_400)
+    fence = struct.unpack("<Q", session.run(acquire(b"app/lock", 0))[4:])[0]
+    session.run(put(b"app/\xff\0binary", bytes(range(256))))
+    lease = node.admin("lease", "grant", "300d").split()[0]
+    node.admin("put", "app/leased", "1", "--lease", lease)
+    node.admin("put", "app/expiring", "2", "--ttl", "300d")
+    node.admin("user", "set", "app", "write app/", "lock app/", "limit sessions 9")
+    token = node.admin("token", "create", "app").strip()
+    node.admin("setting", "set", "history-retention", "24h")
+    while not any(node.data(0).glob("*.snapshot")):
+        node.admin("put", "filler", "x" * 100_000)
+    # The rest is only in the log.
+    node.admin("rm", "filler")
+    node.admin("incr", "app/counter")
+    node.admin("auth", "enable")
+    session.connection.call(AUTHENTICATE, token.encode())
+    return token, session, fence
+
+
+def requests(token, session, fence, retry):
+    """Returns the frames to record, none of which has a reply that depends on time."""
+    keys = prefix16(b"app/") + prefix16(b"app0")
+    exists = b"\6\0" + prefix16(b"app/counter") + struct.pack("<Q", 1)
+    transaction = b"\7\1\0" + exists + b"\2\0" + put(b"app/a", b"4") + get(b"app/a") + b"\0\0"
+    commands = [
+        put(b"app/a", b"3"), transaction, put(b"forbidden", b""),
+        b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 5),
+        fenced_put(b"app/b", b"5", b"app/lock", fence), release(b"app/lock", fence),
+        fenced_put(b"app/b", b"6", b"app/lock", fence), b"\2\1" + prefix16(b"app/a"), b"\x12",
+    ]
+    return [
+        (Connection.QUERY, b"\0" + get(b"app/counter")), (AUTHENTICATE, token.encode()),
+        (Connection.REQUEST, retry), (Connection.QUERY, b"\0" + get(b"app/counter")),
+        (Connection.QUERY, b"\0\6\0" + keys + bytes(16)),
+        (Connection.WATCH, struct.pack("<QB", 7, 0) + prefix16(b"app/b") + prefix16(b"app/c") + bytes(8)),
+        *((Connection.REQUEST, session.request(command)) for command in commands),
+    ]
+
+
+def converse(node, frames):
+    """Sends frames and returns the lines of session.txt: the exchanges, and then the events."""
+    connection = Connection(node.endpoints[0])
+    lines = []
+    for kind, body in frames:
+        lines += [f"> {kind} {body.hex()}", f"< {connection.call(kind, body).hex()}"]
+    if not connection.events:
+        connection.events.append(connection.read_frame()[2])
+    return lines + [f"! {connection.events[0].hex()}"]
+
+
+def record():
+    directory = RELEASES / subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
+    directory.mkdir(parents=True)
+    with Node() as node:
+        token, session, fence = populate(node)
+        retry = session.request(b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 1))
+        assert session.connection.call(Connection.REQUEST, retry)[:2] == b"\0\0"
+        (directory / "keys.jsonl").write_text("".join(json.dumps(key) + "\n" for key in node.keys()))
+        node.admin("backup", "create", directory / "backup.roost")
+        node.kill(0)
+        with tarfile.open(directory / "data.tar.gz", "w:gz") as archive:
+            for path in sorted(node.data(0).iterdir()):
+                if path.is_file() and not path.name.startswith("audit"):
+                    archive.add(path, path.name)
+    with Node(autostart=False) as node:
+        node.start_from(directory / "data.tar.gz")
+        lines = converse(node, requests(token, session, fence, retry))
+    (directory / "session.txt").write_text("\n".join(lines) + "\n")
+
+
+def check(directory):
+    keys = [json.loads(line) for line in (directory / "keys.jsonl").read_text().splitlines()]
+    recorded = (directory / "session.txt").read_text().splitlines()
+    frames = [(int(line.split()[1]), bytes.fromhex(line.split()[2]))
+              for line in recorded if line[0] == ">"]
+    with Node(autostart=False) as node:
+        node.start_from(directory / "data.tar.gz")
+        assert node.keys() == keys, f"the data directory has other keys: {node.keys()}"
+        for expected, actual in zip(recorded, converse(node, frames), strict=True):
+            assert actual == expected, f"expected {expected}, got {actual}"
+    with Node(init_flags=["--restore", directory / "backup.roost"]) as node:
+        assert node.keys() == keys, f"the backup has other keys: {node.keys()}"
+        # The first two frames are an anonymous read and the login.
+        connection = Connection(node.endpoints[0])
+        codes = [connection.call(*frame)[:2] for frame in (frames[0], frames[1], frames[0])]
+        assert codes == [b"\x25\0", b"\0\0", b"\0\0"], f"the backup has other users: {codes}"
+    print(f"formats of {directory.name}: passed")
+
+
+if sys.argv[1:] == ["--record"]:
+    record()
+for release_directory in sorted(RELEASES.iterdir()):
+    check(release_directory)

@@ -1,0 +1,138 @@
+#!/usr/bin/env python3
+"""Checks the commands, options, HTTP schema, and metrics against the lists in Interfaces.
+
+Tests/Lint/docc.sh checks the Swift API. ROOST_BIN overrides the directory of the programs.
+"""
+
+import http.client
+import json
+import re
+import ssl
+import subprocess
+import sys
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+import frozen
+from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
+
+
+def help_text(*command):
+    result = subprocess.run([BIN / command[0], *command[1:], "--help"], text=True, check=True,
+                            capture_output=True)
+    return result.stdout + result.stderr
+
+
+def options(name, text):
+    """Yields the options and exit codes in a help text."""
+    for short, long in re.findall(r"^  (?:(-\w), )?(--[a-z-]+)", text, re.MULTILINE):
+        yield from (f"{name} {option}" for option in (short, long) if option)
+    for code in re.findall(r"(?:^|  )(\d+)  +\w", text.partition("\nExit codes")[2], re.MULTILINE):
+        yield f"{name} exits with {code}"
+
+
+def kvctl_commands(words=()):
+    """Yields each command and its options as the help lists them."""
+    name = " ".join(("kvctl", *words))
+    text = help_text("kvctl", *words)
+    yield name
+    yield from options(name, text)
+    if not words:
+        verbs = re.findall(r"^  ([a-z]+)  +[A-Z]", text.partition("\nOptions")[0], re.MULTILINE)
+    else:
+        verbs = re.findall(rf"^(?:usage:)? +{name} ([a-z][a-z-]*)\b", text, re.MULTILINE)
+    for verb in sorted(set(verbs)) if len(words) < 2 else ():
+        yield from kvctl_commands((*words, verb))
+
+
+def schema_lines(path, schema, is_input, document, parents=()):
+    """Yields the type and the values of every field. An input also lists its required fields."""
+    if "$ref" in schema:
+        if schema["$ref"] not in parents:
+            parents += (schema["$ref"],)
+            yield from schema_lines(path, resolve(schema, document), is_input, document, parents)
+        return
+    if "type" in schema:
+        yield f"{path}: {json.dumps(schema['type'])}".replace('"', "")
+    yield from (f"{path} = {value}" for value in schema.get("enum", []))
+    children = [(f"{path}.{name}", child) for name, child in schema.get("properties", {}).items()]
+    children += [(path, child) for key in ("allOf", "anyOf", "oneOf") for child in schema.get(key, [])]
+    children += [(path + "[]", schema["items"])] if "items" in schema else []
+    for child_path, child in children:
+        yield from schema_lines(child_path, child, is_input, document, parents)
+    required = sorted(schema.get("required", []))
+    if is_input and "properties" in schema:
+        yield f"{path} requires {' '.join(required) or 'nothing'}"
+    elif not is_input:
+        yield from (f"{path}.{name} is always present" for name in required)
+
+
+def resolve(value, document):
+    for part in value["$ref"].split("/")[1:] if "$ref" in value else ():
+        document = document[part]
+    return document if "$ref" in value else value
+
+
+def http_schema(document):
+    """Yields every operation, and every field of the schemas that it refers to."""
+    schemas = {}
+
+    def body(name, content, is_input):
+        for media_type, media in content.items():
+            schema = media.get("schema", {})
+            yield f"{name} {media_type} {schema.get('$ref', '').split('/')[-1]}".rstrip()
+            label = schema["$ref"].split("/")[-1] if "$ref" in schema else name
+            schemas[label, is_input] = schema
+
+    for path, item in document["paths"].items():
+        for method in set(item) & {"get", "put", "post", "delete"}:
+            name, operation = f"{method.upper()} {path}", item[method]
+            parameters = [resolve(parameter, document)
+                          for parameter in item.get("parameters", []) + operation.get("parameters", [])]
+            required = sorted(parameter["name"] for parameter in parameters if parameter.get("required"))
+            yield f"{name} is {operation['operationId']}, and requires {' '.join(required) or 'nothing'}"
+            yield from (f"{name} {parameter['in']} {parameter['name']}" for parameter in parameters)
+            request = resolve(operation.get("requestBody", {}), document)
+            yield from body(f"{name} request", request.get("content", {}), True)
+            for status, response in operation["responses"].items():
+                label = f"{name} {status}" if status.startswith("2") else "error"
+                yield from body(label, resolve(response, document).get("content", {}), False)
+    for (name, is_input), schema in schemas.items():
+        yield from schema_lines(name, schema, is_input, document)
+
+
+def metrics(text):
+    """Yields each metric's type and labels, with the values of those that have a fixed set."""
+    yield from re.findall(r"^# TYPE (.*)", text, re.MULTILINE)
+    for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
+        for label, value in re.findall(r'(\w+)="(.*?)"', labels):
+            varies = label in ("le", "member") or name == "roost_info"
+            yield f"{name} {label}" + ("" if varies else f"={value}")
+
+
+def fetch(cluster, path):
+    context = ssl.create_default_context(cafile=cluster.tls.ca)
+    context.load_cert_chain(cluster.tls.certificate, cluster.tls.key)
+    connection = http.client.HTTPSConnection(cluster.endpoints[cluster.leader()], context=context)
+    connection.request("GET", path)
+    return connection.getresponse().read().decode()
+
+
+def main():
+    problems = frozen.compare("kvctl", kvctl_commands())
+    problems += frozen.compare("kvd", options("kvd", help_text("kvd")))
+    # Only a leader with TLS, peers, and a snapshot has every metric.
+    flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
+    with RoostCluster(2, flags, is_secure=True) as cluster:
+        def page_with_snapshot():
+            cluster.kvctl("put", "filler", "x" * 100_000)
+            page = fetch(cluster, "/metrics")
+            return "roost_last_snapshot" in page and "roost_certificate" in page and page
+        problems += frozen.compare("metrics", metrics(wait_until(page_with_snapshot, "a snapshot")))
+        problems += frozen.compare("http", http_schema(json.loads(fetch(cluster, "/v1/openapi.json"))))
+    sys.exit("\n".join(problems) or print("interfaces: passed"))
+
+
+main()

@@ -1,0 +1,182 @@
+#!/usr/bin/env python3
+"""Upgrades a cluster under load to a build with a new command, rolls it back, and upgrades again.
+
+usage: upgrade.py SCRATCH_DIRECTORY
+
+The new build is made in SCRATCH_DIRECTORY from a patched copy of the sources. ROOST_BIN overrides
+the directory of the old one.
+"""
+
+import base64
+import itertools
+import json
+import os
+import shutil
+import struct
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+
+from native_client import Session, put
+from node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_until
+
+# The edits that a release with a new command makes. Kind 11 is a put that appends "!".
+EDITS = [
+    ("Program.swift", 'let version = "', 'let version = "9'),
+    ("Features.swift", "current = Features()",
+     "current = Features(level: FeatureLevel(release: 2), "
+     "additions: [Addition(kind: 11, level: FeatureLevel(release: 2))])"),
+    ("CommandKind.swift", "case put = 1\n", "case put = 1\n  case exclaim = 11\n"),
+    ("CommandTraits.swift", "case .put:", "case .put, .exclaim:"),
+    ("CommandCodec.swift", "case .put, .delete,", "case .exclaim, .put, .delete,"),
+    ("CommandOperationCodec.swift", "    case .delete: self =",
+     "    case .exclaim:\n      let put = try Put(decoding: &input)\n"
+     "      self = .put(Put(key: put.key, value: put.value + [33], options: put.options))\n"
+     "    case .delete: self ="),
+    ("ReplicatedState+Audit.swift", "case .put, .update,", "case .exclaim, .put, .update,"),
+]
+UNSUPPORTED, UPGRADE_REQUIRED = 2, 118
+
+
+def build_next_release(directory):
+    """Builds kvd with the edits, and returns the directory that contains it."""
+    shutil.rmtree(directory / "Sources", ignore_errors=True)
+    shutil.copytree(ROOT / "Sources", directory / "Sources")
+    shutil.copy(ROOT / "Package.swift", directory)
+    for name, old, new in EDITS:
+        [path] = (directory / "Sources").rglob(name)
+        text = path.read_text()
+        assert text.count(old) == 1, f"{name} doesn't contain {old!r} exactly once"
+        path.write_text(text.replace(old, new))
+    subprocess.run(["swift", "build", "--quiet", "--package-path", directory], check=True,
+                   env={**os.environ, "ROOST_ONLY": "kvd"})
+    return directory / ".build/debug"
+
+
+class MixedCluster(RoostCluster):
+    """A cluster in which each node can run another build. kvctl is always the old one."""
+
+    def __init__(self):
+        # Frequent snapshots make each build load the other's.
+        super().__init__(3, ["--snapshot-threshold", "1MiB", "--segment-size", "16MiB",
+                             "--election-timeout", "1s", "--no-busy-poll"])
+        self.builds = {}
+
+    def command(self, index):
+        return [self.builds.get(index, BIN) / "kvd", *super().command(index)[1:]]
+
+    def stop(self, index):
+        process = self.processes.pop(index)
+        process.terminate()
+        assert process.wait(60) == 0, f"node {index + 1} didn't shut down cleanly"
+
+    def status(self):
+        """Waits until no node has a problem, and returns the nodes."""
+        def find():
+            self.check_running()
+            status = json.loads(self.kvctl("status", "-o", "json"))
+            return status["failureTolerance"] == 1 and status["nodes"]
+        return wait_until(find, "a healthy cluster", ignoring=(AssertionError,))
+
+    def lock(self, *command):
+        endpoints = ",".join(self.endpoints)
+        return spawn([BIN / "kvctl", "--endpoints", endpoints, "lock", "job", "--", *command])
+
+    def exclaim(self, index):
+        """Sends the new command through a node, and returns its error code."""
+        session = Session(self.endpoints[index])
+        return struct.unpack_from("<H", session.run(b"\x0b" + put(b"new", b"hello")[1:]))[0]
+
+
+class Writer(threading.Thread):
+    """Writes unique keys through one node, and remembers those that were acknowledged."""
+
+    def __init__(self, cluster, index):
+        super().__init__(daemon=True)
+        self.cluster, self.index, self.keys, self.stopped = cluster, index, [], threading.Event()
+        self.start()
+
+    def run(self):
+        for number in itertools.count():
+            key = base64.b64encode(f"load/{self.index}/{number}".encode()).decode()
+            try:
+                self.cluster.call(self.index, "kv/put", key=key, value="eHh4" * 1000)
+                self.keys.append(key)
+            except REQUEST_ERRORS:
+                self.stopped.wait(0.05)
+            if self.stopped.is_set():
+                return
+
+    def wait_for_writes(self, count=150):
+        goal = len(self.keys) + count
+        wait_until(lambda: len(self.keys) >= goal, f"writes through node {self.index + 1}")
+
+
+def main():
+    new = build_next_release(Path(sys.argv[1]).resolve())
+    with MixedCluster() as cluster:
+        held, stolen = cluster.home / "held", cluster.home / "stolen"
+        holder = cluster.lock("sh", "-c", f"touch {held}; while [ -e {held} ]; do sleep 0.1; done")
+        wait_until(held.exists, "the lock")
+        waiter = cluster.lock("touch", stolen)
+        writers = [Writer(cluster, index) for index in range(3)]
+
+        def expect(level, supported_levels, code):
+            """Checks the cluster under load, where `code` is a new node's reply to the command."""
+            def levels():
+                return [(node.get("featureLevel"), node.get("supportedFeatureLevel"))
+                        for node in cluster.status()]
+            wait_until(lambda: levels() == [(level, each) for each in supported_levels],
+                       f"level {level} on nodes that support {supported_levels}")
+            for writer in writers:
+                writer.wait_for_writes()
+            codes = [cluster.exclaim(index) for index in range(3)]
+            # Whichever of the node and the leader is old doesn't know the command.
+            allowed = {code} if min(supported_levels) == 2 else {UNSUPPORTED, UPGRADE_REQUIRED}
+            assert set(codes) <= allowed, f"the new command returned {codes}"
+            assert holder.poll() is None and not stolen.exists(), "the lock was lost"
+
+        def install(build, name):
+            for index in range(3):
+                cluster.stop(index)
+                cluster.builds[index] = build
+                cluster.start(index)
+                supported = [2 if cluster.builds.get(each) == new else 1 for each in range(3)]
+                expect(1, supported, UPGRADE_REQUIRED)
+            print(f"{name}: {sum(len(writer.keys) for writer in writers)} writes so far", flush=True)
+
+        cluster.kvctl("upgrade", "hold")
+        install(new, "upgraded")
+        install(BIN, "rolled back")
+        install(new, "upgraded again")
+        cluster.kvctl("upgrade", "finish")
+        expect(2, [2, 2, 2], 0)
+        assert cluster.kvctl("get", "new").strip() == "hello!"
+
+        cluster.stop(0)
+        cluster.builds[0] = BIN
+        cluster.start(0)
+        assert cluster.processes.pop(0).wait(60) != 0, "the old build ran at the new level"
+        cluster.builds[0] = new
+        cluster.start(0)
+        expect(2, [2, 2, 2], 0)
+
+        for writer in writers:
+            writer.stopped.set()
+            writer.join()
+        acknowledged = {key for writer in writers for key in writer.keys}
+        for index in range(3):
+            entries = cluster.call(index, "kv/range", key="bG9hZC8=", range_end="bG9hZDA=",
+                                   keys_only=True)["kvs"]
+            lost = acknowledged - {entry["key"] for entry in entries}
+            assert not lost, f"node {index + 1} lost {len(lost)} acknowledged writes"
+        held.unlink()
+        assert holder.wait(60) == 0 and waiter.wait(60) == 0 and stolen.exists()
+    print(f"upgrade: passed with {len(acknowledged)} writes")
+
+
+main()
