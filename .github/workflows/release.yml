@@ -19,7 +19,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          Docs/deploy/release.sh "$GITHUB_REF_NAME" artifacts
+          .ci/release.sh "$GITHUB_REF_NAME" artifacts
       - uses: actions/upload-artifact@v4
         with:
           name: release

@@ -84,8 +84,9 @@ def check_metrics(cluster):
         used = set(re.findall(r"\broost_\w+", (ROOT / "Docs/deploy" / file).read_text()))
         unknown = {name for name in used if not {name, re.sub("_(bucket|sum|count)$", "", name)} & names}
         assert not unknown, f"{file} references unknown metrics: {unknown}"
-    for args in (["check", "rules", "alerts.yml"], ["test", "rules", "alerts-test.yml"]):
-        result = subprocess.run(["promtool", *args], cwd=ROOT / "Docs/deploy", text=True, capture_output=True)
+    for args in (["check", "rules", "Docs/deploy/alerts.yml"],
+                 ["test", "rules", "Tests/Interop/deploy/alerts-test.yml"]):
+        result = subprocess.run(["promtool", *args], cwd=ROOT, text=True, capture_output=True)
         assert result.returncode == 0, result.stdout + result.stderr
     return len(names)
 

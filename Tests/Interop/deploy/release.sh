@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
 work_dir=$(mktemp -d)
 trap 'rm -rf "$work_dir"' EXIT
-cp -R --parents Docs/deploy Sources/Support/Base/Program.swift LICENSE CHANGELOG.md "$work_dir"
+cp -R --parents .ci Docs/deploy Sources/Support/Base/Program.swift LICENSE CHANGELOG.md "$work_dir"
 cd "$work_dir"
 version=$("$ROOST_BIN_DIR/kvctl" version)
 version=${version##* }
@@ -26,14 +26,14 @@ fail() {
 # expect_error TEXT ARGUMENT...
 expect_error() {
   local output
-  ! output=$(Docs/deploy/release.sh "${@:2}" 2>&1) || fail "release.sh ${*:2} succeeded"
+  ! output=$(.ci/release.sh "${@:2}" 2>&1) || fail "release.sh ${*:2} succeeded"
   [[ $output == *"$1"* ]] || fail "release.sh ${*:2} printed: $output"
 }
 
 expect_error "tag 'v98.0.0' not found" v98.0.0
 expect_error "expected tag 'v$version'" v99.0.0
 echo uncommitted >>Docs/deploy/alerts.yml
-Docs/deploy/release.sh "v$version" out
+.ci/release.sh "v$version" out
 expect_error "already exists" "v$version" out
 
 cd out

@@ -1,6 +1,6 @@
 # Tests the alerts for losing a member and then the leader, for an empty node, and for a full store.
-# usage: promtool test rules Docs/deploy/alerts-test.yml
-rule_files: [alerts.yml]
+# usage: promtool test rules Tests/Interop/deploy/alerts-test.yml
+rule_files: [../../../Docs/deploy/alerts.yml]
 evaluation_interval: 30s
 tests:
   - interval: 30s

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a release from a tag: source and binary archives, the Debian package, and checksums.
-# usage: Docs/deploy/release.sh TAG [OUTPUT_DIR]
+# usage: .ci/release.sh TAG [OUTPUT_DIR]
 # TAG must be v followed by the version, such as v1.2.3. Only the tag's files are used, regardless
 # of the working tree. OUTPUT_DIR (default: .build/release-TAG) must not exist. Requires git and
 # the tools of package-deb.sh, and accepts its ROOST_BIN_DIR.
@@ -12,9 +12,9 @@ die() {
   exit "${2:-1}"
 }
 
-(($# == 1 || $# == 2)) || die "usage: Docs/deploy/release.sh TAG [OUTPUT_DIR]" 2
+(($# == 1 || $# == 2)) || die "usage: .ci/release.sh TAG [OUTPUT_DIR]" 2
 tag=$1
-source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
 output_dir=$(realpath -m "${2:-$source_dir/.build/release-$tag}")
 git=(git -C "$source_dir")
 [[ ! -e $output_dir ]] || die "$output_dir already exists"
@@ -33,7 +33,7 @@ mkdir "$artifacts"
 name=roost-$version
 "${git[@]}" archive --prefix="$name/" --output "$artifacts/$name.tar.gz" "$commit"
 tar -C "$work_dir" -xf "$artifacts/$name.tar.gz"
-package=$("$work_dir/$name/Docs/deploy/package-deb.sh" "$artifacts")
+package=$("$work_dir/$name/.ci/package-deb.sh" "$artifacts")
 [[ $package == */roost_"$version"_*.deb ]] ||
   die "the binaries in ${package##*/} aren't version $version"
 

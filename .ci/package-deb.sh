@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Builds the Debian package and prints its path.
-# usage: Docs/deploy/package-deb.sh [OUTPUT_DIR]
+# usage: .ci/package-deb.sh [OUTPUT_DIR]
 # Requires swift and dpkg-dev. OUTPUT_DIR defaults to .build. To package existing binaries instead
 # of building them, set ROOST_BIN_DIR to the directory that contains kvd and kvctl.
 set -euo pipefail
 umask 022
 
-source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+source_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
 deploy_dir=$source_dir/Docs/deploy
+debian_dir=$source_dir/.ci/debian
 output_dir=$(realpath -m "${1:-$source_dir/.build}")
 if ! command -v dpkg-shlibdeps >/dev/null; then
   echo "error: dpkg-shlibdeps not found; on Debian or Ubuntu, run apt-get install dpkg-dev" >&2
@@ -45,7 +46,7 @@ write_manual() {
   {
     printf '.TH %s %s "" "Roost %s"\n.SH NAME\n%s \\- %s\n.SH DESCRIPTION\n' \
       "${1^^}" "$2" "$version" "$1" "$3"
-    awk -f "$deploy_dir/debian/manual.awk"
+    awk -f "$debian_dir/manual.awk"
   } | gzip -9n | write "usr/share/man/man$2/$1.$2.gz"
 }
 
@@ -66,12 +67,12 @@ printf '#compdef kvctl\n%s\n_kvctl "$@"\n' "$(kvctl completion zsh)" |
   write usr/share/zsh/vendor-completions/_kvctl
 kvctl completion fish | write usr/share/fish/vendor_completions.d/kvctl.fish
 write usr/lib/systemd/system/roost.service <"$deploy_dir/roost.service"
-write usr/lib/tmpfiles.d/roost.conf <"$deploy_dir/debian/tmpfiles.conf"
+write usr/lib/tmpfiles.d/roost.conf <"$debian_dir/tmpfiles.conf"
 install -D -m 0644 -t usr/share/roost "$deploy_dir"/{alerts.yml,grafana.json,roost.conf}
 write usr/share/doc/roost/copyright <"$source_dir/LICENSE"
 gzip -9n <"$source_dir/CHANGELOG.md" | write usr/share/doc/roost/changelog.gz
 install -d etc/roost
-install -D -t DEBIAN "$deploy_dir"/debian/{postinst,prerm,postrm}
+install -D -t DEBIAN "$debian_dir"/{postinst,prerm,postrm}
 find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
 
 # dpkg-shlibdeps needs a source tree. It can't see libssl, which the programs load with dlopen.
