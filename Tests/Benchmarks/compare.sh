@@ -8,8 +8,9 @@
 #                   [--warmup 1] [--keys N] [--data DIRECTORY] [--out FILE]
 #
 # A workload is a kvbench command with an optional client count: put:1, put:64,
-# put:1000, get:64, sget:64, mix:64, lock:1, lockc:50, lease, watch, failover, or
-# load. The first system is the baseline. Each run appends one JSON line to FILE.
+# put:1000, get:64, get-stale:64, mix:64, lock:1, lock-contended:50, lease, watch,
+# failover, or load. The first system is the baseline. Each run appends one JSON
+# line to FILE.
 # There are also special workloads:
 #   connections:N  puts from N connections
 #   large-puts     100 concurrent 1 MB puts on one connection
@@ -23,7 +24,8 @@ script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 . "$script_dir/systems.sh"
 
 systems='' rounds=5 seconds=3 warmup=1 data=${TMPDIR:-/tmp} out='' key_flags=()
-workloads='put:1 put:64 put:1000 get:64 get:1000 sget:64 lock:1 lock:64 lockc:50 lease watch'
+workloads='put:1 put:64 put:1000 get:64 get:1000 get-stale:64'
+workloads+=' lock:1 lock:64 lock-contended:50 lease watch'
 while [ $# -gt 0 ]; do
   case $1 in
     --systems) systems=$2 ;;
@@ -57,10 +59,10 @@ trap 'exit 130' INT TERM
 # supports SYSTEM WORKLOAD: succeeds if SYSTEM has the features that WORKLOAD needs.
 supports() {
   case $1:${2%%:*} in
-    *:put | *:get | *:sget | *:mix | *:load | *:connections) return 0 ;;
+    *:put | *:get | *:get-stale | *:mix | *:load | *:connections) return 0 ;;
     roost*:* | etcd*:*) return 0 ;;
     redis*:lock | redis*:lease | redis*:watch) return 0 ;;
-    zookeeper:lock | zookeeper:lockc | zookeeper:watch | zookeeper:failover) return 0 ;;
+    zookeeper:lock | zookeeper:lock-contended | zookeeper:watch | zookeeper:failover) return 0 ;;
   esac
   return 1
 }
@@ -122,7 +124,7 @@ measure() {
       is_filled='' needs_cluster=''
     fi
     case ${workload%%:*} in
-      put | get | sget | mix | lock | lockc)
+      put | get | get-stale | mix | lock | lock-contended)
         if [ -z "$is_filled" ]; then
           "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${BENCH_FLAGS[@]}" \
             "${key_flags[@]}" $([ "$system" != redis3 ] || echo --connections 500) >/dev/null

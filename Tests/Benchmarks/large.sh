@@ -89,7 +89,7 @@ join() {
   "$kvctl" --endpoints "$endpoints" --timeout "$join_timeout" member add "$(endpoint 4)" >&2 && joined=true
   elapsed=$(seconds_since "$start")
   grep -h 'snapshot' "$DATA_DIR"/n*.out | tail -n 20 >&2 || true
-  printf '{"verb":"join","keys":%s,"rate":%s,"joined":%s,"seconds":%s}\n' "$keys" "$rate" "$joined" "$elapsed"
+  printf '{"workload":"join","keys":%s,"rate":%s,"joined":%s,"seconds":%s}\n' "$keys" "$rate" "$joined" "$elapsed"
   # On SIGINT, kvbench prints the results it has collected so far.
   kill -INT "$bench_pid"
   wait "$bench_pid" || true
@@ -103,7 +103,7 @@ for workload in "${workloads[@]}"; do
   case $workload in
     restart)
       restart
-      printf '{"verb":"restart","keys":%s,"seconds":%s}\n' "$keys" "$elapsed"
+      printf '{"workload":"restart","keys":%s,"seconds":%s}\n' "$keys" "$elapsed"
       ;;
     *) "$workload" ;;
   esac

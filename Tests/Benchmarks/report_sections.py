@@ -91,7 +91,7 @@ SECTIONS = {
             Row("Gets, 64 clients", "get:64", ETCD_API),
             Row("Median lock/unlock cycle, 1 client", "lock:1", STORES, "p50_us", " µs"),
             Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
-            Row("Lock handoffs, 50 clients on one lock", "lockc:50", REPLICATED),
+            Row("Lock handoffs, 50 clients on one lock", "lock-contended:50", REPLICATED),
             Row("Renewals of 10,000 leases", "lease", against(ETCD, REDIS)),
             Row("Watch events, 1,000 watchers", "watch", STORES, "events_per_second",
                 charted=(ETCD,)),

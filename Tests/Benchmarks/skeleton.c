@@ -10,8 +10,8 @@
 //   cc -O2 -msse4.2 skeleton.c -o skeleton
 //   skeleton NODE DIRECTORY PORT1 PORT2 PORT3        (node 1 is the leader)
 //
-// See Sources/Tools/kvbench/Systems/SkeletonLink.swift for the client protocol. The peer protocol
-// has two messages, with field sizes in bytes:
+// See Sources/Tools/kvbench/Systems/SkeletonConnection.swift for the client protocol. The peer
+// protocol has two messages, with field sizes in bytes:
 // - Batch: length (4), record count (4), commit index (8), records.
 // - Acknowledgment: the number of records that the follower has synced (8).
 

@@ -8,19 +8,19 @@ enum BenchCommand {
            kvbench state [KEYS [PART ...]]
 
     Workloads run against a cluster and print their results as JSON Lines:
-      put       Write random keys
-      apply     Write through an application state machine
-      get       Read with linearizable consistency
-      sget      Read one node's possibly stale state
-      mix       Mix reads and writes
-      lock      Acquire and release uncontended locks
-      lockc     Contend for one lock
-      watch     Deliver one writer's changes to many watchers
-      lease     Grant and renew leases
-      failover  Kill the leader and measure the time until a new write succeeds
-      load      Write a million keys; measure throughput, memory, and restart time
-      fill      Write every key once
-      probe     Wait until a write succeeds
+      put             Write random keys
+      apply           Write through an application state machine
+      get             Read with linearizable consistency
+      get-stale       Read one node's possibly stale state
+      mix             Mix 90% reads with 10% writes
+      lock            Acquire and release uncontended locks
+      lock-contended  Contend for one lock
+      watch           Deliver one writer's changes to 1,000 watchers
+      lease           Grant and renew leases
+      failover        Kill the leader and time the first write that succeeds
+      load            Write a million keys; measure speed, memory, and restart time
+      fill            Write every key once
+      probe           Wait until a write succeeds
 
     'state' measures the store without a cluster. Its parts are get, put, rights,
     lock, lease, watch, copy, and snapshot.
@@ -30,18 +30,18 @@ enum BenchCommand {
   static func run(_ commandLine: [String]) async throws -> Int32 {
     let name = commandLine.first ?? "help"
     let remainingArguments = Array(commandLine.dropFirst())
-    let verb = Verb(rawValue: name)
-    let options = LoadOptions.optionTable(for: verb ?? .put)
+    let workload = Workload(rawValue: name)
+    let options = LoadOptions.optionTable(for: workload ?? .put)
     if name == "help" || Arguments(commandLine, options: options + [.help]).has("help") {
       print("\(usage)\n\n\(Help.section("Workload options", options: options))")
-    } else if let verb {
-      return LoadCommand.run(verb, remainingArguments)
+    } else if let workload {
+      return LoadCommand.run(workload, remainingArguments)
     } else if name == "member" {
       try await BenchMember.run(remainingArguments)
     } else if name == "state" {
       try measureState(remainingArguments)
     } else {
-      let names = Verb.allCases.map(\.rawValue) + ["state"]
+      let names = Workload.allCases.map(\.rawValue) + ["state"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0

@@ -1,24 +1,12 @@
-import Glibc
+import RoostPlatform
 
 /// Measures elapsed wall-clock time and process CPU time.
 struct Meter {
-  private let wallStart: Double
-  private let cpuStart: Double
+  private let wallStart = SystemClock.monotonicNanoseconds()
+  private let cpuStart = ResourceUsage.cpuNanoseconds
 
-  init() {
-    wallStart = Self.seconds(CLOCK_MONOTONIC)
-    cpuStart = Self.seconds(CLOCK_PROCESS_CPUTIME_ID)
-  }
-
-  var wallSeconds: Double { Self.seconds(CLOCK_MONOTONIC) - wallStart }
-  var cpuSeconds: Double { Self.seconds(CLOCK_PROCESS_CPUTIME_ID) - cpuStart }
-
-  private static func seconds(_ clock: clockid_t) -> Double {
-    var time = timespec()
-    // SAFETY: `clock_gettime` writes only to the local struct.
-    guard unsafe clock_gettime(clock, &time) == 0 else { return 0 }
-    return Double(time.tv_sec) + Double(time.tv_nsec) / 1e9
-  }
+  var wallSeconds: Double { Double(SystemClock.monotonicNanoseconds() - wallStart) / 1e9 }
+  var cpuSeconds: Double { Double(ResourceUsage.cpuNanoseconds - cpuStart) / 1e9 }
 }
 
 extension Double {

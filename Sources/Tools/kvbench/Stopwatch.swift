@@ -3,9 +3,7 @@ import RoostPlatform
 /// Measures the current thread's CPU time, which is less sensitive to system load than wall-clock
 /// time.
 struct Stopwatch {
-  private let start: UInt64
-
-  init() { start = ResourceUsage.threadCPUNanoseconds }
+  private let start = ResourceUsage.threadCPUNanoseconds
 
   /// The CPU time since the stopwatch was created, in nanoseconds.
   var nanoseconds: UInt64 { ResourceUsage.threadCPUNanoseconds - start }

@@ -6,27 +6,29 @@ import Testing
 
 /// Checks the benchmark's encoded requests against each system's wire format.
 @Suite struct EncodingTests {
-  /// Returns the bytes of one request, encoded on an unconnected link that `configure` has set up.
+  /// Returns the bytes of one request, encoded on a closed connection that `configure` sets up.
   private static func encodedRequest(
     _ system: System,
     _ work: Work,
     _ extraArguments: [String] = [],
-    configure: (BenchLink) throws -> Void = { _ in }
+    configure: (BenchConnection) throws -> Void = { _ in }
   ) throws -> [UInt8] {
     let arguments = ["--system", system.rawValue, "--endpoints", "127.0.0.1:1"]
     let sizes = ["--key-bytes", "8", "--value-bytes", "0"]
     let load = try Load(try LoadOptions(.put, parsing: arguments + sizes + extraArguments))
-    load.addLinks(1, to: load.options.endpoints)
-    let link = load.links[0]
-    try configure(link)
+    load.addConnections(1, to: load.options.endpoints)
+    let connection = load.connections[0]
+    try configure(connection)
     load.slots[0].work = work
     load.slots[0].key = 42
-    try link.send(0)
-    return try link.output.withBytes { bytes throws(LoadError) in bytes.copiedBytes() }
+    try connection.send(0)
+    return try connection.output.withBytes { bytes throws(LoadError) in bytes.copiedBytes() }
   }
 
   @Test func putMatchesWireEncoding() throws {
-    let bytes = try Self.encodedRequest(.roost, .put) { ($0 as? RoostLink)?.session = SessionID(7) }
+    let bytes = try Self.encodedRequest(.roost, .put) {
+      ($0 as? RoostConnection)?.session = SessionID(7)
+    }
     let identity = RequestIdentity.session(
       SessionID(7),
       SequenceNumber(1),
@@ -53,7 +55,7 @@ import Testing
 
   @Test func encodesLockOperationAsNonblockingAcquire() throws {
     let bytes = try Self.encodedRequest(.roost, .lock) {
-      ($0 as? RoostLink)?.session = SessionID(7)
+      ($0 as? RoostConnection)?.session = SessionID(7)
     }
     var input = bytes.span
     let header = try #require(try FrameHeader.next(in: &input, bodyLimit: 1 << 20))

@@ -12,12 +12,10 @@ import Testing
     #expect(histogram.percentile(1) == 100)
     #expect(histogram.maximum == 100)
     #expect(histogram.count == 100)
-    #expect(histogram.mean == 50.5)
   }
 
   @Test func emptyHistogramReturnsZero() {
     #expect(Histogram().percentile(0.99) == 0)
-    #expect(Histogram().mean == 0)
   }
 
   @Test func relativeErrorIsAtMostHalfPercent() {
@@ -61,17 +59,5 @@ import Testing
     var histogram = Histogram()
     histogram.add(123_456_789)
     #expect(histogram.percentile(0.999) == 123_456_789)
-  }
-
-  @Test func perSecondStatisticsRevealPause() {
-    var tracker = WorstSecond(start: 0)
-    let second: UInt64 = 1_000_000_000
-    for index in 0..<100 as Range<UInt64> { tracker.add(1000, now: index * second / 50) }
-    // Simulate a two-second pause, after which the delayed requests complete.
-    for _ in 0..<100 { tracker.add(2 * second, now: 4 * second + 1) }
-    tracker.advance(to: 5 * second)
-    #expect(tracker.minResponses == 0)
-    #expect(tracker.maxP99 > 19 * second / 10)
-    #expect(WorstSecond(start: 0).minResponses == nil, "no interval has completed")
   }
 }

@@ -32,7 +32,7 @@ import Testing
     let load = try Load(try LoadOptions(.watch, parsing: arguments))
     load.readClock()
     load.values.stamp(load.now - 5_000)
-    load.statistics.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring()
     // SAFETY: The value is copied before the closure returns.
     let value = unsafe load.values.withNext { unsafe [UInt8]($0) }
     load.recordWatchEvent(value.span)

@@ -8,10 +8,7 @@ struct BulkLoadRun {
 
   func run() throws(LoadError) -> JSONLine {
     let (seconds, statistics) = try Fill(options: options, target: target).run()
-    var line = JSONLine()
-    line.add("system", options.system.rawValue)
-    line.add("verb", options.verb.rawValue)
-    if !options.tag.isEmpty { line.add("tag", options.tag) }
+    var line = JSONLine(options)
     line.add("keys", options.keys)
     line.add("key_bytes", options.keyBytes)
     line.add("value_bytes", options.valueBytes)

@@ -61,10 +61,7 @@ struct FailoverRun {
 
   private func report(_ times: [Double]) -> JSONLine {
     let sorted = times.sorted()
-    var line = JSONLine()
-    line.add("system", options.system.rawValue)
-    line.add("verb", options.verb.rawValue)
-    if !options.tag.isEmpty { line.add("tag", options.tag) }
+    var line = JSONLine(options)
     line.add("kills", times.count)
     line.add("median_ms", sorted[sorted.count / 2], digits: 1)
     line.add("min_ms", sorted.first ?? 0, digits: 1)

@@ -9,14 +9,10 @@ struct Histogram: Equatable, Sendable {
   private var counts = [UInt64](repeating: 0, count: subBucketCount * (64 - subBucketBits + 1))
   private(set) var count: UInt64 = 0
   private(set) var maximum: UInt64 = 0
-  private var sum = 0.0
-
-  var mean: Double { count == 0 ? 0 : sum / Double(count) }
 
   mutating func add(_ value: UInt64, times: UInt64 = 1) {
     counts[Self.bucketIndex(of: value)] += times
     count += times
-    sum += Double(value) * Double(times)
     if value > maximum { maximum = value }
   }
 

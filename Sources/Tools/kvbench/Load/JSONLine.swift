@@ -35,3 +35,13 @@ struct JSONLine: CustomStringConvertible {
 
   var description: String { "{" + fields.joined(separator: ",") + "}" }
 }
+
+extension JSONLine {
+  /// Creates a result that starts with the fields that identify the run.
+  init(_ options: LoadOptions) {
+    self.init()
+    add("system", options.system.rawValue)
+    add("workload", options.workload.rawValue)
+    if !options.tag.isEmpty { add("tag", options.tag) }
+  }
+}

@@ -6,11 +6,11 @@ struct KeyRun {
   let target: [SocketAddress]
 
   func run() throws(LoadError) -> JSONLine {
-    if options.prefillsKeys, options.verb.needsKeys {
+    if options.prefillsKeys, options.workload.needsKeys {
       try Fill(options: options, target: target).run()
     }
     let load = try Load(options)
-    load.addLinks(options.connections, to: target)
+    load.addConnections(options.connections, to: target)
     try load.connect()
     defer { load.close() }
     let measurement = try Self.measure(load)
@@ -22,7 +22,7 @@ struct KeyRun {
   /// Runs the warm-up period followed by the measurement period.
   static func measure(_ load: Load) throws(LoadError) -> Measurement {
     let options = load.options
-    var progress = LoadProgress(options.verb.rawValue, isQuiet: options.isQuiet, now: load.now)
+    var progress = LoadProgress(options.workload.rawValue, isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
     load.readClock()
     let start = load.now
@@ -35,12 +35,12 @@ struct KeyRun {
       try progress.update(load.statistics, now: load.now)
     }
     var measurement = Measurement(options, load.statistics)
-    load.statistics.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring()
     while load.now < end {
       try load.turn(until: min(end, nextWakeUp(load)))
       guard progress.tick(load.statistics, now: load.now) else { break }
     }
-    load.statistics.endMeasuring(now: load.now)
+    load.statistics.endMeasuring()
     measurement.end(load.statistics)
     if case .openLoop(let schedule) = load.mode {
       measurement.backlog = schedule.backlog(at: load.now)
@@ -73,14 +73,14 @@ struct Fill {
     options.connections = min(max(options.connections, 50), options.clients)
     let load = try Load(options)
     load.isFilling = true
-    load.addLinks(options.connections, to: target)
+    load.addConnections(options.connections, to: target)
     try load.connect()
     defer { load.close() }
     var progress = LoadProgress("fill", isQuiet: options.isQuiet, now: load.now)
     defer { progress.end() }
     load.readClock()
     let start = load.now
-    load.statistics.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring()
     try load.start(.fill)
     while load.idleSlots.count < load.slotCount {
       try load.turn(until: load.now + 100_000_000)

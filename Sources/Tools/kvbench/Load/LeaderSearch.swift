@@ -20,8 +20,8 @@ struct LeaderSearch {
   private func queryLeader() throws(LoadError) -> SocketAddress? {
     let load = try Load(options)
     load.toleratesDisconnects = true
-    load.addLinks(options.endpoints.count, to: options.endpoints)
-    let probes = load.links.compactMap { $0 as? RoostLink }
+    load.addConnections(options.endpoints.count, to: options.endpoints)
+    let probes = load.connections.compactMap { $0 as? RoostConnection }
     for probe in probes {
       probe.isProbe = true
       do throws(SystemError) { try probe.open() } catch { throw LoadError("\(error)") }

@@ -10,7 +10,7 @@ struct LeaseRun {
     renewalOptions.clients = options.leases
     renewalOptions.connections = min(max(options.connections, 100), renewalOptions.clients)
     let load = try Load(renewalOptions)
-    load.addLinks(renewalOptions.connections, to: target)
+    load.addConnections(renewalOptions.connections, to: target)
     try load.connect()
     defer { load.close() }
     let grantReport = try grant(load)
@@ -29,14 +29,14 @@ struct LeaseRun {
     load.mode = .stopped
     load.readClock()
     var measurement = Measurement(load.options, load.statistics)
-    load.statistics.beginMeasuring(now: load.now)
+    load.statistics.beginMeasuring()
     var next = 0
     while load.statistics.successCount < UInt64(options.leases) {
       guard load.statistics.errors == 0 else {
         throw LoadError("failed to grant a lease: \(load.statistics.lastError)")
       }
       while next < options.leases, next < Int(load.statistics.successCount) + options.clients {
-        try load.issue(next, .grantLease, at: load.now, on: load.link(of: next))
+        try load.issue(next, .grantLease, at: load.now, on: load.connection(of: next))
         next += 1
       }
       try load.flushPending()
@@ -44,7 +44,7 @@ struct LeaseRun {
       try progress.update(load.statistics, now: load.now)
     }
     measurement.end(load.statistics)
-    load.statistics.isMeasuring = false
+    load.statistics.endMeasuring()
     var line = measurement.report(options, load.statistics)
     line.add("part", "grant")
     return line

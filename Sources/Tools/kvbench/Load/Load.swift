@@ -4,7 +4,7 @@ import RoostPlatform
 /// A single-threaded load generator.
 ///
 /// It runs the event loop and owns the connections, request slots, and statistics. The workload
-/// determines which requests to issue, and ``BenchLink`` subclasses encode and decode them.
+/// determines which requests to issue, and ``BenchConnection`` subclasses encode and decode them.
 final class Load {
   /// The policy for issuing requests.
   enum Mode {
@@ -22,11 +22,11 @@ final class Load {
   /// A scratch buffer for decrypted input.
   var buffer = [UInt8](repeating: 0, count: 1 << 17)
   let poller: Poller
-  private(set) var links: [BenchLink] = []
-  /// The number of links that send requests.
+  private(set) var connections: [BenchConnection] = []
+  /// The number of connections that send requests.
   ///
-  /// These links come first in `links`, followed by the links that only watch.
-  private(set) var workLinkCount = 0
+  /// These connections come first in `connections`, followed by the connections that only watch.
+  private(set) var workConnectionCount = 0
   let slots: InFlightTable
   let slotCount: Int
   /// The cached monotonic time of the current turn, in nanoseconds.
@@ -39,12 +39,13 @@ final class Load {
   /// write.
   var idleSlots: [Int] = []
   private var nextKey: UInt64 = 0
-  private var linksToFlush: [BenchLink] = []
+  private var connectionsToFlush: [BenchConnection] = []
 
   var statistics = LoadStatistics()
   /// The time at which the contended lock was last released.
   fileprivate var releasedAt: UInt64?
-  fileprivate let runName: String
+  /// A lock name prefix that is unique to this run.
+  let lockName: String
   /// Whether the keys being written may not exist yet.
   var isFilling = false
   /// Whether disconnects are expected, such as when servers are killed deliberately.
@@ -67,7 +68,7 @@ final class Load {
     random = SplitMix64(seed: SystemRandom.next())
     values = ValueSource(byteCount: options.valueBytes, seed: random.next())
     now = SystemClock.monotonicNanoseconds()
-    runName = "bench/" + String(random.next(), radix: 36)
+    lockName = "bench/" + String(random.next(), radix: 36)
   }
 
   func readClock() { now = SystemClock.monotonicNanoseconds() }
@@ -75,29 +76,33 @@ final class Load {
   // MARK: Connections
 
   /// Adds `count` connections, distributed round-robin across `endpoints`.
-  func addLinks(_ count: Int, to endpoints: [SocketAddress], areWatchers: Bool = false) {
+  func addConnections(_ count: Int, to endpoints: [SocketAddress], areWatchers: Bool = false) {
     for index in 0..<count {
       let address = endpoints[index % endpoints.count]
-      let link = options.system.makeLink(self, index: links.count, address: address)
-      link.isWatcher = areWatchers
-      links.append(link)
-      if !areWatchers { workLinkCount += 1 }
+      let connection = options.system.makeConnection(
+        self,
+        index: connections.count,
+        address: address
+      )
+      connection.isWatcher = areWatchers
+      connections.append(connection)
+      if !areWatchers { workConnectionCount += 1 }
     }
   }
 
-  /// Opens all closed links and waits until every link is ready.
+  /// Opens all closed connections and waits until every connection is ready.
   func connect(within seconds: Double = 20) throws(LoadError) {
     readClock()
     let deadline = now + UInt64(seconds * 1e9)
-    for link in links where link.isClosed {
-      do throws(SystemError) { try link.open() } catch { throw LoadError("\(error)") }
+    for connection in connections where connection.isClosed {
+      do throws(SystemError) { try connection.open() } catch { throw LoadError("\(error)") }
     }
-    while let pendingLink = links.first(where: { !$0.isReady }) {
+    while let pendingConnection = connections.first(where: { !$0.isReady }) {
       try turn(until: now + 10_000_000)
       guard now < deadline else {
         throw LoadError(
           """
-          connection to \(pendingLink.address) timed out after \(Int(seconds)) s \
+          connection to \(pendingConnection.address) timed out after \(Int(seconds)) s \
           \(statistics.lastError)
           """
         )
@@ -105,35 +110,35 @@ final class Load {
     }
   }
 
-  /// Frees a disconnected link's slots if disconnects are tolerated, and throws otherwise.
-  func didDisconnect(_ link: BenchLink, cause reason: String) throws(LoadError) {
+  /// Frees a disconnected connection's slots if disconnects are tolerated, and throws otherwise.
+  func didDisconnect(_ connection: BenchConnection, cause reason: String) throws(LoadError) {
     statistics.lastError = reason
     guard !toleratesDisconnects else {
-      for slot in stride(from: link.index, to: slotCount, by: max(workLinkCount, 1)) {
+      for slot in stride(from: connection.index, to: slotCount, by: max(workConnectionCount, 1)) {
         slots[slot].isBusy = false
       }
       return
     }
-    throw LoadError("connection \(link.index) to \(link.address): \(reason)")
+    throw LoadError("connection \(connection.index) to \(connection.address): \(reason)")
   }
 
-  /// Stops issuing requests and waits for those in flight to complete.
-  func drain(within seconds: Double = 3) throws(LoadError) {
+  /// Stops issuing requests and waits up to three seconds for those in flight to complete.
+  func drain() throws(LoadError) {
     mode = .stopped
-    let deadline = now + UInt64(seconds * 1e9)
+    let deadline = now + 3_000_000_000
     while !isIdle, now < deadline { try turn(until: now + 50_000_000) }
   }
 
   func closeSessions() throws(LoadError) {
-    for link in links { link.closeSession() }
+    for connection in connections { connection.closeSession() }
     try flushPending()
     try turn(until: now + 20_000_000)
   }
 
   func close() {
-    for link in links { link.close() }
-    links = []
-    workLinkCount = 0
+    for connection in connections { connection.close() }
+    connections = []
+    workConnectionCount = 0
   }
 
   // MARK: Event loop
@@ -144,40 +149,40 @@ final class Load {
     readClock()
     for index in 0..<eventCount {
       let ready = poller[index]
-      try links[Int(ready.token)].handle(ready)
+      try connections[Int(ready.token)].handle(ready)
     }
     try issueScheduledRequests()
     try flushPending()
   }
 
-  /// Schedules the link to be flushed at the end of the turn.
-  func scheduleFlush(_ link: BenchLink) {
-    guard !link.isFlushScheduled else { return }
-    link.isFlushScheduled = true
-    linksToFlush.append(link)
+  /// Schedules the connection to be flushed at the end of the turn.
+  func scheduleFlush(_ connection: BenchConnection) {
+    guard !connection.isFlushScheduled else { return }
+    connection.isFlushScheduled = true
+    connectionsToFlush.append(connection)
   }
 
   func flushPending() throws(LoadError) {
-    guard !linksToFlush.isEmpty else { return }
-    for link in linksToFlush {
-      link.isFlushScheduled = false
-      try link.flush()
+    guard !connectionsToFlush.isEmpty else { return }
+    for connection in connectionsToFlush {
+      connection.isFlushScheduled = false
+      try connection.flush()
     }
-    linksToFlush.removeAll(keepingCapacity: true)
+    connectionsToFlush.removeAll(keepingCapacity: true)
   }
 
   private func issueScheduledRequests() throws(LoadError) {
     guard case .openLoop(var schedule) = mode else { return }
     while !idleSlots.isEmpty, let startTime = schedule.take(by: now) {
       let slot = idleSlots.removeLast()
-      try begin(slot, at: startTime, on: link(of: slot))
+      try begin(slot, at: startTime, on: connection(of: slot))
     }
     mode = .openLoop(schedule)
   }
 
   // MARK: Requests
 
-  func link(of slot: Int) -> BenchLink { links[slot % workLinkCount] }
+  func connection(of slot: Int) -> BenchConnection { connections[slot % workConnectionCount] }
 
   /// Starts issuing requests on all slots.
   func start(_ mode: Mode) throws(LoadError) {
@@ -186,7 +191,7 @@ final class Load {
     nextKey = 0
     readClock()
     for slot in 0..<slotCount {
-      try issueNext(slot, on: link(of: slot))
+      try issueNext(slot, on: connection(of: slot))
     }
     try issueScheduledRequests()
     try flushPending()
@@ -194,12 +199,12 @@ final class Load {
 
   /// Records a completed request and issues the slot's next request.
   ///
-  /// `link` must be the connection that the slot is assigned to.
-  func finish(_ slot: Int, _ succeeded: Bool, on link: BenchLink) throws(LoadError) {
+  /// `connection` must be the connection that the slot is assigned to.
+  func finish(_ slot: Int, _ succeeded: Bool, on connection: BenchConnection) throws(LoadError) {
     slots[slot].isBusy = false
     if succeeded {
       let latency = now > slots[slot].scheduledAt ? now - slots[slot].scheduledAt : 0
-      statistics.record(latency, isRead: slots[slot].work == .get, now: now)
+      statistics.record(latency)
     } else {
       statistics.errors += 1
       if statistics.errors > 100_000, statistics.errors > statistics.successCount {
@@ -207,46 +212,54 @@ final class Load {
       }
     }
     if let observer { observer(slot, succeeded) }
-    try issueNext(slot, on: link)
+    try issueNext(slot, on: connection)
   }
 
-  private func issueNext(_ slot: Int, on link: BenchLink) throws(LoadError) {
+  private func issueNext(_ slot: Int, on connection: BenchConnection) throws(LoadError) {
     switch mode {
     case .stopped: return
-    case .closedLoop: try begin(slot, at: now, on: link)
+    case .closedLoop: try begin(slot, at: now, on: connection)
     case .fill:
       guard nextKey < options.keys else { return idleSlots.append(slot) }
       slots[slot].key = nextKey
       nextKey += 1
-      try issue(slot, .put, at: now, on: link)
+      try issue(slot, .put, at: now, on: connection)
     case .openLoop: idleSlots.append(slot)
     }
   }
 
   /// Chooses the workload's next operation and key, and issues the request.
-  private func begin(_ slot: Int, at startTime: UInt64, on link: BenchLink) throws(LoadError) {
-    var work = options.verb.work
-    if options.verb == .mix {
+  private func begin(
+    _ slot: Int,
+    at startTime: UInt64,
+    on connection: BenchConnection
+  ) throws(LoadError) {
+    var work = options.workload.work
+    if options.workload == .mix {
       work = random.below(100) < UInt64(options.readPercent) ? .get : .put
     }
     switch work {
     case .put, .get, .staleGet:
-      slots[slot].key = options.verb == .watch ? 0 : random.below(options.keys)
+      slots[slot].key = options.workload == .watch ? 0 : random.below(options.keys)
     case .lock, .contendedLock, .grantLease, .renewLease:
       slots[slot].key = UInt64(slot)
     }
-    try issue(slot, work, at: startTime, on: link)
+    try issue(slot, work, at: startTime, on: connection)
   }
 
-  func issue(_ slot: Int, _ work: Work, at startTime: UInt64, on link: BenchLink) throws(LoadError)
-  {
+  func issue(
+    _ slot: Int,
+    _ work: Work,
+    at startTime: UInt64,
+    on connection: BenchConnection
+  ) throws(LoadError) {
     slots[slot].work = work
     slots[slot].isBusy = true
     slots[slot].step = 0
     slots[slot].scheduledAt = startTime
-    if options.verb == .watch { values.stamp(startTime) }
-    try link.send(slot)
-    scheduleFlush(link)
+    if options.workload == .watch { values.stamp(startTime) }
+    try connection.send(slot)
+    scheduleFlush(connection)
   }
 
   /// Records the delivery latency of a watched value.
@@ -269,14 +282,9 @@ final class Load {
 
 /// Lock statistics.
 extension Load {
-  /// A lock name prefix that is unique to this run.
-  var lockName: String { runName }
-
   /// Records that a slot acquired its lock.
   func didAcquire(_ slot: Int) {
     guard statistics.isMeasuring else { return }
-    let startTime = slots[slot].scheduledAt
-    statistics.acquisitions.add(now > startTime ? now - startTime : 0)
     if slots[slot].work == .contendedLock, let releasedAt, now > releasedAt {
       statistics.handovers.add(now - releasedAt)
     }

@@ -3,14 +3,14 @@ import RoostPlatform
 /// Implements `kvbench WORKLOAD`, starting a local cluster if no endpoints are given.
 struct LoadCommand {
   /// Runs the workload, prints its results, and returns the exit code.
-  static func run(_ verb: Verb, _ arguments: [String]) -> Int32 {
+  static func run(_ workload: Workload, _ arguments: [String]) -> Int32 {
     do throws(LoadError) {
-      let options = try LoadOptions(verb, parsing: arguments)
+      let options = try LoadOptions(workload, parsing: arguments)
       LoadProgress.blockSignals()
       for line in try run(options) { print(line) }
       return 0
     } catch {
-      Process.printError("kvbench \(verb.rawValue): \(error)")
+      Process.printError("kvbench \(workload.rawValue): \(error)")
       return 1
     }
   }
@@ -34,12 +34,10 @@ struct LoadCommand {
     _ options: LoadOptions,
     on cluster: LocalCluster?
   ) throws(LoadError) -> [JSONLine] {
-    switch options.verb {
+    switch options.workload {
     case .fill:
       let (seconds, statistics) = try Fill(options: options, target: try target(options)).run()
-      var line = JSONLine()
-      line.add("system", options.system.rawValue)
-      line.add("verb", options.verb.rawValue)
+      var line = JSONLine(options)
       line.add("keys", options.keys)
       line.add("seconds", seconds, digits: 2)
       line.add("per_second", Double(statistics.successCount) / seconds, digits: 1)
@@ -52,14 +50,13 @@ struct LoadCommand {
       return [
         try BulkLoadRun(options: options, target: try target(options), cluster: cluster).run()
       ]
-    case .put, .apply, .get, .sget, .mix, .lock, .lockc:
+    case .put, .apply, .get, .staleGet, .mix, .lock, .contendedLock:
       return [try KeyRun(options: options, target: try target(options)).run()]
     }
   }
 
-  /// Returns the leader's address, or all endpoints if `--spread` is set.
+  /// Returns the leader's address, which must be the first endpoint of any system but Roost.
   private static func target(_ options: LoadOptions) throws(LoadError) -> [SocketAddress] {
-    if options.connectsToAllNodes { return options.endpoints }
     guard options.system == .roost else { return Array(options.endpoints.prefix(1)) }
     return [try LeaderSearch(options: options).run()]
   }

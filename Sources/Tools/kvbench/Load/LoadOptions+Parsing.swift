@@ -3,8 +3,8 @@ import RoostPlatform
 
 extension LoadOptions {
   /// Returns the option table, whose defaults depend on the workload.
-  static func optionTable(for verb: Verb) -> [Option] {
-    let defaults = LoadOptions(verb)
+  static func optionTable(for workload: Workload) -> [Option] {
+    let defaults = LoadOptions(workload)
     return defaults.rateOptions + defaults.dataOptions + defaults.clusterOptions
   }
 
@@ -41,10 +41,7 @@ extension LoadOptions {
       Self.count("keys", 1...1_000_000_000, Int(keys), "Number of keys"),
       Self.count("key-bytes", 8...8192, keyBytes, "Key size"),
       Self.count("value-bytes", 0...1_048_576, valueBytes, "Value size"),
-      Self.count("reads", 0...100, readPercent, "Percentage of reads in 'mix'"),
-      Self.count("watchers", 1...100_000, watchers, "Watchers in 'watch'"),
       Self.count("leases", 1...1_000_000, leases, "Leases in 'lease'"),
-      Self.count("kills", 1...1000, kills, "Leader kills in 'failover'"),
       Option("freeze", help: "Stop the leader in 'failover', which leaves its connections open"),
       Option("no-fill", help: "Assume that the keys already exist"),
     ]
@@ -52,7 +49,6 @@ extension LoadOptions {
 
   private var clusterOptions: [Option] {
     [
-      Option("spread", help: "Connect to all nodes instead of only the leader"),
       Option(
         "endpoints",
         .text("LIST"),
@@ -67,7 +63,6 @@ extension LoadOptions {
       ),
       Self.count("replicas", 0...8, replicas, "Redis replicas that must acknowledge each write"),
       Option("data-dir", .text("DIR"), help: "Directory for the local cluster (default: $TMPDIR)"),
-      Self.count("nodes", 1...9, nodes, "Size of the local cluster"),
       Option("server", .text("OPTIONS"), help: "Extra options for each local kvd"),
       Option(
         "tls-ca",
@@ -80,9 +75,9 @@ extension LoadOptions {
   }
 
   /// Parses the arguments that follow the workload's name.
-  init(_ verb: Verb, parsing commandLine: [String]) throws(LoadError) {
-    self.init(verb)
-    var arguments = Arguments(commandLine, options: Self.optionTable(for: verb))
+  init(_ workload: Workload, parsing commandLine: [String]) throws(LoadError) {
+    self.init(workload)
+    var arguments = Arguments(commandLine, options: Self.optionTable(for: workload))
     do throws(UsageError) {
       try arguments.validate()
       try read(&arguments)
@@ -102,18 +97,13 @@ extension LoadOptions {
     keys = try arguments.unsigned("keys")
     keyBytes = try arguments.integer("key-bytes")
     valueBytes = try arguments.integer("value-bytes")
-    readPercent = try arguments.integer("reads")
-    watchers = try arguments.integer("watchers")
     leases = try arguments.integer("leases")
-    kills = try arguments.integer("kills")
     replicas = try arguments.integer("replicas")
-    nodes = try arguments.integer("nodes")
     seconds = try arguments.decimal("seconds")
     warmUp = try arguments.decimal("warmup")
     if arguments.has("rate") { rate = try arguments.decimal("rate") }
     freezesLeader = arguments.flag("freeze")
     prefillsKeys = !arguments.flag("no-fill")
-    connectsToAllNodes = arguments.flag("spread")
     isQuiet = arguments.flag("quiet")
     tag = try arguments.value(of: "tag") ?? ""
     dataDirectory = try arguments.value(of: "data-dir")
@@ -125,20 +115,20 @@ extension LoadOptions {
   }
 
   private func validate() throws(LoadError) {
-    guard system.supportedWorkloads.contains(verb) else {
-      throw LoadError("workload '\(verb.rawValue)' is not supported for \(system)")
+    guard system.supportedWorkloads.contains(workload) else {
+      throw LoadError("workload '\(workload.rawValue)' is not supported for \(system)")
     }
     guard system == .roost || !endpoints.isEmpty else {
       throw LoadError("--endpoints is required for \(system); kvbench can only start roost")
     }
     let requestsPerConnection = (clients + connections - 1) / connections
-    guard system != .roost || requestsPerConnection <= RoostLink.window else {
+    guard system != .roost || requestsPerConnection <= RoostConnection.window else {
       throw LoadError(
         "\(requestsPerConnection) requests per connection exceed the session window of "
-          + "\(RoostLink.window); increase --connections"
+          + "\(RoostConnection.window); increase --connections"
       )
     }
-    guard verb != .watch || valueBytes >= 16 else {
+    guard workload != .watch || valueBytes >= 16 else {
       throw LoadError(
         "watch requires --value-bytes of at least 16 for a timestamp, got \(valueBytes)"
       )

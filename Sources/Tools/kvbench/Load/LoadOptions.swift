@@ -1,28 +1,32 @@
 import RoostPlatform
 
 /// A benchmark workload.
-enum Verb: String, CaseIterable, Sendable {
-  case put, apply, get, sget, mix, lock, lockc, watch, lease, failover, load, probe, fill
+enum Workload: String, CaseIterable, Sendable {
+  case put, apply, get
+  case staleGet = "get-stale"
+  case mix, lock
+  case contendedLock = "lock-contended"
+  case watch, lease, failover, load, probe, fill
 
   /// The operation that each request performs.
   var work: Work {
     switch self {
     case .put, .apply, .mix, .watch, .failover, .load, .probe, .fill: .put
     case .get: .get
-    case .sget: .staleGet
+    case .staleGet: .staleGet
     case .lock: .lock
-    case .lockc: .contendedLock
+    case .contendedLock: .contendedLock
     case .lease: .renewLease
     }
   }
 
   /// Whether the keys must be populated before the workload runs.
-  var needsKeys: Bool { [.put, .get, .sget, .mix].contains(self) }
+  var needsKeys: Bool { [.put, .get, .staleGet, .mix].contains(self) }
 }
 
 /// The command-line options of `kvbench WORKLOAD`.
 struct LoadOptions: Sendable {
-  let verb: Verb
+  let workload: Workload
   var system = System.roost
   /// The server addresses, or an empty array to start a local cluster.
   var endpoints: [SocketAddress] = []
@@ -39,16 +43,15 @@ struct LoadOptions: Sendable {
   var warmUp = 1.0
   /// The open-loop rate in requests per second, or `nil` to run closed-loop.
   var rate: Double?
-  var readPercent = 90
-  var watchers = 1000
+  /// The percentage of reads in the mixed workload.
+  let readPercent = 90
+  let watchers = 1000
   var leases = 10_000
-  var kills = 10
+  let kills = 10
   /// Whether the failover workload stops the leader instead of killing it.
   var freezesLeader = false
   /// The number of Redis replicas that must acknowledge each write.
   var replicas = 0
-  /// Whether to connect to all nodes instead of only the leader.
-  var connectsToAllNodes = false
   /// Whether to write every key once before measuring.
   var prefillsKeys = true
   var isQuiet = false
@@ -56,13 +59,13 @@ struct LoadOptions: Sendable {
   var dataDirectory: String?
   /// The path of the CA certificate, or `nil` for plaintext connections.
   var caPath: String?
-  var nodes = 3
+  let nodes = 3
   var serverOptions: [String] = []
 
-  init(_ verb: Verb) {
-    self.verb = verb
-    switch verb {
-    case .lockc: clients = 50
+  init(_ workload: Workload) {
+    self.workload = workload
+    switch workload {
+    case .contendedLock: clients = 50
     case .lease: (clients, connections) = (64, 64)
     case .load: (clients, keys) = (1000, 1_000_000)
     case .fill: clients = 500

@@ -1,9 +1,9 @@
+import RoostPlatform
 import Glibc
 
 /// Prints progress to standard error and polls for termination signals.
 struct LoadProgress {
   private let isQuiet: Bool
-  private let isTerminal: Bool
   private let label: String
   private let start: UInt64
   private var lastReport: (time: UInt64, done: UInt64)
@@ -12,7 +12,6 @@ struct LoadProgress {
   init(_ label: String, isQuiet: Bool, now: UInt64) {
     self.label = label
     self.isQuiet = isQuiet
-    isTerminal = isatty(STDERR_FILENO) == 1
     start = now
     lastReport = (now, 0)
     nextUpdateTime = now + 100_000_000
@@ -57,19 +56,11 @@ struct LoadProgress {
     let errors = statistics.errors > 0 ? ", \(statistics.errors) errors" : ""
     let line =
       "\(label): \(seconds) s, \(statistics.successCount) done, \(rate.digits(0)) ops/s\(errors)"
-    write(isTerminal ? "\r\u{1B}[K\(line)" : line + "\n")
+    if Process.errorIsTerminal { Process.showStatusLine(line) } else { Process.printError(line) }
     lastReport = (now, statistics.successCount)
     return true
   }
 
   /// Clears the progress line on a terminal.
-  func end() {
-    if isTerminal, !isQuiet { write("\r\u{1B}[K") }
-  }
-
-  private func write(_ text: String) {
-    let bytes = Array(text.utf8)
-    // SAFETY: `bytes` outlives the call.
-    _ = unsafe Glibc.write(STDERR_FILENO, bytes, bytes.count)
-  }
+  func end() { Process.clearStatusLine() }
 }

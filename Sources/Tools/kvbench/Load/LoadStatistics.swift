@@ -8,32 +8,21 @@ struct LoadStatistics: Sendable {
   var isMeasuring = false
 
   private(set) var latencies = Histogram()
-  /// The latencies of reads only, reported for the mixed workload.
-  private(set) var reads = Histogram()
-  /// The latencies from requesting a lock to acquiring it.
-  var acquisitions = Histogram()
   /// The latencies from releasing a lock to the next grant.
   var handovers = Histogram()
   /// The latencies from starting a write to its delivery to a watcher.
   var events = Histogram()
-  /// The worst one-second intervals of the measurement period.
-  private(set) var worstSecond = WorstSecond()
 
   @inline(__always)
-  mutating func record(_ latency: UInt64, isRead: Bool, now: UInt64) {
+  mutating func record(_ latency: UInt64) {
     successCount += 1
     guard isMeasuring else { return }
     latencies.add(latency)
-    worstSecond.add(latency, now: now)
-    if isRead { reads.add(latency) }
   }
 
   /// Resets the histograms and starts recording latencies.
-  mutating func beginMeasuring(now: UInt64) {
-    worstSecond = WorstSecond(start: now)
+  mutating func beginMeasuring() {
     latencies.removeAll()
-    reads.removeAll()
-    acquisitions.removeAll()
     handovers.removeAll()
     events.removeAll()
     isMeasuring = true
@@ -42,8 +31,5 @@ struct LoadStatistics: Sendable {
   /// Stops recording latencies.
   ///
   /// Requests that are still in flight are left out of the results.
-  mutating func endMeasuring(now: UInt64) {
-    isMeasuring = false
-    worstSecond.advance(to: now)
-  }
+  mutating func endMeasuring() { isMeasuring = false }
 }

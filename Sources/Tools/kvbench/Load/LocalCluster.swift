@@ -14,7 +14,7 @@ final class LocalCluster {
   init(_ options: LoadOptions) throws(LoadError) {
     self.options = options
     // The apply workload needs a custom state machine, so its nodes run `kvbench member`.
-    let name = options.verb == .apply ? "kvbench" : "kvd"
+    let name = options.workload == .apply ? "kvbench" : "kvd"
     executablePath = Self.executableDirectory() + "/" + name
     // SAFETY: The path is null-terminated.
     guard unsafe access(executablePath, X_OK) == 0 else {
@@ -33,7 +33,7 @@ final class LocalCluster {
       executablePath, "--id", "\(node)", "--cluster-id", "be9c", "--peers", peers, "--data-dir",
       "\(rootDirectory)/n\(node)",
     ]
-    if options.verb == .apply { commandLine.insert("member", at: 1) }
+    if options.workload == .apply { commandLine.insert("member", at: 1) }
     if !options.serverOptions.contains(where: { $0.hasPrefix("--protocols") }) {
       commandLine += ["--protocols", "native"]
     }

@@ -36,10 +36,7 @@ struct Measurement {
 
   /// Returns the result fields common to all workloads.
   func report(_ options: LoadOptions, _ statistics: LoadStatistics) -> JSONLine {
-    var line = JSONLine()
-    line.add("system", options.system.rawValue)
-    line.add("verb", options.verb.rawValue)
-    if !options.tag.isEmpty { line.add("tag", options.tag) }
+    var line = JSONLine(options)
     line.add("clients", options.clients)
     line.add("connections", options.connections)
     line.add("key_bytes", options.keyBytes)
@@ -53,12 +50,6 @@ struct Measurement {
     if errors > 0 { line.add("last_error", statistics.lastError) }
     if let backlog { line.add("backlog", backlog) }
     line.add("", statistics.latencies)
-    if let minResponses = statistics.worstSecond.minResponses {
-      line.add("worst_second_answers", minResponses)
-      line.add("worst_second_p99_us", Double(statistics.worstSecond.maxP99) / 1000, digits: 1)
-    }
-    if statistics.reads.count > 0, options.verb == .mix { line.add("read_", statistics.reads) }
-    if statistics.acquisitions.count > 0 { line.add("acquire_", statistics.acquisitions) }
     if statistics.handovers.count > 0 { line.add("handover_", statistics.handovers) }
     let operationCount = Double(max(operations, 1))
     if !processes.isEmpty {

@@ -1,3 +1,4 @@
+import RoostPlatform
 import Glibc
 
 /// The resource usage of the server processes, read from `/proc`.
@@ -38,17 +39,7 @@ struct ServerMeter {
   }
 
   private static func read(_ path: String) -> String? {
-    // SAFETY: The path is null-terminated, reads are bounded by the buffer size, and the descriptor
-    // is closed before returning.
-    let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
-    guard descriptor >= 0 else { return nil }
-    defer { close(descriptor) }
-    var text: [UInt8] = []
-    var bytes = [UInt8](repeating: 0, count: 8192)
-    while true {
-      let count = unsafe Glibc.read(descriptor, &bytes, bytes.count)
-      guard count > 0 else { return text.isEmpty ? nil : String(decoding: text, as: UTF8.self) }
-      text += bytes[..<count]
-    }
+    let bytes = try? WholeFile.read(Array(path.utf8), limit: 1 << 30)
+    return bytes.map { String(decoding: $0, as: UTF8.self) }
   }
 }

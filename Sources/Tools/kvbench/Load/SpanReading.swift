@@ -28,23 +28,6 @@ extension Span<UInt8> {
     return nil
   }
 
-  /// Returns whether `text` occurs at `offset`.
-  func hasBytes(_ text: StaticString, at offset: Int) -> Bool {
-    guard offset >= 0, count - offset >= text.utf8CodeUnitCount else { return false }
-    for index in 0..<text.utf8CodeUnitCount {
-      // SAFETY: The index is within the bounds of the static string.
-      let expected = unsafe text.utf8Start[index]
-      if self[offset + index] != expected { return false }
-    }
-    return true
-  }
-
-  /// Returns the index of the first occurrence of `text`.
-  func firstIndex(of text: StaticString) -> Int? {
-    guard count >= text.utf8CodeUnitCount else { return nil }
-    return (0...(count - text.utf8CodeUnitCount)).first { hasBytes(text, at: $0) }
-  }
-
   /// Parses a decimal integer with an optional minus sign at `start`.
   func decimal(from start: Int) -> Int {
     var (index, isNegative, number) = (start, false, 0)

@@ -15,13 +15,13 @@ struct WatchRun {
 
     try waitForServers(within: 20)
     let load = try Load(options)
-    load.addLinks(options.connections, to: target)
+    load.addConnections(options.connections, to: target)
     let watchesPerConnection = min(
       options.system.maxWatchesPerConnection,
       (options.watchers + 99) / 100
     )
     let connections = (options.watchers + watchesPerConnection - 1) / watchesPerConnection
-    load.addLinks(connections, to: options.endpoints, areWatchers: true)
+    load.addConnections(connections, to: options.endpoints, areWatchers: true)
     try load.connect(within: 40)
     defer { load.close() }
     try subscribe(load, watchesPerConnection)
@@ -39,7 +39,7 @@ struct WatchRun {
     let events = Double(max(load.statistics.events.count, 1))
     line.add("server_cpu_us_per_event", measurement.serverSeconds / events * 1e6, digits: 3)
     try load.drain()
-    let eventCounts = load.links.flatMap(\.eventCounts)
+    let eventCounts = load.connections.flatMap(\.eventCounts)
     if let minCount = eventCounts.min(), let maxCount = eventCounts.max() {
       line.add("watcher_events_min", minCount)
       line.add("watcher_events_max", maxCount)
@@ -54,19 +54,19 @@ struct WatchRun {
   private func waitForServers(within seconds: UInt64) throws(LoadError) {
     let load = try Load(options)
     load.toleratesDisconnects = true
-    load.addLinks(options.endpoints.count, to: options.endpoints, areWatchers: true)
+    load.addConnections(options.endpoints.count, to: options.endpoints, areWatchers: true)
     defer { load.close() }
     load.readClock()
     let deadline = load.now + seconds * 1_000_000_000
-    while let pendingLink = load.links.first(where: { !$0.isReady }) {
-      for link in load.links where link.isClosed {
+    while let pendingConnection = load.connections.first(where: { !$0.isReady }) {
+      for connection in load.connections where connection.isClosed {
         usleep(2000)
-        do throws(SystemError) { try link.open() } catch { throw LoadError("\(error)") }
+        do throws(SystemError) { try connection.open() } catch { throw LoadError("\(error)") }
       }
       try load.turn(until: load.now + 10_000_000)
       guard load.now < deadline else {
         throw LoadError(
-          "timed out connecting to \(pendingLink.address): \(load.statistics.lastError)"
+          "timed out connecting to \(pendingConnection.address): \(load.statistics.lastError)"
         )
       }
     }
@@ -74,16 +74,16 @@ struct WatchRun {
 
   private func subscribe(_ load: Load, _ watchesPerConnection: Int) throws(LoadError) {
     var remaining = options.watchers
-    for link in load.links where link.isWatcher {
-      try link.subscribe(min(watchesPerConnection, remaining))
+    for connection in load.connections where connection.isWatcher {
+      try connection.subscribe(min(watchesPerConnection, remaining))
       remaining -= min(watchesPerConnection, remaining)
-      try link.flush()
+      try connection.flush()
     }
     load.readClock()
     let deadline = load.now + 30_000_000_000
-    while load.links.reduce(0, { $0 + $1.confirmedWatches }) < options.watchers {
+    while load.connections.reduce(0, { $0 + $1.confirmedWatches }) < options.watchers {
       try load.turn(until: load.now + 10_000_000)
-      let confirmed = load.links.reduce(0) { $0 + $1.confirmedWatches }
+      let confirmed = load.connections.reduce(0) { $0 + $1.confirmedWatches }
       guard load.now < deadline else {
         throw LoadError("only \(confirmed) of \(options.watchers) watches were confirmed in 30 s")
       }

@@ -16,12 +16,12 @@ struct WriteProber {
 
   init(_ options: LoadOptions, interval: Duration) throws(LoadError) {
     var options = options
-    // Allocate enough slots per link for a few seconds of outstanding attempts.
+    // Allocate enough slots per connection for a few seconds of outstanding attempts.
     options.connections = options.endpoints.count
     options.clients = 400 * options.connections
     load = try Load(options)
     load.toleratesDisconnects = true
-    load.addLinks(options.connections, to: options.endpoints)
+    load.addConnections(options.connections, to: options.endpoints)
     self.interval = UInt64(interval.components.attoseconds / 1_000_000_000)
     nextProbeTime = load.now
     let (firstSuccess, load) = (firstSuccess, load)
@@ -33,7 +33,6 @@ struct WriteProber {
     }
   }
 
-  var now: UInt64 { load.now }
   var lastError: String { load.statistics.lastError }
   var successCount: UInt64 { load.statistics.successCount }
 
@@ -54,14 +53,14 @@ struct WriteProber {
   }
 
   private func probeAllEndpoints() throws(LoadError) {
-    for link in load.links {
-      if link.isClosed {
-        do throws(SystemError) { try link.open() } catch { link.close() }
-      } else if link.isReady {
-        let slots = stride(from: link.index, to: load.slotCount, by: load.workLinkCount)
+    for connection in load.connections {
+      if connection.isClosed {
+        do throws(SystemError) { try connection.open() } catch { connection.close() }
+      } else if connection.isReady {
+        let slots = stride(from: connection.index, to: load.slotCount, by: load.workConnectionCount)
         guard let slot = slots.first(where: { !load.slots[$0].isBusy }) else { continue }
         load.slots[slot].key = UInt64(slot)
-        try load.issue(slot, .put, at: load.now, on: link)
+        try load.issue(slot, .put, at: load.now, on: connection)
       }
     }
     try load.flushPending()
@@ -82,10 +81,7 @@ struct ProbeRun {
     guard let completedAt = try prober.run(since: start, until: deadline) else {
       throw LoadError("no write succeeded: \(prober.lastError)")
     }
-    var line = JSONLine()
-    line.add("system", options.system.rawValue)
-    line.add("verb", options.verb.rawValue)
-    if !options.tag.isEmpty { line.add("tag", options.tag) }
+    var line = JSONLine(options)
     line.add("milliseconds", Double(completedAt - start) / 1e6, digits: 1)
     return line
   }

@@ -1,14 +1,7 @@
+import RoostBase
+
 /// The subset of Protocol Buffers encoding needed for etcd requests.
 extension [UInt8] {
-  mutating func append(varint number: UInt64) {
-    var remaining = number
-    while remaining >= 128 {
-      append(UInt8(truncatingIfNeeded: remaining) | 128)
-      remaining >>= 7
-    }
-    append(UInt8(remaining))
-  }
-
   mutating func append(field: Int, _ bytes: [UInt8]) {
     append(varint: UInt64(field << 3 | 2))
     append(varint: UInt64(bytes.count))

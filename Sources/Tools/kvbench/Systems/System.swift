@@ -6,25 +6,25 @@ enum System: String, CaseIterable, Sendable, CustomStringConvertible {
 
   var description: String { rawValue }
 
-  func makeLink(_ load: Load, index: Int, address: SocketAddress) -> BenchLink {
+  func makeConnection(_ load: Load, index: Int, address: SocketAddress) -> BenchConnection {
     switch self {
-    case .roost: RoostLink(load: load, index: index, address: address)
-    case .skeleton: SkeletonLink(load: load, index: index, address: address)
-    case .redis: RedisLink(load: load, index: index, address: address)
-    case .etcd: EtcdLink(load: load, index: index, address: address)
-    case .zookeeper: ZooKeeperLink(load: load, index: index, address: address)
+    case .roost: RoostConnection(load: load, index: index, address: address)
+    case .skeleton: SkeletonConnection(load: load, index: index, address: address)
+    case .redis: RedisConnection(load: load, index: index, address: address)
+    case .etcd: EtcdConnection(load: load, index: index, address: address)
+    case .zookeeper: ZooKeeperConnection(load: load, index: index, address: address)
     }
   }
 
   /// The workloads that the system supports.
-  var supportedWorkloads: Set<Verb> {
-    let keyWorkloads: Set<Verb> = [.put, .get, .sget, .mix, .fill, .probe, .load]
+  var supportedWorkloads: Set<Workload> {
+    let keyWorkloads: Set<Workload> = [.put, .get, .staleGet, .mix, .fill, .probe, .load]
     return switch self {
-    case .roost: Set(Verb.allCases)
+    case .roost: Set(Workload.allCases)
     case .skeleton: keyWorkloads
     case .redis: keyWorkloads.union([.lock, .watch, .lease])
-    case .etcd: keyWorkloads.union([.lock, .lockc, .watch, .lease, .failover])
-    case .zookeeper: keyWorkloads.union([.lock, .lockc, .watch, .failover])
+    case .etcd: keyWorkloads.union([.lock, .contendedLock, .watch, .lease, .failover])
+    case .zookeeper: keyWorkloads.union([.lock, .contendedLock, .watch, .failover])
     }
   }
 

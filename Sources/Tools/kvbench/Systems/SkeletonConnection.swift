@@ -4,13 +4,13 @@
 /// All integers are 4 bytes, little-endian:
 /// - Request: remaining length, ID, operation (1 for put, 2 for get), key length, key, value.
 /// - Response: remaining length, ID, value.
-final class SkeletonLink: BenchLink {
+final class SkeletonConnection: BenchConnection {
   override func send(_ slot: Int) throws(LoadError) {
     let isPut = load.slots[slot].work == .put
     let (keyBytes, valueBytes) = (load.options.keyBytes, isPut ? load.options.valueBytes : 0)
     var cursor = output.grow(by: 16 + keyBytes + valueBytes)
     cursor.write(UInt32(12 + keyBytes + valueBytes))
-    cursor.write(UInt32(slot / load.workLinkCount))
+    cursor.write(UInt32(slot / load.workConnectionCount))
     cursor.write(UInt32(isPut ? 1 : 2))
     cursor.write(UInt32(keyBytes))
     cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
@@ -24,7 +24,7 @@ final class SkeletonLink: BenchLink {
     while bytes.count - offset >= 8 {
       let length = Int(bytes.littleEndian32(at: offset))
       guard bytes.count - offset >= 4 + length else { break }
-      let slot = Int(bytes.littleEndian32(at: offset + 4)) * load.workLinkCount + index
+      let slot = Int(bytes.littleEndian32(at: offset + 4)) * load.workConnectionCount + index
       guard length >= 4, slot < load.slotCount else {
         throw LoadError("\(address) sent an unexpected reply")
       }

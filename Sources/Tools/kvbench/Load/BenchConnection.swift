@@ -4,9 +4,9 @@ import Glibc
 /// A connection to a server, subclassed to implement each system's protocol.
 ///
 /// Each turn reads once, handles the responses, queues follow-up requests, and flushes them.
-class BenchLink {
+class BenchConnection {
   let load: Load
-  /// The index in `Load.links`, also used as the poller token.
+  /// The index in `Load.connections`, also used as the poller token.
   let index: Int
   let address: SocketAddress
   let input = ByteQueue(capacity: 1 << 18)
@@ -66,7 +66,6 @@ class BenchLink {
 
   // MARK: Connection management
 
-  final var isOpen: Bool { descriptor >= 0 && !isConnecting }
   final var isClosed: Bool { descriptor < 0 }
 
   final func open() throws(SystemError) {

@@ -6,7 +6,7 @@ import RoostWire
 /// Like a real client, it opens a session. Every write carries a request ID for at-most-once
 /// execution, along with the lowest sequence number that is still awaiting a reply. A request's
 /// correlation ID is the index of its slot on this connection.
-final class RoostLink: BenchLink {
+final class RoostConnection: BenchConnection {
   /// The maximum number of outstanding requests per session.
   static let window = 512
   private static let openCorrelationID = UInt64.max
@@ -39,7 +39,7 @@ final class RoostLink: BenchLink {
 
   override func send(_ slot: Int) throws(LoadError) {
     switch load.slots[slot].work {
-    case .put where load.options.verb == .apply: sendApply(slot)
+    case .put where load.options.workload == .apply: sendApply(slot)
     case .put: sendPut(slot)
     case .get: sendGet(slot, level: .linearizable)
     case .staleGet: sendGet(slot, level: .serializable)
@@ -50,7 +50,7 @@ final class RoostLink: BenchLink {
   }
 
   /// Returns the slot's index among the slots of this connection.
-  private func localIndex(of slot: Int) -> UInt64 { UInt64(slot / load.workLinkCount) }
+  private func localIndex(of slot: Int) -> UInt64 { UInt64(slot / load.workConnectionCount) }
 
   private func allocateSequence(for slot: Int) -> UInt64 {
     let sequence = nextSequence
@@ -249,7 +249,7 @@ final class RoostLink: BenchLink {
     guard header.correlationID < Self.baseWatchCorrelationID else {
       return try handleControlReply(header.correlationID, body)
     }
-    let slot = Int(header.correlationID) * load.workLinkCount + index
+    let slot = Int(header.correlationID) * load.workConnectionCount + index
     guard slot < load.slotCount, body.count >= 3 else {
       throw LoadError("\(address) sent an unexpected reply")
     }
@@ -296,7 +296,7 @@ final class RoostLink: BenchLink {
     guard body.count > 9 else { throw LoadError("\(address) sent a truncated event") }
     if body[0] == 1 {
       let sequence = Self.readUInt64(in: body, at: 1)
-      for slot in stride(from: index, to: load.slotCount, by: load.workLinkCount)
+      for slot in stride(from: index, to: load.slotCount, by: load.workConnectionCount)
       where load.slots[slot].sequence == sequence && load.slots[slot].step == 1 {
         let reply = body.extracting(droppingFirst: 9)
         let succeeded = reply.count >= 3 && reply[0] == 0 && reply[1] == 0

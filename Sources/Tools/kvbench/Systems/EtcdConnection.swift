@@ -4,7 +4,7 @@ import RoostBase
 ///
 /// Response headers aren't decoded. A call counts as successful if it returns a message, because a
 /// failed call returns only trailers.
-final class EtcdLink: BenchLink {
+final class EtcdConnection: BenchConnection {
   private static let preface: StaticString = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
   /// The HTTP/2 receive window, in bytes.
   static let window = 1 << 28

@@ -5,7 +5,7 @@ import RoostBase
 /// With `--replicas`, each write is followed by `WAIT` and succeeds only if enough replicas
 /// acknowledge it. `WAIT` blocks the connection, so those runs should use one connection per
 /// client.
-final class RedisLink: BenchLink {
+final class RedisConnection: BenchConnection {
   private var queue = FIFOQueue<Int>()
   /// The number of replies received for the slot at the front of the queue.
   private var replyIndex = 0
@@ -54,7 +54,7 @@ final class RedisLink: BenchLink {
       // SAFETY: The value is copied before the closure returns.
       unsafe load.values.withNext { unsafe cursor.write($0) }
     }
-    if load.options.verb == .watch {
+    if load.options.workload == .watch {
       // Use pub/sub, because keyspace notifications don't include the value.
       cursor.write("*3\r\n$7\r\nPUBLISH\r\n$1\r\nw\r\n")
       cursor.writeBulk(valueBytes) { cursor in
@@ -151,7 +151,7 @@ final class RedisLink: BenchLink {
     guard let slot = queue.first else { throw LoadError("\(address) sent an unexpected reply") }
     let work = load.slots[slot].work
     let isWrite = work != .get && work != .staleGet
-    let publishReplyCount = load.options.verb == .watch ? 1 : 0
+    let publishReplyCount = load.options.workload == .watch ? 1 : 0
     let lastReplyIndex = isWrite ? publishReplyCount + (load.options.replicas > 0 ? 1 : 0) : 0
     if reply.kind == UInt8(ascii: "-") {
       allRepliesSucceeded = false

@@ -2,7 +2,7 @@
 ///
 /// As the ZooKeeper manual recommends, a linearizable read is a `sync` followed by a read. Locks
 /// use the standard recipe of creating a sequential ephemeral node and watching its predecessor.
-final class ZooKeeperLink: BenchLink {
+final class ZooKeeperConnection: BenchConnection {
   private enum Expectation {
     case ignored
     case completion
