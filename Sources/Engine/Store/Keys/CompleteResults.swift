@@ -3,15 +3,19 @@ import RoostWire
 
 /// The bookkeeping for a transaction whose results can have any size.
 ///
-/// Entries are included in the reply while they fit. After that, a result only names its
-/// `ReadPoint`, and the client reads the entries from the history. This keeps the reply small
-/// enough to cache and forward, and bounds the work of applying the transaction.
+/// Entries are included in the reply while they fit. After that, a result is *deferred*: it only
+/// names its `ReadPoint`, and the client reads the entries from the history. This keeps the reply
+/// small enough to cache and forward, and bounds the work of applying the transaction.
+///
+/// The history keeps only the transaction's last write to each key. If a deferred result may
+/// include an earlier write, the reply carries that one as a `SupersededVersion`.
 struct CompleteResults: Sendable {
   /// The size up to which the reply may include entries.
   var inlineByteLimit: Int
   /// The oldest revision that a deferred result needs, or `nil` if there is no such result.
   fileprivate(set) var oldestRevision: UInt64?
-  /// The change count of the last deferred result that reads the transaction's own changes.
+  /// The number of changes that the transaction had made at the last deferred result that reads
+  /// them.
   fileprivate var changeCount: UInt64 = 0
   /// The indices of the changes for which a version was saved since that result.
   fileprivate var savedChanges: Set<UInt64> = []

@@ -1,6 +1,9 @@
 /// The lock requests that a new request depends on, directly or indirectly.
+///
+/// A request *finishes* when it is granted and then releases its locks. It is *stuck* if no order
+/// of releases lets it finish. The new request would deadlock if it is stuck and part of a cycle.
 struct WaitForGraph {
-  /// A granted request and the share of a lock's capacity that it uses.
+  /// A granted request and its weight, which is the share of a lock's capacity that it uses.
   typealias Holder = (node: Int, weight: UInt64)
   /// A lock and a request that holds it or is queued for it.
   typealias Step = (lock: UInt32, requestSlot: UInt32)
@@ -10,7 +13,9 @@ struct WaitForGraph {
     var isExpanded = false
     /// The nodes that must finish first, each with the lock to name if it appears in a cycle.
     var prerequisites: [(node: Int, label: UInt32?)] = []
-    /// The locks that must admit the request, each with the most weight that its holders may keep.
+    /// The locks that the request waits for.
+    ///
+    /// The request fits once the other holders' weights add up to at most `maxWeight`.
     var admissions: [(lock: UInt32, maxWeight: UInt64)] = []
   }
 
@@ -70,9 +75,10 @@ struct WaitForGraph {
     return steps.reversed()
   }
 
-  /// Lets every request finish that can, and returns the nodes and holder weights that remain.
+  /// Returns whether each node is stuck, and how much of each lock's capacity stuck requests hold.
   ///
-  /// The result doesn't depend on the order in which requests finish.
+  /// Repeatedly finishes a request that waits for nothing, which may unblock others. The requests
+  /// that remain are stuck. The result doesn't depend on the order in which requests finish.
   private func reduce() -> (isStuck: [Bool], weights: [UInt32: UInt64]) {
     var weights: [UInt32: UInt64] = [:]
     var holdings = [[(lock: UInt32, weight: UInt64)]](repeating: [], count: nodes.count)

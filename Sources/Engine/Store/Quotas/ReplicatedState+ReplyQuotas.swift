@@ -1,6 +1,9 @@
 import RoostWire
 
-/// A lack of space for a request's reply, and the requests that may execute anyway.
+/// The restrictions on a request when the quota for cached replies is used up.
+///
+/// The request fails with ``failure`` unless its reply is small or its command is *essential*,
+/// which means that clients need it to free resources or to recover from a full cache.
 struct ReplyShortage {
   let failure: Failure
   /// Whether there is still room for a reply of up to ``StateLimits/smallReplyBytes``.
@@ -45,7 +48,10 @@ extension ReplicatedState {
     return result
   }
 
-  /// Executes a command if the shortage allows it, and returns whether to cache the reply.
+  /// Executes a command while the reply cache is full, and returns whether to cache the reply.
+  ///
+  /// A renewal always executes, because it is safe to repeat and needs no cached reply. Any other
+  /// command gets the shortage's error, which isn't cached, unless `shortage` has room for it.
   mutating func execute(
     _ command: Span<UInt8>,
     by caller: Caller,

@@ -36,7 +36,8 @@ enum Resource: Int, CaseIterable, Sendable {
     }
   }
 
-  /// The bytes of supported quota that allow one unit, or `nil` if the quota counts the table.
+  /// The bytes of storage quota that the voters must support for each unit of the table's capacity,
+  /// or `nil` if the table already counts toward that quota.
   ///
   /// Each table gets a sixteenth or an eighth of the quota, given the typical size of its elements.
   var quotaPerUnit: Int? {

@@ -5,6 +5,8 @@ import RoostStore
 import RoostWire
 
 /// The storage limits of a run and the operator procedures that follow its fault phase.
+///
+/// The fault phase is the first part of a run, in which the plan's random faults are injected.
 package struct LifecyclePlan: Equatable, Sendable {
   /// A procedure that starts and ends with a stable cluster, while clients keep running.
   package enum Procedure: Equatable, Sendable {

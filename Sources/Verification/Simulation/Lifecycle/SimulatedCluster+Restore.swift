@@ -18,7 +18,9 @@ struct RestoreInput {
   }
 
   let data: Data
-  /// The checker as of some time before the capture.
+  /// A copy of the checker from just before the data was captured.
+  ///
+  /// Replaying the log from this copy to the data's last entry gives the state to expect.
   let checkpoint: ClusterChecker
   /// The index of the last entry that the restored state must include.
   let minIndex: LogIndex
