@@ -1,3 +1,5 @@
+import RoostBase
+
 /// A sorted dictionary that is cheap to mutate after a copy, intended for large state machines.
 ///
 ///     struct Inventory: StateMachine {
@@ -101,27 +103,16 @@ public struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     let group = Self.lastIndex(in: groups) { $0[0][0].key <= key }
     let chunk = Self.lastIndex(in: groups[group]) { $0[0].key <= key }
     let entries = groups[group][chunk]
-    var low = 0
-    var high = entries.count
-    while low < high {
-      let middle = (low + high) / 2
-      if entries[middle].key < key { low = middle + 1 } else { high = middle }
-    }
-    let isPresent = low < entries.count && entries[low].key == key
-    return Position(group: group, chunk: chunk, entry: low, isPresent: isPresent)
+    let entry = entries.partitionPoint { $0.key < key }
+    let isPresent = entry < entries.count && entries[entry].key == key
+    return Position(group: group, chunk: chunk, entry: entry, isPresent: isPresent)
   }
 
   /// Returns the index of the last element that satisfies the predicate, or 0 if none does.
   ///
   /// All matching elements must come first.
   private static func lastIndex<Item>(in items: [Item], where predicate: (Item) -> Bool) -> Int {
-    var low = 0
-    var high = items.count
-    while low < high {
-      let middle = (low + high) / 2
-      if predicate(items[middle]) { low = middle + 1 } else { high = middle }
-    }
-    return Swift.max(low - 1, 0)
+    Swift.max(items.partitionPoint(predicate) - 1, 0)
   }
 
   private mutating func set(_ key: Key, to value: Value) {

@@ -62,12 +62,8 @@ extension ClientMachine {
 
   /// Returns the index of a watch in `watches`, using binary search.
   private func watchIndex(of id: WatchID) -> Int? {
-    var (low, high) = (0, watches.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if watches[middle].id < id { low = middle + 1 } else { high = middle }
-    }
-    return low < watches.count && watches[low].id == id ? low : nil
+    let index = watches.partitionPoint { $0.id < id }
+    return index < watches.count && watches[index].id == id ? index : nil
   }
 
   private func watchIndex(forWireID wireID: UInt64) -> Int? {

@@ -35,8 +35,6 @@ package struct Endpoint: Sendable {
   var failure: String?
   var retryAt = Instant(nanoseconds: 0)
 
-  init(address: String) { self.address = address }
-
   var isOpen: Bool {
     if case .open = state { true } else { false }
   }

@@ -41,12 +41,8 @@ extension ClientMachine {
   }
 
   private func leaseIndex(ofLease id: UInt64) -> Int? {
-    var (low, high) = (0, leases.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if leases[middle].id < id { low = middle + 1 } else { high = middle }
-    }
-    return low < leases.count && leases[low].id == id ? low : nil
+    let index = leases.partitionPoint { $0.id < id }
+    return index < leases.count && leases[index].id == id ? index : nil
   }
 
   /// Renews the leases that are due.

@@ -52,13 +52,6 @@ struct PendingCall: Sendable {
   /// The index of the endpoint that last reported this acquire as queued.
   var queuedEndpoint: Int?
 
-  init(kind: CallKind, purpose: Purpose, deadline: Instant, rounds: Int) {
-    self.kind = kind
-    self.purpose = purpose
-    self.deadline = deadline
-    self.rounds = rounds
-  }
-
   var pinnedEndpoint: Int? {
     switch kind {
     case .status(let endpoint), .cluster(let endpoint), .backup(let endpoint, _),

@@ -38,21 +38,6 @@ package struct RaftConfiguration: Hashable, Sendable {
 
   package init() {}
 
-  /// A configuration with limits small enough for tests to reach.
-  package static var tiny: RaftConfiguration {
-    var settings = RaftConfiguration()
-    settings.messageByteLimit = 96
-    settings.inFlightMessageLimit = 2
-    settings.inFlightByteLimit = 160
-    settings.uncommittedByteLimit = 512
-    settings.snapshotChunkByteLimit = 8
-    settings.snapshotWindowByteLimit = 8
-    settings.readRoundLimit = 1
-    settings.maxPendingReads = 4
-    settings.priorityDelay = .seconds(1)
-    return settings
-  }
-
   /// Throws if the configuration would make the cluster unstable or unable to make progress.
   package func validate() throws(RaftConfigurationError) {
     guard heartbeatInterval > .zero else { throw .notPositive("heartbeat interval") }

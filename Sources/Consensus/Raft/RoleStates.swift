@@ -90,11 +90,6 @@ struct LocalWrite: Hashable, Sendable {
   /// The time at which the entries were observed to be committed but not yet durable locally.
   var committedAt: Instant?
 
-  init(last: LogIndex, startedAt: Instant) {
-    self.last = last
-    self.startedAt = startedAt
-  }
-
   /// Restarts the measurement after a process pause, during which the write may have completed.
   mutating func restart(_ now: Instant) { self = LocalWrite(last: last, startedAt: now) }
 

@@ -49,9 +49,6 @@ package struct AppliedOutput: Sendable {
 
   var mark: Mark { (replyBytes.count, eventBytes.count) }
 
-  /// The start offset of the reply currently being written.
-  var replyStart: Int { replyEnds.last ?? 0 }
-
   mutating func endReply() { replyEnds.append(replyBytes.count) }
 
   /// Records the request's location if its reply, which begins at `start`, is a permission error.

@@ -1,5 +1,6 @@
 import RoostStore
 import RoostWire
+import RoostBase
 
 /// An etcd role's permission for a key or a range of keys.
 ///

@@ -17,7 +17,6 @@ package struct ClusterSeed: Sendable {
     case unsupportedFeatureLevel(FeatureLevel)
     /// Data is corrupt or missing, and salvaging wasn't requested.
     case damaged([RecoveryFinding])
-    case journal(JournalError)
   }
 
   /// The restored state.
@@ -187,13 +186,7 @@ package struct BackupContent: Sendable {
     }
   }
 
-  /// Returns a seed for a new cluster with this backup's data.
-  package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    var copy = self
-    return try copy.takeSeed()
-  }
-
-  /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
+  /// Moves the state into a seed for a new cluster, so that it isn't held in memory twice.
   package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     let position = header.metadata.position
     guard kind != .etcdSnapshot else { return ClusterSeed(importing: &state, at: position) }
@@ -290,13 +283,7 @@ package struct SurvivingMember: Sendable {
   /// Whether there is any ``damage``, in which case no seed can be created.
   package var isTruncated: Bool { !damage.isEmpty }
 
-  /// Returns a seed for a new cluster with this member's data.
-  package func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    var copy = self
-    return try copy.takeSeed()
-  }
-
-  /// Moves the state into a seed for a new cluster, which uses less memory than ``seed()``.
+  /// Moves the state into a seed for a new cluster, so that it isn't held in memory twice.
   package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     guard !isTruncated else { throw .damaged(damage) }
     return try ClusterSeed(taking: &state, at: last, of: membership)
@@ -313,7 +300,6 @@ extension ClusterSeed.SeedError: CustomStringConvertible {
       "the data requires feature level \(level); upgrade to a version that supports it"
     case .damaged(let findings):
       "the data is damaged or incomplete: " + findings.map(\.cause).joined(separator: "; ")
-    case .journal(let error): "\(error)"
     }
   }
 }

@@ -95,28 +95,12 @@ private final class ReadOnlyFileDisk: Disk {
     files = try DataFiles(inspecting: path)
   }
 
-  func list() throws(DiskError) -> [String] {
-    do throws(SystemError) {
-      return try files.list()
-    } catch {
-      throw DiskError("list", files.path, error)
-    }
-  }
+  func list() throws(DiskError) -> [String] { try files.list() }
 
-  func byteCount(of name: String) throws(DiskError) -> Int {
-    do throws(SystemError) {
-      return try files.open(name, for: .reading).byteCount()
-    } catch {
-      throw DiskError("read", name, error)
-    }
-  }
+  func byteCount(of name: String) throws(DiskError) -> Int { try files.byteCount(of: name) }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
-    do throws(SystemError) {
-      return try files.open(name, for: .reading).read(at: offset, byteCount: byteCount)
-    } catch {
-      throw DiskError("read", name, error)
-    }
+    try files.read(name, at: offset, byteCount: byteCount)
   }
 
   func identity(of name: String) throws(DiskError) -> FileIdentity {

@@ -41,7 +41,21 @@ package final class DataFiles: ReadableFiles, Sendable {
     directory.space().map { DiskSpace(totalByteCount: $0.total, freeByteCount: $0.free) }
   }
 
-  package func list() throws(SystemError) -> [String] { try directory.names().sorted() }
+  package func list() throws(DiskError) -> [String] {
+    do throws(SystemError) {
+      return try directory.names().sorted()
+    } catch {
+      throw DiskError("list", path, error)
+    }
+  }
+
+  package func byteCount(of name: String) throws(DiskError) -> Int {
+    do throws(SystemError) {
+      return try open(name, for: .reading).byteCount()
+    } catch {
+      throw DiskError("read", name, error)
+    }
+  }
 
   package func open(_ name: String, for access: File.Access) throws(SystemError) -> File {
     try directory.open(name, for: access)

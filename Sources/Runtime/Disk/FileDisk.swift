@@ -71,21 +71,9 @@ package final class FileDisk: Disk {
   /// A file descriptor that becomes readable when ``takeCompletions()`` has results.
   package var notificationDescriptor: Int32 { completions.descriptor }
 
-  package func list() throws(DiskError) -> [String] {
-    do throws(SystemError) {
-      return try files.list()
-    } catch {
-      throw DiskError("list", files.path, error)
-    }
-  }
+  package func list() throws(DiskError) -> [String] { try files.list() }
 
-  package func byteCount(of name: String) throws(DiskError) -> Int {
-    do throws(SystemError) {
-      return try files.open(name, for: .reading).byteCount()
-    } catch {
-      throw DiskError("read", name, error)
-    }
-  }
+  package func byteCount(of name: String) throws(DiskError) -> Int { try files.byteCount(of: name) }
 
   package func read(
     _ name: String,

@@ -222,24 +222,16 @@ final class ArchiveDisk: Disk {
   /// Opens an archive directory, or a data directory that contains one.
   init(at path: String) throws(DiskError) {
     var directories = [try DataFiles(inspecting: path)]
-    if try Self.names(in: directories[0]).contains(Archive.directoryName) {
+    if try directories[0].list().contains(Archive.directoryName) {
       directories.append(try DataFiles(inspecting: "\(path)/\(Archive.directoryName)"))
     }
     self.directories = directories
   }
 
-  private static func names(in files: DataFiles) throws(DiskError) -> [String] {
-    do throws(SystemError) {
-      return try files.list()
-    } catch {
-      throw DiskError("list", files.path, error)
-    }
-  }
-
   /// Returns the location of a file, or of its copy if the file isn't in the archive yet.
   private func locate(_ name: String) throws(DiskError) -> (directory: DataFiles, name: String) {
     for storedName in [name, Archive.copyPrefix + name] {
-      for directory in directories where try Self.names(in: directory).contains(storedName) {
+      for directory in directories where try directory.list().contains(storedName) {
         return (directory, storedName)
       }
     }
@@ -258,7 +250,7 @@ final class ArchiveDisk: Disk {
 
   func list() throws(DiskError) -> [String] {
     var names: Set<String> = []
-    for directory in directories { names.formUnion(try Self.names(in: directory)) }
+    for directory in directories { names.formUnion(try directory.list()) }
     // A data directory has the original files, so any other copies in its archive are obsolete.
     guard directories.count == 1 else { return names.sorted() }
     let copies = names.filter { $0.hasPrefix(Archive.copyPrefix) }
@@ -267,11 +259,7 @@ final class ArchiveDisk: Disk {
 
   func byteCount(of name: String) throws(DiskError) -> Int {
     let (directory, name) = try locate(name)
-    do throws(SystemError) {
-      return try directory.open(name, for: .reading).byteCount()
-    } catch {
-      throw DiskError("read", name, error)
-    }
+    return try directory.byteCount(of: name)
   }
 
   func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {

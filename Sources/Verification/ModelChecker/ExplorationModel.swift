@@ -74,15 +74,9 @@ package struct ExplorationModel: Sendable {
 
   package struct Change: Sendable {
     package var voters: [UInt64]
-    package var learners: [UInt64]
+    package var learners: [UInt64] = []
     /// The nodes that rejoin with a new incarnation after losing their journals.
-    package var rejoining: Set<UInt64>
-
-    package init(voters: [UInt64], learners: [UInt64] = [], rejoining: Set<UInt64> = []) {
-      self.voters = voters
-      self.learners = learners
-      self.rejoining = rejoining
-    }
+    package var rejoining: Set<UInt64> = []
 
     var members: [Member] {
       let all = voters.map { member($0, .voter) } + learners.map { member($0, .learner) }
@@ -105,8 +99,6 @@ package struct ExplorationModel: Sendable {
     case elect(UInt64)
     case heartbeat(UInt64)
     case propose(UInt64)
-    case snapshot(UInt64)
-    case crash(UInt64)
     case loseJournal(UInt64)
     /// Requests the membership change at the given index in `changes`.
     case change(UInt64, Int)

@@ -9,8 +9,6 @@ extension Explorer {
       case .elect(let id): perform(.timeout, at: id)
       case .heartbeat(let id): perform(.heartbeat, at: id)
       case .propose(let id): perform(.propose, at: id)
-      case .snapshot(let id): perform(.snapshot, at: id)
-      case .crash(let id): perform(.crash(writes: 0, tornEntryCount: nil), at: id)
       case .loseJournal(let id): perform(.loseJournal, at: id)
       case .change(let id, let index): perform(.change(index), at: id)
       case .isolate(let ids): isolated = Set(ids.map { Int($0) - 1 })

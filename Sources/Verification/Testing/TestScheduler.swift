@@ -217,12 +217,7 @@ final class TestScheduler: TaskExecutor, LoopDriver, TimeSource {
 
   /// Returns the index of the first timer that doesn't fire after `id`.
   private static func position(of id: TimerID, in timers: [(id: TimerID, work: Work)]) -> Int {
-    var (low, high) = (0, timers.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if id < timers[middle].id { low = middle + 1 } else { high = middle }
-    }
-    return low
+    timers.partitionPoint { id < $0.id }
   }
 
   // MARK: Event loop

@@ -1,9 +1,9 @@
 #if INJECTED_BUGS
 
-import RoostModelChecker
 import RoostRaft
 import TestSupport
 import Testing
+@testable import RoostModelChecker
 
 /// Verifies that the model checker detects injected Raft bugs, using a small model for each.
 @Suite struct ExplorerBugTests {

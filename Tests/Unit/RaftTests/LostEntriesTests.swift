@@ -1,6 +1,6 @@
 import RoostBase
-import RoostRaft
 import Testing
+@testable import RoostRaft
 
 /// Tests members that lose acknowledged entries without noticing.
 @Suite struct LostEntriesTests {

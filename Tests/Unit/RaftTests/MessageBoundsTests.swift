@@ -1,6 +1,6 @@
 import RoostBase
-import RoostRaft
 import Testing
+@testable import RoostRaft
 
 /// Tests that no single message can move a node to a state from which elections are impossible.
 @Suite struct MessageBoundsTests {

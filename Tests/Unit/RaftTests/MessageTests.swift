@@ -1,7 +1,7 @@
 import RoostBase
-import RoostRaft
 import TestSupport
 import Testing
+@testable import RoostRaft
 
 /// Tests Raft message encoding and validation.
 @Suite struct MessageTests {

@@ -1,5 +1,5 @@
 import RoostBase
-import RoostRaft
+@testable import RoostRaft
 
 /// A single Raft node that tests drive with hand-built messages.
 struct NodeHarness {

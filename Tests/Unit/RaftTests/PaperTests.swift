@@ -1,6 +1,6 @@
 import RoostBase
-import RoostRaft
 import Testing
+@testable import RoostRaft
 
 /// Tests the rules in Figure 2 of the Raft paper, in the order they appear there.
 @Suite struct PaperTests {

@@ -1,6 +1,6 @@
 import RoostBase
-import RoostRaft
 import Testing
+@testable import RoostRaft
 
 /// Tests election, replication, and fault recovery in an in-memory cluster.
 @Suite struct ClusterTests {

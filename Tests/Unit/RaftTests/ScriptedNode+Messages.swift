@@ -1,6 +1,6 @@
 import RoostBase
-import RoostRaft
 import TestSupport
+@testable import RoostRaft
 
 /// The messages and other values that directives describe.
 extension ScriptedNode {

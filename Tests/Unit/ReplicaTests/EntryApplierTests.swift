@@ -5,6 +5,7 @@ import RoostWire
 import Testing
 
 @testable import RoostReplica
+import TestSupport
 
 @Suite struct EntryApplierTests {
   private var applier = EntryApplier(applied: .zero)

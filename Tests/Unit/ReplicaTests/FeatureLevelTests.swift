@@ -1,9 +1,10 @@
 import RoostBase
-import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
 import Testing
+@testable import RoostRaft
+import TestSupport
 
 /// Tests mixed-version clusters in which only the newer release supports a command.
 @Suite struct FeatureLevelTests {

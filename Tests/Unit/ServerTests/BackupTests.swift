@@ -1,6 +1,5 @@
 import RoostBase
 import RoostJournal
-import RoostRaft
 import RoostReplica
 import RoostRestore
 import RoostServer
@@ -10,6 +9,7 @@ import RoostWire
 import Foundation
 import TestSupport
 import Testing
+@testable import RoostRaft
 
 /// Tests streaming a backup from a server and restoring a new cluster from it.
 @Suite struct BackupTests {

@@ -2,12 +2,12 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostReplica
-import RoostServer
 import RoostStorage
 import RoostStore
 import RoostWire
 import TestSupport
 import Testing
+@testable import RoostServer
 
 /// Tests creating and restoring a cluster at an operator's request.
 @Suite struct ClusterCreationTests {

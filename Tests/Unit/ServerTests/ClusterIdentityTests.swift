@@ -1,10 +1,10 @@
 import RoostBase
-import RoostRaft
 import RoostReplica
-import RoostServer
 import RoostStore
 import RoostWire
 import Testing
+@testable import RoostRaft
+@testable import RoostServer
 
 /// Tests that nodes with different cluster identities never exchange Raft messages.
 @Suite struct ClusterIdentityTests {

@@ -1,10 +1,10 @@
 import RoostBase
 import RoostRaft
 import RoostReplica
-import RoostServer
 import RoostStore
 import RoostWire
 import Testing
+@testable import RoostServer
 
 /// Tests that certificates stop working for former addresses, and that members still catch up.
 @Suite struct MemberRemovalTests {

@@ -10,6 +10,7 @@ import RoostStorage
 import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests rebuilding a state from a member's files: at startup, after damage, and in little memory.
 @Suite struct RestoreTests {

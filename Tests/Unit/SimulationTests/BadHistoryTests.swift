@@ -5,6 +5,7 @@ import RoostRaft
 import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests that the simulator's checkers reject invalid client histories.
 @Suite struct BadHistoryTests {

@@ -4,6 +4,7 @@ import RoostRaft
 import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests that the lock, session, lease, and time checkers detect invariant violations.
 @Suite struct CheckerTests {

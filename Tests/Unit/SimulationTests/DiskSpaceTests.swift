@@ -2,11 +2,11 @@ import RoostBase
 import RoostJournal
 import RoostRaft
 import RoostReplica
-import RoostSimulation
 import RoostStore
 import RoostWire
 import TestSupport
 import Testing
+@testable import RoostSimulation
 
 /// Tests the way out of a full disk with replicas, journals, and snapshots working together.
 @Suite struct DiskSpaceTests {

@@ -1,6 +1,6 @@
-import RoostSimulation
 import TestSupport
 import Testing
+@testable import RoostSimulation
 
 /// Simulates false failure hints and scheduling delays on complete clusters.
 @Suite struct FailoverSimulationTests {

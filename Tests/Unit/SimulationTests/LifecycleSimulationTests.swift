@@ -1,10 +1,10 @@
 import RoostJournal
 import RoostReplica
-import RoostSimulation
 import RoostStore
 import RoostWire
 import TestSupport
 import Testing
+@testable import RoostSimulation
 
 /// Tests the simulated operator procedures and restores, and their checkers.
 @Suite struct LifecycleSimulationTests {

@@ -1,8 +1,8 @@
 import RoostJournal
 import RoostStore
-import RoostSimulation
 import TestSupport
 import Testing
+@testable import RoostSimulation
 
 /// Minimal reproductions of bugs found by the simulator.
 @Suite struct SimulationRegressionTests {

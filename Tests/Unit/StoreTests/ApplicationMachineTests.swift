@@ -3,6 +3,7 @@ import RoostStore
 import RoostValues
 import RoostWire
 import Testing
+import TestSupport
 
 /// A minimal application state machine that tracks account balances.
 struct Accounts: StateMachine, Codable, Storable {

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests the transaction size limit, and transactions that take many steps to apply.
 @Suite struct LargeTransactionTests {

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 @Suite struct OwnershipTests {
   private var driver: Driver

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 extension ReplicatedState {
   /// Whether the running totals equal those recomputed from the tables.

@@ -2,6 +2,7 @@ import RoostBase
 import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Applies requests to a replicated state, using one log entry per call.
 struct Driver {

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests the storage quota and the retention of history.
 @Suite struct StorageQuotaTests {

@@ -2,6 +2,7 @@ import RoostBase
 @testable import RoostStore
 import RoostWire
 import Testing
+import TestSupport
 
 /// Tests user management, tokens, and resource ownership.
 @Suite struct UserTests {

@@ -229,18 +229,4 @@ package enum RequestBatch {
     Request.append(request, of: credential, to: &batch)
     batch.overwrite(at: start, littleEndian: UInt32(batch.count - start - 4))
   }
-
-  /// Appends an encoded request to a batch without modifying it.
-  package static func append(_ request: borrowing Span<UInt8>, to batch: inout [UInt8]) {
-    batch.append(littleEndian: UInt32(request.count))
-    batch.append(contentsOf: request)
-  }
-
-  /// Appends a request to a batch.
-  package static func append(_ request: Request, to batch: inout [UInt8]) {
-    let start = batch.count
-    batch.append(littleEndian: UInt32(0))
-    request.encode(into: &batch)
-    batch.overwrite(at: start, littleEndian: UInt32(batch.count - start - 4))
-  }
 }

@@ -41,12 +41,6 @@ package struct DurationHistogram: Equatable, Sendable {
     return difference
   }
 
-  /// Merges the samples of `right` into `left`.
-  package static func += (left: inout DurationHistogram, right: DurationHistogram) {
-    for bucket in left.counts.indices { left.counts[bucket] &+= right.counts[bucket] }
-    left.sumNanoseconds &+= right.sumNanoseconds
-  }
-
   /// Estimates a quantile in nanoseconds, or returns `nil` if the histogram is empty.
   ///
   /// For example, a `permille` of 990 gives the 99th percentile. Like Prometheus, this interpolates

@@ -46,8 +46,6 @@ package struct NodeHistoryEvent: Equatable, Sendable {
 }
 
 extension NodeHistoryEvent {
-  static let byteCount = 33
-
   /// Consumes the next event, returning `nil` if its kind is unknown to this version.
   static func next(in input: inout Span<UInt8>) throws(WireError) -> NodeHistoryEvent? {
     let kind = Kind(rawValue: try input.read())

@@ -13,27 +13,15 @@ extension LogPosition: Comparable {
 /// Every group stores two copies of the summary so that it survives corruption elsewhere in the
 /// log.
 package struct DurableSummary: Hashable, Sendable {
-  package var hardState: HardState
+  package var hardState = HardState()
   /// The position of the last log entry.
-  package var last: LogPosition
+  package var last = LogPosition.start
   /// The end of the log before corruption truncated it, or `.start` if no repair is pending.
   ///
   /// See ``RecoveryResult/lastPositionBeforeCorruption``.
-  package var lastPositionBeforeCorruption: LogPosition
+  package var lastPositionBeforeCorruption = LogPosition.start
   /// The highest index known to be committed.
-  package var commitHint: LogIndex
-
-  package init(
-    hardState: HardState = HardState(),
-    last: LogPosition = .start,
-    lastPositionBeforeCorruption: LogPosition = .start,
-    commitHint: LogIndex = .zero
-  ) {
-    self.hardState = hardState
-    self.last = last
-    self.lastPositionBeforeCorruption = lastPositionBeforeCorruption
-    self.commitHint = commitHint
-  }
+  package var commitHint = LogIndex.zero
 
   /// Resets `lastPositionBeforeCorruption` once the log has caught up to it.
   mutating func clearCorruptionIfRepaired() {

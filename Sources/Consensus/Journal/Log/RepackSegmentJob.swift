@@ -36,8 +36,6 @@ struct RepackSegmentJob: DiskWork {
   private var output: [UInt8] = []
   private var outputOffset = SegmentHeader.areaByteCount
   private var checksum = CRC32C()
-  /// Whether every group was repacked successfully.
-  private(set) var isDone = false
 
   /// Creates a job that repacks segment `number`.
   ///
@@ -172,6 +170,5 @@ struct RepackSegmentJob: DiskWork {
     stage = .finishing(
       [.write(temporaryName, offset: 0, bytes: headerBytes)] + verifyOperations + renameOperations
     )
-    isDone = true
   }
 }

@@ -88,11 +88,6 @@ package struct LogOffset: Hashable, Comparable, Sendable {
   package let segment: UInt64
   package let offset: Int
 
-  package init(segment: UInt64, offset: Int) {
-    self.segment = segment
-    self.offset = offset
-  }
-
   package static func < (lhs: LogOffset, rhs: LogOffset) -> Bool {
     (lhs.segment, lhs.offset) < (rhs.segment, rhs.offset)
   }

@@ -563,16 +563,6 @@ struct Evidence {
   /// Whether any data was written after the end of the log.
   var hasContent = false
 
-  init(
-    expectedGroup: UInt64,
-    summary: DurableSummary,
-    knownEnd: LogOffset
-  ) {
-    self.expectedGroup = expectedGroup
-    self.summary = summary
-    self.knownEnd = knownEnd
-  }
-
   mutating func add(_ corruption: Corruption, at location: LogOffset) {
     self.corruption = self.corruption ?? corruption
     lastCorruptOffset = max(lastCorruptOffset, location)

@@ -29,30 +29,6 @@ package struct RecoveryResult: Equatable, Sendable {
   package let findings: [RecoveryFinding]
   /// Whether the directory was a copy, which now replaces the original.
   package let wasCopied: Bool
-
-  package init(
-    incarnation: Incarnation = .zero,
-    hardState: HardState,
-    snapshot: StoredSnapshot? = nil,
-    appliedLog: AppliedLog? = nil,
-    base: LogPosition,
-    entries: [LogEntry],
-    commitHint: LogIndex,
-    lastPositionBeforeCorruption: LogPosition?,
-    findings: [RecoveryFinding],
-    wasCopied: Bool = false
-  ) {
-    self.incarnation = incarnation
-    self.hardState = hardState
-    self.snapshot = snapshot
-    self.appliedLog = appliedLog
-    self.base = base
-    self.entries = entries
-    self.commitHint = commitHint
-    self.lastPositionBeforeCorruption = lastPositionBeforeCorruption
-    self.findings = findings
-    self.wasCopied = wasCopied
-  }
 }
 
 /// The portion of the log after the snapshot that was applied during recovery.

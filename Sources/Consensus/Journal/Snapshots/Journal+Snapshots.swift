@@ -63,12 +63,6 @@ package enum SnapshotReceiveError: Error, Equatable, Sendable {
 // MARK: Saving
 
 extension Journal {
-  /// The newest complete and verified snapshot.
-  package var newestSnapshot: StoredSnapshot? { snapshots.newest }
-
-  /// Whether a local snapshot is being saved.
-  package var isSavingSnapshot: Bool { snapshots.isSaving }
-
   private var newestIndex: LogIndex { snapshots.newest?.header.index ?? .zero }
 
   /// Starts saving a snapshot in the background.
@@ -256,11 +250,6 @@ extension Journal {
 // MARK: Receiving
 
 extension Journal {
-  /// Returns whether the given snapshot is being received.
-  package func isReceiving(_ descriptor: SnapshotDescriptor) -> Bool {
-    snapshots.receiving?.descriptor == descriptor
-  }
-
   /// The number of bytes of the incoming snapshot received so far.
   package var receivedByteCount: UInt64 { UInt64(snapshots.receiving?.receivedByteCount ?? 0) }
 

@@ -42,12 +42,6 @@ package struct StoredSnapshot: Hashable, Sendable {
   /// CRC-32C of the file.
   package let checksum: UInt32
 
-  package init(header: SnapshotFileHeader, byteCount: Int, checksum: UInt32) {
-    self.header = header
-    self.byteCount = byteCount
-    self.checksum = checksum
-  }
-
   /// The descriptor that identifies this snapshot in Raft messages.
   package var descriptor: SnapshotDescriptor {
     SnapshotDescriptor(

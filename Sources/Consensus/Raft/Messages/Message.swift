@@ -64,35 +64,18 @@ package struct PreVoteRequest: Hashable, Sendable {
   package let last: LogPosition
   /// An identifier for this attempt, used to ignore replies to earlier attempts.
   package let round: UInt64
-
-  package init(proposedTerm: Term, last: LogPosition, round: UInt64) {
-    self.proposedTerm = proposedTerm
-    self.last = last
-    self.round = round
-  }
 }
 
 package struct VoteRequest: Hashable, Sendable {
   package let last: LogPosition
   /// Whether the election is part of a leadership transfer, which bypasses leader stickiness.
   package let isTransfer: Bool
-
-  package init(last: LogPosition, isTransfer: Bool) {
-    self.last = last
-    self.isTransfer = isTransfer
-  }
 }
 
 package struct AppendRequest: Hashable, Sendable {
   package let previous: LogPosition
   package let commit: LogIndex
   package let entries: [LogEntry]
-
-  package init(previous: LogPosition, commit: LogIndex, entries: [LogEntry]) {
-    self.previous = previous
-    self.commit = commit
-    self.entries = entries
-  }
 
   /// The position of the last entry, or `previous` if there are no entries.
   package var last: LogPosition { entries.last?.position ?? previous }
@@ -176,22 +159,12 @@ package struct AppendRejection: Hashable, Sendable {
   package let previous: LogIndex
   /// The last position at which the logs might match.
   package let hint: LogPosition
-
-  package init(previous: LogIndex, hint: LogPosition) {
-    self.previous = previous
-    self.hint = hint
-  }
 }
 
 /// An identifier for a follower's read index request that is unique across restarts.
 package struct ReadTicket: Hashable, Sendable {
   package let bootID: UInt64
   package let sequence: UInt64
-
-  package init(bootID: UInt64, sequence: UInt64) {
-    self.bootID = bootID
-    self.sequence = sequence
-  }
 }
 
 package struct SnapshotChunk: Hashable, Sendable {
@@ -202,12 +175,6 @@ package struct SnapshotChunk: Hashable, Sendable {
   package let offset: UInt64
   /// The chunk's data, or empty to query how many bytes the follower already has.
   package let bytes: [UInt8]
-
-  package init(snapshot: SnapshotDescriptor, offset: UInt64, bytes: [UInt8]) {
-    self.snapshot = snapshot
-    self.offset = offset
-    self.bytes = bytes
-  }
 }
 
 package struct SnapshotReceipt: Hashable, Sendable {
@@ -215,12 +182,6 @@ package struct SnapshotReceipt: Hashable, Sendable {
   package let checksum: UInt64
   /// The number of bytes the follower has received.
   package let byteCount: UInt64
-
-  package init(index: LogIndex, checksum: UInt64, byteCount: UInt64) {
-    self.index = index
-    self.checksum = checksum
-    self.byteCount = byteCount
-  }
 }
 
 /// A message and its recipient.

@@ -375,8 +375,7 @@ extension Consensus {
         next: progress.next,
         byteCountBehind: log.byteCount(after: progress.match),
         byteCountInFlight: progress.byteCountInFlight,
-        isReceivingSnapshot: progress.mode == .snapshot,
-        lastContact: progress.lastContact
+        isReceivingSnapshot: progress.mode == .snapshot
       )
     }
   }

@@ -183,6 +183,4 @@ package struct MemberStatus: Hashable, Sendable {
   package let byteCountBehind: Int
   package let byteCountInFlight: Int
   package let isReceivingSnapshot: Bool
-  /// The time of the member's last reply.
-  package let lastContact: Instant?
 }

@@ -32,15 +32,6 @@ extension Consensus {
     snapshot = descriptor
   }
 
-  /// Removes the entries up to and including `index` from memory.
-  ///
-  /// Never compacts past the latest snapshot, so the snapshot covers every removed entry.
-  package mutating func compact(through index: LogIndex) {
-    log.compact(through: min(index, snapshot?.metadata.index ?? .zero))
-    compactMemberships()
-    checkInvariants()
-  }
-
   /// Drops applied entries from memory until about `byteCount` bytes remain, even if no snapshot
   /// covers them.
   ///

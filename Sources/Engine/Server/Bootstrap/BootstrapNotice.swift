@@ -36,11 +36,6 @@ package struct BootstrapNotice: Equatable, Sendable {
   package var initialMembers: [NodeID] = []
   package var membership = Membership.none
 
-  package init(incarnation: Incarnation, condition: Condition) {
-    self.incarnation = incarnation
-    self.condition = condition
-  }
-
   var hasData: Bool { condition == .damaged || condition == .member }
 }
 

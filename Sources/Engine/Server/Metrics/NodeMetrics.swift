@@ -18,10 +18,10 @@ package struct NodeMetrics: Sendable {
   }
 
   private static let maxHistoryEvents = 24
+  /// The nanoseconds without contact after which a member is considered unreachable.
+  private static let unreachableThreshold: UInt64 = 1_000_000_000
 
   private let node: NodeID
-  /// The nanoseconds without contact after which a member is considered unreachable.
-  private let unreachableThreshold: UInt64
   private var contacts: [Contact] = []
   private var durations = [DurationHistogram](
     repeating: DurationHistogram(),
@@ -41,13 +41,8 @@ package struct NodeMetrics: Sendable {
   private var lastLeaderContact: Instant
   private var leaderChanges: UInt64 = 0
 
-  package init(
-    of node: NodeID,
-    startedAt now: Instant,
-    unreachableThreshold: Duration = .seconds(1)
-  ) {
+  package init(of node: NodeID, startedAt now: Instant) {
     self.node = node
-    self.unreachableThreshold = unreachableThreshold.wholeNanoseconds
     leaderSince = now
     lastLeaderContact = now
     sampledAt = now
@@ -109,7 +104,7 @@ package struct NodeMetrics: Sendable {
       }
       contact.expectedSince = contact.expectedSince ?? now
       guard !contact.isUnreachable, let start = contact.silentSince,
-        now.nanoseconds(since: start) > unreachableThreshold
+        now.nanoseconds(since: start) > Self.unreachableThreshold
       else { continue }
       contact.isUnreachable = true
       recordEvent(NodeHistoryEvent(.becameUnreachable, subject: contact.member), now: start)

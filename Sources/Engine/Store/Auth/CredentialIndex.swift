@@ -1,4 +1,5 @@
 import RoostWire
+import RoostBase
 
 /// An index from tokens and certificate credentials to their users.
 struct CredentialIndex: Sendable {

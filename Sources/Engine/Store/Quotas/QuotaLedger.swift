@@ -1,3 +1,5 @@
+import RoostBase
+
 /// The amount of each ``Resource`` that each user is using.
 ///
 /// The ledger is derived from the tables, so snapshots omit it. It ignores whatever a removed user
@@ -86,20 +88,5 @@ struct QuotaLedger: Sendable {
   private func position(of user: UInt64) -> Int? {
     let position = accounts.partitionPoint { $0.user < user }
     return position < accounts.count && accounts[position].user == user ? position : nil
-  }
-}
-
-extension Array {
-  /// Returns the number of leading elements that satisfy the predicate, using binary search.
-  ///
-  /// All matching elements must come first.
-  @inline(__always)
-  package func partitionPoint(_ predicate: (Element) -> Bool) -> Int {
-    var (low, high) = (0, count)
-    while low < high {
-      let middle = (low + high) / 2
-      if predicate(self[middle]) { low = middle + 1 } else { high = middle }
-    }
-    return low
   }
 }

@@ -27,13 +27,6 @@ extension ReplicatedState {
   /// Whether an unused epoch remains for another restore.
   package var canBeRestored: Bool { epoch < Self.maxEpoch }
 
-  /// Returns a copy of the state after ``beginNewEpoch()``.
-  package func restoredInNewEpoch() -> ReplicatedState {
-    var restored = self
-    restored.beginNewEpoch()
-    return restored
-  }
-
   /// Converts the state into the initial state of a new cluster, without reading any values.
   ///
   /// - Sessions end, and their attached keys are dropped.

@@ -1,4 +1,5 @@
 import RoostWire
+import RoostBase
 
 /// The check that no put in a transaction overlaps another write that can run with it.
 ///
@@ -84,11 +85,6 @@ struct DuplicateKeyCheck {
 
   /// Returns the index of the first element of ``keys`` that isn't less than `key`.
   private func position(of key: [UInt8]) -> Int {
-    var (low, high) = (0, keys.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if keys[middle].compare(to: key) < 0 { low = middle + 1 } else { high = middle }
-    }
-    return low
+    keys.partitionPoint { $0.compare(to: key) < 0 }
   }
 }

@@ -79,7 +79,8 @@ package final class EventLoop: SerialExecutor {
     token: UInt64,
     forWriting: Bool = false
   ) throws(SystemError) {
-    try control(ROOST_WATCH_ADD, descriptor, token: token, reading: true, writing: forWriting)
+    let flags = ROOST_CAN_READ | (forWriting ? ROOST_CAN_WRITE : 0)
+    try poller.watch(ROOST_WATCH_ADD, descriptor, flags: flags, token: token)
   }
 
   /// Registers a descriptor for edge-triggered read and write events.
@@ -87,15 +88,8 @@ package final class EventLoop: SerialExecutor {
   /// After an event, the caller must eventually drain the descriptor. The registration never needs
   /// to be rearmed.
   package func registerEdgeTriggered(_ descriptor: Int32, token: UInt64) throws(SystemError) {
-    let flags = UInt32(ROOST_CAN_READ | ROOST_CAN_WRITE | ROOST_EDGE_TRIGGERED)
-    let result = roost_poller_watch(
-      poller.rawValue,
-      Int32(ROOST_WATCH_ADD),
-      descriptor,
-      flags,
-      token
-    )
-    guard result == 0 else { throw SystemError("register descriptor with poller") }
+    let flags = ROOST_CAN_READ | ROOST_CAN_WRITE | ROOST_EDGE_TRIGGERED
+    try poller.watch(ROOST_WATCH_ADD, descriptor, flags: flags, token: token)
   }
 
   /// Updates the interest set of a registered descriptor.
@@ -105,27 +99,8 @@ package final class EventLoop: SerialExecutor {
     reading: Bool,
     writing: Bool
   ) throws(SystemError) {
-    try control(ROOST_WATCH_CHANGE, descriptor, token: token, reading: reading, writing: writing)
-  }
-
-  private func control(
-    _ operation: Int,
-    _ descriptor: Int32,
-    token: UInt64,
-    reading: Bool,
-    writing: Bool
-  ) throws(SystemError) {
     let flags = (reading ? ROOST_CAN_READ : 0) | (writing ? ROOST_CAN_WRITE : 0)
-    let result = roost_poller_watch(
-      poller.rawValue,
-      Int32(operation),
-      descriptor,
-      UInt32(flags),
-      token
-    )
-    guard result == 0 else {
-      throw SystemError("register descriptor with poller")
-    }
+    try poller.watch(ROOST_WATCH_CHANGE, descriptor, flags: flags, token: token)
   }
 
   /// Schedules a turn.

@@ -41,9 +41,8 @@ package final class Poller {
     token: UInt64,
     writing: Bool
   ) throws(SystemError) {
-    let flags = UInt32(ROOST_CAN_READ | (writing ? ROOST_CAN_WRITE : 0))
-    let result = roost_poller_watch(poller.rawValue, Int32(operation), descriptor, flags, token)
-    guard result == 0 else { throw SystemError("register descriptor with poller") }
+    let flags = ROOST_CAN_READ | (writing ? ROOST_CAN_WRITE : 0)
+    try poller.watch(operation, descriptor, flags: flags, token: token)
   }
 
   /// Waits up to `nanoseconds` and returns the number of events available through the subscript.
@@ -78,5 +77,13 @@ package final class Poller {
       canWrite: Int(ready.flags) & ROOST_CAN_WRITE != 0,
       isBroken: Int(ready.flags) & ROOST_IS_BROKEN != 0
     )
+  }
+}
+
+extension Descriptor {
+  /// Adds or changes a registration with the poller that this descriptor refers to.
+  func watch(_ operation: Int, _ descriptor: Int32, flags: Int, token: UInt64) throws(SystemError) {
+    let result = roost_poller_watch(rawValue, Int32(operation), descriptor, UInt32(flags), token)
+    guard result == 0 else { throw SystemError("register descriptor with poller") }
   }
 }

@@ -100,17 +100,9 @@ struct ChangeRecord {
   /// Returns the key's entry at `revision`, or `nil` if the key didn't exist.
   func entry(of key: [UInt8], at revision: Revision) -> KeyValue? {
     let keyIndices = indicesByKey[key] ?? []
-    var (low, high) = (0, keyIndices.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if changes[keyIndices[middle]].entry.modified <= revision {
-        low = middle + 1
-      } else {
-        high = middle
-      }
-    }
-    guard low > 0, !changes[keyIndices[low - 1]].isRemoval else { return nil }
-    return changes[keyIndices[low - 1]].entry
+    let count = keyIndices.partitionPoint { changes[$0].entry.modified <= revision }
+    guard count > 0, !changes[keyIndices[count - 1]].isRemoval else { return nil }
+    return changes[keyIndices[count - 1]].entry
   }
 
   /// Returns the entries in `range` at `revision`, sorted by key.

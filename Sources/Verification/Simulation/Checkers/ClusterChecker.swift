@@ -43,12 +43,6 @@ struct ClusterChecker {
     let leases: [UInt64]
   }
 
-  /// The state of a key starting at a revision.
-  struct KeyVersion {
-    let revision: Revision
-    let state: RegisterState
-  }
-
   /// The index of the last entry in the state that the cluster was restored from, or 0.
   private var baseIndex = LogIndex.zero
   /// The keys and application counters that the cluster was restored with.
@@ -58,7 +52,6 @@ struct ClusterChecker {
   private(set) var executions: [RequestKey: Execution] = [:]
   /// The one-shot requests that have executed, as they appear in the log.
   private(set) var oneShots: [(request: [UInt8], expiry: ClusterTime)] = []
-  private(set) var keys: [[UInt8]: [KeyVersion]] = [:]
   private(set) var oracle: ReplicatedState
   private(set) var locks = LockModel()
   private(set) var permissions = PermissionsModel()
@@ -274,8 +267,6 @@ struct ClusterChecker {
     return missingKey.map { "\(text($0)) was claimed, but doesn't exist" }
   }
 
-  /// The fencing tokens of expired sessions whose locks have since been granted to other sessions.
-  var supersededTokens: [UInt64] { locks.supersededTokens }
   var lockCoverage: CoverageCounts { locks.coverage }
 
   private mutating func checkRequest(
@@ -326,7 +317,6 @@ struct ClusterChecker {
     if case .operation(.put(let put)) = request.command {
       putIdentities[[put.key, put.value], default: []].append(request.identity)
     }
-    recordVersion(request.command, decoded)
     if abortedRequests.contains(requestKey), decoded != .failure(Failure(.requestAborted)) {
       return "\(request.command) was executed after being reported as aborted"
     }
@@ -439,43 +429,6 @@ struct ClusterChecker {
 
   static func describe(_ reply: [UInt8]) -> String {
     (try? Reply(decodingAll: reply))?.traceDescription ?? "malformed reply"
-  }
-
-  /// Records the key version that a successful write produced.
-  private mutating func recordVersion(_ command: Command, _ reply: Reply) {
-    guard case .operation(let operation) = command else { return }
-    switch (operation, reply) {
-    case (.put(let put), .written(let written)):
-      let value = WorkloadPlan.integerPrefix(in: put.value) ?? 0
-      recordVersion(
-        put.key,
-        written.revision,
-        RegisterState(value: value, version: written.version)
-      )
-    case (.update(let update), .written(let written)):
-      let state = RegisterState(value: written.number ?? 0, version: written.version)
-      recordVersion(update.key, written.revision, state)
-    case (.delete(let delete), .deleted(let deleted)) where deleted.count > 0:
-      recordVersion(delete.key, deleted.revision, .absent)
-    default: break
-    }
-  }
-
-  private mutating func recordVersion(_ key: [UInt8], _ revision: Revision, _ state: RegisterState)
-  {
-    keys[key, default: []].append(KeyVersion(revision: revision, state: state))
-  }
-
-  /// Returns the state of `key` at `revision`.
-  func state(of key: [UInt8], at revision: Revision) -> RegisterState {
-    let versions = keys[key] ?? []
-    var low = 0
-    var high = versions.count
-    while low < high {
-      let middle = (low + high) / 2
-      if versions[middle].revision <= revision { low = middle + 1 } else { high = middle }
-    }
-    return low == 0 ? .absent : versions[low - 1].state
   }
 
   /// Returns the request IDs of all committed puts that have the same key and value as `put`.

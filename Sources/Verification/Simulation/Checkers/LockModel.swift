@@ -78,8 +78,6 @@ struct LockModel {
   private var waiterTokens: Set<UInt64> = []
   /// The highest fencing token granted before the current entry.
   private var lastTokenBeforeEntry: UInt64 = 0
-  /// The fencing tokens of expired sessions whose locks have since been granted to other sessions.
-  private(set) var supersededTokens: [UInt64] = []
   var coverage = CoverageCounts()
 
   init() {}
@@ -304,7 +302,6 @@ struct LockModel {
         let isExpired = !isAlive(existingGrant.session, at: now)
         if isExpired, now >= deadline + existingGrant.lockDelay {
           grants[otherToken]?.targets.removeAll { $0.name == target.name }
-          supersededTokens.append(otherToken)
           coverage.hit(.lockLostWithSession)
           continue
         }

@@ -17,19 +17,8 @@ struct RecordedCall {
   /// Whether the last attempt was rejected because the cluster's deduplication state was full.
   var wasRejectedAtCapacity = false
 
-  init(client: Int, kind: CallKind, startedAt: UInt64) {
-    self.client = client
-    self.kind = kind
-    self.startedAt = startedAt
-  }
-
   var isCommand: Bool {
     if case .command = kind { true } else { false }
-  }
-
-  /// Whether the call is idempotent and therefore needs no sequence number.
-  var isIdempotent: Bool {
-    if case .command(.renewLeases) = kind { true } else { false }
   }
 
   /// Whether the call can block on a lock that another client holds.

@@ -84,11 +84,6 @@ extension WatchRequest {
 extension ChangeRecord {
   /// Returns the index of the first change at or after `revision`.
   func firstIndex(atOrAfter revision: Revision) -> Int {
-    var (low, high) = (0, changes.count)
-    while low < high {
-      let middle = (low + high) / 2
-      if changes[middle].entry.modified < revision { low = middle + 1 } else { high = middle }
-    }
-    return low
+    changes.partitionPoint { $0.entry.modified < revision }
   }
 }

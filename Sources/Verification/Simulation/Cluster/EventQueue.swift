@@ -18,8 +18,6 @@ struct EventQueue<Event> {
   private var freeSlots: [Int] = []
   private var lastSequence: UInt64 = 0
 
-  var isEmpty: Bool { items.isEmpty }
-  var count: Int { items.count }
   var nextTime: UInt64? { items.first?.time }
 
   mutating func add(_ event: Event, at time: UInt64) {

@@ -98,8 +98,6 @@ final class SimulatedNode {
   }
 
   var id: NodeID { NodeID(UInt64(index + 1)) }
-
-  func isRunning(_ generation: UInt64) -> Bool { self.process?.generation == generation }
 }
 
 /// The volatile state of a running node, which is lost in a crash.

@@ -85,8 +85,6 @@ package final class SimulatedDisk: Disk {
   ///
   /// Only the log uses direct I/O.
   package private(set) var maxWriteSize = 0
-  /// The number of operations performed, for tests that enumerate crash points.
-  package private(set) var stepCount = 0
 
   package init(random: SplitMix64 = SplitMix64(seed: 1), latency: Latency = Latency()) {
     self.random = random
@@ -149,7 +147,6 @@ package final class SimulatedDisk: Disk {
   package func waitForEarlierWrites(to names: [String]) throws(DiskError) { completeLateWrites() }
 
   package func perform(_ operation: DiskOperation) throws(DiskError) {
-    stepCount += 1
     if nextOperationFailure != nil, operationsBeforeFailure > 0 {
       operationsBeforeFailure -= 1
     } else if let reason = nextOperationFailure {
@@ -289,7 +286,6 @@ extension SimulatedDisk {
       }
       return false
     case .write(let name, let offset, let bytes):
-      stepCount += 1
       if let reason = nextWriteFailure {
         nextWriteFailure = nil
         throw DiskError(operation: "write", file: name, reason: reason, code: 0)
@@ -362,16 +358,6 @@ extension SimulatedDisk {
       }
     }
     endProcess()
-  }
-
-  /// The number of unsynced changes that a crash could independently keep or lose.
-  package var unsyncedChangeCount: Int {
-    var count = 0
-    copy().crash {
-      count += 1
-      return true
-    }
-    return count
   }
 
   /// Flips one bit of a file.

@@ -1,0 +1,14 @@
+extension Array {
+  /// Returns the number of leading elements that satisfy the predicate, using binary search.
+  ///
+  /// All matching elements must come first.
+  @inlinable @inline(__always)
+  package func partitionPoint(_ predicate: (Element) -> Bool) -> Int {
+    var (low, high) = (0, count)
+    while low < high {
+      let middle = (low + high) / 2
+      if predicate(self[middle]) { low = middle + 1 } else { high = middle }
+    }
+    return low
+  }
+}
