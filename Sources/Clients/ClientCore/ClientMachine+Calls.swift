@@ -132,8 +132,7 @@ extension ClientMachine {
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
     }
-    calls[id]?.rejection = failure.code
-    if call.purpose == .openSession { sessionRejection = failure.code }
+    didReject(id, call, with: failure.code)
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
       .replicaTooStale, .halted:
@@ -162,8 +161,6 @@ extension ClientMachine {
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
     case .diskFull, .overloaded, .outOfMemory, .windowExceeded, .notAuthenticated:
-      // An abandoned request would otherwise keep the cluster's window from moving.
-      if failure.code == .windowExceeded { refreshAcknowledgment(id) }
       guard !mustRetry(call, after: failure) else { return scheduleRetry(id, now: now) }
       finish(id, with: .replied(body), now: now, into: &effects)
       guard call.mayBeInLog, let acquire = call.acquire, let request = call.request else { return }
@@ -178,6 +175,14 @@ extension ClientMachine {
       finish(id, with: .replied(timeoutReply), now: now, into: &effects)
     default: finish(id, with: .replied(body), now: now, into: &effects)
     }
+  }
+
+  /// Records the error of a call's latest attempt.
+  private mutating func didReject(_ id: CallID, _ call: PendingCall, with code: ErrorCode) {
+    calls[id]?.rejection = code
+    if call.purpose == .openSession { sessionRejection = code }
+    // An abandoned request would otherwise keep the cluster's window from moving.
+    if code == .windowExceeded { refreshAcknowledgment(id) }
   }
 
   /// Returns whether a call can't end with a rejection that applies only to its latest attempt.
