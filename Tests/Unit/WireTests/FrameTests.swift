@@ -156,9 +156,9 @@ import Testing
     var status = NodeStatus()
     status.fields[60_000] = 1
     var bytes = status.encoded()
-    let sectionCountOffset = bytes.count - 1 - (5 + 10) - 6 * 5
-    #expect(bytes[sectionCountOffset] == 7)
-    bytes[sectionCountOffset] = 8
+    let sectionCountOffset = bytes.count - 1 - (5 + 10) - (5 + 2) - 7 * 5
+    #expect(bytes[sectionCountOffset] == 9)
+    bytes[sectionCountOffset] = 10
     bytes += [200, 3, 0, 0, 0, 1, 2, 3]
     #expect(try NodeStatus(decodingAll: bytes) == status)
     bytes.removeLast()
