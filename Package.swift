@@ -119,9 +119,8 @@ let package = Package(
     library("Offline/Restore", "Storage"),
     library("Offline/EtcdSnapshot", "Restore"),
 
-    cLibrary("Frontends/COpenAPI", exclude: ["openapi.json"]),
-    cLibrary("Frontends/CPage", exclude: ["Assets"]),
-    library("Frontends/HTTP", "Codec", "Reports", "COpenAPI", "CPage"),
+    cLibrary("Frontends/CAssets", exclude: ["Assets"]),
+    library("Frontends/HTTP", "Codec", "Reports", "CAssets"),
     library("Frontends/Etcd", "HTTP"),
     library("Frontends/Redis", "Codec"),
 

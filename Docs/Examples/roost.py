@@ -5,9 +5,12 @@ Copy this file into your project:
     import roost
 
     with roost.Client(["10.0.4.11:7401", "10.0.4.12:7401", "10.0.4.13:7401"]) as client:
-        client.add("visits", 1)
+        client.increment("visits")
         with client.lock("report", ttl=15, wait=60) as lock:
             client.put("reports/latest", build_report(), lock=lock)
+        listing = client.list("config/")
+        for change in client.watch("config/", start_revision=listing.revision + 1):
+            print(change.key, change.value)
 
 The client fails over between nodes and retries each write with the same Idempotency-Key, so a write
 is applied at most once. Threads and forked processes may share a client. Times are in seconds.
@@ -32,6 +35,8 @@ import urllib.parse
 import uuid
 
 Entry = collections.namedtuple("Entry", "value revision version")
+Listing = collections.namedtuple("Listing", "entries revision")
+Change = collections.namedtuple("Change", "key value revision")
 _Response = collections.namedtuple("_Response", "body sent_at")
 
 
@@ -45,10 +50,12 @@ class Error(Exception):
     _is_transient = False
 
     def __init__(self, code, message, may_have_happened=False, details=None):
+        self.details = details or {}
+        if "detail" in self.details:
+            message += ": " + decode(self.details["detail"]).decode(errors="replace")
         super().__init__(f"{message} ({code})")
         self.code = code
         self.may_have_happened = may_have_happened
-        self.details = details or {}
 
 
 class LockLost(Error):
@@ -118,12 +125,50 @@ class Client:
     def get(self, key):
         """Returns the key's `Entry`, whose value is bytes, or None if the key doesn't exist."""
         try:
-            entry = self._request("GET", _path("keys", key, json="")).body
+            entry = self._request("GET", _path("entries", key)).body
         except Error as error:
             if error.code == "keyNotFound":
                 return None
             raise
-        return Entry(decode(entry["value"]), entry["revision"], entry["version"])
+        return _entry(entry)
+
+    def list(self, prefix=""):
+        """Returns a `Listing` of the keys with a prefix, all read at the same revision.
+
+        Its `entries` map each key, as bytes, to an `Entry`, in key order.
+        """
+        entries, cursor = {}, {}
+        while True:
+            path = "/v1/keys?" + _query(prefix=prefix, values="", limit=500, **cursor)
+            page = self._request("GET", path).body
+            entries.update((decode(entry["key"]), _entry(entry)) for entry in page["keys"])
+            revision = cursor.get("revision", page["revision"])
+            if "next" not in page:
+                return Listing(entries, revision)
+            cursor = {"after": decode(page["next"]), "revision": revision}
+
+    def watch(self, prefix="", *, start_revision=None, idle_timeout=10):
+        """Yields each `Change` to the keys with a prefix once, in order.
+
+        A deletion's value is None. The watch starts at `start_revision`, or when iteration begins.
+        It resumes on another node if its node fails or is silent for `idle_timeout`, and waits
+        through an outage. It fails with `compacted` if the changes are no longer retained; list the
+        keys again in that case.
+        """
+        index, untrusted = self._preferred, set()
+        while True:
+            try:
+                for changes, revision in self._stream(index, prefix, start_revision, idle_timeout):
+                    start_revision = max(start_revision or 0, revision + 1)
+                    untrusted.clear()
+                    yield from changes
+            except (OSError, ValueError, http.client.HTTPException) as cause:
+                if _is_certificate_error(cause):
+                    untrusted.add(index)
+                if 2 * len(untrusted) > len(self._nodes):
+                    raise Error("unreachable", f"{self._nodes[index].netloc}: {cause}") from cause
+            index = (index + 1) % len(self._nodes)
+            time.sleep(random.uniform(0, 0.25))
 
     def put(self, key, value, *, ttl=None, if_revision=None, lock=None):
         """Sets a key to a string or bytes, and returns the new revision.
@@ -138,14 +183,18 @@ class Client:
     def delete(self, key, *, if_revision=None, lock=None):
         """Deletes a key and returns whether it existed. The options are those of `put`."""
         path = _path("keys", key, **_fence(lock))
-        return self._write("DELETE", path, None, _condition(if_revision), lock)["deleted"] > 0
+        return self._write("DELETE", path, None, _condition(if_revision), lock)["deletedCount"] > 0
 
-    def add(self, key, amount):
+    def increment(self, key, amount=1):
         """Adds to a counter and returns its new value."""
-        return self.transaction(then=[["add", key, amount]])["results"][0]["number"]
+        operation = {"op": "increment", "key": key, "amount": amount}
+        return self.transaction(then=[operation])["results"][0]["number"]
 
     def transaction(self, *, conditions=(), then=(), otherwise=()):
-        """Runs steps such as `["put", key, value]` atomically, and returns the JSON response."""
+        """Runs operations such as `{"op": "get", "key": key}` atomically, and returns the response.
+
+        Docs/reference/HTTP.md lists the conditions and operations. Keys and values may be bytes.
+        """
         steps = {"if": conditions, "then": then, "else": otherwise}
         body = json.dumps(steps, default=lambda data: {"base64": base64.b64encode(data).decode()})
         return self._write("POST", "/v1/txn", body.encode(), {"Content-Type": "application/json"})
@@ -200,7 +249,7 @@ class Client:
                     untrusted.add(index)
                     is_transient = len(tried) < len(self._nodes) or 2 * len(untrusted) <= len(tried)
             else:
-                is_transient = status in (408, 502, 503, 504) or data.get("code") == "rateLimited"
+                is_transient = _is_transient(status, data)
                 if not is_transient:
                     self._preferred = index
                 if status == 200:
@@ -209,7 +258,7 @@ class Client:
                 # Every attempt at a write gets these statuses if one does.
                 if status in (404, 409, 412, 413):
                     may_have_happened = False
-                may_have_happened |= data.get("done") != "no"
+                may_have_happened |= data.get("outcome") != "notExecuted"
             is_late = _now() + delay >= deadline
             if not is_transient or is_late and late_attempts <= 1:
                 error.may_have_happened = may_have_happened and method != "GET"
@@ -252,6 +301,30 @@ class Client:
             connection.close()
         return response.status, data
 
+    def _stream(self, index, prefix, start_revision, timeout):
+        """Yields one node's changes in batches, each with the revision that it completes."""
+        path = "/v1/watch?" + _query(prefix=prefix, startRevision=start_revision)
+        with contextlib.closing(self._connection(index, timeout)) as connection:
+            connection.request("GET", path, headers=self._headers)
+            with connection.getresponse() as response:
+                if response.status != 200:
+                    data = json.loads(response.read())
+                    if _is_transient(response.status, data):
+                        return
+                    raise Error(data.get("code"), data.get("error"), details=data)
+                # A revision that is cut off is sent again in full, so hold it until its ID arrives.
+                changes = []
+                while (line := response.readline()).endswith(b"\n"):
+                    if line.startswith(b"id: "):
+                        yield changes, int(line[4:])
+                        changes = []
+                    elif line.startswith(b"data: "):
+                        data = json.loads(line[6:])
+                        if "error" in data:
+                            raise Error(data["code"], data["error"], details=data)
+                        value = decode(data["value"]) if data["type"] == "put" else None
+                        changes.append(Change(decode(data["key"]), value, data["revision"]))
+
     def _connection(self, index, timeout):
         """Returns an idle connection, or a new one that isn't connected yet."""
         if self._pid != os.getpid():
@@ -273,15 +346,15 @@ class Client:
 class Lock:
     """A lock that a background thread renews for the duration of a `with` block.
 
-    `token` is the fencing token, an int that increases with every grant. Pass the lock to writes,
-    and the token to external systems, because a process can pause after any check of `held`.
+    `fence` is the fencing token, an int that increases with every grant. Pass the lock to writes,
+    and the fence to external systems, because a process can pause after any check of `held`.
     `lost` is an event that is set if renewal fails or a write is fenced. Leaving the block raises
     `LockLost` if the lock was lost inside it.
     """
 
     def __init__(self, client, name, ttl, wait, options):
         self.name = name
-        self.token = None
+        self.fence = None
         self.lost = threading.Event()
         self._client, self._ttl, self._wait, self._options = client, ttl, wait, options
         self._deadline = 0
@@ -302,7 +375,7 @@ class Lock:
             raise LockLost(self.name)
 
     def __enter__(self):
-        if self.token is not None:
+        if self.fence is not None:
             raise RuntimeError("a Lock can be entered only once; call Client.lock again")
         deadline = _now() + (float("inf") if self._wait is None else self._wait)
         while True:
@@ -348,12 +421,12 @@ class Lock:
         response = client._request(
             "POST", path, headers={"Idempotency-Key": str(uuid.uuid4())},
             timeout=wait + 1, late_attempts=len(client._nodes))
-        token = int(response.body["token"])
-        self._grant_path = _path("locks", self.name, token=token)
+        fence = int(response.body["fence"])
+        self._grant_path = _path("locks", self.name, fence=fence)
         # After a wait, only a renewal shows how much of the TTL remains.
         if _now() - response.sent_at > self._ttl / 3:
             response = self._renew(client.timeout)
-        self.token = token
+        self.fence = fence
         self._extend(response)
 
     def _renew(self, timeout):
@@ -384,6 +457,14 @@ def decode(value):
     return value.encode() if isinstance(value, str) else base64.b64decode(value["base64"])
 
 
+def _entry(entry):
+    return Entry(decode(entry["value"]), entry["revision"], entry["version"])
+
+
+def _is_transient(status, data):
+    return status in (408, 502, 503, 504) or data.get("code") == "rateLimited"
+
+
 def _set_reset_on_close(sock, is_enabled):
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_enabled, 0))
 
@@ -407,9 +488,12 @@ def _uuid7():
     return str(uuid.UUID(int=number))
 
 
+def _query(**parameters):
+    return urllib.parse.urlencode({k: v for k, v in parameters.items() if v is not None})
+
+
 def _path(collection, name, **parameters):
-    query = urllib.parse.urlencode({k: v for k, v in parameters.items() if v is not None})
-    return f"/v1/{collection}/{urllib.parse.quote(name)}?{query}"
+    return f"/v1/{collection}/{urllib.parse.quote(name)}?{_query(**parameters)}"
 
 
 def _duration(seconds):
@@ -419,9 +503,9 @@ def _duration(seconds):
 def _fence(lock):
     if lock is None:
         return {}
-    if lock.token is None:
+    if lock.fence is None:
         raise ValueError(f"lock {lock.name!r} hasn't been acquired; use it in a with statement")
-    return {"lock": lock.name, "token": lock.token}
+    return {"lock": lock.name, "fence": lock.fence}
 
 
 def _condition(revision):

@@ -18,8 +18,7 @@ from node_processes import BIN, RoostCluster
 CONFIG = """
 [checks]
 negative_data_rejection.expected-statuses = [400, 401, 404, 405, 413, 422, 431]
-# A schema can't express every rule, such as parameters that exclude each other.
-positive_data_acceptance.enabled = false
+positive_data_acceptance.expected-statuses = ["2xx", 304, 404, 409, 410, 412, 422]
 # Auth is off, so the server accepts any token.
 ignored_auth.enabled = false
 # A released lock can still be inspected and acquired, and deleting a missing key succeeds.
@@ -29,14 +28,18 @@ ensure_resource_availability.enabled = false
 
 # Event streams don't end.
 [[operations]]
-include-path-regex = "^/v1/(watch/|live$)"
+include-path-regex = "^/v1/(watch|live)$"
 enabled = false
 
-# Without a key, PUT and DELETE fail with 400 instead of 405.
+# A schema can't express parameters or fields that require or exclude each other.
 [[operations]]
-include-path = "/v1/keys/"
-checks.unsupported_method.enabled = false
-checks.allow_header_conformance.enabled = false
+include-operation-id = ["putKey", "deleteKey", "transact", "acquireLock"]
+checks.positive_data_acceptance.enabled = false
+
+# A schema limits characters, and the server limits bytes.
+[[operations]]
+include-operation-id = "listTree"
+parameters = { "query.delimiter" = "/" }
 
 # Like etcd's probes, these ignore unknown parameters.
 [[operations]]
@@ -70,15 +73,17 @@ def check_populated_responses(url):
 
     lease = call("POST", "/v1/leases", "/v1/leases?ttl=1h")["lease"]
     revision = call("PUT", "/v1/keys/{key}", f"/v1/keys/a/%FF?lease={lease}", b"\xff")["revision"]
-    for query in ("a/%FF?json", "a/?list&values", "a?list&delimiter=/"):
-        call("GET", "/v1/keys/{key}", f"/v1/keys/{query}")
+    call("GET", "/v1/entries/{key}", "/v1/entries/a/%FF")
+    call("GET", "/v1/keys", "/v1/keys?prefix=a/&values")
+    call("GET", "/v1/tree", "/v1/tree?prefix=a")
     for method in ("GET", "PUT"):
         call(method, "/v1/leases/{id}", f"/v1/leases/{lease}")
-    token = call("POST", "/v1/locks/{name}", "/v1/locks/a?permits=1/2&ttl=1h")["token"]
+    fence = call("POST", "/v1/locks/{name}", "/v1/locks/a?permits=1/2&ttl=1h")["fence"]
     call("GET", "/v1/locks", "/v1/locks")
     for method in ("PUT", "DELETE"):
-        call(method, "/v1/locks/{name}", f"/v1/locks/a?token={token}")
-    with urllib.request.urlopen(f"{url}/v1/watch/a/?from={revision}", timeout=120) as stream:
+        call(method, "/v1/locks/{name}", f"/v1/locks/a?fence={fence}")
+    watch = f"{url}/v1/watch?prefix=a/&startRevision={revision}"
+    with urllib.request.urlopen(watch, timeout=120) as stream:
         event = next(line for line in stream if line.startswith(b"data: "))
     validate(json.loads(event[6:]), {"$ref": "#/components/schemas/Change"})
 

@@ -54,9 +54,47 @@ def check_keys(client):
     assert client.get(key) == (value, revision, 1)
     error = expect_error("conditionFailed", lambda: client.put(key, "other", if_revision=0))
     assert not error.may_have_happened
-    result = client.transaction(conditions=[["value", key, "=", value]], then=[["get", key]])
-    assert roost.decode(result["results"][0]["value"]) == value
+    result = client.transaction(conditions=[{"check": "value", "key": key, "value": value}],
+                                then=[{"op": "get", "key": key}])
+    assert roost.decode(result["results"][0]["entry"]["value"]) == value
     assert client.delete(key, if_revision=revision) and client.get(key) is None
+
+
+def check_list_and_watch(client):
+    keys = [b"app/list/%04d\xff" % index for index in range(1001)]
+    client.transaction(then=[{"op": "put", "key": key, "value": key} for key in keys])
+    listing = client.list("app/list/")
+    assert [(key, entry.value) for key, entry in listing.entries.items()] == list(zip(keys, keys))
+    client.delete(keys[0])
+    changes = client.watch("app/list/", start_revision=listing.revision + 1)
+    assert next(changes)[:2] == (keys[0], None)
+    changes.close()
+
+
+def check_watch_resumes_mid_revision():
+    """Checks that a revision is delivered once if the connection ends between its changes."""
+    first, second = (b'data: {"type":"put","key":"%s","value":"","revision":5}\n' % key
+                     for key in (b"a", b"b"))
+    bodies = [b"id: 4\n\n" + first + b"\n" + second + b"id: ",
+              first + b"\n" + second + b"id: 5\n\n"]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(120)
+        watch = roost.Client(f"127.0.0.1:{listener.getsockname()[1]}").watch(idle_timeout=120)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            keys = pool.submit(lambda: [next(watch).key, next(watch).key])
+            for body in bodies:
+                with listener.accept()[0] as connection:
+                    request = connection.recv(4096)
+                    connection.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + body)
+            assert keys.result() == [b"a", b"b"] and b"startRevision=5" in request
+
+
+def check_denials(client, nodes, options):
+    """Checks that an error keeps the cluster's reason for rejecting a client."""
+    for action in (lambda: client.put("other", "1"), lambda: next(client.watch("other"))):
+        assert "user 'app' lacks" in str(expect_error("permissionDenied", action))
+    with roost.Client(nodes.endpoints, **{**options, "token": None}) as stranger:
+        assert "user 'nobody'" in str(expect_error("notAuthenticated", lambda: stranger.get("a")))
 
 
 def check_lock_modes(client, nodes):
@@ -65,7 +103,7 @@ def check_lock_modes(client, nodes):
 
     for mode in ({"shared": True}, {"permits": (1, 2)}):
         with try_lock(**mode) as first, try_lock(**mode) as second:
-            assert first.token < second.token
+            assert first.fence < second.fence
             third = mode if "permits" in mode else {}
             expect_error("lockBusy", try_lock(**third).__enter__)
             expect_error("lockTimedOut", try_lock(**third, wait=0.2).__enter__)
@@ -88,7 +126,7 @@ def check_lock_modes(client, nodes):
 def check_closed_waiter(client, nodes):
     """Checks that a waiter leaves the queue when it closes its socket or only its sending side."""
     def await_waiters(count):
-        wait_until(lambda: client._request("GET", "/v1/locks/app/eof").body["waiting"] == count,
+        wait_until(lambda: client._request("GET", "/v1/locks/app/eof").body["waiterCount"] == count,
                    f"{count} waiters")
 
     with client.lock("app/eof", ttl=600):
@@ -124,7 +162,7 @@ def check_lock_timeouts():
     def send(index, request, timeout):
         nonlocal clock
         if clock >= recovery:
-            return 200, {"token": "1"}
+            return 200, {"fence": "1"}
         clock += timeout
         raise socket.timeout()
 
@@ -171,9 +209,10 @@ def check_keys_survive_failover(nodes, options):
             return client._request(method, path, body, {"Idempotency-Key": key}).body
 
     first = nodes.leader()
-    token = send(first, str(uuid.uuid4()), "POST", "/v1/locks/app/retry?ttl=5m")["token"]
-    writes = [(str(uuid.uuid4()), "POST", "/v1/txn", '{"then":["add app/once 1"]}'),
-              (str(uuid.uuid4()), "DELETE", f"/v1/locks/app/retry?token={token}")]
+    fence = send(first, str(uuid.uuid4()), "POST", "/v1/locks/app/retry?ttl=5m")["fence"]
+    increment = '{"then":[{"op":"increment","key":"app/once","amount":1}]}'
+    writes = [(str(uuid.uuid4()), "POST", "/v1/txn", increment),
+              (str(uuid.uuid4()), "DELETE", f"/v1/locks/app/retry?fence={fence}")]
     responses = [send(first, *write) for write in writes]
     nodes.kill(first)
     for other in ((first + 1) % 3, (first + 2) % 3):
@@ -191,11 +230,17 @@ class Workload:
     def __init__(self, client):
         self.client = client
         self.stop = threading.Event()
-        self.sums, self.tokens, self.holders = [], [], []
+        self.sums, self.tokens, self.holders, self.watched = [], [], [], []
+
+    def watch(self, start_revision):
+        for change in self.client.watch("app/count", start_revision=start_revision, idle_timeout=1):
+            if change.key == b"app/count/end":
+                return
+            self.watched.append(int(change.value))
 
     def count(self):
         while not self.stop.wait(0.01):
-            self.sums.append(self.client.add("app/count", 1))
+            self.sums.append(self.client.increment("app/count"))
 
     def count_under_lock(self):
         while not self.stop.is_set():
@@ -204,7 +249,7 @@ class Workload:
                 assert self.holders == [lock], "two threads hold the lock"
                 entry = self.client.get("app/locked")
                 self.client.put("app/locked", str(int(entry.value) + 1 if entry else 1), lock=lock)
-                self.tokens.append(lock.token)
+                self.tokens.append(lock.fence)
                 self.holders.remove(lock)
 
     def await_progress(self, tasks):
@@ -220,7 +265,8 @@ class Workload:
 
 def check_faults(client, nodes, fault_count):
     workload = Workload(client)
-    with concurrent.futures.ThreadPoolExecutor(6) as pool, client.lock("app/long", ttl=20) as lock:
+    with concurrent.futures.ThreadPoolExecutor(7) as pool, client.lock("app/long", ttl=20) as lock:
+        watcher = pool.submit(workload.watch, client.list("app/count").revision + 1)
         tasks = [pool.submit(task) for task in [workload.count, workload.count_under_lock] * 3]
         try:
             for fault in range(fault_count):
@@ -239,11 +285,14 @@ def check_faults(client, nodes, fault_count):
                 expect_error("lockBusy", client.lock("app/long", wait=0).__enter__)
         finally:
             workload.stop.set()
-        for task in tasks:
+            concurrent.futures.wait(tasks)
+            client.put("app/count/end", "")
+        for task in [*tasks, watcher]:
             task.result()
         client.put("app/long", "still held", lock=lock)
     sums, tokens = workload.sums, workload.tokens
     assert sorted(sums) == list(range(1, len(sums) + 1)), "an increment was lost or repeated"
+    assert workload.watched == sorted(sums), "the watch missed or repeated a change"
     assert int(client.get("app/count").value) == len(sums)
     assert tokens == sorted(set(tokens)), "fencing tokens must increase"
     assert int(client.get("app/locked").value) == len(tokens)
@@ -267,7 +316,8 @@ def check_renewal_and_deadline(client, nodes):
     expect_error("lockLost", hold)
     assert stopped, "the lock was lost before its first renewal"
     with roost.Client(nodes.endpoints, timeout=3) as impatient:
-        assert expect_error("unreachable", lambda: impatient.add("app/count", 1)).may_have_happened
+        error = expect_error("unreachable", lambda: impatient.increment("app/count"))
+        assert error.may_have_happened
 
 
 def check_probes(nodes, options):
@@ -309,10 +359,11 @@ def run(arguments, is_secure):
         options = user_options(nodes) if is_secure else {}
         with LossyClient(nodes.endpoints, **options, attempt_timeout=1) as client:
             check_keys(client)
+            check_list_and_watch(client)
             check_lock_modes(client, nodes)
             if is_secure:
                 check_probes(nodes, options)
-                expect_error("permissionDenied", lambda: client.put("other", "1"))
+                check_denials(client, nodes, options)
                 check_rejections(nodes, options)
             else:
                 check_closed_waiter(client, nodes)
@@ -330,6 +381,7 @@ if __name__ == "__main__":
     arguments = parser.parse_args()
     check_lock_timeouts()
     check_process_lifecycle()
+    check_watch_resumes_mid_revision()
     with concurrent.futures.ThreadPoolExecutor(2) as runs:
         print(*runs.map(run, [arguments] * 2, [False, True]), sep="\n")
     assert LossyClient.lost_count > 0, "no response was dropped"

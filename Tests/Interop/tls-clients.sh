@@ -40,7 +40,7 @@ if is_installed redis-cli && redis-cli --help 2>&1 | grep -q -- --tls; then
   expect '*use rediss://*' redis-cli -p "$port" GET greeting
 fi
 if is_installed curl && is_installed python3; then
-  id=$(curl -sS --cacert "$ca" "https://$endpoint/v1/status" | grep -o '"cluster":"[0-9a-f]*"' | cut -d '"' -f 4)
+  id=$(curl -sS --cacert "$ca" "https://$endpoint/v1/status" | grep -o '"clusterId":"[0-9a-f]*"' | cut -d '"' -f 4)
   member=${ca%/*}/hosts/all/node
   hello() { python3 "$root/Tests/Interop/member-hello.py" "$port" "$id" "$ca" "$member.pem" "$member.key" "$1"; }
   expect accepted hello TLSv1_3

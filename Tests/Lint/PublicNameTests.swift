@@ -39,7 +39,7 @@ import Testing
       toolchainModules.map { "#if canImport(\($0))\nimport \($0)\n#endif" }
       + modules.map { "import \($0)" } + names.map { "typealias Alias\($0) = \($0)" }
     try lines.joined(separator: "\n").write(to: file, atomically: false, encoding: .utf8)
-    let moduleMaps = ["CChecksum", "CJobHook", "COpenAPI", "CPage", "CSystem"].flatMap {
+    let moduleMaps = ["CAssets", "CChecksum", "CJobHook", "CSystem"].flatMap {
       ["-Xcc", "-fmodule-map-file=\(buildDirectory)/Roost\($0).build/module.modulemap"]
     }
     let (compiler, pipe) = (Process(), Pipe())

@@ -23,7 +23,7 @@ mkdir -p "$out"/{toolchain/macosx,sdk/usr,modules}
 
 for target in aarch64-macos x86_64-macos; do
   "$zig/zig" cc -target "$target" -std=gnu17 -Wall -Wextra -Werror -shared -o "$out/C.dylib" \
-    -ISources/{Support/CChecksum,Support/CSystem,Frontends/COpenAPI,Frontends/CPage}/include \
+    -ISources/{Support/CChecksum,Support/CSystem,Frontends/CAssets}/include \
     Sources/{Support,Frontends}/C*/*.c
   # The job hook links against the Swift runtime, which isn't available here.
   "$zig/zig" cc -target "$target" -std=gnu17 -Wall -Wextra -Werror -c -o "$out/JobHook.o" \
@@ -64,7 +64,7 @@ echo "Toolchain modules: compiled"
 
 # --- Roost modules --------------------------------------------------------------------------------
 
-for module in CChecksum CJobHook COpenAPI CPage CSystem; do
+for module in CAssets CChecksum CJobHook CSystem; do
   printf 'module Roost%s { header "%s" export * }\n' "$module" "$(ls "$PWD/Sources"/*/"$module/include/"*.h)"
 done >"$out/modules/module.modulemap"
 

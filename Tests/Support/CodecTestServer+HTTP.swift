@@ -48,7 +48,7 @@ extension CodecTestServer {
     run(.user(.addToken(user: name, label: [1], ttl: 0, Credential(token: "app"))))
   }
 
-  /// Sends an HTTP request and returns the response's status and body.
+  /// Sends an HTTP request and returns the response's status and body, which must match its schema.
   package mutating func sendRequest(
     _ requestLine: String,
     _ headers: String...,
@@ -68,7 +68,9 @@ extension CodecTestServer {
     let response = send(head + "\n" + body)
     guard let headerEnd = response.firstRange(of: "\r\n\r\n") else { return (response, "") }
     let status = response.prefix { $0 != "\r\n" }.dropFirst("HTTP/1.1 ".count)
-    return (String(status), String(response[headerEnd.upperBound...]))
+    let content = String(response[headerEnd.upperBound...])
+    OpenAPISchema.check(content, String(status), to: requestLine)
+    return (String(status), content)
   }
 }
 
@@ -103,6 +105,10 @@ extension ClusterStatus {
       status[.vote] = 2
       status[.incarnation] = 0
       status[.fault] = 0
+      status[.corruptFiles] = 0
+      for field in [StatusField.certificateExpiry, .diskFreeBytes, .openFileLimit] {
+        status[field] = 4_000_000_000
+      }
       var histogram = DurationHistogram()
       for sample in 1...50 { histogram.add(UInt64(sample) * 10_000) }
       status.durations = Dictionary(

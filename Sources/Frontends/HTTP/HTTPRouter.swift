@@ -25,9 +25,8 @@ enum HTTPRouter {
 
   /// Returns the authentication that a request needs, which is a valid credential by default.
   static func access(for head: HTTPHead, routes: [HTTPRoute]) -> HTTPAccess {
-    if DashboardPage.responses[head.target.path] != nil { return .anonymous }
+    if StaticFiles.responses[head.target.path] != nil { return .anonymous }
     if isProbe(head.target.path) { return .anonymous }
-    if head.target.path.elementsEqual("/v1/openapi.json".utf8) { return .anonymous }
     for route in routes {
       if let access = route.access(head.target.path) { return access }
     }
@@ -60,11 +59,11 @@ enum HTTPRouter {
     if let key = call.target.path(after: "/v1/keys/") {
       return try KeyEndpoint.exchange(for: &call, key: key)
     }
-    if let prefix = call.target.path(after: "/v1/search/") {
-      return try KeySearch(&call, prefix: prefix)
+    if let key = call.target.path(after: "/v1/entries/") {
+      return try KeyEndpoint.readEntry(&call, key: key)
     }
-    if let prefix = call.target.path(after: "/v1/watch/") {
-      return try WatchStream(&call, prefix: prefix)
+    if let name = call.target.path(after: "/v1/holders/") {
+      return try LockEndpoint.revokeHolders(call, name: name)
     }
     if let name = call.target.path(after: "/v1/locks/") {
       return try LockEndpoint.exchange(for: &call, name: name)
@@ -82,6 +81,7 @@ enum HTTPRouter {
     case "/v1/txn":
       try call.requireMethod(.post)
       return try TransactionEndpoint.exchange(for: call)
+    case "/v1/watch": return try WatchStream(&call)
     case "/v1/leases":
       try call.requireMethod(.get, .post)
       return try call.method == .get ? LeaseList.exchange(&call) : LeaseEndpoint.grant(&call)
@@ -99,11 +99,13 @@ enum HTTPRouter {
     _ call: inout HTTPCall
   ) throws(HTTPError) -> any HTTPExchange {
     if let check = HealthCheck(path: path, &call.target) { return check }
-    if let file = DashboardPage.responses[call.target.path] {
+    if let file = StaticFiles.responses[call.target.path] {
       return StaticResponse(response: file)
     }
     switch path {
-    case "/v1/openapi.json": return StaticResponse(response: OpenAPIDocument.response)
+    case "/v1/keys": return try KeyList(&call)
+    case "/v1/tree": return try KeyGroups(&call)
+    case "/v1/search": return try KeySearch(&call)
     case "/metrics": return MetricsExchange()
     case "/v1/status":
       return StatusExchange(clusterStatus: { HTTPResponse(json: Diagnosis($0).json) })

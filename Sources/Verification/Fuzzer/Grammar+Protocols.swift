@@ -4,36 +4,41 @@ extension Grammar {
     http = <keyRoute> | <keyRoute> | <keyRoute> | <lockRoute> | <leaseRoute> | <otherRoute>
       | <txnRoute> | <gatewayRoute> | <gatewayRoute> | <gatewayRoute>
     gatewayRoute = POST <json:<etcd>>
-    keyRoute = <:GET|GET|HEAD> /v1/keys/<url:<key>><?:?<:json|local|at=<revision>>>
+    keyRoute = <:GET|GET|HEAD> /v1/<:keys|entries>/<url:<key>><?:?<:local|revision=<revision>>>
       | PUT /v1/keys/<url:<key>><?:?<:ttl=<time>|lease=<lease>|<fence>>><writeHeaders><body><value>
       | PUT /v1/keys/<url:<key>><idempotency><body><value>
       | DELETE /v1/keys/<url:<key>><?:?<fence>><writeHeaders>
-      | GET /v1/keys/<url:<prefix>>?list<?:&values><?:&limit=<int>><?:&<listOption>>
-    listOption = delimiter=<:/|k|<url:<key>>> | after=<url:<key>> | at=<revision> | local
-    fence = lock=<url:<lock>>&token=<fencingToken>
+      | GET /v1/keys?prefix=<url:<prefix>><?:&values><?:&revision=<revision>><?:&<listOption>>
+      | GET /v1/tree?prefix=<url:<prefix>><?:&delimiter=<:/|k|<url:<key>>>><?:&<listOption>>
+    listOption = limit=<int> | after=<url:<key>> | local
+    fence = lock=<url:<lock>>&fence=<fencingToken>
     time = 30s | 30s | 100ms | 99ms | 2s | 366d | 367d | <int><:s|ms|m|h|d|.5s|>
     writeHeaders = <?:<crlf><condition>><idempotency>
     condition = If-Match: <:*|<int>|"<revision>"> | If-None-Match: *
     idempotency = <?:<crlf>Idempotency-Key: 00000000-0000-4000-8000-00000000000<:0|1|2|3|4|5|6|7>>
     lockRoute = POST /v1/locks/<url:<lock>>?ttl=<time><?:&shared><?:&label=<url:<key>>><idempotency>
       | POST /v1/locks/<url:<lock>>?ttl=15s<?:&wait=<time><last>>
-      | <:PUT|DELETE> /v1/locks/<url:<lock>>?token=<fencingToken>
-      | <:GET /v1/locks/<url:<lock>>|GET /v1/locks|DELETE /v1/locks/<url:<lock>>?force>
+      | <:PUT|DELETE> /v1/locks/<url:<lock>>?fence=<fencingToken>
+      | <:GET /v1/locks/<url:<lock>>|GET /v1/locks|DELETE /v1/holders/<url:<lock>>>
     leaseRoute = POST /v1/leases?ttl=<time><idempotency> | <:GET|PUT|PUT|DELETE> /v1/leases/<lease>
     otherRoute = <:GET|GET|HEAD|OPTIONS> /<:|livez|readyz|health|version|metrics>
       | GET /v1/<:status|members|sessions|live<last>|<url:<key>>>
-      | GET /v1/watch/<url:<prefix>>?from=<revision><?:&previous><?:&newest><last>
-      | GET /v1/watch/<url:<key>>?exact<?:<crlf>Last-Event-ID: <revision>><last>
+      | GET /v1/watch?prefix=<url:<prefix>>&startRevision=<revision><watchOptions><last>
+      | GET /v1/watch?key=<url:<key>><?:<crlf>Last-Event-ID: <revision>><last>
       | GET /livez<:<*:<crlf>A: b>|?<*:a=b&>|<crlf>Origin: <url:<value>>|<crlf>Connection: close>
+    watchOptions = <?:&previous><?:&latestOnly>
     txnRoute = POST /v1/txn<idempotency><body>{<?:"if":[<,:<test>>],><branches>}
     branches = "then":[<,:<step>>]<?:,"else":[<,:<step>>]><rare:,"if":<nest:1|[<_>]|{"a":<_>}>>
-    test = [<:"exists"|"absent">,<k>] | ["value",<k>,<relation>,<v>]
-      | [<:"version"|"created"|"modified"|"lease">,<k>,<relation>,"<int>"]
-      | ["count",<quote:<prefix>>,<relation>,<int>] | ["held",<quote:<lock>>,"<fencingToken>"]
-    relation = "<:=|!=|<lt>|<lt>=|<gt>|<gt>=>"
-    step = [<:"put"|"put"|"append">,<k>,<v>] | [<:"get"|"get"|"del">,<k>] | ["add",<k>,<int>]
-      | [<:"list"|"list"|"delprefix">,<quote:<prefix>>] | <quote:get <key>>
-    k = <quote:<key>>
+    test = {"check":<:"present"|"absent">,<k>} | {"check":"value",<k>,<relation>,"value":<v>}
+      | {"check":<:"version"|"createRevision"|"revision">,<k>,<relation>,"number":<int>}
+      | {"check":"lease",<k>,<relation>,"lease":"<int>"}
+      | {"check":"count","prefix":<quote:<prefix>>,<relation>,"number":<int>}
+      | {"check":"lock","lock":<quote:<lock>>,"fence":"<fencingToken>"}
+    relation = "operator":"<:equal|notEqual|less|lessOrEqual|greater|greaterOrEqual>"
+    step = {"op":<:"put"|"put"|"append">,<k>,"value":<v>} | {"op":<:"get"|"get"|"delete">,<k>}
+      | {"op":"increment",<k>,"amount":<int>}
+      | {"op":<:"list"|"list"|"deletePrefix">,"prefix":<quote:<prefix>>}
+    k = "key":<quote:<key>>
     v = <quote:<value>>
     """#
 

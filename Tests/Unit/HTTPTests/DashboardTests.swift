@@ -44,7 +44,7 @@ import Testing
 
   @Test mutating func servesEveryAssetWithoutAuthentication() throws {
     server.enableAuth(rules: [])
-    let directory = repositoryRoot.appending(path: "Sources/Frontends/CPage/Assets")
+    let directory = repositoryRoot.appending(path: "Sources/Frontends/CAssets/Assets/Dashboard")
     let names = try FileManager.default.contentsOfDirectory(atPath: directory.path)
     #expect(names.contains("index.html"))
     for name in names {
@@ -70,7 +70,7 @@ import Testing
   mutating func searchFindsMatchingKeys(query: String, expected: [String]) throws {
     for key in ["aaab", "abaabab", "config/Mailer", "mailer"] { server.put(key, "mailers") }
     _ = server.sendRequest("PUT /v1/keys/temp?ttl=1h")
-    let page = try get("/v1/search/?" + query)
+    let page = try get("/v1/search?" + query)
     #expect(Self.texts(page["keys"], "key") == expected && page["next"] == nil)
   }
 
@@ -80,9 +80,9 @@ import Testing
     let padding = String(repeating: "x", count: 8000)
     for index in 100..<400 { server.put("k/\(index)-\(padding)", "") }
     for key in ["k/0-needle", "k/2-needle", "k/9-needle", "l/needle"] { server.put(key, "") }
-    let scan = try pages(of: "/v1/search/k/?contains=needle", cursor: "from", "keys", "key")
+    let scan = try pages(of: "/v1/search?prefix=k/&contains=needle", cursor: "from", "keys", "key")
     #expect(scan == [["k/0-needle", "k/2-needle"], ["k/9-needle"]])
-    let single = try pages(of: "/v1/search/?contains=needle&limit=1", cursor: "from", "keys", "key")
+    let single = try pages(of: "/v1/search?contains=needle&limit=1", cursor: "from", "keys", "key")
     #expect(single == [["k/0-needle"], ["k/2-needle"], ["k/9-needle"], ["l/needle"]])
   }
 
@@ -91,7 +91,7 @@ import Testing
     server.run(.user(.set(Array("team".utf8), [.write([])])))
     server.enableAuth(rules: ["inherit team", "inherit base"])
     let caller = try get("/v1/whoami", Self.asApp)
-    #expect(caller["auth"] == .bool(true) && caller["user"] == .string("app"))
+    #expect(caller["authEnabled"] == .bool(true) && caller["user"] == .string("app"))
     let rules = Self.texts(caller["rules"]).sorted()
     #expect(rules == ["inherit base", "inherit team", "read \u{FFFD}", "write"])
     let binaryRule = JSON(bytes: Array("read ".utf8) + [0xFF]).encoded()
@@ -108,7 +108,7 @@ import Testing
     #expect(denied.status.hasPrefix("403"))
   }
 
-  @Test mutating func listsLeasesOnlyWithLookRule() throws {
+  @Test mutating func listsLeasesOnlyWithMonitorRule() throws {
     for id: UInt64 in [7, 9, .max] { server.run(.grantNamedLease(id: id, ttl: 60_000)) }
     server.enableAuth(rules: ["read"])
     let ids = try pages(of: "/v1/leases?limit=2", cursor: "after", "leases", "lease")
@@ -122,16 +122,16 @@ import Testing
     server.run(.grantNamedLease(id: 7, ttl: 3_600_000))
     _ = server.sendRequest("PUT /v1/keys/a?" + parameter)
     server.enableAuth(rules: ["write a"])
-    let before = try get("/v1/keys/a?json", Self.asApp)
-    _ = server.sendRequest("PUT /v1/keys/a?keep-ttl", Self.asApp, body: "new")
-    let after = try get("/v1/keys/a?json", Self.asApp)
+    let before = try get("/v1/entries/a", Self.asApp)
+    _ = server.sendRequest("PUT /v1/keys/a?keepTtl", Self.asApp, body: "new")
+    let after = try get("/v1/entries/a", Self.asApp)
     #expect(after["value"] == .string("new") && after["lease"] == before["lease"])
     let id = String(decoding: try #require(after["lease"]?.bytes), as: UTF8.self)
     let lease = try get("/v1/leases/\(id)?limit=0", Self.asApp)
-    #expect(lease["ttl"] == .number(3600))
+    #expect(lease["ttlSeconds"] == .number(3600))
     let keys = server.sendRequest("GET /v1/leases/\(id)", Self.asApp)
     #expect(keys.status.hasPrefix("403"))
-    let ambiguous = server.sendRequest("PUT /v1/keys/a?keep-ttl&" + parameter, Self.asApp)
+    let ambiguous = server.sendRequest("PUT /v1/keys/a?keepTtl&" + parameter, Self.asApp)
     #expect(ambiguous.status.hasPrefix("400"))
   }
 }

@@ -31,17 +31,23 @@ extension CodecTestServer {
   ///
   /// Any text after `|` is a header field.
   private static let numericRequests = [
-    "GET /v1/keys/a?at=$", "GET /v1/keys/?list&at=$", "GET /v1/keys/?list&limit=$",
-    "GET /v1/keys/?list&delimiter=/&limit=$", "PUT /v1/keys/a?lease=$",
-    "PUT /v1/keys/a?lock=held&token=$", "DELETE /v1/keys/a?lock=held&token=$",
+    "GET /v1/keys/a?revision=$", "GET /v1/keys?revision=$", "GET /v1/keys?limit=$",
+    "GET /v1/tree?limit=$", "PUT /v1/keys/a?lease=$",
+    "PUT /v1/keys/a?lock=held&fence=$", "DELETE /v1/keys/a?lock=held&fence=$",
     "PUT /v1/keys/a|If-Match: $", "DELETE /v1/keys/a|If-Match: \"$\"",
     "PUT /v1/keys/a|If-None-Match: $", "PUT /v1/keys/a|Idempotency-Key: $",
-    "PUT /v1/keys/a|Content-Length: $0000001000000000", "GET /v1/watch/?from=$",
-    "GET /v1/watch/|Last-Event-ID: $", "GET /v1/leases/$", "PUT /v1/leases/$",
-    "DELETE /v1/leases/$", "PUT /v1/locks/held?token=$", "DELETE /v1/locks/held?token=$",
+    "PUT /v1/keys/a|Content-Length: $0000001000000000", "GET /v1/watch?startRevision=$",
+    "GET /v1/watch|Last-Event-ID: $", "GET /v1/leases/$", "PUT /v1/leases/$",
+    "DELETE /v1/leases/$", "PUT /v1/locks/held?fence=$", "DELETE /v1/locks/held?fence=$",
     "GET /v1/locks?limit=$", "GET /v1/sessions?limit=$", "GET /v1/sessions?after=$",
-    "if version a < $", "if created a < $", "if modified a < $", "if lease a < $",
-    "if count a < $", "if held held $", "then add a $", "then add a/b $",
+    #"if {"check":"version","key":"a","operator":"less","number":"$"}"#,
+    #"if {"check":"createRevision","key":"a","operator":"less","number":"$"}"#,
+    #"if {"check":"revision","key":"a","operator":"less","number":"$"}"#,
+    #"if {"check":"lease","key":"a","operator":"less","lease":"$"}"#,
+    #"if {"check":"count","prefix":"a","operator":"less","number":"$"}"#,
+    #"if {"check":"lock","lock":"held","fence":"$"}"#,
+    #"then {"op":"increment","key":"a","amount":$}"#,
+    #"then {"op":"increment","key":"a/b","amount":$}"#,
   ]
 
   /// Replaces `$` in `template` with `value`, sends the request, and returns the HTTP status code.
@@ -56,7 +62,7 @@ extension CodecTestServer {
     if request.first?.isLowercase == true {
       let parts = request.split(separator: " ", maxSplits: 1)
       status =
-        server.sendRequest("POST /v1/txn", body: "{\"\(parts[0])\":[\"\(parts[1])\"]}").status
+        server.sendRequest("POST /v1/txn", body: "{\"\(parts[0])\":[\(parts[1])]}").status
     } else {
       let parts = request.split(separator: "|").map(String.init)
       status = server.sendRequest(parts[0], Array(parts.dropFirst())).status
@@ -106,14 +112,18 @@ extension CodecTestServer {
   }
 
   @Test(arguments: [
-    "GET /v1/keys/$", "PUT /v1/keys/$", "DELETE /v1/keys/$", "GET /v1/keys/$?list",
-    "GET /v1/keys/a?list&after=$", "GET /v1/keys/$?list&delimiter=/",
-    "GET /v1/keys/a?list&delimiter=z&after=$", "GET /v1/keys/?list&delimiter=$",
-    "PUT /v1/keys/a?token=1&lock=$", "GET /v1/watch/$", "GET /v1/watch/$?exact",
-    "GET /v1/locks/$", "POST /v1/locks/$", "DELETE /v1/locks/$?force", "GET /v1/locks?after=$",
+    "GET /v1/keys/$", "PUT /v1/keys/$", "DELETE /v1/keys/$", "GET /v1/keys?prefix=$",
+    "GET /v1/keys?prefix=a&after=$", "GET /v1/tree?prefix=$",
+    "GET /v1/tree?prefix=a&delimiter=z&after=$", "GET /v1/tree?delimiter=$",
+    "PUT /v1/keys/a?fence=1&lock=$", "GET /v1/watch?prefix=$", "GET /v1/watch?key=$",
+    "GET /v1/locks/$", "POST /v1/locks/$", "DELETE /v1/holders/$", "GET /v1/locks?after=$",
     "POST /v1/locks/a?label=$", "POST /v1/locks/a|User-Agent: $",
-    "GET /v1/keys/a|Authorization: $", "if exists $", "if held $ 1", "if count $ = 1",
-    "if value a = $", "then put $ 1", "then delprefix $", "then list $", "then append a $",
+    "GET /v1/keys/a|Authorization: $", #"if {"check":"present","key":"$"}"#,
+    #"if {"check":"lock","lock":"$","fence":"1"}"#,
+    #"if {"check":"count","prefix":"$","number":1}"#,
+    #"if {"check":"value","key":"a","value":"$"}"#, #"then {"op":"put","key":"$","value":"1"}"#,
+    #"then {"op":"deletePrefix","prefix":"$"}"#, #"then {"op":"list","prefix":"$"}"#,
+    #"then {"op":"append","key":"a","value":"$"}"#, "GET /v1/entries/$", "GET /v1/search?prefix=$",
   ])
   func handlesBoundaryLengths(request: String) {
     let server = CodecTestServer.withExtremeValues(isRestored: false)
@@ -132,15 +142,16 @@ extension CodecTestServer {
       .acquire(acquire),
       as: .session(SessionID(1 << 25), last, firstIncomplete: last)
     )
-    #expect(server.sendRequest("DELETE /v1/locks/a?token=1").status == "409 Conflict")
-    #expect(server.sendRequest("GET /v1/locks/a").body.contains("\"held\":1"))
+    #expect(server.sendRequest("DELETE /v1/locks/a?fence=1").status == "409 Conflict")
+    #expect(server.sendRequest("GET /v1/locks/a").body.contains("\"holderCount\":1"))
   }
 
-  @Test func statusReportsCertificateExpiringInYear9999() {
+  @Test func statusAcceptsCertificateExpiringInYear9999() {
     var server = CodecTestServer()
     var nodes = server.cluster.nodes
     nodes[0][.certificateExpiry] = 253_402_300_799
     server.cluster = ClusterStatus(responder: NodeID(1), nodes: nodes)
-    #expect(server.sendRequest("GET /v1/status").body.contains("expires in 2932896 d"))
+    let (status, body) = server.sendRequest("GET /v1/status")
+    #expect(status == "200 OK" && !body.contains("certificateExpiry"))
   }
 }

@@ -10,7 +10,7 @@ import Testing
   private static let requests: [(code: String, status: Int, head: String)] = [
     ("malformed", 400, "GET /%zz" + host), ("malformed", 400, "GET / HTTP/1.1\n"),
     ("badRequest", 400, "GET /v1/keys/a?color" + host),
-    ("invalidIdempotencyKey", 400, "DELETE /v1/locks/a?token=1" + host + "Idempotency-Key: 7\n"),
+    ("invalidIdempotencyKey", 400, "DELETE /v1/locks/a?fence=1" + host + "Idempotency-Key: 7\n"),
     ("notAuthenticated", 401, "GET /v1/keys/a" + host + "Authorization: Basic YTpi\n"),
     ("hostNotAllowed", 403, "GET /v1/status HTTP/1.1\nHost: evil.example\n"),
     ("crossOriginRequest", 403, "GET /v1/status" + host + "Origin: http://evil.example\n"),
@@ -31,7 +31,7 @@ import Testing
     #expect(response.hasPrefix("HTTP/1.1 \(status) "))
     #expect(response.contains("Content-Length: \(body.count)\r\n"))
     let json = try JSON(decoding: body)
-    #expect(json["code"] == .string(code) && json["done"] == .string("no"))
+    #expect(json["code"] == .string(code) && json["outcome"] == .string("notExecuted"))
   }
 
   @Test(arguments: requests.indices) func errorHasStableCode(index: Int) throws {

@@ -61,7 +61,7 @@ import Testing
   @Test mutating func escapesLargeValueAsClientReads() throws {
     let value = String(repeating: "\u{1}é\"", count: 30_000)
     server.put("k", value)
-    let head = "GET /v1/keys/k?json HTTP/1.1\nHost: localhost\nAuthorization: app\n"
+    let head = "GET /v1/entries/k HTTP/1.1\nHost: localhost\nAuthorization: app\n"
     let response = server.exchange(Array((head + "Connection: close\n\n").utf8).crlf)
     let end = try #require(response.firstRange(of: [13, 10, 13, 10])).upperBound
     let length = "Content-Length: \(response.count - end)\r\n"
@@ -71,7 +71,7 @@ import Testing
 
   @Test mutating func groupListingEndsAtByteLimit() {
     for index in 100..<170 { server.put("k\(index)" + String(repeating: "a", count: 8000), "") }
-    let body = server.sendRequest("GET /v1/keys/k?list&delimiter=/", "Authorization: app").body
+    let body = server.sendRequest("GET /v1/tree?prefix=k", "Authorization: app").body
     let page = try? JSON(decoding: Array(body.utf8))
     #expect(page?["next"]?.bytes?.starts(with: "k164".utf8) == true)
   }
@@ -79,8 +79,12 @@ import Testing
   @Test func acceptsTransactionAtSizeLimit() {
     var server = CodecTestServer()
     func send(count: Int) -> String {
-      let compares = (0..<count).map { #"["modified","k\#($0)","=",0]"# }.joined(separator: ",")
-      let puts = (0..<count).map { #"["put","k\#($0)","v"]"# }.joined(separator: ",")
+      let compares = (0..<count).map { #"{"check":"revision","key":"k\#($0)","number":0}"# }.joined(
+        separator: ","
+      )
+      let puts = (0..<count).map { #"{"op":"put","key":"k\#($0)","value":"v"}"# }.joined(
+        separator: ","
+      )
       return server.sendRequest("POST /v1/txn", body: #"{"if":[\#(compares)],"then":[\#(puts)]}"#)
         .body
     }

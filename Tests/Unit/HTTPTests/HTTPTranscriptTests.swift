@@ -22,6 +22,7 @@ import Testing
 /// The output shows line endings as escapes, and ends with `(closed)` if the connection is closed.
 @Suite struct HTTPTranscriptTests {
   private var server = CodecTestServer()
+  private var lastRequest = ""
 
   @Test(arguments: Scenario.files(in: "Transcripts"))
   mutating func responsesMatchTranscript(path: String) throws {
@@ -36,6 +37,7 @@ import Testing
     switch (directive.command, directive.numbers.first) {
     case ("GET", _), ("PUT", _), ("POST", _), ("DELETE", _): return request(line)
     case ("raw", _):
+      lastRequest = argument
       let response = server.send(argument.replacing("\\n", with: "\n"))
       return show(response)
     case ("wait", let milliseconds?): return wait(.milliseconds(milliseconds))
@@ -66,6 +68,7 @@ import Testing
     let parts = line.split(separator: " <- ", maxSplits: 1).map(String.init)
     let head = parts[0].split(separator: " | ").map(String.init)
     let content = parts.count > 1 ? parts[1] : ""
+    lastRequest = head[0]
     let (status, body) = server.sendRequest(head[0], Array(head[1...]), body: content)
     return show(body.isEmpty ? status : status + " " + body)
   }
@@ -73,9 +76,11 @@ import Testing
   private mutating func wait(_ duration: Duration) -> [String] {
     let output = server.wait(duration)
     guard output.hasPrefix("HTTP/1.1 "), let end = output.firstRange(of: "\r\n\r\n") else {
+      OpenAPISchema.check(output, "200", to: lastRequest)
       return show(output)
     }
     let status = output.dropFirst("HTTP/1.1 ".count).prefix { $0 != "\r\n" }
+    OpenAPISchema.check(String(output[end.upperBound...]), String(status), to: lastRequest)
     return show("\(status) \(output[end.upperBound...])")
   }
 

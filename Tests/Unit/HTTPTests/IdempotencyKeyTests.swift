@@ -6,20 +6,20 @@ import Testing
 
 @Suite struct IdempotencyKeyTests {
   private static let key = "Idempotency-Key: 3f2b8c1e-6d4a-4f0b-9c57-0a1b2c3d4e5f"
-  private static let increment = #"{"then":["add count 1"]}"#
+  private static let increment = #"{"then":[{"op":"increment","key":"count","amount":1}]}"#
 
   /// Writes that succeed on `withExtremeValues` and differ in one part, as `target|header|body`.
   private static let writes = [
     "PUT /v1/keys/a||1", "PUT /v1/keys/b||1", "PUT /v1/keys/a||2", "PUT /v1/keys/a1||",
     "PUT /v1/keys/a?ttl=500s||1", "PUT /v1/keys/a?ttl=600s||1", "PUT /v1/keys/a|If-Match: *|1",
-    "PUT /v1/keys/b|If-None-Match: *|1", "PUT /v1/keys/a?lock=held&token=1||1",
+    "PUT /v1/keys/b|If-None-Match: *|1", "PUT /v1/keys/a?lock=held&fence=1||1",
     "PUT /v1/keys/a||12345678a", "PUT /v1/keys/a||22345678a", "DELETE /v1/keys/a||1",
-    "POST /v1/txn||" + increment, #"POST /v1/txn||{"then":["get a"]}"#,
+    "POST /v1/txn||" + increment, #"POST /v1/txn||{"then":[{"op":"get","key":"a"}]}"#,
     "POST /v1/leases?ttl=500s||", "PUT /v1/leases/\(UInt64.max)||",
     "DELETE /v1/leases/\(UInt64.max)||", "POST /v1/locks/a?ttl=500s||",
     "POST /v1/locks/b?ttl=500s||", "POST /v1/locks/a?ttl=500s&shared||",
-    "POST /v1/locks/a?ttl=500s&permits=1/2||", "PUT /v1/locks/held?token=1||",
-    "DELETE /v1/locks/held?token=1||", "DELETE /v1/locks/held?force||",
+    "POST /v1/locks/a?ttl=500s&permits=1/2||", "PUT /v1/locks/held?fence=1||",
+    "DELETE /v1/locks/held?fence=1||", "DELETE /v1/holders/held||",
   ]
 
   private func send(
@@ -48,7 +48,7 @@ import Testing
     for second in Self.writes where second != first {
       let (status, body) = send(second, to: &server)
       #expect(status == "422 Unprocessable Content", "\(second)")
-      #expect(body.contains(#""code":"idempotencyKeyReused","done":"no""#))
+      #expect(body.contains(#""code":"idempotencyKeyReused","outcome":"notExecuted""#))
     }
     server.advanceTime(.seconds(44))
     server.reconnect()
@@ -69,7 +69,7 @@ import Testing
         #expect(retry == first)
       } else {
         #expect(retry.status.hasPrefix("422"))
-        #expect(retry.body.contains(#""code":"idempotencyKeyExpired","done":"maybe""#))
+        #expect(retry.body.contains(#""code":"idempotencyKeyExpired","outcome":"unknown""#))
       }
       #expect(server.sendRequest("GET /v1/keys/count").body == "1")
     }

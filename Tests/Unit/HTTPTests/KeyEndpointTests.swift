@@ -8,22 +8,25 @@ import Testing
   @Test(arguments: [
     "PUT /v1/keys/a?tll=30s", "PUT /v1/keys/a?ttl=soon", "PUT /v1/keys/a?ttl=1s&ttl=2s",
     "PUT /v1/keys/a?ttl=1s&lease=1", "PUT /v1/keys/a?lock=b", "GET /v1/keys/",
-    "GET /v1/keys/a?json=1",
-    "GET /v1/keys/a?list&limit=0", "GET /v1/keys/a?at=x",
+    "GET /v1/keys/a?json", "GET /v1/keys/a?list", "GET /v1/watch?key=a&prefix=a",
+    "GET /v1/keys?prefix=a&limit=0", "GET /v1/keys/a?revision=x",
   ])
   func rejectsInvalidParametersWithoutSideEffects(line: String) {
     var server = CodecTestServer()
     let response = server.sendRequest(line)
     #expect(response.status == "400 Bad Request")
-    #expect(response.body.contains("\"done\":\"no\""))
+    #expect(response.body.contains("\"outcome\":\"notExecuted\""))
     #expect(server.requestCount == 0 && !server.isClosed)
   }
 
   @Test(arguments: [
-    "", "[]", "{\"when\":[]}", "{\"if\":1}", "{\"then\":[[]]}", "{\"then\":[[\"put\",\"a\"]]}",
-    "{\"then\":[[\"put\",\"a\",\"b\",\"c\"]]}", "{\"then\":[[\"burn\",\"a\"]]}",
-    "{\"if\":[[\"version\",\"a\",\"~\",1]]}", "{\"then\":[[\"add\",\"a\",1.5]]}",
-    "{\"then\":[[\"put\",null,\"b\"]]}", "{\"then\":[{\"put\":\"a\"}]}",
+    "", "[]", #"{"when":[]}"#, #"{"if":1}"#, #"{"then":[{}]}"#, #"{"then":["put a b"]}"#,
+    #"{"then":[{"op":"put","key":"a"}]}"#, #"{"then":[{"op":"get","key":"a","value":"b"}]}"#,
+    #"{"then":[{"op":"burn","key":"a"}]}"#, #"{"then":[{"op":"deletePrefix"}]}"#,
+    #"{"if":[{"check":"version","key":"a","operator":"about","number":1}]}"#,
+    #"{"if":[{"check":"present","key":"a","operator":"notEqual"}]}"#,
+    #"{"then":[{"op":"increment","key":"a","amount":1.5}]}"#,
+    #"{"then":[{"op":"put","key":null,"value":"b"}]}"#,
   ])
   func rejectsMalformedTransaction(body: String) {
     var server = CodecTestServer()
@@ -43,7 +46,8 @@ import Testing
       server.sendRequest("PUT /v1/keys/a", body: oversizedValue).status == "413 Content Too Large"
     )
     for operation in [
-      "[\"put\",\"\(oversizedKey)\",\"x\"]", "[\"put\",\"a\",\"\(oversizedValue)\"]",
+      #"{"op":"put","key":"\#(oversizedKey)","value":"x"}"#,
+      #"{"op":"put","key":"a","value":"\#(oversizedValue)"}"#,
     ] {
       #expect(
         server.sendRequest("POST /v1/txn", body: "{\"then\":[\(operation)]}").status

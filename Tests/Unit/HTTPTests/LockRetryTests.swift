@@ -28,7 +28,7 @@ import Testing
     #expect(code("POST /v1/locks/a?ttl=129s") == "ok")
     #expect(code(request, key) == "no response")
     let response = server.wait(.seconds(131))
-    #expect(response.contains(#""token":"2""#))
+    #expect(response.contains(#""fence":"2""#))
     server.reconnect()
     server.advanceTime(.seconds(delay))
     let retry = server.sendRequest(request, key)
@@ -44,8 +44,8 @@ import Testing
     server.resetConnection()
     server.reconnect()
     #expect(code(request, key) == "no response")
-    #expect(server.wait(.seconds(12)).contains(#""token":"2""#))
-    #expect(server.sendRequest("GET /v1/locks/a").body.contains(#""waiting":0"#))
+    #expect(server.wait(.seconds(12)).contains(#""fence":"2""#))
+    #expect(server.sendRequest("GET /v1/locks/a").body.contains(#""waiterCount":0"#))
   }
 
   @Test mutating func forgottenUUIDv7NeverAcquiresAgain() {
@@ -63,25 +63,26 @@ import Testing
     for _ in 1...300 { #expect(code("POST /v1/locks/a?shared") == "ok") }
     #expect(code("POST /v1/locks/a") == "lockBusy")
     for token in (1...300).reversed() {
-      #expect(code("PUT /v1/locks/a?token=\(token)") == "ok")
-      #expect(code("DELETE /v1/locks/a?token=\(token)") == "ok")
+      #expect(code("PUT /v1/locks/a?fence=\(token)") == "ok")
+      #expect(code("DELETE /v1/locks/a?fence=\(token)") == "ok")
     }
     #expect(code("POST /v1/locks/a?shared=false") == "ok")
   }
 
-  @Test mutating func tokenAbove2To53IsStringAndWorksEverywhere() throws {
+  @Test mutating func fenceAbove2To53IsStringAndWorksEverywhere() throws {
     server = CodecTestServer.withExtremeValues(isRestored: true)
     let grant = try JSON(decoding: Array(server.sendRequest("POST /v1/locks/a").body.utf8))
-    let token = try #require(grant["token"]?.unsigned)
-    #expect(token > 1 << 53 && grant["token"] == .string("\(token)"))
-    let quoted = "\"token\":\"\(token)\""
-    for request in ["GET /v1/locks/a", "GET /v1/locks", "PUT /v1/locks/a?token=\(token)"] {
+    let token = try #require(grant["fence"]?.unsigned)
+    #expect(token > 1 << 53 && grant["fence"] == .string("\(token)"))
+    let quoted = "\"fence\":\"\(token)\""
+    for request in ["GET /v1/locks/a", "GET /v1/locks", "PUT /v1/locks/a?fence=\(token)"] {
       #expect(server.sendRequest(request).body.contains(quoted), "\(request)")
     }
-    #expect(code("PUT /v1/keys/k?lock=a&token=\(token)") == "ok")
-    #expect(code("PUT /v1/keys/k?lock=a&token=\(token + 1)") == "fenced")
-    let check = server.sendRequest("POST /v1/txn", body: #"{"if":[["held","a","\#(token)"]]}"#)
+    #expect(code("PUT /v1/keys/k?lock=a&fence=\(token)") == "ok")
+    #expect(code("PUT /v1/keys/k?lock=a&fence=\(token + 1)") == "fenced")
+    let body = #"{"if":[{"check":"lock","lock":"a","fence":"\#(token)"}]}"#
+    let check = server.sendRequest("POST /v1/txn", body: body)
     #expect(check.body.contains(#""succeeded":true"#))
-    #expect(server.sendRequest("DELETE /v1/locks/a?token=\(token)").body.contains(quoted))
+    #expect(server.sendRequest("DELETE /v1/locks/a?fence=\(token)").body.contains(quoted))
   }
 }

@@ -27,6 +27,6 @@ import Testing
     _ = server.send("GET /v1/live HTTP/1.1\nHost: localhost\n\n")
     #expect(server.wait(.seconds(1)) == "")
     server.dropsRequests = false
-    #expect(server.wait(.seconds(2)).contains("\r\n\r\nevent: history\ndata: [{"))
+    #expect(server.wait(.seconds(2)).contains("\r\n\r\nevent: history\ndata: {\"nodes\":[{"))
   }
 }

@@ -7,6 +7,8 @@ import Testing
 
 /// Tests `/v1/txn` responses that are too large for one native reply.
 @Suite struct TransactionStreamTests {
+  private static let list = #"{"op":"list","prefix":"k"}"#
+
   private var server = CodecTestServer(routes: [])
   private let value = String(repeating: "v", count: 20_000)
 
@@ -18,23 +20,31 @@ import Testing
     for index in 1...5 { server.put("k\(index)", value) }
   }
 
-  private mutating func transact(_ steps: String) -> String {
-    server.sendRequest("POST /v1/txn", "Authorization: app", body: #"{"then":[\#(steps)]}"#).body
+  private mutating func transact(_ steps: String...) -> String {
+    let body = #"{"then":[\#(steps.joined(separator: ","))]}"#
+    return server.sendRequest("POST /v1/txn", "Authorization: app", body: body).body
   }
 
   private func results(in body: String) throws -> [JSON] {
     let lines = Array(body.utf8).split(separator: 13).map { $0.drop { $0 == 10 } }
     let chunks = lines.indices.filter { $0 % 2 == 1 }.flatMap { lines[$0] }
+    OpenAPISchema.check(String(decoding: chunks, as: UTF8.self), "200", to: "POST /v1/txn")
     guard case .array(let results)? = try JSON(decoding: chunks)["results"] else { return [] }
     return results
   }
 
   @Test mutating func streamsEachResultAsOfItsStep() throws {
-    let body = transact(#""put k3 new","get k1","list k","delprefix k","list k""#)
+    let body = transact(
+      #"{"op":"put","key":"k3","value":"new"}"#,
+      #"{"op":"get","key":"k1"}"#,
+      Self.list,
+      #"{"op":"deletePrefix","prefix":"k"}"#,
+      Self.list
+    )
     let results = try results(in: body)
     try #require(results.count == 5)
     guard case .array(let entries)? = results[2]["keys"] else { return #expect(Bool(false)) }
-    #expect(results[1]["value"] == .string(value) && results[4]["keys"] == .array([]))
+    #expect(results[1]["entry"]?["value"] == .string(value) && results[4]["keys"] == .array([]))
     #expect(
       entries.map { $0["value"] } == [value, value, "new", value, value].map { JSON.string($0) }
     )
@@ -42,13 +52,13 @@ import Testing
   }
 
   @Test mutating func readOnlyTransactionSkipsLog() throws {
-    let body = transact(#""list k""#)
+    let body = transact(Self.list)
     #expect(try results(in: body).count == 1 && server.requestCount == 0)
   }
 
   @Test mutating func failedPageTruncatesResponse() {
     server.commandAfterNextRead = .user(.set(Array("app".utf8), []))
-    let body = transact(#""put k0 new","list k""#)
+    let body = transact(#"{"op":"put","key":"k0","value":"new"}"#, Self.list)
     #expect(server.isClosed && !body.hasSuffix("0\r\n\r\n"))
   }
 }

@@ -98,7 +98,7 @@ import Testing
 
   @Test mutating func streamWithValidTokenSurvivesEnablingAuth() throws {
     try node.run(.user(.setAuthEnabled(false, initialAdmin: .none)))
-    let request = "GET /v1/watch/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: app\r\n\r\n"
+    let request = "GET /v1/watch?prefix=a HTTP/1.1\r\nHost: localhost\r\nAuthorization: app\r\n\r\n"
     let id = try node.open(sending: request)
     node.wait(seconds: 1)
     try node.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "second"))))

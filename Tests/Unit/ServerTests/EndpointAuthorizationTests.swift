@@ -219,12 +219,16 @@ import Testing
   /// The required access level and a sample request for each path in the router's source.
   private static let paths: [String: (access: AccessLevel, request: String)] = [
     "/v1/keys/": (.rule("read a"), "GET /v1/keys/a"),
-    "/v1/watch/": (.rule("read a"), "GET /v1/watch/a"),
+    "/v1/entries/": (.rule("read a"), "GET /v1/entries/a"),
+    "/v1/keys": (.rule("read a"), "GET /v1/keys?prefix=a"),
+    "/v1/tree": (.rule("read a"), "GET /v1/tree?prefix=a"),
+    "/v1/watch": (.rule("read a"), "GET /v1/watch?prefix=a"),
+    "/v1/holders/": (.rule("admin"), "DELETE /v1/holders/a"),
     "/v1/locks/": (.rule("lock a"), "GET /v1/locks/a"),
     "/v1/leases/": (.authenticated, "GET /v1/leases/5"),
     "/v3/": (.authenticated, "POST /v3/auth/status"),
     "/v3beta/": (.authenticated, "POST /v3beta/auth/status"),
-    "/v1/search/": (.rule("read a"), "GET /v1/search/a"),
+    "/v1/search": (.rule("read a"), "GET /v1/search?prefix=a"),
     "/v1/whoami": (.authenticated, "GET /v1/whoami"),
     "/v1/users": (.rule("admin"), "GET /v1/users"),
     "/v1/txn": (.rule("write a"), "POST /v1/txn"),
@@ -252,7 +256,7 @@ import Testing
     let routerPaths = Set(source.matches(of: #/"(/[a-z0-9/]*)"/#).map { String($0.output.1) })
     #expect(routerPaths == Set(Self.paths.keys))
     for (path, (access, request)) in Self.paths {
-      let body = path == "/v1/txn" ? #"{"then":["put a 1"]}"# : ""
+      let body = path == "/v1/txn" ? #"{"then":[{"op":"put","key":"a","value":"1"}]}"# : ""
       try expectAccess(access, request, body)
     }
   }

@@ -54,6 +54,14 @@ import Testing
     #expect(response.ranges(of: "HTTP/1.1").count == 1)
   }
 
+  @Test mutating func errorNamesUnknownUserOfCertificate() throws {
+    node = try SingleNode(users: ["other": ["write a"]])
+    let id = try connect(sending: Self.head("GET /v1/keys/a"), hasCertificate: true)
+    let response = node.takeText(on: id)
+    #expect(response.hasPrefix("HTTP/1.1 401 "))
+    #expect(response.contains("certificate is for user 'app', which doesn't exist"))
+  }
+
   @Test mutating func rejectsOtherProtocolsWithoutCertificate() throws {
     let redis = try connect(sending: Array("*1\r\n$4\r\nPING\r\n".utf8))
     #expect(node.takeText(on: redis) == "-ERR client certificate required\r\n")

@@ -71,7 +71,7 @@ extension Server {
     guard hasConnection(id) else { return }
     refreshGate()
     let failure = ErrorCode(in: reply) == nil ? nil : try? Failure(decodingAll: reply)
-    connections[id].gate.rejection = failure ?? Failure(.notAuthenticated)
+    connections[id].gate.rejection = failure ?? unknownCredentialError(on: id)
     guard let login = connections[id].gate.uncheckedLogin,
       let (salt, credential) = replica.state.password(of: login.name)
     else { return endGateWait(on: id, passwordToken: nil) }
@@ -87,6 +87,17 @@ extension Server {
     }
     // The wait can exceed the handshake timeout.
     didServePublicRequest(on: id)
+  }
+
+  /// Returns the error for an unknown credential, which names the user of an unknown certificate.
+  private func unknownCredentialError(on id: ConnectionID) -> Failure {
+    // Only native and HTTP errors have details. Redis and etcd clients depend on exact messages.
+    guard !connections[id].codec.isTranslated || connections[id].codec.servesProbes,
+      let name = connections[id].certificate?.commonName, !name.isEmpty,
+      context.gate.isValid?(Credential(commonName: Array(name.utf8).span)) == false
+    else { return Failure(.notAuthenticated) }
+    let detail = "the client certificate is for user '\(name)', which doesn't exist"
+    return Failure(.notAuthenticated, bytes: Array(detail.utf8))
   }
 
   /// Checks passwords for a fraction of the turn, and resumes the connections that have an answer.

@@ -2,43 +2,48 @@ import RoostReports
 import RoostBase
 import RoostWire
 
-/// The handler for `/v1/keys/KEY`, which reads, writes, or deletes a key, or lists keys by prefix.
+/// The handler for `/v1/keys/KEY`, which reads, writes, or deletes a key, and `/v1/entries/KEY`.
 enum KeyEndpoint {
   static func exchange(
     for call: inout HTTPCall,
     key: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     try call.requireMethod(.get, .put, .delete)
-    if call.method == .get, try call.target.takeFlag("list") {
-      try HTTPError.checkLength(ofPrefix: key)
-      guard let delimiter = try call.target.take("delimiter") else {
-        return try KeyList(&call, prefix: key)
-      }
-      return try KeyGroups(&call, prefix: key, delimiter: delimiter)
+    try validate(key)
+    switch call.method {
+    case .put: return try write(&call, key)
+    case .delete: return try remove(&call, key)
+    default: return try read(&call, key) { HTTPResponse(value: $0.value) }
     }
+  }
+
+  private static func validate(_ key: [UInt8]) throws(HTTPError) {
     guard (1...CommandLimits.keyByteCount).contains(key.count) else {
       throw HTTPError(
         .badRequest,
         "invalid key length \(key.count): expected 1 to \(CommandLimits.keyByteCount) bytes",
-        hint: "add ?list to list keys by prefix"
+        hint: "GET /v1/keys?prefix=PREFIX lists keys"
       )
-    }
-    switch call.method {
-    case .put: return try write(&call, key)
-    case .delete: return try remove(&call, key)
-    default: return try read(&call, key)
     }
   }
 
   // MARK: Reading
 
+  /// Returns an exchange that reads a key's value and metadata as JSON.
+  static func readEntry(_ call: inout HTTPCall, key: [UInt8]) throws(HTTPError) -> any HTTPExchange
+  {
+    try call.requireMethod(.get)
+    try validate(key)
+    return try read(&call, key) { HTTPResponse(json: $0.json) }
+  }
+
   private static func read(
     _ call: inout HTTPCall,
-    _ key: [UInt8]
+    _ key: [UInt8],
+    render: @escaping @Sendable (KeyValue) -> HTTPResponse
   ) throws(HTTPError) -> any HTTPExchange {
-    let get = Get(key: key, revision: Revision(try call.target.takeNumber("at") ?? 0))
+    let get = Get(key: key, revision: Revision(try call.target.takeNumber("revision") ?? 0))
     let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
-    let isJSON = try call.target.takeFlag("json")
     let cachedETag = call.head.ifNoneMatch
     return UnaryExchange { turn in
       turn.submit(.get(get), level)
@@ -49,8 +54,7 @@ enum KeyEndpoint {
         error.details = [.init("revision", .number(revision.rawValue))]
         throw error
       }
-      var response = isJSON ? HTTPResponse(json: entry.json) : HTTPResponse(value: entry.value)
-      if cachedETag == entry.entityTag { response = HTTPResponse(.notModified) }
+      var response = cachedETag == entry.entityTag ? HTTPResponse(.notModified) : render(entry)
       response.headers += entry.headers
       response.headers.append(.init("Roost-Store-Revision", "\(revision)"))
       return response
@@ -104,7 +108,7 @@ enum KeyEndpoint {
       return HTTPResponse(
         json: .members(
           ("revision", .number(result.revision.rawValue)),
-          ("deleted", .number(result.count))
+          ("deletedCount", .number(result.count))
         )
       )
     }
@@ -140,12 +144,12 @@ enum KeyEndpoint {
     return .version(version)
   }
 
-  /// Parses the `lock` and `token` parameters of a fenced write.
+  /// Parses the `lock` and `fence` parameters of a fenced write.
   private static func fence(_ call: inout HTTPCall) throws(HTTPError) -> Fence? {
-    let (name, token) = (try call.target.take("lock"), try call.target.takeNumber("token"))
+    let (name, token) = (try call.target.take("lock"), try call.target.takeNumber("fence"))
     guard name != nil || token != nil else { return nil }
     guard let name, let token, (1...CommandLimits.lockNameByteCount).contains(name.count) else {
-      throw HTTPError(.badRequest, "a fenced write requires valid 'lock' and 'token' parameters")
+      throw HTTPError(.badRequest, "a fenced write requires valid 'lock' and 'fence' parameters")
     }
     return Fence(lock: name, token: token)
   }
@@ -153,21 +157,12 @@ enum KeyEndpoint {
   private static func lifetime(_ call: inout HTTPCall) throws(HTTPError) -> KeyLifetime {
     let lease = try call.target.takeNumber("lease")
     let ttl = try call.target.takeMilliseconds("ttl")
-    switch (lease, ttl, try call.target.takeFlag("keep-ttl")) {
+    switch (lease, ttl, try call.target.takeFlag("keepTtl")) {
     case (nil, nil, false): return .unbounded
     case (nil, nil, true): return .keepExisting
     case (let lease?, nil, false): return .lease(lease)
     case (nil, let ttl?, false): return .milliseconds(ttl)
-    default: throw HTTPError(.badRequest, "'ttl', 'lease', and 'keep-ttl' are mutually exclusive")
-    }
-  }
-}
-
-extension HTTPError {
-  /// Throws an error if a key prefix or list cursor is longer than any key.
-  static func checkLength(ofPrefix prefix: [UInt8]) throws(HTTPError) {
-    guard prefix.count <= CommandLimits.keyByteCount else {
-      throw HTTPError(.badRequest, "key prefix exceeds \(CommandLimits.keyByteCount) bytes")
+    default: throw HTTPError(.badRequest, "'ttl', 'lease', and 'keepTtl' are mutually exclusive")
     }
   }
 }
@@ -189,11 +184,7 @@ extension KeyValue {
 extension HTTPResponse {
   /// Creates a response for a raw value, with headers that stop browsers from rendering it as HTML.
   init(value: [UInt8]) {
-    let isText = String(validating: value, as: UTF8.self) != nil
-    self.init(
-      type: isText ? "text/plain; charset=utf-8" : "application/octet-stream",
-      body: value
-    )
+    self.init(type: "application/octet-stream", body: value)
     headers.append(Header("Content-Security-Policy", "default-src 'none'; sandbox"))
   }
 }

@@ -2,7 +2,7 @@ import RoostReports
 import RoostBase
 import RoostWire
 
-/// The handler for `GET /v1/keys/PREFIX?list`, which returns one page of keys with a prefix.
+/// The handler for `GET /v1/keys`, which returns one page of keys with a prefix.
 struct KeyList: HTTPExchange {
   static let defaultLimit: UInt32 = 100
   static let maxLimit: UInt32 = 500
@@ -11,16 +11,15 @@ struct KeyList: HTTPExchange {
   private let level: ReadLevel
   private let includesValues: Bool
 
-  init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
-    var range = KeyRange(prefix: prefix)
+  init(_ call: inout HTTPCall) throws(HTTPError) {
+    var range = KeyRange(prefix: try call.target.takeKey("prefix") ?? [])
     // Appending a zero byte gives the smallest key greater than `after`.
-    if let after = try call.target.take("after"), !after.lexicographicallyPrecedes(range.start) {
-      try HTTPError.checkLength(ofPrefix: after)
+    if let after = try call.target.takeKey("after"), !after.lexicographicallyPrecedes(range.start) {
       range = KeyRange(from: after + [0], to: range.end)
     }
     query = RangeQuery(range)
     query.limit = try Self.limit(&call)
-    query.revision = Revision(try call.target.takeNumber("at") ?? 0)
+    query.revision = Revision(try call.target.takeNumber("revision") ?? 0)
     includesValues = try call.target.takeFlag("values")
     level = try call.target.takeFlag("local") ? .serializable : .linearizable
   }
@@ -71,7 +70,7 @@ extension RangeQuery {
   }
 }
 
-/// The handler for `GET /v1/keys/PREFIX?list&delimiter=/`, which lists keys like a directory.
+/// The handler for `GET /v1/tree`, which lists keys like a directory.
 ///
 /// Keys that contain the delimiter after the prefix are grouped like files in a subdirectory. The
 /// response lists each group's common prefix and key count. Skipping past a group takes one query,
@@ -98,19 +97,18 @@ struct KeyGroups: HTTPExchange {
   private var cursor: [UInt8]?
   private(set) var heldByteCount = 0
 
-  init(_ call: inout HTTPCall, prefix: [UInt8], delimiter: [UInt8]) throws(HTTPError) {
+  init(_ call: inout HTTPCall) throws(HTTPError) {
+    prefix = try call.target.takeKey("prefix") ?? []
+    delimiter = try call.target.take("delimiter") ?? [UInt8(ascii: "/")]
     guard (1...16).contains(delimiter.count) else {
-      throw HTTPError(.badRequest, "delimiter must be 1 to 16 bytes long", hint: "use delimiter=/")
+      throw HTTPError(.badRequest, "delimiter must be 1 to 16 bytes long")
     }
-    self.prefix = prefix
-    self.delimiter = delimiter
     limit = Int(try KeyList.limit(&call))
     level = try call.target.takeFlag("local") ? .serializable : .linearizable
     let range = KeyRange(prefix: prefix)
     start = range.start
     end = range.end
-    if let after = try call.target.take("after") {
-      try HTTPError.checkLength(ofPrefix: after)
+    if let after = try call.target.takeKey("after") {
       // If the cursor is a group, skip every key in that group.
       let isGroup = after.count > prefix.count && after.suffix(delimiter.count) == delimiter[...]
       guard let nextStart = isGroup ? KeyRange(prefix: after).end : after + [0] else {
@@ -188,7 +186,7 @@ struct KeyGroups: HTTPExchange {
 
   private func respond(_ turn: inout HTTPTurn) {
     let prefixes = groups.map { group in
-      JSON.members(("prefix", JSON(bytes: group.prefix)), ("count", .number(group.count)))
+      JSON.members(("prefix", JSON(bytes: group.prefix)), ("keyCount", .number(group.count)))
     }
     turn.respond(
       HTTPResponse(

@@ -2,7 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// The handler for `GET /v1/search/PREFIX`, which scans key names for a substring.
+/// The handler for `GET /v1/search`, which scans key names for a substring.
 ///
 /// The store has no substring index, so each request examines a bounded number of keys and returns
 /// a cursor. It reads no values, and the node serves other clients between its pages.
@@ -25,11 +25,9 @@ struct KeySearch: HTTPExchange {
   private var scannedCount = 0
   private(set) var heldByteCount = 0
 
-  init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
-    try call.requireMethod(.get)
-    let from = try call.target.take("from") ?? []
-    try HTTPError.checkLength(ofPrefix: prefix)
-    try HTTPError.checkLength(ofPrefix: from)
+  init(_ call: inout HTTPCall) throws(HTTPError) {
+    let prefix = try call.target.takeKey("prefix") ?? []
+    let from = try call.target.takeKey("from") ?? []
     let start = from.lexicographicallyPrecedes(prefix) ? prefix : from
     query = RangeQuery(KeyRange(from: start, to: KeyRange(prefix: prefix).end))
     query.keysOnly = true
@@ -80,7 +78,7 @@ struct KeySearch: HTTPExchange {
     .members(
       ("key", JSON(bytes: entry.key)),
       ("revision", .number(entry.modified.rawValue)),
-      ("created", .number(entry.created.rawValue)),
+      ("createRevision", .number(entry.created.rawValue)),
       ("version", .number(entry.version)),
       ("lease", entry.lease > 0 ? .string("\(entry.lease)") : nil)
     )
@@ -91,7 +89,7 @@ struct KeySearch: HTTPExchange {
       HTTPResponse(
         json: .members(
           ("revision", .number(revision.rawValue)),
-          ("scanned", .number(scannedCount)),
+          ("scannedCount", .number(scannedCount)),
           ("keys", .array(matches)),
           ("next", next.map { JSON(bytes: $0) })
         )

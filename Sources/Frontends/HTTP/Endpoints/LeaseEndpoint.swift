@@ -13,7 +13,7 @@ enum LeaseEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .leaseGranted(let id, let ttl) = reply else { throw .unexpectedReply }
       return HTTPResponse(
-        json: .members(("lease", .string("\(id)")), ("ttl", .seconds(ttl * 1_000_000)))
+        json: .members(("lease", .string("\(id)")), ("ttlSeconds", .seconds(ttl * 1_000_000)))
       )
     }
   }

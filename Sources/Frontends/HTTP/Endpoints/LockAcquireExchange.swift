@@ -4,7 +4,7 @@ import RoostWire
 
 /// The handler for `POST /v1/locks/NAME`, which acquires a lock and returns its fencing token.
 ///
-/// Locks belong to sessions, so each request opens its own session. A client with the token can
+/// Locks belong to sessions, so each request opens its own session. A client with the fence can
 /// renew the session with `PUT` or close it with `DELETE`. If neither arrives within the TTL, the
 /// session expires and the lock is released.
 ///
@@ -164,7 +164,7 @@ struct LockAcquireExchange: HTTPExchange {
     turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
   }
 
-  /// Leaves the queue, or releases a grant whose token the client never received.
+  /// Leaves the queue, or releases a grant whose fencing token the client never received.
   ///
   /// With a key, an attempt on another connection may share the session, so it is left to expire.
   func cancel(_ turn: inout HTTPTurn) {
@@ -210,8 +210,8 @@ struct LockAcquireExchange: HTTPExchange {
   private func respond(token: UInt64, _ turn: inout HTTPTurn) {
     let json = JSON.members(
       ("lock", JSON(bytes: name)),
-      ("token", .string("\(token)")),
-      ("ttl", .seconds(ttl * 1_000_000)),
+      ("fence", .string("\(token)")),
+      ("ttlSeconds", .seconds(ttl * 1_000_000)),
       ("session", session.map { .string("\($0)") })
     )
     turn.respond(HTTPResponse(json: json))

@@ -9,32 +9,39 @@ enum LockEndpoint {
     name: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
     try call.requireMethod(.get, .post, .put, .delete)
-    guard (1...CommandLimits.lockNameByteCount).contains(name.count) else {
-      throw HTTPError(
-        .badRequest,
-        """
-        invalid lock name length \(name.count): expected 1 to \(CommandLimits.lockNameByteCount) \
-        bytes
-        """
-      )
-    }
+    try validate(name)
     switch call.method {
     case .post: return try LockAcquireExchange(&call, name: name)
     case .put:
       let fence = try parseFence(&call, name)
       return run(.renewGrant(fence), on: fence, reporting: "renewed")
     case .delete:
-      if try call.target.takeFlag("force") { return forceRelease(name) }
       let fence = try parseFence(&call, name)
       return run(.releaseGrant(fence), on: fence, reporting: "released")
     default: return try inspect(&call, name)
     }
   }
 
+  /// Returns the exchange for `DELETE /v1/holders/NAME`, which revokes every grant of a lock.
+  static func revokeHolders(_ call: HTTPCall, name: [UInt8]) throws(HTTPError) -> any HTTPExchange {
+    try call.requireMethod(.delete)
+    try validate(name)
+    let json = JSON.members(("lock", JSON(bytes: name)), ("released", .bool(true)))
+    return GrantExchange(command: .forceRelease(name), response: HTTPResponse(json: json))
+  }
+
+  private static func validate(_ name: [UInt8]) throws(HTTPError) {
+    let limit = CommandLimits.lockNameByteCount
+    guard (1...limit).contains(name.count) else {
+      let message = "invalid lock name length \(name.count): expected 1 to \(limit) bytes"
+      throw HTTPError(.badRequest, message)
+    }
+  }
+
   private static func parseFence(_ call: inout HTTPCall, _ name: [UInt8]) throws(HTTPError) -> Fence
   {
-    guard let token = try call.target.takeNumber("token") else {
-      throw HTTPError(.badRequest, "missing required parameter 'token' (the lock's fencing token)")
+    guard let token = try call.target.takeNumber("fence") else {
+      throw HTTPError(.badRequest, "missing required parameter 'fence' (the lock's fencing token)")
     }
     return Fence(lock: name, token: token)
   }
@@ -47,16 +54,11 @@ enum LockEndpoint {
     let response = HTTPResponse(
       json: .members(
         ("lock", JSON(bytes: fence.lock)),
-        ("token", .string("\(fence.token)")),
+        ("fence", .string("\(fence.token)")),
         (field, .bool(true))
       )
     )
     return GrantExchange(command: command, response: response)
-  }
-
-  private static func forceRelease(_ name: [UInt8]) -> any HTTPExchange {
-    let response = HTTPResponse(json: .members(("released", .bool(true))))
-    return GrantExchange(command: .forceRelease(name), response: response)
   }
 
   private static func inspect(
@@ -73,7 +75,7 @@ enum LockEndpoint {
   }
 }
 
-/// The handler for `PUT` and `DELETE /v1/locks/NAME`, which renew, release, and revoke grants.
+/// An exchange that renews, releases, or revokes a grant.
 private struct GrantExchange: HTTPExchange {
   let command: Command
   let response: HTTPResponse
@@ -96,8 +98,8 @@ private struct GrantExchange: HTTPExchange {
     if code == .sessionRequired {
       throw HTTPError(
         .lockHeldByNativeClient,
-        "lock is held by a native client, so it can't be renewed or released by token",
-        hint: "use DELETE with ?force to revoke the lock"
+        "lock is held by a native client, so it can't be renewed or released over HTTP",
+        hint: "DELETE /v1/holders/NAME revokes the lock"
       )
     }
     guard case .done = try Reply(reply) else { throw .unexpectedReply }

@@ -5,10 +5,7 @@ import RoostWire
 
 /// The handler for `POST /v1/txn`, which applies several operations atomically in one revision.
 ///
-///     {"if": [["absent","done/7"]], "then": [["put","done/7","yes"]], "else": [["get","done/7"]]}
-///
-/// Steps use the same syntax as `kvctl txn`. Each is either an array of arguments or a
-/// space-separated string.
+///     {"if": [{"check": "absent", "key": "a"}], "then": [{"op": "put", "key": "a", "value": "1"}]}
 enum TransactionEndpoint {
   static func exchange(for call: HTTPCall) throws(HTTPError) -> any HTTPExchange {
     var transaction = try parse(try call.decodeBody(isTransaction: true))
@@ -66,50 +63,43 @@ enum TransactionEndpoint {
     return operations
   }
 
-  private static func compare(_ step: JSON) throws(HTTPError) -> Compare {
-    var parser = try TransactionStepParser(step)
-    let subject = try parser.next("comparison target").text
-    let key = try parser.key(allowsEmpty: subject == "count")
+  private static func compare(_ json: JSON) throws(HTTPError) -> Compare {
+    var step = try TransactionStep(json)
     let compare: Compare
-    switch subject {
-    case "exists": compare = Compare(.exists(key: key, true))
-    case "absent": compare = Compare(.exists(key: key, false))
-    case "held": compare = Compare(.lockHeld(Fence(lock: key, token: try parser.number())))
-    case "value":
-      let relation = try parser.relation()
-      compare = Compare(.value(key: key, try parser.value()), relation)
-    default:
-      let relation = try parser.relation()
-      let number = try parser.number()
-      switch subject {
-      case "count": compare = Compare(.count(KeyRange(prefix: key), number), relation)
-      case "version": compare = Compare(.version(key: key, number), relation)
-      case "created": compare = Compare(.created(key: key, number), relation)
-      case "modified": compare = Compare(.modified(key: key, number), relation)
-      case "lease": compare = Compare(.lease(key: key, number), relation)
-      default: throw parser.syntaxError("unknown comparison target '\(subject)'")
-      }
+    switch try step.keyword("check") {
+    case "present": compare = Compare(.exists(key: try step.key(), true))
+    case "absent": compare = Compare(.exists(key: try step.key(), false))
+    case "lock":
+      compare = try Compare(.lockHeld(Fence(lock: step.key("lock"), token: step.number("fence"))))
+    case "value": compare = try Compare(.value(key: step.key(), step.value()), step.relation())
+    case "count": compare = try Compare(.count(step.prefix(), step.number()), step.relation())
+    case "version": compare = try Compare(.version(key: step.key(), step.number()), step.relation())
+    case "revision":
+      compare = try Compare(.modified(key: step.key(), step.number()), step.relation())
+    case "createRevision":
+      compare = try Compare(.created(key: step.key(), step.number()), step.relation())
+    case "lease":
+      compare = try Compare(.lease(key: step.key(), step.number("lease")), step.relation())
+    default: throw step.syntaxError("unknown 'check'")
     }
-    try parser.finish()
+    try step.finish()
     return compare
   }
 
-  private static func operation(_ step: JSON) throws(HTTPError) -> Operation {
-    var parser = try TransactionStepParser(step)
-    let action = try parser.next("operation").text
-    let key = try parser.key(allowsEmpty: action == "list" || action == "delprefix")
+  private static func operation(_ json: JSON) throws(HTTPError) -> Operation {
+    var step = try TransactionStep(json)
     let operation: Operation
-    switch action {
-    case "put": operation = .put(Put(key: key, value: try parser.value()))
-    case "del": operation = .delete(Delete(key: key))
-    case "delprefix": operation = .deleteRange(DeleteRange(KeyRange(prefix: key)))
-    case "get": operation = .get(Get(key: key))
-    case "list": operation = .range(RangeQuery(KeyRange(prefix: key)))
-    case "add": operation = .update(Update(key: key, .add(try parser.signedNumber())))
-    case "append": operation = .update(Update(key: key, .append(try parser.value())))
-    default: throw parser.syntaxError("unknown operation '\(action)'")
+    switch try step.keyword("op") {
+    case "get": operation = .get(Get(key: try step.key()))
+    case "list": operation = .range(RangeQuery(try step.prefix()))
+    case "put": operation = try .put(Put(key: step.key(), value: step.value()))
+    case "delete": operation = .delete(Delete(key: try step.key()))
+    case "deletePrefix": operation = .deleteRange(DeleteRange(try step.prefix()))
+    case "increment": operation = try .update(Update(key: step.key(), .add(step.amount())))
+    case "append": operation = try .update(Update(key: step.key(), .append(step.value())))
+    default: throw step.syntaxError("unknown 'op'")
     }
-    try parser.finish()
+    try step.finish()
     return operation
   }
 
@@ -130,8 +120,8 @@ enum TransactionEndpoint {
         ("version", .number(written.version)),
         ("number", written.number.map { .number($0) })
       )
-    case .deleted(let deleted): .members(("deleted", .number(deleted.count)))
-    case .value(_, let entry): entry?.json ?? .null
+    case .deleted(let deleted): .members(("deletedCount", .number(deleted.count)))
+    case .value(_, let entry): .members(("entry", entry?.json))
     case .page(let page): .members(("keys", .array(page.entries.map(\.json))))
     case .transaction(let inner): json(inner)
     default: .members()
@@ -139,52 +129,26 @@ enum TransactionEndpoint {
   }
 }
 
-/// A parser that consumes the arguments of one transaction step in order.
-private struct TransactionStepParser {
-  /// A step argument, which may contain text or binary data.
-  struct Argument {
-    let bytes: [UInt8]
-    /// The argument as a keyword or number, truncated because neither can be long.
-    var text: String { String(decoding: bytes.prefix(64), as: UTF8.self) }
-  }
+/// A condition or operation, whose fields are removed as they are parsed.
+private struct TransactionStep {
+  /// The most fields that any step has.
+  private static let maxFieldCount = 4
 
-  /// The number of arguments that is too many for any step.
-  private static let excessArgumentCount = 5
+  private let json: JSON
+  private var fields: [JSON.Member]
 
-  private let step: JSON
-  private var arguments: ArraySlice<Argument>
-
-  init(_ step: JSON) throws(HTTPError) {
-    self.step = step
-    switch step {
-    case .string(let text):
-      arguments =
-        Array(text.utf8).split(separator: 32, maxSplits: Self.excessArgumentCount)
-        .map { Argument(bytes: Array($0)) }[...]
-    case .array(let list):
-      var arguments: [Argument] = []
-      arguments.reserveCapacity(Self.excessArgumentCount)
-      for element in list.prefix(Self.excessArgumentCount) {
-        switch element {
-        case .number(let text): arguments.append(Argument(bytes: Array(text.utf8)))
-        default:
-          guard let bytes = element.bytes else {
-            throw HTTPError(
-              .badRequest,
-              "argument must be a string, number, or {\"base64\":\"...\"}"
-            )
-          }
-          arguments.append(Argument(bytes: bytes))
-        }
-      }
-      self.arguments = arguments[...]
-    default: throw HTTPError(.badRequest, "invalid step: expected an array or a string")
+  init(_ json: JSON) throws(HTTPError) {
+    guard case .object(let fields) = json, fields.count <= Self.maxFieldCount else {
+      let message = "invalid step: expected an object with at most \(Self.maxFieldCount) fields"
+      throw HTTPError(.badRequest, message)
     }
+    self.json = json
+    self.fields = fields
   }
 
   func syntaxError(_ message: String) -> HTTPError {
     var excerpt: [UInt8] = []
-    step.encode(into: &excerpt) { JSON.escape($0.utf8.prefix(200), into: &$1) }
+    json.encode(into: &excerpt) { JSON.escape($0.utf8.prefix(200), into: &$1) }
     let text = String(decoding: excerpt.prefix(200), as: UTF8.self)
     return HTTPError(
       .badRequest,
@@ -193,55 +157,69 @@ private struct TransactionStepParser {
     )
   }
 
-  mutating func next(_ name: String) throws(HTTPError) -> Argument {
-    guard let argument = arguments.popFirst() else { throw syntaxError("missing \(name)") }
-    return argument
-  }
-
-  /// Parses a key, prefix, or lock name.
-  mutating func key(allowsEmpty: Bool) throws(HTTPError) -> [UInt8] {
-    let key = try next("key").bytes
-    guard allowsEmpty || !key.isEmpty else { throw syntaxError("key must not be empty") }
-    guard key.count <= CommandLimits.keyByteCount else { throw syntaxError("key is too long") }
-    return key
-  }
-
-  mutating func value() throws(HTTPError) -> [UInt8] {
-    let value = try next("value").bytes
-    guard value.count <= CommandLimits.valueByteCount else {
-      throw syntaxError("value is too long")
+  private mutating func take<Value>(
+    _ name: String,
+    _ convert: (JSON) -> Value?
+  ) throws(HTTPError) -> Value {
+    guard let index = fields.firstIndex(where: { $0.name == name }) else {
+      throw syntaxError("missing '\(name)'")
+    }
+    guard let value = convert(fields.remove(at: index).value) else {
+      throw syntaxError("invalid '\(name)'")
     }
     return value
   }
 
-  mutating func number() throws(HTTPError) -> UInt64 {
-    guard let number = UInt64(digits: try next("number").bytes) else {
-      throw syntaxError("invalid number")
-    }
-    return number
+  private mutating func bytes(_ name: String, limit: Int) throws(HTTPError) -> [UInt8] {
+    let bytes = try take(name) { $0.bytes }
+    guard bytes.count <= limit else { throw syntaxError("'\(name)' exceeds \(limit) bytes") }
+    return bytes
   }
 
-  mutating func signedNumber() throws(HTTPError) -> Int64 {
-    let argument = try next("number")
-    guard argument.bytes.count <= 64, let number = JSON.string(argument.text).signed else {
-      throw syntaxError("invalid number")
+  mutating func keyword(_ name: String) throws(HTTPError) -> String {
+    String(decoding: try bytes(name, limit: 64), as: UTF8.self)
+  }
+
+  /// Parses a key or a lock name.
+  mutating func key(_ name: String = "key") throws(HTTPError) -> [UInt8] {
+    let key = try bytes(name, limit: CommandLimits.keyByteCount)
+    guard !key.isEmpty else { throw syntaxError("'\(name)' must not be empty") }
+    return key
+  }
+
+  mutating func prefix() throws(HTTPError) -> KeyRange {
+    KeyRange(prefix: try bytes("prefix", limit: CommandLimits.keyByteCount))
+  }
+
+  mutating func value() throws(HTTPError) -> [UInt8] {
+    try bytes("value", limit: CommandLimits.valueByteCount)
+  }
+
+  mutating func number(_ name: String = "number") throws(HTTPError) -> UInt64 {
+    try take(name) { $0.unsigned }
+  }
+
+  mutating func amount() throws(HTTPError) -> Int64 {
+    // Parsing a long run of leading zeros would take too long.
+    try take("amount") { amount in
+      if case .number(let text) = amount, text.utf8.count <= 64 { amount.signed } else { nil }
     }
-    return number
   }
 
   mutating func relation() throws(HTTPError) -> Compare.Relation {
-    switch try next("comparison operator").text {
-    case "=": return .equal
-    case "!=": return .notEqual
-    case "<": return .less
-    case "<=": return .lessOrEqual
-    case ">": return .greater
-    case ">=": return .greaterOrEqual
-    default: throw syntaxError("invalid comparison operator (expected =, !=, <, <=, >, or >=)")
+    guard json["operator"] != nil else { return .equal }
+    switch try keyword("operator") {
+    case "equal": return .equal
+    case "notEqual": return .notEqual
+    case "less": return .less
+    case "lessOrEqual": return .lessOrEqual
+    case "greater": return .greater
+    case "greaterOrEqual": return .greaterOrEqual
+    default: throw syntaxError("unknown 'operator'")
     }
   }
 
   func finish() throws(HTTPError) {
-    guard arguments.isEmpty else { throw syntaxError("too many arguments") }
+    if let field = fields.first { throw syntaxError("unexpected '\(field.name)'") }
   }
 }

@@ -100,7 +100,7 @@ struct TransactionExchange: HTTPExchange {
     turn.context.budget.charge(keys: reply.superseded.count)
     reader = DeferredReader(operation, deferred, superseded: reply.superseded)
     hasListedEntry = false
-    send(separator + (isListing ? #"{"keys":["# : ""), &turn)
+    send(separator + (isListing ? #"{"keys":["# : "{"), &turn)
   }
 
   /// Whether the current result is a list instead of a single entry.
@@ -112,13 +112,14 @@ struct TransactionExchange: HTTPExchange {
     isAwaitingPage = false
     for entry in reader?.advance(past: page) ?? [] {
       turn.context.budget.charge(requests: 2)
-      turn.send(json: HTTPBody(prefix: hasListedEntry ? "," : "", entry.json, suffix: ""))
+      let prefix = !isListing ? #""entry":"# : hasListedEntry ? "," : ""
+      turn.send(json: HTTPBody(prefix: prefix, entry.json, suffix: ""))
       hasListedEntry = true
     }
-    if reader?.nextQuery == nil, isListing { send("]}", &turn) }
+    if reader?.nextQuery == nil { send(isListing ? "]}" : "}", &turn) }
   }
 
   private func send(_ text: String, _ turn: inout HTTPTurn) {
-    if !text.isEmpty { turn.send(json: HTTPBody(Array(text.utf8))) }
+    turn.send(json: HTTPBody(Array(text.utf8)))
   }
 }

@@ -29,7 +29,7 @@ struct WhoAmIExchange: HTTPExchange {
     turn.respond(
       HTTPResponse(
         json: .members(
-          ("auth", .bool(isAuthEnabled)),
+          ("authEnabled", .bool(isAuthEnabled)),
           ("user", roles.first.map { JSON(bytes: $0.name) }),
           ("rules", .array(roles.flatMap(\.rules).map(UserList.describe))),
           ("node", .number(node.node.rawValue)),
@@ -63,7 +63,7 @@ enum UserList {
       let next = isFull ? users.last?.name : nil
       return HTTPResponse(
         json: .members(
-          ("auth", .bool(isAuthEnabled)),
+          ("authEnabled", .bool(isAuthEnabled)),
           ("users", .array(users.map(describe))),
           ("next", next.map { JSON(bytes: $0) })
         )
@@ -74,7 +74,7 @@ enum UserList {
   private static func describe(_ user: UserInfo) -> JSON {
     let tokens = user.tokens.map { token in
       let left = token.remaining == .max ? nil : JSON.seconds(token.remaining * 1_000_000)
-      return JSON.members(("label", JSON(bytes: token.label)), ("left", left))
+      return JSON.members(("label", JSON(bytes: token.label)), ("remainingSeconds", left))
     }
     return .members(
       ("user", JSON(bytes: user.name)),

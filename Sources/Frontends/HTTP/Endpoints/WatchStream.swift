@@ -3,7 +3,7 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// The handler for `GET /v1/watch/PREFIX`, which streams key changes as server-sent events.
+/// The handler for `GET /v1/watch`, which streams key changes as server-sent events.
 ///
 /// Each change is one message. The last message of each revision carries the revision number as its
 /// event ID, and the others have no ID. A client misses no changes if it reconnects with
@@ -18,17 +18,18 @@ struct WatchStream: HTTPExchange {
 
   var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
 
-  init(_ call: inout HTTPCall, prefix: [UInt8]) throws(HTTPError) {
+  init(_ call: inout HTTPCall) throws(HTTPError) {
     guard call.head.method == .get else {
       var error = HTTPError(.methodNotAllowed, "method not allowed: watches require GET")
       error.allowedMethods = "GET, OPTIONS"
       throw error
     }
-    try HTTPError.checkLength(ofPrefix: prefix)
-    let isExact = try call.target.takeFlag("exact")
-    let from = try call.target.takeNumber("from")
-    let range = isExact ? KeyRange(from: prefix, to: prefix + [0]) : KeyRange(prefix: prefix)
-    var start = Revision(from ?? 0)
+    let (key, prefix) = (try call.target.takeKey("key"), try call.target.takeKey("prefix"))
+    guard key == nil || prefix == nil else {
+      throw HTTPError(.badRequest, "'key' and 'prefix' are mutually exclusive")
+    }
+    let range = key.map { KeyRange(from: $0, to: $0 + [0]) } ?? KeyRange(prefix: prefix ?? [])
+    var start = Revision(try call.target.takeNumber("startRevision") ?? 0)
     if let lastEventID = call.head.lastEventID {
       guard let revision = UInt64(digits: lastEventID.utf8), revision < .max else {
         throw HTTPError(.badRequest, "invalid Last-Event-ID '\(lastEventID)': expected a revision")
@@ -37,7 +38,7 @@ struct WatchStream: HTTPExchange {
     }
     var request = WatchRequest(watch: 1, range: range, start: start)
     request.wantsPrevious = try call.target.takeFlag("previous")
-    request.newestOnly = try call.target.takeFlag("newest")
+    request.newestOnly = try call.target.takeFlag("latestOnly")
     request.wantsProgress = true
     self.request = request
   }
@@ -118,15 +119,9 @@ struct WatchStream: HTTPExchange {
   /// Sends the message that follows an event's changes.
   private static func finish(_ event: WatchEvent, _ turn: inout HTTPTurn) {
     if let oldest = event.compactedBelow {
-      let isPermissionDenied = oldest == .zero
-      let code: ErrorCode = isPermissionDenied ? .permissionDenied : .compacted
-      let reason = isPermissionDenied ? code.message : "required revision has been compacted"
-      let error = JSON.members(
-        ("error", .string(reason)),
-        ("code", .string(code.name)),
-        ("oldestRevision", isPermissionDenied ? nil : .number(oldest.rawValue))
-      )
-      turn.send(HTTPBody(prefix: "event: end\ndata: ", error, suffix: "\n\n"))
+      let failure =
+        oldest == .zero ? Failure(.permissionDenied) : Failure(.compacted, detail: oldest.rawValue)
+      turn.send(HTTPBody(prefix: "event: end\ndata: ", HTTPError(failure).json, suffix: "\n\n"))
       turn.endEventStream()
     } else if !event.hasMore {
       // A message without data updates the browser's last event ID but doesn't dispatch an event.
@@ -136,7 +131,7 @@ struct WatchStream: HTTPExchange {
 
   private static func json(_ change: WatchEvent.Change) -> JSON {
     .members(
-      ("change", .string(change.isRemoval ? "delete" : "put")),
+      ("type", .string(change.isRemoval ? "delete" : "put")),
       ("key", JSON(bytes: change.entry.key)),
       ("value", change.isRemoval ? nil : JSON(bytes: change.entry.value)),
       ("revision", .number(change.entry.modified.rawValue)),

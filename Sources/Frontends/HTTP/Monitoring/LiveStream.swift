@@ -54,30 +54,27 @@ struct LiveStream: HTTPExchange {
   }
 
   /// Returns each node's recent samples.
-  ///
-  /// A sample is an array of the age in milliseconds, leader flag, term, last log index, write
-  /// count, read count, median and p99 write latency in microseconds, and error count.
   private static func history(of cluster: ClusterStatus) -> JSON {
-    .array(
-      cluster.nodes.map { node in
-        .members(
-          ("id", .number(node.node.rawValue)),
-          (
-            "samples",
-            .array(
-              node.samples.map { sample in
-                .array([
-                  .number(sample.ageMilliseconds), .number(sample.isLeader ? 1 : 0),
-                  .number(sample.term.rawValue), .number(sample.lastIndex.rawValue),
-                  .number(sample.writes), .number(sample.reads),
-                  .number(sample.medianMicroseconds), .number(sample.p99Microseconds),
-                  .number(sample.errors),
-                ])
-              }
-            )
-          )
-        )
-      }
+    let nodes = cluster.nodes.map { node in
+      JSON.members(("id", .number(node.node.rawValue)), ("samples", .array(node.samples.map(json))))
+    }
+    return .members(("nodes", .array(nodes)))
+  }
+
+  private static func json(_ sample: NodeSample) -> JSON {
+    func latency(_ microseconds: UInt32) -> JSON? {
+      sample.writes == 0 ? nil : .seconds(UInt64(microseconds) * 1000)
+    }
+    return .members(
+      ("ageSeconds", .seconds(UInt64(sample.ageMilliseconds) * 1_000_000)),
+      ("leader", .bool(sample.isLeader)),
+      ("term", .number(sample.term.rawValue)),
+      ("lastIndex", .number(sample.lastIndex.rawValue)),
+      ("writeCount", .number(sample.writes)),
+      ("readCount", .number(sample.reads)),
+      ("errorCount", .number(sample.errors)),
+      ("writeP50Seconds", latency(sample.medianMicroseconds)),
+      ("writeP99Seconds", latency(sample.p99Microseconds))
     )
   }
 }

@@ -108,7 +108,7 @@ package struct HTTPError: Error, Equatable, Sendable {
       [.init("lock", JSON(bytes: failure.bytes))]
     case .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded, .tooManySessions,
       .limitReached, .overloaded, .permissionDenied:
-      failure.bytes.isEmpty ? [] : [.init("reason", JSON(bytes: failure.bytes))]
+      failure.bytes.isEmpty ? [] : [.init("detail", JSON(bytes: failure.bytes))]
     default: []
     }
   }
@@ -118,7 +118,7 @@ package struct HTTPError: Error, Equatable, Sendable {
     var members = [JSON.Member("error", .string(message))]
     if let hint { members.append(.init("hint", .string(hint))) }
     members.append(.init("code", .string(code)))
-    members.append(.init("done", .string(isOutcomeUnknown ? "maybe" : "no")))
+    members.append(.init("outcome", .string(isOutcomeUnknown ? "unknown" : "notExecuted")))
     return .object(members + details)
   }
 }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostWire
 
 /// The percent-decoded path and query parameters of a request.
 ///
@@ -94,6 +95,15 @@ package struct HTTPTarget: Equatable, Sendable {
     default:
       throw HTTPError(.badRequest, "invalid value for '\(name)': expected true, false, or no value")
     }
+  }
+
+  /// Removes a parameter that holds a key, a prefix, or a list cursor.
+  mutating func takeKey(_ name: String) throws(HTTPError) -> [UInt8]? {
+    guard let key = try take(name) else { return nil }
+    guard key.count <= CommandLimits.keyByteCount else {
+      throw HTTPError(.badRequest, "'\(name)' must not exceed \(CommandLimits.keyByteCount) bytes")
+    }
+    return key
   }
 
   mutating func takeNumber(_ name: String) throws(HTTPError) -> UInt64? {

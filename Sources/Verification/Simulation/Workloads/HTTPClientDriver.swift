@@ -195,8 +195,8 @@ final class HTTPClientDriver: TextClientDriver {
     }
     guard let index = watchIndex else { return }
     let request = cluster.watches[index].request
-    let target = "/v1/watch/" + String(decoding: request.range.start, as: UTF8.self)
-    let queryString = request.start == .zero ? "" : "?from=\(request.start)"
+    let target = "/v1/watch?prefix=" + String(decoding: request.range.start, as: UTF8.self)
+    let queryString = request.start == .zero ? "" : "&startRevision=\(request.start)"
     let headers = lastEventID.map { ["Last-Event-ID: \($0)"] } ?? []
     hasResponseHead = false
     pendingChanges = []
@@ -277,7 +277,7 @@ final class HTTPClientDriver: TextClientDriver {
       version: json["version"]?.unsigned ?? 0,
       lease: recordedChange.entry.lease
     )
-    return WatchEvent.Change(isRemoval: json["change"] == .string("delete"), entry: entry)
+    return WatchEvent.Change(isRemoval: json["type"] == .string("delete"), entry: entry)
   }
 
   /// Ends the stream so that the watch reconnects, restarting at `oldest` after a compaction.

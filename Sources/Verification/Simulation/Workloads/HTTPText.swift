@@ -53,7 +53,7 @@ struct ParsedHTTPResponse {
     case (.command(.operation(.put)), 200):
       return .written(WriteReply(revision: revision, version: json["version"]?.unsigned ?? 0))
     case (.command(.operation(.delete)), 200):
-      return .deleted(DeleteReply(revision: revision, count: json["deleted"]?.unsigned ?? 0))
+      return .deleted(DeleteReply(revision: revision, count: json["deletedCount"]?.unsigned ?? 0))
     case (.command, 412): return .failure(Failure(.conditionFailed, detail: revision.rawValue))
     case (.command, _) where json["code"] == .string("\(ErrorCode.storageQuotaExceeded)"):
       return .failure(Failure(.storageQuotaExceeded))
@@ -62,13 +62,13 @@ struct ParsedHTTPResponse {
   }
 
   /// Whether the request may have taken effect, which is assumed unless the response rules it out.
-  var mayHaveExecuted: Bool { json["done"] != .string("no") }
+  var mayHaveExecuted: Bool { json["outcome"] != .string("notExecuted") }
 }
 
 extension KeyValue {
   init?(_ json: JSON) {
     guard let key = json["key"]?.bytes, let value = json["value"]?.bytes,
-      let created = json["created"]?.unsigned, let modified = json["revision"]?.unsigned,
+      let created = json["createRevision"]?.unsigned, let modified = json["revision"]?.unsigned,
       let version = json["version"]?.unsigned
     else { return nil }
     self.init(
@@ -89,8 +89,8 @@ enum HTTPText {
   static func request(for kind: CallKind, key uuid: String?, isChunked: Bool) -> [UInt8]? {
     switch kind {
     case .query(let level, .get(let get)):
-      let local = level == .serializable ? "&local" : ""
-      return serialize("GET", "\(path(of: get.key))?json\(local)", [])
+      let local = level == .serializable ? "?local" : ""
+      return serialize("GET", "/v1/entries/" + String(decoding: get.key, as: UTF8.self) + local, [])
     case .command(.operation(.put(let put))):
       guard let headers = headers(for: put.options.condition) else { return nil }
       return serialize(

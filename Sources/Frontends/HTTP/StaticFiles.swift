@@ -1,7 +1,7 @@
-import RoostCPage
+import RoostCAssets
 
-/// The dashboard's static files, which fetch all of their data from this node.
-enum DashboardPage {
+/// The OpenAPI document, and the dashboard, which fetches all of its data from this node.
+enum StaticFiles {
   /// The Content Security Policy, which allows only this node's scripts, styles, and API.
   ///
   /// Keys and values are untrusted. Trusted Types make the browser refuse to parse a string as
@@ -14,16 +14,18 @@ enum DashboardPage {
 
   private static let contentTypes: [Substring: String] = [
     "html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml",
+    "json": "application/json",
   ]
+  private static let paths = ["index.html": "/", "openapi.json": "/v1/openapi.json"]
 
-  /// The response for each file in `Sources/Frontends/CPage/Assets`, by request path.
+  /// The response for each file in `Sources/Frontends/CAssets/Assets`, by request path.
   static let responses: [[UInt8]: HTTPResponse] = {
     var responses: [[UInt8]: HTTPResponse] = [:]
-    for index in 0..<roost_page_asset_count() {
+    for index in 0..<roost_asset_count() {
       // SAFETY: For a valid index, both functions return a static NUL-terminated string.
-      let name = unsafe String(cString: roost_page_asset_name(index))
-      let text = unsafe String(cString: roost_page_asset_text(index))
-      let path = name == "index.html" ? "/" : "/dashboard/" + name
+      let name = unsafe String(cString: roost_asset_name(index))
+      let text = unsafe String(cString: roost_asset_text(index))
+      let path = paths[name] ?? "/dashboard/" + name
       responses[Array(path.utf8)] = makeResponse(name: name, text: text)
     }
     return responses
@@ -31,7 +33,7 @@ enum DashboardPage {
 
   private static func makeResponse(name: String, text: String) -> HTTPResponse {
     guard let type = name.split(separator: ".").last.flatMap({ contentTypes[$0] }) else {
-      preconditionFailure("dashboard file \(name) has an unknown extension")
+      preconditionFailure("embedded file \(name) has an unknown extension")
     }
     var response = HTTPResponse(type: type + "; charset=utf-8", body: Array(text.utf8))
     response.headers += [

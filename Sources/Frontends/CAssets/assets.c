@@ -1,4 +1,4 @@
-#include "page.h"
+#include "assets.h"
 
 typedef struct {
   const char *name;
@@ -11,86 +11,89 @@ typedef struct {
 #pragma clang diagnostic ignored "-Wunknown-warning-option"
 #pragma clang diagnostic ignored "-Wc23-extensions"
 static const asset assets[] = {
+  {"openapi.json", (const unsigned char[]){
+#embed "Assets/openapi.json" suffix(, 0)
+  }},
   {"api.js", (const unsigned char[]){
-#embed "Assets/api.js" suffix(, 0)
+#embed "Assets/Dashboard/api.js" suffix(, 0)
   }},
   {"base.css", (const unsigned char[]){
-#embed "Assets/base.css" suffix(, 0)
+#embed "Assets/Dashboard/base.css" suffix(, 0)
   }},
   {"bytes.js", (const unsigned char[]){
-#embed "Assets/bytes.js" suffix(, 0)
+#embed "Assets/Dashboard/bytes.js" suffix(, 0)
   }},
   {"charts.js", (const unsigned char[]){
-#embed "Assets/charts.js" suffix(, 0)
+#embed "Assets/Dashboard/charts.js" suffix(, 0)
   }},
   {"cluster.js", (const unsigned char[]){
-#embed "Assets/cluster.js" suffix(, 0)
+#embed "Assets/Dashboard/cluster.js" suffix(, 0)
   }},
   {"diff.js", (const unsigned char[]){
-#embed "Assets/diff.js" suffix(, 0)
+#embed "Assets/Dashboard/diff.js" suffix(, 0)
   }},
   {"dom.js", (const unsigned char[]){
-#embed "Assets/dom.js" suffix(, 0)
+#embed "Assets/Dashboard/dom.js" suffix(, 0)
   }},
   {"editor.js", (const unsigned char[]){
-#embed "Assets/editor.js" suffix(, 0)
+#embed "Assets/Dashboard/editor.js" suffix(, 0)
   }},
   {"format.js", (const unsigned char[]){
-#embed "Assets/format.js" suffix(, 0)
+#embed "Assets/Dashboard/format.js" suffix(, 0)
   }},
   {"history.js", (const unsigned char[]){
-#embed "Assets/history.js" suffix(, 0)
+#embed "Assets/Dashboard/history.js" suffix(, 0)
   }},
   {"icon.svg", (const unsigned char[]){
-#embed "Assets/icon.svg" suffix(, 0)
+#embed "Assets/Dashboard/icon.svg" suffix(, 0)
   }},
   {"index.html", (const unsigned char[]){
-#embed "Assets/index.html" suffix(, 0)
+#embed "Assets/Dashboard/index.html" suffix(, 0)
   }},
   {"key.js", (const unsigned char[]){
-#embed "Assets/key.js" suffix(, 0)
+#embed "Assets/Dashboard/key.js" suffix(, 0)
   }},
   {"keys.js", (const unsigned char[]){
-#embed "Assets/keys.js" suffix(, 0)
+#embed "Assets/Dashboard/keys.js" suffix(, 0)
   }},
   {"leases.js", (const unsigned char[]){
-#embed "Assets/leases.js" suffix(, 0)
+#embed "Assets/Dashboard/leases.js" suffix(, 0)
   }},
   {"links.js", (const unsigned char[]){
-#embed "Assets/links.js" suffix(, 0)
+#embed "Assets/Dashboard/links.js" suffix(, 0)
   }},
   {"live.js", (const unsigned char[]){
-#embed "Assets/live.js" suffix(, 0)
+#embed "Assets/Dashboard/live.js" suffix(, 0)
   }},
   {"locks.js", (const unsigned char[]){
-#embed "Assets/locks.js" suffix(, 0)
+#embed "Assets/Dashboard/locks.js" suffix(, 0)
   }},
   {"main.js", (const unsigned char[]){
-#embed "Assets/main.js" suffix(, 0)
+#embed "Assets/Dashboard/main.js" suffix(, 0)
   }},
   {"raft.js", (const unsigned char[]){
-#embed "Assets/raft.js" suffix(, 0)
+#embed "Assets/Dashboard/raft.js" suffix(, 0)
   }},
   {"store.js", (const unsigned char[]){
-#embed "Assets/store.js" suffix(, 0)
+#embed "Assets/Dashboard/store.js" suffix(, 0)
   }},
   {"table.js", (const unsigned char[]){
-#embed "Assets/table.js" suffix(, 0)
+#embed "Assets/Dashboard/table.js" suffix(, 0)
   }},
   {"user.js", (const unsigned char[]){
-#embed "Assets/user.js" suffix(, 0)
+#embed "Assets/Dashboard/user.js" suffix(, 0)
   }},
   {"users.js", (const unsigned char[]){
-#embed "Assets/users.js" suffix(, 0)
+#embed "Assets/Dashboard/users.js" suffix(, 0)
   }},
   {"views.css", (const unsigned char[]){
-#embed "Assets/views.css" suffix(, 0)
+#embed "Assets/Dashboard/views.css" suffix(, 0)
   }},
 };
 #pragma clang diagnostic pop
 
-size_t roost_page_asset_count(void) { return sizeof assets / sizeof *assets; }
+size_t roost_asset_count(void) { return sizeof assets / sizeof *assets; }
 
-const char *roost_page_asset_name(size_t index) { return assets[index].name; }
+const char *roost_asset_name(size_t index) { return assets[index].name; }
 
-const unsigned char *roost_page_asset_text(size_t index) { return assets[index].text; }
+const unsigned char *roost_asset_text(size_t index) { return assets[index].text; }
