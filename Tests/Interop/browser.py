@@ -4,7 +4,7 @@
 usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited] [--timed]
 
   --pictures DIRECTORY  save screenshots of each view (1440 and 390 pixels wide, light and dark)
-  --edited              load Sources/Frontends/CPage/Assets instead of the copies embedded in kvd
+  --edited              load the dashboard's source files instead of the copies embedded in kvd
   --timed               require that failures appear within 0.5 s, which needs an idle machine
 """
 
@@ -26,6 +26,7 @@ import browser_keys
 from browser_keys import MALICIOUS_KEYS, call, check_no_injection
 from chromium import Browser
 from local_cluster import ROOT, Cluster
+from node_processes import RoostCluster
 
 HEALTHY = "All three nodes agree. The cluster can lose one of them."
 
@@ -82,13 +83,34 @@ def address(cluster, node):
     return f"http://127.0.0.1:{cluster.port + node - 1}/"
 
 
+def total(label):
+    """Returns an expression for the text of one of the Cluster view's totals."""
+    return Browser.select(".totals .facts > div", label) + "[0]?.lastChild.textContent"
+
+
 def check_cluster_view(browser):
     browser.go("cluster")
     browser.expect("h1", HEALTHY)
     browser.expect(".tag.leader", count=1)
     browser.expect(".tag.follower", count=2)
     browser.expect(".num", "log index", count=3)
-    browser.expect(".sub", "writes/s")
+    browser.expect(".version", count=3)
+    browser.expect(".num", "memory", count=3)
+    browser.expect(".totals", "%")
+    browser.wait(f"parseInt({total('Writes/s')}) > 0 && parseInt({total('Keys')}) > 0")
+
+
+def check_cluster_name(browser, bin_dir):
+    class NamedCluster(RoostCluster):
+        def command(self, index):
+            command = super().command(index)
+            position = command.index("--cluster-id")
+            command[position:position + 2] = ["--cluster", "orders"]
+            return command
+
+    with NamedCluster(1, bin_dir=bin_dir) as nodes:
+        browser.open(f"http://{nodes.endpoints[0]}/")
+        browser.expect("#name", "orders")
 
 
 def check_raft_view(browser):
@@ -135,7 +157,7 @@ def check_locks(cluster, browser):
     assert holders() == ["ci-runner-4"]
     # The confirmation applies to the holder that it names, not to a successor.
     browser.click(".native button", "Force release")
-    call(cluster, "DELETE", "/v1/locks/deploy?force")
+    call(cluster, "DELETE", "/v1/holders/deploy")
     browser.click("dialog button", "Force release")
     browser.expect("dialog .notice", "holder has changed")
     assert holders() == ["ci-runner-7"]
@@ -184,7 +206,7 @@ def kill_leader(cluster, browser):
     delay = browser.evaluate("window.failureDetected") / 1000 - killed_at
     browser.expect("h1", f"Node {leader} is unreachable. If another node fails, writes stop.")
     browser.expect(".tag.leader", count=1)
-    browser.expect(".tag.silent", count=1)
+    browser.expect(".tag.unreachable", count=1)
     browser.expect(".event", "became leader in term")
     return leader, delay
 
@@ -204,12 +226,47 @@ def check_node_failures(cluster, browser):
         browser.expect("#banner", f"Node {node} is not responding.")
         browser.expect("h1", "status is unknown")
         browser.expect("#banner a", count=2)
+        assert browser.evaluate(total("Writes/s")) == "–", "a stale rate is shown as current"
+        browser.expect(".num", "– writes/s")
+        browser.expect(".tag.leader", count=0)
         browser.check_layout("frozen")
     finally:
         os.kill(cluster.pid(node), signal.SIGCONT)
     browser.expect("#banner a", count=0)
     check_cluster_view(browser)
     return delays
+
+
+def check_outage(cluster, browser):
+    """Loses a node and then the quorum, while a client keeps retrying its writes."""
+    leader = cluster.leader()
+    survivor, follower = (node for node in (1, 2, 3) if node != leader)
+    browser.open(address(cluster, survivor))
+    check_cluster_view(browser)
+    os.kill(cluster.pid(follower), signal.SIGKILL)
+    browser.expect(".problems li", f"Node {follower} is unreachable")
+    browser.expect(".problems code", "journalctl")
+    browser.expect(".event", f"Node {follower} became unreachable")
+    browser.check_layout("lost-node")
+    events = set(browser.texts(".event")[:3])
+    os.kill(cluster.pid(leader), signal.SIGKILL)
+    browser.expect("h1", "Writes are rejected until 2 of 3 voters are available.")
+    browser.expect(".tag.unreachable", count=2)
+    browser.wait(f"parseInt({total('Errors/s')}) > 0 && {total('Writes/s')} == '0'"
+                 f" && {total('Write p99')} == '–'")
+    browser.expect("#banner", "can’t reach a leader")
+    browser.expect("#banner a", count=0)
+    assert events <= set(browser.texts(".event")), "the dead leader's events were dropped"
+    browser.check_layout("lost-quorum")
+    os.kill(cluster.pid(survivor), signal.SIGSTOP)
+    try:
+        browser.expect("#banner", "is not responding")
+        browser.expect("#banner a", count=0)
+    finally:
+        os.kill(cluster.pid(survivor), signal.SIGCONT)
+    for node in (leader, follower):
+        cluster.run("restart", str(node))
+    check_cluster_view(browser)
 
 
 def sign_in(browser, token):
@@ -320,7 +377,8 @@ def main():
     with Cluster("browser", 19501, build) as cluster, Browser(screenshot_dir) as browser:
         browser.set_viewport(1440)
         if "--edited" in args:
-            browser.serve_assets_from(ROOT / "Sources/Frontends/CPage/Assets")
+            browser.serve_assets_from(ROOT / "Sources/Frontends/CAssets/Assets/Dashboard")
+        check_cluster_name(browser, cluster.bin_dir)
         browser.open(address(cluster, cluster.leader() % 3 + 1) + "#keys")
         browser_keys.check_all(cluster, browser)
         check_locks(cluster, browser)
@@ -332,6 +390,7 @@ def main():
         browser.check_layout("cluster")
         check_raft_view(browser)
         delays = check_node_failures(cluster, browser)
+        check_outage(cluster, browser)
         traffic.should_stop = True
         check_authentication(cluster, browser)
         assert not browser.console_errors, "unexpected console errors:\n" + "\n".join(browser.console_errors)

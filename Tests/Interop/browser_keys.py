@@ -39,7 +39,7 @@ def read(cluster, key):
 
 
 def describe(cluster, key):
-    return call(cluster, "GET", f"/v1/keys/{quote(key)}?json")
+    return call(cluster, "GET", f"/v1/entries/{quote(key)}")
 
 
 def show(browser, key):
@@ -92,7 +92,11 @@ def check_create_and_browse(cluster, browser):
         cluster.put("config/" + key, "on")
     browser.click("button", "New key")
     browser.fill("[name=key]", "config/region")
+    browser.fill("textarea", settings()[:-1])
+    browser.expect("dialog .attention", "isn’t valid JSON")
+    browser.check_layout("invalid-json")
     browser.fill("textarea", settings())
+    browser.expect("dialog .attention", count=0)
     browser.click("dialog .primary", "Create")
     browser.expect("dialog .notice", "already exists")
     assert read(cluster, "config/region") == b"on"
@@ -252,7 +256,8 @@ def check_edits_preserve_expiration(cluster, browser):
 def check_search(cluster, browser):
     # One request examines at most 16,384 keys, so the last match needs a second one.
     for batch in range(4):
-        steps = [f"put bulk/{batch}{index:04} x" for index in range(4500)]
+        steps = [{"op": "put", "key": f"bulk/{batch}{index:04}", "value": "x"}
+                 for index in range(4500)]
         call(cluster, "POST", "/v1/txn", json.dumps({"then": steps}))
     browser.go("keys/bulk/")
     browser.expect(".entry", count=100)
@@ -263,7 +268,8 @@ def check_search(cluster, browser):
     browser.click(".entry", "config/mailer")
     browser.expect(".key pre", "smtp.internal")
     browser.check_layout("search")
-    call(cluster, "POST", "/v1/txn", json.dumps({"then": ["delprefix bulk/"]}))
+    steps = [{"op": "deletePrefix", "prefix": "bulk/"}]
+    call(cluster, "POST", "/v1/txn", json.dumps({"then": steps}))
 
 
 def check_all(cluster, browser):

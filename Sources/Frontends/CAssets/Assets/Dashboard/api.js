@@ -16,9 +16,9 @@ export const authorization = () => token.get() ? {Authorization: 'Bearer ' + tok
 /** A failed request. The status is 0 if the node didn't respond. */
 export class APIError extends Error {
   constructor(status, body) {
-    const reason = typeof body.reason === 'string' ? ': ' + body.reason : ''
-    const sentences = [body.error + reason, body.hint].filter(Boolean)
-    if (body.done === 'maybe') sentences.push('the change may have been applied')
+    const detail = typeof body.detail === 'string' ? ': ' + body.detail : ''
+    const sentences = [body.error + detail, body.hint].filter(Boolean)
+    if (body.outcome === 'unknown') sentences.push('the change may have been applied')
     const message = sentences.map(text => text[0].toUpperCase() + text.slice(1) + '.').join(' ')
     super(escapeInvisible(message))
     this.status = status
@@ -47,7 +47,7 @@ export function url(collection, name, parameters = {}) {
 
 /** Parses a response, keeping revisions as strings because they are 64-bit integers. */
 export const parseJSON = text =>
-  JSON.parse(text.replace(/"(revision|created|oldestRevision)":(\d+)/g, '"$1":"$2"'))
+  JSON.parse(text.replace(/"(revision|createRevision|oldestRevision)":(\d+)/g, '"$1":"$2"'))
 
 /** Sends a request and returns its JSON response, or throws an `APIError`. */
 export async function request(method, path, {headers, body, signal, timeout} = {}) {
@@ -60,7 +60,8 @@ export async function request(method, path, {headers, body, signal, timeout} = {
     text = await response.text()
   } catch {
     signal?.throwIfAborted()
-    throw new APIError(0, {error: 'the node is not responding', done: method !== 'GET' && 'maybe'})
+    const outcome = method === 'GET' ? 'notExecuted' : 'unknown'
+    throw new APIError(0, {error: 'the node is not responding', outcome})
   }
   if (response.ok) return parseJSON(text)
   const isJSON = response.headers.get('Content-Type') === 'application/json'

@@ -3,7 +3,7 @@
 import {h} from './dom.js'
 import {STEP_MS, WINDOW_MS, isStale, receivedAt, ticks} from './live.js'
 
-const COLOR_NAMES = ['ink', 'faint', 'line', 'card', 'lead', 'bad', 'warn', 't0', 't1', 't2', 't3']
+const COLOR_NAMES = ['ink', 'faint', 'line', 'card', 'bad', 'warn', 't0', 't1', 't2', 't3']
 
 export const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)').matches
 

@@ -1,37 +1,51 @@
-// The Cluster view: the verdict, a timeline per node, health checks, and recent events.
+// The Cluster view: the diagnosis, the store's size, a timeline per node, and recent events.
 
-import {colors, createChart, drawCurve, termColor} from './charts.js'
-import {cliHint, h, renderIfChanged, setChildren} from './dom.js'
-import {formatCompact, formatCount, formatDuration, formatTime, plural} from './format.js'
+import {colors, createChart, drawCurve} from './charts.js'
+import {cliHint, facts, h, renderIfChanged, setChildren} from './dom.js'
 import {
-  STEP_MS, WINDOW_MS, appendedByLeader, cluster, follow, isStale, receivedAt, ticks,
+  formatCompact, formatCount, formatDuration, formatSize, formatTime, plural,
+} from './format.js'
+import {
+  STEP_MS, WINDOW_MS, appendedByLeader, cluster, clusterEvents, follow, isStale, receivedAt, ticks,
 } from './live.js'
+
+const MAX_EVENTS_SHOWN = 12
+const SEVERITY_STYLES = {ok: 'ok', info: 'neutral', warning: 'attention', critical: 'failed'}
 
 const maxOverTicks = value => Math.max(0, ...ticks.map(value))
 
-export const roleName = role => ({silent: 'unreachable', outsider: 'not a member'})[role] ?? role
+export const roleName = role => role === 'nonMember' ? 'not a member' : role
 
-/** Renders the cluster's verdict into a heading and a subtitle. */
+/** Renders the diagnosis's summary and impact into a heading and a subtitle. */
 export function renderSummary(head, subtitle) {
   if (isStale()) {
     renderIfChanged(head, null, () => 'The cluster’s status is unknown.')
     return setChildren(subtitle, `The last update arrived at ${formatTime(receivedAt)}.`)
   }
-  const {state, finding, outlook, leader, leaderFor, term} = cluster
-  renderIfChanged(head, [finding, outlook], () => [h('span.' + state, finding), ' ' + outlook])
+  const {state, summary, impact, leader, leaderAgeSeconds, term} = cluster
+  renderIfChanged(head, [state, summary, impact], () =>
+    [h('span.' + SEVERITY_STYLES[state], summary), ' ' + impact])
   if (!leader) return setChildren(subtitle, `Term ${term}.`)
-  const recent = ticks.slice(-8)
-  const writes = recent.reduce((sum, tick) => sum + tick.writes, 0) / Math.max(1, recent.length)
-  const slowest = Math.max(...recent.map(tick => tick.p99 ?? 0))
   setChildren(subtitle, h('b', `Node ${leader} has been leader`),
-    ` since ${formatTime(receivedAt - leaderFor * 1000)}, term ${term}. `,
-    writes < 1 ? 'No recent writes.' : [h('b', plural(writes, 'write') + '/s'),
-      slowest ? `, p99 latency ${formatDuration(slowest)}.` : '.'])
+    ` since ${formatTime(receivedAt - leaderAgeSeconds * 1000)}, term ${term}.`)
+}
+
+/** Renders the current request rates and the store's size, or dashes for what is unknown. */
+function renderTotals() {
+  const {rates = {}, keyCount, quotaBytes, quotaUsedBytes} = isStale() ? {} : cluster
+  const count = number => number == null ? '–' : formatCount(number)
+  const percent = Math.floor(quotaUsedBytes / quotaBytes * 100)
+  const quota = !quotaBytes ? '–'
+    : [`${percent}%`, h('small', `${formatSize(quotaUsedBytes)} of ${formatSize(quotaBytes)}`)]
+  return facts(['Writes/s', count(rates.writesPerSecond)], ['Reads/s', count(rates.readsPerSecond)],
+    ['Errors/s', h(rates.errorsPerSecond ? 'span.failed' : 'span', count(rates.errorsPerSecond))],
+    ['Write p99', formatDuration(rates.writeP99Seconds)], ['Keys', count(keyCount)],
+    ['Quota used', quota])
 }
 
 /**
- * Draws the entries that a node appended per tick. Bars are colored by term, and opaque while the
- * node was the leader. A red line marks the periods when it was unreachable.
+ * Draws the entries that a node appended per tick. Bars are opaque while the node was the leader.
+ * A red line marks the periods when it was unreachable.
  */
 function drawNode({ctx, width, height, x, step}, id, labelsTerms) {
   const top = Math.max(4, maxOverTicks(appendedByLeader) * 1.75)
@@ -39,8 +53,8 @@ function drawNode({ctx, width, height, x, step}, id, labelsTerms) {
   // Go back in time, so that the newest term gets its label if several are close together.
   for (const [index, tick] of [...ticks.entries()].reverse()) {
     const node = tick.nodes[id], left = x(tick.at) - step
-    ctx.globalAlpha = !node ? .4 : node.isLeader ? 1 : .5
-    ctx.fillStyle = node ? termColor(tick.term) : colors.bad
+    ctx.globalAlpha = !node ? .8 : node.isLeader ? 1 : .5
+    ctx.fillStyle = node ? colors.t0 : colors.bad
     if (node) {
       const bar = Math.max(2, Math.min(1, node.appended / top) * (height - 14))
       ctx.fillRect(left + .4, height - 2 - bar, Math.max(1, step - .8), bar)
@@ -69,7 +83,7 @@ const latencyScale = () => ({
 })
 
 function trafficScale() {
-  const maximum = Math.max(9, maxOverTicks(tick => Math.max(tick.reads, tick.writes))) * 1.08
+  const maximum = Math.max(9, maxOverTicks(tick => Math.max(tick.reads, tick.writes, tick.errors)))
   const power = 10 ** Math.floor(Math.log10(maximum))
   const top = [1, 2, 3, 5, 10].find(factor => factor * power >= maximum) * power
   return {position: rate => .03 + rate / top * .8, lines: [[top, formatCompact(top) + '/s']]}
@@ -83,7 +97,9 @@ function curveRow(title, caption, makeScale, curves) {
     view.ctx.fillStyle = colors.line
     for (const [value] of lines) view.ctx.fillRect(0, Math.round(y(value)), view.width, 1)
     for (const [index, [field, color]] of curves.entries()) {
-      drawCurve(view, tick => tick[field], y, colors[color], index === 0)
+      // A red line along the axis would suggest errors when there are none.
+      const value = tick => field === 'errors' && !tick.errors ? null : tick[field]
+      drawCurve(view, value, y, colors[color], index === 0)
     }
   })
   function update(...texts) {
@@ -98,31 +114,36 @@ function curveRow(title, caption, makeScale, curves) {
 }
 
 function describeProgress(node) {
-  if (node.role === 'silent') {
-    return node.silentFor == null ? '' : `unreachable for ${formatDuration(node.silentFor)}`
+  if (node.role === 'unreachable') {
+    const seconds = node.lastContactSeconds
+    return seconds == null ? 'no response' : `no response for ${formatDuration(seconds)}`
   }
   if (node.fault) return 'unavailable'
-  if (node.behind > 9) return `${formatCount(node.behind)} entries behind`
-  return `fsync ${formatDuration(node.sync)}`
+  if (node.lagEntries > 9) return `${formatCount(node.lagEntries)} entries behind`
+  return `fsync ${formatDuration(node.fsyncP50Seconds)}`
 }
 
 /** Renders a node's labels, for the present or for the tick under the pointer. */
 function updateNodeRow(row, node, tick, isPast) {
-  const sample = tick.nodes[node.id]
-  const role = !isPast ? node.role : !sample ? 'silent' : sample.isLeader ? 'leader' : 'follower'
-  renderIfChanged(row.firstChild, [role, node.address], () =>
-    [h('b', 'Node ' + node.id), h('span.tag.' + role, roleName(role)), h('small', node.address)])
-  const past = sample ? 'wrote ' + plural(sample.appended, 'entry', 'entries') : ''
+  const sample = tick.nodes[node.id], isCurrent = !isPast && !isStale()
+  const pastRole = !sample ? 'unreachable' : sample.isLeader ? 'leader' : 'follower'
+  const role = isPast ? pastRole : isCurrent ? node.role : 'unknown'
+  renderIfChanged(row.firstChild, [role, node.address, node.version], () => [
+    h('b', 'Node ' + node.id), h('span.tag.' + role, roleName(role)), h('small', node.address),
+    node.version && h('small.version', 'version ' + node.version)])
+  const details = isCurrent
+    ? [describeProgress(node), node.memoryBytes && 'memory ' + formatSize(node.memoryBytes)]
+    : [isPast && sample && 'appended ' + plural(sample.appended, 'entry', 'entries')]
   setChildren(row.lastChild, sample && h('span', 'log index ', h('b', formatCount(sample.last))),
-    h('small', isPast ? past : describeProgress(node)))
+    details.filter(Boolean).map(text => h('small', text)))
 }
 
 function createTimeline() {
   const nodes = h('div'), crosshair = h('.crosshair'), timeLabel = h('em')
   const latency = curveRow('Write latency', 'request to response', latencyScale,
-    [['p99', 'lead'], ['median', 't0']])
+    [['p99', 't1'], ['median', 't0']])
   const traffic = curveRow('Requests', 'all nodes', trafficScale,
-    [['reads', 't2'], ['writes', 't0']])
+    [['writes', 't0'], ['reads', 't2'], ['errors', 'bad']])
   let pointer = null
   function point(event) {
     const frame = nodes.querySelector('canvas').getBoundingClientRect()
@@ -133,7 +154,8 @@ function createTimeline() {
   }
   const times = ['60 s ago', '45 s', '30 s', '15 s', 'now'].map(text => h('span', text))
   const element = h('.card.timeline', {onpointermove: point, onpointerleave: () => point(null)},
-    nodes, latency.element, traffic.element, h('.axis', h('div', times), timeLabel), crosshair)
+    h('.caption', 'Log entries that each node appended'), nodes, latency.element, traffic.element,
+    h('.axis', h('div', times), timeLabel), crosshair)
   function update() {
     const isPast = pointer != null, time = receivedAt - STEP_MS - (1 - pointer) * WINDOW_MS
     const tick = isPast && ticks.find(tick => tick.at >= time) || ticks.at(-1)
@@ -142,36 +164,43 @@ function createTimeline() {
       ({id}, index) =>
         h('.row', h('.label'), createChart('', view => drawNode(view, id, !index)), h('.num'))))
     cluster.nodes.forEach((node, index) => updateNodeRow(nodes.children[index], node, tick, isPast))
-    const rate = (count, noun) =>
-      `${formatCompact(count)} ${noun}${Math.round(count) === 1 ? '' : 's'}/s`
-    latency.update(formatDuration(tick.p99) + ' p99', formatDuration(tick.median) + ' median')
-    traffic.update(rate(tick.reads, 'read'), rate(tick.writes, 'write'))
+    const {p99, median, writes, reads, errors} = isStale() && !isPast ? {} : tick
+    const rate = (count, noun) => count == null ? `– ${noun}s/s`
+      : `${formatCompact(count)} ${noun}${Math.round(count) === 1 ? '' : 's'}/s`
+    latency.update(formatDuration(p99) + ' p99', formatDuration(median) + ' median')
+    traffic.update(rate(writes, 'write'), rate(reads, 'read'), rate(errors, 'error'))
     crosshair.hidden = !isPast
     timeLabel.textContent = isPast ? formatTime(tick.at) : ''
   }
   return {element, update}
 }
 
-const renderCheck = ({state, name, finding}) => h('li',
-  h('span.' + state, {ok: '✓', attention: '!', failed: '✕'}[state]), h('span', name),
-  h('span', finding))
+/** Renders the problems. An unchanged part is left in place, so that a command can be selected. */
+function updateProblems(list, problems) {
+  list.hidden = !problems.length
+  renderIfChanged(list, problems.map(({code, node, severity}) => [code, node, severity]), () =>
+    problems.map(({severity}) => h('li', h('span.tag.' + severity, severity), h('p'), h('div'))))
+  for (const [index, {message, advice, command}] of problems.entries()) {
+    const [, text, fix] = list.children[index].children
+    renderIfChanged(text, [message, advice], () => [h('b', message), advice && ' ' + advice])
+    renderIfChanged(fix, [command], () => command && h('code', command))
+  }
+}
 
-const renderEvent = ({ago, what, more}) => h('li.event',
-  h('span.at', formatTime(receivedAt - ago * 1000)), h('span', what, more && h('small', more)))
+const renderEvent = ({at, message, detail}) => h('li.event',
+  h('span.at', formatTime(at)), h('span', message, detail && h('small', ' ' + detail)))
 
 export function clusterView(signal) {
   const head = h('h1.verdict'), subtitle = h('p.sub'), timeline = createTimeline()
-  const checks = h('ul.findings'), history = h('ul.findings')
+  const problems = h('ul.card.problems'), totals = h('.card.totals'), history = h('ul')
   follow(signal, () => {
     renderSummary(head, subtitle)
+    updateProblems(problems, isStale() ? [] : cluster.problems)
+    setChildren(totals, renderTotals())
     timeline.update()
-    renderIfChanged(checks, cluster.checks, () => cluster.checks.map(renderCheck))
-    const events = cluster.history.slice(0, 6)
-    renderIfChanged(history, events.map(({what, more}) => [what, more]),
-      () => events.map(renderEvent))
+    const events = clusterEvents.slice(0, MAX_EVENTS_SHOWN)
+    renderIfChanged(history, events, () => events.map(renderEvent))
   })
-  return {elements: [head, subtitle, timeline.element,
-    h('.two', h('.card', h('h2', 'Health checks'), checks),
-      h('.card', h('h2', 'Recent events'), history)),
-    cliHint('kvctl top')]}
+  return {elements: [head, subtitle, problems, totals, timeline.element,
+    h('.card.events', h('h2', 'Recent events'), history), cliHint('kvctl top')]}
 }

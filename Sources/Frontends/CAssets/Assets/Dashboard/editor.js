@@ -1,11 +1,11 @@
 // The dialog that creates or edits a key with compare-and-swap.
 
-import {display, fromArray, fromText, toHex, toPlainText} from './bytes.js'
+import {display, escapeInvisible, fromArray, fromText, toHex, toPlainText} from './bytes.js'
 import {renderDiff} from './diff.js'
 import {
   button, confirmAction, errorNotice, h, notice, openDialog, setChildren, toast,
 } from './dom.js'
-import {formatCount, formatSize} from './format.js'
+import {formatCount, formatSize, jsonError} from './format.js'
 import {MAX_VALUE_BYTES, readKey, writeKey} from './store.js'
 
 /**
@@ -61,6 +61,8 @@ class ValueField {
   #draft
   #area = h('textarea', {'aria-label': 'Value', spellcheck: 'false', autocapitalize: 'off'})
   #tabs = h('.segments')
+  #warning = h('p.attention', {role: 'status', hidden: true})
+  #isText
 
   constructor(bytes, attempt) {
     this.attempt = attempt
@@ -72,7 +74,8 @@ class ValueField {
     })})
     this.element = h('.field.grows',
       h('.toolbar', h('span', 'Value'), this.#tabs, button('Load file', () => picker.click())),
-      this.#area, picker)
+      this.#area, this.#warning, picker)
+    this.#area.oninput = () => this.#checkJSON()
     this.value = bytes
   }
 
@@ -97,10 +100,19 @@ class ValueField {
     this.#draft = draft
     this.#area.disabled = name == null
     this.#area.value = draft.text
+    this.#isText = name === 'Text'
+    this.#checkJSON()
     setChildren(this.#tabs, Object.keys(encodings).map(other => h('button', other, {
       type: 'button', 'aria-pressed': String(other === name),
       onclick: () => this.attempt(() => this.#convert(other)),
     })))
+  }
+
+  /** Warns about text that starts like JSON but isn't. It can still be saved. */
+  #checkJSON() {
+    const error = this.#isText && jsonError(this.#area.value)
+    this.#warning.hidden = !error
+    this.#warning.textContent = error ? `This isn’t valid JSON: ${escapeInvisible(error)}` : ''
   }
 
   #convert(name) {
@@ -138,7 +150,7 @@ class ExpirationField {
   /** Returns the query parameters for writing over `base`. */
   parameters(base) {
     if (this.#mode.value === 'ttl') return {ttl: fromText(this.#ttl.value.trim())}
-    return {'keep-ttl': this.#mode.value === 'keep' && base != null}
+    return {keepTtl: this.#mode.value === 'keep' && base != null}
   }
 }
 

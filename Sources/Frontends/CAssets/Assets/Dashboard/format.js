@@ -21,7 +21,8 @@ export function formatDuration(seconds) {
 export function formatSize(bytes) {
   if (bytes < 1024) return bytes + ' B'
   if (bytes < 1048576) return (bytes / 1024).toFixed(1) + ' KiB'
-  return (bytes / 1048576).toFixed(1) + ' MiB'
+  if (bytes < 2 ** 30) return (bytes / 1048576).toFixed(1) + ' MiB'
+  return (bytes / 2 ** 30).toFixed(1) + ' GiB'
 }
 
 export const formatTime = timestamp => new Date(timestamp).toTimeString().slice(0, 8)
@@ -29,18 +30,25 @@ export const formatTime = timestamp => new Date(timestamp).toTimeString().slice(
 export const plural = (number, noun, pluralForm = noun + 's') =>
   `${formatCount(number)} ${Math.round(number) === 1 ? noun : pluralForm}`
 
+const startsLikeJSON = text => /^\s*[{[]/.test(text)
+
+/** Returns the syntax error in text that starts like a JSON object or array, or null. */
+export function jsonError(text) {
+  try {
+    if (startsLikeJSON(text)) JSON.parse(text)
+    return null
+  } catch (error) {
+    return error.message
+  }
+}
+
 /**
  * Indents a JSON object or array, and returns any other text unchanged.
  *
  * The tokens are copied instead of reencoded, because parsing rounds large numbers.
  */
 export function indentJSON(text) {
-  if (text.length > 65536 || !/^\s*[{[]/.test(text)) return text
-  try {
-    JSON.parse(text)
-  } catch {
-    return text
-  }
+  if (text.length > 65536 || !startsLikeJSON(text) || jsonError(text)) return text
   let depth = 0
   const newline = () => '\n' + '  '.repeat(Math.min(depth, 32))
   return text.replace(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, token => {

@@ -69,7 +69,8 @@ function renderEntry({key, parameters, onChange}, entry, expiry, signal) {
       button('Edit', () => edit(), '.primary'),
     ] : h('span.tag', 'read-only')),
     facts(['Size', formatSize(entry.size)], ['Version', formatCount(entry.version)],
-      ['Revision', entry.revision], ['Created at', 'rev. ' + entry.created], ['Expires', expiry]),
+      ['Revision', entry.revision], ['Created at', 'rev. ' + entry.createRevision],
+      ['Expires', expiry]),
     h('.tabs', tab('Value', '', !showsHistory), tab('History', 'history', showsHistory)),
     showsHistory ? renderHistory(key, entry, edit, signal)
       : [renderValue(entry), key.length <= 256 && cliHint('kvctl get ' + shellQuote(key))],
@@ -90,7 +91,8 @@ export function renderKey(options, signal) {
     const lease = entry?.lease && await readLease(entry.lease, {signal})
     setChildren(problem)
     setChildren(expiry, !entry?.lease ? 'never' : !lease ? 'now'
-      : h('a.link', {href: link('leases', entry.lease)}, 'in ' + formatDuration(lease.left)))
+      : h('a.link', {href: link('leases', entry.lease)},
+        'in ' + formatDuration(lease.remainingSeconds)))
     if (entry === shown) return
     // Keep the history in place while the user reads it, however often the key changes.
     if (!entry || !shown || options.parameters.tab !== 'history') return show(entry)

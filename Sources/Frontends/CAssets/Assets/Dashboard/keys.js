@@ -32,7 +32,7 @@ function renderRow(item, prefix, query) {
   if (item.prefix) {
     return h('a.entry.folder', {href: link('keys', item.prefix)},
       h('span.mono', display(item.prefix.slice(prefix.length))),
-      h('span', item.count != null && plural(item.count, 'key')))
+      h('span', item.keyCount != null && plural(item.keyCount, 'key')))
   }
   const name = query ? highlight(display(item.key), display(query))
     : display(item.key.slice(prefix.length) || item.key)

@@ -20,12 +20,12 @@ async function* leasesOfReadableKeys(signal) {
   for await (const {lease} of scanKeys('', {leased: true}, signal)) {
     counts.set(lease, (counts.get(lease) ?? 0) + 1)
   }
-  for (const [lease, count] of counts) yield {lease, count}
+  for (const [lease, keyCount] of counts) yield {lease, keyCount}
 }
 
 async function loadTTL({lease}, signal) {
-  const {ttl = null, left = 0} = await readLease(lease, {signal}) ?? {}
-  return {ttl, left}
+  const {ttlSeconds = null, remainingSeconds = 0} = await readLease(lease, {signal}) ?? {}
+  return {ttlSeconds, remainingSeconds}
 }
 
 function listView(signal) {
@@ -37,11 +37,11 @@ function listView(signal) {
     text: ({lease}) => `${lease} ${BigInt(lease).toString(16)}`,
     empty: 'No leases.',
     cells: lease => [h('a.name.link', {href: link('leases', lease.lease)}, lease.lease),
-      formatCount(lease.count), formatDuration(lease.ttl), timeLeft(lease)],
+      formatCount(lease.keyCount), formatDuration(lease.ttlSeconds), timeLeft(lease)],
   }, signal)
   return [h('.tools', h('h1', 'Leases'), searchField('Search by ID', table.reload)),
     h('p.sub', 'When a lease expires, its keys are deleted. A key with a TTL has its own lease.'),
-    table.element]
+    table.element, cliHint('kvctl lease list')]
 }
 
 /** Returns a lease with the keys that the user can read, or null if it has expired. */
@@ -52,13 +52,14 @@ async function loadLease(id, signal) {
   for await (const entry of scanKeys('', {leased: true}, signal)) {
     if (entry.lease === id) keys.push(entry.key)
   }
-  return {...lease, count: Math.max(lease.count, keys.length), keys: keys.slice(0, MAX_KEYS_SHOWN)}
+  const keyCount = Math.max(lease.keyCount, keys.length)
+  return {...lease, keyCount, keys: keys.slice(0, MAX_KEYS_SHOWN)}
 }
 
-function confirmRevoke({lease, count}) {
+function confirmRevoke({lease, keyCount}) {
   confirmAction({
     title: 'Revoke this lease?',
-    body: [h('p.name', lease), h('p', `This deletes ${plural(count, 'key')}.`)],
+    body: [h('p.name', lease), h('p', `This deletes ${plural(keyCount, 'key')}.`)],
     label: 'Revoke',
     async action() {
       await request('DELETE', url('leases', lease)).catch(error => {
@@ -77,15 +78,15 @@ function detailView(id, signal) {
   poll(signal, async () => {
     const lease = await loadLease(id, signal)
     setChildren(summary, !lease ? notice('neutral', 'This lease has expired or was revoked.')
-      : facts(['Keys', formatCount(lease.count)], ['TTL', formatDuration(lease.ttl)],
+      : facts(['Keys', formatCount(lease.keyCount)], ['TTL', formatDuration(lease.ttlSeconds)],
         ['Time left', timeLeft(lease)], ['ID in etcdctl', BigInt(id).toString(16)]))
     const canRevoke = isAdmin() || lease?.keys.length > 0 && lease.keys.every(canWrite)
-    renderIfChanged(actions, [lease?.count, canRevoke], () =>
+    renderIfChanged(actions, [lease?.keyCount, canRevoke], () =>
       lease && canRevoke && button('Revoke', () => confirmRevoke(lease), '.destructive'))
-    renderIfChanged(keys, [lease?.keys, lease?.count], () => lease && [
+    renderIfChanged(keys, [lease?.keys, lease?.keyCount], () => lease && [
       lease.keys.map(key => h('a.entry', {href: link('key', key)}, h('span.mono', display(key)))),
-      lease.count > lease.keys.length
-        && h('p.none', plural(lease.count - lease.keys.length, 'key') + ' not shown'),
+      lease.keyCount > lease.keys.length
+        && h('p.none', plural(lease.keyCount - lease.keys.length, 'key') + ' not shown'),
     ])
   }, error => setChildren(summary, errorNotice(error)))
   return [h('a.back', {href: link('leases')}, 'Leases'),
@@ -103,9 +104,9 @@ export function sessionsView(signal) {
     text: session => `${label(session)} ${session.session}`,
     empty: 'No sessions.',
     cells: session => [[h('span.name', label(session)), h('small', session.session)],
-      formatCount(session.locks), formatCount(session.keys), timeLeft(session)],
+      formatCount(session.lockCount), formatCount(session.keyCount), timeLeft(session)],
   }, signal)
   return {elements: [h('.tools', h('h1', 'Sessions'), searchField('Search sessions', table.reload)),
     h('p.sub', 'A session holds a client’s locks until the client stops renewing it.'),
-    table.element, cliHint('kvctl clients')]}
+    table.element, cliHint('kvctl session list')]}
 }

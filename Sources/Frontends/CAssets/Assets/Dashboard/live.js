@@ -5,6 +5,7 @@ import {authorization, events, sleep} from './api.js'
 export const WINDOW_MS = 60000
 /** The interval between status reports. */
 export const STEP_MS = 250
+const MAX_EVENTS = 50
 
 /** The latest status report, or null before the first one. */
 export let cluster = null
@@ -12,9 +13,12 @@ export let receivedAt = 0
 
 /**
  * One sample per report, oldest first:
- * `{at, term, nodes: {ID: {last, appended, isLeader}}, writes, reads, median, p99}`.
+ * `{at, term, nodes: {ID: {last, appended, isLeader}}, writes, reads, errors, median, p99}`.
  */
 export const ticks = []
+
+/** The events of all reports so far, newest first, as `{at, message, detail}`. */
+export const clusterEvents = []
 
 /** The source of a `report` event after each status report. */
 export const updates = new EventTarget()
@@ -46,27 +50,27 @@ function recordTick(tick) {
 }
 
 /** Merges each node's samples from the last minute into a single timeline. */
-function loadHistory(nodes) {
+function loadHistory({nodes}) {
   ticks.length = terms.length = 0
   clockOffset = Infinity
-  const end = Date.now()
+  const end = Date.now(), age = sample => sample.ageSeconds * 1000
   for (let ago = WINDOW_MS; ago >= STEP_MS; ago -= STEP_MS) {
-    const tick = {at: end - ago, term: 0, nodes: {}, writes: 0, reads: 0, median: null, p99: null}
-    const isInInterval = ([age]) => age > ago - STEP_MS && age <= ago
-    const isAdjacent = ([age]) => Math.abs(age - ago + STEP_MS / 2) < 1.5 * STEP_MS
+    const tick = {at: end - ago, term: 0, nodes: {}, writes: 0, reads: 0, errors: 0}
+    const isInInterval = sample => age(sample) > ago - STEP_MS && age(sample) <= ago
+    const isAdjacent = sample => Math.abs(age(sample) - ago + STEP_MS / 2) < 1.5 * STEP_MS
     for (const node of nodes) {
       // Fall back to an adjacent sample so that timing jitter doesn't look like an outage.
       const sample = node.samples.find(isInInterval) ?? node.samples.find(isAdjacent)
       if (!sample) continue
-      const [, leaderFlag, term, last, writes, reads, median, p99] = sample
-      tick.nodes[node.id] = {last, isLeader: leaderFlag === 1}
-      tick.term = Math.max(tick.term, term)
+      tick.nodes[node.id] = {last: sample.lastIndex, isLeader: sample.leader}
+      tick.term = Math.max(tick.term, sample.term)
       if (!isInInterval(sample)) continue
-      tick.writes += writes * 1000 / STEP_MS
-      tick.reads += reads * 1000 / STEP_MS
-      if (!writes) continue
-      tick.median = Math.max(tick.median, median / 1e6)
-      tick.p99 = Math.max(tick.p99, p99 / 1e6)
+      tick.writes += sample.writeCount * 1000 / STEP_MS
+      tick.reads += sample.readCount * 1000 / STEP_MS
+      tick.errors += sample.errorCount * 1000 / STEP_MS
+      if (!sample.writeCount) continue
+      tick.median = Math.max(tick.median ?? 0, sample.writeP50Seconds)
+      tick.p99 = Math.max(tick.p99 ?? 0, sample.writeP99Seconds)
     }
     if (Object.keys(tick.nodes).length) recordTick(tick)
   }
@@ -74,21 +78,39 @@ function loadHistory(nodes) {
 
 /** Returns the time of a report by the node's uptime, because reports arrive late and in bursts. */
 function reportTime(report) {
-  const uptime = report.nodes.find(node => node.id === report.asked)?.up * 1000
+  const uptime = report.nodes.find(node => node.id === report.responder)?.uptimeSeconds * 1000
   if (!uptime) return receivedAt
   clockOffset = Math.min(clockOffset, receivedAt - uptime)
   return uptime + clockOffset
 }
 
+/** Adds a report's events to the known ones, because a node that fails takes its events with it. */
+function recordEvents(history, reportedAt) {
+  const known = [...clusterEvents]
+  for (const {ageSeconds, message, detail} of history) {
+    const at = reportedAt - ageSeconds * 1000
+    // Nodes record the same event at slightly different times, and each term has one election.
+    const isSame = event =>
+      event.message === message && (Math.abs(event.at - at) < 3000 || / in term /.test(message))
+    const index = known.findIndex(isSame)
+    if (index < 0) clusterEvents.push({at, message, detail})
+    else known.splice(index, 1)
+  }
+  clusterEvents.sort((left, right) => right.at - left.at).splice(MAX_EVENTS)
+}
+
 function handleReport(report) {
   cluster = report
   receivedAt = Date.now()
-  const {writes = 0, reads = 0, writeMedian: median, write99: p99} = report.pace ?? {}
-  const nodes = {}
-  for (const {id, last} of report.nodes) {
+  const {rates, term} = report, at = reportTime(report), nodes = {}
+  for (const {id, lastIndex: last} of report.nodes) {
     if (last != null) nodes[id] = {last, isLeader: id === report.leader}
   }
-  recordTick({at: reportTime(report), term: report.term, nodes, writes, reads, median, p99})
+  recordTick({
+    at, term, nodes, writes: rates.writesPerSecond, reads: rates.readsPerSecond,
+    errors: rates.errorsPerSecond, median: rates.writeP50Seconds, p99: rates.writeP99Seconds,
+  })
+  recordEvents(report.history, at)
   updates.dispatchEvent(new Event('report'))
 }
 
@@ -98,7 +120,7 @@ async function listen(signal) {
     try {
       const response = await fetch('/v1/live', {headers: authorization(), signal})
       for await (const {event, data} of response.ok ? events(response) : []) {
-        if (event === 'past') loadHistory(JSON.parse(data))
+        if (event === 'history') loadHistory(JSON.parse(data))
         else if (!event) handleReport(JSON.parse(data))
       }
     } catch (error) {

@@ -36,9 +36,10 @@ function releaseButton({name, holders, consequence, release}, onChange) {
 }
 
 /** Deletes a lock's key unless it was created again, even if its holder has since renewed it. */
-async function deleteLockKey({key, created}, ...conditions) {
+async function deleteLockKey({key, createRevision}) {
   const body = JSON.stringify({
-    if: [['created', toJSON(key), '=', created], ...conditions], then: [['del', toJSON(key)]],
+    if: [{check: 'createRevision', key: toJSON(key), number: createRevision}],
+    then: [{op: 'delete', key: toJSON(key)}],
   })
   return (await request('POST', url('txn'), {body})).succeeded
 }
@@ -48,7 +49,7 @@ async function deleteLockKey({key, created}, ...conditions) {
 const requestLabel = ({label, session}) =>
   display(fromJSON(label)) || (session === '0' ? 'another user' : 'session ' + session)
 
-const tokensOf = lock => lock.holders.map(holder => holder.token)
+const fencesOf = lock => lock.holders.map(holder => holder.fence)
 
 async function* nativeLocks(signal, filter) {
   const parameters = {local: readsLocally()}, wanted = fromText(filter)
@@ -56,20 +57,20 @@ async function* nativeLocks(signal, filter) {
     : wanted && canLock(wanted) ? [await get(url('locks', wanted, parameters), {signal})] : []
   for await (const lock of locks) {
     const name = fromJSON(lock.lock)
-    yield {...lock, name, id: [name, ...tokensOf(lock)].join(' ')}
+    yield {...lock, name, id: [name, ...fencesOf(lock)].join(' ')}
   }
 }
 
 async function releaseNativeLock(lock) {
-  const current = tokensOf(await get(url('locks', lock.name)))
-  if (!tokensOf(lock).some(token => current.includes(token))) return false
-  return (await request('DELETE', url('locks', lock.name, {force: true}))).released
+  const current = fencesOf(await get(url('locks', lock.name)))
+  if (!fencesOf(lock).some(fence => current.includes(fence))) return false
+  return (await request('DELETE', url('holders', lock.name))).released
 }
 
-function renderNativeHolders({holders: [first], held, rests}) {
-  if (!first) return h('span.none', rests ? `lock delay for ${formatDuration(rests)}` : 'nobody')
+function renderNativeHolders({holders: [first], holderCount: held, lockDelaySeconds: delay}) {
+  if (!first) return h('span.none', delay ? `lock delay for ${formatDuration(delay)}` : 'nobody')
   return [holderChip(requestLabel(first)), h('span.none',
-    held > 1 ? `and ${formatCount(held - 1)} more` : 'for ' + formatDuration(first.for))]
+    held > 1 ? `and ${formatCount(held - 1)} more` : 'for ' + formatDuration(first.ageSeconds))]
 }
 
 const nativeTable = onChange => ({
@@ -77,12 +78,13 @@ const nativeTable = onChange => ({
   items: nativeLocks,
   text: lock => [display(lock.name), lock.holders.concat(lock.waiters).map(requestLabel)].join(),
   empty: canMonitor() ? 'No native locks.'
-    : 'Listing native locks requires the “monitor” permission. Search for a lock’s full name instead.',
+    : 'Listing native locks requires the “monitor” rule. Search for a lock’s full name.',
   cells: lock => [
-    [h('span.name', display(lock.name)), lock.held > 0 && h('small', 'token ' + tokensOf(lock)[0])],
+    [h('span.name', display(lock.name)),
+      lock.holderCount > 0 && h('small', 'fence ' + fencesOf(lock)[0])],
     renderNativeHolders(lock),
-    renderWaiters(lock.waiters.map(requestLabel), lock.waiting),
-    lock.held > 0 && isAdmin() && releaseButton({
+    renderWaiters(lock.waiters.map(requestLabel), lock.waiterCount),
+    lock.holderCount > 0 && isAdmin() && releaseButton({
       name: lock.name, holders: lock.holders.map(requestLabel),
       consequence: 'Every holder loses the lock, and the next waiter gets it. Fenced writes are '
         + 'rejected from then on, but other work may continue until the holder notices.',
@@ -105,9 +107,9 @@ async function* etcdLocks(signal) {
     locks.get(name).push(entry)
   }
   for (const [name, contenders] of locks) {
-    const [holder, ...waiters] =
-      contenders.sort((left, right) => Number(BigInt(left.created) - BigInt(right.created)))
-    yield {name, holder, waiters, id: holder.key + holder.created}
+    const [holder, ...waiters] = contenders.sort((left, right) =>
+      Number(BigInt(left.createRevision) - BigInt(right.createRevision)))
+    yield {name, holder, waiters, id: holder.key + holder.createRevision}
   }
 }
 
@@ -118,7 +120,7 @@ const etcdTable = onChange => ({
   empty: 'No etcd locks.',
   cells: ({name, holder, waiters}) => [
     [h('a.name', {href: link('keys', name + '/')}, display(name)),
-      h('small', 'revision ' + holder.created)],
+      h('small', 'revision ' + holder.createRevision)],
     h('a.chip.holds', {href: link('leases', holder.lease)}, leaseLabel(holder)),
     renderWaiters(waiters.map(leaseLabel), waiters.length),
     canWrite(holder.key) && releaseButton({
@@ -148,7 +150,7 @@ function redisDetails() {
     if (cache.size > 1000) cache.clear()
     if (!cache.has(id)) {
       const text = toPlainText((await readKey(key, {signal}))?.value ?? '')
-      const left = lease && (await readLease(lease, {signal}))?.left
+      const left = lease && (await readLease(lease, {signal}))?.remainingSeconds
       const holder = text == null ? 'binary value' : display(fromText(text.slice(0, 64)))
       cache.set(id, {holder: holder || 'empty value', deadline: Date.now() + (left ?? 0) * 1000})
     }
@@ -192,6 +194,6 @@ export function locksView(signal) {
     section('native', 'Native', 'kvctl, Swift, and HTTP', nativeTable),
     section('etcd', 'etcd', 'Locks and elections', etcdTable),
     section('redis', 'Redis', 'Keys with a TTL or “lock” in their name', redisTable),
-    cliHint('kvctl locks'),
+    cliHint('kvctl holder list'),
   ]}
 }

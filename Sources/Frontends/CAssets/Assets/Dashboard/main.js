@@ -85,17 +85,17 @@ function showSignIn(error) {
   for (const id of ['nav', 'account', 'name']) setChildren($(id))
   setChildren($('main'), h('form.card.sign-in', {onsubmit}, h('h1', 'Sign in'),
     !isSecureContext ? h('p', 'Signing in requires HTTPS or a localhost connection.') : [
-      wasRejected && (error.body.reason ? errorNotice(error)
-        : notice('failed', 'The token is invalid, has expired, or was revoked.')),
+      error.body.detail ? errorNotice(error)
+        : wasRejected && notice('failed', 'The token is invalid, has expired, or was revoked.'),
       h('label.field', h('span', 'Token'), field), h('button.button.primary', 'Sign in')],
     h('p.cli', 'An admin can create a token with:', h('br'),
-      h('code', 'kvctl user token NAME --label browser'))))
+      h('code', 'kvctl token create USER --label browser'))))
   field.focus()
 }
 
 /** Loads the user's permissions, which also shows whether the node is responding. */
 async function checkIdentity() {
-  const summarize = value => JSON.stringify([value?.auth, value?.user, value?.rules])
+  const summarize = value => JSON.stringify([value?.authEnabled, value?.user, value?.rules])
   const sentToken = token.get()
   let hasChanged = false
   try {
@@ -113,7 +113,7 @@ async function checkIdentity() {
   if (isReachable) lastContact = Date.now()
   setStreaming(Boolean(identity) && canMonitor() && !document.hidden)
   if (hasChanged) {
-    setChildren($('account'), identity.auth && identity.user && [
+    setChildren($('account'), identity.authEnabled && identity.user && [
       h('span', display(fromJSON(identity.user))),
       token.get() && button('Sign out', signOut, '.small')])
     current = null
@@ -124,8 +124,13 @@ async function checkIdentity() {
 
 // Connection status
 
+/** Renders links to the other members that were working when this node last responded. */
 function renderOtherNodes() {
-  const others = identity.members.filter(({id, address}) => id !== identity.node && address)
+  // Without the status, the only evidence is that this node had a quorum.
+  const wasWorking = id => !cluster ? identity.hasLeader
+    : cluster.nodes.some(node => node.id === id && !node.fault)
+  const others = identity.members.filter(({id, address}) =>
+    id !== identity.node && address && wasWorking(id))
   return h('.inline', others.map(({id, address}) =>
     h('a.button', {href: `//${address}/${location.hash}`, title: address}, `Open node ${id}`)))
 }
@@ -139,7 +144,7 @@ function renderBanner() {
   }
   return !identity.hasLeader && notice('attention',
     h('span', h('b', `Node ${identity.node} can’t reach a leader.`),
-      ' Its data may be out of date, and changes will fail.'), renderOtherNodes())
+      ' Its data may be out of date, and changes will fail.'))
 }
 
 function renderConnection() {
@@ -152,7 +157,7 @@ function renderConnection() {
 
 addEventListener('hashchange', route)
 updates.addEventListener('report', () => {
-  const name = cluster.cluster.replace(/^0+/, '')
+  const name = cluster.clusterName ?? ''
   if ($('name').textContent !== name) $('name').textContent = name
 })
 // Browsers allow six connections per host, so hidden tabs must not keep their streams open.

@@ -29,7 +29,7 @@ function animate() {
   const send = (from, to, kind, delay, color) =>
     messages.push({from, to, kind, at: at + delay, color})
   messages = messages.filter(message => at - message.at <= FLIGHT_MS)
-  for (const {id, last, role} of cluster.nodes) {
+  for (const {id, lastIndex: last, role} of cluster.nodes) {
     if (last != null) {
       const shown = logAnimations[id] ? animatedIndex(id, at) : last
       logAnimations[id] = {from: Math.min(shown, last), to: last, at}
@@ -45,7 +45,8 @@ function animate() {
     for (let index = 0; index < count; index++) {
       const delay = index * STEP_MS / count
       send(cluster.leader, id, 'entry', delay, color)
-      if (role !== 'silent') send(id, cluster.leader, 'acknowledgment', delay + FLIGHT_MS, color)
+      if (role === 'unreachable') continue
+      send(id, cluster.leader, 'acknowledgment', delay + FLIGHT_MS, color)
     }
   }
 }
@@ -74,7 +75,7 @@ function drawMessage(ctx, {from, to, kind, at, color}, positions) {
   const [[x0, y0], [x1, y1]] = [positions[from], positions[to]], [dx, dy] = [x1 - x0, y1 - y0]
   // Offset acknowledgments so that they don't overlap outgoing entries.
   const side = isAcknowledgment ? 7 / (Math.hypot(dx, dy) || 1) : 0
-  const isLost = cluster.nodes.find(node => node.id === to).role === 'silent'
+  const isLost = cluster.nodes.find(node => node.id === to).role === 'unreachable'
   ctx.globalAlpha = isLost ? 1 - progress : 1
   circle(ctx, x0 + dx * progress + dy * side, y0 + dy * progress - dx * side,
     {heartbeat: 2.2, acknowledgment: 3.4}[kind] ?? 5)
@@ -86,32 +87,32 @@ function drawMessage(ctx, {from, to, kind, at, color}, positions) {
 
 /** Draws one dot per voter above a leader or candidate, filled if the voter voted for it. */
 function drawVotes(ctx, node, x, y) {
-  const voters = cluster.nodes.filter(other => other.votes)
-  ctx.fillStyle = ctx.strokeStyle = node.role === 'leader' ? colors.lead : colors.warn
+  const voters = cluster.nodes.filter(other => other.voter)
+  ctx.fillStyle = ctx.strokeStyle = node.role === 'leader' ? colors.ink : colors.warn
   ctx.lineWidth = 1.4
   for (const [index, voter] of voters.entries()) {
     circle(ctx, x + (index - (voters.length - 1) / 2) * 11, y, 3.6)
-    if (voter.vote === node.id && voter.term === node.term) ctx.fill()
+    if (voter.votedFor === node.id && voter.term === node.term) ctx.fill()
     ctx.stroke()
   }
 }
 
 function drawNode(ctx, node, [x, y], radius) {
-  const isUnreachable = node.role === 'silent', isLeader = node.role === 'leader'
+  const isUnreachable = node.role === 'unreachable', isLeader = node.role === 'leader'
   const isCandidate = node.role === 'candidate'
   circle(ctx, x, y, radius)
   ctx.globalAlpha = 1
   ctx.fillStyle = colors.card
   ctx.fill()
   ctx.globalAlpha = isUnreachable ? 0 : isLeader ? 1 : .22
-  ctx.fillStyle = termColor(node.term ?? 0)
+  ctx.fillStyle = colors.t0
   ctx.fill()
   ctx.globalAlpha = 1
   ctx.lineWidth = isLeader ? 3.5 : 1.5
   ctx.setLineDash(isUnreachable || isCandidate ? [4, 4] : [])
   ctx.lineDashOffset = isCandidate ? -Date.now() / 40 % 8 : 0
-  ctx.strokeStyle = {silent: colors.bad, leader: colors.lead, candidate: colors.warn}[node.role]
-    ?? termColor(node.term)
+  const outlines = {unreachable: colors.bad, leader: colors.ink, candidate: colors.warn}
+  ctx.strokeStyle = outlines[node.role] ?? colors.t0
   ctx.stroke()
   ctx.setLineDash([])
   ctx.textAlign = 'center'
@@ -132,7 +133,7 @@ function drawCluster({ctx, width, height}) {
   ctx.lineWidth = 1.5
   ctx.globalAlpha = .35
   for (const node of positions[cluster.leader] ? cluster.nodes : []) {
-    ctx.strokeStyle = node.role === 'silent' ? colors.bad : colors.faint
+    ctx.strokeStyle = node.role === 'unreachable' ? colors.bad : colors.faint
     ctx.beginPath()
     ctx.moveTo(...positions[cluster.leader])
     ctx.lineTo(...positions[node.id])
@@ -161,10 +162,10 @@ function drawLogTail({ctx, width, height}, id) {
   const newest = Math.floor(nodeEnd - 1e-6)
   for (let age = 0; age <= Math.min(newest, width / SQUARE_WIDTH + 1); age++) {
     const square = newest - age
-    const index = Math.min((square + 1) * entriesPerSquare, node.last ?? last)
-    const isCommitted = index <= (node.committed ?? index) || age >= 3
+    const index = Math.min((square + 1) * entriesPerSquare, node.lastIndex ?? last)
+    const isCommitted = index <= (node.commitIndex ?? index) || age >= 3
     ctx.fillStyle = termColor(termOf(index))
-    ctx.globalAlpha = (node.role === 'silent' ? .3 : 1) * (isCommitted ? 1 : .4)
+    ctx.globalAlpha = (node.role === 'unreachable' ? .3 : 1) * (isCommitted ? 1 : .4)
     // The last square's width shows how full it is.
     const filled = Math.max(1, (SQUARE_WIDTH - 2) * Math.min(1, nodeEnd - square))
     ctx.fillRect(width - (end - square) * SQUARE_WIDTH + 1, 4, filled, height - 8)
@@ -174,7 +175,7 @@ function drawLogTail({ctx, width, height}, id) {
 /** Returns sentences that describe the current state, each as an emphasized start and the rest. */
 function explain() {
   const leader = cluster.nodes.find(node => node.id === cluster.leader)
-  const voters = cluster.nodes.filter(node => node.votes), quorum = (voters.length >> 1) + 1
+  const voters = cluster.nodes.filter(node => node.voter), quorum = (voters.length >> 1) + 1
   if (!leader) {
     return [
       ['There is no leader.',
@@ -183,7 +184,7 @@ function explain() {
         + 'only for a candidate whose log is at least as up to date as its own.'],
     ]
   }
-  const votes = voters.filter(node => node.vote === leader.id && node.term === leader.term)
+  const votes = voters.filter(node => node.votedFor === leader.id && node.term === leader.term)
   return [
     [`Node ${leader.id} is the leader`, ` in term ${leader.term}: ${votes.length} of `
       + `${voters.length} voted for it, and it needed ${quorum}.`],
@@ -193,7 +194,7 @@ function explain() {
   ]
 }
 
-function updateLogRow(row, {id, role, last, committed}) {
+function updateLogRow(row, {id, role, lastIndex: last, commitIndex: committed}) {
   renderIfChanged(row.firstChild, role, () => [h('b', 'Node ' + id), h('small', roleName(role))])
   setChildren(row.lastChild, last == null ? '–' : ['index ' + formatCount(last),
     h('small', committed === last ? 'committed' : `${formatCount(last - committed)} pending`)])

@@ -11,7 +11,7 @@ const decodeEntry = entry =>
 
 /** Returns a key's entry, or null if it doesn't exist. Returns `cached` if it is still current. */
 export async function readKey(key, {at, cached, signal} = {}) {
-  const path = url('keys', key, {json: true, at, local: readsLocally()})
+  const path = url('entries', key, {revision: at, local: readsLocally()})
   const headers = cached ? {'If-None-Match': `"${cached.revision}"`} : {}
   try {
     return decodeEntry(await get(path, {headers, signal}))
@@ -30,14 +30,13 @@ export function writeKey(key, value, base, expiration) {
 export const deleteKey = entry =>
   request('DELETE', url('keys', entry.key), {headers: {'If-Match': `"${entry.revision}"`}})
 
-/** Yields the folders (`{prefix, count}`) and entries directly under a prefix, in key order. */
+/** Yields the folders (`{prefix, keyCount}`) and entries directly under a prefix, in key order. */
 export async function* listFolder(prefix, signal) {
   const roots = readablePrefixes(prefix)
   if (roots[0] !== prefix) return yield* roots.map(root => ({prefix: root}))
   let after
   do {
-    const parameters = {list: true, delimiter: '/', after, local: readsLocally()}
-    const page = await get(url('keys', prefix, parameters), {signal})
+    const page = await get(url('tree', null, {prefix, after, local: readsLocally()}), {signal})
     const folders = page.prefixes.map(folder => ({...folder, prefix: fromJSON(folder.prefix)}))
     yield* [...folders, ...page.keys.map(decodeEntry)]
       .sort((left, right) => (left.prefix ?? left.key) < (right.prefix ?? right.key) ? -1 : 1)
@@ -54,9 +53,9 @@ export async function* scanKeys(prefix, filter, signal, onProgress) {
   for (const root of readablePrefixes(prefix)) {
     let from
     do {
-      const parameters = {...filter, from, limit: 500, local: readsLocally()}
-      const page = await get(url('search', root, parameters), {signal})
-      onProgress?.(page.scanned)
+      const parameters = {...filter, prefix: root, from, limit: 500, local: readsLocally()}
+      const page = await get(url('search', null, parameters), {signal})
+      onProgress?.(page.scannedCount)
       yield* page.keys.map(decodeEntry)
       from = page.next && fromJSON(page.next)
     } while (from)
@@ -80,10 +79,11 @@ export const readLease = (id, {limit = 0, signal} = {}) =>
  * retained history has none. The default is to search up to the present.
  */
 export async function findDeletion(key, before, signal) {
-  const now = (await get(url('search', key, {limit: 1, local: readsLocally()}), {signal})).revision
+  const probe = url('search', null, {prefix: key, limit: 1, local: readsLocally()})
+  const now = (await get(probe, {signal})).revision
   const last = before ? BigInt(before) - 1n : BigInt(now)
   for (let from = 1n; from <= last;) {
-    const path = url('watch', key, {exact: true, previous: true, from})
+    const path = url('watch', null, {key, previous: true, startRevision: from})
     const response = await fetch(path, {headers: authorization(), signal})
     const result = response.ok ? await replay(response, last) : parseJSON(await response.text())
     if (!result?.error) return result
@@ -99,7 +99,7 @@ async function replay(response, last) {
   for await (const {event, id, data} of events(response)) {
     const change = data && parseJSON(data)
     if (event === 'end') return change
-    if (change?.change === 'delete' && change.previous && BigInt(change.revision) <= last) {
+    if (change?.type === 'delete' && change.previous && BigInt(change.revision) <= last) {
       deletion = {revision: change.revision, previous: decodeEntry(change.previous)}
     }
     if (id && BigInt(id) >= last) return deletion

@@ -64,7 +64,7 @@ export function createTable(options, parentSignal) {
 }
 
 /** Renders the remaining part of a TTL as a bar. */
-export function timeLeft({left, ttl}) {
+export function timeLeft({remainingSeconds: left, ttlSeconds: ttl}) {
   const percent = Math.min(100, left / ttl * 100)
   const bar = h(percent < 40 ? 'i.soon' : 'i', {style: `width:${percent}%`})
   return h('.time-left', h('span.meter', bar), h('span', formatDuration(left)))

@@ -20,7 +20,7 @@ function prefixes(...keywords) {
   })
 }
 
-export const isAdmin = () => !identity?.auth || rules.includes('admin')
+export const isAdmin = () => !identity?.authEnabled || rules.includes('admin')
 export const canMonitor = () => isAdmin() || rules.includes('monitor')
 export const canRead = key => prefixes('read', 'write').some(prefix => key.startsWith(prefix))
 export const canWrite = key => prefixes('write').some(prefix => key.startsWith(prefix))

@@ -12,7 +12,7 @@ const text = value => display(fromJSON(value))
 const chips = labels => !labels.length ? h('span.none', 'none')
   : labels.map(label => h('span.chip', {title: label}, label))
 
-function tokenLabel({label, left}) {
+function tokenLabel({label, remainingSeconds: left}) {
   if (left == null) return text(label)
   return `${text(label)}, ${left ? formatDuration(left) + ' left' : 'expired'}`
 }
@@ -28,9 +28,10 @@ export function usersView(signal) {
   }, signal)
   return {elements: [
     h('.tools', h('h1', 'Users'), searchField('Search users', table.reload)),
-    h('p.sub', identity.auth ? 'Authentication is on. Use kvctl to change users and tokens.'
+    h('p.sub', identity.authEnabled
+      ? 'Authentication is on. Use kvctl to change users and tokens.'
       : [h('span.attention', 'Authentication is off,'), ' so anyone who can reach a node has full '
-        + 'access. To turn it on, run ', h('code', 'kvctl auth on'), '.']),
+        + 'access. To turn it on, run ', h('code', 'kvctl auth enable'), '.']),
     table.element, cliHint('kvctl user list'),
   ]}
 }
