@@ -36,6 +36,11 @@ enabled = false
 include-operation-id = ["putKey", "deleteKey", "transact", "acquireLock"]
 checks.positive_data_acceptance.enabled = false
 
+# The pattern of an ID also matches 20-digit numbers that exceed 64 bits.
+[[operations]]
+include-operation-id = ["listLeases", "listSessions", "renewLock", "releaseLock"]
+checks.positive_data_acceptance.enabled = false
+
 # A schema limits characters, and the server limits bytes.
 [[operations]]
 include-operation-id = "listTree"
