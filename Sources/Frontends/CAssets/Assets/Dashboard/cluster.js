@@ -7,6 +7,7 @@ import {
 } from './format.js'
 import {
   STEP_MS, WINDOW_MS, appendedByLeader, cluster, clusterEvents, follow, isStale, receivedAt, ticks,
+  wasUnreachable,
 } from './live.js'
 
 const MAX_EVENTS_SHOWN = 12
@@ -58,7 +59,7 @@ function drawNode({ctx, width, height, x, step}, id, labelsTerms) {
     if (node) {
       const bar = Math.max(2, Math.min(1, node.appended / top) * (height - 14))
       ctx.fillRect(left + .4, height - 2 - bar, Math.max(1, step - .8), bar)
-    } else {
+    } else if (wasUnreachable(tick, id)) {
       ctx.fillRect(left, height - 4, step + .5, 2)
     }
     const previousTerm = ticks[index - 1]?.term
@@ -126,7 +127,8 @@ function describeProgress(node) {
 /** Renders a node's labels, for the present or for the tick under the pointer. */
 function updateNodeRow(row, node, tick, isPast) {
   const sample = tick.nodes[node.id], isCurrent = !isPast && !isStale()
-  const pastRole = !sample ? 'unreachable' : sample.isLeader ? 'leader' : 'follower'
+  const absence = wasUnreachable(tick, node.id) ? 'unreachable' : 'unknown'
+  const pastRole = !sample ? absence : sample.isLeader ? 'leader' : 'follower'
   const role = isPast ? pastRole : isCurrent ? node.role : 'unknown'
   renderIfChanged(row.firstChild, [role, node.address, node.version], () => [
     h('b', 'Node ' + node.id), h('span.tag.' + role, roleName(role)), h('small', node.address),

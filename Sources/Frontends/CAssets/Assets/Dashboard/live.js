@@ -14,6 +14,7 @@ export let receivedAt = 0
 /**
  * One sample per report, oldest first:
  * `{at, term, nodes: {ID: {last, appended, isLeader}}, writes, reads, errors, median, p99}`.
+ * A tick from before the stream opened also has `sampled`, the nodes whose samples go back to it.
  */
 export const ticks = []
 
@@ -31,6 +32,8 @@ let stream = null
 
 export const isStale = () => Date.now() - receivedAt > 2000
 export const lastSeen = id => ticks.findLast(tick => tick.nodes[id])?.nodes[id]
+/** Returns whether a node was down. A restart loses its samples, so earlier ticks can't tell. */
+export const wasUnreachable = (tick, id) => !tick.nodes[id] && (tick.sampled?.includes(id) ?? true)
 export const termOf = index => terms.findLast(term => term.after < index)?.term ?? 0
 
 /** Returns the number of entries that the leader appended during a tick. */
@@ -58,6 +61,8 @@ function loadHistory({nodes}) {
     const tick = {at: end - ago, term: 0, nodes: {}, writes: 0, reads: 0, errors: 0}
     const isInInterval = sample => age(sample) > ago - STEP_MS && age(sample) <= ago
     const isAdjacent = sample => Math.abs(age(sample) - ago + STEP_MS / 2) < 1.5 * STEP_MS
+    tick.sampled = nodes.filter(node => node.samples.some(sample => age(sample) > ago))
+      .map(node => node.id)
     for (const node of nodes) {
       // Fall back to an adjacent sample so that timing jitter doesn't look like an outage.
       const sample = node.samples.find(isInInterval) ?? node.samples.find(isAdjacent)
