@@ -143,7 +143,7 @@ spec:
             - name: backup
               image: roost
               # The file names repeat, so this keeps the last 24 backups.
-              command: [sh, -c, "exec kvctl backup --timeout 1m /backups/$(date +%H).roost"]
+              command: [sh, -c, "exec kvctl backup create --timeout 1m /backups/$(date +%H).roost"]
               env:
                 - name: KVCTL_ENDPOINTS
                   value: roost-0.roost.roost.svc,roost-1.roost.roost.svc,roost-2.roost.roost.svc

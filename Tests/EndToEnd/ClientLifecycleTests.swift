@@ -165,12 +165,12 @@ import Testing
         String($0)
       }
     }
-    #expect(try kvctlLines("leases").count == 300)
-    #expect(try kvctlLines("locks").count == 300)
-    let sessions = try kvctlLines("clients").map { $0.split(separator: "\t") }
+    #expect(try kvctlLines("lease", "list").count == 300)
+    #expect(try kvctlLines("holder", "list").count == 300)
+    let sessions = try kvctlLines("session", "list").map { $0.split(separator: "\t") }
     let sessionRow = try #require(sessions.first { $0.last == "\(session)" })
     #expect(sessionRow[0] == "300" && sessionRow[1] == "1", "\(sessionRow)")
-    #expect(try kvctlLines("leases", "\(session)").last == "mine")
+    #expect(try kvctlLines("lease", "show", "\(session)").last == "mine")
     await cluster.close()
   }
 }

@@ -60,7 +60,7 @@ import Testing
       line.hasPrefix("\(crashedNode)\t\(servers.endpoint(crashedNode))\tdown"),
       "\(status.output)"
     )
-    let removal = try Kvctl(["member", "remove", "9"], endpoints: servers.endpoints)
+    let removal = try Kvctl(["member", "remove", "9", "--yes"], endpoints: servers.endpoints)
     #expect(removal.code == 3 && removal.standardError.contains("member 9 not found"), "\(removal)")
   }
 
@@ -102,7 +102,10 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     #expect(servers.stop(1) == 0)
-    let journal = try Kvctl(["journal", "check", servers.directory + "/d1"], endpoints: [])
+    let journal = try Kvctl(
+      ["debug", "journal", "check", servers.directory + "/d1"],
+      endpoints: []
+    )
     #expect(journal.output.contains("of cluster e2e0"), "\(journal)")
   }
 
@@ -113,7 +116,7 @@ import Testing
     let path = "/tmp/roost-late-\(UUID().uuidString.prefix(8))"
     // Start the watchdog with an expired deadline, as if kvctl had been suspended between acquiring
     // the lock and starting the command.
-    let line = "exec 3< <(sleep 3 >/dev/null 2>&1); kvctl --guard 1000 1000 l 7 -- touch \(path)"
+    let line = "exec 3< <(sleep 3 >/dev/null 2>&1); kvctl --guard tsv 1000 1000 -- touch \(path)"
     let result = try ShellCommand(line, endpoints: [])
     #expect(result.code == 120 && result.standardError.contains("before the command was started"))
     #expect(!FileManager.default.fileExists(atPath: path))
@@ -209,7 +212,7 @@ import Testing
   }
 
   @Test func jsonFlagAppliesToUsageErrors() async throws {
-    let result = try ShellCommand("kvctl get --json 2>&1", endpoints: ["a:1"])
+    let result = try ShellCommand("kvctl get -o json 2>&1", endpoints: ["a:1"])
     #expect(result.code == 2 && result.output.hasPrefix("{"), "\(result)")
   }
 }

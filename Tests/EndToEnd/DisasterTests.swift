@@ -73,7 +73,7 @@ import Testing
     try await Self.wait(for: scaled(60, full: 400), in: writes)
     let keysBeforeBackup = await writes.keys
     let file = "\(servers.directory)/backup"
-    let backup = try Kvctl(["backup", file], endpoints: servers.endpoints)
+    let backup = try Kvctl(["backup", "create", file], endpoints: servers.endpoints)
     #expect(backup.code == 0 && backup.output.contains("Backup verified."), "\(backup)")
     loadTask.cancel()
     await loadTask.value
@@ -137,7 +137,7 @@ import Testing
     try await survivorClient.put([1], [2])
     try await Self.expectOldMemberIsRejected(firstVictim, survivor, servers)
     // The original files are preserved as a data directory of the old cluster.
-    let journalCheck = try Kvctl(["journal", "check", "\(oldFiles)"], endpoints: [])
+    let journalCheck = try Kvctl(["debug", "journal", "check", "\(oldFiles)"], endpoints: [])
     #expect([0, 8].contains(journalCheck.code), "\(journalCheck)")
     #expect(journalCheck.output.contains("of cluster e2e0"), "\(journalCheck)")
     // The recovered cluster can add new members.
@@ -271,21 +271,23 @@ import Testing
       let result = try Kvctl(arguments, endpoints: endpoints ?? servers.endpoints)
       return (result.code, result.standardError)
     }
-    let success = try kvctl(["backup", file])
+    let success = try kvctl(["backup", "create", file])
     #expect(success.0 == 0 && success.1.isEmpty, "\(success)")
     let backupData = try Data(contentsOf: URL(fileURLWithPath: file))
-    #expect(try kvctl(["backup", file, "--timeout", "100ms"], ["unix:/tmp/roost-nobody"]).0 == 5)
+    #expect(
+      try kvctl(["backup", "create", file, "--timeout", "100ms"], ["unix:/tmp/roost-nobody"]).0 == 5
+    )
     #expect(try Data(contentsOf: URL(fileURLWithPath: file)) == backupData)
-    let missingDirectory = try kvctl(["backup", "\(servers.directory)/none/backup"])
+    let missingDirectory = try kvctl(["backup", "create", "\(servers.directory)/none/backup"])
     #expect(
       missingDirectory.0 == 1 && missingDirectory.1.contains("No such file or directory"),
       "\(missingDirectory)"
     )
-    #expect(try kvctl(["backup", servers.directory]).0 == 2)
-    #expect(try kvctl(["backup", "/dev/full"]).0 == 2)
-    #expect(try kvctl(["backup", "check", "\(servers.directory)/none"]).0 == 1)
+    #expect(try kvctl(["backup", "create", servers.directory]).0 == 2)
+    #expect(try kvctl(["backup", "create", "/dev/full"]).0 == 2)
+    #expect(try kvctl(["backup", "check", "\(servers.directory)/none"], []).0 == 1)
     try backupData.dropLast(9).write(to: URL(fileURLWithPath: file + "-cut"))
-    let truncated = try kvctl(["backup", "check", file + "-cut"])
+    let truncated = try kvctl(["backup", "check", file + "-cut"], [])
     #expect(truncated.0 == 9 && truncated.1.contains("is corrupt at byte"), "\(truncated)")
 
     func restore(_ file: String, _ arguments: [String]) throws -> (Int32, String) {

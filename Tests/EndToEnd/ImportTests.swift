@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests `kvctl import`, and `kvctl tree` and `kvctl ls` on the imported keys.
+/// Tests `kvctl import`, and `kvctl ls --tree` and `kvctl ls` on the imported keys.
 @Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct ImportTests {
   private func withSession(_ body: (KvctlSession) throws -> Void) async throws {
     let servers = try Servers(1)
@@ -12,7 +12,7 @@ import Testing
   }
 
   private func summary(ofImporting name: String, _ session: KvctlSession) throws -> String {
-    let report = try session.require("kvctl import \(name)").standardError
+    let report = try session.require("kvctl import \(name)").output
     return report.components(separatedBy: ": ").last?.trimmingCharacters(in: .newlines) ?? ""
   }
 
@@ -90,7 +90,9 @@ import Testing
       let expected =
         ["deep/\t2837"] + sizes.reversed().map { "deep/\($0)/\t\($0)" }
         + ["users/\t601"] + (1000..<1008).map { "users/\($0)/\t1" } + ["users\t1"]
-      #expect(try session.require("kvctl tree").output == expected.joined(separator: "\n") + "\n")
+      #expect(
+        try session.require("kvctl ls --tree").output == expected.joined(separator: "\n") + "\n"
+      )
       #expect(try session.require("kvctl ls deep/ | cut -f 2").output == "1\n1300\n511\n512\n513\n")
       #expect(try session.require("kvctl ls users/").output.split(separator: "\n").count == 601)
     }

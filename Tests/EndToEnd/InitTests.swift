@@ -30,7 +30,7 @@ struct InitTests {
       try workspace.expect("\(kvctl) init", code: 4, "already has data")
     }
 
-    try workspace.expect("kvctl user set app 'write app/' && kvctl user token app > token")
+    try workspace.expect("kvctl user set app 'write app/' && kvctl token create app > token")
     try workspace.expect("\(anonymous) --token-file token put app/key value")
     let get = """
       get() {
@@ -52,7 +52,7 @@ struct InitTests {
     try workspace.start([1, 2])
     try workspace.expect("kvctl init --endpoints unix:d2/admin.socket", "Created the cluster")
     try workspace.expect("kvctl auth status", "as admin")
-    try workspace.expect("kvctl members | grep -c voter", "2")
+    try workspace.expect("kvctl member list | grep -c voter", "2")
   }
 
   @Test(.slow) func concurrentInitsCreateOneCluster() async throws {
@@ -101,8 +101,8 @@ struct InitTests {
     try workspace.expect(
       """
       for n in 1 2 3 4; do head -c 1000000 /dev/urandom | kvctl put large/$n - || exit; done
-      kvctl user set app read && kvctl user token app > token &&
-        kvctl export > expected && kvctl backup backup
+      kvctl user set app read && kvctl token create app > token &&
+        kvctl export > expected && kvctl backup create backup
       """
     )
     try workspace.wipe([1, 2, 3])
@@ -120,8 +120,8 @@ struct InitTests {
     try workspace.expect("kvctl init --restore backup", "Restored the cluster")
     try workspace.expect("ls d1 | grep restore", code: 1)
     try workspace.expect("kvctl init --restore backup", code: 4, "already has data")
-    try workspace.expect("kvctl members | grep -c voter", "3")
-    try workspace.expect("kvctl backup backup", code: 4, "has identity")
+    try workspace.expect("kvctl member list | grep -c voter", "3")
+    try workspace.expect("kvctl backup create backup", code: 4, "has identity")
     // The other nodes have the data and the users too.
     workspace.crash([1])
     try workspace.expect("kvctl export | cmp - expected")
@@ -199,7 +199,7 @@ struct InitTests {
     try workspace.wipe([3])
     #expect(try Self.greetNodeOne(as: 3, in: workspace) == .accepted)
     #expect(try Self.greetNodeOne(as: 2, in: workspace) == .wrongCertificate)
-    try workspace.expect("kvctl member remove 3")
+    try workspace.expect("kvctl member remove 3 --yes")
     try workspace.expect("kvctl put greeting bye --endpoints \(workspace.address(1))")
 
     // A node without a leader is the most willing to accept an unknown peer.

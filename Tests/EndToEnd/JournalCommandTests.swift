@@ -3,7 +3,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests `kvctl journal` on a real server's data directory.
+/// Tests `kvctl debug journal` on a real server's data directory.
 @Suite(.realTime, .hangTimeout) struct JournalCommandTests {
   @Test func checksAndDumpsDataDirectory() async throws {
     let servers = try Servers(1)
@@ -14,19 +14,19 @@ import Testing
     #expect(status.journal == "io_uring" || status.journal.hasPrefix("fdatasync on a thread"))
 
     let path = "\(servers.directory)/d1"
-    let lockedResult = try Kvctl(["journal", "check", path], endpoints: [])
+    let lockedResult = try Kvctl(["debug", "journal", "check", path], endpoints: [])
     #expect(
-      lockedResult.code == 1 && lockedResult.output.contains("another process"),
-      "\(lockedResult.output)"
+      lockedResult.code == 1 && lockedResult.standardError.contains("another process"),
+      "\(lockedResult.standardError)"
     )
     #expect(servers.stop(1) == 0)
-    let validResult = try Kvctl(["journal", "check", path], endpoints: [])
+    let validResult = try Kvctl(["debug", "journal", "check", path], endpoints: [])
     #expect(validResult.code == 0, "\(validResult.output)")
     #expect(
       validResult.output.contains("entries, last index") && validResult.output.contains("node 1 of")
     )
     #expect(validResult.standardError.contains("reading 0000000000000001.log"))
-    let dump = try Kvctl(["journal", "dump", path], endpoints: [])
+    let dump = try Kvctl(["debug", "journal", "dump", path], endpoints: [])
     #expect(dump.code == 0 && dump.output.contains("entry 2 of term"), "\(dump.output)")
     #expect(dump.standardError.contains("reading 0000000000000001.log"))
 
@@ -37,7 +37,7 @@ import Testing
     try file.seek(toOffset: 4096 + 100)
     try file.write(contentsOf: Data([byte ^ 16]))
     try file.close()
-    let corruptResult = try Kvctl(["journal", "check", path], endpoints: [])
+    let corruptResult = try Kvctl(["debug", "journal", "check", path], endpoints: [])
     #expect(corruptResult.code == 9, "\(corruptResult.output)")
     #expect(
       corruptResult.output.contains("0000000000000001.log"),

@@ -19,13 +19,13 @@ import Testing
       ("get k --local", "'read' permission for key 'k'"),
       ("watch -r k", "'read' permission for prefix 'k'"),
       ("rm -r k --yes", "'read' permission for prefix 'k'; this command requires 'write'"),
-      ("txn 'then put app/k v' 'then del k'", "'write' permission for key 'k'"),
+      ("txn 'then put app/k v' 'then rm k'", "'write' permission for key 'k'"),
       ("lock l -- true", "'lock' permission for lock 'l'"),
-      ("locks", "'monitor' permission to list locks"),
-      ("status", status), ("doctor", status), ("settings", status), ("upgrade status", status),
-      ("users", "'admin' permission to list users"),
+      ("holder list", "'monitor' permission to list locks"),
+      ("status", status), ("doctor", status), ("setting list", status), ("upgrade list", status),
+      ("user list", "'admin' permission to list users"),
       ("upgrade hold", "'admin' permission to manage the cluster"),
-      ("backup file", "'backup' permission to create a backup"),
+      ("backup create file", "'backup' permission to create a backup"),
     ]
     for (command, expected) in cases {
       let result = try session.run(
@@ -47,16 +47,18 @@ import Testing
     let leader = try await servers.leader()
     let session = KvctlSession(servers: servers)
     try session.enableAuth(addingUser: "cron", rules: "backup")
-    try session.require("kvctl put k v && kvctl backup full --token-file cron")
+    try session.require("kvctl put k v && kvctl backup create full --token-file cron")
     #expect(try session.run("kvctl get k --token-file cron").code == 11)
     // The read ensures that the node has applied the write, even if it is no longer the leader.
     try session.require("kvctl put l v && kvctl get l", through: [servers.endpoint(leader)])
     for node in 1...3 where node != leader { servers.crash(node) }
-    let refused = try await eventually({ try session.run("kvctl backup file --token-file cron") }) {
+    let refused = try await eventually({
+      try session.run("kvctl backup create file --token-file cron")
+    }) {
       $0.code == 6
     }
-    #expect(refused.standardError.contains("hint: kvctl backup --local file"))
-    let local = try session.require("kvctl backup --local file --token-file cron")
+    #expect(refused.standardError.contains("hint: kvctl backup create --local file"))
+    let local = try session.require("kvctl backup create --local file --token-file cron")
     #expect(local.output.contains("from \(servers.endpoint(leader)) at revision 2."))
     #expect(local.standardError.contains("may lack writes"))
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
@@ -65,7 +67,7 @@ import Testing
     servers.crash(leader)
     try servers.start(leader)
     let restarted = try await eventually {
-      try session.run("kvctl backup --local file --token-file cron")
+      try session.run("kvctl backup create --local file --token-file cron")
     } satisfies: {
       $0.code == 1
     }
@@ -79,7 +81,7 @@ import Testing
     defer { source.shutDown() }
     let sourceSession = KvctlSession(servers: source)
     _ = try await source.leader()
-    try sourceSession.require("kvctl put k secret && kvctl backup seed")
+    try sourceSession.require("kvctl put k secret && kvctl backup create seed")
     // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
     let servers = try Servers(3, ["--restore", source.directory + "/seed"], clusterID: "e2e1")
     defer { servers.shutDown() }
@@ -87,9 +89,9 @@ import Testing
     let session = KvctlSession(servers: servers)
     if removesUser {
       try session.enableAuth(addingUser: "app", rules: "backup 'read k'")
-      try session.require("kvctl user remove app")
+      try session.require("kvctl user remove app --yes")
     } else {
-      try session.require("kvctl auth on --token-file admin")
+      try session.require("kvctl auth enable --token-file admin")
     }
     // The read ensures that the node has the change, even if it is no longer the leader.
     let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
@@ -99,11 +101,11 @@ import Testing
     #expect(
       try session.require("kvctl get k --local", through: socket).output == "secret"
     )
-    try session.require("kvctl backup --local owner", through: socket)
+    try session.require("kvctl backup create --local owner", through: socket)
 
     let kvctl = removesUser ? "kvctl --token-file app" : "kvctl"
     let cases: [(String, Int32)] = [
-      ("get k --local", 6), ("backup --local file", 11), ("status", 11),
+      ("get k --local", 6), ("backup create --local file", 11), ("status", 11),
     ]
     for (command, code) in cases {
       let result = try session.run("\(kvctl) \(command)", through: [servers.endpoint(node)])
@@ -127,17 +129,20 @@ import Testing
     let source = try Servers(1)
     defer { source.shutDown() }
     _ = try await source.leader()
-    try KvctlSession(servers: source).require("kvctl backup seed")
+    try KvctlSession(servers: source).require("kvctl backup create seed")
     // A restored cluster starts with a snapshot, so a restarted node has data without a leader.
     let servers = try Servers(3, ["--restore", source.directory + "/seed"])
     defer { servers.shutDown() }
     _ = try await servers.client(of: [3]).get([1])
     servers.crash(3)
     let session = KvctlSession(servers: servers)
-    try session.require("kvctl put k v && kvctl backup file && kvctl backup file")
+    try session.require("kvctl put k v && kvctl backup create file && kvctl backup create file")
     for node in 1...2 { servers.crash(node) }
     try servers.start(3, ["--bootstrap"])
-    let stale = try session.run("kvctl backup --local file", through: ["unix:d3/admin.socket"])
+    let stale = try session.run(
+      "kvctl backup create --local file",
+      through: ["unix:d3/admin.socket"]
+    )
     #expect(stale.code == 4 && stale.standardError.contains("has only revision"), "\(stale)")
     #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
   }
@@ -150,8 +155,8 @@ import Testing
     try session.require(
       """
       kvctl put a secret-1 && kvctl put a visible && kvctl put b secret-2 &&
-      kvctl txn 'then get b' 'then del b' | grep secret-2 && kvctl put c secret-3 && kvctl rm c &&
-      kvctl backup file && grep -a visible file && ! grep -a secret file
+      kvctl txn 'then get b' 'then rm b' | grep secret-2 && kvctl put c secret-3 && kvctl rm c &&
+      kvctl backup create file && grep -a visible file && ! grep -a secret file
       """
     )
   }
@@ -161,10 +166,10 @@ import Testing
     defer { for servers in [full, empty, other] { servers.shutDown() } }
     for servers in [full, empty, other] { _ = try await servers.leader() }
     let session = KvctlSession(servers: full)
-    try session.require("kvctl put k v && kvctl backup file && kvctl backup file")
+    try session.require("kvctl put k v && kvctl backup create file && kvctl backup create file")
     // A higher revision doesn't make another cluster's backup a successor.
     try session.require("kvctl put a 1 && kvctl put b 2", through: other.endpoints)
-    for command in ["kvctl backup file", "kvctl backup --local file"] {
+    for command in ["kvctl backup create file", "kvctl backup create --local file"] {
       for servers in [empty, other] {
         let result = try session.run(command, through: servers.endpoints)
         #expect(result.code == 4 && result.standardError.contains("has identity"), "\(result)")
@@ -174,12 +179,12 @@ import Testing
     #expect(try !session.require("ls").output.contains("partial"))
     // A damaged backup may be the only one left to salvage.
     try session.require("head -c -9 file > cut")
-    #expect(try session.run("kvctl backup cut", through: empty.endpoints).code == 4)
+    #expect(try session.run("kvctl backup create cut", through: empty.endpoints).code == 4)
 
     try session.require("echo 'not a backup' > file")
     #expect(try session.run("kvctl backup check file").code == 9)
     #expect(try session.run("kvctl backup check missing").code == 1)
-    try session.require("kvctl backup file")
+    try session.require("kvctl backup create file")
   }
 
   @Test func authStaysOffIfTokenCannotBePrinted() async throws {
@@ -187,9 +192,9 @@ import Testing
     defer { servers.shutDown() }
     _ = try await servers.leader()
     let session = KvctlSession(servers: servers)
-    #expect(try session.run("kvctl auth on --print-token > /dev/full").code == 1)
+    #expect(try session.run("kvctl auth enable --print-token > /dev/full").code == 1)
     #expect(try session.require("kvctl auth status").output.contains("disabled"))
-    try session.require("kvctl auth on --print-token > token")
+    try session.require("kvctl auth enable --print-token > token")
     #expect(try session.require("kvctl auth status --token-file token").output.contains("as admin"))
   }
 
@@ -200,7 +205,7 @@ import Testing
     let session = KvctlSession(servers: servers)
     try session.write([("a", "1"), ("b", "2")], to: "keys")
     let output = try session.require("kvctl import keys -o json").output
-    #expect(output.hasPrefix(#"{"new":2,"changed":0,"unchanged":0}"#))
+    #expect(output.hasPrefix(#"{"newCount":2,"changedCount":0,"unchangedCount":0}"#))
   }
 
   @Test(.slow) func nodeAwaitingReplacementIsReportedAsNonMember() async throws {
@@ -213,7 +218,7 @@ import Testing
     servers.crash(node)
     try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(node)")
     try servers.start(node, ["--bootstrap"])
-    for command in ["kvctl backup --local file", "kvctl get k"] {
+    for command in ["kvctl backup create --local file", "kvctl get k"] {
       _ = try await eventually({ try session.run(command + " --timeout 1", through: endpoint) }) {
         $0.code != 0 && $0.standardError.contains("not a cluster member")
       }
@@ -229,7 +234,7 @@ import Testing
     let address = servers.endpoint(1)
     try session.require("kvctl cluster add other unix:/tmp/roost-nobody")
     try session.require("kvctl cluster add test \(address) --tls-ca \(authority.certificate)")
-    try session.require("kvctl auth on")
+    try session.require("kvctl auth enable")
     // The saved CA is used, so the command gets as far as loading the client certificate.
     let missing = try session.run("kvctl get k --tls-certificate no.pem --tls-key no.key")
     #expect(

@@ -31,9 +31,9 @@ struct KvctlSession {
   func enableAuth(addingUser name: String, rules: String) throws {
     try require(
       """
-      kvctl cluster add test $KVCTL_ENDPOINTS && kvctl auth on &&
+      kvctl cluster add test $KVCTL_ENDPOINTS && kvctl auth enable &&
       kvctl user set \(name) \(rules) &&
-      kvctl user token \(name) > \(name)
+      kvctl token create \(name) > \(name)
       """
     )
   }

@@ -39,10 +39,10 @@ import Testing
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    let normalExit = try await Self.lock(servers, [], "echo $ROOST_LOCK $ROOST_TOKEN; exit 7")
+    let normalExit = try await Self.lock(servers, [], "echo $ROOST_LOCK $ROOST_FENCE; exit 7")
       .waitForExit()
     #expect(normalExit.code == 7 && normalExit.output == "l 1\n", "\(normalExit.standardError)")
-    let signalExit = try await Self.lock(servers, [], "echo $ROOST_TOKEN; kill -9 $$").waitForExit()
+    let signalExit = try await Self.lock(servers, [], "echo $ROOST_FENCE; kill -9 $$").waitForExit()
     #expect(signalExit.code == 137 && signalExit.output == "2\n", "\(signalExit.standardError)")
     let missing = try KvctlProcess(["lock", "l", "--", "/nowhere"], endpoints: servers.endpoints)
     #expect(await missing.waitForExit().code == 126)
@@ -120,7 +120,7 @@ import Testing
     process.signal(SIGCONT)
     let result = await process.waitForExit()
     #expect(result.code == 120, "\(result.standardError)")
-    let fencedArguments = ["put", "k", "old", "--lock", "l", "--token", "1"]
+    let fencedArguments = ["put", "k", "old", "--lock", "l", "--fence", "1"]
     let stalePut = try Kvctl(fencedArguments, endpoints: servers.endpoints)
     #expect(
       stalePut.code == 12 && stalePut.standardError.contains("stale fencing token"),

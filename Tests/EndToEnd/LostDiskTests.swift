@@ -113,7 +113,7 @@ import Testing
     #expect(doctor.output.contains("with the directory that replaced it"), "\(doctor)")
 
     let survivors = (1...2).map(servers.endpoint)
-    #expect(try Kvctl(["member", "remove", "3"], endpoints: survivors).code == 0)
+    #expect(try Kvctl(["member", "remove", "3", "--yes"], endpoints: survivors).code == 0)
     for arguments in [["member", "add", servers.endpoint(3)], arguments] {
       let refusal = try Kvctl(arguments, endpoints: servers.endpoints)
       #expect(refusal.code == 4 && refusal.standardError.contains("removed member"), "\(refusal)")

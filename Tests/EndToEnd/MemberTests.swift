@@ -178,7 +178,7 @@ import Testing
       endpoints: servers.endpoints
     )
     #expect(priorityResult.code == 0, "\(priorityResult.standardError)")
-    let list = try Kvctl(["members", "-o", "json"], endpoints: servers.endpoints).output
+    let list = try Kvctl(["member", "list", "-o", "json"], endpoints: servers.endpoints).output
     #expect(list.contains(newAddress) && list.contains("\"priority\":0"), "\(list)")
     // With the other follower down, writes need the moved member for a quorum.
     servers.crash(otherFollower)

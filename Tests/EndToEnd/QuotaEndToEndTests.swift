@@ -22,7 +22,9 @@ import Testing
       $0[.quotaBytes] > 0 && $0[.memoryLimitBytes] > 0
     }
 
-    let settings = try await Self.kvctl(servers, "settings", "set", "memory-quota", "64KiB")
+    let change = try await Self.kvctl(servers, "setting", "set", "memory-quota", "64KiB")
+    #expect(change == "Set memory-quota to 64 KB.\nexit 0")
+    let settings = try await Self.kvctl(servers, "setting", "list")
     #expect(settings.contains("memory-quota\t65536\t78857\tconfigured\n"), "\(settings)")
     for node in 1...3 { servers.crash(node) }
     for node in 1...3 { try servers.start(node) }
@@ -35,9 +37,10 @@ import Testing
 
     #expect(try await Self.kvctl(servers, "rm", "old").hasSuffix("exit 0"))
     try await cluster.put([1], [1])
-    let reset = try await Self.kvctl(servers, "settings", "reset", "memory-quota")
-    #expect(!reset.contains("configured") && reset.hasSuffix("exit 0"), "\(reset)")
-    let invalid = try await Self.kvctl(servers, "settings", "set", "history-retention", "5")
+    let reset = try await Self.kvctl(servers, "setting", "reset", "memory-quota")
+    #expect(reset.hasSuffix("exit 0"), "\(reset)")
+    #expect(try await !Self.kvctl(servers, "setting", "list").contains("configured"))
+    let invalid = try await Self.kvctl(servers, "setting", "set", "history-retention", "5")
     #expect(invalid.contains("invalid value '5' for history-retention"), "\(invalid)")
   }
 
@@ -57,9 +60,9 @@ import Testing
     try await servers.waitForLog(of: 1, toContain: "of its quota \(source); rejecting writes")
     let expectations = [
       (try await Self.kvctl(servers, "doctor"), "Node 2 sets the quota."),
-      (try await Self.kvctl(servers, "settings"), "\tnode 2\n"),
+      (try await Self.kvctl(servers, "setting", "list"), "\tnode 2\n"),
       (
-        try await Self.kvctl(servers, "settings", "set", "memory-quota", "2MiB"),
+        try await Self.kvctl(servers, "setting", "set", "memory-quota", "2MiB"),
         "memory-quota can't exceed the 1048576 bytes that node 2 has room for"
       ),
     ]

@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests `kvctl setup`, `kvctl auth on`, and `kvd --dev` as an operator would run them.
+/// Tests `kvctl setup`, `kvctl auth enable`, and `kvd --dev` as an operator would run them.
 @Suite(.realTime, .hangTimeout, Security.skipInSecureMode)
 struct SetupTests {
   @Test(.slow, .requires(.tls))
@@ -151,18 +151,22 @@ struct SetupTests {
     let kvctl = "kvctl --endpoints \(address)"
     try workspace.startNode("--dev --listen \(address)")
     try await workspace.waitFor("\(kvctl) user set billing read")
-    try workspace.expect("\(kvctl) user token billing > billing")
-    try workspace.expect("\(kvctl) auth on", code: 4, "nowhere to store")
-    try workspace.expect("\(kvctl) auth on --token-file billing", code: 4, "isn't an admin's")
-    try workspace.expect("\(kvctl) auth on --token-file billing/token", code: 1)
+    try workspace.expect("\(kvctl) token create billing > billing")
+    try workspace.expect("\(kvctl) auth enable", code: 4, "nowhere to store")
+    try workspace.expect("\(kvctl) auth enable --token-file billing", code: 4, "isn't an admin's")
+    try workspace.expect("\(kvctl) auth enable --token-file billing/token", code: 1)
     try workspace.expect("\(kvctl) auth status", "disabled")
 
-    try workspace.expect("export ROOST_TOKEN_FILE=admin; \(kvctl) auth on && \(kvctl) users")
-    try workspace.expect("\(kvctl) auth on --token-file billing", code: 11)
-    try workspace.expect("\(kvctl) auth on --token-file other", code: 11)
+    try workspace.expect(
+      "export ROOST_TOKEN_FILE=admin; \(kvctl) auth enable && \(kvctl) user list"
+    )
+    try workspace.expect("\(kvctl) auth enable --token-file billing", code: 11)
+    try workspace.expect("\(kvctl) auth enable --token-file other", code: 11)
     try workspace.expect("test ! -e other -a ! -e other.new -a ! -e admin.new")
-    try workspace.expect("\(kvctl) auth off --token-file admin")
+    try workspace.expect("\(kvctl) auth disable --yes --token-file admin")
 
-    try workspace.expect("kvctl cluster add dev \(address) && \(kvctl) auth on && \(kvctl) users")
+    try workspace.expect(
+      "kvctl cluster add dev \(address) && \(kvctl) auth enable && \(kvctl) user list"
+    )
   }
 }

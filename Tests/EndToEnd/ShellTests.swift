@@ -29,7 +29,7 @@ import Testing
     #expect(try Kvctl(["get", "-r", "", "--count"], endpoints: endpoints).output == "3\n")
     #expect(try Kvctl(["put", "b", "x", "--if-version", "7"], endpoints: endpoints).code == 4)
     let put = try Kvctl(
-      ["put", "b", "x", "--if-value", "v b", "--previous", "--json"],
+      ["put", "b", "x", "--if-value", "v b", "--previous", "-o", "json"],
       endpoints: endpoints
     )
     #expect(
@@ -43,8 +43,8 @@ import Testing
     let expiringPut = try Kvctl(["put", "s", "x", "--ttl", "0.2"], endpoints: endpoints)
     #expect(expiringPut.code == 0)
     try await eventually { try Kvctl(["get", "s"], endpoints: endpoints).code == 3 }
-    let deletion = try Kvctl(["del", "a/", "--prefix", "--yes"], endpoints: endpoints)
-    #expect(deletion.code == 0 && deletion.standardError.hasPrefix("2 keys deleted"), "\(deletion)")
+    let deletion = try Kvctl(["rm", "a/", "--prefix", "--yes"], endpoints: endpoints)
+    #expect(deletion.code == 0 && deletion.output.hasPrefix("2 keys deleted"), "\(deletion)")
   }
 
   @Test func txnReadsFromArgumentsOrStandardInput() async throws {
@@ -53,7 +53,7 @@ import Testing
     _ = try await servers.leader()
     let endpoints = servers.endpoints
     let lines = [
-      "if exists a", "then put b \"x y\"", "then del a", "else put a made", "else get a",
+      "if present a", "then put b \"x y\"", "then rm a", "else put a made", "else get a",
     ]
     let first = try Kvctl(["txn"] + lines, endpoints: endpoints)
     #expect(first.code == 4, "\(first.standardError)")
@@ -77,24 +77,32 @@ import Testing
     let grant = try Kvctl(["lease", "grant", "600"], endpoints: endpoints)
     let lease = grant.output.trimmingCharacters(in: .newlines)
     #expect(try Kvctl(["put", "k", "v", "--lease", lease], endpoints: endpoints).code == 0)
-    #expect(try Kvctl(["leases", lease], endpoints: endpoints).output == "k\n")
+    #expect(try Kvctl(["lease", "show", lease], endpoints: endpoints).output == "k\n")
     #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 0)
-    #expect(try Kvctl(["leases"], endpoints: endpoints).output.hasPrefix("\(lease)\t600\t"))
+    #expect(try Kvctl(["lease", "list"], endpoints: endpoints).output.hasPrefix("\(lease)\t600\t"))
     #expect(try Kvctl(["lease", "revoke", lease], endpoints: endpoints).code == 0)
     #expect(try Kvctl(["lease", "renew", lease], endpoints: endpoints).code == 3)
     #expect(try Kvctl(["get", "k"], endpoints: endpoints).code == 3)
     let client = try servers.client()
     _ = try await client.acquire("mine")
     let session = try #require(await client.session())
-    #expect(try Kvctl(["clients"], endpoints: endpoints).output.hasSuffix("\t\(session)\n"))
-    #expect(try Kvctl(["locks", "-o", "name"], endpoints: endpoints).output == "mine\n")
-    let lock = try Self.fields(Kvctl(["locks", "mine"], endpoints: endpoints).output)
+    #expect(
+      try Kvctl(["session", "list"], endpoints: endpoints).output.hasSuffix("\t\(session)\n")
+    )
+    #expect(try Kvctl(["holder", "list", "-o", "name"], endpoints: endpoints).output == "mine\n")
+    let lock = try Self.fields(Kvctl(["holder", "list", "mine"], endpoints: endpoints).output)
     #expect(lock.first?[0] == "holds" && lock.first?[4] == "exclusive", "\(lock)")
-    #expect(try Kvctl(["outcome", "\(session)", "1"], endpoints: endpoints).output == "executed\n")
-    #expect(try Kvctl(["outcome", "\(session)", "99"], endpoints: endpoints).output == "aborted\n")
-    #expect(try Kvctl(["unlock", "mine"], endpoints: endpoints).code == 2)
-    #expect(try Kvctl(["unlock", "mine", "--yes"], endpoints: endpoints).code == 0)
-    #expect(try Kvctl(["locks", "mine"], endpoints: endpoints).code == 3)
+    #expect(
+      try Kvctl(["debug", "outcome", "\(session)", "1"], endpoints: endpoints).output
+        == "executed\n"
+    )
+    #expect(
+      try Kvctl(["debug", "outcome", "\(session)", "99"], endpoints: endpoints).output
+        == "aborted\n"
+    )
+    #expect(try Kvctl(["holder", "release", "mine"], endpoints: endpoints).code == 2)
+    #expect(try Kvctl(["holder", "release", "mine", "--yes"], endpoints: endpoints).code == 0)
+    #expect(try Kvctl(["holder", "list", "mine"], endpoints: endpoints).code == 3)
   }
 
   @Test(.slow) func watchPrintsAllEventsDuringLeaderCrashes() async throws {
@@ -130,7 +138,7 @@ import Testing
     let leader = try await servers.leader()
     let target = leader % 3 + 1
     let endpoints = servers.endpoints
-    let members = try Self.fields(Kvctl(["members"], endpoints: endpoints).output)
+    let members = try Self.fields(Kvctl(["member", "list"], endpoints: endpoints).output)
     #expect(members.map { $0[0] } == ["1", "2", "3"] && members.allSatisfy { $0[2] == "voter" })
     let transfer = try Kvctl(["member", "lead", "\(target)"], endpoints: endpoints)
     #expect(transfer.code == 0, "\(transfer.standardError)")
@@ -151,7 +159,7 @@ import Testing
     let replacement = try Kvctl(arguments, endpoints: endpoints)
     #expect(replacement.code == 0 && replacement.output == "4\n", "\(replacement.standardError)")
     let remainingEndpoints = [leader, 4].map { servers.endpoint($0) }
-    let members = try Self.fields(Kvctl(["members"], endpoints: remainingEndpoints).output)
+    let members = try Self.fields(Kvctl(["member", "list"], endpoints: remainingEndpoints).output)
     #expect(Set(members.map { $0[0] }) == Set(["1", "2", "3", "4"]).subtracting(["\(oldMember)"]))
     #expect(members.allSatisfy { $0[2] == "voter" && $0[3] == "voter" }, "\(members)")
     let retry = try Kvctl(arguments, endpoints: remainingEndpoints)

@@ -128,25 +128,16 @@ import Testing
     #expect(confirmed.code == 0 && confirmed.text.contains("2 keys deleted"), "\(confirmed)")
   }
 
-  @Test(.timed) func shellCompletesKeysAndSavesHistory() async throws {
+  @Test func declinedPromptIsJSONError() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     _ = try await servers.leader()
-    let environment = ["ROOST_HOME": servers.directory + "/home", "NO_COLOR": "1"]
-    // Tab completes the key; Ctrl-D ends the shell.
-    let steps = [
-      InputStep(after: ["> "], keys: "put greeting 'hello there'\r"),
-      InputStep(after: ["revision 1", "> "], keys: "get gree\t\r"),
-      InputStep(after: ["\nhello there", "> "], keys: "\u{4}"),
-    ]
-    let shell = try TerminalSession(
-      ["shell"],
-      typing: steps,
-      endpoints: servers.endpoints,
-      environment: environment
+    let declined = try TerminalSession(
+      ["auth", "disable", "-o", "json"],
+      typing: [InputStep(after: ["[y/N]"], keys: "n\n")],
+      endpoints: servers.endpoints
     )
-    #expect(shell.code == 0 && shell.text.contains("\r\nhello there\r\n"), "\(shell)")
-    let history = try String(contentsOfFile: servers.directory + "/home/history", encoding: .utf8)
-    #expect(history == "put greeting 'hello there'\nget greeting \n")
+    let suffix = #""code":"declined","outcome":"notExecuted"}"# + "\r\n"
+    #expect(declined.code == 4 && declined.text.hasSuffix(suffix), "\(declined)")
   }
 }

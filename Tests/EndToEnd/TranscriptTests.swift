@@ -60,7 +60,7 @@ import Testing
       $0.output.hasPrefix("No leader")
     }
     let put = try ShellCommand("kvctl put k v -o json", endpoints: endpoints)
-    #expect(put.code == 6 && put.standardError.contains(#""done":"no""#), "\(put)")
+    #expect(put.code == 6 && put.standardError.contains(#""outcome":"notExecuted""#), "\(put)")
     let status = try ShellCommand("kvctl status -o table", endpoints: endpoints)
     #expect(status.code == 6 && status.output.hasPrefix("No leader"), "\(status)")
     #expect(
@@ -73,8 +73,9 @@ import Testing
 
   /// The read-only commands, with arguments that match the test data.
   private static let readOnlyCommands = [
-    "get -r ''", "get k", "ls", "tree", "history k", "locks", "leases", "clients", "status",
-    "members", "clusters", "doctor",
+    "get -r ''", "get k", "ls", "ls --tree", "history k", "holder list", "lease list",
+    "session list", "status",
+    "member list", "cluster list", "doctor",
   ]
 
   // Invariants: N2.

@@ -189,7 +189,7 @@ def check(options, size, cleanup):
     print(f"          {key_count} keys, {key_count * size >> 20} MiB of values: {errors[0]}")
 
     # A slow backup retains the old values for longer than any snapshot does.
-    slow_backup = spawn([*kvctl, "backup", machines[0].nodes.home / "slow", "--rate", "1MiB"])
+    slow_backup = spawn([*kvctl, "backup", "create", machines[0].nodes.home / "slow", "--rate", "1MiB"])
     cleanup.callback(slow_backup.kill)
     overwrite_during_snapshots(machines, size, batches)
     slow_backup.kill()
@@ -220,7 +220,7 @@ def check(options, size, cleanup):
 
     [spare] = create_machines(1, options, cleanup)
     backup = spare.nodes.home / "backup"
-    subprocess.run(spare.confined(*kvctl, "backup", backup, "--rate", "200MiB"), check=True)
+    subprocess.run(spare.confined(*kvctl, "backup", "create", backup, "--rate", "200MiB"), check=True)
     restore(spare, backup, options)
     verify(spare, size, batches)
     report("restored a backup", [spare])

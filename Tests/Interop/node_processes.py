@@ -230,10 +230,10 @@ class RoostCluster(Cluster):
     def add_user(self, name, *rules):
         """Creates a user and returns a token for it."""
         self.kvctl("user", "set", name, *rules)
-        return self.kvctl("user", "token", name).strip()
+        return self.kvctl("token", "create", name).strip()
 
     def enable_auth(self):
-        self.kvctl("auth", "on")
+        self.kvctl("auth", "enable")
         self.token = (self.home / "profile/tokens/roost").read_text().strip()
 
 

@@ -110,12 +110,12 @@ def check_lock_modes(client, nodes):
 
     def hold_while_revoked():
         with try_lock(ttl=12) as lock:
-            nodes.kvctl("unlock", "app/modes", "--yes")
+            nodes.kvctl("holder", "release", "app/modes", "--yes")
             assert lock.lost.wait(120) and not lock.held
 
     def write_while_revoked():
         with try_lock(ttl=3600) as lock:
-            nodes.kvctl("unlock", "app/modes", "--yes")
+            nodes.kvctl("holder", "release", "app/modes", "--yes")
             expect_error("fenced", lambda: client.put("app/late", "1", lock=lock))
             assert lock.lost.is_set() and not lock.held
 

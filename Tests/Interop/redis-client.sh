@@ -75,8 +75,8 @@ build=release
 [[ " $* " == *' --debug '* ]] && build=debug
 kvctl() { "$root/.build/$build/kvctl" "$@"; }
 expect '*' kvctl user set worker 'write redis/0/jobs/'
-token=$(kvctl user token worker --label test) || fail "could not create a token"
-expect '*' kvctl auth on
+token=$(kvctl token create worker --label test) || fail "could not create a token"
+expect '*' kvctl auth enable
 expect '*NOAUTH*' redis get jobs/1
 expect '*WRONGPASS*' redis -a wrong --no-auth-warning get jobs/1
 expect OK redis -a "$token" --no-auth-warning set jobs/1 sent

@@ -91,7 +91,7 @@ import Testing
       ("Leases", formatCount(limits.leases)),
       ("Lock holders and waiters", formatCount(limits.lockRequests)),
       ("Prefixes bound to a lock", formatCount(limits.bindings)),
-      ("Stored data", "the storage quota; see `kvctl settings`"),
+      ("Stored data", "the storage quota; see `kvctl setting list`"),
       (
         "Key history retention (default)",
         "\(formatCount(limits.historyRevisions)) revisions or \(age), whichever is longer"

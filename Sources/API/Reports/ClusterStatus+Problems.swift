@@ -55,7 +55,7 @@ extension ClusterStatus {
     } + problems
   }
 
-  private static let sizeCommand = "kvctl tree --size"
+  private static let sizeCommand = "kvctl ls --tree --size"
 
   private func quotaAdvice(from node: NodeStatus, remedy: String) -> String {
     let id = NodeID(node[.quotaMember])

@@ -14,7 +14,7 @@ public struct ClientRequestID: Sendable, Hashable, Codable, CustomStringConverti
     self.sequence = sequence
   }
 
-  /// The ID in the format that `kvctl outcome` accepts.
+  /// The ID in the format that `kvctl debug outcome` accepts.
   public var description: String { "\(session) \(sequence)" }
 }
 

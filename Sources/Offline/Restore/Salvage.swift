@@ -87,8 +87,8 @@ struct Salvage {
     report.append(
       """
       the lost data may have restricted access, so authentication is on and there are no users. \
-      After the node starts, run 'kvctl --endpoints unix:DATA_DIR/admin.socket auth on' to create \
-      an admin token, or 'auth off' to allow all clients
+      After the node starts, run 'kvctl --endpoints unix:DATA_DIR/admin.socket auth enable' to \
+      create an admin token, or 'auth disable' to allow all clients
       """
     )
     return state

@@ -52,7 +52,7 @@ package struct BackupFile: Sendable {
       case .unrecognized(let path):
         """
         \(path) is not a Roost backup or an etcd snapshot, or its header is corrupt or truncated: \
-        expected a file written by 'kvctl backup' or 'etcdctl snapshot save'
+        expected a file written by 'kvctl backup create' or 'etcdctl snapshot save'
         """
       case .unreadable(let reason), .readFailed(let reason): reason
       }

@@ -241,14 +241,6 @@ package struct Arguments {
   /// Returns whether the option was given explicitly, without marking it as read.
   package func has(_ name: String) -> Bool { occurrences.contains { $0.name == name } }
 
-  /// Returns the named options as arguments for another process.
-  package func forwardedOptions(_ names: [String]) -> [[UInt8]] {
-    occurrences.filter { names.contains($0.name) }.map { occurrence in
-      let value = occurrence.value.map { [UInt8(ascii: "=")] + $0 } ?? []
-      return Array("--\(occurrence.name)".utf8) + value
-    }
-  }
-
   package mutating func flag(_ name: String) -> Bool { has(read(name).option.name) }
 
   package mutating func bytes(of name: String) -> [UInt8]? { read(name).occurrence.value }

@@ -1,7 +1,7 @@
 import RoostPlatform
 import RoostLibc
 
-/// Switches the terminal on standard input in and out of raw mode for line editing.
+/// The terminal on standard input, for reading a password.
 package struct LineTerminal: Sendable {
   private let settings: termios
 
@@ -13,17 +13,8 @@ package struct LineTerminal: Sendable {
     self.settings = settings
   }
 
-  /// Disables line buffering and echo, leaving output processing enabled.
-  package func enableRawMode() {
-    var raw = settings
-    // SAFETY: Both calls access only the local `termios`.
-    unsafe cfmakeraw(&raw)
-    raw.c_oflag |= tcflag_t(OPOST)
-    _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &raw)
-  }
-
   /// Restores the saved terminal settings.
-  package func restore() {
+  private func restore() {
     var settings = settings
     // SAFETY: `tcsetattr` only reads the local `termios`.
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &settings)
@@ -49,7 +40,7 @@ package struct LineTerminal: Sendable {
   }
 
   /// Blocks until input is available and returns it, or returns an empty array at EOF.
-  package func readKeys() -> [UInt8] {
+  private func readKeys() -> [UInt8] {
     var bytes = [UInt8](repeating: 0, count: 256)
     // SAFETY: `read` writes at most `buffer.count` bytes.
     let count = unsafe bytes.withUnsafeMutableBytes { buffer in

@@ -16,6 +16,12 @@ extension Process {
     return variables
   }
 
+  /// Removes an environment variable, which is safe only while the process is single-threaded.
+  package static func unsetEnvironment(_ name: String) {
+    // SAFETY: `unsetenv` doesn't retain the string, and no other thread reads the environment.
+    _ = unsafe unsetenv(name)
+  }
+
   /// Resolves `path` against the working directory, without following symbolic links.
   package static func absolutePath(_ path: String) throws(SystemError) -> String {
     var base = ""

@@ -26,9 +26,6 @@ package enum Signals {
     for signalNumber in [SIGINT, SIGTERM, SIGHUP] { signal(signalNumber, SIG_IGN) }
   }
 
-  /// Ignores SIGINT, so that Ctrl-C affects only child processes.
-  package static func ignoreInterrupts() { signal(SIGINT, SIG_IGN) }
-
   /// Installs the SIGTERM and SIGINT handlers for ``waitForTermination()``.
   ///
   /// A second signal terminates the process immediately.

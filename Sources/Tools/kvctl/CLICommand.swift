@@ -1,97 +1,147 @@
 import RoostCLI
 
-/// The definition of a kvctl subcommand.
+/// A row of kvctl's command table.
 ///
-/// Parsing, `kvctl help`, shell completion, and Docs/reference/KVCTL.md are derived from this
-/// definition.
+/// Parsing, `kvctl help`, shell completion, and Docs/reference/KVCTL.md are derived from the table.
 struct CLICommand: Sendable {
-  /// The kind of a positional argument, used for shell completion.
-  enum ArgumentKind: Sendable {
-    case key, lock, lease, member, cluster, file, command
-    case oneOf([String])
-    case other
+  enum Action: Sendable {
+    /// A command that accepts `Target.options`.
+    case remote(@Sendable (inout Arguments, Target) async throws -> Report)
+    /// A command that needs no cluster. Swift 6.3 crashes unless a named function here is `async`.
+    case local(@Sendable (inout Arguments) async throws -> Report)
+    /// A noun, which needs one of these commands as its next word.
+    case verbs([CLICommand])
   }
 
-  let name: String
-  /// Alternative names that are accepted but hidden from the help.
-  var aliases: [String] = []
-  /// A one-line description for the command list, or an empty string to hide the command.
-  let summary: String
-  /// The kind of each positional argument, in order.
+  /// The command's words followed by its arguments, as in `member move MEMBER ADDRESS`.
   ///
-  /// The last kind also applies to any further arguments.
-  var argumentKinds: [ArgumentKind] = []
-  /// The usage lines and description, to which `helpPage` appends the options.
+  /// An argument is an uppercase placeholder or `a|b`. Brackets make it optional, `...` repeats it,
+  /// and `--` introduces a command line to run.
+  let usage: String
+  /// The description in the list of top-level commands, or `nil` if the command isn't listed there.
+  let summary: String?
   let help: String
-  var options: [Option] = []
-  /// Whether the command also accepts `Target.options`.
-  var usesCluster = true
-  var ignoresUnknownOptions = false
-  let run: @Sendable (inout Arguments) async throws(UsageError) -> Int32
+  let options: [Option]
+  let action: Action
 
-  /// All commands, grouped by topic.
-  static let groups: [(title: String, commands: [CLICommand])] = [
+  init(
+    _ usage: String,
+    summary: String? = nil,
+    help: String = "",
+    options: [Option] = [],
+    _ action: Action
+  ) {
+    (self.usage, self.summary, self.help) = (usage, summary, help)
+    (self.options, self.action) = (options, action)
+  }
+
+  /// The top-level commands by topic, which are closures so that a lookup builds few of them.
+  static let groups: [(title: String, commands: @Sendable () -> [CLICommand])] = [
+    ("Keys", { KeyCommands.all }),
+    ("Changes and history", { EditCommands.all + [WatchCommand.command] }),
+    ("Many keys", { [ExportCommand.command, ImportCommand.command, TransactionCommand.command] }),
+    ("Locks and leases", { [LockHolder.command, HolderCommands.noun] + LeaseCommands.nouns }),
+    ("Health", { [StatusCommand.command, DoctorCommand.command, TopCommand.command] }),
     (
-      "Keys",
-      [
-        PutCommand.command, GetCommand.command, RemoveCommand.command, ListCommand.command,
-        TreeCommand.command, IncrementCommand.command, EditCommand.command, DiffCommand.command,
-        HistoryCommand.command, WatchCommand.command, ExportCommand.command, ImportCommand.command,
-        TransactionCommand.command,
-      ]
+      "Administration",
+      {
+        [
+          SetupCommand.command, InitCommand.command, MemberCommands.noun, ClusterCommands.noun,
+          SettingCommands.noun, BackupCommands.noun, UpgradeCommands.noun,
+        ]
+      }
     ),
-    (
-      "Locks and leases",
-      [
-        LockCommand.command, LocksCommand.command, UnlockCommand.command, LeasesCommand.command,
-        LeaseCommand.command, OutcomeCommand.command,
-      ]
-    ),
-    (
-      "Cluster",
-      [
-        SetupCommand.command, InitCommand.command,
-        StatusCommand.command, TopCommand.command, DoctorCommand.command, ClientsCommand.command,
-        MembersCommand.command, MemberCommand.command, ClustersCommand.command,
-        ClusterCommand.command, SettingsCommand.command, BackupCommand.command,
-        UpgradeCommand.command, JournalCommand.command,
-      ]
-    ),
-    (
-      "Access control",
-      [UsersCommand.command, UserCommand.command, AuthCommand.command]
-    ),
-    (
-      "Other",
-      [
-        ShellCommand.command, CompletionCommand.command, CompletionCommand.completeCommand,
-        HelpCommand.command, HelpCommand.version, WorkloadCommand.command,
-      ]
-    ),
+    ("Access control", { [UserCommands.noun, TokenCommands.noun, AuthCommands.noun] }),
+    ("Other", { [DebugCommands.noun] + CompletionCommands.all + HelpCommands.all }),
   ]
 
-  static var all: [CLICommand] { groups.flatMap(\.commands) }
+  /// The options that may precede the command's name.
+  static let globalOptions = Target.options + commonOptions
+  static let commonOptions = Format.options + [.help, .version]
 
-  /// Returns the command with the given name or alias.
+  static var topLevel: [CLICommand] { groups.flatMap { $0.commands() } }
+
+  /// The top-level commands that help and completion show.
+  static var listed: [CLICommand] { topLevel.filter { $0.summary != nil } }
+
+  /// Returns the top-level command or noun with the given name.
   static func named(_ name: String) -> CLICommand? {
-    all.first { $0.name == name || $0.aliases.contains(name) }
+    for group in groups {
+      if let command = group.commands().first(where: { $0.words[0] == name }) { return command }
+    }
+    return nil
   }
 
-  /// The commands shown in help and completion, which excludes internal commands.
-  static var listed: [CLICommand] { all.filter { !$0.summary.isEmpty } }
+  /// Returns the command that the leading words name, or the noun if no valid verb follows it.
+  static func resolve(_ words: [String]) -> CLICommand? {
+    let command = words.first.flatMap(named)
+    return command?.verbs.first { words.starts(with: $0.words) } ?? command
+  }
 
-  /// The options of all commands, for finding the command's name among the arguments.
-  static var allOptions: [Option] { all.flatMap(\.optionTable) }
+  /// The words that select the command, such as `member` and `move`.
+  var words: [String] {
+    usage.split(separator: " ").prefix { $0.allSatisfy { $0.isLowercase || $0 == "-" } }
+      .map(String.init)
+  }
 
-  var optionTable: [Option] { options + (usesCluster ? Target.options : []) + [.help, .version] }
+  var name: String { words.joined(separator: " ") }
 
-  var helpPage: String { Help.page(help, options: options) }
+  var verbs: [CLICommand] { if case .verbs(let verbs) = action { verbs } else { [] } }
 
-  /// Returns the listed command whose name is closest to a mistyped one.
-  static func nearest(to word: String) -> String? {
-    // Any word of two letters is within two edits of `rm` and `ls`, so require a shared letter.
-    let names = listed.map(\.name).filter { !Set($0).isDisjoint(with: word.lowercased()) }
-    return named(word.lowercased())?.name ?? Spelling.nearest(to: word.lowercased(), among: names)
+  /// The noun's verbs, or else the command itself.
+  var runnableCommands: [CLICommand] { verbs.isEmpty ? [self] : verbs }
+
+  /// The arguments in ``usage`` that precede any `--`.
+  var parameters: [Parameter] {
+    usage.split(separator: " ").dropFirst(words.count).prefix { !$0.hasSuffix("--") }
+      .map(Parameter.init)
+  }
+
+  var optionTable: [Option] {
+    if case .local = action { options + Self.commonOptions } else { options + Self.globalOptions }
+  }
+
+  var helpPage: String {
+    runnableCommands.map {
+      Help.page("usage: kvctl \($0.usage)\n\n\($0.help)", options: $0.options)
+    }
+    .joined(separator: "\n\n")
+  }
+
+  /// Throws unless the positional arguments after the command's name match ``usage``.
+  func validate(_ arguments: Arguments) throws(UsageError) {
+    var rest = arguments
+    for parameter in parameters where !parameter.isOptional || rest.hasPositional {
+      if let choices = parameter.choices {
+        _ = try rest.nextValue(parameter.name).choice(of: choices)
+      } else {
+        _ = try rest.nextBytes(parameter.name)
+      }
+      if parameter.repeats { _ = rest.takeRemaining() }
+    }
+    if usage.split(separator: " ").contains(where: { $0.hasSuffix("--") }) {
+      _ = rest.takeCommand()
+    }
+    try rest.rejectExtraArguments()
+  }
+}
+
+/// A positional argument in a command's usage line.
+struct Parameter {
+  let name: String
+  let isOptional: Bool
+  let repeats: Bool
+
+  init(_ text: Substring) {
+    name = text.filter { !"[].".contains($0) }
+    isOptional = text.hasPrefix("[")
+    repeats = text.contains(".")
+  }
+
+  /// The valid values, or `nil` if they aren't a fixed set.
+  var choices: [String]? {
+    if name == "SETTING" { return SettingCommands.names }
+    return name.contains("|") ? name.split(separator: "|").map(String.init) : nil
   }
 }
 
@@ -100,7 +150,7 @@ extension Option {
   static let prefix = Option(
     "prefix",
     short: "r",
-    help: "Select all keys with the given prefix; '' matches every key"
+    help: "Treat KEY as a prefix; '' matches every key"
   )
   static let limit = Option("limit", .number("N"), short: "n", help: "Stop after N results")
   static let revision = Option("at", .number("REVISION"), help: "Read at an earlier revision")

@@ -15,6 +15,13 @@ struct ClusterList {
     var endpoints: [String]
     var tls: ClientTLS?
     var isCurrent = false
+
+    /// Returns whether the saved token applies with these TLS settings.
+    ///
+    /// A token overrides a certificate, so it would replace the identity of any other certificate.
+    func sharesIdentity(with other: ClientTLS?) -> Bool {
+      other?.certificate.map { (try? Process.absolutePath($0)) == tls?.certificate } ?? true
+    }
   }
 
   private(set) var items: [Item] = []
@@ -31,6 +38,12 @@ struct ClusterList {
     let matches = items.filter { wanted.isSubset(of: $0.endpoints.map { $0.lowercased() }) }
     return matches.first { $0.name == Process.environment("KVCTL_CLUSTER") }
       ?? matches.first(where: \.isCurrent) ?? matches.first
+  }
+
+  /// A warning for each variable in the environment that takes precedence over the current cluster.
+  static var overrideWarnings: [String] {
+    ["KVCTL_ENDPOINTS", "KVCTL_CLUSTER"].filter { Process.environment($0) != nil }
+      .map { "\($0) overrides the current cluster; unset it" }
   }
 
   // MARK: Persistence

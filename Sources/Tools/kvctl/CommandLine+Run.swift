@@ -1,5 +1,5 @@
 import RoostCLI
-import RoostBase
+import RoostClient
 
 /// The exit codes of kvctl.
 enum ExitCode {
@@ -25,51 +25,50 @@ enum ExitCode {
 }
 
 extension CommandLine {
-  /// Runs the command line and returns the exit code.
+  /// Runs the command line, prints its result or error, and returns the exit code.
   static func run(_ rawArguments: [[UInt8]]) async -> Int32 {
-    do throws(UsageError) {
-      // Options may precede the command name, so first parse with the options of all commands to
-      // find the name. The arguments are parsed again below with that command's options.
-      var arguments = Arguments(
-        bytes: rawArguments,
-        options: CLICommand.allOptions,
-        hint: "kvctl help"
-      )
-      let wantsHelp = arguments.flag("help")
-      let wantsVersion = arguments.flag("version")
-      guard arguments.hasPositional else {
-        if !wantsHelp { try arguments.validate() }
-        Output.line(wantsVersion ? "kvctl \(Program.version)" : HelpCommand.overview)
-        return ExitCode.success
-      }
-      let name = try arguments.next("COMMAND")
-      guard let command = CLICommand.named(name) else {
-        let hint = CommandSuggestion.correction(of: name, in: rawArguments)
-        throw UsageError("unknown command '\(name)'", hint: hint)
-      }
-      if wantsHelp {
-        Output.line(command.helpPage)
-        return ExitCode.success
-      }
-      if !command.ignoresUnknownOptions {
-        let hint = "kvctl help \(command.name)"
-        arguments = Arguments(bytes: rawArguments, options: command.optionTable, hint: hint)
-        try arguments.validate()
-        // Skip the command's name and --version, which were read above.
-        _ = arguments.nextIfAny()
-        _ = arguments.flag("version")
-      }
-      return try await command.run(&arguments)
+    do {
+      let report = try await dispatch(rawArguments)
+      report.print()
+      return report.exitCode
     } catch {
-      let hint = CommandSuggestion.equivalent(of: rawArguments) ?? error.hint
-      Diagnostic(error.message, hint: hint).emit(asJSON: requestsJSON(rawArguments))
-      return ExitCode.usage
+      let diagnostic = Diagnostic(describing: error)
+      diagnostic.print()
+      return diagnostic.exitCode
     }
   }
 
-  /// Returns whether the arguments select JSON output, which also applies to errors.
-  private static func requestsJSON(_ rawArguments: [[UInt8]]) -> Bool {
-    var arguments = Arguments(bytes: rawArguments, options: CLICommand.allOptions)
-    return (try? Target.format(&arguments))?.isJSON ?? false
+  private static func dispatch(_ rawArguments: [[UInt8]]) async throws -> Report {
+    // The first pass finds the command, which determines the options for the second one.
+    var arguments = Arguments(bytes: rawArguments, options: CLICommand.globalOptions)
+    let words = arguments.takeRemaining()
+    let command = CLICommand.resolve(words)
+    arguments = Arguments(
+      bytes: rawArguments,
+      options: command?.optionTable ?? CLICommand.globalOptions,
+      hint: CommandSuggestion.helpHint(for: command, in: rawArguments)
+    )
+    Output.format = try Format(&arguments)
+    guard let command else {
+      guard words.isEmpty else { throw CommandSuggestion.unknownCommand(words, in: rawArguments) }
+      if !arguments.flag("help") { try arguments.validate() }
+      return arguments.flag("version") ? HelpCommands.version : HelpCommands.overview
+    }
+    if arguments.flag("help") { return HelpCommands.page(of: command) }
+    if arguments.flag("version") { return HelpCommands.version }
+    if command.verbs.isEmpty {
+      try arguments.validate()
+      for _ in command.words { _ = arguments.nextIfAny() }
+      try command.validate(arguments)
+    }
+    switch command.action {
+    case .verbs: throw CommandSuggestion.unknownVerb(of: command, words)
+    case .local(let run): return try await run(&arguments)
+    case .remote(let run):
+      let target = try Target(&arguments)
+      do { return try await run(&arguments, target) } catch let error as RoostError {
+        throw target.diagnostic(for: error)
+      }
+    }
   }
 }

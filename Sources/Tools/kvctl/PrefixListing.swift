@@ -6,7 +6,7 @@ import RoostWire
 /// Keys that contain another slash after the prefix are grouped into directories. Small directories
 /// are counted from the pages of one scan. A large one is counted with a single request and then
 /// skipped. Because the requests are separate, the counts may come from different revisions.
-struct PrefixListing {
+enum PrefixListing {
   enum Item {
     case key(Entry<[UInt8]>)
     case directory(prefix: [UInt8], count: Int)
@@ -24,22 +24,6 @@ struct PrefixListing {
       case .directory(_, let count): count
       }
     }
-  }
-
-  /// The highest revision of any page that was read.
-  let revision: UInt64
-  let items: [Item]
-
-  init(
-    below prefix: [UInt8],
-    in cluster: ClusterClient,
-    _ consistency: ReadConsistency = .linearizable
-  ) async throws {
-    var query = PageQuery()
-    query.consistency = consistency
-    var items: [Item] = []
-    revision = try await Self.scan(below: prefix, depth: 1, in: cluster, query) { items.append($0) }
-    self.items = items
   }
 
   /// Calls `body` in key order with each directory that is `depth` levels below the prefix, and

@@ -5,9 +5,12 @@ import RoostPlatform
 import RoostReports
 import RoostWire
 
-/// The cluster, timeout, and output format selected by the common command-line options.
+/// The cluster, identity, and timeout selected by the common command-line options.
 struct Target {
-  static let options = connectionOptions + tlsOptions + formatOptions
+  static let options = connectionOptions + tlsOptions
+
+  /// The admin socket of a node that was installed from the package.
+  static let packageSocket = "/var/lib/roost/admin.socket"
 
   static let tokenOption = Option(
     "token-file",
@@ -16,7 +19,12 @@ struct Target {
   )
 
   private static let connectionOptions = [
-    Option("cluster", .text("NAME"), short: "c", help: "A saved cluster (see 'kvctl clusters')"),
+    Option(
+      "cluster",
+      .text("NAME"),
+      short: "c",
+      help: "A saved cluster (see 'kvctl cluster list')"
+    ),
     Option("endpoints", .text("A,B,C"), help: "Node addresses: HOST:PORT, HOST, or a URL"),
     tokenOption,
     Option(
@@ -32,30 +40,17 @@ struct Target {
     Option("tls-key", .text("FILE"), help: "Client private key"),
   ]
 
-  static let formatOptions = [
-    Option(
-      "output",
-      .choice(Format.allCases.map(\.rawValue)),
-      short: "o",
-      help: "Output format (default: table, or tsv when piped)"
-    ),
-    Option("json", help: nil),
-  ]
-
-  let configuration: ClientConfiguration
+  private(set) var configuration = ClientConfiguration()
   /// The name of the saved cluster, or `nil` if the endpoints don't belong to one.
   let name: String?
   /// Whether no cluster was specified, so the default local endpoints are used.
   let usesDefaultEndpoints: Bool
-  let format: Format
   /// The options that suggested commands need in order to target the same cluster.
   private let hintSuffix: String
 
-  init(_ arguments: inout Arguments, sessionLifetime: Duration? = nil) throws(UsageError) {
-    format = try Self.format(&arguments)
+  init(_ arguments: inout Arguments) throws(UsageError) {
     let clusterOption = try arguments.value(of: "cluster")
     let endpoints = try arguments.value(of: "endpoints")
-    var configuration = ClientConfiguration()
     let saved: ClusterList.Item?
     let addressText =
       endpoints ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
@@ -63,7 +58,7 @@ struct Target {
       guard clusterOption == nil else { throw UsageError("--cluster conflicts with --endpoints") }
       let list = EndpointList(addressText)
       guard !list.addresses.isEmpty else {
-        throw UsageError("endpoint list is empty", hint: "kvctl clusters")
+        throw UsageError("endpoint list is empty", hint: "kvctl cluster list")
       }
       // Explicit addresses must work even if the saved clusters are unreadable.
       saved = (try? ClusterList.read())?.cluster(containing: list.addresses)
@@ -76,14 +71,15 @@ struct Target {
       let defaultTLS: ClientTLS? = saved == nil ? .fromEnvironment() : saved?.tls
       configuration.tls = try Self.tls(&arguments, default: defaultTLS)
     }
-    (name, usesDefaultEndpoints) = (saved?.name, saved == nil && addressText == nil)
+    name = saved?.name
     hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
-    // A token overrides a certificate, so the saved token would replace the chosen identity.
-    let certificate = configuration.tls?.certificate
-    let usesSavedToken = certificate == nil || certificate == saved?.tls?.certificate
     configuration.tokenFile =
-      try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
-      ?? saved.flatMap { usesSavedToken ? ClusterList.tokenFile(of: $0.name) : nil }
+      try arguments.value(of: "token-file")
+      ?? Self.tokenFile(of: saved, isExplicit: clusterOption != nil, tls: configuration.tls)
+    let isSelected = saved != nil || addressText != nil
+    let usesSocket = !isSelected && Self.prefers(Self.packageSocket, over: configuration)
+    if usesSocket { configuration.endpoints = ["unix:" + Self.packageSocket] }
+    usesDefaultEndpoints = !isSelected && !usesSocket
     (configuration.failsFast, configuration.prefersFirstEndpoint) = (true, true)
     let variables = ["KVCTL_TIMEOUT": Process.environment("KVCTL_TIMEOUT") ?? ""]
     arguments.addDefaults(
@@ -95,16 +91,31 @@ struct Target {
       configuration.failsFast = false
     }
     // Most commands run without a session, because opening one costs a round trip and an fsync.
-    configuration.sessionLifetime = sessionLifetime
+    configuration.sessionLifetime = nil
     configuration.label = "\(Process.hostName) \(Process.id) kvctl"
-    self.configuration = configuration
   }
 
-  private init(_ other: Target, _ configuration: ClientConfiguration) {
-    self.configuration = configuration
-    (name, usesDefaultEndpoints, format, hintSuffix) = (
-      other.name, other.usesDefaultEndpoints, other.format, other.hintSuffix
-    )
+  /// Returns whether to use an admin socket instead of the default endpoints.
+  ///
+  /// The socket grants full access, so it never replaces an identity that the user chose.
+  static func prefers(_ socket: String, over configuration: ClientConfiguration) -> Bool {
+    configuration.tls == nil && configuration.tokenFile == nil && WholeFile.exists(socket)
+  }
+
+  /// Returns the token file from the environment or the saved cluster.
+  private static func tokenFile(
+    of saved: ClusterList.Item?,
+    isExplicit: Bool,
+    tls: ClientTLS?
+  ) -> String? {
+    // A parent process exports its cluster's saved token, which `-c` must not send to another.
+    if let file = Process.environment("ROOST_TOKEN_FILE"),
+      !isExplicit || Directory.split(file).directory != ClusterList.tokenDirectory
+    {
+      return file
+    }
+    guard let saved, saved.sharesIdentity(with: tls) else { return nil }
+    return ClusterList.tokenFile(of: saved.name)
   }
 
   /// Returns the saved cluster with the given name, or the current one if `name` is `nil`.
@@ -112,16 +123,34 @@ struct Target {
     let list = try ClusterList.read()
     guard let name else { return list.current }
     guard let saved = list[name] else {
-      throw UsageError("saved cluster not found: \(name)", hint: "kvctl clusters")
+      throw UsageError("saved cluster not found: \(name)", hint: "kvctl cluster list")
     }
     return saved
   }
 
   /// Returns a copy with a modified client configuration.
   func with(_ change: (inout ClientConfiguration) -> Void) -> Target {
-    var configuration = configuration
-    change(&configuration)
-    return Target(self, configuration)
+    var copy = self
+    change(&copy.configuration)
+    return copy
+  }
+
+  /// Returns the variables that give a child process this cluster and identity in any directory.
+  ///
+  /// A variable without a value must be removed from the child's environment.
+  func childEnvironment() throws -> [(name: String, value: String?)] {
+    let endpoints = try configuration.endpoints.map { address in
+      guard address.hasPrefix("unix:") else { return address }
+      return "unix:" + (try Process.absolutePath(String(address.dropFirst("unix:".count))))
+    }
+    let tls = configuration.tls
+    let files = [
+      ("KVCTL_TLS_CA", tls?.authority), ("KVCTL_TLS_CERTIFICATE", tls?.certificate),
+      ("KVCTL_TLS_KEY", tls?.key), ("ROOST_TOKEN_FILE", configuration.tokenFile),
+    ]
+    let addresses = usesDefaultEndpoints ? nil : endpoints.joined(separator: ",")
+    return try [("KVCTL_CLUSTER", name), ("KVCTL_ENDPOINTS", addresses)]
+      + files.map { name, path in (name, try path.map { try Process.absolutePath($0) }) }
   }
 
   /// Parses the TLS options, or returns `defaultTLS` if none were given.
@@ -141,12 +170,6 @@ struct Target {
     return ClientTLS(authority: authority, certificate: certificate, key: key)
   }
 
-  static func format(_ arguments: inout Arguments) throws(UsageError) -> Format {
-    if arguments.flag("json") { return .json }
-    let format = try arguments.value(of: "output").flatMap { Format(rawValue: $0) }
-    return format ?? (Process.outputIsTerminal ? .table : .tsv)
-  }
-
   /// The name or endpoints that identify the cluster in confirmation prompts.
   var displayName: String { name ?? configuration.endpoints.joined(separator: ",") }
 
@@ -155,43 +178,36 @@ struct Target {
 
   /// Returns a `cluster.sh` command line that targets the same cluster.
   func scriptHint(_ command: String) -> String {
-    "./cluster.sh \(command)" + (name.flatMap { $0 == "main" ? nil : " --name \($0)" } ?? "")
+    // The script's default is KVCTL_CLUSTER, or else `main`.
+    let isDefault = name == "main" && Process.environment("KVCTL_CLUSTER") == nil
+    return "./cluster.sh \(command)" + (name.flatMap { isDefault ? nil : " --name \($0)" } ?? "")
   }
 
   // MARK: Running commands
 
-  /// Runs `body` against the cluster, printing any error and mapping it to an exit code.
+  /// Runs `body` with a new client.
   ///
   /// - Parameters:
-  ///   - reportsDelay: Whether to explain delays on the terminal. Pass `false` for long-running
-  ///     commands.
+  ///   - reportsDelay: Whether to explain delays on the terminal. Pass `false` for commands that
+  ///     run for long or ask questions.
   ///   - permission: The permission that the command needs, if `body` only prepares for it with
   ///     requests that need less.
   ///   - body: The operation to run.
-  /// - Returns: The exit code.
-  func run(
+  /// - Returns: The result of `body`.
+  /// - Throws: The error of `body`, or `RoostError` if the configuration is invalid.
+  func run<Value>(
     reportsDelay: Bool = true,
     requiring permission: String? = nil,
-    _ body: (ClusterClient) async throws -> Int32
-  ) async -> Int32 {
-    do {
-      let cluster = try ClusterClient(configuration)
-      let progressTask =
-        reportsDelay && Process.errorIsTerminal ? Task { await reportDelay(cluster) } : nil
-      defer { progressTask?.cancel() }
-      return try await body(cluster)
-    } catch let error as RoostError {
-      guard let permission, error.number == ErrorCode.permissionDenied.rawValue else {
-        return report(error)
-      }
+    _ body: (ClusterClient) async throws -> Value
+  ) async throws -> Value {
+    let cluster = try ClusterClient(configuration)
+    let progressTask =
+      reportsDelay && ProgressLine().isVisible ? Task { await reportDelay(cluster) } : nil
+    defer { progressTask?.cancel() }
+    do { return try await body(cluster) } catch let error as RoostError {
+      guard let permission, error.number == ErrorCode.permissionDenied.rawValue else { throw error }
       let message = "\(error); this command requires '\(permission)'"
-      return report(RoostError(error.code, message, number: error.number))
-    } catch let error as SystemError {
-      Diagnostic("\(error)").emit(asJSON: format.isJSON)
-      return ExitCode.failed
-    } catch {
-      Diagnostic("\(error)").emit(asJSON: format.isJSON)
-      return ExitCode.unknownOutcome
+      throw RoostError(error.code, message, number: error.number)
     }
   }
 
@@ -215,20 +231,20 @@ struct Target {
 
   // MARK: Error reporting
 
-  /// Prints an error and returns its exit code.
+  /// Describes an error of the client library.
   ///
   /// - Parameters:
-  ///   - error: The error to print.
+  ///   - error: The error to describe.
   ///   - partialOutcome: Lines that describe what the command's earlier requests changed.
   ///   - quorumHint: The command to suggest if the cluster is running but has no leader.
-  /// - Returns: The exit code.
-  func report(
-    _ error: RoostError,
+  /// - Returns: The error with its exit code, outcome, and hint.
+  func diagnostic(
+    for error: RoostError,
     partialOutcome: [String]? = nil,
     quorumHint: String? = nil
-  ) -> Int32 {
-    var diagnostic = Diagnostic(error.summary)
-    diagnostic.code = error.number.flatMap { ErrorCode(rawValue: $0)?.name }
+  ) -> Diagnostic {
+    let codeName = error.number.flatMap { ErrorCode(rawValue: $0)?.name } ?? error.code.rawValue
+    var diagnostic = Diagnostic(error.summary, code: codeName)
     diagnostic.isOutcomeUnknown = error.mayHaveHappened
     var code = ExitCode.failed
     let isUnreachable =
@@ -257,17 +273,16 @@ struct Target {
     case .compacted: code = ExitCode.compacted
     default: break
     }
-    if let partialOutcome {
-      diagnostic.partialOutcome = partialOutcome
-    } else if code != ExitCode.usage, code != ExitCode.compacted {
+    diagnostic.exitCode = error.mayHaveHappened ? ExitCode.unknownOutcome : code
+    if let partialOutcome { return diagnostic.afterChange(partialOutcome) }
+    if code != ExitCode.usage, code != ExitCode.compacted {
       diagnostic.details.append(
         error.mayHaveHappened
           ? "the request may have been applied, or may be applied later; check before retrying"
           : "nothing was changed"
       )
     }
-    diagnostic.emit(asJSON: format.isJSON)
-    return error.mayHaveHappened ? ExitCode.unknownOutcome : code
+    return diagnostic
   }
 
   /// Whether the cluster may be one that the `cluster.sh` in the working directory manages.
@@ -300,6 +315,15 @@ struct Target {
       let padding = String(repeating: " ", count: width - endpoint.address.count)
       return "  \(endpoint.address)\(padding)  \(endpoint.failure ?? "connected, but no response")"
     }
+  }
+}
+
+extension ClusterClient {
+  /// Returns the merged status of the nodes, or throws if none responds.
+  func requireStatus() async throws(RoostError) -> ClusterStatus {
+    let response = await status()
+    guard let status = response.status else { throw .unreachable(response.failures) }
+    return status
   }
 }
 

@@ -72,7 +72,7 @@ enum QuorumRecoveryCommand {
       """
       \(isSingular ? "Member" : "Members") \(others) will be removed permanently, and any writes
       missing from this log will be lost. If another member survived, compare the logs
-      with 'kvctl journal check DIRECTORY' and recover the member with the highest
+      with 'kvctl debug journal check DIRECTORY' and recover the member with the highest
       last term, breaking ties by last index.
       """
     )

@@ -71,7 +71,7 @@ tests:
           - exp_labels: { severity: warning, job: roost }
             exp_annotations:
               summary: "The store uses over 80% of its quota"
-              action: "Delete keys, or add memory or disk space. See kvctl settings"
+              action: "Delete keys, or add memory or disk space. See kvctl setting list"
       - eval_time: 13m
         alertname: RoostStorageFull
         exp_alerts:

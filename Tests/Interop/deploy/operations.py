@@ -305,7 +305,7 @@ class Walkthrough:
 
     def check_backups_are_kept(self):
         backup = self.output("ls -t /var/backups/roost/*.roost").split()[0]
-        result = self.admin.shell(f"kvctl backup --timeout 1m {backup}", check=False)
+        result = self.admin.shell(f"kvctl backup create --timeout 1m {backup}", check=False)
         assert result.returncode == 4, result.stdout
 
     def check_authentication(self):

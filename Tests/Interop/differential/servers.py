@@ -24,8 +24,8 @@ class Servers:
         self.options = options
         self.etcd_version = etcd.call(0, "maintenance/status")["version"]
         # As in etcd, only clients may compact the history.
-        roost.kvctl("settings", "set", "history-retention", "24h")
-        roost.kvctl("settings", "set", "history-size", "4GiB")
+        roost.kvctl("setting", "set", "history-retention", "24h")
+        roost.kvctl("setting", "set", "history-size", "4GiB")
         if options.auth:
             self.enable_etcd_auth(etcd)
             self.enable_roost_auth(roost)

@@ -57,6 +57,6 @@ import Testing
     block.append(header: "content-type", "application/grpc".utf8)
     server.reconnect(codec: EtcdCodec())
     let request = HTTP2Client.frame(4) + HTTP2Client.frame(1, flags: 5, stream: 1, block)
-    #expect(server.send(HTTP2Connection.preface + request).contains("use 'kvctl auth on'"))
+    #expect(server.send(HTTP2Connection.preface + request).contains("use 'kvctl auth enable'"))
   }
 }

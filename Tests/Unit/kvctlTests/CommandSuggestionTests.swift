@@ -11,24 +11,28 @@ import Testing
 
   @Test(arguments: [
     ("kv get a", "kvctl get a"), ("kv delete a", "kvctl help rm"),
-    ("--endpoints h snapshot save f", "kvctl backup FILE"), ("endpoint health", "kvctl doctor"),
-    ("snapshot status f", "kvctl backup check FILE"), ("lease list", "kvctl leases"),
+    ("snapshot save f", "kvctl backup create FILE"), ("endpoint health", "kvctl doctor"),
+    ("snapshot status f", "kvctl backup check FILE"), ("leases", "kvctl lease list"),
     ("SCAN 0", "kvctl ls"),
   ])
   func suggestsEquivalentOfOtherTool(line: String, hint: String) {
-    #expect(CommandSuggestion.equivalent(of: bytes(line)) == hint)
+    #expect(CommandSuggestion.equivalent(of: line.split(separator: " ").map(String.init)) == hint)
   }
 
   @Test func equivalentsNameExistingCommands() {
     for (_, hint) in CommandSuggestion.equivalents where hint.hasPrefix("kvctl ") {
       let words = hint.split { $0 == " " || $0 == "," }.dropFirst().map(String.init)
-      let name = words.count > 1 && words[0] == "help" ? words[1] : words[0]
-      #expect(CLICommand.named(name) != nil, "\(hint)")
+      let isHelp = words.count > 1 && words[0] == "help"
+      let command = CLICommand.resolve(Array(words.dropFirst(isHelp ? 1 : 0)))
+      #expect(
+        command?.verbs.isEmpty == true || isHelp && command != nil && words.count == 2,
+        "\(hint)"
+      )
     }
   }
 
   @Test func correctionNeverSpellsOutDestructiveCommand() {
-    let names = ["rm", "del", "put", "unlock", "import", "txn", "member", "user", "lease"]
+    let names = ["rm", "del", "put", "holder", "watch", "import", "txn", "member", "user", "lease"]
     for name in names {
       for typo in [name + "x", String(name.dropFirst()), name.uppercased()] {
         let hint = CommandSuggestion.correction(of: typo, in: bytes("\(typo) a --yes"))

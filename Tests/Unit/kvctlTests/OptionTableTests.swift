@@ -5,19 +5,22 @@ import Testing
 
 @Suite struct OptionTableTests {
   @Test func backupRateDefaultsToMebibytes() throws {
-    var backup = Arguments(["--rate", "1,024"], options: BackupCommand.command.optionTable)
+    let command = try #require(CLICommand.resolve(["backup", "create"]))
+    var backup = Arguments(["--rate", "1,024"], options: command.optionTable)
     #expect(try backup.size("rate") == 1 << 30)
   }
 
-  /// The parser has to locate the command name before it knows which option table applies.
-  @Test func commandsAgreeOnWhichOptionsTakeValues() {
-    let all = CLICommand.allOptions
-    for option in all {
-      let argv = ["--\(option.name)", "x"]
-      #expect(
-        Arguments(argv, options: [option]).hasPositional
-          == Arguments(argv, options: all).hasPositional
-      )
+  @Test func everyCommandResolvesToItselfAndHasDistinctOptions() {
+    for command in CLICommand.topLevel.flatMap(\.runnableCommands) {
+      #expect(CLICommand.resolve(command.words)?.usage == command.usage)
+      let names = command.optionTable.map(\.name)
+      #expect(Set(names).count == names.count, "\(command.name)")
     }
+  }
+
+  @Test func nounsThatManageThingsHaveList() {
+    let nouns = CLICommand.topLevel.filter { !$0.verbs.isEmpty }
+    let others = nouns.filter { noun in !noun.verbs.contains { $0.words[1] == "list" } }
+    #expect(others.map(\.name) == ["auth", "debug"])
   }
 }

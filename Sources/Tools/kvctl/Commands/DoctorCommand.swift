@@ -7,32 +7,25 @@ import RoostWire
 /// Implements `kvctl doctor`, which prints every problem in the diagnosis with its fix.
 enum DoctorCommand {
   static let command = CLICommand(
-    name: "doctor",
+    "doctor",
     summary: "Diagnose cluster problems",
     help: """
-      usage: kvctl doctor
-
       Checks every node, measures read latency, and prints each problem with a
       suggested fix. Exits with 4 if it finds any.
       """,
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    try arguments.finish()
-    return await target.run(reportsDelay: false) { (cluster) async throws in
+  private static func run(_: inout Arguments, _ target: Target) async throws -> Report {
+    try await target.run(reportsDelay: false) { cluster in
       var diagnosis = try await target.diagnose(cluster)
       // Reads fail on a cluster with worse problems, and that error would hide them.
       if diagnosis.mainProblem == nil, let problem = try await checkReadLatency(cluster) {
         diagnosis.add(problem)
       }
-      if target.format.isJSON {
-        Output.line(diagnosis.json)
-      } else {
-        Output.line(text(of: diagnosis))
-      }
-      return diagnosis.problems.isEmpty ? ExitCode.success : ExitCode.checkFailed
+      var report = Report(diagnosis.json, text(of: diagnosis))
+      if !diagnosis.problems.isEmpty { report.exitCode = ExitCode.checkFailed }
+      return report
     }
   }
 

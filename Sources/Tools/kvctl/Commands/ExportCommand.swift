@@ -8,69 +8,52 @@ import RoostWire
 /// Implements `kvctl export`.
 enum ExportCommand {
   static let command = CLICommand(
-    name: "export",
+    "export [PREFIX]",
     summary: "Export keys and values as JSON Lines",
-    argumentKinds: [.key],
     help: """
-      usage: kvctl export [PREFIX] [OPTIONS]
-
       Prints each key under PREFIX as {"key":...,"value":...}, all at one revision,
       for 'kvctl import'. Data that isn't UTF-8 is written as {"base64":"..."}.
 
         kvctl export orders/ > orders.jsonl
       """,
     options: [.revision],
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
+  private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     var query = PageQuery()
     query.revision = try arguments.number(of: "at") ?? 0
-    let prefix = arguments.nextIfAny() ?? []
-    try arguments.finish()
-    return await target.run(reportsDelay: false) { [query] (cluster) async throws in
-      let keys = Keys.prefix(Key(bytes: prefix))
-      let total = query.revision == 0 ? try await cluster.count(keys) : nil
-      var progress = ProgressMeter("keys", of: total)
-      defer { progress.clear() }
-      var revision: UInt64 = 0
-      var leasedCount = 0
-      try await cluster.forEachPage(of: keys, query) { entries, pageRevision in
-        revision = pageRevision
-        var lines: [UInt8] = []
-        for entry in entries {
-          if entry.lease != nil { leasedCount += 1 }
-          JSON.members(
-            ("key", JSON(bytes: entry.key.bytes)),
-            ("value", JSON(bytes: entry.value))
-          ).encode(into: &lines)
-          lines.append(10)
-        }
-        Output.write(lines)
-        progress.add(entries.count, bytes: lines.count)
+    let keys = Keys.prefix(Key(bytes: arguments.nextIfAny() ?? []))
+    let cluster = try ClusterClient(target.configuration)
+    var progress = ProgressMeter(
+      keyCount: query.revision == 0 ? try await cluster.count(keys) : nil
+    )
+    defer { progress.clear() }
+    var (revision, leasedCount, byteCount): (UInt64, UInt64, UInt64) = (0, 0, 0)
+    try await cluster.forEachPage(of: keys, query) { entries, pageRevision in
+      revision = pageRevision
+      var lines: [UInt8] = []
+      for entry in entries {
+        if entry.lease != nil { leasedCount += 1 }
+        JSON.members(("key", JSON(bytes: entry.key.bytes)), ("value", JSON(bytes: entry.value)))
+          .encode(into: &lines)
+        lines.append(10)
       }
-      progress.clear()
-      let size = HumanFormat.bytes(UInt64(progress.byteCount))
-      Diagnostic.note(
-        """
-        \(formatKeyCount(progress.count)), \(size) in \(progress.elapsed.displayText), at revision \
-        \(HumanFormat.count(revision))
-        """
-      )
-      if leasedCount > 0 {
-        Diagnostic.note(
-          """
-          leases are not exported, so \(formatKeyCount(leasedCount)) will not expire after an \
-          import
-          """
-        )
-      }
-      return ExitCode.success
+      Output.write(lines)
+      byteCount += UInt64(lines.count)
+      progress.add(entries.count)
     }
-  }
-
-  static func formatKeyCount(_ count: Int) -> String {
-    count == 1 ? "1 key" : "\(HumanFormat.count(UInt64(count))) keys"
+    var report = Report()
+    report.notes = [
+      """
+      \(HumanFormat.count(UInt64(progress.count), "key")), \(HumanFormat.bytes(byteCount)) in \
+      \(progress.elapsed.displayText), at revision \(HumanFormat.count(revision))
+      """
+    ]
+    if leasedCount > 0 {
+      let keys = HumanFormat.count(leasedCount, "key")
+      report.notes.append("leases are not exported, so \(keys) will not expire after an import")
+    }
+    return report
   }
 }

@@ -7,12 +7,9 @@ import RoostReports
 /// Implements `kvctl import`.
 enum ImportCommand {
   static let command = CLICommand(
-    name: "import",
+    "import FILE",
     summary: "Import keys and values from JSON Lines",
-    argumentKinds: [.file],
     help: """
-      usage: kvctl import FILE
-
       Reads the output of 'kvctl export' from FILE, or from standard input if FILE is
       -. Fields other than key and value are ignored. If a key repeats, its last
       value wins. A regular file is validated before anything is sent.
@@ -21,16 +18,15 @@ enum ImportCommand {
       import isn't atomic. After a failure, it reports which lines were imported. It
       skips unchanged keys, so you can safely rerun it.
       """,
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
+  private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     // A session acknowledges its replies. Without one, they would fill the cluster's reply cache.
-    var target = try Target(&arguments, sessionLifetime: .seconds(30))
+    var target = target.with { $0.sessionLifetime = .seconds(30) }
     // A batch waits for the others in flight, which takes long for a user with a rate limit.
     if !arguments.has("timeout") { target = target.with { $0.timeout = .seconds(60) } }
     let argument = try arguments.nextBytes("FILE")
-    try arguments.finish()
     let path =
       argument == [UInt8(ascii: "-")]
       ? nil : argument.first == UInt8(ascii: "@") ? Array(argument.dropFirst()) : argument
@@ -40,12 +36,11 @@ enum ImportCommand {
     } catch {
       throw UsageError("\(error); nothing was sent")
     }
-    return await target.run(reportsDelay: false) { [target] (cluster) async throws in
-      var importer = Importer(into: cluster, total: total)
-      await importer.run(try ImportReader(path))
-      await cluster.close()
-      return report(importer, to: target)
-    }
+    let cluster = try ClusterClient(target.configuration)
+    var importer = Importer(into: cluster, total: total)
+    await importer.run(try ImportReader(path))
+    await cluster.close()
+    return try report(importer, to: target)
   }
 
   /// Parses a regular file and returns its number of keys, or returns `nil` for a pipe, which can
@@ -59,9 +54,9 @@ enum ImportCommand {
     return count
   }
 
-  private static func report(_ importer: Importer, to target: Target) -> Int32 {
+  private static func report(_ importer: Importer, to target: Target) throws -> Report {
     let counts = importer.counts
-    let keys = ExportCommand.formatKeyCount(counts.total)
+    let keys = HumanFormat.count(UInt64(counts.total), "key")
     let summary = """
       \(HumanFormat.count(UInt64(counts.new))) new, \
       \(HumanFormat.count(UInt64(counts.changed))) changed, \
@@ -70,21 +65,16 @@ enum ImportCommand {
     // An unknown outcome takes precedence, because it determines the exit code.
     let failure = importer.failures.first(where: \.isOutcomeUnknown) ?? importer.failures.first
     guard let error = failure?.error ?? importer.inputError else {
-      Diagnostic.note("\(keys) in \(importer.elapsed.displayText): \(summary)")
-      if target.format.isJSON {
-        Output.line(
-          JSON.members(
-            ("new", .number(counts.new)),
-            ("changed", .number(counts.changed)),
-            ("unchanged", .number(counts.unchanged))
-          )
-        )
-      }
-      return ExitCode.success
+      let json = JSON.members(
+        ("newCount", .number(counts.new)),
+        ("changedCount", .number(counts.changed)),
+        ("unchangedCount", .number(counts.unchanged))
+      )
+      return Report(json, "\(keys) in \(importer.elapsed.displayText): \(summary)")
     }
     let outcome = ["import stopped after \(keys): \(summary)"] + describeLines(of: importer)
     let clientError = error as? RoostError ?? RoostError(.system, "\(error)")
-    return target.report(clientError, partialOutcome: outcome)
+    throw target.diagnostic(for: clientError, partialOutcome: outcome)
   }
 
   private static func describeLines(of importer: Importer) -> [String] {

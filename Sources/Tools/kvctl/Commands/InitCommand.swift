@@ -8,11 +8,9 @@ import RoostWire
 /// Implements `kvctl init`.
 enum InitCommand {
   static let command = CLICommand(
-    name: "init",
+    "init",
     summary: "Create a cluster on empty nodes, or restore a backup",
     help: """
-      usage: kvctl init [--restore FILE] [OPTIONS]
-
       Creates a cluster from nodes that are waiting with empty data directories. Its
       members are the nodes' configured peers and any other endpoints. With TLS,
       authentication is on from the start, and the only user is admin.
@@ -33,11 +31,10 @@ enum InitCommand {
         help: "Add this to the revision. Needed if etcd accepted writes after its snapshot"
       ),
     ],
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let original = try Target(&arguments)
+  private static func run(_ arguments: inout Arguments, _ original: Target) async throws -> Report {
     let path = try arguments.value(of: "restore")
     if path == nil, let option = ["salvage", "bump-revision"].first(where: { arguments.has($0) }) {
       throw UsageError("--\(option) requires --restore")
@@ -45,29 +42,19 @@ enum InitCommand {
     var request = InitRequest()
     request.salvages = arguments.flag("salvage")
     request.revisionBump = try arguments.number(of: "bump-revision") ?? 0
-    try arguments.finish()
     if let path { request.backupByteCount = try size(ofBackup: path) }
     let timeout = original.configuration.failsFast ? .seconds(10) : original.configuration.timeout
     // A token would replace the certificate, and an empty cluster knows no tokens.
     let target = original.with { ($0.tokenFile, $0.failsFast) = (nil, true) }
-    return await target.run(reportsDelay: false) { (cluster) async throws in
-      var creation = ClusterCreation(cluster, request, backupPath: path, timeout: timeout)
-      do {
-        try await creation.run()
-      } catch let refusal as ClusterCreation.Refusal {
-        Diagnostic(refusal.reason, details: [refusal.outcome]).emit(asJSON: target.format.isJSON)
-        return refusal.exitCode
-      }
-      let identity = "\(creation.identity)"
-      if target.format.isJSON {
-        Output.line(JSON.members(("identity", .string(identity))))
-      } else {
-        Output.line(
-          "\(path == nil ? "Created" : "Restored") the cluster, with identity \(identity)."
-        )
-      }
-      return ExitCode.success
-    }
+    let cluster = try ClusterClient(target.configuration)
+    var creation = ClusterCreation(cluster, request, backupPath: path, timeout: timeout)
+    try await creation.run()
+    var report = Report(
+      .members(("identity", .string("\(creation.identity)"))),
+      "\(path == nil ? "Created" : "Restored") the cluster, with identity \(creation.identity)."
+    )
+    report.warnings = creation.warnings
+    return report
   }
 
   private static func size(ofBackup path: String) throws(UsageError) -> UInt64 {
@@ -87,12 +74,6 @@ enum InitCommand {
 
 /// The client's side of creating a cluster, which repeats an `InitRequest` until it exists.
 private struct ClusterCreation {
-  struct Refusal: Error {
-    let reason: String
-    var exitCode = ExitCode.checkFailed
-    var outcome = "nothing was changed"
-  }
-
   private static let pollInterval = Duration.milliseconds(50)
 
   private let cluster: ClusterClient
@@ -102,6 +83,7 @@ private struct ClusterCreation {
   /// The time at which to give up if there is no progress.
   private var deadline: ContinuousClock.Instant
   private var lastNote = ""
+  private(set) var warnings: [String] = []
   /// The address of each endpoint.
   private var addresses: [String] = []
 
@@ -131,12 +113,12 @@ private struct ClusterCreation {
       let reports = await cluster.admin.status()
       let nodes = reports.compactMap { report in report.status.map { (report.address, $0) } }
       if let (address, node) = nodes.first(where: { !$0.1.members.isEmpty }) {
-        throw Refusal(reason: "node \(node.id) at \(address) already has data")
+        throw refusal("node \(node.id) at \(address) already has data")
       }
       // Only a node that has users denies its status.
       let denials = [ErrorCode.notAuthenticated.message, ErrorCode.permissionDenied.message]
       for report in reports where denials.contains(where: (report.failure ?? "").hasPrefix) {
-        throw Refusal(reason: "the node at \(report.address) already has data")
+        throw refusal("the node at \(report.address) already has data")
       }
       if let report = reports.first(where: { $0.status == nil }) {
         try await pause(because: "cannot reach \(report.address): \(report.failure ?? "")")
@@ -155,14 +137,14 @@ private struct ClusterCreation {
   }
 
   private mutating func create(through endpoint: Int) async throws {
-    var progress = ByteProgress("sending")
+    var progress = ProgressMeter(activity: "sending")
     defer { progress.clear() }
     var isCreating = false
     while true {
       guard let reply = try await send(to: endpoint, isCreating: isCreating) else { return }
       request.part = []
       if reply.stage == .exists, reply.identity == identity, identity != .zero { return }
-      if reply.stage == .exists || reply.stage == .refused { throw Refusal(reason: reply.text) }
+      if reply.stage == .exists || reply.stage == .refused { throw refusal(reply.text) }
       if reply.identity != .zero { request.identity = reply.identity }
       if reply.stage == .creating { isCreating = true }
       guard reply.stage != .blocked else {
@@ -205,7 +187,7 @@ private struct ClusterCreation {
     request.offset = offset
     request.part = try Self.open(path).read(at: Int(clamping: offset), byteCount: byteCount)
     guard request.part.count == byteCount, byteCount > 0 else {
-      throw Refusal(reason: "\(path) changed while it was being sent", exitCode: ExitCode.failed)
+      throw refusal("\(path) changed while it was being sent", ExitCode.failed)
     }
   }
 
@@ -217,7 +199,9 @@ private struct ClusterCreation {
       guard let status = response.status else {
         let error = RoostError.unreachable(response.failures)
         guard error.code != .permissionDenied else {
-          return note("warning: the backup's users don't let this client read the cluster's status")
+          return warnings.append(
+            "the backup's users don't let this client read the cluster's status"
+          )
         }
         try await pause(because: "\(error)", outcome: Self.createdOutcome)
         continue
@@ -245,18 +229,22 @@ private struct ClusterCreation {
     (members.count == 1 ? "node " : "nodes ") + HumanFormat.list(members.map { "\($0.id)" })
   }
 
+  private func refusal(_ reason: String, _ exitCode: Int32 = ExitCode.checkFailed) -> Diagnostic {
+    Diagnostic(reason, exitCode, details: ["nothing was changed"])
+  }
+
   /// Waits briefly, or throws if there has been no progress for the whole timeout.
   private func pause(because reason: String, outcome: String? = nil) async throws {
     guard ContinuousClock.now >= deadline else {
       return try await Task.sleep(for: Self.pollInterval)
     }
-    guard let outcome else { throw Refusal(reason: reason, exitCode: ExitCode.unreachable) }
-    throw Refusal(reason: reason, exitCode: ExitCode.unknownOutcome, outcome: outcome)
+    guard let outcome else { throw refusal(reason, ExitCode.unreachable) }
+    throw Diagnostic(reason, ExitCode.unknownOutcome, details: [outcome])
   }
 
   private mutating func note(_ text: String) {
     guard text != lastNote, !text.isEmpty else { return }
     lastNote = text
-    Diagnostic.note(text)
+    Output.note(text)
   }
 }

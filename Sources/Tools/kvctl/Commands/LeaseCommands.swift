@@ -1,159 +1,166 @@
-import RoostCLI
 import RoostBase
+import RoostCLI
 import RoostClient
 import RoostReports
 import RoostWire
 
-/// Implements `kvctl leases`.
-enum LeasesCommand {
-  static let command = CLICommand(
-    name: "leases",
-    summary: "List leases",
-    argumentKinds: [.lease],
-    help: """
-      usage: kvctl leases [ID]
+/// Implements `kvctl lease` and `kvctl session`.
+enum LeaseCommands {
+  static let nouns = [
+    CLICommand("lease", summary: "List, grant, renew, or revoke leases", .verbs(verbs)),
+    CLICommand("session", summary: "List client sessions", .verbs([sessionList])),
+  ]
 
-      Lists each lease's TTL, remaining time, and number of keys. Given a lease or
-      session ID, lists its keys, or exits with 3 if it no longer exists.
+  private static let verbs = [
+    CLICommand(
+      "lease list",
+      help: "Lists each lease's TTL, remaining time, and number of keys.",
+      .remote { _, target in try await target.run(list) }
+    ),
+    CLICommand(
+      "lease show LEASE",
+      help: "Lists the keys of a lease or session. Exits with 3 if it no longer exists.",
+      .remote(show)
+    ),
+    CLICommand(
+      "lease grant DURATION",
+      help: """
+        Creates a lease and prints its ID. Keys written with 'kvctl put --lease' are
+        deleted when the lease expires.
+        """,
+      .remote(grant)
+    ),
+    CLICommand("lease renew LEASE...", help: "Renews leases once.", .remote(renew)),
+    CLICommand("lease keep-alive LEASE", help: "Renews a lease until Ctrl-C.", .remote(keepAlive)),
+    CLICommand("lease revoke LEASE", help: "Ends a lease and deletes its keys.", .remote(revoke)),
+  ]
+
+  private static let sessionList = CLICommand(
+    "session list",
+    help: """
+      Lists each session with its remaining TTL, the number of locks it holds or waits
+      for, and the number of attached keys. 'kvctl lease show SESSION' lists the keys.
       """,
-    run: run
+    .remote { _, target in try await target.run(listSessions) }
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    let id = arguments.hasPositional ? try arguments.nextNumber("ID") : nil
-    try arguments.finish()
-    return await target.run { (cluster) async throws in
-      if let id { return try await show(id, cluster, target.format) }
-      var rows = Rows(["LEASE", "TTL", "REMAINING", "KEYS"], target.format)
-      var cursor: UInt64 = 0
-      while case .leases(let page) = try await cluster.inspect(.leases(after: cursor, limit: 250)),
-        let lastLease = page.last
-      {
-        cursor = lastLease.id
-        for lease in page {
-          rows.add(
-            [
-              .text("\(lease.id)"), .milliseconds(lease.ttl), .milliseconds(lease.remaining),
-              .number(lease.keyCount),
-            ],
-            JSONReport.describe(lease)
-          )
-        }
-      }
-      rows.finish("leases")
-      if rows.count == 0, target.format == .table { Diagnostic.note("no leases") }
-      return ExitCode.success
-    }
+  private static func expired(_ ids: [UInt64]) -> Diagnostic {
+    let message = "lease \(HumanFormat.list(ids.map { "\($0)" })) not found or expired"
+    return Diagnostic(message, ExitCode.notFound, code: ErrorCode.leaseNotFound.name)
   }
 
-  private static func show(
+  private static func list(_ cluster: ClusterClient) async throws -> Report {
+    var rows = Rows("leases", ["LEASE", "TTL", "REMAINING", "KEYS"])
+    var cursor: UInt64 = 0
+    while case .leases(let page) = try await cluster.inspect(.leases(after: cursor, limit: 250)),
+      let last = page.last
+    {
+      cursor = last.id
+      for lease in page {
+        let times = [lease.ttl, lease.remaining].map(Field.milliseconds)
+        rows.add(
+          [.text("\(lease.id)")] + times + [.number(lease.keyCount)],
+          JSONReport.describe(lease)
+        )
+      }
+    }
+    return Report(rows, ifEmpty: "no leases")
+  }
+
+  private static func listSessions(_ cluster: ClusterClient) async throws -> Report {
+    var rows = Rows("sessions", ["CLIENT", "LOCKS", "KEYS", "EXPIRES IN", "SESSION"])
+    var cursor: UInt64 = 0
+    while case let reply = try await cluster.inspect(.sessions(after: cursor, limit: 250)),
+      case .sessions(let page) = reply, let last = page.last
+    {
+      cursor = last.id.rawValue
+      for session in page {
+        let fields: [Field] = [
+          .bytes(session.label), .number(session.lockRequestCount), .number(session.keyCount),
+          .milliseconds(session.remaining), .text("\(session.id)"),
+        ]
+        rows.add(fields, JSONReport.describe(session))
+      }
+    }
+    return Report(rows, ifEmpty: "no client sessions")
+  }
+
+  /// Runs a request about one lease, and reports a missing lease as not found.
+  private static func withLease<Value>(
     _ id: UInt64,
-    _ cluster: ClusterClient,
-    _ format: Format
-  ) async throws -> Int32 {
-    do {
-      guard case .lease(let lease, let keys) = try await cluster.inspect(.lease(id, limit: 250))
-      else { throw RoostError(.incompatible, "unexpected response to lease query") }
-      guard format != .json else {
-        Output.line(JSONReport.describe(lease, keys))
-        return ExitCode.success
-      }
-      var rows = Rows(["KEY"], format)
-      for key in keys { rows.add([.bytes(key)], JSON(bytes: key)) }
-      rows.finish("keys")
-      let remaining = HumanFormat.time(lease.remaining * 1_000_000)
-      Diagnostic.note(
-        """
-        lease \(id) expires in \(remaining) and has \
-        \(ExportCommand.formatKeyCount(Int(clamping: lease.keyCount)))
-        """
-      )
-      return ExitCode.success
-    } catch let error as RoostError where error.code == .leaseNotFound {
-      return LeaseCommand.reportExpired(id)
-    }
-  }
-}
-
-/// Implements `kvctl lease`.
-enum LeaseCommand {
-  static let command = CLICommand(
-    name: "lease",
-    summary: "Grant, renew, keep alive, or revoke a lease",
-    argumentKinds: [.oneOf(["grant", "renew", "keep", "revoke"]), .lease],
-    help: """
-      usage: kvctl lease grant DURATION   Create a lease and print its ID
-             kvctl lease renew ID ...     Renew leases once
-             kvctl lease keep ID          Keep a lease alive until Ctrl-C
-             kvctl lease revoke ID        Revoke a lease and delete its keys
-
-      Keys written with 'kvctl put --lease ID' are deleted when the lease expires.
-      Exits with 3 if the lease no longer exists.
-      """,
-    run: run
-  )
-
-  static func reportExpired(_ id: UInt64) -> Int32 {
-    Diagnostic.note("lease \(id) not found or expired")
-    return ExitCode.notFound
-  }
-
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    let action = try arguments.next("grant, renew, keep or revoke")
-    if action == "grant" {
-      let duration = try arguments.nextValue("DURATION")
-        .duration(in: Option.Kind.timeRange, defaultUnit: "s")
-      try arguments.finish()
-      return await target.run { (cluster) async throws in
-        let lease = try await cluster.leases.grant(for: duration)
-        guard target.format.isJSON else {
-          Output.line(lease.id.rawValue)
-          return ExitCode.success
-        }
-        let ttl = JSON.seconds(lease.lifetime.wholeNanoseconds)
-        Output.line(JSON.members(("lease", .string("\(lease.id)")), ("ttl", ttl)))
-        return ExitCode.success
-      }
-    }
-    guard ["renew", "keep", "revoke"].contains(action) else {
-      throw UsageError("unknown subcommand 'lease \(action)'", hint: "kvctl help lease")
-    }
-    var ids = [try arguments.nextNumber("ID")]
-    while action == "renew", arguments.hasPositional {
-      ids.append(try arguments.nextNumber("ID"))
-    }
-    try arguments.finish()
-    return await target.run(reportsDelay: action != "keep") { [ids] (cluster) async throws in
-      switch action {
-      case "renew": try await renew(ids, cluster)
-      case "keep": try await keepAlive(ids[0], cluster)
-      default: try await revoke(ids[0], cluster)
-      }
+    _ target: Target,
+    _ body: (ClusterClient) async throws -> Value
+  ) async throws -> Value {
+    do { return try await target.run(body) } catch let error as RoostError
+      where error.code == .leaseNotFound
+    {
+      throw expired([id])
     }
   }
 
-  private static func renew(_ ids: [UInt64], _ cluster: ClusterClient) async throws -> Int32 {
-    let results = try await cluster.leases.renew(ids.map { LeaseID($0) })
-    var code = ExitCode.success
-    for (id, wasRenewed) in zip(ids, results) where !wasRenewed { code = reportExpired(id) }
-    return code
+  private static func show(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let id = try arguments.nextNumber("LEASE")
+    let reply = try await withLease(id, target) { try await $0.inspect(.lease(id, limit: 250)) }
+    guard case .lease(let lease, let keys) = reply else {
+      throw RoostError(.incompatible, "unexpected response to lease query")
+    }
+    var rows = Rows("keys", ["KEY"])
+    for key in keys { rows.add([.bytes(key)], JSON(bytes: key)) }
+    var report = Report(rows)
+    report.json = JSONReport.describe(lease, keys)
+    let remaining = Field.milliseconds(lease.remaining).displayText
+    let keyCount = HumanFormat.count(lease.keyCount, "key")
+    report.notes = ["lease \(id) expires in \(remaining) and has \(keyCount)"]
+    return report
   }
 
-  private static func keepAlive(_ id: UInt64, _ cluster: ClusterClient) async throws -> Int32 {
-    guard let lease = try await cluster.leases.get(LeaseID(id)) else { return reportExpired(id) }
-    Diagnostic.note("keeping lease \(id) alive; press Ctrl-C to stop")
+  private static func grant(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let ttl = try arguments.nextValue("DURATION").duration(
+      in: Option.Kind.timeRange,
+      defaultUnit: "s"
+    )
+    let lease = try await target.run { try await $0.leases.grant(for: ttl) }
+    let seconds = JSON.seconds(lease.lifetime.wholeNanoseconds)
+    return Report(
+      .members(("lease", .string("\(lease.id)")), ("ttlSeconds", seconds)),
+      "Granted lease \(lease.id) for \(lease.lifetime.displayText).",
+      piped: "\(lease.id)"
+    )
+  }
+
+  private static func renew(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    var ids: [UInt64] = []
+    while arguments.hasPositional { ids.append(try arguments.nextNumber("LEASE")) }
+    let results = try await target.run { try await $0.leases.renew(ids.map { LeaseID($0) }) }
+    let missing = zip(ids, results).filter { !$0.1 }.map(\.0)
+    guard missing.isEmpty else {
+      let error = expired(missing)
+      throw missing.count == ids.count ? error : error.afterChange(["the others were renewed"])
+    }
+    let names = ids.map { "\($0)" }
+    return Report(
+      .members(("leases", .strings(names))),
+      "Renewed lease \(HumanFormat.list(names))."
+    )
+  }
+
+  private static func keepAlive(
+    _ arguments: inout Arguments,
+    _ target: Target
+  ) async throws -> Report {
+    let id = try arguments.nextNumber("LEASE")
+    let cluster = try ClusterClient(target.configuration)
+    guard let lease = try await cluster.leases.get(LeaseID(id)) else { throw expired([id]) }
+    let text = "Keeping lease \(id) alive. Press Ctrl-C to stop."
+    Report(.members(("lease", .string("\(id)"))), text).print()
     try await cluster.leases.keepAlive(lease)
-    return reportExpired(id)
+    throw expired([id])
   }
 
-  private static func revoke(_ id: UInt64, _ cluster: ClusterClient) async throws -> Int32 {
-    do {
-      try await cluster.leases.revoke(LeaseID(id))
-      return ExitCode.success
-    } catch let error as RoostError where error.code == .leaseNotFound {
-      return reportExpired(id)
-    }
+  private static func revoke(_ arguments: inout Arguments, _ target: Target) async throws -> Report
+  {
+    let id = try arguments.nextNumber("LEASE")
+    try await withLease(id, target) { try await $0.leases.revoke(LeaseID(id)) }
+    return Report(.members(("lease", .string("\(id)"))), "Revoked lease \(id).")
   }
 }

@@ -5,20 +5,13 @@ import RoostPlatform
 /// Implements `kvctl setup`.
 enum SetupCommand {
   static let command = CLICommand(
-    name: "setup",
+    "setup [HOST...]",
     summary: "Generate certificates and config files for a cluster",
-    argumentKinds: [.other],
     help: """
-      usage: kvctl setup HOST[:PORT]... [OPTIONS]
-             kvctl setup --add HOST[:PORT]... [OPTIONS]
-             kvctl setup --renew [HOST[:PORT]...] [OPTIONS]
-             kvctl setup --client USER [OPTIONS]
-             kvctl setup --rotate-ca begin|finish [OPTIONS]
-
       Writes a CA, a certificate and config file for each host, and a client
       certificate for the user admin. Then saves the cluster and makes it the current
-      one. Runs openssl, and doesn't connect to the hosts. The default port is \
-      \(HostAddress.defaultPort).
+      one. Runs openssl, and doesn't connect to the hosts. A HOST may have a :PORT
+      (default: \(HostAddress.defaultPort)).
 
       Copy the files in DIR/hosts/HOST to /etc/roost on each host, start the nodes,
       and run 'kvctl init'. Keep DIR for later runs, and keep DIR/ca.key secret.
@@ -53,36 +46,30 @@ enum SetupCommand {
       ),
       Option("client", .text("USER"), help: "Write a client certificate for USER"),
     ],
-    usesCluster: false,
-    run: run
+    .local(run)
   )
 
   private static let defaultDirectory = "roost-setup"
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    do {
-      let directory = try SetupDirectory(arguments.string("dir"), days: arguments.integer("days"))
-      let modes = ["add", "renew", "client", "rotate-ca"].filter { arguments.has($0) }
-      guard modes.count <= 1 else {
-        throw UsageError("--add, --renew, --client, and --rotate-ca are mutually exclusive")
-      }
-      switch modes.first {
-      case "add": try add(&arguments, in: directory)
-      case "renew": try renew(&arguments, in: directory)
-      case "client": try issueClient(&arguments, in: directory)
-      case "rotate-ca": try rotateAuthority(&arguments, in: directory)
-      default: try create(&arguments, in: directory)
-      }
-      return ExitCode.success
-    } catch let error as UsageError {
-      throw error
-    } catch {
-      Diagnostic("\(error)").emit(asJSON: false)
-      return ExitCode.failed
+  private static func run(_ arguments: inout Arguments) async throws -> Report {
+    let directory = try SetupDirectory(arguments.string("dir"), days: arguments.integer("days"))
+    let modes = ["add", "renew", "client", "rotate-ca"].filter { arguments.has($0) }
+    guard modes.count <= 1 else {
+      throw UsageError("--add, --renew, --client, and --rotate-ca are mutually exclusive")
+    }
+    return switch modes.first {
+    case "add": try add(&arguments, in: directory)
+    case "renew": try renew(&arguments, in: directory)
+    case "client": try issueClient(&arguments, in: directory)
+    case "rotate-ca": try rotateAuthority(&arguments, in: directory)
+    default: try create(&arguments, in: directory)
     }
   }
 
-  private static func create(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+  private static func create(
+    _ arguments: inout Arguments,
+    in directory: SetupDirectory
+  ) throws -> Report {
     let name = try readName("name", &arguments)
     let hosts = try readRequiredHosts(&arguments)
     var plan = ClusterPlan(name: name, hosts: hosts, isShared: arguments.flag("shared"))
@@ -99,27 +86,23 @@ enum SetupCommand {
     }
     if savesProfile { try checkProfile(name, directory) }
     try CertificateAuthority.checkOpenSSL()
-    if try directory.authority.createIfMissing(name: name) {
-      directory.report("ca.{pem,key}")
-    } else {
-      Output.line("Using the existing CA in \(directory.label)")
-    }
+    let isNewAuthority = try directory.authority.createIfMissing(name: name)
+    if isNewAuthority { directory.didWrite("ca.", ["pem", "key"]) }
     try directory.writeHosts(hosts, of: plan, replacingConfig: true)
     try directory.writeClient("admin")
+    var report = directory.report(
+      next: "Copy each host's files to its /etc/roost, start the nodes, and run 'kvctl init'."
+    )
+    if !isNewAuthority { report.lines.insert("Using the existing CA in \(directory.label)", at: 0) }
     if savesProfile {
       var list = try ClusterList.read()
       try list.add(name, hosts.map(\.description), directory.adminTLS)
       try list.select(name)
-      Output.line("Saved '\(name)' as the current cluster.")
-      for variable in ["KVCTL_ENDPOINTS", "KVCTL_CLUSTER"] {
-        guard Process.environment(variable) != nil else { continue }
-        Diagnostic.note("warning: \(variable) overrides the current cluster; unset it")
-      }
+      report.lines.append("Saved '\(name)' as the current cluster.")
+      report.warnings = ClusterList.overrideWarnings
     }
     try directory.write(plan)
-    Diagnostic.note(
-      "\nCopy each host's files to its /etc/roost, start the nodes, and run 'kvctl init'."
-    )
+    return report
   }
 
   /// Throws if the profile can't be saved, or would replace that of another cluster.
@@ -140,7 +123,10 @@ enum SetupCommand {
     )
   }
 
-  private static func add(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+  private static func add(
+    _ arguments: inout Arguments,
+    in directory: SetupDirectory
+  ) throws -> Report {
     _ = arguments.flag("add")
     let hosts = try readRequiredHosts(&arguments)
     var plan = try requirePlan(in: directory)
@@ -155,14 +141,20 @@ enum SetupCommand {
       let newEndpoints = hosts.map(\.description).filter { !saved.endpoints.contains($0) }
       try list.add(plan.name, saved.endpoints + newEndpoints, nil)
     }
-    Diagnostic.note("\nCopy each new host's files to its /etc/roost, start its node, and add it.")
+    var report = directory.report(
+      next: "Copy each new host's files to its /etc/roost, start its node, and add it."
+    )
     if plan.isShared {
-      Diagnostic.note("Unless its name continues the others' numbering, pass --id and --join.")
+      report.notes.append("Unless its name continues the others' numbering, pass --id and --join.")
     }
-    Diagnostic.hint("kvctl member add \(hosts.map(\.description).joined(separator: " "))")
+    report.hint = "kvctl member add \(hosts.map(\.description).joined(separator: " "))"
+    return report
   }
 
-  private static func renew(_ arguments: inout Arguments, in directory: SetupDirectory) throws {
+  private static func renew(
+    _ arguments: inout Arguments,
+    in directory: SetupDirectory
+  ) throws -> Report {
     _ = arguments.flag("renew")
     let hosts = try ClusterPlan.parseHosts(arguments.takeRemaining())
     var plan = try requirePlan(in: directory)
@@ -176,13 +168,15 @@ enum SetupCommand {
     try directory.writeHosts(hosts.isEmpty ? plan.hosts : hosts, of: plan, replacingConfig: false)
     if hosts.isEmpty { for user in try directory.clients() { try directory.writeClient(user) } }
     try directory.write(plan)
-    Diagnostic.note("\nCopy the new files over the old ones. Nodes reload them without a restart.")
+    return directory.report(
+      next: "Copy the new files over the old ones. Nodes reload them without a restart."
+    )
   }
 
   private static func rotateAuthority(
     _ arguments: inout Arguments,
     in directory: SetupDirectory
-  ) throws {
+  ) throws -> Report {
     let begins = try arguments.string("rotate-ca") == "begin"
     try arguments.finish()
     let plan = try requirePlan(in: directory)
@@ -194,18 +188,19 @@ enum SetupCommand {
     }
     try directory.writeAuthority(of: plan)
     let next = begins ? "run 'kvctl setup --renew'" : "restart the nodes one at a time"
-    Diagnostic.note("\nCopy ca.pem to every node and client, and then \(next).")
+    return directory.report(next: "Copy ca.pem to every node and client, and then \(next).")
   }
 
   private static func issueClient(
     _ arguments: inout Arguments,
     in directory: SetupDirectory
-  ) throws {
+  ) throws -> Report {
     let user = try readName("client", &arguments)
     try arguments.finish()
     _ = try requirePlan(in: directory)
     try CertificateAuthority.checkOpenSSL()
     try directory.writeClient(user)
+    return directory.report()
   }
 
   // MARK: Arguments

@@ -7,11 +7,9 @@ import RoostWire
 /// Implements `kvctl status`.
 enum StatusCommand {
   static let command = CLICommand(
-    name: "status",
+    "status",
     summary: "Show cluster health",
     help: """
-      usage: kvctl status
-
       Shows the cluster's health and fault tolerance, then each node's version,
       replication lag, median fsync latency, memory use, and free disk space.
 
@@ -23,51 +21,44 @@ enum StatusCommand {
       separate clusters, 5 if no node responds, 6 if there is no leader or too few
       voters are available, or 11 if you lack the 'monitor' permission.
       """,
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    try arguments.finish()
-    return await target.run(reportsDelay: false) { (cluster) async throws in
-      let diagnosis = try await target.diagnose(cluster)
-      let isSplit = diagnosis.problems.contains {
-        [.separateClusters, .diverged].contains($0.code)
-      }
-      if target.format.isJSON {
-        Output.line(diagnosis.json)
-      } else if target.format == .table {
-        printHeadline(diagnosis)
-        printNodes(diagnosis, .table)
-        printTotals(diagnosis)
-        if diagnosis.severity != nil { Diagnostic.hint(target.hint("doctor")) }
-      } else {
-        printNodes(diagnosis, target.format)
-        if isSplit || !diagnosis.isAvailable {
-          Diagnostic.note("\(diagnosis.summary) \(diagnosis.impact)")
-        }
-      }
-      return isSplit
-        ? ExitCode.failed : diagnosis.isAvailable ? ExitCode.success : ExitCode.noQuorum
+  private static func run(_: inout Arguments, _ target: Target) async throws -> Report {
+    let diagnosis = try await target.diagnose(ClusterClient(target.configuration))
+    let isSplit = diagnosis.problems.contains { [.separateClusters, .diverged].contains($0.code) }
+    var report = Report(diagnosis.json)
+    report.exitCode =
+      isSplit ? ExitCode.failed : diagnosis.isAvailable ? ExitCode.success : ExitCode.noQuorum
+    guard report.json == nil else { return report }
+    (report.lines, report.rows) = (headline(diagnosis), nodes(diagnosis))
+    report.footer = totals(diagnosis)
+    if Output.format == .table {
+      if diagnosis.severity != nil { report.hint = target.hint("doctor") }
+    } else if report.exitCode != ExitCode.success {
+      report.notes = ["\(diagnosis.summary) \(diagnosis.impact)"]
     }
+    return report
   }
 
-  private static func printHeadline(_ diagnosis: Diagnosis) {
+  private static func headline(_ diagnosis: Diagnosis) -> [String] {
     let color = diagnosis.mainProblem?.severity.color ?? .green
-    Output.line("\(Style.standardOutput(color, diagnosis.summary)) \(diagnosis.impact)")
-    let rates = RequestRates(diagnosis.cluster).text
-    guard let leader = diagnosis.cluster.leader else { return Output.line(rates + "\n") }
-    let time = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
-    Output.line(
-      "Node \(leader.node) has been leader since \(time), term \(leader.term). \(rates)\n"
-    )
+    let leadership = diagnosis.cluster.leader.map { leader in
+      let time = LocalTime.text(nanosecondsAgo: leader[.leaderNanoseconds])
+      return "Node \(leader.node) has been leader since \(time), term \(leader.term). "
+    }
+    return [
+      "\(Style.standardOutput(color, diagnosis.summary)) \(diagnosis.impact)",
+      (leadership ?? "") + RequestRates(diagnosis.cluster).text, "",
+    ]
   }
 
-  private static func printNodes(_ diagnosis: Diagnosis, _ format: Format) {
+  private static func nodes(_ diagnosis: Diagnosis) -> Rows {
+    let format = Output.format
     let headers = [
       "NODE", "ADDRESS", "ROLE", "VERSION", "LAG", "FSYNC", "MEMORY", "DISK FREE", "UPTIME",
     ]
-    var rows = Rows(headers, format)
+    var rows = Rows("nodes", headers)
     for node in diagnosis.nodes {
       var row: [Field] = [.text("\(node.id)"), .text(node.address)]
       if let status = node.status {
@@ -86,11 +77,11 @@ enum StatusCommand {
       }
       rows.add(row, node.json)
     }
-    rows.finish("nodes")
+    return rows
   }
 
-  /// Prints the size of the data, and the problems that the headline and the table don't show.
-  private static func printTotals(_ diagnosis: Diagnosis) {
+  /// Returns the size of the data, and the problems that the headline and the table don't show.
+  private static func totals(_ diagnosis: Diagnosis) -> [String] {
     var lines =
       diagnosis.cluster.dataSource.map { node in
         [
@@ -108,50 +99,6 @@ enum StatusCommand {
     {
       lines.append([problem.message, problem.impact].compactMap(\.self).joined(separator: " "))
     }
-    if !lines.isEmpty { Output.line("\n" + lines.joined(separator: "\n")) }
-  }
-}
-
-/// Implements `kvctl clients`.
-enum ClientsCommand {
-  static let command = CLICommand(
-    name: "clients",
-    aliases: ["sessions"],
-    summary: "List client sessions",
-    help: """
-      usage: kvctl clients
-
-      Lists each session with its remaining TTL, the number of locks it holds or waits
-      for, and the number of attached keys. 'kvctl leases SESSION' lists the keys.
-      """,
-    run: run
-  )
-
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    try arguments.finish()
-    return await target.run { (cluster) async throws in
-      var rows = Rows(["CLIENT", "LOCKS", "KEYS", "EXPIRES IN", "SESSION"], target.format)
-      var cursor: UInt64 = 0
-      while case .sessions(let page) = try await cluster.inspect(
-        .sessions(after: cursor, limit: 250)
-      ),
-        let lastSession = page.last
-      {
-        cursor = lastSession.id.rawValue
-        for session in page {
-          rows.add(
-            [
-              .bytes(session.label), .number(session.lockRequestCount), .number(session.keyCount),
-              .milliseconds(session.remaining), .text("\(session.id)"),
-            ],
-            JSONReport.describe(session)
-          )
-        }
-      }
-      rows.finish("sessions")
-      if rows.count == 0, target.format == .table { Diagnostic.note("no client sessions") }
-      return ExitCode.success
-    }
+    return lines.isEmpty ? [] : [""] + lines
   }
 }

@@ -1,153 +1,255 @@
-import RoostCLI
 import RoostBase
+import RoostCLI
 import RoostClient
 import RoostPlatform
+import RoostReports
 import RoostWire
 
-/// Implements `kvctl users`.
-enum UsersCommand {
-  static let command = CLICommand(
-    name: "users",
-    summary: "List users and their permissions",
-    help: """
-      usage: kvctl users
+/// Implements `kvctl user`.
+enum UserCommands {
+  static let noun = CLICommand("user", summary: "Manage users and their rules", .verbs(verbs))
 
-      Lists users with their rules and token labels.
-      """,
-    run: run
-  )
+  private static let verbs = [
+    CLICommand("user list", help: "Lists users with their rules and tokens.", .remote(list)),
+    CLICommand(
+      "user set USER [RULE...]",
+      help: """
+        Creates a user, or replaces its rules and keeps its tokens. Asks before it
+        discards a rule. Quote each RULE as one argument, such as 'write orders/':
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    try arguments.finish()
-    return await target.run { (cluster) async throws in
-      var rows = Rows(["USER", "RULES", "TOKENS"], target.format)
-      var (cursor, isAuthEnabled): ([UInt8], Bool) = ([], false)
+          read [PREFIX]    read and watch keys; all keys if PREFIX is omitted
+          write [PREFIX]   read and modify keys
+          lock [PREFIX]    acquire locks
+          monitor          view status, sessions, leases, and locks
+          backup           create backups, which reveal all data; includes monitor
+          admin            full access
+          inherit USER     inherit another user's permissions
+          limit KIND N     limit sessions, leases, locks, or replies (per cluster),
+                           watches (per node), or requests or bytes (per node per
+                           second)
+        """,
+      options: [.yes],
+      .remote(set)
+    ),
+    CLICommand(
+      "user grant USER RULE...",
+      help: "Adds rules to a user. A limit replaces any other of the same kind.",
+      .remote(grant)
+    ),
+    CLICommand(
+      "user revoke USER RULE...",
+      help: "Removes rules from a user. Exits with 3 if it doesn't have one of them.",
+      .remote(revoke)
+    ),
+    CLICommand(
+      "user remove USER",
+      help: "Deletes a user with its rules and tokens.",
+      options: [.yes],
+      .remote(remove)
+    ),
+    CLICommand(
+      "user password USER",
+      help: "Sets a password for etcd and Redis clients, from standard input.",
+      .remote(setPassword)
+    ),
+    CLICommand(
+      "user check USER RULE",
+      help: "Tests whether a user has a permission. Exits with 4 if not.",
+      .remote(check)
+    ),
+  ]
+
+  /// Calls `body` with each user, and returns whether access control is enabled.
+  @discardableResult
+  static func forEachUser(in target: Target, _ body: (UserInfo) -> Void) async throws -> Bool {
+    try await target.run { cluster in
+      var cursor: [UInt8] = []
       while case .users(let isEnabled, let users) = try await cluster.inspect(
         .users(after: cursor, limit: 100)
       ) {
-        isAuthEnabled = isEnabled
-        for user in users { rows.add(row(user), user.json) }
-        guard let next = users.last?.name else { break }
-        cursor = next
+        users.forEach(body)
+        guard let last = users.last else { return isEnabled }
+        cursor = last.name
       }
-      rows.finish("users", [JSON.Member("rightsAreChecked", .bool(isAuthEnabled))])
-      if !isAuthEnabled, target.format == .table {
-        Diagnostic.note("Access control is disabled.")
-        Diagnostic.hint(target.hint("auth on"))
-      }
-      return ExitCode.success
+      throw RoostError(.incompatible, "unexpected response to access control query")
     }
   }
 
-  private static func row(_ user: UserInfo) -> [Field] {
-    let rules = user.rules.map { "\($0)" }.joined(separator: ", ")
-    let tokens = user.tokens.map { token in
-      let label = String(decoding: token.label, as: UTF8.self)
-      let remaining = Duration.milliseconds(Int64(clamping: token.remaining)).displayText
-      return token.remaining == .max ? label : "\(label) (\(remaining) left)"
-    }
-    return [.bytes(user.name), .text(rules), .text(tokens.joined(separator: ", "))]
+  private static func find(_ name: [UInt8], in target: Target) async throws -> UserInfo? {
+    var user: UserInfo?
+    try await forEachUser(in: target) { if $0.name == name { user = $0 } }
+    return user
   }
-}
 
-extension UserInfo {
-  fileprivate var json: JSON {
-    .members(
-      ("name", JSON(bytes: name)),
-      ("rules", .array(rules.map { .string("\($0)") })),
-      (
-        "tokens",
-        .array(
-          tokens.map { token in
-            .members(
-              ("label", JSON(bytes: token.label)),
-              ("remaining", token.remaining == .max ? nil : .seconds(token.remaining * 1_000_000))
-            )
-          }
+  /// Returns the user that the next argument names.
+  static func nextUser(_ arguments: inout Arguments, _ target: Target) async throws -> UserInfo {
+    let name = try arguments.nextBytes("USER")
+    guard let user = try await find(name, in: target) else {
+      throw Diagnostic.notFound(
+        "user not found: \(Escaping.field(name))",
+        hint: target.hint("user list")
+      )
+    }
+    return user
+  }
+
+  private static func list(_: inout Arguments, _ target: Target) async throws -> Report {
+    var rows = Rows("users", ["USER", "RULES", "TOKENS"])
+    let isEnabled = try await forEachUser(in: target) { user in
+      let rules = user.rules.map { "\($0)" }
+      let tokens = user.tokens.map { token in
+        Escaping.field(token.label)
+          + (token.lifetime.map { " (\(HumanFormat.time($0)) left)" } ?? "")
+      }
+      rows.add(
+        [.bytes(user.name)] + [rules, tokens].map { .text($0.joined(separator: ", ")) },
+        .members(
+          ("user", JSON(bytes: user.name)),
+          ("rules", .strings(rules)),
+          ("tokens", .array(user.tokens.map { $0.json() }))
         )
       )
+    }
+    rows.members = [.init("authEnabled", .bool(isEnabled))]
+    var report = Report(rows)
+    if !isEnabled, Output.format == .table {
+      (report.notes, report.hint) = ([AuthCommands.disabledText], target.hint("auth enable"))
+    }
+    return report
+  }
+
+  // MARK: Rules
+
+  private static func parseRules(_ arguments: inout Arguments) throws -> [UserRule] {
+    var rules: [UserRule] = []
+    while arguments.hasPositional {
+      let text = try arguments.next("RULE")
+      guard let rule = UserRule(text) else {
+        let message = "invalid rule '\(text)' (example: 'write orders/')"
+        throw UsageError(message, hint: "kvctl help user set")
+      }
+      if !rules.contains(rule) { rules.append(rule) }
+    }
+    return rules
+  }
+
+  /// Parses rules that are being granted, in which a wildcard would match only a literal `*`.
+  private static func parseNewRules(_ arguments: inout Arguments) throws -> [UserRule] {
+    let rules = try parseRules(&arguments)
+    guard let text = rules.map(\.description).first(where: { $0.hasSuffix("*") }) else {
+      return rules
+    }
+    var fix = text
+    while fix.last == "*" || fix.last == " " { fix.removeLast() }
+    throw UsageError(
+      "invalid rule '\(text)': rules match prefixes, without wildcards; use '\(fix)'"
     )
   }
-}
 
-/// Implements `kvctl user`.
-enum UserCommand {
-  private static let actions = ["set", "remove", "token", "password", "revoke", "check"]
+  private static func quoted(_ rules: [UserRule]) -> String {
+    rules.isEmpty ? "no rules" : HumanFormat.list(rules.map { "'\($0)'" })
+  }
 
-  static let command = CLICommand(
-    name: "user",
-    summary: "Manage a user's permissions and tokens",
-    argumentKinds: [.oneOf(actions), .other],
-    help: """
-      usage: kvctl user set NAME [RULE...]     Set a user's rules, keeping its tokens
-             kvctl user remove NAME            Delete a user and its tokens
-             kvctl user token NAME [OPTIONS]   Create a token and print it once
-             kvctl user password NAME          Set a password for etcd and Redis
-                                               clients, from standard input
-             kvctl user revoke NAME LABEL      Revoke a token, or 'password'
-             kvctl user check NAME RULE        Test a rule; exit with 4 if denied
-
-      Quote each RULE as one argument, such as 'write orders/':
-
-        read [PREFIX]    read and watch keys; all keys if PREFIX is omitted
-        write [PREFIX]   read and modify keys
-        lock [PREFIX]    acquire locks
-        monitor          view status, sessions, leases, and locks
-        backup           create backups, which reveal all data; includes monitor
-        admin            full access
-        inherit USER     inherit another user's permissions
-        limit KIND N     limit sessions, leases, locks, or replies (per cluster),
-                         watches (per node), or requests or bytes (per node per
-                         second)
-      """,
-    options: [
-      Option("label", .text("LABEL"), help: "Name of the new token"),
-      Option("expires", .time, help: "Lifetime of the new token, such as 90d (default: unlimited)"),
-    ],
-    run: run
-  )
-
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    let label = try arguments.value(of: "label")
-    let lifetime = try arguments.time(of: "expires")
-    let action = try arguments.next("set, remove, token, password, revoke or check")
-    guard actions.contains(action) else {
-      let hint = action == "list" ? "kvctl users" : "kvctl help user"
-      throw UsageError("unknown subcommand 'user \(action)'", hint: hint)
+  private static func store(
+    _ rules: [UserRule],
+    of name: [UInt8],
+    _ target: Target
+  ) async throws -> Report {
+    guard rules.count <= CommandLimits.maxRulesPerUser else {
+      throw UsageError("too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))")
     }
-    let name = Array(try arguments.next("NAME").utf8)
-    switch action {
-    case "token":
-      try arguments.finish()
-      let ttl = lifetime.map { UInt64($0.milliseconds) } ?? 0
-      return await addToken(to: name, label, ttl, target)
-    case "password":
-      try arguments.finish()
-      let salt = PasswordSalt(
-        (0..<PasswordSalt.byteCount).map { _ in UInt8(truncatingIfNeeded: SystemRandom.next()) }
+    _ = try await target.run { try await $0.applyUserChange(.set(name, rules)) }
+    return Report(
+      .members(("user", JSON(bytes: name)), ("rules", .strings(rules.map(\.description)))),
+      "User \(Escaping.field(name)) has \(quoted(rules))."
+    )
+  }
+
+  private static func set(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let name = try arguments.nextBytes("USER")
+    let rules = try parseNewRules(&arguments)
+    let discarded = try await find(name, in: target)?.rules.filter { !rules.contains($0) } ?? []
+    if !discarded.isEmpty {
+      try arguments.confirm(
+        """
+        Take \(quoted(discarded)) away from user \(Escaping.field(name))? To only add rules, use \
+        'kvctl user grant'.
+        """
       )
-      return await change(salt.change(settingPassword: try readPassword(), of: name), target)
-    case "check":
-      let rule = try parseRule(arguments.next("RULE"))
-      try arguments.finish()
-      return await check(rule, of: name, target)
-    case "set":
-      var rules: [UserRule] = []
-      while arguments.hasPositional { rules.append(try parseRule(arguments.next("RULE"))) }
-      guard rules.count <= CommandLimits.maxRulesPerUser else {
-        throw UsageError("too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))")
-      }
-      return await change(.set(name, rules), target)
-    case "revoke":
-      let label = try arguments.next("LABEL")
-      try arguments.finish()
-      return await change(.removeToken(user: name, label: Array(label.utf8)), target)
-    default:
-      try arguments.finish()
-      return await change(.remove(name), target)
     }
+    return try await store(rules, of: name, target)
+  }
+
+  private static func grant(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let user = try await nextUser(&arguments, target)
+    var rules = user.rules
+    for rule in try parseNewRules(&arguments) where !rules.contains(rule) {
+      if case .limit(let kind, _) = rule {
+        rules.removeAll { if case .limit(kind, _) = $0 { true } else { false } }
+      }
+      rules.append(rule)
+    }
+    return try await store(rules, of: user.name, target)
+  }
+
+  private static func revoke(_ arguments: inout Arguments, _ target: Target) async throws -> Report
+  {
+    let user = try await nextUser(&arguments, target)
+    let rules = try parseRules(&arguments)
+    if let missing = rules.first(where: { !user.rules.contains($0) }) {
+      throw Diagnostic.notFound(
+        "user \(Escaping.field(user.name)) has no rule '\(missing)'; it has \(quoted(user.rules))"
+      )
+    }
+    return try await store(user.rules.filter { !rules.contains($0) }, of: user.name, target)
+  }
+
+  private static func check(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let name = try arguments.nextBytes("USER")
+    let rule = try parseRules(&arguments)[0]
+    let reply = try await target.run { try await $0.inspect(.permission(name, rule)) }
+    guard case .permission(let permission) = reply else {
+      throw RoostError(.incompatible, "unexpected response to access control query")
+    }
+    let owner = permission.map { $0.owner == name ? "" : ", via \(Escaping.field($0.owner))" }
+    var report = Report(
+      .members(
+        ("allowed", .bool(permission != nil)),
+        ("rule", permission.map { .string("\($0.rule)") }),
+        ("user", permission.map { JSON(bytes: $0.owner) })
+      ),
+      permission.map { "yes: \($0.rule)\(owner ?? "")" } ?? "no"
+    )
+    if permission == nil { report.exitCode = ExitCode.checkFailed }
+    return report
+  }
+
+  // MARK: Accounts
+
+  private static func remove(_ arguments: inout Arguments, _ target: Target) async throws -> Report
+  {
+    let user = try await nextUser(&arguments, target)
+    let name = Escaping.field(user.name)
+    let tokens = HumanFormat.count(UInt64(user.tokens.count), "token")
+    try arguments.confirm(
+      "Delete user \(name) and its \(tokens) in \(target.displayName)? Its clients lose access."
+    )
+    _ = try await target.run { try await $0.applyUserChange(.remove(user.name)) }
+    return Report(.members(("user", JSON(bytes: user.name))), "Removed user \(name).")
+  }
+
+  private static func setPassword(
+    _ arguments: inout Arguments,
+    _ target: Target
+  ) async throws -> Report {
+    let name = try arguments.nextBytes("USER")
+    let salt = PasswordSalt(
+      (0..<PasswordSalt.byteCount).map { _ in UInt8(truncatingIfNeeded: SystemRandom.next()) }
+    )
+    let change = salt.change(settingPassword: try readPassword(), of: name)
+    _ = try await target.run { try await $0.applyUserChange(change) }
+    let text = "Set the password of user \(Escaping.field(name))."
+    return Report(.members(("user", JSON(bytes: name))), text)
   }
 
   /// Reads a password from standard input, without its final newline.
@@ -169,86 +271,5 @@ enum UserCommand {
       )
     }
     return password
-  }
-
-  private static func parseRule(_ text: String) throws(UsageError) -> UserRule {
-    guard let rule = UserRule(text) else {
-      throw UsageError("invalid rule '\(text)' (example: 'write orders/')", hint: "kvctl help user")
-    }
-    return rule
-  }
-
-  private static func change(_ change: UserChange, _ target: Target) async -> Int32 {
-    await target.run { (cluster) async throws in
-      _ = try await cluster.applyUserChange(change)
-      return ExitCode.success
-    }
-  }
-
-  private static func addToken(
-    to name: [UInt8],
-    _ label: String?,
-    _ ttl: UInt64,
-    _ target: Target
-  ) async -> Int32 {
-    let token = NewToken()
-    let label = label ?? token.text.suffix(6)[...].description
-    return await target.run { (cluster) async throws in
-      _ = try await cluster.applyUserChange(
-        .addToken(user: name, label: Array(label.utf8), ttl: ttl, token.credential)
-      )
-      token.printToken(label, target.format)
-      return ExitCode.success
-    }
-  }
-
-  private static func check(
-    _ rule: UserRule,
-    of name: [UInt8],
-    _ target: Target
-  ) async -> Int32 {
-    await target.run { (cluster) async throws in
-      guard case .permission(let permission) = try await cluster.inspect(.permission(name, rule))
-      else {
-        throw RoostError(.incompatible, "unexpected response to access control query")
-      }
-      switch target.format {
-      case .json, .jsonl:
-        Output.line(
-          JSON.members(
-            ("allowed", .bool(permission != nil)),
-            ("rule", permission.map { .string("\($0.rule)") }),
-            ("user", permission.map { JSON(bytes: $0.owner) })
-          )
-        )
-      default:
-        let owner =
-          permission.map { $0.owner == name ? "" : ", via \(Escaping.field($0.owner))" } ?? ""
-        Output.line(permission.map { "yes: \($0.rule)\(owner)" } ?? "no")
-      }
-      return permission == nil ? ExitCode.checkFailed : ExitCode.success
-    }
-  }
-}
-
-/// A newly generated access token with 256 random bits.
-///
-/// The cluster stores only the token's hash.
-struct NewToken {
-  let text: String
-
-  init() {
-    let digits = (0..<4).map { _ in String(hexadecimal: SystemRandom.next()) }
-    text = "roost_" + digits.joined()
-  }
-
-  var credential: Credential { Credential(token: text) }
-
-  func printToken(_ label: String, _ format: Format) {
-    switch format {
-    case .json, .jsonl:
-      Output.line(JSON.members(("label", .string(label)), ("token", .string(text))))
-    default: Output.line(text)
-    }
   }
 }

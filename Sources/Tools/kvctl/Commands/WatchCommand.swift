@@ -6,15 +6,17 @@ import RoostReports
 /// Implements `kvctl watch`.
 enum WatchCommand {
   static let command = CLICommand(
-    name: "watch",
-    summary: "Stream changes to a key or prefix",
-    argumentKinds: [.key],
+    "watch KEY [-- COMMAND...]",
+    summary: "Stream changes, or run a command for each",
     help: """
-      usage: kvctl watch KEY [OPTIONS]
-             kvctl watch -r PREFIX [OPTIONS]
-
       Prints each change exactly once, resuming automatically after node failures.
       When piped, prints tab-separated columns: revision, put or rm, key, value.
+
+      Given a COMMAND, runs it for each change instead, one at a time, and exits with
+      1 if it fails. COMMAND inherits the cluster and your identity, and receives
+      ROOST_KEY, ROOST_REVISION, and ROOST_CHANGE (put or rm).
+
+        kvctl watch config/nginx -- systemctl reload nginx
 
       Ctrl-C prints a command for resuming and exits with 130. Exits with 10 if the
       requested revision has been compacted.
@@ -24,81 +26,102 @@ enum WatchCommand {
       Option("from", .number("REVISION"), help: "Replay changes starting at this revision"),
       .limit, .previous,
     ],
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
+  private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    var command = arguments.takeCommand() ?? []
+    // A single word after `--` is a key that may start with a dash.
+    let key =
+      !arguments.hasPositional && command.count == 1
+      ? command.removeFirst() : try arguments.nextBytes("KEY")
     let isPrefix = arguments.flag("prefix")
     let startRevision = try arguments.number(of: "from")
     let limit = try arguments.number(of: "limit") ?? .max
     var options = WatchOptions()
-    options.wantsPrevious = arguments.flag("previous")
-    let key = try arguments.nextBytes("KEY")
+    options.wantsPrevious = command.isEmpty && arguments.flag("previous")
     try arguments.finish()
-    let keys: Keys = isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key))
-    return await target.run(reportsDelay: false) { [options] (cluster) async throws in
-      try Signals.installHandlers()
-      let baseRevision =
-        if let startRevision { startRevision - min(startRevision, 1) } else {
-          try await cluster.revision()
-        }
-      let watch = try await cluster.watch(
-        keys,
-        as: [UInt8].self,
-        after: StoreRevision(baseRevision),
-        options: options
-      )
-      let tracker = RevisionTracker(baseRevision)
-      let printTask = Task {
-        var count: UInt64 = 0
-        var changes = watch.makeAsyncIterator()
-        while count < limit, let change = try await changes.next() {
-          printChange(change, target.format)
-          await tracker.advance(to: change.revision.rawValue)
-          count += 1
-        }
+    let selection = (isPrefix ? "-r " : "") + Output.shellQuoted(key)
+    let suffix =
+      command.isEmpty ? "" : " -- " + command.map(Output.shellQuoted).joined(separator: " ")
+    let cluster = try ClusterClient(target.configuration)
+    try Signals.installHandlers()
+    let baseRevision =
+      if let startRevision { startRevision - min(startRevision, 1) } else {
+        try await cluster.revision()
       }
-      let signalTask = Task {
-        _ = await Signals.waitForTermination()
-        printTask.cancel()
-      }
-      defer { signalTask.cancel() }
+    let watch = try await cluster.watch(
+      isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key)),
+      as: [UInt8].self,
+      after: StoreRevision(baseRevision),
+      options: options
+    )
+    let watchTask = Task { [command] in
+      var next = baseRevision + 1
+      func resumeHint() -> String { target.hint("watch \(selection) --from \(next)") + suffix }
+      var changes = watch.makeAsyncIterator()
+      var report = Report()
       do {
-        try await printTask.value
-        return ExitCode.success
+        for _ in 0..<limit {
+          guard let change = try await changes.next() else { break }
+          next = change.revision.rawValue
+          if command.isEmpty {
+            Self.report(change).print()
+          } else if case let code = try await execute(command, for: change, target), code != 0 {
+            try Task.checkCancellation()
+            throw Diagnostic("the command exited with \(code)", hint: resumeHint()).afterChange([])
+          }
+          next += 1
+        }
       } catch is CancellationError {
-        let name = Output.shellQuoted(key)
-        let next = HumanFormat.count(await tracker.revision + 1)
-        Diagnostic.hint(target.hint("watch \(isPrefix ? "-r " : "")\(name) --from \(next)"))
-        return 130
+        (report.exitCode, report.hint) = (130, resumeHint())
       }
+      return report
     }
+    let signalTask = Task {
+      _ = await Signals.waitForTermination()
+      watchTask.cancel()
+    }
+    defer { signalTask.cancel() }
+    return try await watchTask.value
   }
 
-  /// Tracks the last printed revision for the resume hint.
-  private actor RevisionTracker {
-    private(set) var revision: UInt64
-
-    init(_ revision: UInt64) { self.revision = revision }
-
-    func advance(to revision: UInt64) { self.revision = revision }
+  /// Runs the command for one change and returns its exit code.
+  private static func execute(
+    _ command: [[UInt8]],
+    for change: Change<[UInt8]>,
+    _ target: Target
+  ) async throws -> Int32 {
+    // This process has other threads, so it can't safely modify its own environment.
+    let variables = try target.childEnvironment()
+    var words = ["/usr/bin/env"] + variables.flatMap { ["-u", $0.name] }
+    words += variables.compactMap { name, value in value.map { "\(name)=\($0)" } }
+    words.append("ROOST_REVISION=\(change.revision)")
+    words.append("ROOST_CHANGE=\(change.rawEntry == nil ? "rm" : "put")")
+    // A variable can't contain NUL, and a truncated key would name another one.
+    let key = change.key.bytes
+    let keyVariable = "ROOST_KEY=".utf8 + (key.contains(0) ? Array(Escaping.field(key).utf8) : key)
+    let line: [[UInt8]] = words.map { Array($0.utf8) } + [keyVariable] + command
+    return await (try ChildProcess(line, inOwnGroup: false)).waitForExit()
   }
 
-  private static func printChange(_ change: Change<[UInt8]>, _ format: Format) {
-    var fields = [change.rawEntry == nil ? "rm" : "put", Escaping.field(change.key.bytes)]
+  private static func report(_ change: Change<[UInt8]>) -> Report {
+    var report = Report(change.json)
+    guard report.json == nil else { return report }
+    var fields = [Escaping.field(change.key.bytes)]
     if let value = change.rawEntry?.value { fields.append(Escaping.field(value)) }
     if let previous = change.rawPrevious {
       fields.append("previous " + Escaping.field(previous.value))
     }
-    switch format {
-    case .json, .jsonl: Output.line(change.json)
-    case .name: Output.line(fields[1])
-    case .tsv: Output.line((["\(change.revision)"] + fields).joined(separator: "\t"))
-    case .table:
+    let isRemoval = change.rawEntry == nil
+    if Output.format == .table {
       let time = LocalTime.text(nanosecondsAgo: 0)
-      let operation = fields[0] == "rm" ? "rm " : "put"
-      Output.line(([time, operation] + fields.dropFirst()).joined(separator: "  "))
+      report.lines = [([time, isRemoval ? "rm " : "put"] + fields).joined(separator: "  ")]
     }
+    report.piped = (["\(change.revision)", isRemoval ? "rm" : "put"] + fields).joined(
+      separator: "\t"
+    )
+    report.name = fields[0]
+    return report
   }
 }

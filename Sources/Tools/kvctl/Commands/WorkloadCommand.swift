@@ -5,7 +5,7 @@ import RoostPlatform
 import RoostReports
 import RoostWire
 
-/// Implements `kvctl workload`, the load generator for `./cluster.sh demo` and `chaos`.
+/// Implements `kvctl debug workload`, the load generator for `./cluster.sh demo` and `chaos`.
 ///
 /// It transfers money between accounts while the script injects faults, and verifies every
 /// response.
@@ -15,29 +15,23 @@ enum WorkloadCommand {
   private static let convergenceTimeout = Duration.seconds(30)
 
   static let command = CLICommand(
-    name: "workload",
-    summary: "",
+    "debug workload DIR",
     help: """
-      usage: kvctl workload DIR
-
       Generates load for './cluster.sh demo' and 'chaos'. Transfers money between 100
       accounts, reads them, and acquires a lock until DIR/stop exists.
       DIR/numbers reports transfers, retried transfers, maximum latency in
       microseconds, reads, and lock acquisitions. Exits with 4 if a write was lost or
       duplicated, or a read was stale.
       """,
-    run: run
+    .remote(run)
   )
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments, sessionLifetime: .seconds(10))
+  private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     let directory = try arguments.next("DIR")
-    try arguments.finish()
     let retryingTarget = target.with {
-      $0.timeout = .seconds(60)
-      $0.failsFast = false
+      ($0.sessionLifetime, $0.timeout, $0.failsFast) = (.seconds(10), .seconds(60), false)
     }
-    return await retryingTarget.run(reportsDelay: false) { (cluster) async throws in
+    return try await retryingTarget.run(reportsDelay: false) { cluster in
       let tracker = WorkloadTracker()
       try await TransferWorker.createAccounts(cluster)
       try await withThrowingTaskGroup(of: Void.self) { group in
@@ -58,12 +52,12 @@ enum WorkloadCommand {
         // Unlike waitForAll(), this cancels the other tasks as soon as one fails.
         for try await _ in group {}
       }
-      let code = try await check(tracker, cluster)
+      let report = try await check(tracker, cluster)
       // After a failed check, keep the keys for inspection.
-      if code == ExitCode.success {
+      if report.exitCode == ExitCode.success {
         try await cluster.deleteRange(.prefix(TransferWorker.prefix / ""))
       }
-      return code
+      return report
     }
   }
 
@@ -81,30 +75,31 @@ enum WorkloadCommand {
   private static func check(
     _ tracker: WorkloadTracker,
     _ cluster: ClusterClient
-  ) async throws -> Int32 {
+  ) async throws -> Report {
     let violations = try await tracker.violations(in: cluster)
     let convergence = await awaitConvergence(of: cluster)
-    let style = Style.standardOutput
-    func printCheck(_ passed: Bool, _ text: String) {
-      let symbol = passed ? Style.successSymbol : Problem.Severity.critical.symbol
-      Output.line("\(style(passed ? .green : .red, symbol)) \(text)")
-    }
-    for violation in violations.prefix(10) { printCheck(false, violation) }
+    var checks = violations.prefix(10).map { (passed: false, message: $0) }
     let statistics = await tracker.statistics
     if violations.isEmpty {
       let sum = HumanFormat.count(UInt64(TransferWorker.totalBalance))
-      printCheck(true, "No acknowledged transfers were lost or duplicated. Total balance: \(sum).")
-      printCheck(
-        true,
-        "\(HumanFormat.count(statistics[3])) reads, none stale. The lock never had two holders."
-      )
+      let reads = HumanFormat.count(statistics[3])
+      checks = [
+        (true, "No acknowledged transfers were lost or duplicated. Total balance: \(sum)."),
+        (true, "\(reads) reads, none stale. The lock never had two holders."),
+      ]
     }
-    let maxLatency = HumanFormat.time(statistics[2] * 1000)
-    printCheck(
-      convergence != nil,
-      "\(convergence ?? "The nodes did not converge"). No transfer took longer than \(maxLatency)."
+    let latency = "No transfer took longer than \(HumanFormat.time(statistics[2] * 1000))."
+    checks.append(
+      (convergence != nil, "\(convergence ?? "The nodes did not converge"). \(latency)")
     )
-    return violations.isEmpty && convergence != nil ? ExitCode.success : ExitCode.checkFailed
+    let items = checks.map { JSON.members(("passed", .bool($0)), ("message", .string($1))) }
+    var report = Report(.members(("checks", .array(items))))
+    report.lines = checks.map { passed, message in
+      let symbol = passed ? Style.successSymbol : Problem.Severity.critical.symbol
+      return "\(Style.standardOutput(passed ? .green : .red, symbol)) \(message)"
+    }
+    if !checks.allSatisfy(\.passed) { report.exitCode = ExitCode.checkFailed }
+    return report
   }
 
   /// Waits for all nodes to reach the same applied index.

@@ -46,7 +46,7 @@ struct Importer {
 
   init(into cluster: ClusterClient, total: Int?) {
     self.cluster = cluster
-    progress = ProgressMeter("keys", of: total)
+    progress = ProgressMeter(keyCount: total)
   }
 
   var elapsed: Duration { progress.elapsed }
@@ -104,7 +104,7 @@ struct Importer {
       counts.changed += added.changed
       counts.unchanged += added.unchanged
       expectsNewKeys = added.new == added.total
-      progress.add(added.total, bytes: completion.batch.byteCount)
+      progress.add(added.total)
     case .failure(let error):
       failures.append(FailedBatch(lines: completion.batch.lines, error: error))
     }

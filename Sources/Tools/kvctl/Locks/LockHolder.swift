@@ -2,47 +2,106 @@ import RoostCLI
 import RoostClient
 import RoostPlatform
 
-/// Implements `kvctl lock NAME -- COMMAND`.
+/// Implements `kvctl lock`.
 ///
 /// It acquires and renews the lock, and sends each new validity deadline to a ``LockWatchdog``.
 actor LockHolder {
+  static let command = CLICommand(
+    "lock LOCK -- COMMAND...",
+    summary: "Run a command while holding a lock",
+    help: """
+      Acquires the lock, runs COMMAND, and releases the lock once COMMAND and all its
+      child processes have exited. Locks separated by commas are acquired atomically.
+
+      COMMAND inherits the cluster and your identity. It receives the lock's name in
+      ROOST_LOCK and an increasing fencing token in ROOST_FENCE. This write is
+      rejected once the lock is lost:
+
+        kvctl put KEY VALUE --lock "$ROOST_LOCK" --fence "$ROOST_FENCE"
+
+      This runs a job only once, even if several hosts start it seconds apart:
+
+        kvctl lock report --wait 0 --min-hold 1m -- ./report.sh
+
+      If the cluster is unreachable at the start, kvctl fails at once, or after
+      --timeout. Once it is waiting for the lock, it also waits through outages.
+
+      If the lock can't be renewed, COMMAND and its children get SIGTERM when a tenth
+      of the TTL remains, and SIGKILL before anyone else can acquire the lock. A
+      watchdog process enforces this even if kvctl is suspended or killed.
+
+      Exits with COMMAND's exit code, 128 plus the signal that killed it, or:
+        120  the lock was lost and COMMAND was stopped
+        121  the lock is busy; COMMAND was not started
+        122  the request failed or was rejected; COMMAND was not started
+        126  COMMAND could not be started
+      """,
+    options: [
+      Option("wait", .timeOrZero, help: "Maximum time to wait for the lock (default: forever)"),
+      Option("min-hold", .time, help: "Keep running and hold the lock for at least this long"),
+      Option("shared", help: "Acquire the lock in shared mode"),
+      Option("permits", .text("K/N"), help: "Acquire K of N permits; 1/5 allows five holders"),
+      Option(
+        "ttl",
+        .duration(.seconds(1) ... .seconds(3600), defaultUnit: "s"),
+        default: "10s",
+        help: "Time until the lock expires if it isn't renewed"
+      ),
+    ],
+    .remote(run)
+  )
+
+  private let target: Target
   private let cluster: ClusterClient
   private let gracePeriod: Duration
   private let pipe: NumberPipe
   private var acquireTask: Task<Grant?, any Error>?
+  /// The task that waits for the rest of the minimum hold time.
+  private var holdTask: Task<Void, any Error>?
   /// The termination signal that was received, if any.
   private var stopSignal: Int32?
 
-  private init(_ cluster: ClusterClient, gracePeriod: Duration) throws(SystemError) {
-    self.cluster = cluster
+  private init(_ target: Target, gracePeriod: Duration) throws {
+    self.target = target
+    cluster = try ClusterClient(target.configuration)
     self.gracePeriod = gracePeriod
     pipe = try NumberPipe()
   }
 
-  static func run(
-    _ arguments: inout Arguments,
-    _ target: Target,
-    _ command: [[UInt8]]
-  ) async throws(UsageError) -> Int32 {
+  private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
+    let command = arguments.takeCommand() ?? []
     let isShared = arguments.flag("shared")
     let permits = try arguments.value(of: "permits")
     let ttl = try arguments.duration("ttl")
     let timeout = try arguments.time(of: "wait")
-    let names = try arguments.nextBytes("NAME").split(separator: UInt8(ascii: ","))
-    try arguments.finish()
-    guard !command.isEmpty, !names.isEmpty else {
-      throw UsageError("missing lock name or command", hint: "kvctl lock NAME -- COMMAND")
+    let minHold = try arguments.time(of: "min-hold") ?? .zero
+    let names = try arguments.nextBytes("LOCK")
+    let locks = try names.split(separator: UInt8(ascii: ",")).map {
+      try parseLock(Key(bytes: Array($0)), isShared: isShared, permits: permits)
     }
-    var locks: [LockTarget] = []
-    for name in names {
-      locks.append(try parseLock(Key(bytes: Array(name)), isShared: isShared, permits: permits))
+    guard !locks.isEmpty else { throw UsageError("lock name must not be empty") }
+    guard let program = command.first.map({ String(decoding: $0, as: UTF8.self) }) else {
+      let hint = "kvctl lock \(Output.shellQuoted(names)) -- COMMAND"
+      throw UsageError("missing command to run", hint: hint)
     }
-    let program = String(decoding: command[0], as: UTF8.self)
     let sessionTarget = target.with {
       $0.sessionLifetime = ttl
       $0.label = "\(Process.hostName) \(Process.id) \(program)"
     }
-    return await hold(sessionTarget, locks, timeout, command, gracePeriod: ttl / 10)
+    do {
+      try Signals.installHandlers()
+      let holder = try LockHolder(sessionTarget, gracePeriod: ttl / 10)
+      return Report(exitCode: try await holder.hold(locks, timeout, command, atLeast: minHold))
+    } catch let error as RoostError where error.code == .deadlock {
+      let (message, outcome) = ("cannot acquire the lock: \(error)", "the command was not started")
+      throw Diagnostic(message, ExitCode.lockBusy, code: error.code.rawValue, details: [outcome])
+    } catch let error as RoostError {
+      var diagnostic = target.diagnostic(for: error)
+      if diagnostic.exitCode != ExitCode.usage { diagnostic.exitCode = ExitCode.notLocked }
+      throw diagnostic
+    } catch let error as SystemError {
+      throw Diagnostic("\(error)", ExitCode.notStarted)
+    }
   }
 
   private static func parseLock(
@@ -60,87 +119,71 @@ actor LockHolder {
     return .permits(numbers[0], of: numbers[1], name)
   }
 
-  private static func hold(
-    _ target: Target,
+  /// Runs the command under the locks and returns its exit code.
+  private func hold(
     _ locks: [LockTarget],
     _ timeout: Duration?,
     _ command: [[UInt8]],
-    gracePeriod: Duration
-  ) async -> Int32 {
+    atLeast minHold: Duration
+  ) async throws -> Int32 {
+    let signalTask = Task { handleSignal(named: await Signals.waitForTermination()) }
+    defer { signalTask.cancel() }
+    let waiter = LockWaitReporter(cluster, locks.map(\.name))
+    let acquireTask = Task { try await waiter.acquire(locks, timeout) }
+    self.acquireTask = acquireTask
+    let result: Result<Int32, any Error>
     do {
-      try Signals.installHandlers()
-      let cluster = try ClusterClient(target.configuration)
-      let holder = try LockHolder(cluster, gracePeriod: gracePeriod)
-      let signalTask = Task { await holder.handleSignal(named: await Signals.waitForTermination()) }
-      defer { signalTask.cancel() }
-      let code = try await holder.run(locks, timeout, command)
-      await cluster.close()
-      return code
-    } catch let error as RoostError where error.code == .deadlock {
-      Diagnostic("cannot acquire the lock: \(error)", details: ["the command was not started"])
-        .emit(asJSON: false)
-      return ExitCode.lockBusy
-    } catch let error as RoostError {
-      return exitCode(for: error, target)
+      guard let grant = try await acquireTask.value, stopSignal == nil else {
+        throw Diagnostic("the lock is busy; the command was not started", ExitCode.lockBusy)
+      }
+      result = .success(try await run(command, grant, until: .now + minHold))
     } catch {
-      Diagnostic("\(error)").emit(asJSON: false)
-      return ExitCode.notStarted
+      result = stopSignal.map { .success(128 + $0) } ?? .failure(error)
     }
-  }
-
-  private static func exitCode(for error: RoostError, _ target: Target) -> Int32 {
-    let code = target.report(error)
-    return code == ExitCode.usage ? code : ExitCode.notLocked
+    // Closing the session also releases any lock that was granted after a cancellation.
+    await cluster.close()
+    return try result.get()
   }
 
   private func handleSignal(named name: String) {
     let signalNumber: Int32 = name == "SIGINT" ? 2 : 15
     stopSignal = signalNumber
     acquireTask?.cancel()
+    holdTask?.cancel()
     pipe.send(UInt64(signalNumber))
   }
 
   private func run(
-    _ locks: [LockTarget],
-    _ timeout: Duration?,
-    _ command: [[UInt8]]
+    _ command: [[UInt8]],
+    _ grant: Grant,
+    until releaseTime: ContinuousClock.Instant
   ) async throws -> Int32 {
-    let waiter = LockWaitReporter(cluster, locks.map(\.name))
-    let acquireTask = Task { try await waiter.acquire(locks, timeout) }
-    self.acquireTask = acquireTask
-    let result: Grant?
-    do {
-      result = try await acquireTask.value
-    } catch {
-      // Closing the session releases any lock that was granted in the meantime.
-      await cluster.close()
-      if let stopSignal { return 128 + stopSignal }
-      throw error
-    }
-    if let stopSignal { return 128 + stopSignal }
-    guard let grant = result else {
-      Diagnostic.note("the lock is busy; the command was not started")
-      return ExitCode.lockBusy
-    }
     let code = try await runWithWatchdog(command, grant)
-    let wasHeld = try? await cluster.release(grant)
-    if code < ExitCode.lockLost, wasHeld == false {
-      Diagnostic("the lock was lost before the command exited").emit(asJSON: false)
-      return ExitCode.lockLost
+    let wasValid = await cluster.validityDeadline(grant) != nil
+    let lingers = wasValid && code != ExitCode.notStarted && stopSignal == nil && .now < releaseTime
+    if lingers {
+      holdTask = Task { try await Task.sleep(until: releaseTime) }
+      _ = await holdTask?.result
     }
-    return code
+    let wasHeld = try? await cluster.release(grant)
+    guard code < ExitCode.lockLost, wasHeld == false else { return code }
+    guard lingers else { throw Diagnostic.lockLost("the lock was lost before the command exited") }
+    throw Diagnostic.lockLost("the lock was lost before the end of --min-hold")
   }
 
   private func runWithWatchdog(_ command: [[UInt8]], _ grant: Grant) async throws -> Int32 {
     guard let deadline = await cluster.validityDeadline(grant) else {
-      Diagnostic("the lock was lost before the command was started").emit(asJSON: false)
-      return ExitCode.lockLost
+      throw Diagnostic("the lock was lost before the command was started", ExitCode.lockLost)
     }
     let name = grant.locks.map(\.bytes).joined(separator: [UInt8(ascii: ",")])
-    let timingArguments = [deadline, UInt64(gracePeriod.milliseconds)].map { Array("\($0)".utf8) }
-    let watchdogArguments = [Process.executablePath, LockWatchdog.flag] + timingArguments
+    var settings = [Output.format.rawValue, "\(deadline)", "\(gracePeriod.milliseconds)"]
+    settings += try target.childEnvironment().map { "\($0.name)=\($0.value ?? "")" }
+    settings.append("ROOST_FENCE=\(grant.token)")
+    var watchdogArguments = [Process.executablePath, LockWatchdog.flag]
+    watchdogArguments += settings.map { Array($0.utf8) }
+    watchdogArguments += [Array("ROOST_LOCK=".utf8) + name, Array("--".utf8)]
     let process = try ChildProcess(
-      watchdogArguments + [Array(name), Array("\(grant.token)".utf8), Array("--".utf8)] + command,
+      watchdogArguments + command,
       inOwnGroup: false,
       passing: pipe.readingDescriptor
     )
@@ -166,7 +209,7 @@ actor LockHolder {
 
   private func reportLoss(of grant: Grant) async {
     guard let loss = await cluster.loss(of: grant) else { return }
-    Diagnostic("the lock was lost: \(loss)").emit(asJSON: false)
+    Diagnostic.lockLost("the lock was lost: \(loss)").print()
     pipe.send(0)
   }
 }

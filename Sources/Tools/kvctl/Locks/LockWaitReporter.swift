@@ -41,9 +41,7 @@ struct LockWaitReporter {
         let elapsed = clock.now - start
         if let grant, elapsed > Self.noticeDelay {
           progressTask?.cancel()
-          Diagnostic.note(
-            "locked after \(elapsed.displayText), token \(HumanFormat.count(grant.token.rawValue))"
-          )
+          Output.note("locked after \(elapsed.displayText), fencing token \(grant.token)")
         }
         return grant
       } catch let error as RoostError where error.isTransient && remaining != .zero {
@@ -67,7 +65,7 @@ struct LockWaitReporter {
         if line.isVisible {
           line.show("waiting for \(elapsed.displayText): \(summary)\(detail)")
         } else if summary != lastSummary {
-          Process.printError("waiting for \(summary)")
+          Output.note("waiting for \(summary)")
         }
         lastSummary = summary
       } else if line.isVisible {

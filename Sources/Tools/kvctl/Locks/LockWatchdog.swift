@@ -34,19 +34,28 @@ struct LockWatchdog {
 
   /// Runs the watchdog and returns its exit code.
   ///
-  /// The arguments are the lock's validity deadline, the grace period in milliseconds, the lock
-  /// name, the fencing token, `--`, and the command.
+  /// The arguments are the output format, the lock's validity deadline, the grace period in
+  /// milliseconds, any number of `NAME=VALUE` to set or `NAME=` to unset, `--`, and the command.
   static func run(_ arguments: [[UInt8]]) -> Int32 {
-    guard arguments.count > 5, var deadline = parseInteger(arguments[0]),
-      let graceMilliseconds = parseInteger(arguments[1])
+    guard let separator = arguments.dropFirst(3).dropLast().firstIndex(of: Array("--".utf8)),
+      let format = Format(rawValue: String(decoding: arguments[0], as: UTF8.self)),
+      var deadline = parseInteger(arguments[1]), let graceMilliseconds = parseInteger(arguments[2])
     else {
-      Process.printError("error: --guard is for internal use only")
+      Diagnostic("--guard is for internal use only", ExitCode.usage).print()
       return ExitCode.usage
     }
+    Output.format = format
     Signals.ignoreTerminationSignals()
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
-    Process.setEnvironment("ROOST_LOCK", arguments[2])
-    Process.setEnvironment("ROOST_TOKEN", arguments[3])
+    for variable in arguments[3..<separator] {
+      let parts = variable.split(separator: UInt8(ascii: "="), maxSplits: 1)
+      let name = String(decoding: parts.first ?? [], as: UTF8.self)
+      if parts.count == 2 {
+        Process.setEnvironment(name, Array(parts[1]))
+      } else {
+        Process.unsetEnvironment(name)
+      }
+    }
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
     while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
@@ -62,11 +71,11 @@ struct LockWatchdog {
     }
     do throws(SystemError) {
       guard SystemClock.monotonicNanoseconds() + graceMilliseconds * 1_000_000 < deadline else {
-        Process.printError("error: the lock was lost before the command was started")
+        Diagnostic("the lock was lost before the command was started", ExitCode.lockLost).print()
         return ExitCode.lockLost
       }
       let command = try ChildProcess(
-        Array(arguments[5...]),
+        Array(arguments[(separator + 1)...]),
         inOwnGroup: true,
         awaitingOrphans: true
       )
@@ -79,7 +88,7 @@ struct LockWatchdog {
       )
       return watchdog.supervise()
     } catch {
-      Process.printError("error: \(error)")
+      Diagnostic("\(error)", ExitCode.notStarted).print()
       return ExitCode.notStarted
     }
   }
@@ -139,7 +148,7 @@ struct LockWatchdog {
     orphansSince = since
     guard since < now, now - since > Self.noticeDelay else { return }
     orphansSince = .max
-    Process.printError("the command exited; holding the lock until its child processes exit")
+    Output.note("the command exited; holding the lock until its child processes exit")
   }
 
   private mutating func handlePipeMessage() {
@@ -154,9 +163,8 @@ struct LockWatchdog {
       if !isLost { deadline = max(deadline, newDeadline) }
     case .end:
       isPipeOpen = false
-      Process.printError(
-        "error: kvctl exited and is no longer renewing the lock; stopping the command"
-      )
+      Diagnostic.lockLost("kvctl exited and is no longer renewing the lock; stopping the command")
+        .print()
       handleLockLoss()
     }
   }
@@ -166,5 +174,12 @@ struct LockWatchdog {
     guard !didSendSIGTERM else { return }
     didSendSIGTERM = true
     command.terminate()
+  }
+}
+
+extension Diagnostic {
+  /// Returns the error for a lock that was lost after its command had started.
+  static func lockLost(_ message: String) -> Diagnostic {
+    Diagnostic(message, ExitCode.lockLost).afterChange([])
   }
 }

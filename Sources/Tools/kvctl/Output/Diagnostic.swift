@@ -1,50 +1,82 @@
 import RoostBase
-import RoostClient
+import RoostCLI
 import RoostPlatform
 
-/// An error message for standard error, with optional details and a suggested command.
-struct Diagnostic {
-  let error: String
-  /// Additional lines printed between the error and the hint.
-  var details: [String] = []
+/// A failure of a command, with optional details and a suggested next command.
+struct Diagnostic: Error {
+  let message: String
+  var exitCode: Int32
+  /// The stable name of the error, or `nil` to derive it from the exit code.
+  var code: String?
+  /// Additional lines printed between the message and the hint.
+  var details: [String]
   /// A suggested command that the user can copy and run.
   var hint: String?
-  /// The stable name of the error code that the cluster returned.
-  var code: String?
-  /// Whether the operation may have taken effect despite the error.
-  var isOutcomeUnknown = false
-  /// Lines that describe what a command with several steps changed before it failed.
-  var partialOutcome: [String] = []
+  /// Whether the command may have taken effect, fully or in part, despite the error.
+  var isOutcomeUnknown: Bool
 
-  init(_ error: String, details: [String] = [], hint: String? = nil) {
-    self.error = error
-    self.details = details
-    self.hint = hint
+  init(
+    _ message: String,
+    _ exitCode: Int32 = ExitCode.failed,
+    code: String? = nil,
+    details: [String] = [],
+    hint: String? = nil
+  ) {
+    (self.message, self.exitCode, self.code) = (message, exitCode, code)
+    (self.details, self.hint) = (details, hint)
+    isOutcomeUnknown = exitCode == ExitCode.unknownOutcome
   }
 
-  /// Prints the diagnostic as text or in the JSON error format of the HTTP API.
-  func emit(asJSON: Bool) {
-    guard !asJSON else {
+  /// Describes an error that didn't come from the cluster.
+  init(describing error: any Error) {
+    switch error {
+    case let diagnostic as Diagnostic: self = diagnostic
+    case let error as UsageError: self.init(error.message, ExitCode.usage, hint: error.hint)
+    case is SystemError: self.init("\(error)")
+    default: self.init("\(error)", ExitCode.unknownOutcome)
+    }
+  }
+
+  static func notFound(_ message: String, hint: String? = nil) -> Diagnostic {
+    Diagnostic(message, ExitCode.notFound, hint: hint)
+  }
+
+  /// Returns a copy for a command that had changed something before it failed.
+  func afterChange(_ details: [String]) -> Diagnostic {
+    var copy = self
+    copy.details += details
+    copy.isOutcomeUnknown = true
+    return copy
+  }
+
+  private var defaultCode: String {
+    switch exitCode {
+    case ExitCode.usage: "usage"
+    case ExitCode.notFound: "notFound"
+    case ExitCode.checkFailed: "refused"
+    case ExitCode.unreachable: "unreachable"
+    case ExitCode.corrupted: "corrupted"
+    case ExitCode.lockLost: "lockLost"
+    case ExitCode.lockBusy: "lockBusy"
+    case ExitCode.notStarted: "notStarted"
+    default: "failed"
+    }
+  }
+
+  /// Prints the diagnostic to standard error, as text or as the error object of the HTTP API.
+  func print() {
+    guard !Output.format.isJSON else {
       let json = JSON.members(
-        ("error", .string(error)),
+        ("error", .string(message)),
+        ("code", .string(code ?? defaultCode)),
+        ("outcome", .string(isOutcomeUnknown ? "unknown" : "notExecuted")),
         ("hint", hint.map { .string($0) }),
-        ("code", code.map { .string($0) }),
-        ("done", .string(isOutcomeUnknown || !partialOutcome.isEmpty ? "maybe" : "no")),
-        ("outcome", partialOutcome.isEmpty ? nil : .string(partialOutcome.joined(separator: "\n")))
+        ("detail", details.isEmpty ? nil : .string(details.joined(separator: "\n")))
       )
       return Process.printError(String(decoding: json.encoded(), as: UTF8.self))
     }
-    let style = Style.standardError
-    let lines = [style(.red, "error:") + " " + error] + details + partialOutcome
-    Process.printError(lines.joined(separator: "\n"))
-    if let hint { Self.hint(hint) }
-  }
-
-  /// Prints an informational message to standard error.
-  static func note(_ text: String) { Process.printError(text) }
-
-  /// Prints a suggested command to standard error.
-  static func hint(_ command: String) {
-    Process.printError(Style.standardError(.dim, "hint:") + " " + command)
+    let lines = [Style.standardError(.red, "error:") + " " + message] + details
+    Output.note(lines.joined(separator: "\n"))
+    if let hint { Output.hint(hint) }
   }
 }

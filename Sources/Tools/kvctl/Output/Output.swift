@@ -2,6 +2,7 @@ import RoostCLI
 import RoostBase
 import RoostPlatform
 import RoostReports
+import Synchronization
 
 /// An output format.
 enum Format: String, CaseIterable {
@@ -16,11 +17,33 @@ enum Format: String, CaseIterable {
   /// Only the first column.
   case name
 
+  static let options = [
+    Option(
+      "output",
+      .choice(allCases.map(\.rawValue)),
+      short: "o",
+      help: "Output format (default: table, or tsv when piped)"
+    )
+  ]
+
+  init(_ arguments: inout Arguments) throws(UsageError) {
+    let format = try arguments.value(of: "output").flatMap { Format(rawValue: $0) }
+    self = format ?? (Process.outputIsTerminal ? .table : .tsv)
+  }
+
   var isJSON: Bool { self == .json || self == .jsonl }
 }
 
-/// Writes to standard output, which is reserved for command results.
+/// The process's output: results on standard output, and everything else on standard error.
 enum Output {
+  private static let selectedFormat = Mutex(Format.tsv)
+
+  /// The format that the command line selected.
+  static var format: Format {
+    get { selectedFormat.withLock { $0 } }
+    set { selectedFormat.withLock { $0 = newValue } }
+  }
+
   /// Writes bytes, exiting on failure so that truncated output isn't mistaken for a complete
   /// result.
   static func write(_ bytes: [UInt8]) {
@@ -29,17 +52,22 @@ enum Output {
     } catch {
       // A reader such as `head` closed the pipe, which isn't an error.
       if error.isBrokenPipe { Process.exit(ExitCode.success) }
-      Process.printError("error: failed to write output: \(error)")
+      Diagnostic("failed to write output: \(error)").afterChange([]).print()
       Process.exit(ExitCode.failed)
     }
   }
 
-  static func line(_ text: some CustomStringConvertible) { write(Array("\(text)\n".utf8)) }
+  static func line(_ text: String) { write(Array("\(text)\n".utf8)) }
 
-  /// Writes a JSON value as one line.
-  static func line(_ json: JSON) { write(json.encoded() + [10]) }
+  /// Prints a message for people to standard error, unless the format is JSON.
+  static func note(_ text: String) { if !format.isJSON { Process.printError(text) } }
+
+  /// Prints a suggested command as a note.
+  static func hint(_ command: String) { note(Style.standardError(.dim, "hint:") + " " + command) }
 
   // MARK: Quoting
+
+  static func shellQuoted(_ word: String) -> String { shellQuoted(Array(word.utf8)) }
 
   /// Returns `word` quoted as needed for pasting into a shell.
   static func shellQuoted(_ word: [UInt8]) -> String {

@@ -15,7 +15,7 @@ enum Field {
   case time(UInt64)
   case none
 
-  static func text(_ key: String, _ isShown: Bool) -> Field { isShown ? .text(key) : .none }
+  static func milliseconds(_ count: UInt64) -> Field { .time(count &* 1_000_000) }
 
   /// The human-readable text, with units and thousands separators.
   var displayText: String {
@@ -46,7 +46,7 @@ enum Field {
   }
 }
 
-/// Prints rows in the selected output format.
+/// A list in the selected output format.
 ///
 /// Line-based formats are streamed, so the output doesn't need to fit in memory. A table shows only
 /// the first 100 rows.
@@ -54,18 +54,22 @@ struct Rows {
   private static let maxTableRows = 100
   private static let bufferLimit = 1 << 16
 
-  private let format: Format
+  /// Additional JSON members to write before the array.
+  var members: [JSON.Member] = []
+  private let format = Output.format
+  private let name: String
   private let headers: [String]
   private var table: [[Field]] = []
   private(set) var count = 0
   /// The output that hasn't been written yet.
   ///
-  /// In JSON format, the buffer holds all array elements until `finish` is called.
+  /// In JSON format, the buffer holds all array elements, so an error leaves no partial object.
   private var buffer: [UInt8] = []
 
-  init(_ headers: [String], _ format: Format) {
+  /// Creates an empty list, where `name` is the JSON key of the array.
+  init(_ name: String, _ headers: [String]) {
+    self.name = name
     self.headers = headers
-    self.format = format
   }
 
   /// Adds a row, where `json` is the item's HTTP API representation.
@@ -83,23 +87,16 @@ struct Rows {
     case .jsonl: json().encode(into: &buffer)
     }
     buffer.append(10)
-    if buffer.count >= Self.bufferLimit { flush() }
-  }
-
-  private mutating func flush() {
+    guard buffer.count >= Self.bufferLimit else { return }
     Output.write(buffer)
     buffer.removeAll(keepingCapacity: true)
   }
 
   /// Writes any remaining output.
-  ///
-  /// - Parameters:
-  ///   - name: The JSON key of the array, matching the HTTP API.
-  ///   - members: Additional JSON members to write before the array.
-  mutating func finish(_ name: String, _ members: [JSON.Member] = []) {
+  func finish() {
     switch format {
     case .table: printTable()
-    case .tsv, .name, .jsonl: flush()
+    case .tsv, .name, .jsonl: Output.write(buffer)
     case .json:
       var head = JSON.object(members).encoded()
       head.removeLast()

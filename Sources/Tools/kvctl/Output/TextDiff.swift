@@ -5,7 +5,7 @@ import RoostCLI
 enum TextDiff {
   /// Returns the changed lines in order, prefixed with `-` or `+`, or `nil` if either input is
   /// binary.
-  static func lines(from old: [UInt8], to new: [UInt8]) -> [String]? {
+  private static func lines(from old: [UInt8], to new: [UInt8]) -> [String]? {
     guard let old = split(old), let new = split(new) else { return nil }
     // Skip the common prefix and suffix.
     let prefixCount = zip(old, new).prefix { $0 == $1 }.count
@@ -48,17 +48,16 @@ enum TextDiff {
     return text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
   }
 
-  /// Prints the diff and returns whether the values differ.
-  static func printDiff(from old: [UInt8], to new: [UInt8]) -> Bool {
-    guard old != new else { return false }
-    guard let lines = lines(from: old, to: new) else {
-      Output.line("binary values differ (old: \(old.count) bytes, new: \(new.count) bytes)")
-      return true
-    }
+  /// Returns the diff as a report, which has no text if the values are equal.
+  static func report(from old: [UInt8], to new: [UInt8]) -> Report {
+    let changes = old == new ? [] : lines(from: old, to: new)
+    var report = Report(
+      .members(("equal", .bool(old == new)), ("lines", changes.map(JSON.strings)))
+    )
     let style = Style.standardOutput
-    for line in lines {
-      Output.line(style(line.hasPrefix("-") ? .red : .green, Escaping.printable(Array(line.utf8))))
-    }
-    return true
+    report.lines =
+      changes?.map { style($0.hasPrefix("-") ? .red : .green, Escaping.printable(Array($0.utf8))) }
+      ?? ["binary values differ (old: \(old.count) bytes, new: \(new.count) bytes)"]
+    return report
   }
 }

@@ -2,11 +2,6 @@ import RoostBase
 import RoostCLI
 import RoostPlatform
 
-/// A failure to create the files of `kvctl setup`.
-struct SetupError: Error, CustomStringConvertible {
-  let description: String
-}
-
 /// A CA that is stored as `ca.pem` and `ca.key` in a directory and signs by running `openssl`.
 struct CertificateAuthority {
   private static let lifetimeDays = 3650
@@ -45,8 +40,8 @@ struct CertificateAuthority {
     try Self.openssl(["x509", "-in", certificatePath, "-out", current])
     for path in certificates where (try? Self.openssl(["verify", "-CAfile", current, path])) == nil
     {
-      throw SetupError(
-        description: "the new CA didn't sign \(path); run 'kvctl setup --renew' first"
+      throw Diagnostic(
+        "the new CA didn't sign \(path); run 'kvctl setup --renew' first"
       )
     }
     try WholeFile.write(try self.certificates(in: current), to: certificatePath)
@@ -84,7 +79,7 @@ struct CertificateAuthority {
 
   private func issue(_ stem: String, commonName: String, days: Int, extensions: [String]) throws {
     if let path = [certificatePath, keyPath].first(where: { !WholeFile.exists($0) }) {
-      throw SetupError(description: "cannot sign certificates: \(path) not found")
+      throw Diagnostic("cannot sign certificates: \(path) not found")
     }
     try WholeFile.makeDirectory(Directory.split(stem).directory)
     let common = ["basicConstraints=critical,CA:FALSE", "keyUsage=critical,digitalSignature"]
@@ -126,11 +121,11 @@ struct CertificateAuthority {
     let version = (try? openssl(["version"])) ?? "not found"
     let words = version.split { $0 == " " || $0 == "." }
     guard words.count > 1, words[0] == "OpenSSL", Int(words[1]) ?? 0 >= 3 else {
-      throw SetupError(
-        description: """
-          setup requires OpenSSL 3 on the PATH (openssl: \(version)); run 'apt-get install \
-          openssl' or 'brew install openssl@3'
-          """
+      throw Diagnostic(
+        """
+        setup requires OpenSSL 3 on the PATH (openssl: \(version)); run 'apt-get install \
+        openssl' or 'brew install openssl@3'
+        """
       )
     }
   }
@@ -140,12 +135,12 @@ struct CertificateAuthority {
   private static func openssl(_ arguments: [String]) throws -> String {
     let words = arguments.map { "'" + $0.map { $0 == "'" ? #"'\''"# : String($0) }.joined() + "'" }
     guard let shell = ShellOutput(of: "umask 077; openssl \(words.joined(separator: " ")) 2>&1")
-    else { throw SetupError(description: "cannot run openssl") }
+    else { throw Diagnostic("cannot run openssl") }
     var lines: [String] = []
     while let line = shell.readLine() { lines.append(line) }
     let output = lines.filter { $0 != "-----" }.joined(separator: "\n")
     guard shell.waitForExit() == 0 else {
-      throw SetupError(description: "openssl \(arguments[0]) failed: \(output)")
+      throw Diagnostic("openssl \(arguments[0]) failed: \(output)")
     }
     return output
   }

@@ -1,15 +1,18 @@
+import RoostBase
 import RoostCLI
 import RoostClient
 import RoostPlatform
 
 /// The directory in which `kvctl setup` keeps the CA and the files of each host and client.
-struct SetupDirectory {
+final class SetupDirectory {
   /// The path as the user wrote it, for messages.
   let label: String
   let authority: CertificateAuthority
   private let path: String
   /// The lifetime of new host and client certificates.
   private let days: Int
+  /// The files written so far, grouped by their common path prefix.
+  private var written: [(stem: String, suffixes: [String])] = []
 
   init(_ label: String, days: Int) throws(SystemError) {
     self.label = label
@@ -55,7 +58,10 @@ struct SetupDirectory {
       if writesConfig {
         try WholeFile.write(Array(plan.configuration(of: host).utf8), to: folder + "/roost.conf")
       }
-      report(name + "/{\(writesConfig ? "roost.conf," : "")ca.pem,node.pem,node.key}")
+      didWrite(
+        name + "/",
+        (writesConfig ? ["roost.conf"] : []) + ["ca.pem", "node.pem", "node.key"]
+      )
     }
   }
 
@@ -67,17 +73,17 @@ struct SetupDirectory {
 
   /// Copies the CA certificates to each host's directory.
   func writeAuthority(of plan: ClusterPlan) throws {
-    report("ca.pem")
+    didWrite("", ["ca.pem"])
     for name in Set(plan.hosts.map(plan.directory)).sorted() {
       try WholeFile.makeDirectory("\(path)/\(name)")
       try authority.copyCertificates(to: "\(path)/\(name)")
-      report(name + "/ca.pem")
+      didWrite(name + "/", ["ca.pem"])
     }
   }
 
   func writeClient(_ user: String) throws {
     try authority.issueClient("\(path)/clients/\(user)", user: user, days: days)
-    report("clients/\(user).{pem,key}")
+    didWrite("clients/\(user).", ["pem", "key"])
   }
 
   /// Returns the names of the users that have a client certificate.
@@ -87,5 +93,18 @@ struct SetupDirectory {
     return names.filter { $0.hasSuffix(".pem") }.map { String($0.dropLast(4)) }.sorted()
   }
 
-  func report(_ files: String) { Output.line("Wrote \(label)/\(files)") }
+  func didWrite(_ stem: String, _ suffixes: [String]) {
+    written.append(("\(label)/\(stem)", suffixes))
+  }
+
+  /// Returns a report of the files that were written, with a note about what to do next.
+  func report(next: String? = nil) -> Report {
+    let files = written.flatMap { group in group.suffixes.map { group.stem + $0 } }
+    var report = Report(.members(("files", .strings(files))))
+    report.lines = written.map { stem, suffixes in
+      "Wrote " + stem + (suffixes.count == 1 ? suffixes[0] : "{\(suffixes.joined(separator: ","))}")
+    }
+    report.notes = next.map { ["\n" + $0] } ?? []
+    return report
+  }
 }

@@ -8,11 +8,9 @@ import Synchronization
 /// Implements `kvctl top`, the terminal version of the dashboard.
 struct TopCommand {
   static let command = CLICommand(
-    name: "top",
+    "top",
     summary: "Monitor the cluster live",
     help: """
-      usage: kvctl top
-
       Shows throughput, latency, errors, problems, and recent events, updated four
       times per second. When piped, prints one frame. With -o json, prints the same
       object as 'kvctl status'. Set NO_COLOR to disable colors.
@@ -21,7 +19,7 @@ struct TopCommand {
 
       Exits with 5 if no node responds at startup.
       """,
-    run: run
+    .remote(run)
   )
 
   /// The trace, which a background task updates while the main thread waits for keys.
@@ -46,23 +44,20 @@ struct TopCommand {
 
   private init(_ shared: SharedTrace) { self.shared = shared }
 
-  private static func run(_ arguments: inout Arguments) async throws(UsageError) -> Int32 {
-    let target = try Target(&arguments)
-    try arguments.finish()
-    return await target.run(reportsDelay: false) { (cluster) async throws in
+  private static func run(_: inout Arguments, _ target: Target) async throws -> Report {
+    try await target.run(reportsDelay: false) { cluster in
       let diagnosis = try await target.diagnose(cluster)
       let shared = SharedTrace(ClusterTrace(diagnosis, at: SystemClock.monotonicNanoseconds()))
       var top = TopCommand(shared)
-      if target.format.isJSON {
-        Output.line(diagnosis.json)
-      } else if Process.outputIsTerminal {
-        let updates = Task.detached { try await update(shared, from: cluster, target) }
-        defer { updates.cancel() }
-        try top.runInteractively()
-      } else {
-        Output.line(top.render(columns: 80, rows: .max).joined(separator: "\n"))
+      var report = Report(diagnosis.json)
+      guard Process.outputIsTerminal, !Output.format.isJSON else {
+        report.lines = top.render(columns: 80, rows: .max)
+        return report
       }
-      return ExitCode.success
+      let updates = Task.detached { try await update(shared, from: cluster, target) }
+      defer { updates.cancel() }
+      report.lines = try top.runInteractively()
+      return report
     }
   }
 
@@ -81,22 +76,20 @@ struct TopCommand {
     }
   }
 
-  /// Redraws until the user quits, then prints the last frame to the main screen.
-  private mutating func runInteractively() throws(SystemError) {
+  /// Redraws until the user quits, and returns the last frame for the main screen.
+  private mutating func runInteractively() throws(SystemError) -> [String] {
     let poller = try Poller()
     Terminal.enter()
     defer { Terminal.leave() }
     if Terminal.isInteractive { try poller.register(Terminal.keyDescriptor, token: 0) }
     while !isFinished {
-      guard draw() else { return }
+      guard draw() else { return [] }
       guard poller.wait(atMost: ClusterTrace.tickInterval) > 0 else { continue }
       if let keys = Terminal.readKeys() { handleKeys(keys) } else { isFinished = true }
     }
     cursorOffset = nil
     let size = Terminal.size
-    let lastFrame = render(columns: size.columns, rows: max(size.rows - 2, 1))
-    Terminal.leave()
-    write(lastFrame.map { $0 + "\n" }.joined())
+    return render(columns: size.columns, rows: max(size.rows - 2, 1))
   }
 
   private mutating func handleKeys(_ keys: [UInt8]) {
@@ -149,9 +142,6 @@ struct TopCommand {
     let pauseHint = pausedState == nil ? "space pause" : "space resume"
     let keys = StyledLine("q quit   \(pauseHint)   arrows scroll", .dim)
     text += keys.text(width: columns - 1, hasColors: Terminal.showsColors) + "\u{1B}[J"
-    return write(text)
+    return (try? Process.write(Array(text.utf8))) != nil
   }
-
-  @discardableResult
-  private func write(_ text: String) -> Bool { (try? Process.write(Array(text.utf8))) != nil }
 }

@@ -1,0 +1,293 @@
+import RoostBase
+import RoostCLI
+import RoostClient
+import RoostReports
+import RoostWire
+
+/// Performs a membership change and waits for it to complete.
+struct MemberChange {
+  /// The time that the leader has to find a node that is waiting to be replaced.
+  private static let detectionTimeout = Duration.seconds(10)
+  /// The time after which the status, which nodes cache, no longer shows a stopped node as healthy.
+  private static let statusDelay = Duration.milliseconds(500)
+
+  let target: Target
+  private let cluster: ClusterClient
+  private let timeout: Duration
+  /// The status before the change.
+  private let status: ClusterStatus
+
+  init(in target: Target, within timeout: Duration) async throws {
+    (self.target, self.timeout) = (target, timeout)
+    cluster = try ClusterClient(target.configuration)
+    status = try await cluster.requireStatus()
+    guard status.members.isEmpty else { return }
+    throw RoostError(
+      .noQuorum,
+      """
+      node \(status.responder) is waiting to join and doesn't know the membership; run this \
+      command against another member with --endpoints
+      """
+    )
+  }
+
+  /// The members before the change.
+  var members: [MemberSummary] { status.members }
+
+  func member(_ id: MemberID) throws -> MemberSummary {
+    guard let member = members.first(where: { $0.id.rawValue == id.rawValue }) else {
+      throw Diagnostic.notFound("member \(id) not found")
+    }
+    return member
+  }
+
+  func nextMember(_ arguments: inout Arguments) throws -> MemberSummary {
+    try member(MemberID(arguments.nextNumber("MEMBER")))
+  }
+
+  // MARK: Failures
+
+  /// Throws unless a majority of the voters is reachable, both with and without `member`.
+  ///
+  /// The leader takes a while to notice a failure. Until then, it would accept a change that blocks
+  /// writes and takes effect whenever the missing voters return.
+  func requireQuorum(without member: MemberSummary) async throws {
+    guard member.isVoter else { return }
+    try await Task.sleep(for: Self.statusDelay)
+    let status = try await cluster.requireStatus()
+    let absences: [MemberFault] = [.unreachable, .lostData, .replacedData, .otherCluster]
+    let missing = status.faultyVoters.filter { absences.contains($0.fault) }.map(\.id)
+    let voters = members.filter(\.isVoter).map(\.id)
+    guard 2 * missing.count < voters.count else { throw Self.noQuorum(status) }
+    let remaining = voters.filter { $0 != member.id }
+    let lost = remaining.filter(missing.contains)
+    guard !lost.isEmpty, 2 * lost.count >= remaining.count else { return }
+    throw Diagnostic(
+      """
+      without node \(member.id), only \(remaining.count - lost.count) of \(remaining.count) voters \
+      would be available; nothing was changed
+      """,
+      ExitCode.checkFailed,
+      code: ErrorCode.wouldLoseQuorum.name,
+      details: ["\(HumanFormat.subject(lost)) unavailable."],
+      hint: target.hint("doctor")
+    )
+  }
+
+  private static func noQuorum(_ status: ClusterStatus) -> RoostError {
+    let diagnosis = Diagnosis(status)
+    let message = "a membership change requires a quorum. \(diagnosis.summary) \(diagnosis.impact)"
+    return RoostError(.noQuorum, message)
+  }
+
+  /// Describes a failure of the change, using the cluster's status after it.
+  func diagnostic(for error: RoostError) async -> Diagnostic {
+    let current = await cluster.status().status
+    guard !Self.mayHaveChanged(despite: error, from: members, to: current?.members) else {
+      var diagnostic = target.diagnostic(
+        for: error,
+        partialOutcome: ["the change may have taken effect, or may do so later"]
+      )
+      (diagnostic.exitCode, diagnostic.hint) = (ExitCode.unknownOutcome, target.hint("member list"))
+      return diagnostic
+    }
+    if error.code == .timedOut, let current, current.leader == nil {
+      return target.diagnostic(for: Self.noQuorum(current))
+    }
+    var diagnostic = target.diagnostic(for: error)
+    if error.code == .membershipRefused { diagnostic.exitCode = ExitCode.checkFailed }
+    return diagnostic
+  }
+
+  /// Returns whether an attempt may have taken effect, given the members before and after it.
+  ///
+  /// A rejection applies only to the last attempt, but the client retries after a leader change.
+  /// The leader reports a version mismatch only for a change that it has already proposed.
+  static func mayHaveChanged(
+    despite error: RoostError,
+    from old: [MemberSummary],
+    to new: [MemberSummary]?
+  ) -> Bool {
+    if error.mayHaveHappened || error.number == ErrorCode.membershipVersionMismatch.rawValue {
+      return true
+    }
+    guard let new else { return error.number != nil }
+    return !old.elementsEqual(new) {
+      ($0.id, $0.targetRole, $0.incarnation, $0.address, $0.priority)
+        == ($1.id, $1.targetRole, $1.incarnation, $1.address, $1.priority)
+    }
+  }
+
+  // MARK: Changes
+
+  /// Changes a member's role or priority, and confirms it with a sentence that ends in `result`.
+  func update(
+    _ member: MemberSummary,
+    to role: MembershipRole? = nil,
+    priority: UInt8? = nil,
+    _ result: String
+  ) async throws -> Report {
+    let id = MemberID(member.id.rawValue)
+    try await apply([MembershipUpdate(id, role ?? member.futureRole, priority: priority)], id)
+    return Report(members: [id], "Node \(id) \(result).")
+  }
+
+  func move(_ member: MemberSummary, to address: String) async throws -> Report {
+    let node = try await joinableNode(at: address)
+    guard node.id.rawValue == member.id.rawValue else {
+      throw RoostError(.invalid, "expected node \(member.id) at \(address), found node \(node.id)")
+    }
+    try await apply([node.update(to: member.futureRole, at: address)], node.id)
+    return Report(members: [node.id], "Node \(node.id) has moved to \(address).")
+  }
+
+  /// Adds nodes in a single membership change.
+  func add(_ addresses: [String], as role: MembershipRole) async throws -> Report {
+    var (ids, updates): ([MemberID], [MembershipUpdate]) = ([], [])
+    for address in addresses {
+      let node = try await joinableNode(at: address)
+      if let old = try? member(node.id), old.incarnation != node.incarnation, node.members.isEmpty {
+        throw Diagnostic(
+          "node \(node.id) is already a member, but the node at \(address) doesn't have its data",
+          ExitCode.checkFailed,
+          code: ErrorCode.memberInUse.name,
+          details: ["Replace the member if it lost its disk, or give the new node another ID."],
+          hint: target.hint("member replace \(node.id) \(address)")
+        )
+      }
+      ids.append(node.id)
+      updates.append(node.update(to: role, at: address))
+    }
+    try await apply(updates, ids[0])
+    let lines = ids.map { "Node \($0) has joined as a \(role == .voter ? "voter" : "learner")." }
+    return Report(members: ids, lines.joined(separator: "\n"))
+  }
+
+  /// Replaces a member with the node at `address`, which may have the same ID or a new one.
+  func replace(_ id: MemberID, withNodeAt address: String) async throws -> Report {
+    let node = try await cluster.admin.state(ofNodeAt: address)
+    let existing = members.first { $0.id.rawValue == id.rawValue }
+    if node.id != id, let other = members.first(where: { $0.id.rawValue == node.id.rawValue }) {
+      // A retry finds the new node listed and the old member on its way out or gone.
+      guard existing == nil || existing?.targetRole == .removed, other.targetRole == .voter else {
+        throw RoostError(
+          .membershipRefused,
+          "the node at \(address) is already member \(other.id), so it can't replace member \(id)"
+        )
+      }
+    }
+    try await cluster.admin.checkCanJoin(node, at: address)
+    guard node.id == id, let existing else {
+      let update = node.update(to: .voter, at: address)
+      try await apply(node.id == id ? [update] : [update, MembershipUpdate(id, .removed)], node.id)
+      return Report(
+        members: [node.id],
+        existing == nil && node.id != id
+          ? "Node \(node.id) is a member, and node \(id) is not."
+          : "Node \(node.id) has replaced node \(id)."
+      )
+    }
+    guard node.members.isEmpty || node.incarnation == existing.incarnation else {
+      throw RoostError(
+        .membershipRefused,
+        "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
+      )
+    }
+    let request = MemberReplacement(
+      existing.id,
+      incarnation: node.incarnation,
+      address: Array(address.utf8.prefix(MemberUpdate.maxAddressLength))
+    )
+    try await showingProgress(of: existing.id) {
+      try await cluster.admin.replaceMember(request, within: timeout)
+    }
+    return Report(members: [id], "Node \(id) has been replaced.")
+  }
+
+  /// Replaces a member with the empty node that is waiting under its ID.
+  ///
+  /// The leader needs a moment to notice a restarted node, and until then either refuses or has
+  /// nothing to do. The request is therefore repeated until the status confirms the result.
+  func replace(_ original: MemberSummary) async throws -> Report {
+    let id = MemberID(original.id.rawValue)
+    let wasJoining = original.isVoter != (original.targetRole == .voter)
+    let deadline = ContinuousClock.now + min(timeout, Self.detectionTimeout)
+    while true {
+      var refusal = RoostError(.membershipRefused, "node \(id) is not responding")
+      do {
+        try await showingProgress(of: original.id) {
+          try await cluster.admin.replaceMember(MemberReplacement(original.id), within: timeout)
+        }
+        if let status = await cluster.status().status,
+          let member = status.members.first(where: { $0.id == original.id })
+        {
+          if wasJoining || member.incarnation != original.incarnation {
+            return Report(members: [id], "Node \(id) has been replaced.")
+          }
+          if status[member.id]?[.incarnation] == member.incarnation {
+            return Report(members: [id], "Node \(id) doesn't need to be replaced.")
+          }
+        }
+      } catch let error as RoostError where error.code == .membershipRefused {
+        refusal = error
+      }
+      guard ContinuousClock.now < deadline else { throw refusal }
+      try await Task.sleep(for: .seconds(1))
+    }
+  }
+
+  private func joinableNode(at address: String) async throws -> MemberState {
+    let node = try await cluster.admin.state(ofNodeAt: address)
+    try await cluster.admin.checkCanJoin(node, at: address)
+    return node
+  }
+
+  private func apply(_ updates: [MembershipUpdate], _ id: MemberID) async throws {
+    try await showingProgress(of: NodeID(id.rawValue)) {
+      try await cluster.admin.change(updates, within: timeout)
+    }
+  }
+
+  /// Runs a change, showing the node's catch-up progress if standard error is a terminal.
+  private func showingProgress(of id: NodeID, _ change: () async throws -> Void) async throws {
+    let progressTask = ProgressLine().isVisible ? Task { await reportProgress(of: id) } : nil
+    defer { progressTask?.cancel() }
+    try await change()
+  }
+
+  private func reportProgress(of id: NodeID) async {
+    let line = ProgressLine()
+    defer { line.clear() }
+    while !Task.isCancelled {
+      try? await Task.sleep(for: .milliseconds(600))
+      guard let leader = await cluster.status().status?.leader, !Task.isCancelled else { continue }
+      let member = leader.members.first { $0.id == id }
+      let replicatedCount = HumanFormat.count(member?.matchIndex.rawValue ?? 0)
+      line.show(
+        """
+        node \(id) has \(replicatedCount) of \(HumanFormat.count(leader.lastIndex.rawValue)) \
+        entries
+        """
+      )
+    }
+  }
+}
+
+extension MemberSummary {
+  /// The role that an update must state in order to leave it unchanged.
+  fileprivate var futureRole: MembershipRole { targetRole == .learner ? .learner : .voter }
+}
+
+extension MemberState {
+  fileprivate func update(to role: MembershipRole, at address: String) -> MembershipUpdate {
+    MembershipUpdate(id, role, address: address, incarnation: incarnation)
+  }
+}
+
+extension Report {
+  /// Creates the confirmation of a membership change, which is only the IDs when piped.
+  fileprivate init(members ids: [MemberID], _ text: String) {
+    let json = JSON.members(("ids", .array(ids.map { .number($0.rawValue) })))
+    self.init(json, text, piped: ids.map { "\($0)" }.joined(separator: "\n"))
+  }
+}

@@ -1,0 +1,76 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// Tests that `kvctl` acts on the intended cluster, at most once, and without losing its quorum.
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct KvctlSafetyTests {
+  @Test(arguments: ["lock l", "watch greeting --from 1 -n 1"])
+  func childInheritsClusterAndIdentityOverEnvironment(command: String) throws {
+    let workspace = try Workspace()
+    try workspace.createCluster(of: 1)
+    try workspace.expect(
+      """
+      kvctl user set app read lock && kvctl token create app > token && kvctl setup --client app &&
+      kvctl cluster add other unix:none && kvctl cluster use other
+      """
+    )
+    let environment = "KVCTL_ENDPOINTS=unix:none KVCTL_CLUSTER=other KVCTL_TLS_CA=none"
+    let child = "-c roost \(command) -- sh -c 'cd / && kvctl auth status --timeout 20s'"
+    try workspace.expect("\(environment) kvctl \(child)", "as admin")
+    try workspace.expect(
+      "\(environment) ROOST_TOKEN_FILE=none kvctl --token-file token \(child)",
+      "as app"
+    )
+    try workspace.expect("\(environment) \(Workspace.kvctl(as: "app")) \(child)", "as app")
+  }
+
+  @Test func childThatSelectsAnotherClusterDoesNotInheritSavedToken() async throws {
+    let (first, second) = (try Servers(1), try Servers(1))
+    defer { for servers in [first, second] { servers.shutDown() } }
+    let session = KvctlSession(servers: first)
+    for (name, servers) in [("a", first), ("b", second)] {
+      _ = try await servers.leader()
+      try session.require(
+        "kvctl cluster add \(name) \(servers.endpoint(1)) && kvctl -c \(name) auth enable"
+      )
+    }
+    try session.require("kvctl -c a lock l -- kvctl -c b put k v")
+  }
+
+  @Test func minimumHoldKeepsLockAfterCommandExits() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    let marker = servers.directory + "/ran"
+    let arguments = ["lock", "job", "--ttl", "1m", "--min-hold", "1h", "--", "touch", marker]
+    let holder = try KvctlProcess(arguments, endpoints: servers.endpoints)
+    defer { holder.kill() }
+    // The watchdog is the only process with this flag, and it exits after the command.
+    try await eventually({ try session.run("test -e ran && ! pgrep -f '[-]-guard.*\(marker)'") }) {
+      $0.code == 0
+    }
+    #expect(try session.run("kvctl lock job --wait 0 -- true").code == 121)
+    holder.signal(SIGTERM)
+    #expect(await holder.waitForExit().code == 0)
+    try session.require("kvctl lock job --wait 0 --min-hold 10ms -- true")
+  }
+
+  @Test func refusesRemovalThatLosesQuorumAndSuggestsReplacingLostDisk() async throws {
+    let servers = try await Servers.withStableLeader()
+    defer { servers.shutDown() }
+    let leader = try await servers.leader()
+    let (lost, healthy) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    let session = KvctlSession(servers: servers)
+    try session.require("kvctl put k v && kvctl get k", through: [servers.endpoint(lost)])
+    servers.crash(lost)
+    let removal = try session.run("kvctl member remove \(healthy) --yes")
+    #expect(removal.code == 4 && removal.standardError.contains("only 1 of 2 voters"), "\(removal)")
+
+    try FileManager.default.removeItem(atPath: "\(servers.directory)/d\(lost)")
+    try servers.start(lost, ["--bootstrap"])
+    try await eventually({ try session.run("kvctl member add \(servers.endpoint(lost))") }) {
+      $0.code == 4 && $0.standardError.contains("hint: kvctl member replace \(lost) ")
+    }
+  }
+}
