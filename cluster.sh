@@ -15,8 +15,8 @@ usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--debug]
 
   start [N]            build if needed and start N nodes (default: 3)
   status               show cluster status; exit 0 only if there is a leader
-  stop [N]             gracefully stop all nodes, or node N
-  restart N            restart node N, stopping it first if it is running
+  stop [N|leader]      gracefully stop all nodes, or one
+  restart N|leader     restart a node, stopping it first if it is running
   logs [N] [-f]        show logs for all nodes, or node N; -f follows them
   env                  print shell commands that set up kvctl for this cluster
   clean                stop the cluster and delete its data
@@ -42,11 +42,13 @@ administration:
   upgrade              rebuild and perform a rolling restart
 
 options:
-  --name NAME          name of the cluster to manage (default: main)
+  --name NAME          cluster to manage (default: \$KVCTL_CLUSTER, or main)
   --port FIRST         port of node 1; node N uses FIRST+N-1
                        (default: 7401, or the next free range)
   --tls                generate certificates and enable TLS (first start only)
   --debug              use the debug build
+
+Set ROOST_BIN_DIR to a directory of prebuilt programs to skip the build.
 TXT
 }
 
@@ -71,7 +73,7 @@ load_cluster() {
 }
 
 require_cluster() {
-  load_cluster || die "cluster '$name' not found" "$program start"
+  load_cluster || die "cluster '$name' not found" "$program start$(cluster_flags)"
 }
 
 # Prints the IDs of the current nodes, reflecting any additions and removals.
@@ -219,7 +221,7 @@ stop_node() {
 
 check_node() {
   case $1 in
-    '' | *[!0-9]*) die "invalid node '$1'" "valid nodes: $(nodes | xargs), or 'leader'" 2 ;;
+    '' | *[!0-9]*) die "invalid node '$1'" "valid nodes: $(nodes | xargs)" 2 ;;
   esac
   [ -d "$state/n$1" ] || die "node $1 not found" "valid nodes: $(nodes | xargs)" 2
 }
@@ -240,7 +242,7 @@ resolve_node() {
       return
     fi
   done <<<"$output"
-  die "the cluster has no leader" "$program status"
+  die "the cluster has no leader" "$program status$(cluster_flags)"
 }
 
 # --- Commands ---
@@ -270,6 +272,10 @@ start() {
     size=${requested_size:-3}
     case $size in *[!0-9]* | '') die "invalid node count '$size'" "$program start 3" 2 ;; esac
     ((size >= 1 && size <= 9)) || die "invalid node count $size" "use 1 to 9 nodes, typically 3 or 5" 2
+    # The name may come from a shell that works with a real cluster, whose settings must survive.
+    awk -v name="$name" '{ sub(/^\*/, "") } $1 == name && $2 !~ /^127\./ { found = 1 } END { exit !found }' \
+      "$(config_directory)/clusters" 2>/dev/null &&
+      die "kvctl has a saved cluster '$name' that this script didn't create" "$program start --name other" 2
   fi
   mkdir -p "$state" || die "can't create $state"
   build
@@ -285,7 +291,7 @@ start() {
     choose_ports "${port:-7401}"
     if [ -n "$tls" ]; then create_certificates; else rm -rf -- "$state/tls"; tls_flags=(); fi
     # Discard the TLS settings of an earlier cluster with this name.
-    "$bin/kvctl" cluster remove "$name" 2>/dev/null
+    "$bin/kvctl" cluster remove "$name" >/dev/null 2>&1
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
@@ -298,7 +304,7 @@ start() {
       launch "$n"
     fi
   done
-  "$bin/kvctl" cluster add "$name" "$(endpoints)" "${tls_flags[@]}"
+  "$bin/kvctl" cluster add "$name" "$(endpoints)" "${tls_flags[@]}" >/dev/null
   wait_until_ready
   printf 'Dashboard: %s\n' "$(dashboard_url)"
   print_summary
@@ -310,7 +316,7 @@ print_summary() { kvctl status -o table | { read -r line && printf '%s\n' "$line
 
 # Prints the flags that select this cluster, for use in hints.
 cluster_flags() {
-  [ "$name" = main ] || printf ' --name %s' "$name"
+  [ "$name" = "$default_name" ] || printf ' --name %s' "$name"
   [ "$mode" = release ] || printf ' --debug'
 }
 
@@ -377,9 +383,9 @@ stop() {
   lock_cluster
   local n
   if [ -n "${1:-}" ]; then
-    check_node "$1"
-    stop_node "$1"
-    printf 'node %s stopped\n' "$1"
+    n=$(resolve_node "$1") || exit
+    stop_node "$n"
+    printf 'node %s stopped\n' "$n"
     return
   fi
   for n in $(nodes); do stop_node "$n"; done
@@ -388,17 +394,18 @@ stop() {
 
 restart() {
   require_cluster
-  [ -n "${1:-}" ] || die "restart requires a node ID" "$program restart N" 2
+  [ -n "${1:-}" ] || die "restart requires a node ID" "$program restart N$(cluster_flags)" 2
   lock_cluster
-  check_node "$1"
-  stop_node "$1"
-  launch "$1"
+  local n
+  n=$(resolve_node "$1") || exit
+  stop_node "$n"
+  launch "$n"
   sleep 0.2
-  if ! pid_of "$1" >/dev/null; then
-    show_tail "$1" 5 >&2
-    die "node $1 exited during startup; see the log output above"
+  if ! pid_of "$n" >/dev/null; then
+    show_tail "$n" 5 >&2
+    die "node $n exited during startup; see the log output above"
   fi
-  printf 'node %s started\n' "$1"
+  printf 'node %s started\n' "$n"
 }
 
 logs() {
@@ -437,7 +444,7 @@ clean() {
   if load_cluster; then
     local n
     for n in $(nodes); do stop_node "$n"; done
-    [ -x "$bin/kvctl" ] && "$bin/kvctl" cluster remove "$name" 2>/dev/null
+    [ -x "$bin/kvctl" ] && "$bin/kvctl" cluster remove "$name" >/dev/null 2>&1
     rm -f -- "$(token_path)"
   fi
   # Delete only files that this script created.
@@ -465,7 +472,7 @@ add() {
     sleep 0.1
   done
   "$bin/kvctl" member add "$(address "$n")" --endpoints "$(existing_endpoints)" "${tls_flags[@]}" -o table || exit
-  "$bin/kvctl" cluster add "$name" "$(endpoints)"
+  "$bin/kvctl" cluster add "$name" "$(endpoints)" >/dev/null
   print_summary
 }
 
@@ -477,10 +484,10 @@ remove() {
   [ -n "${1:-}" ] || die "remove requires a node ID" "$program remove N$(cluster_flags)" 2
   lock_cluster
   check_node "$1"
-  kvctl member remove "$1" || exit
+  kvctl member remove "$1" --yes >/dev/null || exit
   stop_node "$1"
   rm -rf -- "$state/n$1"
-  "$bin/kvctl" cluster add "$name" "$(endpoints)"
+  "$bin/kvctl" cluster add "$name" "$(endpoints)" >/dev/null
   printf 'removed node %s and deleted its data\n' "$1"
   print_summary
 }
@@ -514,7 +521,7 @@ upgrade() {
   leader=$(resolve_node leader) || exit
   # Restart the leader last, after a leadership transfer, so clients see only one brief pause.
   for n in $(nodes | grep -vx "$leader") "$leader"; do
-    [ "$n" = "$leader" ] && kvctl member lead 2>/dev/null
+    [ "$n" = "$leader" ] && kvctl member lead >/dev/null 2>&1
     stop_node "$n"
     launch "$n"
     wait_until_healthy
@@ -535,7 +542,8 @@ wait_until_healthy() {
 
 # --- Argument parsing ---
 
-name=main port='' mode=release duration=60s seed='' backup='' tls=''
+default_name=${KVCTL_CLUSTER:-main}
+name=$default_name port='' mode=release duration=60s seed='' backup='' tls=''
 lock_client_pids=()
 tls_flags=()
 args=()
@@ -561,13 +569,16 @@ while (($# > 0)); do
 done
 case $name in '' | *[!a-zA-Z0-9_-]*) die "invalid cluster name '$name'" "use only letters, digits, -, and _" 2 ;; esac
 # kvctl uses these file names in the same directory.
-case $name in clusters | history | tokens) die "cluster name '$name' is reserved" "choose a different name" 2 ;; esac
+case $name in clusters | tokens) die "cluster name '$name' is reserved" "choose a different name" 2 ;; esac
 case $seed in *[!0-9]*) die "invalid seed '$seed': expected a number" "$program chaos --seed 7741" 2 ;; esac
 case $port in *[!0-9]*) die "invalid port '$port'" "use a number, such as --port 8001" 2 ;; esac
 [ -z "$port" ] || ((10#$port >= 1024 && 10#$port <= 65500)) || die "port $port is out of range" "use a port from 1024 to 65500" 2
 
 state=${ROOST_HOME:-$root/.roost}/$name
 bin=$root/.build/$mode
+if [ -n "${ROOST_BIN_DIR:-}" ]; then
+  bin=$(cd -- "$ROOST_BIN_DIR" 2>/dev/null && pwd) || die "ROOST_BIN_DIR is not a directory: $ROOST_BIN_DIR"
+fi
 load_credentials
 
 case ${args[0]:-help} in
@@ -594,7 +605,7 @@ case ${args[0]:-help} in
   backup)
     require_cluster
     [ -n "${args[1]:-}" ] || die "backup requires a file name" "$program backup roost.backup$(cluster_flags)" 2
-    kvctl backup "${args[1]}"
+    kvctl backup create "${args[1]}"
     ;;
   restore) restore "${args[1]:-}" ;;
   demo) demo ;;

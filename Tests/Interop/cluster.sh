@@ -32,13 +32,24 @@ expect 0 "puts kvctl on your PATH" cluster start 3
 expect 0 "already running" cluster start
 expect 1 "exists with 3 nodes" cluster start 5
 eval "$(cluster env)"
-expect 0 "e2e" kvctl clusters
+expect 0 "e2e" kvctl cluster list
 expect 0 "leader" cluster status
+# The script manages the cluster that `env` selected, and its hints name any other one.
+expect 0 "leader" "$root/cluster.sh" status $build
+expect 1 "start --name main" "$root/cluster.sh" status --name main
+kvctl cluster add remote db1.example.com >/dev/null
+KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" start $build
+expect 0 "Removed" kvctl cluster remove remote
+ROOST_BIN_DIR=$ROOST_HOME expect 1 "kvd not found in" cluster build
+expect 0 "started" cluster restart leader
+eventually cluster status
+expect 0 "stopped" cluster stop leader
+expect 0 "puts kvctl on your PATH" cluster start
 [[ $(cluster status) == *down* ]] && { echo "FAILED: a node is down after start"; exit 1; }
 expect 0 "revision 1" kvctl put greeting hello
 expect 0 "hello" kvctl get greeting
 expect 4 "else" kvctl txn 'if absent greeting' 'then put greeting x'
-expect 0 "token 1" kvctl lock mine -- sh -c 'echo token $ROOST_TOKEN'
+expect 0 "token 1" kvctl lock mine -- sh -c 'echo token $ROOST_FENCE'
 expect 0 "greeting" kvctl watch greeting --from 1 --limit 1
 expect 0 "killed" cluster kill leader
 expect 0 "hello" patient_kvctl get greeting
@@ -107,11 +118,11 @@ expect 0 "nodes agree" restored_cluster restore "$ROOST_HOME/backup"
 expect 0 "again" kvctl get greeting -c copy
 expect 0 "deleted cluster" restored_cluster clean
 # The client treats 0.0.0.0 as a remote host, to which it can't send a token without TLS.
-[ -n "$tls" ] || expect 4 "would lock you out" kvctl --endpoints "0.0.0.0:$port" auth on --print-token
+[ -n "$tls" ] || expect 4 "would lock you out" kvctl --endpoints "0.0.0.0:$port" auth enable --print-token
 # With auth on, kvctl and cluster.sh find the admin token, even if the shell selects another one.
-expect 0 "Saved the admin token" kvctl auth on
+expect 0 "Saved the admin token" kvctl auth enable
 expect 0 "" kvctl user set billing 'write orders/'
-kvctl user token billing >"$ROOST_HOME/billing.token"
+kvctl token create billing >"$ROOST_HOME/billing.token"
 ROOST_TOKEN_FILE=$ROOST_HOME/billing.token expect 0 "killed" cluster kill leader
 expect 0 "puts kvctl on your PATH" cluster start
 eventually cluster status

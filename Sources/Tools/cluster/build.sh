@@ -10,7 +10,7 @@ is_built() {
   done
 }
 
-# Builds kvd, kvctl, and any other named programs, unless they are up to date.
+# Builds kvd, kvctl, and any other named programs, unless they are up to date or prebuilt.
 build() {
   set -- kvd kvctl "$@"
   local flags=(--package-path "$root") build_pid line started=$SECONDS percent=0 now target log
@@ -20,6 +20,12 @@ build() {
       *) die "unknown program '$target'" "$program build kvsim kvbench" 2 ;;
     esac
   done
+  if [ -n "${ROOST_BIN_DIR:-}" ]; then
+    for target in "$@"; do
+      [ -x "$bin/$target" ] || die "$target not found in $bin" "unset ROOST_BIN_DIR to build it"
+    done
+    return
+  fi
   is_built "$@" && return
   command -v swift >/dev/null || die "swift is not on the PATH" "install Swift 6.3 or newer from swift.org"
   # Debug builds use the default flags so that they share object files with `swift test`.

@@ -16,7 +16,7 @@ start_workload() {
   mkdir -p "$workload_dir" || die "can't create $workload_dir"
   trap clean_up_workload EXIT
   trap 'exit 130' INT TERM HUP PIPE
-  spawn_kvctl workload "$workload_dir" >"$workload_dir/verdict" 2>"$workload_dir/stderr"
+  spawn_kvctl debug workload "$workload_dir" >"$workload_dir/verdict" 2>"$workload_dir/stderr"
   workload_pid=$!
   start_time=$EPOCHREALTIME
   until [ -s "$workload_dir/numbers" ]; do
@@ -92,7 +92,7 @@ signal_tree() {
 
 # Starts a client named $1 that holds the "report" lock and writes its fencing token to a file.
 spawn_lock_client() {
-  spawn_kvctl lock report --ttl 5s -- sh -c 'echo "$ROOST_TOKEN" >"$0"; while [ -e "$0" ]; do sleep 1; done' \
+  spawn_kvctl lock report --ttl 5s -- sh -c 'echo "$ROOST_FENCE" >"$0"; while [ -e "$0" ]; do sleep 1; done' \
     "$workload_dir/$1" >"$workload_dir/$1.log" 2>&1
   lock_client_pids+=($!)
 }
@@ -131,7 +131,7 @@ demo() {
   await_file "$workload_dir/ben"
   ana_token=$(<"$workload_dir/ana") ben_token=$(<"$workload_dir/ben")
   narrate "Her session expires, and Ben acquires the lock."
-  if kvctl put report "from Ana" --lock report --token "$ana_token" >"$workload_dir/fenced-write.log" 2>&1; then
+  if kvctl put report "from Ana" --lock report --fence "$ana_token" >"$workload_dir/fenced-write.log" 2>&1; then
     narrate_detail "error: Ana's write was accepted despite her stale fencing token."
     return 4
   fi

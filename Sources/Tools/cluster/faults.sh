@@ -2,10 +2,10 @@
 
 signal_node() {
   require_cluster
-  [ -n "${2:-}" ] || die "$3 requires a node ID" "$program $3 N, or $program $3 leader" 2
+  [ -n "${2:-}" ] || die "$3 requires a node ID" "$program $3 leader$(cluster_flags)" 2
   local n pid
   n=$(resolve_node "$2") || exit
-  pid=$(pid_of "$n") || die "node $n is not running" "$program restart $n"
+  pid=$(pid_of "$n") || die "node $n is not running" "$program restart $n$(cluster_flags)"
   kill "-$1" "$pid" || die "can't signal process $pid"
   if [ "$1" = KILL ]; then
     wait_for_exit "$pid" 50

@@ -11,8 +11,10 @@ create_certificates() {
   load_tls_flags
 }
 
-# Prints the path at which `kvctl auth on` saves this cluster's admin token.
-token_path() { printf '%s/tokens/%s' "${ROOST_HOME:-${XDG_CONFIG_HOME:-${HOME:-}/.config}/roost}" "$name"; }
+config_directory() { printf '%s' "${ROOST_HOME:-${XDG_CONFIG_HOME:-${HOME:-}/.config}/roost}"; }
+
+# Prints the path at which `kvctl auth enable` saves this cluster's admin token.
+token_path() { printf '%s/tokens/%s' "$(config_directory)" "$name"; }
 
 # Makes kvctl use this cluster's settings, whatever the environment selects for other commands.
 load_credentials() {
@@ -34,7 +36,7 @@ exit_if_denied() {
   (($1 == permission_denied)) || return 0
   local n socket='' command
   for n in $(nodes); do pid_of "$n" >/dev/null && socket=$state/n$n/data/admin.socket; done
-  printf -v command '%q --endpoints %q auth on --token-file %q' "$bin/kvctl" "unix:$socket" "$(token_path)"
+  printf -v command '%q --endpoints %q auth enable --token-file %q' "$bin/kvctl" "unix:$socket" "$(token_path)"
   [ -f "$(token_path)" ] && printf -v command 'rm %q; %s' "$(token_path)" "$command"
   die "permission denied: cluster '$name' is running, but this script has no admin token for it" \
     "set ROOST_TOKEN_FILE, or create a token: $command" "$permission_denied"
