@@ -155,7 +155,7 @@ struct InitTests {
     try await workspace.waitFor("\(source) put greeting hello")
     try workspace.expect(
       """
-      \(source) backup backup && exec 3<> /dev/tcp/\(workspace.host(9))/17101 &&
+      \(source) backup create backup && exec 3<> /dev/tcp/\(workspace.host(9))/17101 &&
       printf '%s\\r\\n' 'POST /v3/maintenance/snapshot HTTP/1.1' 'Host: localhost' \
         'Connection: close' 'Content-Length: 2' '' >&3 && printf '{}' >&3 &&
       grep -ao '"blob":"[^"]*' <&3 | cut -d '"' -f 4 | base64 -d > etcd.db

@@ -18,7 +18,7 @@ import Testing
 
     /// Creates the case of a command that fails only without a cluster.
     init(_ name: String, _ arguments: String = "") {
-      self.init(name, arguments, failing: "\(arguments) --endpoints unix:none --timeout 1ms", 5)
+      self.init(name, arguments, failing: "\(arguments) --endpoints unix:none", 5)
     }
   }
 
@@ -121,7 +121,9 @@ import Testing
     #expect(isOK && success.standardError.isEmpty, "\(item.name): \(success)")
     #expect((try? objects(in: success.output))?.isEmpty == false, "\(item.name): \(success)")
 
-    let failure = try run("kvctl \(item.name) -o json \(item.failure)")
+    // Without a timeout, kvctl doesn't wait for an unreachable cluster.
+    let prefix = item.code == 5 ? "KVCTL_TIMEOUT= " : ""
+    let failure = try run(prefix + "kvctl \(item.name) -o json \(item.failure)")
     #expect(failure.code == item.code && failure.output.isEmpty, "\(item.name): \(failure)")
     let errors = (try? objects(in: failure.standardError)) ?? []
     let fields = errors.first as? [String: String] ?? [:]

@@ -87,7 +87,7 @@ def survives_leader_failure(cluster):
 
 def stops_when_permission_is_lost(cluster):
     waiters = [cluster.block(index, "revoked") for index in range(3)]
-    cluster.nodes.kvctl("user", "set", "app", "write redis/1/")
+    cluster.nodes.kvctl("user", "set", "app", "write redis/1/", "--yes")
     for waiter in waiters:
         assert waiter.read().value.startswith(b"NOPERM")
 
