@@ -353,7 +353,7 @@ is_ready() {
   local output id role pid
   output=$(kvctl status 2>/dev/null) || { exit_if_denied $?; return 1; }
   while IFS=$'\t' read -r id _ role _; do
-    if [ "$role" = down ] && pid=$(pid_of "$id") && ! is_paused "$pid"; then return 1; fi
+    if [[ $role == unreachable || $role == unknown ]] && pid=$(pid_of "$id") && ! is_paused "$pid"; then return 1; fi
   done <<<"$output"
 }
 

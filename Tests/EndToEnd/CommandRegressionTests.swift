@@ -54,10 +54,10 @@ import Testing
     let leader = try await servers.leader()
     let crashedNode = leader % 3 + 1
     servers.crash(crashedNode)
-    // The node is reported as down once the leader hasn't heard from it for a moment.
+    // The node is unreachable once the leader has had no contact for a moment.
     try await eventually({ try Kvctl(["status"], endpoints: servers.endpoints).output }) {
       $0.split(separator: "\n").dropFirst(crashedNode - 1).first?
-        .hasPrefix("\(crashedNode)\t\(servers.endpoint(crashedNode))\tdown") == true
+        .hasPrefix("\(crashedNode)\t\(servers.endpoint(crashedNode))\tunreachable") == true
     }
     let removal = try Kvctl(["member", "remove", "9", "--yes"], endpoints: servers.endpoints)
     #expect(removal.code == 3 && removal.standardError.contains("member 9 not found"), "\(removal)")

@@ -45,7 +45,7 @@ expect 0 "started" cluster restart leader
 eventually cluster status
 expect 0 "stopped" cluster stop leader
 expect 0 "puts kvctl on your PATH" cluster start
-[[ $(cluster status) == *down* ]] && { echo "FAILED: a node is down after start"; exit 1; }
+[[ $(cluster status) =~ unreachable|unknown ]] && { echo "FAILED: a node is down after start"; exit 1; }
 expect 0 "revision 1" kvctl put greeting hello
 expect 0 "hello" kvctl get greeting
 expect 4 "else" kvctl txn 'if absent greeting' 'then put greeting x'
