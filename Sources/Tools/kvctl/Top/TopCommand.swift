@@ -54,7 +54,7 @@ struct TopCommand {
         report.lines = top.render(columns: 80, rows: .max)
         return report
       }
-      let updates = Task.detached { try await update(shared, from: cluster, target) }
+      let updates = Task { try await update(shared, from: cluster, target) }
       defer { updates.cancel() }
       report.lines = try top.runInteractively()
       return report
