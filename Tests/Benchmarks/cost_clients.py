@@ -29,7 +29,7 @@ def prefix16(data):
 
 
 class NativeClient:
-    """A session. See PROTOCOL.md and COMMANDS.md in Docs/reference for the encodings."""
+    """A session. See PROTOCOL.md and ENCODINGS.md in Docs/reference for the encodings."""
 
     REQUEST, QUERY = 1, 2
     PUT, GET, OPEN_SESSION, ACQUIRE, RELEASE = 1, 5, 16, 48, 49

@@ -38,10 +38,10 @@ def summarize(counts):
 
 def main():
     options = parse_options()
-    page = (ROOT / "Docs/reference/COMPATIBILITY.md").read_text()
+    page = (ROOT / "Docs/reference/ETCD.md").read_text()
     undocumented = [name for name in differences.NAMES if f"`{name}`" not in page]
     if undocumented:
-        sys.exit(f"COMPATIBILITY.md doesn't list these differences: {', '.join(undocumented)}")
+        sys.exit(f"ETCD.md doesn't list these differences: {', '.join(undocumented)}")
     flags = f"--seed {options.seed}" + " --auth" * options.auth
     with start_servers(options) as servers:
         print(f"comparing with etcd {servers.etcd_version}: {flags}", flush=True)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An independent Python client, written using only PROTOCOL.md and COMMANDS.md in Docs/reference.
+"""An independent Python client, written using only PROTOCOL.md and ENCODINGS.md in Docs/reference.
 
 Verifies that those documents are sufficient to implement a client. Covers the handshake, request
 deduplication, reads, watches, sessions, lock handoff, fenced writes, and checksum failures. Exits

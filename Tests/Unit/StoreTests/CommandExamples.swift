@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// An example of every wire message, named as in Docs/reference/COMMANDS.md.
+/// An example of every wire message, named as in Docs/reference/ENCODINGS.md.
 enum CommandExamples {
   private static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
 

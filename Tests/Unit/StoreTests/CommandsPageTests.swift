@@ -2,14 +2,14 @@ import TestSupport
 import Foundation
 import Testing
 
-/// Tests that the hex dumps in Docs/reference/COMMANDS.md match the encoder's output.
+/// Tests that the hex dumps in Docs/reference/ENCODINGS.md match the encoder's output.
 ///
 /// After an intentional change, run `ROOST_REWRITE=1 swift test --filter CommandsPageTests` and
 /// review the diff.
 @Suite(.serialized) struct CommandsPageTests {
   private static let path =
     repositoryRoot
-    .appendingPathComponent("Docs/reference/COMMANDS.md")
+    .appendingPathComponent("Docs/reference/ENCODINGS.md")
 
   private static func page() throws -> String { try String(contentsOf: path, encoding: .utf8) }
 

@@ -3,7 +3,7 @@ import RoostClientCore
 package import RoostValues
 import RoostWire
 
-// The operations that queues and rate limiters are built on. See Docs/reference/COMMANDS.md.
+// The operations that queues and rate limiters are built on. See Docs/reference/ENCODINGS.md.
 
 extension Keyspace {
   /// Locks the first available key under a prefix that ends with a slash.

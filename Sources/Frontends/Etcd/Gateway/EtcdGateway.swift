@@ -73,7 +73,7 @@ struct EtcdGateway: HTTPExchange {
       throw HTTPError(
         .pathNotFound,
         "path not found: \(path)",
-        hint: "see Docs/reference/COMPATIBILITY.md for the supported etcd methods"
+        hint: "see Docs/reference/ETCD.md for the supported etcd methods"
       )
     }
     try call.requireMethod(.post)
