@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the README's commands in order in one shell, and checks their output and cleanup.
+"""Runs the commands of the README and the introduction, and checks their output and cleanup.
 
 Needs release builds of kvd and kvctl, plus curl, etcdctl, redis-cli, and ports 7401 to 7403.
 """
@@ -10,15 +10,16 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def readme_commands():
-    """Yields each command and its expected output, or None if the README shows no output."""
-    blocks = re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
+def commands(page):
+    """Yields each command and its expected output, or None if the page shows no output."""
+    blocks = re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
     for language, block in blocks:
         if language == "sh":
             # CI runs the test suite as a separate step.
@@ -31,6 +32,7 @@ def readme_commands():
 class Shell:
     def __init__(self, home):
         self.home = home
+        self.background_job = None
         self.process = subprocess.Popen(
             ["bash"], cwd=ROOT, env={**os.environ, "ROOST_HOME": home}, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -38,8 +40,10 @@ class Shell:
     def run(self, command, expected=None):
         print("$", command, flush=True)
         log = Path(self.home, "output")
-        print(f"{{ {command}; }} >{log} 2>&1 </dev/null; echo $?", file=self.process.stdin, flush=True)
-        status = int(self.process.stdout.readline())
+        print(f"{{ {command}\n}} >{log} 2>&1 </dev/null; echo $? $!", file=self.process.stdin, flush=True)
+        status, *job = map(int, self.process.stdout.readline().split())
+        if command.endswith("&"):
+            self.background_job = job[0]
         output = log.read_text()
         should_fail = (expected or "").startswith("error:")
         assert (status != 0) == should_fail, f"exit status {status}:\n{output}"
@@ -49,7 +53,8 @@ class Shell:
             # On a slow disk, kvctl also reports how long it waited for a lock.
             actual = re.sub(r"^locked after .*\n", "", actual, flags=re.M)
             assert actual.strip() == expected.strip(), f"expected:\n{expected}got:\n{output}"
-        leaked = [name for name in self.processes().values() if name != "kvd"]
+        leaked = [name for pid, name in self.processes().items()
+                  if name != "kvd" and pid != self.background_job]
         assert not leaked, f"processes left behind: {leaked}"
         return output
 
@@ -66,7 +71,7 @@ class Shell:
 
 def follow_readme(shell):
     executed = []
-    for command, expected in readme_commands():
+    for command, expected in commands("README.md"):
         output = shell.run(command, expected)
         executed.append(command)
         if command == "./cluster.sh start":
@@ -74,6 +79,31 @@ def follow_readme(shell):
         elif command == "./cluster.sh kill leader":
             assert urllib.request.urlopen(dashboard, timeout=120).status == 200
     assert "./cluster.sh demo" in executed, executed
+    assert not shell.processes(), shell.processes()
+
+
+def wait_for_lines(path, count):
+    deadline = time.monotonic() + 120
+    while not path.exists() or len(path.read_text().splitlines()) < count:
+        assert time.monotonic() < deadline, f"timed out waiting for {count} lines in {path}"
+        time.sleep(0.1)
+
+
+def follow_introduction(shell):
+    changes = ROOT / "changes.log"
+    assert not changes.exists(), f"the introduction would overwrite {changes}"
+    executed = []
+    try:
+        for command, expected in commands("Docs/guides/INTRODUCTION.md"):
+            if command == "cat changes.log":
+                # Unlike a reader, this script can get ahead of the watch in the background.
+                wait_for_lines(changes, len(expected.splitlines()))
+            shell.run(command, expected)
+            executed.append(command)
+        assert not changes.exists(), f"file left behind: {changes}"
+    finally:
+        changes.unlink(missing_ok=True)
+    assert "./cluster.sh kill leader" in executed, executed
     assert not shell.processes(), shell.processes()
 
 
@@ -89,20 +119,26 @@ def interrupt_demo_on_degraded_cluster(shell):
     assert not shell.processes(), shell.processes()
 
 
-def main():
-    # The README uses fixed ports. Fail instead of writing to another cluster that listens there.
-    for port in range(7401, 7404):
-        socket.create_server(("127.0.0.1", port)).close()
+def run_in_new_shell(*checks):
     with tempfile.TemporaryDirectory() as home:
         shell = Shell(home)
         try:
-            follow_readme(shell)
-            interrupt_demo_on_degraded_cluster(shell)
+            for check in checks:
+                check(shell)
         finally:
             for pid in [shell.process.pid, *shell.processes()]:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-    print("README: passed")
+
+
+def main():
+    # The pages use fixed ports. Fail instead of writing to another cluster that listens there.
+    for port in range(7401, 7404):
+        socket.create_server(("127.0.0.1", port)).close()
+    # Each page must work in a new shell, without anything that the other has set up.
+    run_in_new_shell(follow_introduction)
+    run_in_new_shell(follow_readme, interrupt_demo_on_degraded_cluster)
+    print("README and introduction: passed")
 
 
 if __name__ == "__main__":
