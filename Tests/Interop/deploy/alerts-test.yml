@@ -1,4 +1,4 @@
-# Tests the alerts for losing a member and then the leader, for an empty node, and for a full store.
+# Tests the alerts for lost members, empty nodes, storage, and certificates.
 # usage: promtool test rules Tests/Interop/deploy/alerts-test.yml
 rule_files: [../../../Docs/deploy/alerts.yml]
 evaluation_interval: 30s
@@ -113,3 +113,18 @@ tests:
             exp_annotations:
               summary: "A node's certificate or CA expires within 14 days"
               action: "Run kvctl setup --renew, and copy the new certificates to the nodes"
+  - interval: 30s
+    input_series:
+      # Node a has invalid files for 10 minutes. Node b has them only while they are being copied.
+      - { series: 'roost_certificate_reload_failed{job="roost",instance="a"}', values: "0 1x20 0x10" }
+      - { series: 'roost_certificate_reload_failed{job="roost",instance="b"}', values: "0x10 1 1 0x20" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RoostCertificateReloadFailed, exp_alerts: [] }
+      - eval_time: 6m
+        alertname: RoostCertificateReloadFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, job: roost, instance: a }
+            exp_annotations:
+              summary: "a can't load its TLS files and still uses the previous ones"
+              action: "Fix the files before the node restarts. Its log has the reason"
+      - { eval_time: 12m, alertname: RoostCertificateReloadFailed, exp_alerts: [] }
