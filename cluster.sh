@@ -76,6 +76,30 @@ require_cluster() {
   load_cluster || die "cluster '$name' not found" "$program start$(cluster_flags)"
 }
 
+# Prints kvctl's saved clusters that have this name if $1 is 1, or all others if it is 0.
+saved_clusters() {
+  awk -v name="$name" -v wanted="$1" '(($1 == "*" ? $2 : $1) == name "") == wanted' \
+    "$(config_directory)/clusters" 2>/dev/null
+}
+
+# Exits if kvctl has a cluster of this name. The name may come from a shell that works with a real
+# cluster, whose settings and token must survive.
+refuse_foreign_cluster() {
+  [ -n "$(saved_clusters 1)" ] || return 0
+  rm -f -- "$state.lock"
+  die "kvctl has a saved cluster '$name' that this script didn't create" \
+    "pass another --name, or run kvctl cluster remove $name" 2
+}
+
+# Deletes the saved cluster and its token. This doesn't use kvctl, which may not have been built.
+forget_cluster() {
+  local list
+  list=$(config_directory)/clusters
+  rm -f -- "$(token_path)"
+  [ -n "$(saved_clusters 1)" ] || return 0
+  (umask 077 && saved_clusters 0 >"$list.$$") && mv -- "$list.$$" "$list"
+}
+
 # Prints the IDs of the current nodes, reflecting any additions and removals.
 nodes() {
   local directory
@@ -272,10 +296,7 @@ start() {
     size=${requested_size:-3}
     case $size in *[!0-9]* | '') die "invalid node count '$size'" "$program start 3" 2 ;; esac
     ((size >= 1 && size <= 9)) || die "invalid node count $size" "use 1 to 9 nodes, typically 3 or 5" 2
-    # The name may come from a shell that works with a real cluster, whose settings must survive.
-    awk -v name="$name" '{ sub(/^\*/, "") } $1 == name && $2 !~ /^127\./ { found = 1 } END { exit !found }' \
-      "$(config_directory)/clusters" 2>/dev/null &&
-      die "kvctl has a saved cluster '$name' that this script didn't create" "$program start --name other" 2
+    refuse_foreign_cluster
   fi
   mkdir -p "$state" || die "can't create $state"
   build
@@ -290,8 +311,6 @@ start() {
   else
     choose_ports "${port:-7401}"
     if [ -n "$tls" ]; then create_certificates; else rm -rf -- "$state/tls"; tls_flags=(); fi
-    # Discard the TLS settings of an earlier cluster with this name.
-    "$bin/kvctl" cluster remove "$name" >/dev/null 2>&1
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
@@ -444,8 +463,9 @@ clean() {
   if load_cluster; then
     local n
     for n in $(nodes); do stop_node "$n"; done
-    [ -x "$bin/kvctl" ] && "$bin/kvctl" cluster remove "$name" >/dev/null 2>&1
-    rm -f -- "$(token_path)"
+    forget_cluster
+  else
+    refuse_foreign_cluster
   fi
   # Delete only files that this script created.
   [ -d "$state" ] && rm -rf -- "$state"

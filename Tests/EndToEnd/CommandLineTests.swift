@@ -75,7 +75,7 @@ import Testing
     let fields = status.output.split(separator: "\n").map { $0.split(separator: "\t") }
     #expect(fields.count == 1 && fields.first?[2] == "leader", "\(status.output)")
     let json = try Kvctl(["status", "-o", "json"], endpoints: endpoints).output
-    for field in [#""role":"leader""#, #""diverged":false"#, #""featureLevelPinned":false"#] {
+    for field in [#""role":"leader""#, #""diverged":false"#, #""featureLevelHeld":false"#] {
       #expect(json.contains(field), "\(json)")
     }
   }

@@ -183,13 +183,16 @@ import Testing
       set -e
       export ROOST_HOME=$(mktemp -d)
       trap 'rm -r "$ROOST_HOME"' EXIT
-      echo '* old a:1 tls-ca=/old.pem' > "$ROOST_HOME/clusters"
+      echo '* old a:1 tls-ca=/ca.pem tls-certificate=/c tls-key=/k' > "$ROOST_HOME/clusters"
+      kvctl cluster add old a:1 --tls-ca /old.pem --token-file /dev/null >&2
       kvctl cluster add new b:1 --tls-ca /new.pem >&2
       kvctl cluster add plain c:1 >&2
       cat "$ROOST_HOME/clusters"
       """
     let result = try ShellCommand(script, endpoints: [])
-    let expected = "* old a:1 tls-ca=/old.pem\n  new b:1 tls-ca=/new.pem\n  plain c:1\n"
+    let old = "* old a:1 tls-ca=/old.pem tls-certificate=/c tls-key=/k\n"
+    let expected = old + "  new b:1 tls-ca=/new.pem\n  plain c:1\n"
+    #expect(result.standardError.contains("overrides the client certificate"), "\(result)")
     #expect(result.output == expected, "\(result)")
   }
 

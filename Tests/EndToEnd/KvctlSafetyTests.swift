@@ -18,6 +18,9 @@ import Testing
     let child = "-c roost \(command) -- sh -c 'cd / && kvctl auth status --timeout 20s'"
     try workspace.expect("\(environment) kvctl \(child)", "as admin")
     try workspace.expect(
+      "\(environment) kvctl -c roost \(command) -- sh -c '! env | grep -E ^KVCTL_[ET][NL]'"
+    )
+    try workspace.expect(
       "\(environment) ROOST_TOKEN_FILE=none kvctl --token-file token \(child)",
       "as app"
     )
@@ -34,7 +37,61 @@ import Testing
         "kvctl cluster add \(name) \(servers.endpoint(1)) && kvctl -c \(name) auth enable"
       )
     }
-    try session.require("kvctl -c a lock l -- kvctl -c b put k v")
+    for kvctl in ["kvctl -c b", "kvctl --endpoints \(second.endpoint(1))", "KVCTL_CLUSTER=b kvctl"]
+    {
+      try session.require("kvctl -c a lock l -- env \(kvctl) put k v && kvctl -c b rm k")
+    }
+    let ambiguous = try session.run("KVCTL_CLUSTER=b kvctl put k v")
+    #expect(ambiguous.code == 2 && ambiguous.standardError.contains("match"), "\(ambiguous)")
+  }
+
+  @Test func refusesEndpointsOfSeparateClusters() async throws {
+    let (first, second) = (try Servers(1), try Servers(1))
+    defer { for servers in [first, second] { servers.shutDown() } }
+    for servers in [first, second] { _ = try await servers.leader() }
+    let session = KvctlSession(servers: first)
+    for command in ["member list", "member remove 1 --yes", "member lead", "upgrade list"] {
+      let line = "kvctl \(command) -o json"
+      try await eventually({ try session.run(line, through: first.endpoints + second.endpoints) }) {
+        $0.code == 1 && $0.standardError.contains("separateClusters")
+      }
+    }
+  }
+
+  @Test func replacementNeedsExistingMemberAndKeepsItsRole() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    for node in 2...3 {
+      try servers.join(node)
+      try await eventually { try Kvctl(["status"], endpoints: [servers.endpoint(node)]).code == 6 }
+    }
+    func run(_ command: String) throws -> ShellCommand {
+      try session.run("kvctl member \(command) -o json", through: [servers.endpoint(1)])
+    }
+    #expect(try run("add \(servers.endpoint(2)) --learner").code == 0)
+    #expect(try run("replace 77 \(servers.endpoint(3)) --yes").code == 3)
+    #expect(try run("lead 9").code == 3)
+    for arguments in ["2", "2 \(servers.endpoint(2))"] {
+      #expect(try run("replace \(arguments) --yes").output.contains(#""changed":false"#))
+    }
+    for changed in [true, false] {
+      let result = try run("replace 2 \(servers.endpoint(3)) --yes")
+      #expect(result.output == #"{"ids":[3],"changed":\#(changed)}"# + "\n", "\(result)")
+    }
+    let members = try run("list").output
+    #expect(members.contains(#"\#(servers.endpoint(3))","type":"learner","targetType":"learner""#))
+  }
+
+  @Test func suggestsInitBeforeClusterExists() async throws {
+    let workspace = try Workspace()
+    try workspace.startNode("--id 1 --cluster new --data-dir d1 --join --listen unix:n1 2> log1")
+    let kvctl = "kvctl --endpoints unix:d1/admin.socket"
+    for command in ["member list", "upgrade list"] {
+      try await workspace.waitFor("\(kvctl) \(command)", code: 6, "'kvctl init")
+    }
+    try await workspace.waitFor("! \(kvctl) put k v --timeout 1s", "'kvctl init")
   }
 
   @Test func minimumHoldKeepsLockAfterCommandExits() async throws {

@@ -21,7 +21,7 @@ import Testing
     #expect(listing.output == "a/1\tv a/1\na/2\tv a/2\n", "\(listing.standardError)")
     #expect(
       try Kvctl(
-        ["get", "-r", "", "--from", "a/2", "-o", "name", "--reverse"],
+        ["get", "-r", "", "--from-key", "a/2", "-o", "name", "--reverse"],
         endpoints: endpoints
       ).output
         == "b\na/2\n"

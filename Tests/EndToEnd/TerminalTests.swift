@@ -8,6 +8,8 @@ import Testing
   private struct InputStep {
     let after: [String]
     let keys: String
+    /// An action to perform before typing.
+    var prepare: () throws -> Void = {}
 
     /// Returns whether `text` contains all the expected strings in order.
     func isDue(after text: Substring) -> Bool {
@@ -59,6 +61,7 @@ import Testing
         if let step = steps.first, step.isDue(after: text[...]) {
           steps.removeFirst()
           consumedCount = bytes.count
+          try step.prepare()
           FileHandle(fileDescriptor: master).write(Data(step.keys.utf8))
         }
         let count = unsafe read(master, &buffer, buffer.count)
@@ -126,6 +129,33 @@ import Testing
       endpoints: endpoints
     )
     #expect(confirmed.code == 0 && confirmed.text.contains("2 keys deleted"), "\(confirmed)")
+  }
+
+  @Test func holderReleaseSparesHolderThatArrivedDuringPrompt() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    let session = KvctlSession(servers: servers)
+    func hold(_ file: String) throws {
+      try session.require(
+        """
+        { kvctl lock l --ttl 1h -- sh -c 'touch \(file); while [ -e \(file) ]; do sleep 0.1; done' \
+        > /dev/null 2>&1 & } && until [ -e \(file) ]; do sleep 0.1; done
+        """
+      )
+    }
+    try hold("first")
+    let step = InputStep(after: ["[y/N]"], keys: "y\n") {
+      try session.require("rm first")
+      try hold("second")
+    }
+    let release = try TerminalSession(
+      ["holder", "release", "l"],
+      typing: [step],
+      endpoints: servers.endpoints
+    )
+    #expect(release.code == 4 && release.text.contains("have changed"), "\(release)")
+    try session.require("kvctl holder list l && rm second && kvctl lock l -- true")
   }
 
   @Test func declinedPromptIsJSONError() async throws {

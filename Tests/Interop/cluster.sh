@@ -37,8 +37,11 @@ expect 0 "leader" cluster status
 # The script manages the cluster that `env` selected, and its hints name any other one.
 expect 0 "leader" "$root/cluster.sh" status $build
 expect 1 "start --name main" "$root/cluster.sh" status --name main
-kvctl cluster add remote db1.example.com >/dev/null
-KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" start $build
+kvctl cluster add remote 127.0.0.1:1 >/dev/null
+for command in start clean; do
+  KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command $build
+done
+KVCTL_CLUSTER=remote expect 2 "KVCTL_ENDPOINTS doesn't match" kvctl get greeting
 expect 0 "Removed" kvctl cluster remove remote
 ROOST_BIN_DIR=$ROOST_HOME expect 1 "kvd not found in" cluster build
 expect 0 "started" cluster restart leader

@@ -13,8 +13,6 @@
 #include <stdio.h>
 #include <sys/resource.h>
 
-extern char **environ;
-
 int roost_start_thread(void *(*body)(void *), void *argument) {
   pthread_t thread;
   int code = pthread_create(&thread, NULL, body, argument);
@@ -41,7 +39,8 @@ static void reset_signals(posix_spawnattr_t *attributes) {
   posix_spawnattr_setsigmask(attributes, &blocked);
 }
 
-int roost_spawn(char *const *argv, int new_group, int parent_fd, int child_fd, int *process) {
+int roost_spawn(char *const *argv, char *const *envp, int new_group, int parent_fd, int child_fd,
+                int *process) {
   posix_spawnattr_t attributes;
   posix_spawn_file_actions_t actions;
   posix_spawnattr_init(&attributes);
@@ -51,7 +50,7 @@ int roost_spawn(char *const *argv, int new_group, int parent_fd, int child_fd, i
   posix_spawnattr_setflags(&attributes, (short)(group | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK));
   if (parent_fd >= 0) posix_spawn_file_actions_adddup2(&actions, parent_fd, child_fd);
   pid_t id = 0;
-  int code = posix_spawnp(&id, argv[0], &actions, &attributes, argv, environ);
+  int code = posix_spawnp(&id, argv[0], &actions, &attributes, argv, envp);
   posix_spawn_file_actions_destroy(&actions);
   posix_spawnattr_destroy(&attributes);
   *process = id;

@@ -23,6 +23,7 @@ package final class ChildProcess: Sendable {
   ///   - command: The executable name, followed by its arguments.
   ///   - inOwnGroup: Whether to create a process group, so that the child and its descendants can
   ///     be signaled together.
+  ///   - environment: The variables to set for the child, or to remove if the value is `nil`.
   ///   - inheritedDescriptor: A descriptor that the child inherits as ``passedDescriptor``.
   ///   - awaitsOrphans: Whether to also wait for all descendants, including those that left the
   ///     process group. If `true`, this process must have no other children.
@@ -30,6 +31,7 @@ package final class ChildProcess: Sendable {
   package init(
     _ command: [[UInt8]],
     inOwnGroup: Bool,
+    environment: [String: [UInt8]?] = [:],
     passing inheritedDescriptor: Int32? = nil,
     awaitingOrphans awaitsOrphans: Bool = false
   ) throws(SystemError) {
@@ -38,7 +40,8 @@ package final class ChildProcess: Sendable {
     isGroupLeader = inOwnGroup
     self.awaitsOrphans = awaitsOrphans
     if awaitsOrphans, roost_adopt_orphans() != 0 { throw SystemError("adopt orphans") }
-    id = try Self.spawn(command, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
+    let variables = Process.environmentEntries(applying: environment)
+    id = try Self.spawn(command, variables, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
     try Thread.start(named: "roost-child") { self.reap() }
   }
 
@@ -49,23 +52,24 @@ package final class ChildProcess: Sendable {
 
   private static func spawn(
     _ command: [[UInt8]],
+    _ variables: [[UInt8]],
     inOwnGroup: Bool,
     passing inheritedDescriptor: Int32?
   ) throws(SystemError) -> Int32 {
     var id: Int32 = 0
     // SAFETY: The duplicated strings outlive the spawn call and are freed exactly once.
-    var arguments = unsafe command.map { argument in
-      unsafe (argument + [0]).withUnsafeBytes { bytes in
+    let strings = unsafe (command + variables).map { string in
+      unsafe (string + [0]).withUnsafeBytes { bytes in
         unsafe bytes.assumingMemoryBound(to: CChar.self).baseAddress.flatMap { unsafe strdup($0) }
       }
     }
-    unsafe arguments.append(nil)
-    defer { for index in command.indices { unsafe free(arguments[index]) } }
-    guard unsafe arguments[0] != nil else { throw SystemError("spawn process") }
-    let group: Int32 = inOwnGroup ? 1 : 0
+    defer { for index in unsafe strings.indices { unsafe free(strings[index]) } }
+    guard unsafe !strings.contains(nil) else { throw SystemError("spawn process") }
+    // SAFETY: Both arrays end with a null pointer.
     let code = unsafe roost_spawn(
-      &arguments,
-      group,
+      Array(strings[..<command.count]) + [nil],
+      Array(strings[command.count...]) + [nil],
+      inOwnGroup ? 1 : 0,
       inheritedDescriptor ?? -1,
       passedDescriptor,
       &id

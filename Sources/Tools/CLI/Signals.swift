@@ -15,6 +15,12 @@ package enum Signals {
   /// The event descriptor that becomes readable when SIGHUP arrives.
   private static let hangUpEvent = Atomic<Int32>(-1)
 
+  /// The signal that the handlers of ``installHandlers()`` have received, if any.
+  package static var termination: Int32? {
+    let number = receivedSignal.load(ordering: .sequentiallyConsistent)
+    return number == 0 ? nil : number
+  }
+
   /// Ignores SIGPIPE, so that writes to a closed pipe or socket fail with `EPIPE`.
   package static func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
 

@@ -6,7 +6,7 @@ load_tls_flags() { if [ -d "$state/tls" ]; then tls_flags=(--tls-ca "$state/tls/
 # Creates a private CA and a loopback certificate that all nodes share, unless they exist.
 create_certificates() {
   [ -f "$state/tls/setup.conf" ] && return
-  "$bin/kvctl" setup --dir "$state/tls" --shared --no-profile 127.0.0.1 >/dev/null 2>"$state/setup.log" ||
+  "$bin/kvctl" setup --dir "$state/tls" --shared --no-save 127.0.0.1 >/dev/null 2>"$state/setup.log" ||
     { cat "$state/setup.log" >&2; die "can't generate certificates"; }
   load_tls_flags
 }

@@ -37,6 +37,24 @@ extension Target {
     return diagnosis
   }
 
+  /// Returns the merged status, or throws unless the endpoints belong to exactly one cluster.
+  func requireStatus(of cluster: ClusterClient) async throws -> ClusterStatus {
+    let response = await cluster.status()
+    guard let status = response.status else { throw RoostError.unreachable(response.failures) }
+    if let conflict = response.conflict {
+      let code = Problem.Code.separateClusters.rawValue
+      throw Diagnostic(conflict, code: code, details: ["nothing was changed"], hint: hint("doctor"))
+    }
+    guard status.members.isEmpty else { return status }
+    throw RoostError(
+      .noQuorum,
+      """
+      node \(status.responder) is waiting to join and doesn't know the membership; run \
+      '\(hint("init"))' if the cluster is new, or select another member with --endpoints
+      """
+    )
+  }
+
   private func clientProblems(of diagnosis: Diagnosis) -> [Problem] {
     var problems = diagnosis.nodes.filter { $0.fault == nil }.compactMap { node in
       node.failure.map {

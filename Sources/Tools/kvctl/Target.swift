@@ -45,6 +45,8 @@ struct Target {
   let name: String?
   /// Whether no cluster was specified, so the default local endpoints are used.
   let usesDefaultEndpoints: Bool
+  /// The settings that the saved cluster supplied, which a child process finds by its name.
+  private var isSaved = (endpoints: false, tls: false, token: false)
   /// The options that suggested commands need in order to target the same cluster.
   private let hintSuffix: String
 
@@ -60,6 +62,7 @@ struct Target {
       guard !list.addresses.isEmpty else {
         throw UsageError("endpoint list is empty", hint: "kvctl cluster list")
       }
+      if endpoints == nil { try Self.requireClusterVariable(toMatch: list.addresses) }
       // Explicit addresses must work even if the saved clusters are unreadable.
       saved = (try? ClusterList.read())?.cluster(containing: list.addresses)
       configuration.endpoints = list.addresses
@@ -73,9 +76,18 @@ struct Target {
     }
     name = saved?.name
     hintSuffix = clusterOption.map { " -c \($0)" } ?? endpoints.map { " --endpoints \($0)" } ?? ""
-    configuration.tokenFile =
-      try arguments.value(of: "token-file")
-      ?? Self.tokenFile(of: saved, isExplicit: clusterOption != nil, tls: configuration.tls)
+    let token = try arguments.value(of: "token-file") ?? Process.environment("ROOST_TOKEN_FILE")
+    configuration.tokenFile = token
+    if let saved {
+      let tls = configuration.tls
+      if token == nil, saved.sharesIdentity(with: tls) {
+        configuration.tokenFile = ClusterList.tokenFile(of: saved.name)
+      }
+      // A child ignores the TLS variables unless it also receives the addresses.
+      isSaved.endpoints = addressText == nil && tls == saved.tls
+      isSaved.tls = tls == saved.tls && tls != ClientTLS.fromEnvironment()
+      isSaved.token = token == nil
+    }
     let isSelected = saved != nil || addressText != nil
     let usesSocket = !isSelected && Self.prefers(Self.packageSocket, over: configuration)
     if usesSocket { configuration.endpoints = ["unix:" + Self.packageSocket] }
@@ -102,20 +114,17 @@ struct Target {
     configuration.tls == nil && configuration.tokenFile == nil && WholeFile.exists(socket)
   }
 
-  /// Returns the token file from the environment or the saved cluster.
-  private static func tokenFile(
-    of saved: ClusterList.Item?,
-    isExplicit: Bool,
-    tls: ClientTLS?
-  ) -> String? {
-    // A parent process exports its cluster's saved token, which `-c` must not send to another.
-    if let file = Process.environment("ROOST_TOKEN_FILE"),
-      !isExplicit || Directory.split(file).directory != ClusterList.tokenDirectory
-    {
-      return file
-    }
-    guard let saved, saved.sharesIdentity(with: tls) else { return nil }
-    return ClusterList.tokenFile(of: saved.name)
+  /// Throws if `KVCTL_CLUSTER` names a cluster that has none of the addresses in `KVCTL_ENDPOINTS`.
+  ///
+  /// One is enough, since members may have been removed since the variables were set.
+  private static func requireClusterVariable(toMatch addresses: [String]) throws(UsageError) {
+    guard let name = Process.environment("KVCTL_CLUSTER") else { return }
+    let saved = try ClusterList.read()[name]?.endpoints.map { $0.lowercased() } ?? []
+    guard !addresses.contains(where: { saved.contains($0.lowercased()) }) else { return }
+    throw UsageError(
+      "KVCTL_ENDPOINTS doesn't match the saved cluster '\(name)' in KVCTL_CLUSTER",
+      hint: "unset one of the variables, or pass -c or --endpoints"
+    )
   }
 
   /// Returns the saved cluster with the given name, or the current one if `name` is `nil`.
@@ -137,20 +146,23 @@ struct Target {
 
   /// Returns the variables that give a child process this cluster and identity in any directory.
   ///
-  /// A variable without a value must be removed from the child's environment.
-  func childEnvironment() throws -> [(name: String, value: String?)] {
+  /// Saved settings are passed only as the cluster's name, so that a child never sends them to
+  /// another cluster. A variable without a value must be removed from the child's environment.
+  func childEnvironment() throws -> [String: [UInt8]?] {
     let endpoints = try configuration.endpoints.map { address in
       guard address.hasPrefix("unix:") else { return address }
       return "unix:" + (try Process.absolutePath(String(address.dropFirst("unix:".count))))
     }
-    let tls = configuration.tls
+    let tls = isSaved.tls ? nil : configuration.tls
     let files = [
-      ("KVCTL_TLS_CA", tls?.authority), ("KVCTL_TLS_CERTIFICATE", tls?.certificate),
-      ("KVCTL_TLS_KEY", tls?.key), ("ROOST_TOKEN_FILE", configuration.tokenFile),
+      "KVCTL_TLS_CA": tls?.authority, "KVCTL_TLS_CERTIFICATE": tls?.certificate,
+      "KVCTL_TLS_KEY": tls?.key, "ROOST_TOKEN_FILE": isSaved.token ? nil : configuration.tokenFile,
     ]
-    let addresses = usesDefaultEndpoints ? nil : endpoints.joined(separator: ",")
-    return try [("KVCTL_CLUSTER", name), ("KVCTL_ENDPOINTS", addresses)]
-      + files.map { name, path in (name, try path.map { try Process.absolutePath($0) }) }
+    let addresses =
+      usesDefaultEndpoints || isSaved.endpoints ? nil : endpoints.joined(separator: ",")
+    return try files.mapValues { try $0.map { try Process.absolutePath($0) } }
+      .merging(["KVCTL_CLUSTER": name, "KVCTL_ENDPOINTS": addresses]) { $1 }
+      .mapValues { $0.map { Array($0.utf8) } }
   }
 
   /// Parses the TLS options, or returns `defaultTLS` if none were given.
@@ -273,6 +285,10 @@ struct Target {
     case .compacted: code = ExitCode.compacted
     default: break
     }
+    if error.summary.hasSuffix(ErrorCode.notMember.message) {
+      diagnostic.details.append("If the cluster is new, create it with '\(hint("init"))'.")
+      diagnostic.hint = hint("doctor")
+    }
     diagnostic.exitCode = error.mayHaveHappened ? ExitCode.unknownOutcome : code
     if let partialOutcome { return diagnostic.afterChange(partialOutcome) }
     if code != ExitCode.usage, code != ExitCode.compacted {
@@ -315,15 +331,6 @@ struct Target {
       let padding = String(repeating: " ", count: width - endpoint.address.count)
       return "  \(endpoint.address)\(padding)  \(endpoint.failure ?? "connected, but no response")"
     }
-  }
-}
-
-extension ClusterClient {
-  /// Returns the merged status of the nodes, or throws if none responds.
-  func requireStatus() async throws(RoostError) -> ClusterStatus {
-    let response = await status()
-    guard let status = response.status else { throw .unreachable(response.failures) }
-    return status
   }
 }
 

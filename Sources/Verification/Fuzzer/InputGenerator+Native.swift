@@ -107,7 +107,7 @@ extension InputGenerator {
 
   private func userChange() -> UserChange {
     let (name, credential) = (expand("user"), Credential(token: "\(below(4))"))
-    switch below(6) {
+    switch below(7) {
     case 0: return .set(name, list(rule))
     case 1: return .remove(name)
     case 2: return .addToken(user: name, label: [UInt8(below(3))], ttl: ttl(), credential)
@@ -115,6 +115,7 @@ extension InputGenerator {
     case 4:
       let salt = PasswordSalt(Array(repeating: 1, count: PasswordSalt.byteCount), iterationCount: 1)
       return .setPassword(user: name, salt, credential)
+    case 5: return .changeRules(user: name, adding: list(rule), removing: list(rule))
     default: return .setAuthEnabled(oneIn(2), initialAdmin: credential)
     }
   }

@@ -52,7 +52,7 @@ import Testing
     )
     client.server.run(.user(.setAuthEnabled(true, initialAdmin: Credential(token: "admin"))))
     let noAuthError =
-      "-NOAUTH Authentication required: use a Roost user token as the password"
+      "-NOAUTH Authentication required: send a token, or a user name and password"
     let wrongPasswordError = "-WRONGPASS invalid username-password pair or user is disabled."
     client.expectTranscript(
       """

@@ -110,6 +110,10 @@ enum CommandExamples {
       "set password",
       .user(.setPassword(user: bytes("billing"), PasswordSalt(Array(1...16)), token))
     ),
+    (
+      "change rules",
+      .user(.changeRules(user: bytes("billing"), adding: [.monitor], removing: [.admin]))
+    ),
   ]
 
   static let queries: [(name: String, query: Query)] = [

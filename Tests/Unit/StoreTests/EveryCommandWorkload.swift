@@ -164,7 +164,9 @@ struct EveryCommandWorkload {
       let rules: [UserRule] = [
         .admin, .write(Self.queue), .read([]), .lock([]), .inherit(user()), .limit(.leases, 2),
       ]
-      return .user(.set(user(), rules.filter { _ in random.chance(1, in: 3) }))
+      let (name, chosen) = (user(), rules.filter { _ in random.chance(1, in: 3) })
+      guard requestCount % 3 == 0 else { return .user(.set(name, chosen)) }
+      return .user(.changeRules(user: name, adding: chosen, removing: [.admin, .lock([])]))
     case 3: return .user(.remove(user()))
     case 4, 5:
       let token = Credential(token: "token \(random.below(6))")

@@ -102,7 +102,7 @@ extension Reply {
     "remove user": ["admin"],
     "add token": ["admin"],
     "remove token": ["admin"],
-    "set password": ["admin"],
+    "set password": ["admin"], "change rules": ["admin"],
     "enable auth": ["admin"],
   ]
 

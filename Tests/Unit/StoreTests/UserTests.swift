@@ -51,7 +51,8 @@ import TestSupport
     let name = bytes("admin")
     for change in [
       UserChange.remove(name), .set(name, [.write([])], ),
-      .removeToken(user: name, label: bytes("first 1")),
+      .removeToken(user: name, label: bytes("initial")),
+      .changeRules(user: name, adding: [], removing: [.admin]),
     ] {
       #expect(try driver.applyOneShot(.user(change), as: .admin).code == .invalidAuthConfiguration)
       // Even the owner of the data directory can't remove the last admin.
@@ -73,6 +74,32 @@ import TestSupport
         == nil
     )
     #expect(try driver.applyOneShot(.user(.remove(bytes("anna"))), as: .none) == .done)
+  }
+
+  @Test func changingRulesKeepsOtherRulesAndValidatesResult() throws {
+    var driver = try Driver.withAuthEnabled()
+    _ = try driver.setUser("anna", ["admin", "read", "limit leases 5"])
+    func change(_ name: String, add: [UserRule], remove: [UserRule] = []) throws -> ErrorCode? {
+      let change = UserChange.changeRules(user: bytes(name), adding: add, removing: remove)
+      return try driver.applyOneShot(.user(change), as: .admin).code
+    }
+    #expect(try change("anna", add: [], remove: [.admin, .backup]) == nil)
+    #expect(try change("anna", add: [.monitor, .read([]), .limit(.leases, 9)]) == nil)
+    let tooMany = (0..<CommandLimits.maxRulesPerUser).map { UserRule.read(bytes("\($0)")) }
+    for rules in [tooMany, [.inherit(bytes("bert"))]] {
+      #expect(try change("anna", add: rules, remove: [.monitor]) == .invalidAuthConfiguration)
+    }
+    #expect(try change("bert", add: [.monitor]) == .invalidAuthConfiguration)
+    let rules = driver.state.users.users.map(\.rules)
+    #expect(rules == [[.admin], [.read([]), .monitor, .limit(.leases, 9)]])
+  }
+
+  @Test func initialAdminTokensHaveUniqueLabels() throws {
+    var driver = try Driver.withAuthEnabled()
+    let change = UserChange.setAuthEnabled(true, initialAdmin: Credential(token: "second"))
+    _ = try driver.applyOneShot(.user(change), as: .owner)
+    let labels = driver.state.users.users[0].tokens.map(\.label)
+    #expect(labels == [bytes("initial"), bytes("initial-2")])
   }
 
   // Invariants: U4.

@@ -6,6 +6,7 @@ import Testing
   private static let allKinds = (UInt8.min...UInt8.max).compactMap(CommandKind.init(rawValue:))
   private static let userKinds: Set<CommandKind> = [
     .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword,
+    .changeUserRules,
   ]
 
   private func kinds(where predicate: (CommandTraits) -> Bool) -> Set<CommandKind> {

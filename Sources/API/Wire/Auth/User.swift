@@ -199,7 +199,7 @@ extension UserRule: CustomStringConvertible {
   }
 }
 
-/// A change to users, tokens, or authentication settings (command kinds 97 to 102).
+/// A change to users, tokens, or authentication settings (command kinds 97 to 103).
 package enum UserChange: Hashable, Sendable {
   /// Creates a user or replaces its rules, keeping any existing tokens (kind 97).
   ///
@@ -227,6 +227,11 @@ package enum UserChange: Hashable, Sendable {
   ///
   /// The body is the user name (2+n bytes), the ``PasswordSalt``, and the token's ``Credential``.
   case setPassword(user: [UInt8], PasswordSalt, Credential)
+  /// Removes rules from an existing user, and then adds those that it lacks (kind 103).
+  ///
+  /// An added limit replaces any other of the same kind. The body is the user name (2+n bytes), the
+  /// count (2) and list of the rules to add, and the same for the rules to remove.
+  case changeRules(user: [UInt8], adding: [UserRule], removing: [UserRule])
 }
 
 extension UserChange {
@@ -238,6 +243,7 @@ extension UserChange {
     case .removeToken: .removeToken
     case .setAuthEnabled: .setAuthEnabled
     case .setPassword: .setPassword
+    case .changeRules: .changeUserRules
     }
   }
 
@@ -251,18 +257,10 @@ extension UserChange {
     }
     let name = try input.readUserName()
     switch kind {
-    case .setUser:
-      let count = Int(try input.read(UInt16.self))
-      guard count <= CommandLimits.maxRulesPerUser else {
-        throw .tooLarge(
-          field: "user",
-          byteCount: UInt64(count),
-          limit: CommandLimits.maxRulesPerUser
-        )
-      }
-      var rules: [UserRule] = []
-      for _ in 0..<count { rules.append(try UserRule(decoding: &input)) }
-      self = .set(name, rules)
+    case .setUser: self = .set(name, try Self.readRules(&input))
+    case .changeUserRules:
+      let added = try Self.readRules(&input)
+      self = .changeRules(user: name, adding: added, removing: try Self.readRules(&input))
     case .removeUser: self = .remove(name)
     case .addToken:
       let label = try input.readUserName()
@@ -279,12 +277,30 @@ extension UserChange {
     }
   }
 
+  private static func readRules(_ input: inout Span<UInt8>) throws(WireError) -> [UserRule] {
+    let count = Int(try input.read(UInt16.self))
+    guard count <= CommandLimits.maxRulesPerUser else {
+      throw .tooLarge(field: "user", byteCount: UInt64(count), limit: CommandLimits.maxRulesPerUser)
+    }
+    var rules: [UserRule] = []
+    for _ in 0..<count { rules.append(try UserRule(decoding: &input)) }
+    return rules
+  }
+
+  private static func append(_ rules: [UserRule], to output: inout [UInt8]) {
+    output.append(shortCount: rules.count)
+    for rule in rules { rule.encode(into: &output) }
+  }
+
   func encode(into output: inout [UInt8]) {
     switch self {
     case .set(let name, let rules):
       output.append(short: name)
-      output.append(shortCount: rules.count)
-      for rule in rules { rule.encode(into: &output) }
+      Self.append(rules, to: &output)
+    case .changeRules(let name, let added, let removed):
+      output.append(short: name)
+      Self.append(added, to: &output)
+      Self.append(removed, to: &output)
     case .remove(let name): output.append(short: name)
     case .addToken(let name, let label, let ttl, let credential):
       output.append(short: name)

@@ -36,7 +36,8 @@ extension Command: WireCodable {
     case .setAlarm:
       self = .setAlarm(try Alarm(decoding: &input), isActive: try input.readFlag("alarm flag"))
     case .machine: self = .machine(try MachineCommand(decoding: &input))
-    case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword:
+    case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword,
+      .changeUserRules:
       self = .user(try UserChange(kind: kind, decoding: &input))
     }
   }

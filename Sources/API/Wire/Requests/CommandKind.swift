@@ -43,4 +43,5 @@ package enum CommandKind: UInt8, Sendable {
   case removeToken = 100
   case setAuthEnabled = 101
   case setPassword = 102
+  case changeUserRules = 103
 }

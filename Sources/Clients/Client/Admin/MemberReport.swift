@@ -92,8 +92,8 @@ public struct MemberState: Sendable, Equatable, Codable {
   package let supportedFeatureLevel: UInt64
   /// The log's active feature level.
   package let featureLevel: UInt64
-  /// Whether the feature level is pinned so that members can be downgraded.
-  package let isFeatureLevelPinned: Bool
+  /// Whether the feature level is held so that members can be downgraded.
+  package let isFeatureLevelHeld: Bool
   /// The time since the node last heard from a leader or was the leader itself.
   ///
   /// A leader resets this value on every event loop iteration, even if it can't reach a quorum. An
@@ -154,7 +154,7 @@ public struct MemberState: Sendable, Equatable, Codable {
     identity = status[.clusterIdentity]
     supportedFeatureLevel = status[.supportedFeatureLevel]
     featureLevel = status[.featureLevel]
-    isFeatureLevelPinned = status[.isLevelHeld] != 0
+    isFeatureLevelHeld = status[.isLevelHeld] != 0
     timeSinceLeaderContact = .nanoseconds(Int64(clamping: status.nanosecondsSinceContact))
     uptime = .nanoseconds(Int64(clamping: status.uptimeNanoseconds))
     journal = status.journal

@@ -86,14 +86,14 @@ extension Admin {
     _ = try await cluster.send(change, within: timeout ?? cluster.configuration.timeout)
   }
 
-  /// Pins or unpins the log's feature level.
+  /// Holds or releases the log's feature level.
   ///
-  /// Pin the level before an upgrade to keep the option of downgrading.
+  /// Hold the level before an upgrade to keep the option of downgrading.
   ///
-  /// - Parameter isPinned: `true` to pin the current level, or `false` to let it advance.
+  /// - Parameter isHeld: `true` to hold the current level, or `false` to let it advance.
   /// - Throws: ``RoostError`` if the request fails.
-  package func setFeatureLevelPinned(_ isPinned: Bool) async throws {
-    _ = try await cluster.send(.admin(.holdLevel(isPinned)))
+  package func setFeatureLevelHeld(_ isHeld: Bool) async throws {
+    _ = try await cluster.send(.admin(.holdLevel(isHeld)))
   }
 
   /// Transfers leadership to another member.

@@ -17,7 +17,7 @@ extension AdminRequest {
     case .transferLeadership(let member):
       action = "leader.transfer"
       if member != .zero { subjects = ["\(member)"] }
-    case .holdLevel(let isHeld): action = isHeld ? "featureLevel.pin" : "featureLevel.unpin"
+    case .holdLevel(let isHeld): action = isHeld ? "featureLevel.hold" : "featureLevel.release"
     case .replaceMember(let member): (action, subjects) = ("member.replace", ["\(member.id)"])
     }
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })
@@ -30,7 +30,7 @@ extension LogEntry {
   /// The record of a membership or feature level change, or `nil` for other entries.
   package var auditRecord: AuditRecord? {
     if kind == .level, let change = try? LevelChange(decodingAll: payload) {
-      let action = change.isHeld ? "featureLevel.pin" : "featureLevel.set"
+      let action = change.isHeld ? "featureLevel.hold" : "featureLevel.set"
       return AuditRecord(at: index, action, [Array("\(change.level)".utf8)])
     }
     guard let membership else { return nil }

@@ -116,6 +116,9 @@ extension ReplicatedState {
       record.subjects = [Array(alarm.kind.name.utf8), Array("\(alarm.member)".utf8)]
     case .user(.set(let name, let rules)):
       record.subjects = [name] + rules.map { Array("\($0)".utf8) }
+    case .user(.changeRules(let name, let added, let removed)):
+      let changes = removed.map { "-\($0)" } + added.map { "+\($0)" }
+      record.subjects = [name] + changes.map { Array($0.utf8) }
     case .user(.remove(let name)), .user(.setPassword(let name, _, _)): record.subjects = [name]
     case .user(.addToken(let name, let label, _, _)), .user(.removeToken(let name, let label)):
       record.subjects = [name, label]
@@ -157,7 +160,8 @@ extension CommandKind {
     case .removeUser: "user.remove"
     case .addToken: "token.create"
     case .removeToken: "token.revoke"
-    case .setPassword: "password.set"
+    case .setPassword: "user.setPassword"
+    case .changeUserRules: "user.changeRules"
     case .setAuthEnabled: "auth.set"
     }
   }

@@ -84,7 +84,8 @@ extension ReplicatedState {
     case .unbindPrefix(let prefix): "unbind prefix \(Failure.quoted(prefix))"
     case .user(.setAuthEnabled): "enable or disable access control"
     case .user(.set(let name, _)), .user(.remove(let name)), .user(.addToken(let name, _, _, _)),
-      .user(.removeToken(let name, _)), .user(.setPassword(let name, _, _)):
+      .user(.removeToken(let name, _)), .user(.setPassword(let name, _, _)),
+      .user(.changeRules(let name, _, _)):
       "manage user \(Failure.quoted(name))"
     case .configure(let setting, _): "change \(setting.name)"
     case .setAlarm: "change alarms"

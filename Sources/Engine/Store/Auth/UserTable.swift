@@ -244,6 +244,8 @@ struct UserTable: Sendable {
     var enablesAuth = isAuthEnabled
     switch change {
     case .set(let name, let rules): edit = try setting(rules, of: name)
+    case .changeRules(let name, let added, let removed):
+      edit = try changingRules(of: name, adding: added, removing: removed)
     case .remove(let name): edit = try removing(name)
     case .addToken(let name, let label, let ttl, let credential):
       let expiry = ttl == 0 ? UInt64.max : time.addingSaturating(ttl.millisecondsAsNanoseconds)
@@ -332,6 +334,27 @@ struct UserTable: Sendable {
     return edit
   }
 
+  private func changingRules(
+    of name: [UInt8],
+    adding added: [UserRule],
+    removing removed: [UserRule]
+  ) throws(Failure) -> Edit {
+    let discarded = Set(removed)
+    var rules = try find(name).user.rules.filter { !discarded.contains($0) }
+    for rule in added where !rules.contains(rule) {
+      if case .limit(let kind, _) = rule {
+        rules.removeAll { if case .limit(kind, _) = $0 { true } else { false } }
+      }
+      rules.append(rule)
+    }
+    guard rules.count <= CommandLimits.maxRulesPerUser else {
+      throw Self.invalidConfiguration(
+        "too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))"
+      )
+    }
+    return try setting(rules, of: name)
+  }
+
   /// Returns the name of the first user that inherits from the user at `index`, if any.
   private func firstInheritor(of index: Int) -> String? {
     let inheritor = indexesByName.first { users[$0].inheritedRoles.contains(index) }
@@ -386,10 +409,12 @@ struct UserTable: Sendable {
     if edit.user.tokens.count >= CommandLimits.maxTokensPerUser { edit.user.tokens.removeFirst() }
     // Find an unused label, because enabling auth earlier may already have added a token.
     let usedLabels = Set(edit.user.tokens.map(\.label))
-    var suffix = 1
-    while usedLabels.contains(Array("first \(suffix)".utf8)) { suffix += 1 }
-    let token = Token(label: Array("first \(suffix)".utf8), credential: credential, expiry: .max)
-    return try adding(token, to: edit)
+    var (label, suffix) = (Array("initial".utf8), 1)
+    while usedLabels.contains(label) {
+      suffix += 1
+      label = Array("initial-\(suffix)".utf8)
+    }
+    return try adding(Token(label: label, credential: credential, expiry: .max), to: edit)
   }
 
   private func growth(from edit: Edit) -> Int {

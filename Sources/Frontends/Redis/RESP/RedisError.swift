@@ -100,7 +100,7 @@ struct RedisError: Error, Hashable, Sendable {
       case .notAuthenticated:
         RedisError(
           failure.bytes.isEmpty
-            ? "NOAUTH Authentication required: use a Roost user token as the password"
+            ? "NOAUTH Authentication required: send a token, or a user name and password"
             : "NOAUTH \(String(decoding: failure.bytes, as: UTF8.self))"
         )
       case .permissionDenied, .fenced, .fencingTokenRequired:

@@ -52,7 +52,8 @@ int roost_adopt_orphans(void);
 ///
 /// The child starts with default signal handling and an empty signal mask. It leads a new process
 /// group if `new_group` is set. Unless `parent_fd` is -1, the child inherits it as `child_fd`.
-int roost_spawn(char *const *argv, int new_group, int parent_fd, int child_fd, int *process);
+int roost_spawn(char *const *argv, char *const *envp, int new_group, int parent_fd, int child_fd,
+                int *process);
 
 /// Runs a shell command and returns its output stream, or null on failure. This wraps `popen`,
 /// which is unavailable in Swift on macOS.

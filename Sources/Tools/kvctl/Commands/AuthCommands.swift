@@ -13,7 +13,7 @@ enum AuthCommands {
       CLICommand(
         "auth status",
         help: "Shows whether access control is enabled, and your user.",
-        .remote { _, target in try await target.run(status) }
+        .remote(status)
       ),
       CLICommand(
         "auth enable",
@@ -242,12 +242,18 @@ enum AuthCommands {
     return (isAuthEnabled, users.first)
   }
 
-  private static func status(_ cluster: ClusterClient) async throws -> Report {
-    let (isEnabled, user) = try await currentUser(of: cluster)
+  private static func status(_: inout Arguments, _ target: Target) async throws -> Report {
+    let (isEnabled, user) = try await target.run { try await currentUser(of: $0) }
+    let isOwner = user == nil && usesAdminSocket(target)
     let identity =
-      user.map { "Authenticated as \(Escaping.field($0.name))." } ?? "Not authenticated."
+      user.map { "Authenticated as \(Escaping.field($0.name))." }
+      ?? (isOwner ? "The admin socket gives you full access." : "Not authenticated.")
     return Report(
-      .members(("authEnabled", .bool(isEnabled)), ("user", user.map { JSON(bytes: $0.name) })),
+      .members(
+        ("authEnabled", .bool(isEnabled)),
+        ("user", user.map { JSON(bytes: $0.name) }),
+        ("adminSocket", isOwner ? .bool(true) : nil)
+      ),
       "\(isEnabled ? enabledText : disabledText) \(identity)"
     )
   }

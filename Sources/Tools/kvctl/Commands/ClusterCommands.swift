@@ -13,8 +13,8 @@ enum ClusterCommands {
         "cluster list",
         help: """
           Lists the clusters saved by 'kvctl cluster add' or './cluster.sh start', with
-          their health. Commands use the current cluster unless overridden by -c,
-          --endpoints, KVCTL_ENDPOINTS, or KVCTL_CLUSTER, in that order.
+          their health. Commands use the current cluster unless overridden by -c or
+          --endpoints, or else by KVCTL_CLUSTER or KVCTL_ENDPOINTS.
           """,
         .local(list)
       ),
@@ -23,7 +23,8 @@ enum ClusterCommands {
         "cluster add NAME ADDRESSES",
         help: """
           Saves or updates a cluster's comma-separated addresses, the paths of any TLS
-          files, and a copy of the token in --token-file.
+          files, and a copy of the token in --token-file. It keeps any of these that you
+          omit. A token takes precedence over a client certificate.
           """,
         options: Target.tlsOptions + [Target.tokenOption],
         .local(add)
@@ -92,17 +93,28 @@ enum ClusterCommands {
     var list = try ClusterList.read()
     let name = try arguments.next("NAME")
     let endpoints = EndpointList(try arguments.next("ADDRESSES"))
-    let tls = try Target.tls(&arguments)
+    let savedTLS = list[name]?.tls
+    var tls = try Target.tls(&arguments, default: savedTLS)
+    if tls?.certificate == nil, tls?.key == nil {
+      tls?.certificate = savedTLS?.certificate
+      tls?.key = savedTLS?.key
+    }
     guard !endpoints.addresses.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" })
     else {
       throw UsageError("cannot add '\(name)': expected an address and a name without spaces or *")
     }
-    try endpoints.validate(usesTLS: (tls ?? list[name]?.tls) != nil)
+    try endpoints.validate(usesTLS: tls != nil)
     if let file = try arguments.value(of: "token-file") {
       try ClusterList.saveToken(from: file, for: name)
     }
     try list.add(name, endpoints.addresses, tls)
-    return Report(.members(("name", .string(name))), "Saved cluster \(name).")
+    var report = Report(.members(("name", .string(name))), "Saved cluster \(name).")
+    if tls?.certificate != nil, let file = ClusterList.tokenFile(of: name) {
+      report.warnings = [
+        "the saved token overrides the client certificate until you delete \(file)"
+      ]
+    }
+    return report
   }
 
   private static func use(_ arguments: inout Arguments) async throws -> Report {

@@ -36,17 +36,22 @@ enum CompletionCommands {
 
   private static let scripts = [
     // Bash splits words at colons, which are valid in keys, so the script splits the line itself.
+    // Unlike zsh and fish, it also inserts completions unquoted. This must work in bash 3.2.
     "bash": #"""
     _kvctl() {
-      local line=${COMP_LINE:0:COMP_POINT} IFS=$' \t' word words
-      read -ra words <<<"$line"
-      [[ $line == *[$' \t'] ]] && words+=("")
-      word=${words[-1]}
-      IFS=$'\n'
-      COMPREPLY=($(kvctl complete -- "${words[@]:1}" 2>/dev/null))
-      [[ $word == *:* && $COMP_WORDBREAKS == *:* ]] &&
-        COMPREPLY=("${COMPREPLY[@]#"${word%"${word##*:}"}"}")
-      [[ ${#COMPREPLY[@]} == 1 && ${COMPREPLY[0]} == */ ]] && compopt -o nospace
+      local line=${COMP_LINE:0:COMP_POINT} IFS=$' \t' word words head= item
+      read -a words <<<"$line"
+      [[ $line == *[$' \t'] && $line != *\\? ]] && words+=("")
+      word=${words[${#words[@]}-1]}
+      [[ $COMP_WORDBREAKS == *:* ]] && head=${word%"${word##*:}"}
+      COMPREPLY=()
+      while IFS= read -r item; do
+        [[ $item ]] || continue
+        item=${item#"$head"}
+        [[ $item ]] && printf -v item %q "$item"
+        COMPREPLY+=("$item")
+      done <<<"$(kvctl complete -- "${words[@]:1}" 2>/dev/null)"
+      [[ ${#COMPREPLY[@]} == 1 && ${COMPREPLY[0]} == */ ]] && compopt -o nospace 2>/dev/null
       return 0
     }
     complete -o default -F _kvctl kvctl
@@ -65,7 +70,7 @@ enum CompletionCommands {
     """#,
     "fish": #"""
     complete -c kvctl -f -a '(kvctl complete -- (commandline -opc)[2..-1] (commandline -ct))'
-    complete -c kvctl -n '__fish_seen_subcommand_from put import diff backup journal' -F
+    complete -c kvctl -n '__fish_seen_subcommand_from put import diff backup debug' -F
     """#,
   ]
 }
@@ -122,13 +127,14 @@ struct Completion {
         names.append($0.name)
       }
     case "USER": _ = try? await UserCommands.forEachUser(in: target) { names.append($0.name) }
-    case "LOCK": return ((try? await cluster.admin.locks()) ?? []).map { "\($0.name)" }
+    case "LOCK": names = ((try? await cluster.admin.locks()) ?? []).map(\.name.bytes)
     case "LEASE":
       let inspection = try? await cluster.inspect(.leases(after: 0, limit: 250))
       return if case .leases(let leases)? = inspection { leases.map { "\($0.id)" } } else { [] }
     case "MEMBER": return (await cluster.status().status?.members ?? []).map { "\($0.id)" }
     default: break
     }
-    return names.map { Escaping.field($0) }
+    // An escaped name would refer to another key.
+    return names.filter { Escaping.field($0).utf8.elementsEqual($0) }.map { Escaping.field($0) }
   }
 }

@@ -26,7 +26,7 @@ enum HolderCommands {
         help: """
           Revokes a lock from its holders. A command running under 'kvctl lock' is
           stopped, and writes with the old fencing token are rejected. Exits with 3 if the
-          lock isn't held.
+          lock isn't held, or 4 if its holders change before you confirm.
           """,
         options: [.yes],
         .remote(release)
@@ -130,6 +130,16 @@ enum HolderCommands {
       \(Field.milliseconds(holder.age).displayText)), which may still be working?
       """
     )
+    // The protocol has no conditional release, so this only narrows the race to one round trip.
+    let current = try await target.run { try await fetchLock(name, $0) }
+    guard current.holderCount > 0 else { throw notHeld(name) }
+    guard current.holders.map(\.token) == lock.holders.map(\.token) else {
+      throw Diagnostic(
+        "the holders of \(Escaping.field(name)) have changed; nothing was changed",
+        ExitCode.checkFailed,
+        hint: target.hint("holder list \(Output.shellQuoted(name))")
+      )
+    }
     do {
       try await target.run { try await $0.admin.forceRelease(Key(bytes: name)) }
     } catch let error as RoostError where error.code == .lockNotHeld {

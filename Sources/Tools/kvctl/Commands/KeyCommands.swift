@@ -33,7 +33,7 @@ enum KeyCommands {
       options: [
         Option("ttl", help: "Print the time until the key expires, or 'none'"),
         .prefix,
-        Option("from", .text("KEY"), help: "With -r, start at this key"),
+        Option("from-key", .text("KEY"), help: "With -r, start at this key"),
         Option("to", .text("KEY"), help: "With -r, stop before this key"),
         .limit,
         Option("reverse", help: "With -r, list in descending order"),
@@ -167,7 +167,7 @@ enum KeyCommands {
     query.isReverse = arguments.flag("reverse")
     query.keysOnly = Output.format == .name
     let onlyCount = arguments.flag("count")
-    let keys = range(prefix, from: arguments.bytes(of: "from"), to: arguments.bytes(of: "to"))
+    let keys = range(prefix, from: arguments.bytes(of: "from-key"), to: arguments.bytes(of: "to"))
     try arguments.finish()
     return try await target.run(reportsDelay: false) { cluster in
       if onlyCount {

@@ -67,6 +67,7 @@ private enum KeyTree {
   private struct Line {
     let depth: Int
     let prefix: [UInt8]
+    var isKey = false
     var count: Int
     /// The largest entries one level down, in descending order.
     var children: [Line] = []
@@ -89,21 +90,26 @@ private enum KeyTree {
     in cluster: ClusterClient
   ) async throws -> Report {
     let bySize = query.includesValueSizes
-    let (lines, omittedCount) = try await summarize(below: prefix, query, in: cluster)
+    let (lines, omittedCount, revision) = try await summarize(below: prefix, query, in: cluster)
     var report = Report()
     if Output.format == .table {
       report.lines = chart(lines, bySize: bySize)
     } else {
-      report.rows = Rows("prefixes", [])
+      var rows = Rows("keys", [])
+      var prefixes: [JSON] = []
       for line in lines {
-        report.rows?.add(
-          [.bytes(line.prefix), .number(UInt64(line.count))],
-          .members(
-            ("prefix", JSON(bytes: line.prefix)),
-            (bySize ? "sizeBytes" : "keyCount", .number(line.count))
-          )
+        let json = JSON.members(
+          (line.isKey ? "key" : "prefix", JSON(bytes: line.prefix)),
+          (bySize ? "sizeBytes" : "keyCount", bySize || !line.isKey ? .number(line.count) : nil)
         )
+        if Output.format == .json, !line.isKey {
+          prefixes.append(json)
+        } else {
+          rows.add([.bytes(line.prefix), .number(UInt64(line.count))], json)
+        }
       }
+      rows.members = [.init("revision", .number(revision)), .init("prefixes", .array(prefixes))]
+      report.rows = rows
     }
     if omittedCount > 0 {
       report.notes = ["and \(HumanFormat.count(UInt64(omittedCount))) more; see kvctl ls"]
@@ -131,25 +137,30 @@ private enum KeyTree {
     below prefix: [UInt8],
     _ query: PageQuery,
     in cluster: ClusterClient
-  ) async throws -> (lines: [Line], omittedCount: Int) {
+  ) async throws -> (lines: [Line], omittedCount: Int, revision: UInt64) {
     let bySize = query.includesValueSizes
     var root = Line(depth: -1, prefix: prefix, count: 0)
     var parent: Line?
     var parentCount = 0
-    try await PrefixListing.scan(below: prefix, depth: 2, in: cluster, query) { item in
+    let revision = try await PrefixListing.scan(below: prefix, depth: 2, in: cluster, query) {
+      item in
       let name = item.name
-      let parentName = PrefixListing.directory(of: name, below: prefix.count, depth: 1) ?? name
+      let directory = PrefixListing.directory(of: name, below: prefix.count, depth: 1)
+      let parentName = directory ?? name
       if parent?.prefix != parentName {
         if let parent { root.add(parent) }
-        parent = Line(depth: 0, prefix: parentName, count: 0)
+        parent = Line(depth: 0, prefix: parentName, isKey: directory == nil, count: 0)
         parentCount += 1
       }
-      var count = item.count
-      if bySize, case .key(let entry) = item { count = PrefixListing.byteCount(of: entry) }
-      parent?.add(Line(depth: 1, prefix: name, count: count))
+      var line = Line(depth: 1, prefix: name, count: item.count)
+      if case .key(let entry) = item {
+        line.isKey = true
+        if bySize { line.count = PrefixListing.byteCount(of: entry) }
+      }
+      parent?.add(line)
     }
     if let parent { root.add(parent) }
     let lines = root.children.flatMap { [$0] + ($0.count > 1 ? $0.children : []) }
-    return (lines, parentCount - maxChildren)
+    return (lines, parentCount - maxChildren, revision)
   }
 }

@@ -20,15 +20,7 @@ struct MemberChange {
   init(in target: Target, within timeout: Duration) async throws {
     (self.target, self.timeout) = (target, timeout)
     cluster = try ClusterClient(target.configuration)
-    status = try await cluster.requireStatus()
-    guard status.members.isEmpty else { return }
-    throw RoostError(
-      .noQuorum,
-      """
-      node \(status.responder) is waiting to join and doesn't know the membership; run this \
-      command against another member with --endpoints
-      """
-    )
+    status = try await target.requireStatus(of: cluster)
   }
 
   /// The members before the change.
@@ -54,7 +46,7 @@ struct MemberChange {
   func requireQuorum(without member: MemberSummary) async throws {
     guard member.isVoter else { return }
     try await Task.sleep(for: Self.statusDelay)
-    let status = try await cluster.requireStatus()
+    let status = try await target.requireStatus(of: cluster)
     let absences: [MemberFault] = [.unreachable, .lostData, .replacedData, .otherCluster]
     let missing = status.faultyVoters.filter { absences.contains($0.fault) }.map(\.id)
     let voters = members.filter(\.isVoter).map(\.id)
@@ -166,23 +158,29 @@ struct MemberChange {
   /// Replaces a member with the node at `address`, which may have the same ID or a new one.
   func replace(_ id: MemberID, withNodeAt address: String) async throws -> Report {
     let node = try await cluster.admin.state(ofNodeAt: address)
-    let existing = members.first { $0.id.rawValue == id.rawValue }
-    if node.id != id, let other = members.first(where: { $0.id.rawValue == node.id.rawValue }) {
+    let existing = try? member(id)
+    let successor = node.id == id ? nil : try? member(node.id)
+    if let successor {
       // A retry finds the new node listed and the old member on its way out or gone.
-      guard existing == nil || existing?.targetRole == .removed, other.targetRole == .voter else {
+      guard existing == nil || existing?.targetRole == .removed, successor.targetRole != .removed
+      else {
         throw RoostError(
           .membershipRefused,
-          "the node at \(address) is already member \(other.id), so it can't replace member \(id)"
+          "the node at \(address) is already member \(node.id), so it can't replace member \(id)"
         )
       }
     }
     try await cluster.admin.checkCanJoin(node, at: address)
+    let role = try (successor ?? member(id)).futureRole
     guard node.id == id, let existing else {
-      let update = node.update(to: .voter, at: address)
-      try await apply(node.id == id ? [update] : [update, MembershipUpdate(id, .removed)], node.id)
+      try await apply(
+        [node.update(to: role, at: address), MembershipUpdate(id, .removed)],
+        node.id
+      )
       return Report(
         members: [node.id],
-        existing == nil && node.id != id
+        changed: existing != nil,
+        existing == nil
           ? "Node \(node.id) is a member, and node \(id) is not."
           : "Node \(node.id) has replaced node \(id)."
       )
@@ -201,7 +199,8 @@ struct MemberChange {
     try await showingProgress(of: existing.id) {
       try await cluster.admin.replaceMember(request, within: timeout)
     }
-    return Report(members: [id], "Node \(id) has been replaced.")
+    let isSame = node.incarnation == existing.incarnation && address == existing.address
+    return Report(replacing: id, changed: !isSame || existing.isJoining)
   }
 
   /// Replaces a member with the empty node that is waiting under its ID.
@@ -210,7 +209,6 @@ struct MemberChange {
   /// nothing to do. The request is therefore repeated until the status confirms the result.
   func replace(_ original: MemberSummary) async throws -> Report {
     let id = MemberID(original.id.rawValue)
-    let wasJoining = original.isVoter != (original.targetRole == .voter)
     let deadline = ContinuousClock.now + min(timeout, Self.detectionTimeout)
     while true {
       var refusal = RoostError(.membershipRefused, "node \(id) is not responding")
@@ -221,11 +219,9 @@ struct MemberChange {
         if let status = await cluster.status().status,
           let member = status.members.first(where: { $0.id == original.id })
         {
-          if wasJoining || member.incarnation != original.incarnation {
-            return Report(members: [id], "Node \(id) has been replaced.")
-          }
-          if status[member.id]?[.incarnation] == member.incarnation {
-            return Report(members: [id], "Node \(id) doesn't need to be replaced.")
+          let changed = original.isJoining || member.incarnation != original.incarnation
+          if changed || status[member.id]?[.incarnation] == member.incarnation {
+            return Report(replacing: id, changed: changed)
           }
         }
       } catch let error as RoostError where error.code == .membershipRefused {
@@ -276,6 +272,8 @@ struct MemberChange {
 extension MemberSummary {
   /// The role that an update must state in order to leave it unchanged.
   fileprivate var futureRole: MembershipRole { targetRole == .learner ? .learner : .voter }
+  /// Whether the member has yet to reach its target role.
+  fileprivate var isJoining: Bool { isVoter != (targetRole == .voter) }
 }
 
 extension MemberState {
@@ -286,8 +284,16 @@ extension MemberState {
 
 extension Report {
   /// Creates the confirmation of a membership change, which is only the IDs when piped.
-  fileprivate init(members ids: [MemberID], _ text: String) {
-    let json = JSON.members(("ids", .array(ids.map { .number($0.rawValue) })))
+  fileprivate init(members ids: [MemberID], changed: Bool? = nil, _ text: String) {
+    let json = JSON.members(
+      ("ids", .array(ids.map { .number($0.rawValue) })),
+      ("changed", changed.map { .bool($0) })
+    )
     self.init(json, text, piped: ids.map { "\($0)" }.joined(separator: "\n"))
+  }
+
+  fileprivate init(replacing id: MemberID, changed: Bool) {
+    let result = changed ? "has been replaced" : "doesn't need to be replaced"
+    self.init(members: [id], changed: changed, "Node \(id) \(result).")
   }
 }

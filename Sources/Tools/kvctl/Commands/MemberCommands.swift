@@ -89,7 +89,7 @@ enum MemberCommands {
   ]
 
   private static func list(_: inout Arguments, _ target: Target) async throws -> Report {
-    let status = try await ClusterClient(target.configuration).requireStatus()
+    let status = try await target.requireStatus(of: ClusterClient(target.configuration))
     var rows = Rows("members", ["NODE", "ADDRESS", "TYPE", "TARGET", "PRIORITY", "ROLE"])
     for member in status.members {
       let fields: [Field] = [
@@ -153,7 +153,8 @@ enum MemberCommands {
   }
 
   private static func lead(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
-    let id = arguments.hasPositional ? MemberID(try arguments.nextNumber("MEMBER")) : nil
+    let change = try await MemberChange(in: target, within: target.configuration.timeout)
+    let id = arguments.hasPositional ? MemberID(try change.nextMember(&arguments).id.rawValue) : nil
     return try await target.run { cluster in
       try await cluster.admin.transferLeadership(to: id)
       let leader = await cluster.status().status?.leader

@@ -33,7 +33,7 @@ enum SetupCommand {
         help: "Comma-separated additional names or IP addresses for the hosts' certificates"
       ),
       Option("days", .integer(1...3650), default: "365", help: "Lifetime of new certificates"),
-      Option("no-profile", help: "Don't save the cluster"),
+      Option("no-save", help: "Don't save the cluster"),
       Option("add", help: "Write the files for hosts that will join the running cluster"),
       Option(
         "renew",
@@ -74,7 +74,7 @@ enum SetupCommand {
     let hosts = try readRequiredHosts(&arguments)
     var plan = ClusterPlan(name: name, hosts: hosts, isShared: arguments.flag("shared"))
     try readExtraNames(&arguments, into: &plan)
-    let savesProfile = !arguments.flag("no-profile")
+    let savesProfile = !arguments.flag("no-save")
     try arguments.finish()
     if let existing = try directory.readPlan() {
       throw UsageError(
@@ -112,7 +112,7 @@ enum SetupCommand {
       throw UsageError("cannot save a path with spaces (\(authority)); use another --dir")
     }
     guard ClusterList.configDirectory != nil else {
-      throw UsageError("cannot save the cluster: set HOME or ROOST_HOME, or pass --no-profile")
+      throw UsageError("cannot save the cluster: set HOME or ROOST_HOME, or pass --no-save")
     }
     guard let saved = try ClusterList.read()[name], saved.tls?.authority != authority else {
       return

@@ -11,7 +11,7 @@ enum StatusCommand {
     summary: "Show cluster health",
     help: """
       Shows the cluster's health and fault tolerance, then each node's version,
-      replication lag, median fsync latency, memory use, and free disk space.
+      replication lag, median fsync latency, memory use, free disk space, and uptime.
 
       When piped, prints these columns without a header: node, address, role,
       version, lag, fsync, memory, disk free, uptime. A node that is unreachable shows
@@ -55,9 +55,7 @@ enum StatusCommand {
 
   private static func nodes(_ diagnosis: Diagnosis) -> Rows {
     let format = Output.format
-    let headers = [
-      "NODE", "ADDRESS", "ROLE", "VERSION", "LAG", "FSYNC", "MEMORY", "DISK FREE", "UPTIME",
-    ]
+    let headers = ["NODE", "ADDRESS", "ROLE", "VERSION", "LAG", "FSYNC", "MEMORY", "DISK", "UP"]
     var rows = Rows("nodes", headers)
     for node in diagnosis.nodes {
       var row: [Field] = [.text("\(node.id)"), .text(node.address)]

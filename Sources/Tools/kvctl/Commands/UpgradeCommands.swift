@@ -1,6 +1,8 @@
 import RoostBase
 import RoostCLI
 import RoostClient
+import RoostReports
+import RoostWire
 
 /// Implements `kvctl upgrade`.
 enum UpgradeCommands {
@@ -42,7 +44,7 @@ enum UpgradeCommands {
   )
 
   private static func setHold(_ isHeld: Bool, _ target: Target) async throws -> Report {
-    try await target.run { try await $0.admin.setFeatureLevelPinned(isHeld) }
+    try await target.run { try await $0.admin.setFeatureLevelHeld(isHeld) }
     var report = Report(
       .members(("held", .bool(isHeld))),
       isHeld
@@ -54,27 +56,15 @@ enum UpgradeCommands {
   }
 
   private static func list(_: inout Arguments, _ target: Target) async throws -> Report {
-    let cluster = try ClusterClient(target.configuration)
-    let reports = await cluster.admin.status()
-    let states = reports.compactMap(\.status)
-    guard let latest = states.max(by: { $0.applied < $1.applied }) else {
-      throw RoostError.unreachable(reports.map { .init(address: $0.address, failure: $0.failure) })
-    }
+    let status = try await target.requireStatus(of: ClusterClient(target.configuration))
+    let nodes = Diagnosis(status).nodes
     var rows = Rows("nodes", ["ADDRESS", "NODE", "SUPPORTED LEVEL"])
-    for node in reports {
-      let failure = node.status == nil ? node.failure ?? "no response" : nil
-      let fields = node.status.map { ["\($0.id)", "\($0.supportedFeatureLevel)"] }
-      rows.add(
-        ([node.address] + (fields ?? ["unreachable: \(failure ?? "")"])).map(Field.text),
-        .members(
-          ("address", .string(node.address)),
-          ("id", node.status.map { .number($0.id.rawValue) }),
-          ("supportedFeatureLevel", node.status.map { .number($0.supportedFeatureLevel) }),
-          ("failure", failure.map { .string($0) })
-        )
-      )
+    for node in nodes {
+      let level = node[.supportedFeatureLevel].map { "\($0)" } ?? node.role
+      rows.add([node.address, "\(node.id)", level].map(Field.text), node.json)
     }
-    let (level, isHeld) = (latest.featureLevel, latest.isFeatureLevelPinned)
+    let latest = status.nodes.max { $0.applied < $1.applied }
+    let (level, isHeld) = (latest?[.featureLevel] ?? 0, latest?[.isLevelHeld] == 1)
     rows.members = [.init("featureLevel", .number(level)), .init("held", .bool(isHeld))]
     var report = Report(rows)
     report.notes = [
@@ -82,7 +72,7 @@ enum UpgradeCommands {
         ? "The cluster is held at level \(level), so nodes can still be rolled back."
         : "The cluster uses level \(level)."
     ]
-    let levels = Set(states.map(\.supportedFeatureLevel))
+    let levels = Set(nodes.compactMap { $0[.supportedFeatureLevel] })
     if isHeld, levels.count == 1 {
       report.hint = target.hint("upgrade finish")
     } else if !isHeld, levels.count > 1, let highest = levels.max(), level < highest {

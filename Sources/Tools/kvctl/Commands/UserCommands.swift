@@ -130,6 +130,9 @@ enum UserCommands {
       }
       if !rules.contains(rule) { rules.append(rule) }
     }
+    guard rules.count <= CommandLimits.maxRulesPerUser else {
+      throw UsageError("too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))")
+    }
     return rules
   }
 
@@ -150,21 +153,6 @@ enum UserCommands {
     rules.isEmpty ? "no rules" : HumanFormat.list(rules.map { "'\($0)'" })
   }
 
-  private static func store(
-    _ rules: [UserRule],
-    of name: [UInt8],
-    _ target: Target
-  ) async throws -> Report {
-    guard rules.count <= CommandLimits.maxRulesPerUser else {
-      throw UsageError("too many rules: \(rules.count) (limit: \(CommandLimits.maxRulesPerUser))")
-    }
-    _ = try await target.run { try await $0.applyUserChange(.set(name, rules)) }
-    return Report(
-      .members(("user", JSON(bytes: name)), ("rules", .strings(rules.map(\.description)))),
-      "User \(Escaping.field(name)) has \(quoted(rules))."
-    )
-  }
-
   private static func set(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     let name = try arguments.nextBytes("USER")
     let rules = try parseNewRules(&arguments)
@@ -177,19 +165,22 @@ enum UserCommands {
         """
       )
     }
-    return try await store(rules, of: name, target)
+    _ = try await target.run { try await $0.applyUserChange(.set(name, rules)) }
+    return Report(
+      .members(("user", JSON(bytes: name)), ("rules", .strings(rules.map(\.description)))),
+      "User \(Escaping.field(name)) has \(quoted(rules))."
+    )
   }
 
   private static func grant(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     let user = try await nextUser(&arguments, target)
-    var rules = user.rules
-    for rule in try parseNewRules(&arguments) where !rules.contains(rule) {
-      if case .limit(let kind, _) = rule {
-        rules.removeAll { if case .limit(kind, _) = $0 { true } else { false } }
-      }
-      rules.append(rule)
-    }
-    return try await store(rules, of: user.name, target)
+    let rules = try parseNewRules(&arguments)
+    let change = UserChange.changeRules(user: user.name, adding: rules, removing: [])
+    _ = try await target.run { try await $0.applyUserChange(change) }
+    return Report(
+      .members(("user", JSON(bytes: user.name)), ("granted", .strings(rules.map(\.description)))),
+      "Granted \(quoted(rules)) to user \(Escaping.field(user.name))."
+    )
   }
 
   private static func revoke(_ arguments: inout Arguments, _ target: Target) async throws -> Report
@@ -201,7 +192,12 @@ enum UserCommands {
         "user \(Escaping.field(user.name)) has no rule '\(missing)'; it has \(quoted(user.rules))"
       )
     }
-    return try await store(user.rules.filter { !rules.contains($0) }, of: user.name, target)
+    let change = UserChange.changeRules(user: user.name, adding: [], removing: rules)
+    _ = try await target.run { try await $0.applyUserChange(change) }
+    return Report(
+      .members(("user", JSON(bytes: user.name)), ("revoked", .strings(rules.map(\.description)))),
+      "Revoked \(quoted(rules)) from user \(Escaping.field(user.name))."
+    )
   }
 
   private static func check(_ arguments: inout Arguments, _ target: Target) async throws -> Report {

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostCLI
 import RoostClient
+import RoostPlatform
 import RoostReports
 
 /// Implements `kvctl watch`.
@@ -13,13 +14,15 @@ enum WatchCommand {
       When piped, prints tab-separated columns: revision, put or rm, key, value.
 
       Given a COMMAND, runs it for each change instead, one at a time, and exits with
-      1 if it fails. COMMAND inherits the cluster and your identity, and receives
-      ROOST_KEY, ROOST_REVISION, and ROOST_CHANGE (put or rm).
+      1 if it fails, or 126 if it can't be started. COMMAND inherits the cluster and
+      your identity, and receives ROOST_KEY, ROOST_REVISION, and ROOST_EVENT_TYPE
+      (put or delete).
 
         kvctl watch config/nginx -- systemctl reload nginx
 
-      Ctrl-C prints a command for resuming and exits with 130. Exits with 10 if the
-      requested revision has been compacted.
+      Ctrl-C or SIGTERM also reaches COMMAND. Once that has exited, kvctl prints a
+      command for resuming and exits with 130. Exits with 10 if the requested
+      revision has been compacted.
       """,
     options: [
       .prefix,
@@ -65,16 +68,20 @@ enum WatchCommand {
         for _ in 0..<limit {
           guard let change = try await changes.next() else { break }
           next = change.revision.rawValue
+          // The signal is checked directly, because the task is canceled only a moment later.
+          guard Signals.termination == nil else { throw CancellationError() }
           if command.isEmpty {
             Self.report(change).print()
           } else if case let code = try await execute(command, for: change, target), code != 0 {
-            try Task.checkCancellation()
+            guard Signals.termination == nil else { throw CancellationError() }
             throw Diagnostic("the command exited with \(code)", hint: resumeHint()).afterChange([])
           }
           next += 1
         }
       } catch is CancellationError {
         (report.exitCode, report.hint) = (130, resumeHint())
+      } catch let error as SystemError {
+        throw Diagnostic("\(error)", ExitCode.notStarted, hint: resumeHint())
       }
       return report
     }
@@ -92,17 +99,19 @@ enum WatchCommand {
     for change: Change<[UInt8]>,
     _ target: Target
   ) async throws -> Int32 {
-    // This process has other threads, so it can't safely modify its own environment.
-    let variables = try target.childEnvironment()
-    var words = ["/usr/bin/env"] + variables.flatMap { ["-u", $0.name] }
-    words += variables.compactMap { name, value in value.map { "\(name)=\($0)" } }
-    words.append("ROOST_REVISION=\(change.revision)")
-    words.append("ROOST_CHANGE=\(change.rawEntry == nil ? "rm" : "put")")
+    var environment = try target.childEnvironment()
+    environment["ROOST_REVISION"] = Array("\(change.revision)".utf8)
+    environment["ROOST_EVENT_TYPE"] = Array((change.rawEntry == nil ? "delete" : "put").utf8)
     // A variable can't contain NUL, and a truncated key would name another one.
     let key = change.key.bytes
-    let keyVariable = "ROOST_KEY=".utf8 + (key.contains(0) ? Array(Escaping.field(key).utf8) : key)
-    let line: [[UInt8]] = words.map { Array($0.utf8) } + [keyVariable] + command
-    return await (try ChildProcess(line, inOwnGroup: false)).waitForExit()
+    environment["ROOST_KEY"] = key.contains(0) ? Array(Escaping.field(key).utf8) : key
+    let process = try ChildProcess(command, inOwnGroup: false, environment: environment)
+    return await withTaskCancellationHandler {
+      await process.waitForExit()
+    } onCancel: {
+      // The terminal has already sent Ctrl-C to the command, which is in this process group.
+      if Signals.termination == 15 { process.terminate() }
+    }
   }
 
   private static func report(_ change: Change<[UInt8]>) -> Report {

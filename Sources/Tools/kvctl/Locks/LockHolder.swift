@@ -13,8 +13,8 @@ actor LockHolder {
       Acquires the lock, runs COMMAND, and releases the lock once COMMAND and all its
       child processes have exited. Locks separated by commas are acquired atomically.
 
-      COMMAND inherits the cluster and your identity. It receives the lock's name in
-      ROOST_LOCK and an increasing fencing token in ROOST_FENCE. This write is
+      COMMAND inherits the cluster and your identity. It receives the (first) lock's
+      name in ROOST_LOCK and an increasing fencing token in ROOST_FENCE. This write is
       rejected once the lock is lost:
 
         kvctl put KEY VALUE --lock "$ROOST_LOCK" --fence "$ROOST_FENCE"
@@ -175,16 +175,15 @@ actor LockHolder {
     guard let deadline = await cluster.validityDeadline(grant) else {
       throw Diagnostic("the lock was lost before the command was started", ExitCode.lockLost)
     }
-    let name = grant.locks.map(\.bytes).joined(separator: [UInt8(ascii: ",")])
-    var settings = [Output.format.rawValue, "\(deadline)", "\(gracePeriod.milliseconds)"]
-    settings += try target.childEnvironment().map { "\($0.name)=\($0.value ?? "")" }
-    settings.append("ROOST_FENCE=\(grant.token)")
-    var watchdogArguments = [Process.executablePath, LockWatchdog.flag]
-    watchdogArguments += settings.map { Array($0.utf8) }
-    watchdogArguments += [Array("ROOST_LOCK=".utf8) + name, Array("--".utf8)]
+    var environment = try target.childEnvironment()
+    // A write is guarded by a single lock, as with a `Grant` in the client library.
+    environment["ROOST_LOCK"] = grant.locks[0].bytes
+    environment["ROOST_FENCE"] = Array("\(grant.token)".utf8)
+    let settings = [Output.format.rawValue, "\(deadline)", "\(gracePeriod.milliseconds)", "--"]
     let process = try ChildProcess(
-      watchdogArguments + command,
+      [Process.executablePath, LockWatchdog.flag] + settings.map { Array($0.utf8) } + command,
       inOwnGroup: false,
+      environment: environment,
       passing: pipe.readingDescriptor
     )
     let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }

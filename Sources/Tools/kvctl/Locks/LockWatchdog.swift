@@ -35,9 +35,9 @@ struct LockWatchdog {
   /// Runs the watchdog and returns its exit code.
   ///
   /// The arguments are the output format, the lock's validity deadline, the grace period in
-  /// milliseconds, any number of `NAME=VALUE` to set or `NAME=` to unset, `--`, and the command.
+  /// milliseconds, `--`, and the command.
   static func run(_ arguments: [[UInt8]]) -> Int32 {
-    guard let separator = arguments.dropFirst(3).dropLast().firstIndex(of: Array("--".utf8)),
+    guard arguments.count > 4, arguments[3] == Array("--".utf8),
       let format = Format(rawValue: String(decoding: arguments[0], as: UTF8.self)),
       var deadline = parseInteger(arguments[1]), let graceMilliseconds = parseInteger(arguments[2])
     else {
@@ -47,15 +47,6 @@ struct LockWatchdog {
     Output.format = format
     Signals.ignoreTerminationSignals()
     NumberPipeReader.setCloseOnExec(ChildProcess.passedDescriptor)
-    for variable in arguments[3..<separator] {
-      let parts = variable.split(separator: UInt8(ascii: "="), maxSplits: 1)
-      let name = String(decoding: parts.first ?? [], as: UTF8.self)
-      if parts.count == 2 {
-        Process.setEnvironment(name, Array(parts[1]))
-      } else {
-        Process.unsetEnvironment(name)
-      }
-    }
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
     while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
@@ -75,7 +66,7 @@ struct LockWatchdog {
         return ExitCode.lockLost
       }
       let command = try ChildProcess(
-        Array(arguments[(separator + 1)...]),
+        Array(arguments[4...]),
         inOwnGroup: true,
         awaitingOrphans: true
       )
