@@ -34,7 +34,7 @@ enum KeyCommands {
         Option("ttl", help: "Print the time until the key expires, or 'none'"),
         .prefix,
         Option("from-key", .text("KEY"), help: "With -r, start at this key"),
-        Option("to", .text("KEY"), help: "With -r, stop before this key"),
+        Option("to-key", .text("KEY"), help: "With -r, stop before this key"),
         .limit,
         Option("reverse", help: "With -r, list in descending order"),
         Option("count", help: "With -r, print only the number of keys"),
@@ -167,7 +167,8 @@ enum KeyCommands {
     query.isReverse = arguments.flag("reverse")
     query.keysOnly = Output.format == .name
     let onlyCount = arguments.flag("count")
-    let keys = range(prefix, from: arguments.bytes(of: "from-key"), to: arguments.bytes(of: "to"))
+    let (start, end) = (arguments.bytes(of: "from-key"), arguments.bytes(of: "to-key"))
+    let keys = range(prefix, from: start, to: end)
     try arguments.finish()
     return try await target.run(reportsDelay: false) { cluster in
       if onlyCount {
