@@ -260,7 +260,7 @@ extension Server {
       if let sequence = ticket.nodeSequence { nodeSessions.release(sequence) }
       return
     }
-    if ticket.operationKind != .read, mustDropReply(byteCount: reply.count, on: id) {
+    if ticket.operationKind != .read, mustDropReply(byteCount: reply.count, to: ticket) {
       let failure = Failure(.leadershipLost).encoded()
       return complete(ticket, with: failure.span, canRunCodec: canRunCodec)
     }

@@ -16,6 +16,16 @@ import Testing
     return node
   }
 
+  /// Regression test for simulator seed 33000993, in which the reply to every retry was dropped.
+  @Test func sendsLargeReplyToRequestThatFillsPoolByItself() throws {
+    var node = try Self.node(poolSize: 50_000)
+    let id = try node.connect(as: "app")
+    let value = [UInt8](repeating: 1, count: Self.valueSize)
+    let put = Put(key: Array("a".utf8), value: value, options: WriteOptions(wantsPrevious: true))
+    let request = node.frame(.operation(.put(put)))
+    #expect(try node.exchange(request, on: id).map(\.errorCode) == [nil])
+  }
+
   @Test(arguments: [ReadLevel.linearizable, .serializable])
   func producesRepliesOnlyAsClientReads(level: ReadLevel) throws {
     var node = try Self.node()

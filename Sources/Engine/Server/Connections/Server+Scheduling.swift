@@ -216,11 +216,13 @@ extension Server {
   ///
   /// The cluster caches the reply, so a retry gets it. The request window prevents this unless
   /// replies suddenly grow.
-  func mustDropReply(byteCount: Int, on id: ConnectionID) -> Bool {
+  func mustDropReply(byteCount: Int, to ticket: ClientTicket) -> Bool {
     guard byteCount > memory.allowance else { return false }
+    let id = ConnectionID(token: ticket.connection)
     let backlog = connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount
+    // The request's own memory doesn't count, or it would make every retry fail in the same way.
     return backlog > 8 * settings.outboxByteLimit
-      || memory.byteCount > 2 * memory.byteLimit && !hasBufferRoom(id)
+      || memory.byteCount - ticket.reservedByteCount > 2 * memory.byteLimit && !hasBufferRoom(id)
   }
 
   // MARK: Stalled connections
