@@ -37,7 +37,20 @@ package struct Diagnosis: Sendable {
       add(Problem(.separateClusters, .critical, conflict, advice: advice).with(impact: impact))
       return
     }
-    if cluster.members.isEmpty { checkEmptyNodes(failures) } else { checkMembers() }
+    let memberIDs = cluster.members.map(\.id)
+    let outsiders = cluster.nodes.filter { !$0.members.isEmpty && !memberIDs.contains($0.node) }
+    let message = "\(HumanFormat.subject(outsiders.map(\.node))) no longer in the cluster."
+    let advice = "Stop nodes that were removed, and drop them from the endpoints."
+    if memberIDs.isEmpty {
+      checkEmptyNodes(failures)
+    } else if cluster.nodes.contains(where: { memberIDs.contains($0.node) }) {
+      checkMembers()
+      if !outsiders.isEmpty { add(Problem(.nodeRemoved, .info, message, advice: advice)) }
+    } else {
+      // The members don't talk to a removed node, so their silence says nothing about them.
+      add(Problem(.nodeRemoved, .critical, message, advice: advice).with(impact: Self.rejection))
+      add(Self.partialView)
+    }
     for problem in cluster.storageProblems + cluster.nodeProblems { add(problem) }
   }
 
@@ -97,15 +110,25 @@ package struct Diagnosis: Sendable {
 
   // MARK: Availability
 
+  private static let rejection = "Requests are rejected."
+  private static let partialView = Problem(
+    .partialView,
+    .warning,
+    "No working member responded, so the state of the cluster is unknown.",
+    advice: "Ask another node."
+  )
+
   /// Checks a cluster in which no node that responded has a membership.
   private mutating func checkEmptyNodes(_ failures: [String: String]) {
-    let impact = "Requests are rejected."
+    let impact = Self.rejection
     let waiting = cluster.nodes.filter { $0.fault == nil }.map(\.node)
     for node in nodes where node.status != nil {
-      if let problem = node.problem(.critical, hasLeader: false) {
+      if let problem = node.problem(.critical, hasLeader: true) {
         add(problem.with(impact: impact))
       }
     }
+    // A node knows that it lost its data only because a peer has some.
+    if nodes.contains(where: { $0.fault == .lostData }) { add(Self.partialView) }
     if !waiting.isEmpty {
       let message = "\(HumanFormat.subject(waiting)) empty and waiting for a cluster."
       let advice = """

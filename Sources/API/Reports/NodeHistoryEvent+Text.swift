@@ -7,13 +7,16 @@ extension NodeHistoryEvent {
     switch kind {
     case .started: "Node \(subject) started"
     case .elected: "Node \(subject) became leader in term \(value)"
-    case .becameUnreachable: "Node \(subject) became unreachable"
-    case .becameReachable: "Node \(subject) is reachable again"
+    case .becameUnreachable: "Node \(subject) became unreachable\(observer)"
+    case .becameReachable: "Node \(subject) is reachable again\(observer)"
     case .snapshotWritten: "Node \(subject) wrote a snapshot"
     case .snapshotReceived: "Node \(subject) received a snapshot from the leader"
     case .membershipChanged: "Membership changed"
     }
   }
+
+  /// The node that observed a change in reachability, which may itself have been cut off.
+  private var observer: String { value == 0 ? "" : " from node \(value)" }
 
   /// Additional details with a trailing period, or an empty string if there are none.
   package var detail: String {

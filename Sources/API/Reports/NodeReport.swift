@@ -130,7 +130,7 @@ package struct NodeReport: Sendable {
       ("appliedIndex", status.map { .number($0.applied.rawValue) }),
       ("diverged", status.map { .bool($0[.hasDiverged] != 0) }),
       ("featureLevel", status.map { .number($0[.featureLevel]) }),
-      ("featureLevelPinned", status.map { .bool($0[.isLevelHeld] != 0) }),
+      ("featureLevelHeld", status.map { .bool($0[.isLevelHeld] != 0) }),
       ("supportedFeatureLevel", status.map { .number($0[.supportedFeatureLevel]) }),
       ("fsyncP50Seconds", syncLatency.map { .seconds($0) }),
       ("uptimeSeconds", status.map { .seconds($0.uptimeNanoseconds) }),

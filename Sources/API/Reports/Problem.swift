@@ -13,7 +13,7 @@ package struct Problem: Equatable, Sendable {
 
   /// The stable name of a problem, which scripts can match on.
   package enum Code: String, CaseIterable, Sendable {
-    case separateClusters, diverged, notInitialized, noLeader
+    case separateClusters, diverged, notInitialized, noLeader, nodeRemoved, partialView
     case memberUnreachable, memberNotReplicating, memberLostData, memberIncompleteLog
     case memberDiskFull, memberDiverged, memberLagging, memberHalted, memberReplacedData
     case memberOtherCluster

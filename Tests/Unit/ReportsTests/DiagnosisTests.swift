@@ -173,6 +173,36 @@ import Testing
     #expect(restarted.json["keyCount"] == nil)
   }
 
+  @Test(
+    arguments: [
+      ([3], [.nodeRemoved, .partialView]), ([1, 2, 3], [.nodeRemoved, .evenVoterCount]),
+    ] as [([UInt64], [Problem.Code])]
+  )
+  func recognizesRemovedNode(responders: [UInt64], codes: [Problem.Code]) {
+    let diagnosis = Self.diagnose(Self.cluster(responders, of: 2)) { _ in }
+    #expect(Array(diagnosis.problems.map(\.code).prefix(2)) == codes)
+  }
+
+  @Test func doesNotSuggestQuorumRecoveryThroughEmptyNode() {
+    let diagnosis = Self.diagnose(Self.cluster([1], leader: nil)) {
+      Self.wipe(&$0[0])
+      $0[0][.fault] = UInt64(MemberFault.lostData.rawValue)
+    }
+    #expect(diagnosis.problems.map(\.code) == [.memberLostData, .partialView])
+    #expect(diagnosis.mainProblem?.command == "kvctl member replace 1")
+  }
+
+  @Test func takesElectionFromItsWinner() {
+    let diagnosis = Self.diagnose {
+      for (index, age) in [(0, 1), (1, 9)] {
+        $0[index].historyEvents = [NodeHistoryEvent(.elected, subject: NodeID(2), value: 8)]
+        $0[index].historyEvents[0].ageNanoseconds = UInt64(age)
+      }
+      $0[0].uptimeNanoseconds = 100
+    }
+    #expect(diagnosis.cluster.historyEvents.map(\.ageNanoseconds) == [9])
+  }
+
   @Test func countsJoiningMemberAsVoter() {
     let diagnosis = Self.diagnose {
       for index in 0..<3 {

@@ -97,10 +97,12 @@ import Testing
     }
     metrics.recordContact(NodeID(3), now: start)
     #expect(titles(0, expecting: [1]) == [])
-    #expect(titles(5, expecting: [1]) == ["Node 1 became unreachable 5"])
+    #expect(titles(5, expecting: [1]) == ["Node 1 became unreachable from node 2 5"])
     metrics.recordContact(NodeID(1), now: start.advanced(by: .seconds(6)))
     #expect(
-      titles(9, expecting: []) == ["Node 1 became unreachable 9", "Node 1 is reachable again 3"]
+      titles(9, expecting: []) == [
+        "Node 1 became unreachable from node 2 9", "Node 1 is reachable again from node 2 3",
+      ]
     )
   }
 }

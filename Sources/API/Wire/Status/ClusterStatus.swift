@@ -79,8 +79,11 @@ package struct ClusterStatus: Equatable, Sendable {
 
   /// Recent events from all nodes, newest first, without those that several nodes report.
   package var historyEvents: [NodeHistoryEvent] {
-    var events: [NodeHistoryEvent] = []
-    // If several nodes report the same event, keep the report from the longest-running node.
+    // A node that was cut off learns of an election late, so prefer the winner's report. For other
+    // events, keep the report from the longest-running node.
+    var events = nodes.flatMap { node in
+      node.historyEvents.filter { $0.kind == .elected && $0.subject == node.node }
+    }
     for node in nodes.sorted(by: { $0.uptimeNanoseconds > $1.uptimeNanoseconds }) {
       events += node.historyEvents.filter { event in !events.contains(where: event.isSame) }
     }

@@ -14,9 +14,9 @@ package struct NodeHistoryEvent: Equatable, Sendable {
     case started = 1
     /// `subject` became leader in term `value`, after `durationNanoseconds` without a leader.
     case elected = 2
-    /// The node lost contact with `subject`.
+    /// Node `value`, or the leader if that is 0, lost contact with `subject`.
     case becameUnreachable = 3
-    /// The node regained contact with `subject` after `durationNanoseconds`.
+    /// Node `value`, or the leader, regained contact with `subject` after `durationNanoseconds`.
     case becameReachable = 4
     /// The node wrote a snapshot of `value` bytes in `durationNanoseconds`.
     case snapshotWritten = 5

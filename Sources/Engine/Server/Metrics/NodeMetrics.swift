@@ -83,7 +83,12 @@ package struct NodeMetrics: Sendable {
       contacts[index].isUnreachable = false
       let downtime = now.nanoseconds(since: start)
       recordEvent(
-        NodeHistoryEvent(.becameReachable, subject: member, durationNanoseconds: downtime),
+        NodeHistoryEvent(
+          .becameReachable,
+          subject: member,
+          value: observer,
+          durationNanoseconds: downtime
+        ),
         now: now
       )
     }
@@ -107,9 +112,13 @@ package struct NodeMetrics: Sendable {
         now.nanoseconds(since: start) > Self.unreachableThreshold
       else { continue }
       contact.isUnreachable = true
-      recordEvent(NodeHistoryEvent(.becameUnreachable, subject: contact.member), now: start)
+      let event = NodeHistoryEvent(.becameUnreachable, subject: contact.member, value: observer)
+      recordEvent(event, now: start)
     }
   }
+
+  /// This node's ID, or 0 if it is the leader and so speaks for the majority.
+  private var observer: UInt64 { leader == node ? 0 : node.rawValue }
 
   /// Appends an event to the history, dropping the oldest one if the history is full.
   package mutating func recordEvent(_ event: NodeHistoryEvent, now: Instant) {
