@@ -29,7 +29,6 @@ from native_client import (Connection, Session, acquire, fenced_put, get, prefix
 from node_processes import BIN, RoostCluster
 
 RELEASES = Path(__file__).with_name("Releases")
-AUTHENTICATE = 12
 FLAGS = ["--segment-size", "16MiB", "--snapshot-threshold", "1MiB", "--no-busy-poll"]
 
 
@@ -58,22 +57,22 @@ class Node(RoostCluster):
 
 def populate(node):
     """Creates one of each kind of state, and returns a token and a session that holds a lock."""
-    session = Session(node.endpoints[0], ttl_seconds=300 * 86_400)
+    node.admin("user", "set", "app", "write app/", "lock app/", "limit sessions 9")
+    token = node.admin("token", "create", "app").strip()
+    node.admin("auth", "enable")
+    session = Session(node.endpoints[0], 300 * 86_400, token)
     fence = struct.unpack("<Q", session.run(acquire(b"app/lock", 0))[4:])[0]
     session.run(put(b"app/\xff\0binary", bytes(range(256))))
     lease = node.admin("lease", "grant", "300d").split()[0]
     node.admin("put", "app/leased", "1", "--lease", lease)
     node.admin("put", "app/expiring", "2", "--ttl", "300d")
-    node.admin("user", "set", "app", "write app/", "lock app/", "limit sessions 9")
-    token = node.admin("token", "create", "app").strip()
     node.admin("setting", "set", "history-retention", "24h")
     while not any(node.data(0).glob("*.snapshot")):
         node.admin("put", "filler", "x" * 100_000)
     # The rest is only in the log.
     node.admin("rm", "filler")
     node.admin("incr", "app/counter")
-    node.admin("auth", "enable")
-    session.connection.call(AUTHENTICATE, token.encode())
+    node.admin("user", "grant", "app", "monitor")
     return token, session, fence
 
 
@@ -89,7 +88,8 @@ def requests(token, session, fence, retry):
         fenced_put(b"app/b", b"6", b"app/lock", fence), b"\2\1" + prefix16(b"app/a"), b"\x12",
     ]
     return [
-        (Connection.QUERY, b"\0" + get(b"app/counter")), (AUTHENTICATE, token.encode()),
+        (Connection.QUERY, b"\0" + get(b"app/counter")),
+        (Connection.AUTHENTICATE, token.encode()),
         (Connection.REQUEST, retry), (Connection.QUERY, b"\0" + get(b"app/counter")),
         (Connection.QUERY, b"\0\6\0" + keys + bytes(16)),
         (Connection.WATCH, struct.pack("<QB", 7, 0) + prefix16(b"app/b") + prefix16(b"app/c") + bytes(8)),
@@ -102,7 +102,10 @@ def converse(node, frames):
     connection = Connection(node.endpoints[0])
     lines = []
     for kind, body in frames:
-        lines += [f"> {kind} {body.hex()}", f"< {connection.call(kind, body).hex()}"]
+        reply = connection.call(kind, body)
+        # Only an error's code is stable, not its wording.
+        reply = reply if reply.startswith(b"\0\0") else reply[:2]
+        lines += [f"> {kind} {body.hex()}", f"< {reply.hex()}"]
     if not connection.events:
         connection.events.append(connection.read_frame()[2])
     return lines + [f"! {connection.events[0].hex()}"]

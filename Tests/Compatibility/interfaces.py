@@ -19,9 +19,8 @@ import frozen
 from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
 
 
-def help_text(*command):
-    result = subprocess.run([BIN / command[0], *command[1:], "--help"], text=True, check=True,
-                            capture_output=True)
+def output(program, *arguments):
+    result = subprocess.run([BIN / program, *arguments], text=True, check=True, capture_output=True)
     return result.stdout + result.stderr
 
 
@@ -36,14 +35,16 @@ def options(name, text):
 def kvctl_commands(words=()):
     """Yields each command and its options as the help lists them."""
     name = " ".join(("kvctl", *words))
-    text = help_text("kvctl", *words)
+    text = output("kvctl", "help", *words)
     yield name
-    yield from options(name, text)
     if not words:
         verbs = re.findall(r"^  ([a-z]+)  +[A-Z]", text.partition("\nOptions")[0], re.MULTILINE)
     else:
-        verbs = re.findall(rf"^(?:usage:)? +{name} ([a-z][a-z-]*)\b", text, re.MULTILINE)
-    for verb in sorted(set(verbs)) if len(words) < 2 else ():
+        verbs = re.findall(rf"^usage: {name} ([a-z][a-z-]*)(?= |$)", text, re.MULTILINE)
+    # The page of a noun repeats the options of its verbs.
+    if not (words and verbs):
+        yield from options(name, text)
+    for verb in sorted(set(verbs)):
         yield from kvctl_commands((*words, verb))
 
 
@@ -108,7 +109,7 @@ def metrics(text):
     yield from re.findall(r"^# TYPE (.*)", text, re.MULTILINE)
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
         for label, value in re.findall(r'(\w+)="(.*?)"', labels):
-            varies = label in ("le", "member") or name == "roost_info"
+            varies = label in ("le", "member", "grpc_code") or name == "roost_info"
             yield f"{name} {label}" + ("" if varies else f"={value}")
 
 
@@ -122,7 +123,7 @@ def fetch(cluster, path):
 
 def main():
     problems = frozen.compare("kvctl", kvctl_commands())
-    problems += frozen.compare("kvd", options("kvd", help_text("kvd")))
+    problems += frozen.compare("kvd", options("kvd", output("kvd", "--help")))
     # Only a leader with TLS, peers, and a snapshot has every metric.
     flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
     with RoostCluster(2, flags, is_secure=True) as cluster:

@@ -28,7 +28,7 @@ def prefix32(data):
 
 
 class Connection:
-    REQUEST, QUERY, REPLY, WATCH, EVENT = 1, 2, 3, 5, 7
+    REQUEST, QUERY, REPLY, WATCH, EVENT, AUTHENTICATE = 1, 2, 3, 5, 7, 12
 
     def __init__(self, address):
         host, port = address.rsplit(":", 1)
@@ -93,8 +93,10 @@ def get(key):
 class Session:
     """A client session, which assigns sequence numbers to commands starting at 1."""
 
-    def __init__(self, address, ttl_seconds=600):
+    def __init__(self, address, ttl_seconds=600, token=None):
         self.connection = Connection(address)
+        if token:
+            self.connection.call(Connection.AUTHENTICATE, token.encode())
         identity = struct.pack("<Q", 0) + os.urandom(16)
         identity += struct.pack("<Q", self.connection.cluster_time + 30 * 10**9)
         reply = self.connection.call(1, identity + b"\x10" + struct.pack("<Q", ttl_seconds * 1000)
