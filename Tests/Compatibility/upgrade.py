@@ -153,7 +153,7 @@ def main():
         install(new, "upgraded")
         install(BIN, "rolled back")
         install(new, "upgraded again")
-        cluster.kvctl("upgrade", "finish")
+        cluster.kvctl("upgrade", "finish", "--yes")
         expect(2, [2, 2, 2], 0)
         assert cluster.kvctl("get", "new").strip() == "hello!"
 
