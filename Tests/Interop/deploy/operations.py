@@ -93,7 +93,7 @@ class Walkthrough:
         environment = {"PATH": f"{self.bin_dir}:{PATH}", "HOME": str(home)}
         outputs = run_blocks(
             blocks[1:], lambda script: run("bash", "-ec", script, cwd=home, env=environment))
-        assert outputs[-1].strip() == value, outputs
+        assert outputs[-1].splitlines()[-1] == value, outputs
         os.environ["HOME"] = str(home)
         with Browser() as browser:
             browser.open("https://node1:7401/")

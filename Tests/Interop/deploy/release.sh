@@ -39,7 +39,7 @@ expect_error "already exists" "v$version" out
 cd out
 sha256sum --check --strict SHA256SUMS
 [[ $(wc -l <SHA256SUMS) == 3 ]] || fail "expected checksums of two archives and a package"
-[[ $(dpkg-deb --field roost_*.deb Version) == "$version" ]] || fail "wrong package version"
+[[ $(dpkg-deb --field roost_*.deb Version) == "${version/-/\~}" ]] || fail "wrong package version"
 for archive in *.tar.gz; do tar -xf "$archive"; done
 for program in kvd kvctl; do
   binary=roost-$version-linux-$(uname -m)/bin/$program
