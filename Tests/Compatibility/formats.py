@@ -7,7 +7,7 @@ Each directory in Releases holds what that release produced:
 
   data.tar.gz   the data directory of a killed node, with a snapshot and later log entries
   backup.roost  a backup of the same state
-  keys.jsonl    the keys in both
+  state.json    the keys, users, leases, locks, settings, and Redis collections in both
   session.txt   the frames that a client exchanged with a node after it restarted on that directory
 
 --record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
@@ -15,6 +15,7 @@ the directory of the programs.
 """
 
 import json
+import socket
 import struct
 import subprocess
 import sys
@@ -30,6 +31,24 @@ from node_processes import BIN, RoostCluster
 
 RELEASES = Path(__file__).with_name("Releases")
 FLAGS = ["--segment-size", "16MiB", "--snapshot-threshold", "1MiB", "--no-busy-poll"]
+PASSWORD = "correct-horse"
+
+# The fields of each kvctl listing that neither time nor a restore changes.
+LISTINGS = {
+    ("get", "--prefix", ""): ("key", "value", "revision", "createRevision", "version", "lease"),
+    ("user", "list"): ("user", "rules"),
+    ("token", "list"): ("user", "label"),
+    ("lease", "list"): ("lease", "ttlSeconds", "keyCount"),
+    ("holder", "list"): ("lock",),
+    ("setting", "list"): ("name", "configured"),
+}
+
+# For each type of Redis value, the commands that write and read it.
+REDIS_VALUES = {
+    "SET string a": "GET string", "HSET hash a 1 b 2": "HGETALL hash",
+    "RPUSH list a b": "LRANGE list 0 -1", "SADD set a b": "SMEMBERS set",
+    "ZADD zset 1.5 a -2 b": "ZRANGE zset 0 -1 WITHSCORES",
+}
 
 
 class Node(RoostCluster):
@@ -39,8 +58,21 @@ class Node(RoostCluster):
         super().__init__(1, FLAGS, **options)
         self.id = 1
 
-    def admin(self, *arguments):
-        return self.kvctl("--endpoints", f"unix:{self.data(0)}/admin.socket", *arguments)
+    def admin(self, *arguments, stdin=""):
+        endpoint = f"unix:{self.data(0)}/admin.socket"
+        return self.kvctl("--endpoints", endpoint, *arguments, stdin=stdin)
+
+    def redis(self, commands):
+        """Logs in with the password, and returns the encoded replies to the commands."""
+        host, port = self.endpoints[0].split(":")
+        with socket.create_connection((host, int(port)), timeout=60) as connection:
+            for command in (f"AUTH cache {PASSWORD}", *commands, "QUIT"):
+                words = command.split()
+                connection.sendall(f"*{len(words)}\r\n".encode() + "".join(
+                    f"${len(word)}\r\n{word}\r\n" for word in words).encode())
+            replies = connection.makefile().read().splitlines()
+        assert not any(line[0] == "-" and line[1].isalpha() for line in replies), replies
+        return replies
 
     def start_from(self, archive):
         with tarfile.open(archive) as files:
@@ -49,17 +81,26 @@ class Node(RoostCluster):
         self.start(0, "--allow-moved-data")
         self.wait_until_ready()
 
-    def keys(self):
-        names = "key", "value", "revision", "createRevision", "version"
-        lines = self.admin("get", "--prefix", "", "-o", "jsonl").splitlines()
-        return [{name: json.loads(line)[name] for name in names} for line in lines]
+    def state(self):
+        state = {"redis": self.redis(REDIS_VALUES.values())}
+        for command, names in LISTINGS.items():
+            rows = map(json.loads, self.admin(*command, "-o", "jsonl").splitlines())
+            state[command[0]] = [{name: row.get(name) for name in names} for row in rows]
+        return state
+
+    def check_state(self, expected, source):
+        for name, actual in self.state().items():
+            assert actual == expected[name], f"{source}: expected {expected[name]}, got {actual}"
 
 
 def populate(node):
     """Creates one of each kind of state, and returns a token and a session that holds a lock."""
     node.admin("user", "set", "app", "write app/", "lock app/", "limit sessions 9")
     token = node.admin("token", "create", "app").strip()
+    node.admin("user", "set", "cache", "write redis/")
+    node.admin("user", "password", "cache", stdin=PASSWORD)
     node.admin("auth", "enable")
+    node.redis(REDIS_VALUES)
     session = Session(node.endpoints[0], 300 * 86_400, token)
     fence = struct.unpack("<Q", session.run(acquire(b"app/lock", 0))[4:])[0]
     session.run(put(b"app/\xff\0binary", bytes(range(256))))
@@ -111,14 +152,13 @@ def converse(node, frames):
     return lines + [f"! {connection.events[0].hex()}"]
 
 
-def record():
-    directory = RELEASES / subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
+def record(directory):
     directory.mkdir(parents=True)
     with Node() as node:
         token, session, fence = populate(node)
         retry = session.request(b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 1))
         assert session.connection.call(Connection.REQUEST, retry)[:2] == b"\0\0"
-        (directory / "keys.jsonl").write_text("".join(json.dumps(key) + "\n" for key in node.keys()))
+        (directory / "state.json").write_text(json.dumps(node.state(), indent=1) + "\n")
         node.admin("backup", "create", directory / "backup.roost")
         node.kill(0)
         with tarfile.open(directory / "data.tar.gz", "w:gz") as archive:
@@ -132,17 +172,17 @@ def record():
 
 
 def check(directory):
-    keys = [json.loads(line) for line in (directory / "keys.jsonl").read_text().splitlines()]
+    state = json.loads((directory / "state.json").read_text())
     recorded = (directory / "session.txt").read_text().splitlines()
     frames = [(int(line.split()[1]), bytes.fromhex(line.split()[2]))
               for line in recorded if line[0] == ">"]
     with Node(autostart=False) as node:
         node.start_from(directory / "data.tar.gz")
-        assert node.keys() == keys, f"the data directory has other keys: {node.keys()}"
+        node.check_state(state, "data directory")
         for expected, actual in zip(recorded, converse(node, frames), strict=True):
             assert actual == expected, f"expected {expected}, got {actual}"
     with Node(init_flags=["--restore", directory / "backup.roost"]) as node:
-        assert node.keys() == keys, f"the backup has other keys: {node.keys()}"
+        node.check_state(state, "backup")
         # The first two frames are an anonymous read and the login.
         connection = Connection(node.endpoints[0])
         codes = [connection.call(*frame)[:2] for frame in (frames[0], frames[1], frames[0])]
@@ -150,7 +190,10 @@ def check(directory):
     print(f"formats of {directory.name}: passed")
 
 
+current = RELEASES / subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
 if sys.argv[1:] == ["--record"]:
-    record()
+    record(current)
+if not current.is_dir():
+    sys.exit(f"version {current.name} has no fixtures; add them with --record")
 for release_directory in sorted(RELEASES.iterdir()):
     check(release_directory)

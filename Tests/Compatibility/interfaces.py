@@ -16,7 +16,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
 
 import frozen
-from node_processes import BIN, STABLE_LEADER, RoostCluster, wait_until
+from node_processes import BIN, ROOT, STABLE_LEADER, RoostCluster, wait_until
 
 
 def output(program, *arguments):
@@ -25,15 +25,27 @@ def output(program, *arguments):
 
 
 def options(name, text):
-    """Yields the options and exit codes in a help text."""
-    for short, long in re.findall(r"^  (?:(-\w), )?(--[a-z-]+)", text, re.MULTILINE):
+    """Yields the options, their choices, and the exit codes in a help text."""
+    pattern = r"^  (?:(-\w), )?(--[a-z-]+)(?: ([a-z|]+))?"
+    for short, long, choices in re.findall(pattern, text, re.MULTILINE):
         yield from (f"{name} {option}" for option in (short, long) if option)
-    for code in re.findall(r"(?:^|  )(\d+)  +\w", text.partition("\nExit codes")[2], re.MULTILINE):
-        yield f"{name} exits with {code}"
+        yield from (f"{name} {long} {choice}" for choice in choices.split("|") if choice)
+    for code, meaning in re.findall(r"  (\d+)  +([a-zA-Z].*?)(?=  |$)", text, re.MULTILINE):
+        yield f"{name} exits with {code}: {meaning}"
+    for sentence in re.findall(r"\bexits? with [^.]*", " ".join(text.split()), re.IGNORECASE):
+        for code in re.findall(r"(?:with|or) (\d+)\b", sentence):
+            yield f"{name} exits with {code}"
+
+
+def operands(name, text):
+    """Yields the position of each operand in a command's first usage line."""
+    words = re.findall(r"(\[?)(?:-- )?([A-Z]+)", text.partition("\n")[0])
+    for position, (bracket, operand) in enumerate(words, 1):
+        yield f"{name} operand {position} is {operand}, {'optional' if bracket else 'required'}"
 
 
 def kvctl_commands(words=()):
-    """Yields each command and its options as the help lists them."""
+    """Yields each command as the help describes it, except for the load generator."""
     name = " ".join(("kvctl", *words))
     text = output("kvctl", "help", *words)
     yield name
@@ -44,7 +56,9 @@ def kvctl_commands(words=()):
     # The page of a noun repeats the options of its verbs.
     if not (words and verbs):
         yield from options(name, text)
-    for verb in sorted(set(verbs)):
+    if not verbs:
+        yield from operands(name, text)
+    for verb in sorted(set(verbs) - {"workload"}):
         yield from kvctl_commands((*words, verb))
 
 
@@ -78,7 +92,8 @@ def resolve(value, document):
 
 def http_schema(document):
     """Yields every operation, and every field of the schemas that it refers to."""
-    schemas = {}
+    # OpenAPI can't refer to the payload of an event stream.
+    schemas = {("Change", False): {"$ref": "#/components/schemas/Change"}}
 
     def body(name, content, is_input):
         for media_type, media in content.items():
@@ -94,12 +109,19 @@ def http_schema(document):
                           for parameter in item.get("parameters", []) + operation.get("parameters", [])]
             required = sorted(parameter["name"] for parameter in parameters if parameter.get("required"))
             yield f"{name} is {operation['operationId']}, and requires {' '.join(required) or 'nothing'}"
-            yield from (f"{name} {parameter['in']} {parameter['name']}" for parameter in parameters)
+            for parameter in parameters:
+                label = f"{name} {parameter['in']} {parameter['name']}"
+                yield from schema_lines(label, parameter["schema"], True, document)
             request = resolve(operation.get("requestBody", {}), document)
+            if request and not request.get("required"):
+                yield f"{name} request is optional"
             yield from body(f"{name} request", request.get("content", {}), True)
             for status, response in operation["responses"].items():
-                label = f"{name} {status}" if status.startswith("2") else "error"
-                yield from body(label, resolve(response, document).get("content", {}), False)
+                label = "error" if status == "default" else f"{name} {status}"
+                response = resolve(response, document)
+                yield label
+                yield from (f"{label} header {header}" for header in response.get("headers", {}))
+                yield from body(label, response.get("content", {}), False)
     for (name, is_input), schema in schemas.items():
         yield from schema_lines(name, schema, is_input, document)
 
@@ -122,8 +144,11 @@ def fetch(cluster, path):
 
 
 def main():
-    problems = frozen.compare("kvctl", kvctl_commands())
-    problems += frozen.compare("kvd", options("kvd", output("kvd", "--help")))
+    reference = re.sub("<!--.*?-->", "", (ROOT / "Docs/reference/KVCTL.md").read_text(), flags=re.S)
+    variables = re.findall(r"\b(?:ROOST|KVCTL)_[A-Z_]*[A-Z]", reference)
+    problems = frozen.compare("kvctl", [*kvctl_commands(), *variables])
+    kvd_options = set(options("kvd", output("kvd", "--help"))) - {"kvd --fault-file"}
+    problems += frozen.compare("kvd", kvd_options)
     # Only a leader with TLS, peers, and a snapshot has every metric.
     flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
     with RoostCluster(2, flags, is_secure=True) as cluster:

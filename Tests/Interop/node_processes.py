@@ -219,11 +219,11 @@ class RoostCluster(Cluster):
             self.needs_init = False
         super().wait_until_ready(timeout)
 
-    def kvctl(self, *arguments):
+    def kvctl(self, *arguments, stdin=""):
         """Runs kvctl as the admin and returns its output."""
         result = subprocess.run(
             [self.bin_dir / "kvctl", *arguments], cwd=self.home, text=True, capture_output=True,
-            env={**ENVIRONMENT, "ROOST_HOME": self.home / "profile"}, stdin=subprocess.DEVNULL)
+            env={**ENVIRONMENT, "ROOST_HOME": self.home / "profile"}, input=stdin)
         assert result.returncode == 0, f"kvctl {arguments}: {result.stderr}"
         return result.stdout
 
