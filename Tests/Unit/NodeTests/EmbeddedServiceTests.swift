@@ -186,7 +186,8 @@ import Testing
     let changes = nodes[2].leadership
     // A transfer is abandoned if it takes longer than an election timeout.
     try await eventually { (try? await cluster.admin.transferLeadership(to: 3)) != nil }
-    try await cluster.admin.removeMember(2)
+    // Likewise, a removal is refused if node 1 has been silent for that long.
+    try await eventually { (try? await cluster.admin.removeMember(2)) != nil }
     for node in nodes { await node.stop() }
     var seen: [NodeLeadership] = []
     for await leadership in changes { seen.append(leadership) }

@@ -129,6 +129,36 @@ import Testing
     #expect(result.revision == Revision(1), "the write must be applied exactly once")
   }
 
+  /// Asks a leader to hand over, and returns its reply.
+  private static func transfer(
+    from leader: Int,
+    to target: Int,
+    in cluster: inout ReplicaCluster
+  ) -> Reply? {
+    let body = AdminRequest.transferLeadership(cluster.replicas[target].id).encoded()
+    let ticket = cluster.ticket(at: leader, UInt64(cluster.replies.count))
+    cluster.replicas[leader].handleAdminRequest(
+      body.span,
+      from: ticket,
+      now: cluster.now,
+      into: &cluster.effects[leader]
+    )
+    cluster.run(for: .milliseconds(20))
+    return cluster.replies[ticket]
+  }
+
+  @Test func newLeaderDefersTransferToMemberThatHasNotRespondedYet() throws {
+    var cluster = ReplicaCluster()
+    let first = try cluster.elect()
+    let (second, silent) = ((first + 1) % 3, (first + 2) % 3)
+    cluster.isolated = [silent]
+    #expect(Self.transfer(from: first, to: second, in: &cluster) == .done)
+    #expect(Self.transfer(from: second, to: silent, in: &cluster) == .failure(Failure(.busy)))
+    cluster.run(for: .seconds(2))
+    let reply = Self.transfer(from: second, to: silent, in: &cluster)
+    #expect(reply == .failure(Failure(.noTransferTarget)))
+  }
+
   @Test func isNotIdleWhileAdminRequestIsPending() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()

@@ -30,7 +30,9 @@ struct IndexedMembership: Hashable, Sendable {
 package enum MembershipChangeError: Error, Equatable {
   case notLeader(hint: NodeID)
   case transferring(to: NodeID)
-  /// The leader hasn't committed an entry in its term yet, so the caller should retry shortly.
+  /// The leader is too new to decide, so the caller should retry shortly.
+  ///
+  /// It hasn't committed an entry in its term, or hasn't had time to hear from every member.
   case notEstablished
   /// The current membership is uncommitted or joint.
   ///
@@ -96,7 +98,7 @@ extension Consensus {
     guard membership.version == version else { throw .versionMismatch(current: membership.version) }
     let next = try planChange(members)
     guard next.hasFutureQuorum(where: { isAlive($0, now) || membership[$0] == nil }) else {
-      throw .wouldLoseQuorum
+      throw missingQuorumError(now)
     }
     defer { endInput(now: now, into: &effects) }
     return propose(next, now: now, into: &effects)
@@ -111,6 +113,11 @@ extension Consensus {
     guard isMembershipCommitted, membership.phase != .joint else {
       throw .changeInProgress
     }
+  }
+
+  /// Returns the error for a change that needs voters from which this leader hasn't heard lately.
+  func missingQuorumError(_ now: Instant) -> MembershipChangeError {
+    awaitsFirstContact(now) ? .notEstablished : .wouldLoseQuorum
   }
 
   /// Validates `members` and returns the membership for the first phase of the change.
@@ -163,6 +170,18 @@ extension Consensus {
       let lastContact = leaderState.progress[slot].lastContact
     else { return false }
     return now < lastContact.advanced(by: settings.electionTimeout.upperBound)
+  }
+
+  /// Returns whether this leader hasn't had time to hear from `member` (default: any member).
+  ///
+  /// Such a member isn't alive according to ``isAlive(_:_:)``, but it may well be healthy.
+  package func awaitsFirstContact(with member: NodeID? = nil, _ now: Instant) -> Bool {
+    guard let leaderState,
+      now < leaderState.quorumCheckStart.advanced(by: settings.electionTimeout.upperBound)
+    else { return false }
+    return leaderState.progress.contains {
+      $0.lastContact == nil && $0.id != id && (member == nil || $0.id == member)
+    }
   }
 
   @discardableResult

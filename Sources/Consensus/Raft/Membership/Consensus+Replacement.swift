@@ -65,7 +65,7 @@ extension Consensus {
       members: members
     )
     // The remaining voters must be able to commit the entry by themselves.
-    guard next.hasQuorum(where: { isAlive($0, now) }) else { throw .wouldLoseQuorum }
+    guard next.hasQuorum(where: { isAlive($0, now) }) else { throw missingQuorumError(now) }
     defer { endInput(now: now, into: &effects) }
     propose(next, now: now, into: &effects)
   }

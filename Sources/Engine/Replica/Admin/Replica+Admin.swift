@@ -288,15 +288,17 @@ extension Replica {
   // MARK: Leadership
 
   private mutating func beginTransfer(to target: NodeID, now: Instant) throws(Failure) {
+    let transferee = target == .zero ? nil : target
     do throws(LeadershipTransferError) {
-      let transferee = target == .zero ? nil : target
       try consensus.transferLeadership(to: transferee, now: now, into: &raftEffects)
     } catch {
       switch error {
       case .notLeader(let hint): throw Failure(.notLeader, detail: hint.rawValue)
       case .transferring(let other):
         guard target == .zero || other == target else { throw Failure(.busy) }
-      case .noTransferTarget: throw Failure(.noTransferTarget)
+      case .noTransferTarget:
+        let isTooEarly = consensus.awaitsFirstContact(with: transferee, now)
+        throw Failure(isTooEarly ? .busy : .noTransferTarget)
       }
     }
   }
