@@ -41,7 +41,7 @@ import Testing
           "\(page): unknown cluster.sh command '\(subcommand)'"
         )
       case "swift", "git", "cd", "curl", "export", "source", "kill", "for", "while", "do", "done",
-        "mkdir":
+        "mkdir", "eval":
         continue
       default:
         let path = String(executable)

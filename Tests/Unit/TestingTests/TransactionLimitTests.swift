@@ -12,13 +12,13 @@ import Testing
   }
 
   @Test func atomicallyReadsAndWritesKeysUnderGrant() async throws {
-    // Each read is a round trip.
+    // Each read is a round trip, so 10,000 of them outlast the default timeout.
     let count = scaled(600, full: 10_000)
     try await withFastCluster { test in
       let cluster = test.cluster
       try await Self.fill(cluster, 0..<count)
       let grant = try await cluster.acquire("lock")
-      try await cluster.atomically { transaction in
+      try await cluster.atomically(timeout: patience) { transaction in
         transaction.requireHeld(grant)
         for index in 0..<count {
           let value = try await transaction.get("k" / index, as: Int.self)
