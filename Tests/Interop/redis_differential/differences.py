@@ -10,7 +10,7 @@ from .commands import PAST_TIMESTAMP
 
 RULES = {}
 # The differences that leave the two keyspaces unequal, which ends the round.
-DIVERGENT = {"float-precision"}
+DIVERGENT = {"float-precision", "expired-watches"}
 
 
 def difference(name):
@@ -78,14 +78,31 @@ def ttl_clock(command, redis, roost, comparison):
     return low > 0 and high - low <= (2 * comparison.elapsed + 1) * unit
 
 
+def expires_in_past(command):
+    return any(option.upper() in (b"EXAT", b"PXAT") and value == b"%d" % PAST_TIMESTAMP
+               for option, value in zip(command, command[1:]))
+
+
 @difference("expired-keys")
 def expired_keys(command, redis, roost, comparison):
     if name_of(command) != "DBSIZE" or {redis.kind, roost.kind} != {":"}:
         return False
-    expired_count = sum(
-        option.upper() in (b"EXAT", b"PXAT") and value == b"%d" % PAST_TIMESTAMP
-        for earlier in comparison.history for option, value in zip(earlier, earlier[1:]))
-    return 0 < int(redis.value) - int(roost.value) <= expired_count
+    return 0 < int(redis.value) - int(roost.value) <= sum(map(expires_in_past, comparison.history))
+
+
+@difference("expired-watches")
+def expired_watches(command, redis, roost, comparison):
+    if name_of(command) != "EXEC" or redis.value is not None or roost.kind != "*":
+        return False
+    watched, was_set = [], False
+    for earlier in list(comparison.history)[:-1]:
+        if name_of(earlier) in ("EXEC", "DISCARD"):
+            watched, was_set = [], False
+        elif name_of(earlier) == "WATCH":
+            watched += earlier[1:]
+        elif name_of(earlier) == "SET" and expires_in_past(earlier):
+            was_set |= earlier[1] in watched
+    return was_set
 
 
 @difference("float-precision")

@@ -117,7 +117,7 @@ enum ExpirationCommands {
     return .integer(name.hasPrefix("P") ? time : (time + 500) / 1000)
   }
 
-  @Sendable private static func persist(
+  @Sendable static func persist(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {

@@ -130,7 +130,9 @@ enum StringCommands {
     let key = try turn.key(command[1])
     let text = try turn.string(at: key)
     guard text != nil, options.expiration != nil else { return reply(text) }
-    if let lifetime = try options.lifetime(command, turn) {
+    if options.expiration?.option == "PERSIST" {
+      _ = try ExpirationCommands.persist(command, &turn)
+    } else if let lifetime = try options.lifetime(command, turn) {
       try turn.transaction.setLifetime(of: key, lifetime)
     } else {
       _ = try turn.transaction.remove([key])
