@@ -230,8 +230,12 @@ class Workload:
             revision = self.pick(self.systems.compacted - 1, self.systems.revision + 1000)
         if revision < 1:
             return
-        for watch in self.watches:
+        for watch in list(self.watches):
             self.systems.check_watch(watch)
+            # Nothing shows when a watch that filters out every event has caught up.
+            if len(set(watch.request.filters)) == 2:
+                self.watches.remove(watch)
+                self.systems.cancel_watch(watch)
         if self.call(pb.CompactRequest(revision=revision, physical=True), as_admin=True):
             self.systems.compacted = revision
 
