@@ -196,6 +196,23 @@ import Testing
     #expect(result.output == expected, "\(result)")
   }
 
+  @Test func removingClusterDeletesItsTokenAfterConfirmation() async throws {
+    let script = """
+      export ROOST_HOME=$(mktemp -d)
+      trap 'rm -r "$ROOST_HOME"' EXIT
+      kvctl cluster add old a:1 --token-file /dev/null >&2
+      kvctl cluster add other b:1 --token-file /dev/null >&2
+      kvctl cluster remove old >&2
+      echo $? $(ls "$ROOST_HOME/tokens")
+      kvctl cluster remove old --yes >&2
+      echo $? $(ls "$ROOST_HOME/tokens")
+      for name in ../clusters .. ''; do kvctl cluster add "$name" c:1 >&2; echo $?; done
+      cat "$ROOST_HOME/clusters"
+      """
+    let result = try ShellCommand(script, endpoints: [])
+    #expect(result.output == "2 old other\n0 other\n2\n2\n2\n  other b:1\n", "\(result)")
+  }
+
   @Test func countsKeysAtPastRevision() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }

@@ -62,7 +62,7 @@ import Testing
     Case("auth enable", "", failing: "--token-file none", 11), Case("auth status"),
     Case("user remove", "u --yes", failing: "admin --yes", 1),
     Case("auth disable", "--yes", failing: "", 2),
-    Case("cluster remove", "c", failing: "c", 3),
+    Case("cluster remove", "c --yes", failing: "c", 3),
     Case("debug workload", ".", failing: "", 2),
     Case("completion", "zsh", failing: "tcsh", 2), Case("complete", "-- us", failing: "-x", 2),
     Case("help", "get", failing: "gte", 2), Case("version", "", failing: "extra", 2),

@@ -63,16 +63,21 @@ struct ClusterList {
   /// The directory of access tokens, with one file named after each cluster.
   static var tokenDirectory: String? { configDirectory.map { $0 + "/tokens" } }
 
+  /// Returns whether a name can be a field in the list and a file in the token directory.
+  static func isValidName(_ name: String) -> Bool {
+    !name.isEmpty && !name.hasPrefix(".") && !name.contains { $0.isWhitespace || "*/".contains($0) }
+  }
+
   /// Returns the path of a cluster's token file, or `nil` if it doesn't exist.
   static func tokenFile(of name: String) -> String? {
-    guard let path = tokenDirectory.map({ "\($0)/\(name)" }) else { return nil }
+    guard isValidName(name), let path = tokenDirectory.map({ "\($0)/\(name)" }) else { return nil }
     return WholeFile.exists(path) ? path : nil
   }
 
   /// Copies a token to the file from which commands read it when they use the cluster.
   static func saveToken(from path: String, for name: String) throws(UsageError) {
-    guard let directory = tokenDirectory, !name.contains("/") else {
-      throw UsageError("cannot save the token: set HOME or ROOST_HOME, and use a name without /")
+    guard let directory = tokenDirectory else {
+      throw UsageError("cannot save the token: set HOME or ROOST_HOME")
     }
     do throws(SystemError) {
       let token = try File.contents(of: path, limit: 4096)
@@ -193,7 +198,14 @@ struct ClusterList {
     try write()
   }
 
+  /// Removes a cluster and its token, which would otherwise be sent to the next one of that name.
   mutating func remove(_ name: String) throws(UsageError) {
+    if let file = Self.tokenFile(of: name) {
+      WholeFile.remove(file)
+      guard !WholeFile.exists(file) else {
+        throw UsageError("cannot delete \(file); the cluster list was not changed")
+      }
+    }
     items.removeAll { $0.name == name }
     try write()
   }

@@ -31,7 +31,11 @@ enum ClusterCommands {
       ),
       CLICommand(
         "cluster remove CLUSTER",
-        help: "Forgets a saved cluster, without changing the cluster itself.",
+        help: """
+          Forgets a saved cluster, without changing the cluster itself. If it has a saved
+          token, asks for confirmation and deletes that too.
+          """,
+        options: [.yes],
         .local(remove)
       ),
     ])
@@ -99,9 +103,10 @@ enum ClusterCommands {
       tls?.certificate = savedTLS?.certificate
       tls?.key = savedTLS?.key
     }
-    guard !endpoints.addresses.isEmpty, !name.contains(where: { $0.isWhitespace || $0 == "*" })
-    else {
-      throw UsageError("cannot add '\(name)': expected an address and a name without spaces or *")
+    guard !endpoints.addresses.isEmpty, ClusterList.isValidName(name) else {
+      throw UsageError(
+        "cannot add '\(name)': expected an address and a name without spaces, *, /, or a leading ."
+      )
     }
     try endpoints.validate(usesTLS: tls != nil)
     if let file = try arguments.value(of: "token-file") {
@@ -127,6 +132,10 @@ enum ClusterCommands {
 
   private static func remove(_ arguments: inout Arguments) async throws -> Report {
     var (list, name) = try find(&arguments)
+    if let file = ClusterList.tokenFile(of: name) {
+      // `auth enable` saves the only copy of the first admin token here.
+      try arguments.confirm("Remove \(name) and delete its token, \(file)?")
+    }
     try list.remove(name)
     return Report(.members(("name", .string(name))), "Removed saved cluster \(name).")
   }
