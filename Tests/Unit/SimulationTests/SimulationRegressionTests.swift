@@ -49,6 +49,16 @@ import Testing
     #expect(lossCount > 0)
   }
 
+  /// The checker missed entries that every node committed but first applied during its restart.
+  @Test func observesEntriesThatAreFirstAppliedByRestart() {
+    // After 12.6 s, both voters lose power between writing a commit index and applying up to it.
+    var plan = SimulationPlan(seed: 50_958_600_101)
+    plan.duration = 13 * Self.second
+    plan.faults.removeAll { $0.time >= 13 * Self.second }
+    let report = SimulatedCluster(plan.shortened(), frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
   /// The payload of a membership entry used to be applied as a batch of client requests.
   @Test func stateMachineIgnoresMembershipEntries() {
     let report = Self.run(

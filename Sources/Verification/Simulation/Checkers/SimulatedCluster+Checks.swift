@@ -27,7 +27,24 @@ extension SimulatedCluster {
     if leadership.role == .leader { checkCommitIndex(node, process, term) }
     guard process.checkedIndex < applied else { return }
     if process.withReplica({ !$0.admitsRequests }) { hit(.appliedOnFullDisk) }
-    while process.checkedIndex < applied {
+    checkEntries(of: node, process, through: applied)
+    if node.divergence == nil, let hash = process.withReplica({ $0.appliedStateHash }),
+      let problem = checker.checkStateHash(hash, at: process.checkedIndex)
+    {
+      reportViolation("states differ", "node \(node.id): \(problem)")
+    }
+    checkClientAssumptions()
+  }
+
+  /// Checks the committed entries of a stopping node, which its restart may replay unobserved.
+  func checkStop(of node: SimulatedNode, _ process: NodeProcess) {
+    guard !isInSecondCluster(node) else { return }
+    checkEntries(of: node, process, through: process.withReplica { $0.consensus.commitIndex })
+  }
+
+  private func checkEntries(of node: SimulatedNode, _ process: NodeProcess, through end: LogIndex) {
+    let term = process.withReplica { $0.consensus.term }
+    while process.checkedIndex < end {
       process.checkedIndex = process.checkedIndex.next
       let index = process.checkedIndex
       guard let entry = process.withReplica({ $0.consensus.entry(at: index) }) else { continue }
@@ -36,12 +53,6 @@ extension SimulatedCluster {
       }
     }
     report.committedCount = checker.entries.count
-    if node.divergence == nil, let hash = process.withReplica({ $0.appliedStateHash }),
-      let problem = checker.checkStateHash(hash, at: process.checkedIndex)
-    {
-      reportViolation("states differ", "node \(node.id): \(problem)")
-    }
-    checkClientAssumptions()
   }
 
   /// Checks that the maintenance and the storage poll that aren't due would have nothing to do.

@@ -33,6 +33,9 @@ extension SimulatedCluster {
       reportViolation("durable state lost", "node \(node.id) lost entries on an intact disk")
     } else if node.originalFiles != nil {
       reportViolation("stale backup", "node \(node.id) started from a stale data directory")
+    } else if process.checkedIndex > checker.commitIndex, !isInSecondCluster(node) {
+      let text = "replayed entry \(process.checkedIndex), but \(checker.commitIndex) is committed"
+      reportViolation("early commit", "node \(node.id) \(text)")
     }
   }
 

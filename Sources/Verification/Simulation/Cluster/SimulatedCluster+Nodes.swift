@@ -269,6 +269,7 @@ extension SimulatedCluster {
     guard let process = node.process else { return }
     updateFingerprint(UInt64(node.index) << 8 | 2)
     record("end", node)
+    checkStop(of: node, process)
     node.lastIndexAtCrash = process.withReplica { $0.consensus.lastIndex }
     node.leaderTermAtCrash = process.withReplica {
       $0.consensus.isLeader ? $0.consensus.term : .zero
