@@ -304,6 +304,7 @@ final class NodeDriver {
         handleConnected(connection)
       }
       if event.isBroken { connection.sawHangup = true }
+      if event.hasFailed { server.markFailed(id) }
       if event.canRead, connection.channel.isUnread { inspectHello(on: connection) }
       if event.canRead || event.isBroken { server.markReadable(id) }
       if event.canWrite { server.markWritable(id) }

@@ -129,6 +129,7 @@ int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int mill
     if (index == count) ready[count++] = (struct roost_ready){.token = token, .flags = 0};
     ready[index].flags |= events[i].filter == EVFILT_READ ? ROOST_CAN_READ : ROOST_CAN_WRITE;
     if (events[i].flags & EV_EOF) ready[index].flags |= ROOST_IS_BROKEN;
+    if (events[i].flags & EV_EOF && events[i].fflags) ready[index].flags |= ROOST_HAS_FAILED;
   }
   return count;
 }

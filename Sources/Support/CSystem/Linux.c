@@ -154,7 +154,8 @@ int roost_poller_wait(int poller, struct roost_ready *ready, int limit, int mill
     uint32_t mask = events[index].events;
     ready[index].token = events[index].data.u64;
     ready[index].flags = (mask & EPOLLIN ? ROOST_CAN_READ : 0) | (mask & EPOLLOUT ? ROOST_CAN_WRITE : 0) |
-                         (mask & (EPOLLERR | EPOLLHUP | EPOLLRDHUP) ? ROOST_IS_BROKEN : 0);
+                         (mask & (EPOLLERR | EPOLLHUP | EPOLLRDHUP) ? ROOST_IS_BROKEN : 0) |
+                         (mask & EPOLLERR ? ROOST_HAS_FAILED : 0);
   }
   return count;
 }

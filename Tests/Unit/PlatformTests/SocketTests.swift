@@ -46,6 +46,25 @@ import Testing
     }
   }
 
+  @Test func pollerDistinguishesResetFromClose() throws {
+    let listener = try Socket.listening(at: try #require(SocketAddress("127.0.0.1:0")))
+    let address = try #require(SocketAddress("127.0.0.1:\(try listener.localPort())"))
+    let client = try Socket.connecting(to: address)
+    var accepted = try listener.accept()
+    while accepted == nil { accepted = try listener.accept() }
+    guard let server = accepted.take() else { return }
+    let poller = try Poller()
+    try poller.register(server.descriptor.rawValue, token: 1)
+    _ = consume client
+    #expect(poller.wait(atMost: 60_000_000_000) == 1 && poller[0].isBroken && !poller[0].hasFailed)
+    // The client's kernel answers with a reset.
+    _ = try server.send([1], from: 0)
+    let deadline = ContinuousClock.now + .seconds(60)
+    while poller.wait(atMost: 0) == 1, !poller[0].hasFailed, ContinuousClock.now < deadline {}
+    #expect(poller[0].hasFailed)
+    _ = consume server
+  }
+
   #if os(Linux)
   @Test func kernelBuffersLittleForClientThatDoesNotRead() throws {
     let listener = try Socket.listening(at: try #require(SocketAddress("127.0.0.1:0")))

@@ -136,6 +136,25 @@ import Testing
     #expect(node.takeText(on: id).hasSuffix(":299\r\n:300\r\n") && node.driver.closed == [id])
   }
 
+  /// Regression test: a node spent seconds on the scripts of clients that were already gone.
+  @Test func abandonsOnlyExpensiveWorkOfFailedConnections() throws {
+    var node = try SingleNode()
+    let script = "for i = 1, 200000 do end return redis.call('INCR', 'n')"
+    for commands in ["INCRBY n 10\r\n", "EVAL \"\(script)\" 0\r\n"] {
+      for hasFailed in [false, true] {
+        let id = try node.open(sending: "PING\r\n")
+        node.settle()
+        if hasFailed { node.driver.server.markFailed(id) }
+        node.driver.receive(Array(commands.utf8), on: id)
+        node.settle()
+      }
+    }
+    let id = try node.open(sending: "INCRBY n 0\r\n")
+    node.settle()
+    #expect(node.takeText(on: id) == ":21\r\n")
+    #expect(node.driver.closed.count == 1)
+  }
+
   @Test func slowsClientsDownWhileDiskIsStalled() throws {
     var node = try Self.node()
     let ids = try (0..<24).map { _ in try node.connect(as: "app") }

@@ -159,6 +159,11 @@ extension Server {
     if connections[id].peer != .client || isDrained(id) { close(id) }
   }
 
+  /// Records a reset, which would go unnoticed while the connection is neither read nor written.
+  package mutating func markFailed(_ id: ConnectionID) {
+    if hasConnection(id) { connections[id].flow.hasFailed = true }
+  }
+
   // MARK: Sending
 
   /// Schedules a flush for a connection that has become writable.

@@ -91,6 +91,8 @@ enum {
   ROOST_IS_BROKEN = 4,
   /// Requests edge-triggered notifications.
   ROOST_EDGE_TRIGGERED = 8,
+  /// Accompanies `ROOST_IS_BROKEN` if the connection failed instead of closing normally.
+  ROOST_HAS_FAILED = 16,
 };
 
 /// A readiness event. `flags` is a combination of the constants above.

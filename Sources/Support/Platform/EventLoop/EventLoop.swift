@@ -10,6 +10,8 @@ package struct Readiness: Sendable {
   package let canWrite: Bool
   /// Whether a hangup or error occurred, which the next read or write reports.
   package let isBroken: Bool
+  /// Whether the connection was reset or timed out, so nothing more can be sent.
+  package let hasFailed: Bool
 }
 
 /// A handler that an event loop calls on every iteration.
@@ -202,7 +204,8 @@ package final class EventLoop: SerialExecutor {
           token: event.token,
           canRead: Int(event.flags) & ROOST_CAN_READ != 0,
           canWrite: Int(event.flags) & ROOST_CAN_WRITE != 0,
-          isBroken: Int(event.flags) & ROOST_IS_BROKEN != 0
+          isBroken: Int(event.flags) & ROOST_IS_BROKEN != 0,
+          hasFailed: Int(event.flags) & ROOST_HAS_FAILED != 0
         )
       )
     }

@@ -75,7 +75,8 @@ package final class Poller {
       token: ready.token,
       canRead: Int(ready.flags) & ROOST_CAN_READ != 0,
       canWrite: Int(ready.flags) & ROOST_CAN_WRITE != 0,
-      isBroken: Int(ready.flags) & ROOST_IS_BROKEN != 0
+      isBroken: Int(ready.flags) & ROOST_IS_BROKEN != 0,
+      hasFailed: Int(ready.flags) & ROOST_HAS_FAILED != 0
     )
   }
 }
