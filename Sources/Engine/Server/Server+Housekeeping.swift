@@ -51,6 +51,7 @@ extension Server {
       guard now >= deadline, !isQueued else { return }
       metrics.increment(\.timedOutConnections)
       close(id, because: "handshake timed out")
+    case .open where now >= connections[id].flow.abandonAt: close(id)
     case .open:
       // Don't count the time during which the server isn't reading.
       if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }

@@ -137,22 +137,18 @@ import Testing
   }
 
   /// Regression test: a node spent seconds on the scripts of clients that were already gone.
-  @Test func abandonsOnlyExpensiveWorkOfFailedConnections() throws {
+  @Test func abandonsOnlySlowRequestsOfFailedConnections() throws {
     var node = try SingleNode()
-    let script = "for i = 1, 200000 do end return redis.call('INCR', 'n')"
-    for commands in ["INCRBY n 10\r\n", "EVAL \"\(script)\" 0\r\n"] {
-      for hasFailed in [false, true] {
-        let id = try node.open(sending: "PING\r\n")
-        node.settle()
-        if hasFailed { node.driver.server.markFailed(id) }
-        node.driver.receive(Array(commands.utf8), on: id)
-        node.settle()
-      }
-    }
-    let id = try node.open(sending: "INCRBY n 0\r\n")
+    let script = "EVAL \"for i = 1, 500000 do end return redis.call('INCR', 'n')\" 0\r\n"
+    let ids = try ["INCRBY m 10\r\n", script, script].map { try node.open(sending: $0) }
+    for id in ids.dropLast() { node.driver.server.markFailed(id) }
+    for _ in 0..<10 { node.driver.turn(after: .microseconds(10)) }
+    node.driver.turn(after: .seconds(2))
     node.settle()
-    #expect(node.takeText(on: id) == ":21\r\n")
-    #expect(node.driver.closed.count == 1)
+    #expect(Set(node.driver.closed) == Set(ids.dropLast()))
+    let id = try node.open(sending: "MGET m n\r\n")
+    node.settle()
+    #expect(node.takeText(on: id) == "*2\r\n$2\r\n10\r\n$1\r\n1\r\n")
   }
 
   @Test func slowsClientsDownWhileDiskIsStalled() throws {

@@ -42,8 +42,8 @@ struct ClientFlow: Sendable {
   var needsResume = false
   /// Whether the client has closed its side of the connection.
   var hasReachedEnd = false
-  /// Whether the connection has failed, so that replies can't reach the client.
-  var hasFailed = false
+  /// The time at which to abandon the requests of a connection that has failed.
+  var abandonAt = Instant.distantFuture
   /// The remaining size of a rejected frame, which is discarded as it arrives.
   var discardByteCount = 0
   var inbox: [(delivery: Delivery, bytes: [UInt8])] = []

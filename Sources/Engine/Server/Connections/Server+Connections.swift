@@ -160,8 +160,11 @@ extension Server {
   }
 
   /// Records a reset, which would go unnoticed while the connection is neither read nor written.
+  ///
+  /// The requests get a moment to finish, because some clients close without reading the replies.
   package mutating func markFailed(_ id: ConnectionID) {
-    if hasConnection(id) { connections[id].flow.hasFailed = true }
+    guard hasConnection(id), connections[id].flow.abandonAt == .distantFuture else { return }
+    connections[id].flow.abandonAt = now.advanced(by: .milliseconds(500))
   }
 
   // MARK: Sending

@@ -68,11 +68,6 @@ extension Server {
   ///
   /// Input goes before output, so that a large response doesn't delay the client's other requests.
   private mutating func serve(_ id: ConnectionID) -> Bool {
-    // Cheap requests still run, for clients that send them and close without reading the replies.
-    if connections[id].flow.hasFailed, connections[id].flow.work >= scheduler.heavyThreshold {
-      close(id, because: "connection reset")
-      return false
-    }
     charge(WorkBudget.stepCost, to: id)
     connections[id].flow.overdraft?.isUsed = true
     if !connections[id].flow.inbox.isEmpty { drainInbox(of: id) }
