@@ -202,6 +202,7 @@ import Testing
       trap 'rm -r "$ROOST_HOME"' EXIT
       kvctl cluster add old a:1 --token-file /dev/null >&2
       kvctl cluster add other b:1 --token-file /dev/null >&2
+      (trap '' XFSZ; ulimit -f 0; kvctl cluster remove old --yes >/dev/null 2>&1)
       kvctl cluster remove old >&2
       echo $? $(ls "$ROOST_HOME/tokens")
       kvctl cluster remove old --yes >&2

@@ -65,7 +65,7 @@ struct ClusterList {
 
   /// Returns whether a name can be a field in the list and a file in the token directory.
   static func isValidName(_ name: String) -> Bool {
-    !name.isEmpty && !name.hasPrefix(".") && !name.contains { $0.isWhitespace || "*/".contains($0) }
+    !["", ".", ".."].contains(name) && !name.contains { $0.isWhitespace || "*/".contains($0) }
   }
 
   /// Returns the path of a cluster's token file, or `nil` if it doesn't exist.
@@ -200,13 +200,10 @@ struct ClusterList {
 
   /// Removes a cluster and its token, which would otherwise be sent to the next one of that name.
   mutating func remove(_ name: String) throws(UsageError) {
-    if let file = Self.tokenFile(of: name) {
-      WholeFile.remove(file)
-      guard !WholeFile.exists(file) else {
-        throw UsageError("cannot delete \(file); the cluster list was not changed")
-      }
-    }
     items.removeAll { $0.name == name }
     try write()
+    guard let file = Self.tokenFile(of: name) else { return }
+    WholeFile.remove(file)
+    if WholeFile.exists(file) { throw UsageError("removed \(name), but cannot delete \(file)") }
   }
 }

@@ -105,7 +105,7 @@ enum ClusterCommands {
     }
     guard !endpoints.addresses.isEmpty, ClusterList.isValidName(name) else {
       throw UsageError(
-        "cannot add '\(name)': expected an address and a name without spaces, *, /, or a leading ."
+        "cannot add '\(name)': expected an address and a valid file name without spaces or *"
       )
     }
     try endpoints.validate(usesTLS: tls != nil)
