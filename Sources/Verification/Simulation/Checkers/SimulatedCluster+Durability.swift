@@ -26,6 +26,8 @@ extension SimulatedCluster {
   }
 
   /// Checks that a node has recovered everything that it had synced, unless its disk is damaged.
+  ///
+  /// The entries that it has replayed must be committed.
   func checkStart(of node: SimulatedNode, _ process: NodeProcess, from state: InitialState) {
     if let reason = node.durability.didStart(state) {
       reportViolation("durable state lost", "node \(node.id) \(reason)")
