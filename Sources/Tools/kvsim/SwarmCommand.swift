@@ -79,14 +79,19 @@ struct SwarmJob {
     var exitCode: Int32 = 0
     var limits = requiresCoverage ? SimulatedLimit.all : []
     while HostEnvironment.elapsedSeconds < deadline, count < seedLimit {
-      guard !requiresStateMachine || plan(seed).workload.applicationCalls > 0 else {
+      // Every other run must have a chance of crossing one of the remaining limits.
+      let candidate = plan(seed)
+      guard !requiresStateMachine || candidate.workload.applicationCalls > 0,
+        limits.isEmpty || count.isMultiple(of: 2)
+          || limits.contains(where: { $0.isLowered(candidate) })
+      else {
         seed += seedStride
         continue
       }
       print("seed\t\(seed)")
       fflush(nil)
-      let report = SimulatedCluster(plan(seed), frontends: allFrontends).run()
-      let crossed = report.passed ? takeCrossedLimits(from: &limits, plan(seed), report) : []
+      let report = SimulatedCluster(candidate, frontends: allFrontends).run()
+      let crossed = report.passed ? takeCrossedLimits(from: &limits, candidate, report) : []
       print(resultLine(report) + crossed.map { "\tmark=\($0.mark)=1" }.joined())
       for violation in report.violations { print("found\t\(violation.kind)\t\(violation.message)") }
       fflush(nil)

@@ -55,6 +55,14 @@ package struct SimulatedLimit {
     ]
   }
 
+  /// The limits that only a ``PipelineDriver`` reaches, along with those that it needs for that.
+  fileprivate static var pipelineLimits: [SimulatedLimit] {
+    let names = [
+      "client memory", "overdrafts", "deferred queries", "read-ahead", "unauthenticated memory",
+    ]
+    return all.filter { names.contains($0.name) }
+  }
+
   private static var storeLimits: [SimulatedLimit] {
     [
       Self("history revisions", \.stateLimits.historyRevisions),
@@ -118,6 +126,12 @@ extension SimulationPlan {
   mutating func lowerLimits(_ random: inout SplitMix64) {
     for limit in SimulatedLimit.thresholds where random.chance(1, in: 3) {
       limit.lower?(&self, &random)
+    }
+    if !isCompact, !hasUsers, random.chance(1, in: 3) {
+      httpClients += repeatElement(HTTPClientPlan(.pipelines), count: 4)
+      for limit in SimulatedLimit.pipelineLimits where random.chance(1, in: 2) {
+        limit.lower?(&self, &random)
+      }
     }
     // Only the native workload tolerates rejections; the operator and the other clients don't.
     guard isCompact, !hasUsers, lifecycle.restores.isEmpty, random.chance(2, in: 3) else { return }

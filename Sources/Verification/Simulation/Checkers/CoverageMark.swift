@@ -96,6 +96,8 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case redisLockAcquired = "Redis lock acquired"
   case redisLockContended = "Redis lock held by another client"
   case redisCounterContended = "Redis counter incremented concurrently"
+  case pipelineCompleted = "long pipeline answered in full"
+  case etcdSnapshotDownloaded = "etcd snapshot downloaded"
   case etcdTransactionCompleted = "etcd transaction completed"
   case etcdLeaseRenewed = "etcd lease renewed"
   case etcdWatchResumed = "etcd watch resumed after a disconnect"

@@ -163,6 +163,7 @@ package final class SimulatedCluster {
       case .requests, .watches, .malformedRequests: HTTPClientDriver(client, cluster: self)
       case .locks: RedisClientDriver(client, cluster: self)
       case .counter: RedisCounterDriver(client, cluster: self)
+      case .pipelines: PipelineDriver(client, cluster: self)
       case .etcd: EtcdClientDriver(client, cluster: self)
       }
     textDrivers.append(driver)

@@ -17,6 +17,7 @@ final class EtcdClientDriver: TextClientDriver {
     /// A KV call with its indexes in `calls` and, for a register, in the cluster's history.
     case keyValue(index: Int, historyIndex: Int?)
     case lease(LeaseMethod)
+    case snapshot
   }
 
   private struct PendingCall {
@@ -26,6 +27,8 @@ final class EtcdClientDriver: TextClientDriver {
     /// Whether the cluster had recovered from all faults when the call started.
     let mustSucceed: Bool
     var response: ProtobufMessage?
+    /// The parts of a snapshot that have arrived.
+    var file: [UInt8] = []
   }
 
   /// The response timeout, which exceeds the ten seconds that a node spends retrying a call.
@@ -99,6 +102,9 @@ final class EtcdClientDriver: TextClientDriver {
       }
       start(.range(read), value)
     case 5...7: makeLeaseCall(value)
+    // The operator's backups, which follow the faults, must not have to wait for this one.
+    case 8 where !cluster.faults.isHealed && client.random.chance(1, in: 10):
+      start(.snapshot, "Maintenance/Snapshot", ProtobufMessage())
     default: start(.randomWrite(value, &client.random), value)
     }
   }
@@ -175,6 +181,10 @@ final class EtcdClientDriver: TextClientDriver {
     case .message(let stream, let message):
       if stream == watchStream { return try handleWatchResponse(message) }
       guard stream == pendingCall?.stream else { return }
+      if case .snapshot? = pendingCall?.kind {
+        pendingCall?.file += message.bytes(3)
+        return
+      }
       guard pendingCall?.response == nil else { throw .invalid("number of response messages") }
       pendingCall?.response = message
     case .end(let stream, let code, let text):
@@ -188,10 +198,12 @@ final class EtcdClientDriver: TextClientDriver {
       pendingCall = nil
       scheduleNextOperation()
       guard code == 0 else { return handleRejection(text, of: call) }
-      guard let response = call.response else { throw .invalid("number of response messages") }
-      switch call.kind {
-      case .lease(let method): handleLeaseResponse(response, to: method, sentAt: call.startedAt)
-      case .keyValue(let index, let historyIndex):
+      switch (call.kind, call.response) {
+      case (.snapshot, _): checkSnapshot(call.file)
+      case (_, nil): throw .invalid("number of response messages")
+      case (.lease(let method), let response?):
+        handleLeaseResponse(response, to: method, sentAt: call.startedAt)
+      case (.keyValue(let index, let historyIndex), let response?):
         try handleResponse(response, toCallAt: index, historyIndex)
       }
     case .goAway: failConnection("received GOAWAY")
@@ -247,14 +259,22 @@ final class EtcdClientDriver: TextClientDriver {
     }
   }
 
+  /// Checks a snapshot against the SHA-256 digest that it ends with.
+  private func checkSnapshot(_ file: [UInt8]) {
+    guard SHA256.hash(file.dropLast(32)).elementsEqual(file.suffix(32)) else {
+      return report("received a snapshot of \(file.count) bytes with the wrong digest")
+    }
+    cluster.hit(.etcdSnapshotDownloaded)
+  }
+
   /// Handles an error that implies that the call had no effect.
   private func handleRejection(_ text: String, of call: PendingCall) {
     var isRange = false
-    var usesLease = true
+    var usesLease = false
+    if case .lease = call.kind { usesLease = true }
     if case .keyValue(let index, let historyIndex) = call.kind {
       calls[index].outcome = .rejected(text)
       recordFailure(at: historyIndex, mayHaveExecuted: false)
-      usesLease = false
       if case .put(_, _, let id) = calls[index].request { usesLease = id != 0 }
       if case .range = calls[index].request { isRange = true }
     }

@@ -14,7 +14,7 @@ enum TextClientTimer {
 
 /// Drives one HTTP, Redis, or etcd client.
 ///
-/// The client sends one request at a time on a single connection.
+/// The client runs one operation at a time on a single connection.
 protocol TextClientDriver: ClientDriver {
   var cluster: SimulatedCluster { get }
   var client: SimulatedHTTPClient { get }

@@ -17,6 +17,8 @@ package struct HTTPClientPlan: Equatable, Sendable {
     case etcd
     /// Increments one hot key with a Redis script.
     case counter
+    /// Sends long pipelines of native queries or Redis commands.
+    case pipelines
   }
 
   package var behavior: Behavior
