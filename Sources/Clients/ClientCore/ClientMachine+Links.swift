@@ -134,7 +134,7 @@ extension ClientMachine {
     case .watch(let event): handleWatchEvent(event, now: now, into: &effects)
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)) else { return }
-      completeParkedAcquire(sequence, reply, now: now, into: &effects)
+      completeAcquire(sequence, reply, now: now, into: &effects)
     case .lockLost(let token, let name):
       guard isOpen(SessionID(session)) else { return }
       handleForcedRelease(token, name, into: &effects)

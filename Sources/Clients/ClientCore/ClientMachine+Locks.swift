@@ -31,7 +31,6 @@ extension ClientMachine {
     calls[id]?.queuedEndpoint = index
     calls[id]?.noQuorumSince = nil
     calls[id]?.rejection = nil
-    parkedCalls[request.sequence] = id
     move(id, to: .parked)
     updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
     guard case .open(let activeSession) = session else { return }
@@ -50,14 +49,14 @@ extension ClientMachine {
 
   mutating func resendParked(_ id: CallID, now: Instant) { move(id, to: .waiting) }
 
-  /// Completes a parked acquire with its final reply.
-  mutating func completeParkedAcquire(
+  /// Completes an acquire with its final reply, which can overtake the reply that queued it.
+  mutating func completeAcquire(
     _ sequence: SequenceNumber,
     _ reply: Reply,
     now: Instant,
     into effects: inout ClientEffects
   ) {
-    guard let id = parkedCalls[sequence] else { return }
+    guard let id = acquireCalls[sequence] else { return }
     finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
   }
 

@@ -23,8 +23,8 @@ package struct ClientMachine: Sendable {
   var retryQueue = CallTable.Queue()
   /// Acquires that are waiting in a lock's queue on the server.
   var parkedQueue = CallTable.Queue()
-  /// The parked acquires, indexed by sequence number.
-  var parkedCalls: [SequenceNumber: CallID] = [:]
+  /// The unfinished acquires, indexed by sequence number.
+  var acquireCalls: [SequenceNumber: CallID] = [:]
   /// All watches, sorted by ID.
   var watches: [ClientWatch] = []
   /// Watches waiting to be registered with the preferred endpoint.

@@ -84,6 +84,7 @@ extension ClientMachine {
     let sequence = state.window.allocate()
     let firstIncomplete = SequenceNumber(state.window.firstIncomplete)
     calls[id]?.identity = .session(state.id, sequence, firstIncomplete: firstIncomplete)
+    if calls[id]?.acquire != nil { acquireCalls[sequence] = id }
     session = .open(state)
     return true
   }
@@ -118,7 +119,10 @@ extension ClientMachine {
       cleanUp(release, sentIn: call.request?.session, now: now)
     }
     guard let request = call.request else { return }
-    parkedCalls[request.sequence] = nil
+    // A later session may have reused the sequence number.
+    if let id = acquireCalls[request.sequence], !calls.contains(id) {
+      acquireCalls[request.sequence] = nil
+    }
     if case .replied = result {
       updateWindow(of: request.session) { $0.acknowledge(request.sequence) }
       return

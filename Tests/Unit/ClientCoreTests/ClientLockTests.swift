@@ -46,6 +46,17 @@ import Testing
     #expect(harness.result(of: id) == .replied(granted.encoded()) && harness.machine.holds(41))
   }
 
+  /// Regression test: a follower's event overtook the leader's reply, so the client ignored it and
+  /// didn't learn of its lock for ten seconds.
+  @Test func acquireCompletesOnEventThatPrecedesReply() throws {
+    var (harness, link) = try Self.makeSession()
+    let id = harness.call(Self.acquire(), within: .seconds(60))
+    let granted = Reply.lock(.granted(token: 41))
+    harness.deliverEvent(.lockResolved(SequenceNumber(2), granted), forSession: 9, on: link)
+    harness.deliverReply(id, .lock(.waiting(ahead: 1)), on: link)
+    #expect(harness.result(of: id) == .replied(granted.encoded()) && harness.machine.holds(41))
+  }
+
   // Invariants: F14.
   @Test func resendsQueuedAcquireAfterReconnect() throws {
     var (harness, link) = try Self.makeSession(endpoints: 2)
