@@ -229,6 +229,18 @@ import Testing
     #expect((rate * 50...rate * 66).contains(Int(node.journal.scrubbedByteCount)))
   }
 
+  /// Regression test: each call started one file, so small files were read far below the rate.
+  @Test func readsAllFilesThatRateAllowsAfterOneCall() throws {
+    let node = try Node()
+    node.journal.scrub(now: node.now)
+    node.now = node.now.advanced(by: .milliseconds(200))
+    node.journal.scrub(now: node.now)
+    node.harness.runUntilIdle()
+    let byteCount = node.journal.scrubbedByteCount
+    node.run(seconds: 5)
+    #expect(byteCount > 0 && byteCount == node.journal.scrubbedByteCount)
+  }
+
   @Test func readsFilesAtStartupAndThenHourlyByDefault() throws {
     var settings = JournalSettings.tiny
     settings.scrubInterval = JournalSettings().scrubInterval

@@ -22,13 +22,14 @@ extension Journal {
       scrubber.filesBeingStatted = Set(files)
       disk.submit(StatFilesJob(files), id: backgroundJobs.start(.stat))
     }
-    guard let byteLimit = scrubber.availableByteCount(rate: settings.scrubRate, now: now),
-      scrubber.verification == nil, var job = takeNextVerification(now: now)
+    scrubber.addCredit(rate: settings.scrubRate, now: now)
+    guard scrubber.verification == nil, scrubber.availableByteCount(rate: settings.scrubRate) != nil
     else { return }
-    job.byteLimit = byteLimit
-    job.byteCount = 0
-    scrubber.verification = (job.file, isStale: false)
-    disk.submit(job, id: backgroundJobs.start(.verify))
+    if scrubber.queue.isEmpty, now >= scrubber.nextPassTime {
+      scrubber.nextPassTime = now.advanced(by: settings.scrubInterval)
+      scrubber.queue = checkableFiles.compactMap { VerifyFileJob($0, of: self) }
+    }
+    startNextVerification()
   }
 
   /// Synchronously checks for removed, truncated, and replaced files, for use before a shutdown.
@@ -57,19 +58,22 @@ extension Journal {
     scrubber.markDamaged(file, corruption)
   }
 
-  private func takeNextVerification(now: Instant) -> VerifyFileJob? {
-    if scrubber.queue.isEmpty, now >= scrubber.nextPassTime {
-      scrubber.nextPassTime = now.advanced(by: settings.scrubInterval)
-      scrubber.queue = checkableFiles.compactMap { VerifyFileJob($0, of: self) }
-    }
+  private func startNextVerification() {
+    guard failure == nil, let byteLimit = scrubber.availableByteCount(rate: settings.scrubRate)
+    else { return }
     while !scrubber.queue.isEmpty {
-      let job = scrubber.queue.removeFirst()
-      if isCheckable(job.file), !scrubber.isDamaged(job.file) { return job }
+      var job = scrubber.queue.removeFirst()
+      guard isCheckable(job.file), !scrubber.isDamaged(job.file) else { continue }
+      job.byteLimit = byteLimit
+      job.byteCount = 0
+      scrubber.verification = (job.file, isStale: false)
+      return disk.submit(job, id: backgroundJobs.start(.verify))
     }
-    return nil
   }
 
   func didVerify(_ completion: DiskCompletion) {
+    // Waiting for the next call to `scrub` would read small files far below the rate.
+    defer { startNextVerification() }
     let verification = scrubber.verification.take()
     guard let job = completion.work as? VerifyFileJob else { return }
     scrubber.didRead(job.byteCount)

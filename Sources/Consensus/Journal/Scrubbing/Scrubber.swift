@@ -37,12 +37,15 @@ struct Scrubber {
   /// The damage and repairs that the journal hasn't reported yet.
   private(set) var findings: [JournalEvent] = []
 
-  /// Returns the number of bytes that may be read now, or `nil` if it is too small for a job.
-  mutating func availableByteCount(rate: Int, now: Instant) -> Int? {
+  mutating func addCredit(rate: Int, now: Instant) {
     let seconds = Double(now.nanoseconds(since: creditTime ?? now)) / 1e9
     creditTime = now
     credit = min(credit + seconds * Double(rate), Double(rate) / 4)
-    return rate > 0 && credit >= Double(rate) / 8 ? Int(credit) : nil
+  }
+
+  /// Returns the number of bytes that may be read now, or `nil` if it is too small for a job.
+  func availableByteCount(rate: Int) -> Int? {
+    rate > 0 && credit >= Double(rate) / 8 ? Int(credit) : nil
   }
 
   mutating func didRead(_ count: Int) {
