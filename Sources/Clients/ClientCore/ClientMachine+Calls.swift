@@ -132,6 +132,10 @@ extension ClientMachine {
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
     }
+    // A later renewal repeats the check, and retries would use up the application's rate limit.
+    if case .grantCheck = call.purpose {
+      return finish(id, with: .replied(body), now: now, into: &effects)
+    }
     didReject(id, call, with: failure.code)
     switch failure.code {
     case .notLeader, .shuttingDown, .busy, .leadershipLost, .noQuorum, .diverged, .notMember,
@@ -277,7 +281,7 @@ extension ClientMachine {
         finish(timer.call, .timedOut, now: now, into: &effects)
       } else {
         failIfWithoutQuorum(timer.call, now: now, into: &effects)
-        if calls[timer.call]?.location == .parked { resendParked(timer.call, now: now) }
+        if calls[timer.call]?.location == .parked { move(timer.call, to: .waiting) }
       }
     }
   }
@@ -372,6 +376,7 @@ extension ClientMachine {
     case .renewal: didRenew(call, result, now: now)
     case .renewLeases(let ids): didRenew(ids, call, result, now: now, into: &effects)
     case .lockCleanup(let acquire): continueCleanup(acquire, call, result, now: now)
+    case .grantCheck(let grants): didCheck(grants, result, now: now, into: &effects)
     }
   }
 }

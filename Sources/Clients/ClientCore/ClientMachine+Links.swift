@@ -135,9 +135,9 @@ extension ClientMachine {
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)) else { return }
       completeAcquire(sequence, reply, now: now, into: &effects)
-    case .lockLost(let token, let name):
+    case .lockLost(let token, _):
       guard isOpen(SessionID(session)) else { return }
-      handleForcedRelease(token, name, into: &effects)
+      handleForcedRelease(token, into: &effects)
     }
   }
 

@@ -13,7 +13,7 @@ struct AbandonedAcquire: Equatable, Sendable {
 }
 
 /// A grant that the application holds.
-struct HeldGrant: Sendable {
+struct HeldGrant: Equatable, Sendable {
   let token: UInt64
   /// The names of the grant's locks that haven't been released.
   var names: [[UInt8]]
@@ -46,8 +46,6 @@ extension ClientMachine {
       if calls[id]?.queuedEndpoint == index { move(id, to: .waiting) }
     }
   }
-
-  mutating func resendParked(_ id: CallID, now: Instant) { move(id, to: .waiting) }
 
   /// Completes an acquire with its final reply, which can overtake the reply that queued it.
   mutating func completeAcquire(
@@ -172,7 +170,6 @@ extension ClientMachine {
     // A reentrant acquire returns the existing token.
     guard !holds(token) else { return }
     heldGrants.append(HeldGrant(token: token, names: names))
-    heldGrants.sort { $0.token < $1.token }
   }
 
   private mutating func didRelease(_ release: Release, _ reply: Reply?) {
@@ -188,12 +185,48 @@ extension ClientMachine {
     if name.isEmpty || heldGrants[index].names.isEmpty { heldGrants.remove(at: index) }
   }
 
-  /// Handles a forced release, treating the entire grant as lost even if it covers other locks.
-  mutating func handleForcedRelease(
-    _ token: UInt64,
-    _ name: [UInt8],
+  // MARK: Lost grants
+
+  /// Asks the cluster, in one query, whether the next few grants still hold their locks.
+  ///
+  /// The event that reports a forced release is sent only once. The client misses it if it is
+  /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
+  mutating func checkGrants(deadline: Instant, now: Instant) {
+    var lockCount = 0
+    let grants: [HeldGrant] = heldGrants.prefix { grant in
+      lockCount += grant.names.count
+      return lockCount <= CommandLimits.maxLocksPerAcquire
+    }
+    guard !grants.isEmpty else { return }
+    heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
+    let checks = grants.map { grant in
+      let compares = grant.names.map { Compare(.lockHeld(Fence(lock: $0, token: grant.token))) }
+      return Operation.transaction(TransactionOperation(compares: compares, then: []))
+    }
+    let query = Query.transaction(TransactionOperation(then: checks))
+    _ = add(.query(.linearizable, query), for: .grantCheck(grants), deadline: deadline, now: now)
+  }
+
+  mutating func didCheck(
+    _ grants: [HeldGrant],
+    _ result: CallResult,
+    now: Instant,
     into effects: inout ClientEffects
   ) {
+    // A check also fails after the session has expired or the client has released the lock.
+    guard let validityDeadline, now < validityDeadline, case .replied(let body) = result,
+      case .transaction(let reply) = try? Reply(decodingAll: body)
+    else { return }
+    for case (let grant, .transaction(let check)) in zip(grants, reply.results) {
+      guard !check.succeeded, heldGrants.contains(grant),
+        !calls.ids.contains(where: { calls[$0]?.mayRelease(grant.token) == true })
+      else { continue }
+      handleForcedRelease(grant.token, into: &effects)
+    }
+  }
+
+  /// Handles a forced release, treating the entire grant as lost even if it covers other locks.
+  mutating func handleForcedRelease(_ token: UInt64, into effects: inout ClientEffects) {
     guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
     heldGrants.remove(at: index)
     effects.notices.append(.lockLost(token: token, .forced))

@@ -32,7 +32,7 @@ package struct ClientMachine: Sendable {
   /// Watches waiting to be retried, sorted by retry time.
   var pausedWatches: [(until: Instant, id: WatchID)] = []
   var lastWatchID: UInt64 = 0
-  /// The grants that the application holds, sorted by fencing token.
+  /// The grants that the application holds, in the order in which they will be checked.
   var heldGrants: [HeldGrant] = []
   /// The leases being kept alive, sorted by ID.
   var leases: [LeaseKeepAliveState] = []

@@ -119,10 +119,7 @@ extension ClientMachine {
       cleanUp(release, sentIn: call.request?.session, now: now)
     }
     guard let request = call.request else { return }
-    // A later session may have reused the sequence number.
-    if let id = acquireCalls[request.sequence], !calls.contains(id) {
-      acquireCalls[request.sequence] = nil
-    }
+    acquireCalls[request.sequence] = nil
     if case .replied = result {
       updateWindow(of: request.session) { $0.acknowledge(request.sequence) }
       return
@@ -169,6 +166,7 @@ extension ClientMachine {
       let sentAt = call.sentAt ?? now
       state.renewAt = sentAt.advanced(by: state.ttl / 3)
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))
+      checkGrants(deadline: now.advanced(by: state.ttl / 3), now: now)
     } else {
       // The renewal was rejected or timed out. Retry soon without extending `validUntil`.
       state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))

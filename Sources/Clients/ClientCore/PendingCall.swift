@@ -11,6 +11,8 @@ struct PendingCall: Sendable {
     case renewLeases([UInt64])
     /// Cancels or releases an abandoned acquire.
     case lockCleanup(AbandonedAcquire)
+    /// Checks whether grants have been revoked.
+    case grantCheck([HeldGrant])
   }
 
   /// The queue that a call is in.
@@ -91,6 +93,16 @@ struct PendingCall: Sendable {
     if case .command(.release(let release)) = kind { release } else { nil }
   }
 
+  /// Returns whether the call can release a lock of the grant with the given fencing token.
+  func mayRelease(_ token: UInt64) -> Bool {
+    switch kind {
+    case .command(.release(let release)): release.token == token
+    case .command(.operation(let operation)): operation.mayUnlock(token)
+    case .command(.closeSession): true
+    default: false
+    }
+  }
+
   /// The call's session ID and sequence number, if it has been assigned one.
   var request: Outcome? {
     guard case .session(let session, let sequence, _) = identity, sequence > .zero else {
@@ -135,5 +147,16 @@ struct PendingCall: Sendable {
     output.append(ReadLevel.bounded.rawValue)
     bound.encode(into: &output)
     query.encode(into: &output)
+  }
+}
+
+extension Operation {
+  fileprivate func mayUnlock(_ token: UInt64) -> Bool {
+    switch self {
+    case .unlock(let fence): fence.token == token
+    case .transaction(let transaction):
+      (transaction.then + transaction.otherwise).contains { $0.mayUnlock(token) }
+    default: false
+    }
   }
 }

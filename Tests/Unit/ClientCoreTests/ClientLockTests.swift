@@ -128,6 +128,9 @@ import Testing
       for frame in try harness.takeFrames() where frame.kind == .request {
         harness.deliverReply(CallID(frame.correlation), .done, on: link)
       }
+      for frame in try harness.takeFrames() where frame.kind == .query {
+        harness.deliverReply(CallID(frame.correlation), Self.checkReply(isHeld: true), on: link)
+      }
       // Simulate activity from the node to satisfy the client's liveness check.
       harness.receive([], on: link)
     }
@@ -169,6 +172,106 @@ import Testing
     harness.deliverEvent(.lockLost(token: 41, name: [108]), forSession: 9, on: link)
     #expect(harness.effects.notices == [.lockLost(token: 41, .forced)])
     #expect(!harness.machine.holds(41))
+  }
+
+  /// Completes the next renewal, and returns the lock checks that follow it.
+  private static func renew(
+    _ harness: inout ClientMachineHarness,
+    on link: LinkID
+  ) throws -> [(id: CallID, fences: [Fence])] {
+    _ = try harness.takeFrames()
+    for _ in 0..<34 {
+      harness.advanceTime(.milliseconds(100))
+      harness.receive([], on: link)
+    }
+    let renewal = try #require(try harness.takeFrames().first { $0.kind == .request })
+    harness.deliverReply(CallID(renewal.correlation), .done, on: link)
+    return try harness.takeFrames().filter { $0.kind == .query }.map { frame in
+      #expect(frame.body.first == ReadLevel.linearizable.rawValue)
+      var fences: [Fence] = []
+      if case .transaction(let check) = try Query(decodingAll: Array(frame.body.dropFirst())) {
+        for case .transaction(let grant) in check.then {
+          for case .lockHeld(let fence) in grant.compares.map(\.subject) { fences.append(fence) }
+        }
+      }
+      return (CallID(frame.correlation), fences)
+    }
+  }
+
+  private static func checkReply(isHeld: Bool) -> Reply {
+    let check = Reply.transaction(TransactionReply(revision: .zero, succeeded: isHeld, results: []))
+    return .transaction(TransactionReply(revision: .zero, succeeded: true, results: [check]))
+  }
+
+  @Test func detectsRevocationWhoseEventPrecededGrant() throws {
+    var (harness, link) = try Self.makeSession()
+    let id = harness.call(Self.acquire())
+    harness.deliverEvent(.lockLost(token: 41, name: [108]), forSession: 9, on: link)
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
+    let check = try #require(try Self.renew(&harness, on: link).first)
+    #expect(check.fences == [Fence(lock: [108], token: 41)])
+    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+    #expect(harness.effects.notices == [.lockLost(token: 41, .forced)])
+    #expect(try Self.renew(&harness, on: link).isEmpty)
+  }
+
+  @Test func keepsGrantIfCheckPassesOrIsRejected() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    for reply in [Self.checkReply(isHeld: true), .failure(Failure(.permissionDenied))] {
+      let check = try #require(try Self.renew(&harness, on: link).first)
+      harness.deliverReply(check.id, reply, on: link)
+      #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
+    }
+  }
+
+  @Test func doesNotRetryRateLimitedCheck() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    let check = try #require(try Self.renew(&harness, on: link).first)
+    harness.deliverReply(check.id, .failure(Failure(.rateLimited)), on: link)
+    harness.advanceTime(.milliseconds(100))
+    #expect(try harness.takeFrames().isEmpty)
+  }
+
+  @Test(arguments: [41, 42] as [UInt64]) func checkIgnoresOwnPendingRelease(token: UInt64) throws {
+    let unlock = TransactionOperation(then: [.unlock(Fence(lock: [108], token: token))])
+    for command in [Command.release(Release(token: token)), .operation(.transaction(unlock))] {
+      var (harness, link) = try Self.makeLockHolder()
+      let check = try #require(try Self.renew(&harness, on: link).first)
+      _ = harness.call(.command(command))
+      harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+      #expect(harness.effects.notices == (token == 41 ? [] : [.lockLost(token: 41, .forced)]))
+    }
+  }
+
+  @Test func checkIgnoresLockReleasedSinceItStarted() throws {
+    var (harness, link) = try Self.makeSession()
+    let id = harness.call(.command(.acquire(Acquire([Acquire.Target([1]), Acquire.Target([2])]))))
+    harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
+    let check = try #require(try Self.renew(&harness, on: link).first)
+    #expect(check.fences.map(\.lock) == [[1], [2]])
+    let release = harness.call(.command(.release(Release(token: 41, name: [1]))))
+    harness.deliverReply(release, .released(depth: 0), on: link)
+    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+    #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
+  }
+
+  @Test func checksManyGrantsInTurn() throws {
+    var (harness, link) = try Self.makeSession()
+    var lastToken: UInt64 = 0
+    var checkedTokens: [UInt64] = []
+    // A stream of new grants must not keep the old ones from being checked again.
+    for _ in 0..<3 {
+      for _ in 0..<80 {
+        lastToken += 1
+        let id = harness.call(Self.acquire(UInt8(lastToken)))
+        harness.deliverReply(id, .lock(.granted(token: lastToken)), on: link)
+      }
+      for check in try Self.renew(&harness, on: link) {
+        checkedTokens += check.fences.map(\.token)
+        harness.deliverReply(check.id, Self.checkReply(isHeld: true), on: link)
+      }
+    }
+    #expect(checkedTokens == [1...80, 1...64, 81...128].flatMap { $0 })
   }
 
   @Test func releasedLockIsNotReportedAsLost() throws {

@@ -76,6 +76,27 @@ import Testing
     }
   }
 
+  /// Regression test: the holder missed the event, and kept working next to the new holder.
+  @Test(arguments: [0, 100])
+  func detectsRevocationMissedWhileDisconnected(otherLockCount: Int) async throws {
+    try await TestCluster.with(members: 3) { test in
+      let holder = try Holder(in: test)
+      for index in 0..<otherLockCount {
+        _ = try await holder.client.acquire("other/\(index)")
+      }
+      let task = await holder.start(in: test)
+      defer { task.cancel() }
+      await test.inject(.disconnect, into: holder.client, for: .milliseconds(500))
+      try await test.cluster.admin.forceRelease("a")
+      await test.advance(by: .seconds(2))
+      // A failed expectation on the holder would reflect the whole cluster, which takes minutes.
+      let isCancelled = holder.isCancelled
+      try #require(isCancelled)
+      let error = await #expect(throws: RoostError.self) { try await task.value }
+      #expect(error?.loss == .forced)
+    }
+  }
+
   @Test func retriesReleaseThatTimedOutWhileDisconnected() async throws {
     try await TestCluster.with(members: 1) { test in
       var configuration = ClientConfiguration()

@@ -16,6 +16,8 @@ struct LockModel {
     let session: UInt64
     var targets: [Acquire.Target]
     let lockDelay: UInt64
+    /// Whether none of the grant's locks has been released or revoked.
+    var isIntact = true
   }
 
   private struct WaiterID: Hashable {
@@ -109,6 +111,11 @@ struct LockModel {
 
   /// Returns the session that holds `token`, or `nil` if its locks were released or revoked.
   func holder(of token: UInt64) -> UInt64? { grants[token]?.session }
+
+  /// Returns whether a grant still holds all of its locks in a live session.
+  func isIntact(_ token: UInt64, at time: UInt64) -> Bool {
+    grants[token].map { $0.isIntact && isAlive($0.session, at: time) } ?? false
+  }
 
   func isAlive(_ session: UInt64, at time: UInt64) -> Bool {
     (sessions[session]?.deadline ?? 0) > time
@@ -352,7 +359,8 @@ struct LockModel {
   mutating func revoke(_ token: UInt64, _ name: [UInt8]) { drop(name) { $0 == token } }
 
   private mutating func drop(_ name: [UInt8], where matches: (UInt64) -> Bool) {
-    for token in grants.keys where matches(token) {
+    for (token, grant) in grants where matches(token) {
+      if grant.targets.contains(where: { $0.name == name }) { grants[token]?.isIntact = false }
       grants[token]?.targets.removeAll { $0.name == name || name.isEmpty }
       if grants[token]?.targets.isEmpty == true { grants[token] = nil }
     }

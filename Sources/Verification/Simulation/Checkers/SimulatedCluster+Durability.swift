@@ -143,4 +143,10 @@ extension SimulatedCluster {
     guard checker.locks.isActive(id, at: checker.oracle.time) else { return }
     reportViolation("spurious loss", "client \(client.index + 1) lost unexpired \(kind) \(id)")
   }
+
+  /// Checks that a grant reported as revoked has really lost a lock.
+  func checkRevocation(of token: UInt64, _ client: SimulatedClient) {
+    guard checker.locks.isIntact(token, at: checker.oracle.time.rawValue) else { return }
+    reportViolation("spurious loss", "client \(client.index + 1) lost unrevoked grant \(token)")
+  }
 }

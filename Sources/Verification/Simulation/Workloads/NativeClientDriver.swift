@@ -323,7 +323,9 @@ final class NativeClientDriver: ClientDriver {
         )
       }
       handle(update, of: index, id, client)
-    case .lockLost: cluster.hit(.lockLossReported)
+    case .lockLost(let token, let loss):
+      cluster.hit(.lockLossReported)
+      if loss == .forced { cluster.checkRevocation(of: token, client) }
     case .sessionEnded(let session): cluster.checkLoss(of: session.rawValue, "session", client)
     case .renewalRejected: break
     case .leaseEnded(let lease):
