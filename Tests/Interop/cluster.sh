@@ -25,6 +25,24 @@ patient_kvctl() {
 
 expect 0 "" test -z "$(cluster help | awk 'length > 80')"
 
+# Regression test: a file that was saved during a build counted as built.
+checkout=$ROOST_HOME/checkout
+mkdir -p "$checkout"/{Sources/Tools,.build/release,toolchain}
+cp -R "$root/Sources/Tools/cluster" "$checkout/Sources/Tools"
+cp "$root"/{cluster.sh,Package.swift} "$checkout"
+cat >"$checkout/toolchain/swift" <<'SCRIPT'
+#!/bin/sh
+cd "${0%/*}/.."
+[ -e Sources/Edited.swift ] || { sleep 1 && touch Sources/Edited.swift; }
+for name in kvd kvctl; do cp "$0" ".build/release/$name"; done
+SCRIPT
+chmod +x "$checkout/toolchain/swift"
+build_checkout() { ROOST_BIN_DIR='' PATH=$checkout/toolchain:$PATH "$checkout/cluster.sh" build; }
+expect 0 "building Roost" build_checkout
+expect 0 "building Roost" build_checkout
+expect_code 0 "" build_checkout
+rm -r "$checkout"
+
 expect 1 "cluster 'e2e' not found" cluster status
 expect 2 "unknown command" cluster bogus
 expect 2 "invalid node count 99" cluster start 99

@@ -34,7 +34,8 @@ build() {
     # macOS ships the Swift runtime.
     has_proc && flags+=(--static-swift-stdlib)
   fi
-  log=$(mktemp) || die "can't create a temporary file"
+  local start_marker
+  log=$(mktemp) && start_marker=$(mktemp) || die "can't create a temporary file"
   [ -t 1 ] || printf 'building Roost\n'
   # --product accepts only one name. ROOST_ONLY lets the programs compile in parallel.
   ROOST_ONLY=$(IFS=,; echo "$*") swift build "${flags[@]}" >"$log" 2>&1 &
@@ -56,11 +57,12 @@ build() {
   [ -t 1 ] && printf '\r\033[K'
   if ! wait "$build_pid"; then
     cat "$log" >&2
-    rm -f "$log"
+    rm -f "$log" "$start_marker"
     die "build failed; see the compiler output above"
   fi
-  rm -f "$log"
-  for target in "$@"; do touch -c "$bin/$target"; done
+  # The programs may lack any change that was saved after the build started.
+  for target in "$@"; do touch -c -r "$start_marker" "$bin/$target"; done
+  rm -f "$log" "$start_marker"
 }
 
 # progress_bar PERCENT PREFIX SUFFIX: redraws the progress bar on the current line.
