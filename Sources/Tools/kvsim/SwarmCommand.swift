@@ -18,6 +18,8 @@ enum SwarmCommand: Subcommand {
     Option("coverage", help: "Also track crossed limits, and fail if a mark is never reached"),
     // The index of a worker process, passed by its parent.
     Option("part", .integer(0...1000), help: nil),
+    // The comma-separated names of the limits that a worker should try to cross.
+    Option("limits", .text("NAMES"), help: nil),
   ]
 
   static let usage = """
@@ -25,6 +27,8 @@ enum SwarmCommand: Subcommand {
 
     Reports failing seeds, fault counts, and rare conditions that were never
     reached. A crash counts as a failure. Exits with 1 if any seed fails.
+    With --coverage and without --seeds, continues until every mark is reached,
+    for up to \(SwarmCoordinator.maxTimeFactor) times the time limit.
     """
 
   static func run(_ options: inout Arguments) throws(UsageError) -> Int32 {
@@ -48,7 +52,8 @@ enum SwarmCommand: Subcommand {
     // This process is a worker. It runs its share of the seeds and prints results for the parent.
     job.seedStride = UInt64(jobs)
     job.firstSeed += workerIndex
-    return job.run()
+    let names = try options.value(of: "limits")?.split(separator: ",") ?? []
+    return job.run(crossing: SimulatedLimit.all.filter { names.contains($0.name[...]) })
   }
 }
 
@@ -73,11 +78,11 @@ struct SwarmJob {
   }
 
   /// Runs the seeds, prints the results as tab-separated lines, and returns the exit code.
-  func run() -> Int32 {
+  func run(crossing limits: [SimulatedLimit]) -> Int32 {
     var seed = firstSeed
     var count = 0
     var exitCode: Int32 = 0
-    var limits = requiresCoverage ? SimulatedLimit.all : []
+    var limits = limits
     while HostEnvironment.elapsedSeconds < deadline, count < seedLimit {
       // Every other run must have a chance of crossing one of the remaining limits.
       let candidate = plan(seed)

@@ -4,8 +4,13 @@ import RoostSimulation
 
 /// Starts a swarm's worker processes and aggregates their results.
 struct SwarmCoordinator {
-  private let job: SwarmJob
+  /// The multiple of the time limit after which a swarm gives up on the missing coverage marks.
+  static let maxTimeFactor = 5
+
+  private var job: SwarmJob
   private let jobs: Int
+  /// A seed above all those that have been started.
+  private var nextSeed: UInt64
   private var seedCount = 0
   private var virtualTime: UInt64 = 0
   private var callCount = 0
@@ -18,6 +23,7 @@ struct SwarmCoordinator {
   init(_ job: SwarmJob, jobs: Int) {
     self.job = job
     self.jobs = jobs
+    nextSeed = job.firstSeed
   }
 
   /// A worker process and the seed that it is currently running.
@@ -29,10 +35,21 @@ struct SwarmCoordinator {
 
   mutating func run() -> Int32 {
     let startTime = HostEnvironment.elapsedSeconds
+    let coverageDeadline = startTime + (job.deadline - startTime) * Double(Self.maxTimeFactor)
     superviseWorkers(since: startTime)
+    // The time that it takes to reach the rarest marks depends on luck and on the machine's speed.
+    while lacksCoverage, failureCount == 0, job.seedLimit == .max, seedCount > 0,
+      HostEnvironment.elapsedSeconds < coverageDeadline
+    {
+      HostEnvironment.printError("not covered yet: " + missedMarks.joined(separator: ", "))
+      job.deadline = HostEnvironment.elapsedSeconds + 60
+      superviseWorkers(since: startTime)
+    }
     printSummary(since: startTime)
-    return failureCount > 0 || job.requiresCoverage && !missedMarks.isEmpty ? 1 : 0
+    return failureCount > 0 || lacksCoverage ? 1 : 0
   }
+
+  private var lacksCoverage: Bool { job.requiresCoverage && !missedMarks.isEmpty }
 
   private var allMarks: [String] {
     CoverageMark.allCases.map(\.rawValue)
@@ -44,7 +61,7 @@ struct SwarmCoordinator {
   private mutating func superviseWorkers(since startTime: Double) {
     var children: [Child] = []
     for workerIndex in 0..<jobs {
-      if let child = startWorker(workerIndex, from: job.firstSeed, limit: job.seedLimit) {
+      if let child = startWorker(workerIndex, from: nextSeed, limit: job.seedLimit) {
         children.append(child)
       }
     }
@@ -70,7 +87,8 @@ struct SwarmCoordinator {
     command += " --minutes \(max(minutes, 1)) --seconds \(job.seconds)"
     if limit < Int.max { command += " --seeds \((limit + jobs - 1) / jobs)" }
     if job.continuesAfterFailure { command += " --keep-going" }
-    if job.requiresCoverage { command += " --coverage" }
+    let limits = SimulatedLimit.all.filter { missedMarks.contains($0.mark) }.map(\.name)
+    if !limits.isEmpty { command += " --limits '\(limits.joined(separator: ","))'" }
     if job.requiresStateMachine { command += " --machine" }
     if let bug = job.bug { command += " --bug \(bug)" }
     return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
@@ -79,7 +97,9 @@ struct SwarmCoordinator {
   private mutating func handleLine(_ line: String, _ child: inout Child) {
     let fields = line.split(separator: "\t").map(String.init)
     switch fields.first {
-    case "seed" where fields.count > 1: child.seed = fields[1]
+    case "seed" where fields.count > 1:
+      child.seed = fields[1]
+      if let seed = UInt64(child.seed) { nextSeed = max(nextSeed, seed + 1) }
     case "done": handleDone(fields)
     case "found" where fields.count > 2:
       recordFailure("seed \(child.seed) FOUND \(fields[1]): \(fields[2])")
