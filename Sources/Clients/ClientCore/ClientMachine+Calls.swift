@@ -125,16 +125,11 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id] else { return }
-    // The responses of a particular endpoint aren't encoded as `Reply`, so pass them through.
-    if call.pinnedEndpoint != nil {
+    if call.endsWithAnyResponse {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
     guard let failure = Self.failure(in: body) else {
       return didSucceed(id, body, from: index, now: now, into: &effects)
-    }
-    // A later renewal repeats the check, and retries would use up the application's rate limit.
-    if case .grantCheck = call.purpose {
-      return finish(id, with: .replied(body), now: now, into: &effects)
     }
     didReject(id, call, with: failure.code)
     switch failure.code {

@@ -63,6 +63,14 @@ struct PendingCall: Sendable {
     }
   }
 
+  /// Whether the first response completes the call, even if it is an error.
+  var endsWithAnyResponse: Bool {
+    // A later renewal repeats the check, and retries would use up the application's rate limit.
+    if case .grantCheck = purpose { return true }
+    // The responses of a particular endpoint aren't encoded as `Reply`.
+    return pinnedEndpoint != nil
+  }
+
   var isCommand: Bool {
     if case .command = kind { true } else { false }
   }
