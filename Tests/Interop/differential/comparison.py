@@ -201,8 +201,7 @@ class Comparison:
             self.close_gateway_streams(readers)
             return None
         if request.fragment:
-            for reader in readers:
-                reader.fragmented.add(response.watch_id)
+            readers[0].fragmented.add(response.watch_id)
         if not 0 < request.start_revision < self.compacted:
             return Watch(request, node, response.watch_id, readers, self.compacted)
         actual, expected = (reader.next_notice() for reader in readers)
@@ -230,8 +229,8 @@ class Comparison:
         self.exchange(request, watch.node, watch.readers, pb.WatchRequest(create=request))
 
     def exchange(self, request, node, readers, message):
-        for reader in readers:
-            reader.stream.send(message)
+        for reader, version in zip(readers, (message, differences.for_etcd(message))):
+            reader.stream.send(version)
         actual, expected = (reader.next_notice() for reader in readers)
         self.expect_equal(request, node, actual, expected)
         if isinstance(expected, Error):

@@ -149,6 +149,11 @@ def for_etcd(request):
         request = copy.deepcopy(request)
         for part in filter(lacks_order, api.parts(request, pb.RangeRequest)):
             part.sort_order = api.ASCEND
+    if isinstance(request, pb.WatchRequest) and request.create.fragment:
+        # etcd recomputes a fragment's size after each event, which can take minutes for a large
+        # revision. Only the reassembled events are compared, and they are the same either way.
+        request = copy.deepcopy(request)
+        request.create.fragment = False
     return request
 
 
