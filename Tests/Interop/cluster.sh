@@ -41,6 +41,11 @@ build_checkout() { ROOST_BIN_DIR='' PATH=$checkout/toolchain:$PATH "$checkout/cl
 expect 0 "building Roost" build_checkout
 expect 0 "building Roost" build_checkout
 expect_code 0 "" build_checkout
+# The same applies if the build fails after linking.
+rm "$checkout/Sources/Edited.swift"
+echo 'exit 1' >>"$checkout/toolchain/swift"
+expect 1 "build failed" build_checkout
+expect 1 "build failed" build_checkout
 rm -r "$checkout"
 
 expect 1 "cluster 'e2e' not found" cluster status

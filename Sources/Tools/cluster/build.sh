@@ -57,6 +57,8 @@ build() {
   [ -t 1 ] && printf '\r\033[K'
   if ! wait "$build_pid"; then
     cat "$log" >&2
+    # Some programs may have been linked, so mark them all as out of date.
+    for target in "$@"; do touch -c -t 200001010000 "$bin/$target"; done
     rm -f "$log" "$start_marker"
     die "build failed; see the compiler output above"
   fi
