@@ -173,6 +173,11 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
+    if endpoints[index].isOpen, !heldGrants.isEmpty, case .open(var state) = session {
+      // Revocations can't reach the session until it sends a request on another connection.
+      state.renewAt = min(state.renewAt, now.advanced(by: .seconds(1)))
+      session = .open(state)
+    }
     endpoints[index].resetConnection()
     endpoints[index].failureCount += 1
     endpoints[index].failure = reason

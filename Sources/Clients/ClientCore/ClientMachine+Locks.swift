@@ -187,20 +187,18 @@ extension ClientMachine {
 
   // MARK: Lost grants
 
+  private static let maxGrantsPerCheck = 64
+
   /// Asks the cluster, in one query, whether the next few grants still hold their locks.
   ///
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
   mutating func checkGrants(deadline: Instant, now: Instant) {
-    var lockCount = 0
-    let grants: [HeldGrant] = heldGrants.prefix { grant in
-      lockCount += grant.names.count
-      return lockCount <= CommandLimits.maxLocksPerAcquire
-    }
+    let grants = Array(heldGrants.prefix(Self.maxGrantsPerCheck))
     guard !grants.isEmpty else { return }
     heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
     let checks = grants.map { grant in
-      let compares = grant.names.map { Compare(.lockHeld(Fence(lock: $0, token: grant.token))) }
+      let compares = [Compare(.lockHeld(Fence(lock: grant.names.first ?? [], token: grant.token)))]
       return Operation.transaction(TransactionOperation(compares: compares, then: []))
     }
     let query = Query.transaction(TransactionOperation(then: checks))
@@ -225,7 +223,7 @@ extension ClientMachine {
     }
   }
 
-  /// Handles a forced release, treating the entire grant as lost even if it covers other locks.
+  /// Handles a forced release, which ends the entire grant.
   mutating func handleForcedRelease(_ token: UInt64, into effects: inout ClientEffects) {
     guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
     heldGrants.remove(at: index)

@@ -248,7 +248,7 @@ import Testing
     let id = harness.call(.command(.acquire(Acquire([Acquire.Target([1]), Acquire.Target([2])]))))
     harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
     let check = try #require(try Self.renew(&harness, on: link).first)
-    #expect(check.fences.map(\.lock) == [[1], [2]])
+    #expect(check.fences.map(\.lock) == [[1]])
     let release = harness.call(.command(.release(Release(token: 41, name: [1]))))
     harness.deliverReply(release, .released(depth: 0), on: link)
     harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)

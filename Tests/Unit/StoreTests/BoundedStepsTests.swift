@@ -239,7 +239,7 @@ extension ReplicatedState {
       for case .permits(let count, _) in modes { usedPermits += UInt64(count) }
       #expect(usedPermits <= UInt64(lock.totalPermits))
       guard isSettled else { continue }
-      #expect(locks.firstRevokedEntry(of: slot) == nil)
+      #expect(locks.firstRevokedRequest(of: slot) == nil)
       #expect(lock.holders.count + lock.waiters.count > 0 || lock.lockDelayDeadline > time.rawValue)
       guard let first = locks.entries[lock.waiters.first, orNone: LockTable.none] else { continue }
       #expect(!locks.canGrant(first.requestSlot, at: time.rawValue))

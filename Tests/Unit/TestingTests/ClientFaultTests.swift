@@ -97,6 +97,36 @@ import Testing
     }
   }
 
+  /// Regression test: the holder stayed disconnected for a third of its session's lifetime.
+  @Test func idleHolderReconnectsToLearnOfRevocation() async throws {
+    try await TestCluster.with(members: 3) { test in
+      var configuration = ClientConfiguration()
+      configuration.sessionLifetime = .seconds(600)
+      let client = try test.client(configuration)
+      let grant = try await client.acquire("a")
+      await test.inject(.disconnect, into: client, for: .milliseconds(500))
+      try await test.cluster.admin.forceRelease("a")
+      await test.advance(by: .seconds(3))
+      let deadline = await client.validityDeadline(grant)
+      #expect(deadline == nil)
+    }
+  }
+
+  /// Regression test: only revoking the first lock fenced out the holder.
+  @Test(arguments: ["a", "b"] as [Key]) func revokingAnyLockEndsGrant(lock: Key) async throws {
+    try await TestCluster.with(members: 3) { test in
+      let client = try test.client()
+      let grant = try await client.acquire("a", "b")
+      try await test.cluster.admin.forceRelease(lock)
+      let error = await #expect(throws: RoostError.self) {
+        try await client.put("late", 1, under: grant)
+      }
+      #expect(error?.code == .fenced)
+      let wasHeld = try await client.release(grant)
+      #expect(!wasHeld)
+    }
+  }
+
   @Test func retriesReleaseThatTimedOutWhileDisconnected() async throws {
     try await TestCluster.with(members: 1) { test in
       var configuration = ClientConfiguration()

@@ -78,6 +78,8 @@ extension Admin {
 
   /// Revokes a lock from all holders, immediately invalidating their fencing tokens.
   ///
+  /// A holder also loses the locks that it acquired in the same request.
+  ///
   /// - Parameter name: The name of the lock to release.
   /// - Throws: ``RoostError`` if the request fails.
   public func forceRelease(_ name: Key) async throws {

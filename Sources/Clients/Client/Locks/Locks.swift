@@ -117,7 +117,7 @@ public struct Grant: Sendable, Hashable {
 
   /// The fence to attach to writes made under this grant.
   ///
-  /// Naming the first lock is enough, because all locks in a grant share one token.
+  /// Naming the first lock is enough, because a grant expires and is revoked as a whole.
   var fence: Fence { Fence(lock: locks.first?.bytes ?? [], token: token.rawValue) }
 }
 

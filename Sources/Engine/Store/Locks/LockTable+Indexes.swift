@@ -115,8 +115,7 @@ extension LockTable {
     guard let entrySlot, let entry = entries[entrySlot, orNone: Self.none],
       entry.mode == target.mode,
       let request = lockRequests[entry.requestSlot], request.session == requester.session,
-      request.owner == requester.owner,
-      request.token > locks.withElement(lock, { $0.revokedThrough })
+      request.owner == requester.owner, !isRevoked(entry.requestSlot)
     else { return nil }
     return entrySlot
   }
@@ -131,18 +130,18 @@ extension LockTable {
     return token
   }
 
-  /// Returns the entry of the lock's first holder if its grant was revoked.
-  func firstRevokedEntry(of lock: UInt32) -> UInt32? {
+  /// Returns the request of the lock's first holder if its grant was revoked.
+  func firstRevokedRequest(of lock: UInt32) -> UInt32? {
     guard let lock = locks[lock], let entry = entries[lock.holders.first, orNone: Self.none],
       let token = lockRequests[entry.requestSlot]?.token, token <= lock.revokedThrough
     else { return nil }
-    return lock.holders.first
+    return entry.requestSlot
   }
 
-  /// Returns whether every lock held by a granted request has been revoked.
+  /// Returns whether any of a granted request's locks has been revoked, which ends the grant.
   func isRevoked(_ requestSlot: UInt32) -> Bool {
     guard let token = lockRequests[requestSlot]?.token else { return true }
-    return entrySlots(requestSlot).allSatisfy { entrySlot in
+    return entrySlots(requestSlot).contains { entrySlot in
       guard let lock = entries[entrySlot]?.lock else { return true }
       return locks.withElement(lock) { token <= $0.revokedThrough }
     }

@@ -170,16 +170,15 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let requestSlot = locks.findRequest(withToken: release.token),
-      locks.lockRequests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil
+      locks.lockRequests[requestSlot]?.session == caller.session.rawValue, caller.slot != nil,
+      !locks.isRevoked(requestSlot)
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     guard !release.name.isEmpty else {
-      guard !locks.isRevoked(requestSlot) else { throw Failure(.lockNotHeld, bytes: release.name) }
       removeLockRequest(requestSlot, appliesDelay: false, into: &output)
       return output.reply(.released(depth: 0))
     }
     guard let lock = locks.lock(named: release.name),
-      let entrySlot = locks.findEntry(of: requestSlot, in: lock),
-      locks.locks.withElement(lock, { $0.revokedThrough < release.token })
+      let entrySlot = locks.findEntry(of: requestSlot, in: lock)
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     let depth = (locks.entries[entrySlot]?.depth ?? 1) - 1
     if depth > 0 {
@@ -238,20 +237,27 @@ extension ReplicatedState {
 
   /// Incrementally removes a lock's revoked grants and notifies their sessions, then grants the
   /// lock to its waiters.
+  ///
+  /// A fence names only one of its grant's locks, so the whole grant must end. Its other locks are
+  /// released as if the session had expired.
   private mutating func removeRevokedGrants(_ lock: UInt32, into output: inout AppliedOutput) {
-    while let entrySlot = locks.firstRevokedEntry(of: lock), let holder = locks.entries[entrySlot] {
-      guard stepsLeft > 0 else { return scheduleAdvance(for: lock) }
-      stepsLeft -= LockTable.stepsPerLock
-      if let request = locks.lockRequests[holder.requestSlot], let name = locks.locks[lock]?.name {
+    var otherLocks: [UInt32] = []
+    while let requestSlot = locks.firstRevokedRequest(of: lock) {
+      guard stepsLeft > 0 else {
+        scheduleAdvance(for: lock)
+        return advanceQueues(otherLocks, into: &output)
+      }
+      if let request = locks.lockRequests[requestSlot], let name = locks.locks[lock]?.name {
+        stepsLeft -= LockTable.stepsPerLock * request.entryCount
         output.push(
           .lockLost(token: request.token, name: name),
           to: SessionID(request.session),
           sequence: SequenceNumber(request.sequence)
         )
       }
-      removeLockEntry(entrySlot, of: holder.requestSlot)
+      otherLocks += detachLockRequest(requestSlot, appliesDelay: true).filter { $0 != lock }
     }
-    advanceQueues([lock], into: &output)
+    advanceQueues(otherLocks + [lock], into: &output)
   }
 
   mutating func scheduleAdvance(for lock: UInt32) {
@@ -263,8 +269,7 @@ extension ReplicatedState {
   func isFenceValid(_ fence: Fence) -> Bool {
     guard let requestSlot = locks.findRequest(withToken: fence.token),
       let lock = locks.lock(named: fence.lock), locks.findEntry(of: requestSlot, in: lock) != nil,
-      locks.locks.withElement(lock, { $0.revokedThrough < fence.token }),
-      let session = locks.lockRequests[requestSlot]?.session
+      !locks.isRevoked(requestSlot), let session = locks.lockRequests[requestSlot]?.session
     else { return false }
     return liveSession(SessionID(session)) != nil
   }
@@ -373,7 +378,12 @@ extension ReplicatedState {
     appliesDelay: Bool,
     into output: inout AppliedOutput
   ) {
-    guard let removed = locks.lockRequests[requestSlot] else { return }
+    advanceQueues(detachLockRequest(requestSlot, appliesDelay: appliesDelay), into: &output)
+  }
+
+  /// Removes a request and returns its locks, whose queues the caller must advance.
+  private mutating func detachLockRequest(_ requestSlot: UInt32, appliesDelay: Bool) -> [UInt32] {
+    guard let removed = locks.lockRequests[requestSlot] else { return [] }
     var releasedLocks: [UInt32] = []
     let delayDeadline =
       appliesDelay && !removed.isWaiting ? time.rawValue.addingSaturating(removed.lockDelay) : 0
@@ -387,7 +397,7 @@ extension ReplicatedState {
     releaseQuota(releasedLocks.count, of: requestSlot)
     unlink(requestSlot)
     locks.removeEmptyRequest(requestSlot)
-    advanceQueues(releasedLocks, into: &output)
+    return releasedLocks
   }
 
   private mutating func releaseQuota(_ entryCount: Int, of requestSlot: UInt32) {

@@ -24,9 +24,10 @@ enum HolderCommands {
       CLICommand(
         "holder release LOCK",
         help: """
-          Revokes a lock from its holders. A command running under 'kvctl lock' is
-          stopped, and writes with the old fencing token are rejected. Exits with 3 if the
-          lock isn't held, or 4 if its holders change before you confirm.
+          Revokes a lock from its holders, along with any locks that they acquired in the
+          same request. A command running under 'kvctl lock' is stopped, and writes with
+          the old fencing token are rejected. Exits with 3 if the lock isn't held, or 4 if
+          its holders change before you confirm.
           """,
         options: [.yes],
         .remote(release)

@@ -234,7 +234,7 @@ struct ClusterChecker {
       else {
         return "failed to decode an event"
       }
-      if case .lockLost(let token, let name) = event { locks.revoke(token, name) }
+      if case .lockLost(let token, _) = event { locks.revoke(token) }
       guard case .lockResolved(let sequence, let reply) = event else { continue }
       let requestKey = RequestKey(
         .session(sessionEvent.session, sequence, firstIncomplete: sequence)

@@ -16,7 +16,7 @@ struct LockModel {
     let session: UInt64
     var targets: [Acquire.Target]
     let lockDelay: UInt64
-    /// Whether none of the grant's locks has been released or revoked.
+    /// Whether none of the grant's locks has been released.
     var isIntact = true
   }
 
@@ -157,8 +157,8 @@ struct LockModel {
     case (.release(let release), _): return check(release, reply, of: caller.session, at: now)
     case (.cancelAcquire(let sequence), .done):
       waiters[WaiterID(session: caller.session, sequence: sequence.rawValue)] = nil
-    case (.forceRelease(let name), .done): drop(name) { _ in true }
-    case (.forceRelease(let name), .released): drop(name) { _ in true }
+    case (.forceRelease(let name), .done):
+      grants = grants.filter { !$0.value.targets.contains { $0.name == name } }
     case (.operation(.put(let put)), _):
       guard let fence = put.options.fence else { return nil }
       return check(fence, reply, at: now)
@@ -355,15 +355,13 @@ struct LockModel {
     return nil
   }
 
-  /// Records the forced release of a lock, which may have been granted in the same entry.
-  mutating func revoke(_ token: UInt64, _ name: [UInt8]) { drop(name) { $0 == token } }
+  /// Records the forced release of a grant, which may have been made in the same entry.
+  mutating func revoke(_ token: UInt64) { grants[token] = nil }
 
-  private mutating func drop(_ name: [UInt8], where matches: (UInt64) -> Bool) {
-    for (token, grant) in grants where matches(token) {
-      if grant.targets.contains(where: { $0.name == name }) { grants[token]?.isIntact = false }
-      grants[token]?.targets.removeAll { $0.name == name || name.isEmpty }
-      if grants[token]?.targets.isEmpty == true { grants[token] = nil }
-    }
+  private mutating func drop(_ name: [UInt8], from token: UInt64) {
+    grants[token]?.isIntact = false
+    grants[token]?.targets.removeAll { $0.name == name || name.isEmpty }
+    if grants[token]?.targets.isEmpty == true { grants[token] = nil }
   }
 
   private mutating func check(
@@ -381,7 +379,7 @@ struct LockModel {
       guard isHeld else {
         return "a non-holder released \(text(release.name)) with token \(release.token)"
       }
-      if depth == 0 { drop(release.name) { $0 == release.token } }
+      if depth == 0 { drop(release.name, from: release.token) }
       return nil
     case .failure(let failure) where failure.code == .lockNotHeld && isHeld:
       return "release of \(text(release.name)) was rejected, but token \(release.token) holds it"

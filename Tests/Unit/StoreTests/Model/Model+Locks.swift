@@ -271,15 +271,20 @@ extension Model {
 
   mutating func removeLockRequest(_ requestID: Int, appliesDelay: Bool) {
     guard let request = lockRequests.first(where: { $0.id == requestID }) else { return }
+    let names = request.targets.map { $0.name }
+    removeTargets(of: request, delaying: appliesDelay ? names : [])
+    grantWaiters(names)
+  }
+
+  private mutating func removeTargets(of request: ModelLockRequest, delaying names: [[UInt8]]) {
     for target in request.targets {
-      if appliesDelay, request.token != 0, request.delay > 0,
+      if names.contains(target.name), request.token != 0, request.delay > 0,
         let lock = locks.firstIndex(where: { $0.name == target.name })
       {
         locks[lock].delayDeadline = max(locks[lock].delayDeadline, time + request.delay)
       }
-      removeTarget(requestID, target.name)
+      removeTarget(request.id, target.name)
     }
-    grantWaiters(request.targets.map { $0.name })
   }
 
   private mutating func cancel(_ sequence: UInt64, _ session: UInt64?) throws(Failure) -> Reply {
@@ -303,13 +308,14 @@ extension Model {
   private mutating func forceRelease(_ name: [UInt8]) throws(Failure) -> Reply {
     let holders = holders(of: name)
     guard !holders.isEmpty else { throw Failure(.lockNotHeld, bytes: name) }
+    let otherNames = holders.flatMap(\.targets).map(\.name).filter { $0 != name }
     for request in holders {
       events.append(
         (request.session, request.sequence, .lockLost(token: request.token, name: name))
       )
-      removeTarget(request.id, name)
+      removeTargets(of: request, delaying: otherNames)
     }
-    grantWaiters([name])
+    grantWaiters(otherNames + [name])
     return .done
   }
 

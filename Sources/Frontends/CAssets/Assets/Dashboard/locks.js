@@ -86,8 +86,8 @@ const nativeTable = onChange => ({
     renderWaiters(lock.waiters.map(requestLabel), lock.waiterCount),
     lock.holderCount > 0 && isAdmin() && releaseButton({
       name: lock.name, holders: lock.holders.map(requestLabel),
-      consequence: 'Every holder loses the lock, and the next waiter gets it. Fenced writes are '
-        + 'rejected from then on, but other work may continue until the holder notices.',
+      consequence: 'Every holder loses the lock, and any others that share its fencing token. '
+        + 'Fenced writes are rejected, but other work may continue until the holder notices.',
       release: () => releaseNativeLock(lock),
     }, onChange),
   ],
