@@ -54,15 +54,16 @@ import Testing
     #expect(timedOut.code == 121 && timedOut.output.isEmpty)
   }
 
-  @Test func waiterNamesHolder() async throws {
+  @Test(arguments: [("nightly job", "nightly job"), ("", "another client")])
+  func waiterNamesHolder(label: String, name: String) async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     var configuration = servers.configuration()
-    configuration.label = "nightly job"
+    configuration.label = label
     let holder = try ClusterClient(configuration)
     let grant = try await holder.acquire("l")
     let waiter = try Self.lock(servers, [], "true")
-    try await eventually(waiter.errorOutput) { $0 == "waiting for nightly job, which holds l\n" }
+    try await eventually(waiter.errorOutput) { $0 == "waiting for \(name), which holds l\n" }
     try await holder.release(grant)
     #expect(await waiter.waitForExit().code == 0)
   }

@@ -88,10 +88,9 @@ struct LockWaitReporter {
       let queuePosition =
         waitersAhead == 0
         ? "" : "; \(waitersAhead) \(waitersAhead == 1 ? "waiter" : "waiters") ahead"
-      return (
-        "\(Escaping.field(Array(holder.label.utf8))), which holds \(name)",
-        " for \(holder.age.displayText)\(queuePosition)"
-      )
+      // The labels of other users' clients are hidden.
+      let label = holder.label.isEmpty ? "another client" : Escaping.field(Array(holder.label.utf8))
+      return ("\(label), which holds \(name)", " for \(holder.age.displayText)\(queuePosition)")
     }
     return nil
   }
