@@ -108,8 +108,6 @@ public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
     case lockAlreadyHeld
     /// The lock is in use with a different total number of permits.
     case lockModeMismatch
-    /// An operator force-released the lock while the caller was waiting for it.
-    case lockRevoked
 
     // State machine errors.
 
@@ -322,7 +320,6 @@ extension RoostError.Code {
     case .lockNotHeld: self = .lockNotHeld
     case .lockAlreadyHeld: self = .lockAlreadyHeld
     case .lockModeMismatch: self = .lockModeMismatch
-    case .lockRevoked: self = .lockRevoked
     case .diskFull, .storageQuotaExceeded, .outOfMemory: self = .storageFull
     case .sessionExpired, .alreadyAcknowledged, .requestAborted: self = .sessionEnded
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale, .halted: self = .noQuorum

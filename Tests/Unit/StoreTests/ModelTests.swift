@@ -144,7 +144,7 @@ import Testing
   @Test func workloadCoversErrorCodesAndReplyKinds() throws {
     let coveredElsewhere: [ErrorCode] = [
       .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
-      .lockTimedOut, .lockCancelled, .lockRevoked, .tooManyOperations,
+      .lockTimedOut, .lockCancelled, .tooManyOperations,
       // `PermissionModelTests` and `UserTests` cover the auth errors.
       .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
       // `StorageQuotaTests` covers these.

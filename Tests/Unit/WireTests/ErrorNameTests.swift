@@ -10,7 +10,7 @@ import Testing
     17=invalidTTL 18=notANumber 19=numberOverflow 20=compacted 21=futureRevision 22=lockNotHeld
     23=lockBusy 24=lockTimedOut 25=lockCancelled 26=deadlock 27=lockAlreadyHeld 28=lockModeMismatch
     29=tooManyOperations 30=nestedTooDeep 31=requestAborted 32=permissionDenied 33=limitReached
-    34=storedReplyLimit 35=lockRevoked 36=leaseExists 37=notAuthenticated
+    34=storedReplyLimit 36=leaseExists 37=notAuthenticated
     38=invalidAuthConfiguration 39=quotaExceeded 40=storageQuotaExceeded
     42=idempotencyKeyReused 43=invalidSetting 100=notLeader 101=noQuorum 102=timedOut
     103=shuttingDown 104=leadershipLost 105=diskFull 106=replicaTooStale 107=diverged

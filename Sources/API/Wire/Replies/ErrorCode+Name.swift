@@ -39,7 +39,6 @@ extension ErrorCode: CustomStringConvertible {
     case .invalidSetting: "invalidSetting"
     case .limitReached: "limitReached"
     case .storedReplyLimit: "storedReplyLimit"
-    case .lockRevoked: "lockRevoked"
     case .leaseExists: "leaseExists"
     case .notAuthenticated: "notAuthenticated"
     case .invalidAuthConfiguration: "invalidAuthConfiguration"

@@ -40,7 +40,6 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case permissionDenied = 32
   case limitReached = 33
   case storedReplyLimit = 34
-  case lockRevoked = 35
   case leaseExists = 36
   case notAuthenticated = 37
   case invalidAuthConfiguration = 38
@@ -138,7 +137,6 @@ extension ErrorCode {
     case .quotaExceeded: "user quota exceeded"
     case .storageQuotaExceeded: "storage quota exceeded; delete keys or add capacity"
     case .idempotencyKeyReused: "idempotency key was already used for a different request"
-    case .lockRevoked: "lock was revoked by an operator"
     case .notLeader: "this node is not the leader; retry on the leader"
     case .noQuorum: "no quorum: cannot reach a majority of the cluster"
     case .timedOut: "timed out; the request may still take effect"

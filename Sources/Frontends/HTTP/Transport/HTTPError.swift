@@ -137,7 +137,7 @@ extension ErrorCode {
     case .quotaExceeded, .rateLimited: .tooManyRequests
     case .fenced, .fencingTokenRequired, .lockNotHeld, .lockBusy, .lockTimedOut, .lockCancelled,
       .deadlock,
-      .lockAlreadyHeld, .lockModeMismatch, .lockRevoked, .leaseExists, .requestAborted, .notANumber,
+      .lockAlreadyHeld, .lockModeMismatch, .leaseExists, .requestAborted, .notANumber,
       .numberOverflow:
       .conflict
     case .timedOut, .leadershipLost, .alreadyAcknowledged, .oneShotExpired: .timedOut
