@@ -85,8 +85,11 @@ extension ReplicatedState {
     // Finding the lock bound to a key's prefix typically takes two or three tree lookups, so charge
     // only for unusually long searches.
     try context.charge(max(probeCount - 4, 0))
-    guard let lock else { return }
-    guard fence?.lock == lock else { throw Failure(.fencingTokenRequired, bytes: lock) }
+    guard let lock, lock != fence?.lock else { return }
+    // The fence may name another lock of the same grant.
+    guard let fence, isFenceValid(Fence(lock: lock, token: fence.token)) else {
+      throw Failure(.fencingTokenRequired, bytes: lock)
+    }
   }
 
   private func check(_ condition: Condition, of key: [UInt8]) throws(Failure) {

@@ -266,7 +266,7 @@ extension Model {
     let binding = bindings.filter { key.starts(with: $0.prefix) }
       .max { $0.prefix.count < $1.prefix.count }
     guard let binding else { return }
-    guard fence?.lock == binding.lock else {
+    guard let fence, isFenceValid(Fence(lock: binding.lock, token: fence.token)) else {
       throw Failure(.fencingTokenRequired, bytes: binding.lock)
     }
   }
