@@ -140,11 +140,13 @@ extension LockTable {
 
   /// Returns whether any of a granted request's locks has been revoked, which ends the grant.
   func isRevoked(_ requestSlot: UInt32) -> Bool {
-    guard let token = lockRequests[requestSlot]?.token else { return true }
-    return entrySlots(requestSlot).contains { entrySlot in
-      guard let lock = entries[entrySlot]?.lock else { return true }
-      return locks.withElement(lock) { token <= $0.revokedThrough }
+    guard let request = lockRequests[requestSlot] else { return true }
+    var entrySlot = request.firstEntry
+    while let entry = entries[entrySlot, orNone: Self.none] {
+      if locks.withElement(entry.lock, { request.token <= $0.revokedThrough }) { return true }
+      entrySlot = entry.nextInRequest
     }
+    return false
   }
 
   // MARK: Restoring
