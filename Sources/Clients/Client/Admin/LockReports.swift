@@ -78,7 +78,8 @@ extension Admin {
 
   /// Revokes a lock from all holders, immediately invalidating their fencing tokens.
   ///
-  /// A holder also loses the locks that it acquired in the same request.
+  /// A holder also loses the locks that it acquired in the same request. Those become available
+  /// after their lock delay, as if its session had expired.
   ///
   /// - Parameter name: The name of the lock to release.
   /// - Throws: ``RoostError`` if the request fails.

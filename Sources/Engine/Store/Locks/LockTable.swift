@@ -15,7 +15,7 @@ struct LockRecord: SlotElement {
   var waiters = LockEntryList()
   /// The number of waiters that are also waiting for other locks.
   var multiLockWaiters = 0
-  /// The earliest time the lock can be granted again, set when a holder's session expires.
+  /// The earliest time the lock can be granted again, set when a holder loses its grant.
   var lockDelayDeadline: UInt64 = 0
   /// The highest fencing token revoked by a forced release.
   ///
@@ -40,7 +40,7 @@ struct LockRequest: SlotElement {
   let owner: UInt64
   /// The token of the enclosing grant, which belongs to the same session, or 0 if there is none.
   let parent: UInt64
-  /// The lock delay to apply if the session expires while holding the locks, in nanoseconds.
+  /// The lock delay to apply if the grant ends without being released, in nanoseconds.
   let lockDelay: UInt64
   /// The fencing token, or 0 while the request is waiting.
   var token: UInt64 = 0

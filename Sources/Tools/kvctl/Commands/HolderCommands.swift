@@ -127,7 +127,7 @@ enum HolderCommands {
     }
     try arguments.confirm(
       """
-      Revoke \(Escaping.field(name)) from \(label) (held for \
+      Revoke \(Escaping.field(name)), and any locks acquired with it, from \(label) (held for \
       \(Field.milliseconds(holder.age).displayText)), which may still be working?
       """
     )
