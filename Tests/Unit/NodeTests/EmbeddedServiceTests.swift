@@ -1,6 +1,5 @@
 import Foundation
 import RoostNode
-import Synchronization
 import TestSupport
 import Testing
 
@@ -65,7 +64,7 @@ import Testing
   }
 
   private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
-  private let logLines = Mutex<[String]>([])
+  private let logLines = LogRecorder()
 
   init() throws {
     try FileManager.default.createDirectory(atPath: root, withIntermediateDirectories: true)
@@ -87,17 +86,17 @@ import Testing
     configuration.startMode = id == 1 ? .bootstrap : .join
     configuration.stateMachine = machine
     configuration.limits.segmentBytes = 16 << 20
-    configuration.log = { [weak self] _, line in self?.logLines.withLock { $0.append(line) } }
+    configuration.log = { [weak self] _, line in self?.logLines.add(line) }
     configuration.trace = { [weak self] in self?.recordTrace($0) }
     return try await ClusterNode(configuration)
   }
 
   private func recordTrace(_ trace: NodeRequestTrace) {
-    logLines.withLock { $0.append("traced \(trace.operation) \(trace.error?.rawValue ?? "ok")") }
+    logLines.add("traced \(trace.operation) \(trace.error?.rawValue ?? "ok")")
   }
 
   private func hasLogged(_ text: String) -> Bool {
-    logLines.withLock { $0.contains { $0.contains(text) } }
+    logLines.contains(text)
   }
 
   @Test func appliedCommandsFollowInitialStateAndReportGaps() async throws {

@@ -4,7 +4,6 @@ import RoostNode
 import RoostPlatform
 import RoostWire
 import Foundation
-import Synchronization
 import TestSupport
 import Testing
 
@@ -83,14 +82,14 @@ struct TLSNodeTests {
   @Test func strangersCertificateCannotForgeLogLine() async throws {
     let stranger = try TestCertificateAuthority(named: "x\nforged\u{1B}[2J")
     let identity = try stranger.issueCertificate("anna")
-    let lines = Mutex<[String]>([])
+    let lines = LogRecorder()
     let configure = { (configuration: inout NodeConfiguration) in
-      configuration.log = { _, text in lines.withLock { $0.append(text) } }
+      configuration.log = { _, text in lines.add(text) }
     }
     try await withNode(configure) { node in
       _ = try? handshake(Hello(role: .client, cluster: .zero), at: node, as: identity)
       try await eventually {
-        lines.withLock { $0.first { $0.contains("forged") } }
+        lines.firstLine(containing: "forged")
       } satisfies: {
         $0?.hasSuffix(#"('x\nforged\x1b[2J') (from 127.0.0.1)"#) == true
       }
@@ -296,15 +295,5 @@ struct TLSNodeTests {
       error?.description
         == "peers would reject \(wrongHost.certificate): it is valid for 10.0.4.12, but this member's address is 127.0.0.1"
     )
-  }
-}
-
-/// A thread-safe collector of log lines.
-private final class LogRecorder: Sendable {
-  private let lines = Mutex<[String]>([])
-
-  func add(_ line: String) { lines.withLock { $0.append(line) } }
-  func contains(_ substring: String) -> Bool {
-    lines.withLock { $0.contains { $0.contains(substring) } }
   }
 }
