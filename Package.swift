@@ -4,13 +4,26 @@ import PackageDescription
 
 /// The compiler settings that CI adds by setting `ROOST_STRICT`.
 ///
-/// They aren't the default because they can break a user's build: a newer compiler may add
-/// warnings, and the Swift Build engine rejects `-wmo` in debug builds.
-let strictSettings: [SwiftSetting] = [
-  .treatAllWarnings(as: .error),
-  // Per-file compilation doesn't rebuild a file when the layout of a nested struct changes.
-  .unsafeFlags(["-wmo", "-num-threads", "2", "-disable-batch-mode"], .when(configuration: .debug)),
+/// They aren't the default because a newer compiler may add warnings.
+let strictSettings: [SwiftSetting] = [.treatAllWarnings(as: .error)]
+
+// Debug builds compile a whole module at a time, because per-file compilation doesn't rebuild a
+// file when the layout of a nested struct changes. The Swift Build engine, which Xcode and later
+// toolchains use, rejects these flags. Sources/Tools/cluster/build.sh repeats the condition.
+#if os(Linux) && compiler(<6.4)
+let wholeModuleSettings: [SwiftSetting] = [
+  .unsafeFlags(
+    [
+      "-wmo", "-num-threads", "2", "-disable-batch-mode",
+      // Otherwise, a second process type-checks the module and expands its macros again.
+      "-no-emit-module-separately-wmo",
+    ],
+    .when(configuration: .debug)
+  )
 ]
+#else
+let wholeModuleSettings: [SwiftSetting] = []
+#endif
 
 /// The compiler settings shared by all Swift targets.
 let settings: [SwiftSetting] =
@@ -24,7 +37,7 @@ let settings: [SwiftSetting] =
     .define("EXPENSIVE_CHECKS", .when(traits: ["ExpensiveChecks"])),
     .define("INJECTED_BUGS", .when(configuration: .debug)),
     .define("INJECTED_BUGS", .when(traits: ["InjectedBugs"])),
-  ] + (Context.environment["ROOST_STRICT"] == nil ? [] : strictSettings)
+  ] + wholeModuleSettings + (Context.environment["ROOST_STRICT"] == nil ? [] : strictSettings)
 
 /// Returns dependencies on the named targets, adding the `Roost` prefix to library names.
 ///

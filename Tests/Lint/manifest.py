@@ -27,17 +27,19 @@ def undeclared_dependencies(targets):
             yield f"{name} doesn't declare its indirect dependencies {sorted(missing)}"
 
 
-def wrong_strictness(targets, is_strict):
+def wrong_settings(targets, is_strict):
     for target in targets:
         settings = json.dumps(target["settings"])
         if "swiftLanguageMode" not in settings:
             continue
-        for setting in ("treatAllWarnings", "-wmo"):
-            if (setting in settings) != is_strict:
-                yield f"{target['name']} must use {setting} if and only if ROOST_STRICT is set"
+        if ("treatAllWarnings" in settings) != is_strict:
+            yield f"{target['name']} must use treatAllWarnings if and only if ROOST_STRICT is set"
+        # After a toolchain update, check whether incremental builds still need this.
+        if '"-wmo"' not in settings:
+            yield f"{target['name']} must use -wmo, or its debug build can be stale"
 
 
 default, strict = load_targets(), load_targets(ROOST_STRICT="1", ROOST_FUZZER="1")
 problems = [*undeclared_dependencies(default), *undeclared_dependencies(strict)]
-problems += [*wrong_strictness(default, False), *wrong_strictness(strict, True)]
+problems += [*wrong_settings(default, False), *wrong_settings(strict, True)]
 sys.exit("\n".join(problems) or None)
