@@ -21,7 +21,7 @@ git=(git -C "$source_dir")
 commit=$("${git[@]}" rev-parse --quiet --verify "refs/tags/$tag^{commit}") ||
   die "tag '$tag' not found"
 version=$("${git[@]}" show "$commit:Sources/Support/Base/Program.swift" |
-  sed -n 's/.* let version = "\(.*\)"/\1/p')
+  sed -n 's/.* let release = "\(.*\)"/\1/p')
 [[ $tag == "v$version" ]] || die "tag '$tag' contains version $version; expected tag 'v$version'"
 SOURCE_DATE_EPOCH=$("${git[@]}" log -1 --format=%ct "$commit")
 export SOURCE_DATE_EPOCH

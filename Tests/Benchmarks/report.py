@@ -58,7 +58,7 @@ def versions(section):
         REDIS: ["redis-server", "--version"],
     }
     try:
-        return {name: re.search(r"\d+\.\d+\.\d+(-rc\.\d+)?", output_of(*command))[0]
+        return {name: re.search(r"\d+\.\d+\.\d+(-rc\.\d+)?(\+debug)?", output_of(*command))[0]
                 for name, command in commands.items()
                 if any(name in row.systems for row in section.rows)}
     except (OSError, subprocess.CalledProcessError) as error:

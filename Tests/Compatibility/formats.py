@@ -190,7 +190,8 @@ def check(directory):
     print(f"formats of {directory.name}: passed")
 
 
-current = RELEASES / subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
+version = subprocess.check_output([BIN / "kvctl", "version"], text=True).split()[-1]
+current = RELEASES / version.removesuffix("+debug")
 if sys.argv[1:] == ["--record"]:
     record(current)
 if not current.is_dir():

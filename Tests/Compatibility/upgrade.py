@@ -26,7 +26,7 @@ from node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_
 
 # The edits that a release with a new command makes. Kind 11 is a put that appends "!".
 EDITS = [
-    ("Program.swift", 'let version = "', 'let version = "9'),
+    ("Program.swift", 'let release = "', 'let release = "9'),
     ("Features.swift", "current = Features()",
      "current = Features(level: FeatureLevel(release: 2), "
      "additions: [Addition(kind: 11, level: FeatureLevel(release: 2))])"),

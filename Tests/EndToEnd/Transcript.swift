@@ -24,6 +24,7 @@ struct Transcript {
     (#"\b\d+(\.\d)? (ms|s|min|h|d)\b"#, "TIME"),
     (#"\b\d+(\.\d)? (MB|GB|TB)\b"#, "SIZE"),
     (#"\b\d{8,}\b"#, "ID"),
+    (#"\+debug\b"#, ""),
   ]
 
   /// Masks values that vary between runs and collapses the column padding that depends on them.

@@ -72,6 +72,19 @@ private struct Module {
     #expect(try Module.transitiveDependencies(of: module).intersection(forbidden) == [])
   }
 
+  /// A debug build of `kvd` contains the injected bugs, and `cluster.sh` runs that build.
+  @Test func nothingInServerEnablesInjectedBugs() throws {
+    let linked = try Module.transitiveDependencies(of: "kvd").union(["kvd"])
+    let files = try Module.all.filter { linked.contains($0.name) }.flatMap(\.files)
+    let uses = files.flatMap { file in
+      ["injectedBug = ", "inject(", "injecting("].flatMap(file.code(containing:))
+    }
+    // The only uses are the setters themselves, which only the simulator and the tests call.
+    let setter = #/func inject(ing)?\(_ bug: \w+\)|^ *(copy|settings)\.injectedBug = bug$/#
+    #expect(!uses.isEmpty)
+    #expect(uses.filter { !$0.contains(setter) } == [])
+  }
+
   @Test func libraryTypeNamesAreUnique() throws {
     let declaration = #/(?:@\S+ |[a-z]+ )*?(?:actor|class|enum|protocol|struct|typealias) (\w+)/#
     let ignoredPrefixes = [" ", "}", "import "]

@@ -110,7 +110,7 @@ package struct MetricsPage {
     appendFamily("roost_info", .gauge, "Version, cluster ID, and node ID. Always 1.")
     appendSample(
       "roost_info",
-      "version=\"\(Program.version)\",cluster=\"\(status.cluster)\",node=\"\(status.node)\"",
+      "version=\"\(status.version)\",cluster=\"\(status.cluster)\",node=\"\(status.node)\"",
       "1"
     )
     appendFamily("roost_is_leader", .gauge, "1 if this node is the leader, otherwise 0.")

@@ -100,6 +100,11 @@ package struct ServerSettings: Sendable {
   /// Whether to emit a notice for each reply, for tracing.
   package var reportsReplies = false
 
+  /// The version in the node status.
+  ///
+  /// The default is the same in debug and release builds, so that a simulation exchanges the same
+  /// bytes in both.
+  package var version = Program.release
   /// The name of the journal's I/O backend, as reported in the node status.
   package var journalBackend = ""
   /// The TLS policy for incoming connections.

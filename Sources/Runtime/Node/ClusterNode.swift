@@ -22,7 +22,7 @@ public final class ClusterNode: Sendable {
   /// The address the node listens on, including the assigned port if port 0 was requested.
   public let address: String
 
-  /// The Roost version that this binary was built with.
+  /// The Roost version that this binary was built with, followed by `+debug` in a debug build.
   public static var version: String { Program.version }
 
   /// Starts a node by recovering its data directory and listening for connections.

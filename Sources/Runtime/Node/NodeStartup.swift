@@ -36,6 +36,7 @@ enum NodeStartup {
     Memory.releaseFreeMemory()
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
     var settings = serverSettings(configuration, validated)
+    settings.version = Program.version
     settings.journalBackend = "\(disk.backend)"
     let initialState = InitialState(recovered)
     logRecovery(initialState, disk, configuration)

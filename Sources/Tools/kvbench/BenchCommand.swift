@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostPlatform
 
@@ -35,16 +36,25 @@ enum BenchCommand {
     if name == "help" || Arguments(commandLine, options: options + [.help]).has("help") {
       print("\(usage)\n\n\(Help.section("Workload options", options: options))")
     } else if let workload {
+      warnIfUnoptimized()
       return LoadCommand.run(workload, remainingArguments)
     } else if name == "member" {
       try await BenchMember.run(remainingArguments)
     } else if name == "state" {
+      warnIfUnoptimized()
       try measureState(remainingArguments)
     } else {
       let names = Workload.allCases.map(\.rawValue) + ["state"]
       throw UsageError("unknown command '\(name)'\(Spelling.suggestion(for: name, among: names))")
     }
     return 0
+  }
+
+  private static func warnIfUnoptimized() {
+    guard Program.version.hasSuffix(Program.debugSuffix) else { return }
+    Process.printError(
+      "warning: this is a debug build of kvbench; './cluster.sh build kvbench' optimizes it"
+    )
   }
 
   private static func measureState(_ commandLine: [String]) throws {

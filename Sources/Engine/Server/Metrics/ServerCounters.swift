@@ -44,7 +44,7 @@ extension Server {
     var status = replica.status(now: now)
     status.cluster = settings.cluster
     status.clusterName = settings.clusterName
-    status.version = Program.version
+    status.version = settings.version
     status.journal = settings.journalBackend
     if let bootstrap {
       status.initialPeers = settings.peers.map {

@@ -19,19 +19,8 @@ struct LeaderSearch {
 
   private func queryLeader() throws(LoadError) -> SocketAddress? {
     let load = try Load(options)
-    load.toleratesDisconnects = true
-    load.addConnections(options.endpoints.count, to: options.endpoints)
-    let probes = load.connections.compactMap { $0 as? RoostConnection }
-    for probe in probes {
-      probe.isProbe = true
-      do throws(SystemError) { try probe.open() } catch { throw LoadError("\(error)") }
-    }
     defer { load.close() }
-    load.readClock()
-    let deadline = load.now + 300_000_000
-    while load.now < deadline, probes.contains(where: { !$0.isClosed && $0.hello == nil }) {
-      try load.turn(until: load.now + 10_000_000)
-    }
+    let probes = try load.probeNodes(timeoutNanoseconds: 300_000_000)
     let hellos = probes.compactMap(\.hello)
     for probe in probes {
       guard let hello = probe.hello else { continue }
@@ -45,5 +34,24 @@ struct LeaderSearch {
     load.readClock()
     try load.turn(until: load.now + 50_000_000)
     return nil
+  }
+}
+
+extension Load {
+  /// Connects to every Roost endpoint, and waits until each has answered or the timeout expires.
+  func probeNodes(timeoutNanoseconds: UInt64) throws(LoadError) -> [RoostConnection] {
+    toleratesDisconnects = true
+    addConnections(options.endpoints.count, to: options.endpoints)
+    let probes = connections.compactMap { $0 as? RoostConnection }
+    for probe in probes {
+      probe.isProbe = true
+      do throws(SystemError) { try probe.open() } catch { throw LoadError("\(error)") }
+    }
+    readClock()
+    let deadline = now + timeoutNanoseconds
+    while now < deadline, probes.contains(where: { !$0.isClosed && $0.version == nil }) {
+      try turn(until: now + 10_000_000)
+    }
+    return probes
   }
 }

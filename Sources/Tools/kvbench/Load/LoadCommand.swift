@@ -1,3 +1,4 @@
+import RoostBase
 import RoostPlatform
 
 /// Implements `kvbench WORKLOAD`, starting a local cluster if no endpoints are given.
@@ -44,7 +45,9 @@ struct LoadCommand {
       return [line]
     case .watch: return [try WatchRun(options: options, target: try target(options)).run()]
     case .lease: return try LeaseRun(options: options, target: try target(options)).run()
-    case .failover: return try FailoverRun(options: options, cluster: cluster).run()
+    case .failover:
+      _ = try target(options)
+      return try FailoverRun(options: options, cluster: cluster).run()
     case .probe: return [try ProbeRun(options: options).run()]
     case .load:
       return [
@@ -56,8 +59,31 @@ struct LoadCommand {
   }
 
   /// Returns the leader's address, which must be the first endpoint of any system but Roost.
+  ///
+  /// Also warns about the nodes that run a debug build.
   private static func target(_ options: LoadOptions) throws(LoadError) -> [SocketAddress] {
-    guard options.system == .roost else { return Array(options.endpoints.prefix(1)) }
-    return [try LeaderSearch(options: options).run()]
+    let leader =
+      options.system == .roost
+      ? [try LeaderSearch(options: options).run()] : Array(options.endpoints.prefix(1))
+    for address in try debugNodes(options) {
+      Process.printError("warning: \(address) runs a debug build, which is several times slower")
+    }
+    return leader
+  }
+
+  /// Returns the endpoints that answer within the timeout and run a debug build of Roost.
+  static func debugNodes(
+    _ options: LoadOptions,
+    timeoutNanoseconds: UInt64 = 1_000_000_000
+  ) throws(LoadError) -> [SocketAddress] {
+    // Roost serves the etcd and Redis protocols on its native port. Other servers ignore the probe.
+    guard [.roost, .etcd, .redis].contains(options.system) else { return [] }
+    var options = options
+    options.system = .roost
+    let load = try Load(options)
+    defer { load.close() }
+    return try load.probeNodes(timeoutNanoseconds: timeoutNanoseconds)
+      .filter { $0.version?.hasSuffix(Program.debugSuffix) == true }
+      .map(\.address)
   }
 }

@@ -11,11 +11,14 @@ final class RoostConnection: BenchConnection {
   static let window = 512
   private static let openCorrelationID = UInt64.max
   private static let closeCorrelationID = UInt64.max - 1
+  private static let statusCorrelationID = UInt64.max - 2
   static let baseWatchCorrelationID = UInt64(1) << 40
 
   /// The handshake reply, which identifies the node and its leader.
   private(set) var hello: HelloReply?
-  /// Whether the connection is used only to discover the leader.
+  /// The version in the node's reply to a probe, which is empty if the node denied the request.
+  private(set) var version: String?
+  /// Whether the connection is used only to discover the node's leader and version.
   var isProbe = false
 
   var session = SessionID.zero
@@ -26,6 +29,10 @@ final class RoostConnection: BenchConnection {
 
   override func didOpen() {
     output.append(Hello(role: .client, cluster: .zero).encoded())
+    guard isProbe else { return }
+    var request: [UInt8] = []
+    request.appendFrame(.status, correlationID: Self.statusCorrelationID) { _ in }
+    output.append(request)
   }
 
   override func reset() {
@@ -367,6 +374,10 @@ final class RoostConnection: BenchConnection {
   }
 
   private func handleControlReply(_ correlationID: UInt64, _ body: Span<UInt8>) throws(LoadError) {
+    if correlationID == Self.statusCorrelationID {
+      version = (try? NodeStatus(decodingAll: body.copied()))?.version ?? ""
+      return
+    }
     if correlationID < Self.closeCorrelationID {
       guard body.count >= 3, body[0] == 0, body[1] == 0 else {
         throw LoadError("\(address) rejected the watch: \(Self.errorName(body))")
