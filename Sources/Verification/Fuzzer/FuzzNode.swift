@@ -3,8 +3,8 @@ import RoostWire
 
 /// The connections to the node under test, and the checks on its use of CPU time and memory.
 final class FuzzNode {
-  /// The real time after which a node that doesn't answer is considered to hang.
-  private static let timeout = Duration.seconds(60)
+  /// The minimum lifetime of a one-shot ID from ``frame(_:identity:)``.
+  private static let oneShotLifetime = Duration.nanoseconds(2 << 34)
 
   let target: any FuzzTarget
   var limits: FuzzLimits
@@ -24,7 +24,7 @@ final class FuzzNode {
     self.limits = limits
     probe = FuzzSocket(target.connect(over: .adminSocket))
     probe.unsent += NativeDialect.greeting(token: nil)
-    while isAlive, status[.quotaBytes] == 0, target.uptime < Self.timeout { turn() }
+    while isAlive, status[.quotaBytes] == 0, target.uptime < limits.timeout { turn() }
   }
 
   var isAlive: Bool { report.violations[.crash] == nil }
@@ -32,6 +32,9 @@ final class FuzzNode {
   func fail(_ violation: FuzzReport.Violation, _ message: String) {
     if isAlive, report.violations[violation] == nil { report.violations[violation] = message }
   }
+
+  /// The end of the node's log, which says why the node exited or closed a connection.
+  var recentLog: String { target.logLines.suffix(30).joined(separator: "\n") }
 
   func connect(over transport: FuzzTransport) -> FuzzSocket {
     let socket = FuzzSocket(target.connect(over: transport))
@@ -56,7 +59,7 @@ final class FuzzNode {
   private func measureStall() {
     probe.unsent += NativeDialect.frame(.status, [])
     probe.exchange()
-    let (start, deadline) = (target.loopNanoseconds, target.uptime + Self.timeout)
+    let (start, deadline) = (target.loopNanoseconds, target.uptime + limits.timeout)
     while isAlive {
       let sample = target.loopNanoseconds
       if let body = probeReplies.next(on: probe) {
@@ -64,8 +67,7 @@ final class FuzzNode {
       }
       report.longestStall = max(report.longestStall, sample - min(start, sample))
       if !target.isRunning || target.uptime > deadline {
-        let lastLines = target.logLines.suffix(30).joined(separator: "\n")
-        fail(.crash, "the node \(target.isRunning ? "hangs" : "exited"):\n\(lastLines)")
+        fail(.crash, "the node \(target.isRunning ? "hangs" : "exited"):\n\(recentLog)")
       }
       target.pause()
     }
@@ -97,7 +99,7 @@ final class FuzzNode {
   // MARK: Well-behaved requests
 
   /// Returns a frame for a command, with a new one-shot ID unless `identity` is given.
-  func frame(_ command: Command, identity: RequestIdentity? = nil) -> [UInt8] {
+  private func frame(_ command: Command, identity: RequestIdentity?) -> [UInt8] {
     lastRequestID += 1
     // Rounding lets one log entry expire all of the setup's replies.
     let expiry = ClusterTime((status.clusterTime.rawValue >> 34 + 3) << 34)
@@ -114,7 +116,7 @@ final class FuzzNode {
     defer { socket.close() }
     socket.unsent += NativeDialect.greeting(token: user?.token) + frame
     var replies = ReplyReader(skippedCount: user == nil ? 0 : 1)
-    var (cpuDeadline, deadline) = (UInt64.max, target.uptime + Self.timeout)
+    var (cpuDeadline, deadline) = (UInt64.max, target.uptime + limits.timeout)
     while isAlive {
       let isLate = target.loopNanoseconds > cpuDeadline || target.uptime > deadline
       if let body = replies.next(on: socket) { return try? Reply(decodingAll: body) }
@@ -128,6 +130,29 @@ final class FuzzNode {
     return nil
   }
 
+  /// Sends a command like ``call(_:as:afterTurn:)``.
+  ///
+  /// A one-shot ID's lifetime counts from the last log entry, so it can end before the request is
+  /// applied, or even sent. The request then gets a new ID, if the timeout leaves room for one.
+  func submit(
+    _ command: Command,
+    as user: FuzzUser?,
+    identity: RequestIdentity? = nil,
+    afterTurn: () -> Void = {}
+  )
+    -> Reply?
+  {
+    let lastAttemptDeadline = target.uptime + limits.timeout - Self.oneShotLifetime
+    while true {
+      let reply = call(frame(command, identity: identity), as: user, afterTurn: afterTurn)
+      // The detail is the cluster time, which must be past the expiry and must not have jumped.
+      guard case .failure(let failure)? = reply, failure.code == .oneShotExpired,
+        expiries.allSatisfy({ $0 < failure.detail }), .nanoseconds(failure.detail) < target.uptime,
+        target.uptime < lastAttemptDeadline
+      else { return reply }
+    }
+  }
+
   /// Runs a command that must succeed.
   @discardableResult
   func execute(
@@ -137,7 +162,7 @@ final class FuzzNode {
   )
     -> Reply?
   {
-    let reply = call(frame(command, identity: identity), as: user)
+    let reply = submit(command, as: user, identity: identity)
     if reply?.isSuccess != true { fail(.bystander, "setup failed: \(String(describing: reply))") }
     return reply
   }

@@ -62,6 +62,8 @@ package struct FuzzLimits: Sendable {
   package var stallNanoseconds: UInt64
   /// The resident size that the process may reach, including the stored data.
   package var byteCount: UInt64
+  /// The real time after which a node that doesn't answer is considered to hang.
+  package var timeout = Duration.seconds(60)
 
   package init(stallNanoseconds: UInt64, byteCount: UInt64) {
     self.stallNanoseconds = stallNanoseconds

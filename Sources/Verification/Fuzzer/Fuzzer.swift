@@ -309,14 +309,18 @@ package final class Fuzzer {
 
   /// Checks that a well-behaved client is served while the hostile ones are active.
   private func checkBystander() {
-    let key = Self.bystanderKey
-    let frame =
+    let (key, user) = (Self.bystanderKey, checksIsolation ? FuzzUser.carol : nil)
+    let reply =
       plan.scenario == .anonymous
-      ? Self.frame(.get(Get(key: key))) : node.frame(.operation(.put(Put(key: key, value: []))))
-    let reply = node.call(frame, as: checksIsolation ? .carol : nil, afterTurn: readResponses)
+      ? node.call(Self.frame(.get(Get(key: key))), as: user, afterTurn: readResponses)
+      : node.submit(.operation(.put(Put(key: key, value: []))), as: user, afterTurn: readResponses)
     // An admin may legitimately make the write fail, for example by binding its prefix to a lock.
     guard reply.map({ checksIsolation && !$0.isSuccess }) ?? true else { return }
-    node.fail(.bystander, "a well-behaved client got \(reply.map { "\($0)" } ?? "no reply")")
+    node.fail(.bystander, "a well-behaved client got \(describe(reply))")
+  }
+
+  private func describe(_ reply: Reply?) -> String {
+    reply.map { "\($0)" } ?? "no reply; the node logged:\n\(node.recentLog)"
   }
 
   /// Returns the result of a query, without the parts that change over time.
@@ -326,7 +330,7 @@ package final class Fuzzer {
     case .inspection(.lease(let lease, let keys)): "lease with TTL \(lease.ttl) and keys \(keys)"
     case .inspection(.lock(let lock)):
       "lock with tokens \(lock.holders.map(\.token)) and \(lock.waiterCount) waiters"
-    case let reply: String(describing: reply)
+    case let reply: describe(reply)
     }
   }
 

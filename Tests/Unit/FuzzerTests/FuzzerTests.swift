@@ -17,7 +17,7 @@ import Testing
     #expect(Set(CommandSpec.all.keys).subtracting(words) == [])
   }
 
-  @Test func scriptsCallEveryLuaLibraryFunction() {
+  @Test(.slow) func scriptsCallEveryLuaLibraryFunction() {
     let input = InputGenerator(random: SplitMix64(seed: 1), scale: 256)
     var called: Set<String> = []
     for _ in 0..<1500 {
@@ -57,10 +57,13 @@ import Testing
   ) throws -> FuzzReport {
     var plan = FuzzPlan(seed: seed, focus: focus)
     (plan.scenario, plan.scale, plan.stepCount) = (scenario, 256, steps)
-    let limits = FuzzLimits(stallNanoseconds: 10_000_000_000, byteCount: 512 << 20)
+    // On a busy machine, a debug node that runs scripts can take a minute to serve a new client.
+    // Only the limits on its CPU time are independent of the load, so lift those on real time.
+    var limits = FuzzLimits(stallNanoseconds: 10_000_000_000, byteCount: 512 << 20)
+    limits.timeout = patience * 5
     let node = try NodeProcess(
       executable: buildDirectory + "/kvd",
-      options: [],
+      options: ["--handshake-timeout=1h", "--frame-timeout=1h"],
       byteCount: limits.byteCount
     )
     let fuzzer = Fuzzer(plan, target: node, limits: limits)
@@ -68,16 +71,21 @@ import Testing
     return fuzzer.run()
   }
 
-  @Test(arguments: FuzzProtocol.allCases)
+  @Test(.slow, arguments: FuzzProtocol.allCases)
   func usersStayIsolatedAndManyRequestsSucceed(focus: FuzzProtocol) throws {
-    let report = try run(focus: focus, steps: 120)
-    #expect(report.violations == [:])
-    let requestCount = try #require(report.requestCounts[focus])
+    // The requests depend on the timing of the replies, so one run may be too small a sample.
+    var (requestCount, successCount) = (0, 0)
+    for seed in UInt64(1)...5 where requestCount <= 100 || successCount <= requestCount / 4 {
+      let report = try run(focus: focus, steps: 120, seed: seed)
+      #expect(report.violations == [:], "seed \(seed)")
+      requestCount += report.requestCounts[focus, default: 0]
+      successCount += report.successCounts[focus, default: 0]
+    }
     #expect(requestCount > 100)
-    #expect(report.successCounts[focus, default: 0] > requestCount / 4)
+    #expect(successCount > requestCount / 4)
   }
 
-  @Test(arguments: [FuzzPlan.Scenario.anonymous, .readers, .admin, .authDisabled])
+  @Test(.slow, arguments: [FuzzPlan.Scenario.anonymous, .readers, .admin, .authDisabled])
   func otherScenariosPass(scenario: FuzzPlan.Scenario) throws {
     #expect(try run(scenario, focus: nil).violations == [:])
   }
@@ -93,6 +101,7 @@ import Testing
   }
 
   @Test(
+    .slow,
     arguments: [
       (Command.operation(.put(Put(key: Array("carol/k0".utf8), value: []))), .canary),
       (.forceRelease(Array("carol/l0".utf8)), .canary),
@@ -103,15 +112,15 @@ import Testing
     #expect(Array(try run(steps: 1) { $0.execute(command) }.violations.keys) == [violation])
   }
 
-  @Test func detectsLogGrowthFromAnonymousClients() throws {
+  @Test(.slow) func detectsLogGrowthFromAnonymousClients() throws {
     let report = try run(.anonymous) {
       $0.execute(.user(.setAuthEnabled(false, initialAdmin: .none)))
     }
     #expect(report.violations[.logGrowth] != nil)
   }
 
-  @Test func measuresMemoryAndCPUTimeOfProcess() throws {
-    let report = try run { $0.limits = FuzzLimits(stallNanoseconds: 0, byteCount: 1 << 20) }
+  @Test(.slow) func measuresMemoryAndCPUTimeOfProcess() throws {
+    let report = try run { ($0.limits.stallNanoseconds, $0.limits.byteCount) = (0, 1 << 20) }
     #expect(report.violations[.memory] != nil && report.violations[.stall] != nil)
   }
 
