@@ -25,6 +25,7 @@ TEST_BINARY = COPY / ".build/debug/roostPackageTests.xctest"
 TEST_COMMAND = [TEST_BINARY, "--testing-library", "swift-testing"]
 # ROOST_REWRITE would make every scenario pass, and ROOST_STRICT would reject the generated code.
 ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith("ROOST_")}
+ENVIRONMENT["ROOST_SLOW_TESTS"] = "1"
 MEMORY_LIMIT = 4 << 30
 # Without an entry point, SwiftPM needs an index of the sources to look for XCTest cases.
 ENTRY_POINT = b"""\

@@ -19,7 +19,7 @@ extension Trait where Self == TimeLimitTrait {
 }
 
 extension Trait where Self == ConditionTrait {
-  /// A trait for a test that needs seconds of CPU time in a debug build and can't be made smaller.
+  /// A trait for a test that needs half a second of CPU time in a debug build and can't be smaller.
   ///
   /// CI finds these tests in the source, so this must be the first argument of `@Test`.
   package static var slow: Self {

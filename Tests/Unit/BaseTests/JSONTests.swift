@@ -1,4 +1,5 @@
 import RoostBase
+import TestSupport
 import Testing
 
 /// Tests the JSON parser and encoder used for the HTTP API and stored values.
@@ -58,7 +59,7 @@ import Testing
     }
   }
 
-  @Test func fuzzedInputRoundTripsIfAccepted() {
+  @Test(.slow) func fuzzedInputRoundTripsIfAccepted() {
     var random = SplitMix64(seed: 3)
     for round in 0..<20_000 {
       var bytes = Array(Self.example.utf8)

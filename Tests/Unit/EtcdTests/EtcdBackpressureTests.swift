@@ -33,7 +33,7 @@ import Testing
     #expect(client.call(.keepLeaseAlive, field(1, integer: 7)).messages.count == 1)
   }
 
-  @Test mutating func unreadKeepAliveStreamStopsAcceptingRequests() {
+  @Test(.slow) mutating func unreadKeepAliveStreamStopsAcceptingRequests() {
     let requests = [[UInt8]](repeating: field(1, integer: 7), count: 14_000)
     let id = client.start(.keepLeaseAlive, requests, isReading: false)
     client.run()
@@ -66,7 +66,7 @@ import Testing
     #expect(client.server.requestCount == 0)
   }
 
-  @Test mutating func acceptsTransactionAtSizeLimit() {
+  @Test(.slow) mutating func acceptsTransactionAtSizeLimit() {
     // Each key must have version 0, which is the default comparison.
     func request(count: Int) -> [UInt8] {
       (0..<count).flatMap { index in

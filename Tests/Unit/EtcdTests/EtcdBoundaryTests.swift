@@ -124,7 +124,7 @@ import Testing
     return response + server.wait(.seconds(1))
   }
 
-  @Test(arguments: [false, true]) func handlesBoundaryValuesInEveryField(isRestored: Bool) {
+  @Test(.slow, arguments: [false, true]) func handlesBoundaryValuesInEveryField(isRestored: Bool) {
     let server = CodecTestServer.withExtremeValues(isRestored: isRestored, routes: [.etcdGateway])
     for message in Self.messages {
       var fields: [[UInt8]] = []

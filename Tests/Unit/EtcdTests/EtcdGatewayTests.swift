@@ -154,7 +154,7 @@ import Testing
   }
 
   /// Regression test: clients that parse each chunk as JSON silently stopped at a large event.
-  @Test(arguments: [100, 10_000, 100_000])
+  @Test(.slow, arguments: [100, 10_000, 100_000])
   mutating func watchSendsEachMessageAsOneChunk(valueByteCount: Int) throws {
     try checkWatchChunks(keyCount: 3, valueByteCount: valueByteCount)
   }

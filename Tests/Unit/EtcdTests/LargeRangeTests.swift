@@ -117,7 +117,7 @@ import Testing
   }
 
   /// Regression test: the sort windows of a few slow readers used up the memory for all clients.
-  @Test(arguments: [0, 35]) mutating func sortsInSmallWindowsWithoutSpareMemory(limit: Int) {
+  @Test(.slow, arguments: [0, 35]) mutating func sortsInSmallWindowsWithoutSpareMemory(limit: Int) {
     let keys = fill(40, valueByteCount: 100_000)
     client.server.spareByteCount = -1 << 20
     let request = Self.range + Self.keysByDescendingValue + field(3, integer: limit)
@@ -127,7 +127,7 @@ import Testing
   }
 
   /// Regression test: the write was applied, but the response failed for lack of memory to sort.
-  @Test mutating func writingTransactionReturnsSortedRangesOfAnySize() throws {
+  @Test(.slow) mutating func writingTransactionReturnsSortedRangesOfAnySize() throws {
     let keys = fill(13, valueByteCount: CommandLimits.valueByteCount)
     let range = field(2, field(1, Self.range + Self.keysByDescendingValue))
     let put = field(2, field(2, field(1, text: "k")))

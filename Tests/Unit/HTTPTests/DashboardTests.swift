@@ -74,7 +74,7 @@ import Testing
     #expect(Self.texts(page["keys"], "key") == expected && page["next"] == nil)
   }
 
-  @Test mutating func searchResumesAfterResultAndScanLimits() throws {
+  @Test(.slow) mutating func searchResumesAfterResultAndScanLimits() throws {
     server.enableAuth(rules: [])
     // Long keys fill the pages that one request may read.
     let padding = String(repeating: "x", count: 8000)

@@ -85,7 +85,7 @@ extension CodecTestServer {
     }
   }
 
-  @Test(arguments: [false, true]) func handlesBoundaryNumbers(isRestored: Bool) {
+  @Test(.slow, arguments: [false, true]) func handlesBoundaryNumbers(isRestored: Bool) {
     let server = CodecTestServer.withExtremeValues(isRestored: isRestored)
     for request in Self.numericRequests {
       for number in Self.numbers {
@@ -111,20 +111,24 @@ extension CodecTestServer {
     }
   }
 
-  @Test(arguments: [
-    "GET /v1/keys/$", "PUT /v1/keys/$", "DELETE /v1/keys/$", "GET /v1/keys?prefix=$",
-    "GET /v1/keys?prefix=a&after=$", "GET /v1/tree?prefix=$",
-    "GET /v1/tree?prefix=a&delimiter=z&after=$", "GET /v1/tree?delimiter=$",
-    "PUT /v1/keys/a?fence=1&lock=$", "GET /v1/watch?prefix=$", "GET /v1/watch?key=$",
-    "GET /v1/locks/$", "POST /v1/locks/$", "DELETE /v1/holders/$", "GET /v1/locks?after=$",
-    "POST /v1/locks/a?label=$", "POST /v1/locks/a|User-Agent: $",
-    "GET /v1/keys/a|Authorization: $", #"if {"check":"present","key":"$"}"#,
-    #"if {"check":"lock","lock":"$","fence":"1"}"#,
-    #"if {"check":"count","prefix":"$","number":1}"#,
-    #"if {"check":"value","key":"a","value":"$"}"#, #"then {"op":"put","key":"$","value":"1"}"#,
-    #"then {"op":"deletePrefix","prefix":"$"}"#, #"then {"op":"list","prefix":"$"}"#,
-    #"then {"op":"append","key":"a","value":"$"}"#, "GET /v1/entries/$", "GET /v1/search?prefix=$",
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      "GET /v1/keys/$", "PUT /v1/keys/$", "DELETE /v1/keys/$", "GET /v1/keys?prefix=$",
+      "GET /v1/keys?prefix=a&after=$", "GET /v1/tree?prefix=$",
+      "GET /v1/tree?prefix=a&delimiter=z&after=$", "GET /v1/tree?delimiter=$",
+      "PUT /v1/keys/a?fence=1&lock=$", "GET /v1/watch?prefix=$", "GET /v1/watch?key=$",
+      "GET /v1/locks/$", "POST /v1/locks/$", "DELETE /v1/holders/$", "GET /v1/locks?after=$",
+      "POST /v1/locks/a?label=$", "POST /v1/locks/a|User-Agent: $",
+      "GET /v1/keys/a|Authorization: $", #"if {"check":"present","key":"$"}"#,
+      #"if {"check":"lock","lock":"$","fence":"1"}"#,
+      #"if {"check":"count","prefix":"$","number":1}"#,
+      #"if {"check":"value","key":"a","value":"$"}"#, #"then {"op":"put","key":"$","value":"1"}"#,
+      #"then {"op":"deletePrefix","prefix":"$"}"#, #"then {"op":"list","prefix":"$"}"#,
+      #"then {"op":"append","key":"a","value":"$"}"#, "GET /v1/entries/$",
+      "GET /v1/search?prefix=$",
+    ]
+  )
   func handlesBoundaryLengths(request: String) {
     let server = CodecTestServer.withExtremeValues(isRestored: false)
     for length in [0, 257, 1024, 1025, 8192, 8194, 65_536] {

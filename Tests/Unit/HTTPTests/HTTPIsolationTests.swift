@@ -76,7 +76,7 @@ import Testing
     #expect(page?["next"]?.bytes?.starts(with: "k164".utf8) == true)
   }
 
-  @Test func acceptsTransactionAtSizeLimit() {
+  @Test(.slow) func acceptsTransactionAtSizeLimit() {
     var server = CodecTestServer()
     func send(count: Int) -> String {
       let compares = (0..<count).map { #"{"check":"revision","key":"k\#($0)","number":0}"# }.joined(

@@ -59,7 +59,7 @@ import Testing
     }
   }
 
-  @Test mutating func everySharedHolderCanRenewAndRelease() {
+  @Test(.slow) mutating func everySharedHolderCanRenewAndRelease() {
     for _ in 1...300 { #expect(code("POST /v1/locks/a?shared") == "ok") }
     #expect(code("POST /v1/locks/a") == "lockBusy")
     for token in (1...300).reversed() {

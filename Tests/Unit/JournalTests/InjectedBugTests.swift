@@ -1,11 +1,12 @@
 import RoostJournal
 import RoostSimulation
+import TestSupport
 import Testing
 
 #if INJECTED_BUGS
 /// Verifies that the crash and corruption tests detect every injected journal bug.
 @Suite struct InjectedBugTests {
-  @Test(arguments: JournalBug.allCases)
+  @Test(.slow, arguments: JournalBug.allCases)
   func detectsInjectedBug(bug: JournalBug) throws {
     switch bug {
     case .acknowledgeBeforeSync, .acknowledgeOutOfOrder, .omitTruncationPoint,

@@ -39,7 +39,7 @@ import Testing
     #expect(try JournalInspection(of: harness.disk).check().verdict == .intact)
   }
 
-  @Test(arguments: scaled([.tiny], full: CrashConsistencyTests.variants))
+  @Test(.slow, arguments: scaled([.tiny], full: CrashConsistencyTests.variants))
   func survivesCrashDuringRepack(settings: JournalSettings) throws {
     var random = SplitMix64(seed: 8)
     let harness = try JournalHarness(settings: settings)

@@ -152,12 +152,12 @@ import Testing
     #expect(Set(ConsensusBug.allCases).subtracting(coveredBugs) == [])
   }
 
-  @Test(arguments: nodeCases)
+  @Test(.slow, arguments: nodeCases)
   func detectsNodeInvariantViolation(bugCase: BugCase) {
     expectViolation(bugCase.model)
   }
 
-  @Test(arguments: clusterCases.filter { isFullTestRun || !slowToFind.contains($0.bug) })
+  @Test(.slow, arguments: clusterCases.filter { isFullTestRun || !slowToFind.contains($0.bug) })
   func detectsClusterSafetyViolation(bugCase: BugCase) {
     var model = bugCase.model
     model.checksDurability = false

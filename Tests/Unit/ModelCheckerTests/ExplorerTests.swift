@@ -21,7 +21,7 @@ import Testing
   }
 
   // Invariants: C3.
-  @Test(arguments: ExplorationModel.catalog.map(\.name))
+  @Test(.slow, arguments: ExplorationModel.catalog.map(\.name))
   func findsNoViolationsInCatalogModels(name: String) throws {
     let model = try #require(ExplorationModel.catalog.first { $0.name == name })
     var explorer = Explorer(model)

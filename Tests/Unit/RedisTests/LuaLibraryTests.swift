@@ -89,31 +89,34 @@ import Testing
     #expect(client.call("EVAL", script, "0") == reply)
   }
 
-  @Test(arguments: [
-    ("('a'):find('[a')", "malformed pattern"), ("('a'):find('%')", "malformed pattern"),
-    ("('a'):match('(a')", "unfinished capture"), ("('a'):match('a)')", "invalid pattern capture"),
-    ("('a'):gsub('a', '%2')", "invalid capture index"),
-    ("('a'):match(('a?'):rep(1000))", "pattern too complex"),
-    ("('a'):rep(40):match(('a*'):rep(40) .. 'b')", "work limit"),
-    ("pcall(string.find, ('a'):rep(1e5), ('a'):rep(1e4) .. 'b', 1, true)", "work limit"),
-    ("('a'):rep(1e4):gsub('.', function() return ARGV[1] end)", "too large"),
-    ("local function f() ('a'):gsub('a', f) end f()", "nested too deeply"),
-    ("local function f() table.sort({1, 2}, f) end f()", "nested too deeply"),
-    ("table.sort({1, 'a'})", "attempt to compare"),
-    ("table.concat({}, '', 1, 1e9)", "invalid value"),
-    ("('%100d'):format(1)", "invalid format"), ("('%y'):format(1)", "invalid option"),
-    ("local t = {} t[1] = t cjson.encode(t)", "nested too deeply"),
-    ("local t = {} t[1] = t cmsgpack.pack(t)", "nested too deeply"),
-    ("local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)", "work limit"),
-    ("local t = {} for i = 1, 60 do t = {t, t} end cmsgpack.pack(t)", "work limit"),
-    ("cjson.decode(('['):rep(1e4))", "nested too deeply"),
-    (#"cmsgpack.unpack(('\145'):rep(1e4))"#, "nested too deeply"),
-    (#"cmsgpack.unpack('\221\255\255\255\255')"#, "too short"),
-    ("cjson.encode({[1e9] = 1})", "excessively sparse"), ("cjson.encode(0 / 0)", "NaN"),
-    ("cjson.decode('[1,]')", "expected value at character 4"),
-    ("struct.unpack('Bc0', 'z')", "too short"), ("struct.pack('c999999999', '')", "too short"),
-    ("math.random(0)", "interval is empty"), ("redis.setresp(3)", "only RESP2"),
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      ("('a'):find('[a')", "malformed pattern"), ("('a'):find('%')", "malformed pattern"),
+      ("('a'):match('(a')", "unfinished capture"), ("('a'):match('a)')", "invalid pattern capture"),
+      ("('a'):gsub('a', '%2')", "invalid capture index"),
+      ("('a'):match(('a?'):rep(1000))", "pattern too complex"),
+      ("('a'):rep(40):match(('a*'):rep(40) .. 'b')", "work limit"),
+      ("pcall(string.find, ('a'):rep(1e5), ('a'):rep(1e4) .. 'b', 1, true)", "work limit"),
+      ("('a'):rep(1e4):gsub('.', function() return ARGV[1] end)", "too large"),
+      ("local function f() ('a'):gsub('a', f) end f()", "nested too deeply"),
+      ("local function f() table.sort({1, 2}, f) end f()", "nested too deeply"),
+      ("table.sort({1, 'a'})", "attempt to compare"),
+      ("table.concat({}, '', 1, 1e9)", "invalid value"),
+      ("('%100d'):format(1)", "invalid format"), ("('%y'):format(1)", "invalid option"),
+      ("local t = {} t[1] = t cjson.encode(t)", "nested too deeply"),
+      ("local t = {} t[1] = t cmsgpack.pack(t)", "nested too deeply"),
+      ("local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)", "work limit"),
+      ("local t = {} for i = 1, 60 do t = {t, t} end cmsgpack.pack(t)", "work limit"),
+      ("cjson.decode(('['):rep(1e4))", "nested too deeply"),
+      (#"cmsgpack.unpack(('\145'):rep(1e4))"#, "nested too deeply"),
+      (#"cmsgpack.unpack('\221\255\255\255\255')"#, "too short"),
+      ("cjson.encode({[1e9] = 1})", "excessively sparse"), ("cjson.encode(0 / 0)", "NaN"),
+      ("cjson.decode('[1,]')", "expected value at character 4"),
+      ("struct.unpack('Bc0', 'z')", "too short"), ("struct.pack('c999999999', '')", "too short"),
+      ("math.random(0)", "interval is empty"), ("redis.setresp(3)", "only RESP2"),
+    ]
+  )
   mutating func invalidOrExpensiveCallFails(script: String, reason: String) {
     let reply = client.call("EVAL", script, "0", String(repeating: "x", count: 1 << 16))
     #expect(reply.hasPrefix("-ERR ") && reply.contains(reason), "\(reply)")

@@ -68,7 +68,7 @@ import Testing
     #expect(Set(Self.calls.map { $0[0] }) == Set(CommandSpec.all.keys))
   }
 
-  @Test(arguments: calls) func commandHandlesBoundaryValues(call: [String]) {
+  @Test(.slow, arguments: calls) func commandHandlesBoundaryValues(call: [String]) {
     for index in call.indices.dropFirst() {
       expectReply(to: Array(call[..<index]))
       for value in Self.values {
@@ -92,7 +92,7 @@ import Testing
     ]
   }
 
-  @Test(arguments: luaBodies)
+  @Test(.slow, arguments: luaBodies)
   func luaHandlesBoundaryValues(body: String) {
     var client = RedisTestClient()
     let script = """
@@ -141,15 +141,18 @@ import Testing
     }
   }
 
-  @Test(arguments: [
-    ("for i = 1, 9 do t[i] = s end return t", "too long"),
-    ("local e = {ok = s} for i = 1, 999 do t[i] = e end return t", "work limit"),
-    ("for i = 1, 9 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
-    ("for i = 1, 999 do redis.call('set', i, s) end", "1.5 MiB per value"),
-    ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
-    ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "work limit"),
-    ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      ("for i = 1, 9 do t[i] = s end return t", "too long"),
+      ("local e = {ok = s} for i = 1, 999 do t[i] = e end return t", "work limit"),
+      ("for i = 1, 9 do t[i] = s end redis.call('hset', 'h', 'f', unpack(t))", "command exceeds"),
+      ("for i = 1, 999 do redis.call('set', i, s) end", "1.5 MiB per value"),
+      ("for i = 1, 999 do t[i] = redis.call('echo', s) end", "memory limit"),
+      ("for i = 1, 999 do t[i] = {pcall(error, s)} end", "work limit"),
+      ("(function(...) while 1 do t = {...} end end)(unpack(t, 1, 16000))", "memory limit"),
+    ]
+  )
   func rejectsHugeAllocations(script: String, error: String) {
     var client = RedisTestClient()
     let reply = client.call(
@@ -171,7 +174,7 @@ import Testing
     }
   }
 
-  @Test func rejectsTransactionWhoseReadsOverflowWireFormat() {
+  @Test(.slow) func rejectsTransactionWhoseReadsOverflowWireFormat() {
     var client = RedisTestClient()
     _ = client.send("MULTI\nSET k 1")
     // A single EXISTS command with 10,001 keys exceeds the transaction limit. Eight such commands

@@ -1,5 +1,6 @@
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Clients that contend for one key share commits without affecting each other's results.
@@ -131,7 +132,7 @@ import Testing
     #expect(cluster.replies(of: Array(clients[1...])) == (first..<first + 5).map { ":\($0)" })
   }
 
-  @Test mutating func unknownOutcomeIsReportedOnlyForCommittedCommands() {
+  @Test(.slow) mutating func unknownOutcomeIsReportedOnlyForCommittedCommands() {
     let clients = connectToHotKey(300)
     cluster.nextCommitFailure = .leadershipLost
     for client in clients { cluster.send(Self.limiter, on: client) }
@@ -212,7 +213,7 @@ import Testing
     #expect(cluster.replies(of: [clients[1]]) == [":1"])
   }
 
-  @Test(arguments: [1, 8])
+  @Test(.slow, arguments: [1, 8])
   mutating func slowerNodesDoNotStarve(clientsPerNode: Int) {
     let clients = (0..<3 * clientsPerNode).map { cluster.connect(to: $0 % 3) }
     var counts = clients.map { _ in 0 }

@@ -40,7 +40,7 @@ import Testing
 
   // MARK: Data that has grown
 
-  @Test mutating func limiterRecoversAfterBurst() {
+  @Test(.slow) mutating func limiterRecoversAfterBurst() {
     for start in stride(from: 0, to: 12_000, by: 4000) {
       let entries = (start..<(start + 4000)).flatMap { ["1", "\u{5}\(10_000 + $0)\u{1}\0\0\0"] }
       _ = client.server.exchange(RedisTestClient.encode(["ZADD", "permits"] + entries))
@@ -158,7 +158,7 @@ import Testing
 
   // MARK: Limits
 
-  @Test mutating func endlessScriptYieldsUntilItsWorkLimit() {
+  @Test(.slow) mutating func endlessScriptYieldsUntilItsWorkLimit() {
     #expect(client.call("EVAL", "pcall(function() while true do end end)", "0") == timeLimitError)
     #expect(client.server.maxWorkPerCall < 2 * RedisCodecDriver.sliceCost)
   }
@@ -245,7 +245,7 @@ import Testing
     #expect(cluster.replies(of: [client]) == [":21"])
   }
 
-  @Test mutating func measuringSuspendedScriptCountsTowardWorkLimit() {
+  @Test(.slow) mutating func measuringSuspendedScriptCountsTowardWorkLimit() {
     let script = """
       local function f(depth, ...)
         if depth > 0 then return f(depth - 1, ...) end

@@ -29,7 +29,7 @@ import Testing
 
   // MARK: Commands
 
-  @Test mutating func mgetAcceptsThousandsOfKeys() {
+  @Test(.slow) mutating func mgetAcceptsThousandsOfKeys() {
     let keys = (1..<16_384).map { repeated("k", 75) + "\($0)" }
     #expect(call(["MGET"] + keys).hasPrefix("*\(keys.count) $-1"))
   }
@@ -122,12 +122,15 @@ import Testing
 
   // MARK: Scripts
 
-  @Test(arguments: [
-    "local _ = s <= s", "local _ = s == s", "local _ = s .. 'x'", "t[s] = 1", "local _ = t[s]",
-    "local _ = {unpack(t, 1, 16000)}", "s:rep(2)", "s:sub(2)", "redis.sha1hex(s)", "s:upper()",
-    "('%s'):format(s)", "table.concat({s, s})", "pcall(error, s)", "tostring(1e-300)",
-    "redis.call('echo', s)", "redis.pcall(s)", "select('#', unpack(t, 1, 16000))",
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      "local _ = s <= s", "local _ = s == s", "local _ = s .. 'x'", "t[s] = 1", "local _ = t[s]",
+      "local _ = {unpack(t, 1, 16000)}", "s:rep(2)", "s:sub(2)", "redis.sha1hex(s)", "s:upper()",
+      "('%s'):format(s)", "table.concat({s, s})", "pcall(error, s)", "tostring(1e-300)",
+      "redis.call('echo', s)", "redis.pcall(s)", "select('#', unpack(t, 1, 16000))",
+    ]
+  )
   mutating func scriptIsChargedForBytes(statement: String) {
     // Use up most of the limit cheaply, because a debug build is slow at the operation itself. The
     // rest is enough for the loop's steps.

@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the conditions under which a leader replaces a member by itself.
@@ -35,7 +36,7 @@ import Testing
     #expect(try Self.isReplaced(despite: nil))
   }
 
-  @Test(arguments: Obstacle.allCases)
+  @Test(.slow, arguments: Obstacle.allCases)
   func keepsMember(obstacle: Obstacle) throws {
     #expect(try !Self.isReplaced(despite: obstacle))
   }

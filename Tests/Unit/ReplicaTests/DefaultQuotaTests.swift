@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 @testable import RoostReplica
@@ -47,7 +48,7 @@ import Testing
   }
 
   /// A store that fills up exceeds its quota by one write, which must not release the limit.
-  @Test(arguments: [false, true], [false, true])
+  @Test(.slow, arguments: [false, true], [false, true])
   func keepsQuotaWhileSmallestVoterIsDown(isLeader: Bool, isFull: Bool) throws {
     var cluster = Self.makeCluster([9000, 9000, 9000])
     let small = (try cluster.elect() + (isLeader ? 0 : 1)) % 3

@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 #if INJECTED_BUGS
@@ -45,7 +46,7 @@ import Testing
   }
 
   // Invariants: A15.
-  @Test(arguments: 0...1)
+  @Test(.slow, arguments: 0...1)
   func replacesStateThatDivergesFromMajority(leader: Int) throws {
     var cluster = Self.makeCluster()
     try Self.makeLeader(leader, in: &cluster)

@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostReports
 import RoostWire
+import TestSupport
 import Testing
 
 @Suite struct MemberFaultTests {
@@ -37,7 +38,7 @@ import Testing
     #expect(cluster.replicas[member].status(now: cluster.now).fault == nil)
   }
 
-  @Test(arguments: [MemberFault.notReplicating, .diskFull, .lagging])
+  @Test(.slow, arguments: [MemberFault.notReplicating, .diskFull, .lagging])
   func leaderReportsFollowerThatCannotReplicate(fault: MemberFault) throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()

@@ -65,7 +65,7 @@ import Testing
   /// Regression test: a leader with a stalled disk stopped proposing after two unsynced writes but
   /// never stepped down.
   // Invariants: D12.
-  @Test func leaderWithStalledDiskKeepsCommittingAndTransfersLeadership() throws {
+  @Test(.slow) func leaderWithStalledDiskKeepsCommittingAndTransfersLeadership() throws {
     var workload = Workload()
     workload.run(for: .seconds(2))
     let stalledNode = try #require(workload.leader)
@@ -87,7 +87,7 @@ import Testing
   }
 
   // Invariants: D12.
-  @Test func leaderWithSlowDiskTransfersLeadershipOnce() throws {
+  @Test(.slow) func leaderWithSlowDiskTransfersLeadershipOnce() throws {
     var workload = Workload()
     workload.run(for: .seconds(2))
     let slowNode = try #require(workload.leader)
@@ -126,7 +126,7 @@ import Testing
   /// Regression test: a candidate's election timer expired while it was persisting its own vote, so
   /// it kept starting new terms.
   // Invariants: D13.
-  @Test func electsLeaderWhenDiskLatencyExceedsElectionTimeout() {
+  @Test(.slow) func electsLeaderWhenDiskLatencyExceedsElectionTimeout() {
     var workload = Workload()
     workload.cluster.disks = (0..<3).map { SlowDisk(of: [$0], latency: .milliseconds(1000)) }
     workload.run(for: .seconds(scaled(10, full: 20)))
@@ -139,7 +139,7 @@ import Testing
   /// If the node campaigned, it would request votes in a higher term as soon as its disk recovered
   /// and depose a healthy leader.
   // Invariants: D13.
-  @Test func nodeWithStalledDiskDoesNotCampaign() throws {
+  @Test(.slow) func nodeWithStalledDiskDoesNotCampaign() throws {
     var workload = Workload()
     workload.run(for: .seconds(2))
     let leader = try #require(workload.leader)

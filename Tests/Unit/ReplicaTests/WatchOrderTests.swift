@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// A single-node cluster that performs effects in the same order as the server.
@@ -123,7 +124,7 @@ private struct SingleReplica {
   /// Replaces the watch after a varying number of turns, to cover both history replay and live
   /// delivery.
   // Invariants: G10.
-  @Test(arguments: [false, true])
+  @Test(.slow, arguments: [false, true])
   func replacedWatchSendsNoEventsAfterReply(skipsHistory: Bool) throws {
     var node = try SingleReplica()
     for index in 0..<3000 {

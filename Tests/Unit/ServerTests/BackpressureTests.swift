@@ -4,6 +4,7 @@ import RoostCodec
 import RoostStore
 import RoostWire
 import RoostFuzzer
+import TestSupport
 import Testing
 
 @Suite struct BackpressureTests {
@@ -137,7 +138,7 @@ import Testing
   }
 
   /// Regression test: a node spent seconds on the scripts of clients that were already gone.
-  @Test func abandonsOnlySlowRequestsOfFailedConnections() throws {
+  @Test(.slow) func abandonsOnlySlowRequestsOfFailedConnections() throws {
     var node = try SingleNode()
     let script = "EVAL \"for i = 1, 500000 do end return redis.call('INCR', 'n')\" 0\r\n"
     let ids = try ["INCRBY m 10\r\n", script, script].map { try node.open(sending: $0) }

@@ -208,7 +208,7 @@ import Testing
 
   /// Set `ROOST_BACKUP_OFFSETS` to change the number of offsets tested, which defaults to 300.
   // Invariants: K8.
-  @Test func rejectsTruncatedOrCorruptedBackup() throws {
+  @Test(.slow) func rejectsTruncatedOrCorruptedBackup() throws {
     let (server, client) = try Self.makeServer()
     var node = server
     let bytes = try Self.download(try Self.begin(on: client, of: &node), on: client, of: &node)

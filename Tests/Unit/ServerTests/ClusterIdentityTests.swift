@@ -2,6 +2,7 @@ import RoostBase
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 @testable import RoostRaft
 @testable import RoostServer
@@ -146,7 +147,7 @@ import Testing
     #expect(node.server.replica.consensus.lastIndex == .zero)
   }
 
-  @Test func clusterCreatedOnEmptyDisksLeavesReturningDisksUnchanged() throws {
+  @Test(.slow) func clusterCreatedOnEmptyDisksLeavesReturningDisksUnchanged() throws {
     let network = try ServerNetwork()
     try network.createCluster()
     try network.execute(.put("original"))

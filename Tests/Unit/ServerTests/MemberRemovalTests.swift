@@ -3,6 +3,7 @@ import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 @testable import RoostServer
 
@@ -84,7 +85,7 @@ import Testing
     #expect(try verdict(as: 1, .member("m3"), in: network) == .unknownMember)
   }
 
-  @Test(arguments: [1, 3] as [UInt64])
+  @Test(.slow, arguments: [1, 3] as [UInt64])
   func removedMemberLearnsOfRemovalOverTLS(id: UInt64) throws {
     let network = try Self.makeCluster()
     // A leader that removes itself steps down before it can confirm the change.
@@ -113,7 +114,7 @@ import Testing
   }
 
   /// With two members, the lagging one can learn the new address only from an introduction.
-  @Test(arguments: [2, 3] as [UInt64])
+  @Test(.slow, arguments: [2, 3] as [UInt64])
   func memberCatchesUpAfterMissingManyChangesAndMoveOfLeader(count: UInt64) throws {
     let network = try Self.makeCluster(count: count)
     if count == 2 { try network.change(MemberUpdate(NodeID(2), .learner)) }

@@ -55,7 +55,7 @@ import Testing
   }
 
   // Invariants: D14.
-  @Test func renewalsNeverUseUpReserve() throws {
+  @Test(.slow) func renewalsNeverUseUpReserve() throws {
     let cluster = try SmallDiskCluster(diskKilobytes: [400])
     _ = try Self.fill(cluster)
     for renewal in 0..<1000 {
@@ -111,7 +111,7 @@ import Testing
     #expect(small.replica.state.revision == large.replica.state.revision)
   }
 
-  @Test(arguments: scaled(2, full: 1)...2 as ClosedRange<UInt64>)
+  @Test(.slow, arguments: scaled(2, full: 1)...2 as ClosedRange<UInt64>)
   func simulationDeletesKeysWhileAllDisksAreFull(seed: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: 3_000_000_000)
     (plan.settlingTime, plan.probeTime) = (2_000_000_000, 500_000_000)

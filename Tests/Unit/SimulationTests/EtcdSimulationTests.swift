@@ -43,7 +43,7 @@ import Testing
     return plan
   }
 
-  @Test func survivesFailoverWithAuthAndSmallPages() {
+  @Test(.slow) func survivesFailoverWithAuthAndSmallPages() {
     var unreached: [CoverageMark] = [
       .etcdTransactionCompleted, .etcdLeaseRenewed, .etcdWatchResumed, .etcdWatchProgressed,
     ]
@@ -58,7 +58,7 @@ import Testing
 
   /// Regression test: a read of a past revision reported the revision at the start of the node's
   /// turn, which is stale if a follower catches up and responds in one turn.
-  @Test func historicalReadOnSlowFollowerReportsLatestRevision() {
+  @Test(.slow) func historicalReadOnSlowFollowerReportsLatestRevision() {
     var plan = Self.makePlan(nodeCount: 3)
     plan.turnDelay = 1_000...20_000_000
     plan.httpClients += plan.httpClients

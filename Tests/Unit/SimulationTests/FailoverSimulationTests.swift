@@ -19,12 +19,12 @@ import Testing
     return report.highestTerm
   }
 
-  @Test func falseHintsDoNotDeposeLeader() {
+  @Test(.slow) func falseHintsDoNotDeposeLeader() {
     let actions = Array(repeating: FaultAction.falseFailureHint(nodes: [0, 1, 2]), count: 15)
     #expect(Self.finalTerm(after: actions) == Self.initialTerm)
   }
 
-  @Test func leaderSurvivesFirewallThatRefusesOnlyInboundConnections() {
+  @Test(.slow) func leaderSurvivesFirewallThatRefusesOnlyInboundConnections() {
     let firewall = FaultAction.rejectingFirewall(
       nodes: [0, 1, 2],
       isTwoWay: false,
@@ -33,7 +33,7 @@ import Testing
     #expect(Self.finalTerm(after: Array(repeating: firewall, count: 10)) == Self.initialTerm)
   }
 
-  @Test func leaderSurvivesFirewallThatCutsOffMinority() {
+  @Test(.slow) func leaderSurvivesFirewallThatCutsOffMinority() {
     let firewall = FaultAction.rejectingFirewall(
       nodes: [3, 4],
       isTwoWay: true,
@@ -43,7 +43,7 @@ import Testing
   }
 
   /// The first follower must reconnect before the second one can use its hint to win a pre-vote.
-  @Test(arguments: scaled([1100], full: [1000, 1100, 1200, 1300]) as [UInt64])
+  @Test(.slow, arguments: scaled([1100], full: [1000, 1100, 1200, 1300]) as [UInt64])
   func leaderSurvivesFirewallThatCutsOffFollowersInTurn(milliseconds: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: 5, duration: 7500 * Self.millisecond)
     let duration = milliseconds * Self.millisecond
@@ -67,7 +67,7 @@ import Testing
     #expect(Self.finalTerm(after: [firewall]) == Self.initialTerm + 1)
   }
 
-  @Test(arguments: scaled([700], full: [400, 700, 1000, 1400]) as [UInt64])
+  @Test(.slow, arguments: scaled([700], full: [400, 700, 1000, 1400]) as [UInt64])
   func pausingAllNodesCausesNoElection(milliseconds: UInt64) {
     let actions = (0..<3).map {
       FaultAction.pause(node: $0, duration: milliseconds * Self.millisecond)

@@ -55,7 +55,7 @@ import Testing
     return SimulatedCluster(plan, frontends: allFrontends).run().violations.first?.kind
   }
 
-  @Test func restoresBackupAfterUpgrade() {
+  @Test(.slow) func restoresBackupAfterUpgrade() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.upgrade]
     plan.lifecycle.restores = [.backup]
@@ -81,14 +81,14 @@ import Testing
   }
 
   // Invariants: B14.
-  @Test(arguments: [true, false]) func oldDisksSurviveSecondCluster(usesInit: Bool) {
+  @Test(.slow, arguments: [true, false]) func oldDisksSurviveSecondCluster(usesInit: Bool) {
     var plan = Self.makePlan()
     plan.lifecycle.usesInit = usesInit
     plan.lifecycle.procedures = [.startOnEmptyDisks([0, 1, 2])]
     Self.expect(.secondClusterElected, .survivedSecondCluster, in: plan)
   }
 
-  @Test func grownClusterSurvivesSoleFounderOnEmptyDisk() {
+  @Test(.slow) func grownClusterSurvivesSoleFounderOnEmptyDisk() {
     var plan = Self.makePlan()
     plan.bootstrapMemberCount = 1
     plan.lifecycle.procedures = [.startOnEmptyDisks([0])]
@@ -96,7 +96,7 @@ import Testing
   }
 
   // Invariants: B2.
-  @Test func emptyMajorityCannotCreateCluster() {
+  @Test(.slow) func emptyMajorityCannotCreateCluster() {
     var plan = Self.makePlan()
     plan.lifecycle.usesInit = true
     plan.lifecycle.procedures = [.startOnEmptyDisks([0, 1])]
@@ -111,7 +111,7 @@ import Testing
 
   /// Regression test: a power failure while a failed recovery removed its files left the staged
   /// identity behind, so the next attempt installed a journal without a snapshot.
-  @Test func restoreSurvivesPowerFailureDuringCleanup() {
+  @Test(.slow) func restoreSurvivesPowerFailureDuringCleanup() {
     var interruptionCount = 0
     for seed in UInt64(1)...100 where isFullTestRun || interruptionCount == 0 {
       var plan = Self.makePlan(seed: seed, nodeCount: 1)
@@ -125,7 +125,7 @@ import Testing
 
   /// Regression test: a client that first reached a new member before it had loaded the users never
   /// received lock events on that connection.
-  @Test func clientOfNewMemberReceivesLockEvents() {
+  @Test(.slow) func clientOfNewMemberReceivesLockEvents() {
     let marks: [CoverageMark] = [.diskLost, .membershipChanged, .lockGrantedToWaiter]
     var hasReachedMarks = false
     for seed in UInt64(1)...20 where isFullTestRun || !hasReachedMarks {
@@ -144,7 +144,7 @@ import Testing
     #expect(hasReachedMarks)
   }
 
-  @Test func recoversQuorumAfterMemberReplacement() {
+  @Test(.slow) func recoversQuorumAfterMemberReplacement() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.replaceMember]
     plan.lifecycle.restores = [.survivor]
@@ -157,26 +157,26 @@ import Testing
     Self.expect(.writesResumed, in: plan)
   }
 
-  @Test func blackoutAfterFileDamageLosesNothing() {
+  @Test(.slow) func blackoutAfterFileDamageLosesNothing() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.damageFiles]
     Self.expect(.fileRepaired, in: plan)
   }
 
-  @Test func healthyClusterSurvivesLossOfEachVoter() {
+  @Test(.slow) func healthyClusterSurvivesLossOfEachVoter() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.probeHealth(.healthy)]
     Self.expect(.healthReportVerified, in: plan)
   }
 
-  @Test(arguments: [LifecyclePlan.Impairment.lostData, .stalledDisk, .partition])
+  @Test(.slow, arguments: [LifecyclePlan.Impairment.lostData, .stalledDisk, .partition])
   func impairedClusterReportsNoFaultTolerance(impairment: LifecyclePlan.Impairment) {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.probeHealth(impairment)]
     Self.expect(.healthReportDegraded, in: plan)
   }
 
-  @Test func detectsHealthReportThatIgnoresFaults() {
+  @Test(.slow) func detectsHealthReportThatIgnoresFaults() {
     var plan = Self.makePlan()
     plan.lifecycle.procedures = [.probeHealth(.stalledDisk)]
     #expect(Self.violation(in: plan, with: .healthIgnoresFaults) == "health report")
@@ -189,7 +189,7 @@ import Testing
     #expect(Self.violation(in: plan, with: .restoreDropsMachine) == "restored state differs")
   }
 
-  @Test func detectsRecoveryThatIgnoresLog() {
+  @Test(.slow) func detectsRecoveryThatIgnoresLog() {
     var plan = Self.makePlan()
     plan.snapshotByteCount = 1 << 20
     plan.lifecycle.restores = [.survivor]
@@ -216,7 +216,7 @@ import Testing
     #expect(Self.violation(in: Self.makePlan(), injecting: bug) == "missed wakeup")
   }
 
-  @Test func detectsPromotionBeforeSnapshotIsLoaded() {
+  @Test(.slow) func detectsPromotionBeforeSnapshotIsLoaded() {
     let isDetected = (1...4 as ClosedRange<UInt64>).contains { seed in
       var plan = Self.makePlan(seed: seed)
       plan.diskLatency.background = 20_000_000...60_000_000
@@ -228,7 +228,7 @@ import Testing
   }
   #endif
 
-  @Test func detectsMissingScrubber() {
+  @Test(.slow) func detectsMissingScrubber() {
     // Try several seeds, because later snapshots often make the damaged files obsolete.
     let isDetected = (2...9 as ClosedRange<UInt64>).contains { seed in
       var plan = Self.makeSmallPlan(seed: seed)

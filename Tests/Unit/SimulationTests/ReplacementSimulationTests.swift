@@ -42,12 +42,13 @@ import Testing
     mode == .automatic ? .replacedAutomatically : .replacedManually
   }
 
-  @Test(arguments: modes) func replacesWaitingNodeThatRestarts(mode: LifecyclePlan.ReplacementMode)
-  {
+  @Test(.slow, arguments: modes) func replacesWaitingNodeThatRestarts(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([Self.replaced(mode)], in: .waitingNodeRestarts, mode)
   }
 
-  @Test(arguments: slowModes) func replacementSurvivesLeaderChanges(
+  @Test(.slow, arguments: slowModes) func replacementSurvivesLeaderChanges(
     mode: LifecyclePlan.ReplacementMode
   ) {
     Self.expect([.replacementInterrupted, Self.replaced(mode)], in: .leaderChanges, mode)
@@ -60,29 +61,34 @@ import Testing
   }
 
   // Invariants: B18.
-  @Test(arguments: slowModes) func rejectsOldDiskAfterReplacement(
+  @Test(.slow, arguments: slowModes) func rejectsOldDiskAfterReplacement(
     mode: LifecyclePlan.ReplacementMode
   ) {
     Self.expect([.oldDiskRejected], in: .oldDiskReturnsAfterReplacement, mode)
   }
 
-  @Test(arguments: slowModes) func oldDiskCannotLeadLaggingMembers(
+  @Test(.slow, arguments: slowModes) func oldDiskCannotLeadLaggingMembers(
     mode: LifecyclePlan.ReplacementMode
   ) {
     let marks: [CoverageMark] = [.oldDiskMetLaggingMembers, .oldDiskRejected]
     Self.expect(marks, in: .oldDiskMeetsLaggingMembers, mode, nodeCount: 5)
   }
 
-  @Test(arguments: slowModes) func convergesAfterDisksFlap(mode: LifecyclePlan.ReplacementMode) {
+  @Test(.slow, arguments: slowModes) func convergesAfterDisksFlap(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([Self.replaced(mode)], in: .flappingDisks, mode)
   }
 
-  @Test(arguments: slowModes) func replacesTwoOfFiveMembers(mode: LifecyclePlan.ReplacementMode) {
+  @Test(.slow, arguments: slowModes) func replacesTwoOfFiveMembers(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([Self.replaced(mode)], in: .twoDisksLost, mode, nodeCount: 5)
   }
 
-  @Test(arguments: slowModes) func emptyMajorityWaitsForOldDisk(mode: LifecyclePlan.ReplacementMode)
-  {
+  @Test(.slow, arguments: slowModes) func emptyMajorityWaitsForOldDisk(
+    mode: LifecyclePlan.ReplacementMode
+  ) {
     Self.expect([.majorityOfDisksLost, Self.replaced(mode)], in: .twoDisksLost, mode)
   }
 }

@@ -1,4 +1,5 @@
 import RoostSimulation
+import TestSupport
 import Testing
 
 /// Tests simulation recipe files, shrinking, and protocol traces.
@@ -23,7 +24,7 @@ import Testing
     #expect(SimulationRecipe(text) == nil)
   }
 
-  @Test func recipeReproducesRunWithSameSeed() {
+  @Test(.slow) func recipeReproducesRunWithSameSeed() {
     let plan = SimulationPlan.compact(from: 5, duration: 1_000_000_000)
     let recipe = SimulationRecipe(seed: plan.seed, seconds: 1)
     #expect(
@@ -34,7 +35,7 @@ import Testing
 
   #if INJECTED_BUGS
   /// The shrunk recipe must reproduce the same kind of violation with fewer faults.
-  @Test func shrinksFailingRun() throws {
+  @Test(.slow) func shrinksFailingRun() throws {
     var recipe = SimulationRecipe(seed: 1, seconds: 5)
     recipe.bug = "replica.entrySkipped"
     while SimulatedCluster(recipe.plan, frontends: allFrontends).run().passed { recipe.seed += 1 }
@@ -50,7 +51,7 @@ import Testing
   }
   #endif
 
-  @Test func protocolTraceIsDeterministicJSONLines() {
+  @Test(.slow) func protocolTraceIsDeterministicJSONLines() {
     func lines() -> [String] {
       var lines: [String] = []
       let plan = SimulationPlan.compact(from: 7, duration: 1_000_000_000).shortened()

@@ -33,7 +33,7 @@ import Testing
 
   /// A missing segment caused write group numbers to be reused, so the next restart replayed a
   /// stale group from a recycled segment.
-  @Test func restartsTwiceAfterLosingSegmentWhileRecycling() {
+  @Test(.slow) func restartsTwiceAfterLosingSegmentWhileRecycling() {
     var lossCount = 0
     for seed in UInt64(1)...20 where isFullTestRun || lossCount == 0 {
       var plan = SimulationPlan(faultFreeSeed: seed, duration: 3 * Self.second)
@@ -50,7 +50,7 @@ import Testing
   }
 
   /// The checker missed entries that every node committed but first applied during its restart.
-  @Test func observesEntriesThatAreFirstAppliedByRestart() {
+  @Test(.slow) func observesEntriesThatAreFirstAppliedByRestart() {
     // After 12.6 s, both voters lose power between writing a commit index and applying up to it.
     var plan = SimulationPlan(seed: 50_958_600_101)
     plan.duration = 13 * Self.second
@@ -60,7 +60,7 @@ import Testing
   }
 
   /// The payload of a membership entry used to be applied as a batch of client requests.
-  @Test func stateMachineIgnoresMembershipEntries() {
+  @Test(.slow) func stateMachineIgnoresMembershipEntries() {
     let report = Self.run(
       1,
       .membershipChange(voters: [0, 1], learners: [2]),
@@ -71,7 +71,7 @@ import Testing
   }
 
   /// The leader retried forever because it never probed below the follower's previous match index.
-  @Test func repairsCorruptFollowerWithinSameTerm() {
+  @Test(.slow) func repairsCorruptFollowerWithinSameTerm() {
     // Try several seeds, because the corruption usually hits data that is no longer needed.
     for seed in scaled(11, full: 7)...30 as ClosedRange<UInt64> {
       let report = Self.run(seed, .bitRot(node: Int(seed % 3), seed: seed, downtime: 300_000_000))
@@ -92,7 +92,7 @@ import Testing
 
   /// A stale copy lacks the node's later votes and acknowledged entries, so startup must fail.
   // Invariants: D23.
-  @Test func rejectsStaleCopyOfDataDirectory() {
+  @Test(.slow) func rejectsStaleCopyOfDataDirectory() {
     let copy = FaultAction.staleBackup(node: 1, downtime: 100_000_000)
     let report = Self.run(1, copy)
     #expect(report.passed, "\(report)")
@@ -129,7 +129,7 @@ import Testing
   /// All members used to take a snapshot at the same point in the log, so writes stalled on three
   /// busy disks.
   // Invariants: D28.
-  @Test func membersStaggerSnapshots() {
+  @Test(.slow) func membersStaggerSnapshots() {
     var plan = SimulationPlan(faultFreeSeed: 4, duration: scaled(9, full: 12) * Self.second)
     // With a lower threshold, the first requests make snapshots overdue, and those don't wait.
     plan.snapshotByteCount = scaled(1200, full: 12_000)
@@ -149,7 +149,7 @@ import Testing
   /// Once the missing entries were dropped from the leader's memory, a lagging follower received an
   /// endless series of snapshots, each already outdated on arrival.
   // Invariants: D26.
-  @Test func laggingFollowerCatchesUpFromOnDiskLog() {
+  @Test(.slow) func laggingFollowerCatchesUpFromOnDiskLog() {
     var plan = SimulationPlan(faultFreeSeed: 6, duration: 12 * Self.second)
     plan.snapshotByteCount = scaled(1000, full: 4000)
     plan.faults = [
@@ -185,7 +185,7 @@ import Testing
   /// A peer that had seen only the member's old incarnation never accepted the new one. The first
   /// attempt at a fix allowed the restarted node to bootstrap a second cluster.
   // Invariants: B2.
-  @Test(arguments: UInt64(1)...scaled(2, full: 40))
+  @Test(.slow, arguments: UInt64(1)...scaled(2, full: 40))
   func bootstrapsOnceWhenInitialMembersRestart(seed: UInt64) {
     var plan = SimulationPlan(faultFreeSeed: seed, duration: 2 * Self.second)
     let restart = FaultAction.powerLoss(node: 0, downtime: 1_000_000)
@@ -214,7 +214,7 @@ import Testing
     Self.expect([.replyCacheFull], in: Self.run(plan))
   }
 
-  @Test(arguments: [TriggeredFault.kill, .powerLoss(steps: 1), .isolation, .pause])
+  @Test(.slow, arguments: [TriggeredFault.kill, .powerLoss(steps: 1), .isolation, .pause])
   func triggeredFaultDeposesOnlyNextLeader(fault: TriggeredFault) {
     var plan = SimulationPlan(faultFreeSeed: 1, duration: 2 * Self.second)
     let trigger = FaultAction.triggered(by: .leaderElected, fault, times: 1, duration: Self.second)

@@ -26,7 +26,7 @@ import Testing
     #expect(report.completedCount > 0)
   }
 
-  @Test(arguments: [1, 2, 5])
+  @Test(.slow, arguments: [1, 2, 5])
   func completesEveryCallWithoutFaults(nodeCount: Int) {
     let report = Self.run(
       SimulationPlan(faultFreeSeed: 7, nodeCount: nodeCount, duration: Self.second).withLightLoad()
@@ -60,14 +60,14 @@ import Testing
   }
 
   // Invariants: S9.
-  @Test func nodesWithDifferentTreesAgree() {
+  @Test(.slow) func nodesWithDifferentTreesAgree() {
     let report = Self.run(Self.bulkPlan(seed: 1))
     #expect(report.passed, "\(report)")
   }
 
   #if INJECTED_BUGS
   // Invariants: S9.
-  @Test(arguments: [true, false])
+  @Test(.slow, arguments: [true, false])
   func detectsResultThatDependsOnTreeShape(hasDifferentTrees: Bool) {
     var plan = Self.bulkPlan(seed: 1)
     plan.bug = .state(.tombstonesCharged)

@@ -43,7 +43,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [false, true])
+  @Test(.slow, arguments: [false, true])
   mutating func memoryFollowsLiveDataOnceOverwritesExpire(hasCopy: Bool) throws {
     try churn(0..<20)
     var copy = hasCopy ? driver.state : nil
@@ -111,7 +111,9 @@ import Testing
   }
 
   /// Regression test: a user could pin a segment with each record that it kept.
-  @Test(arguments: 0..<3) mutating func returnsMemoryOfOtherTreesWithChosenSizes(kind: Int) throws {
+  @Test(.slow, arguments: 0..<3) mutating func returnsMemoryOfOtherTreesWithChosenSizes(
+    kind: Int
+  ) throws {
     let paths: [WritableKeyPath<ReplicatedState, RecordTree>] = [
       \.replyCache.replies, \.locks.names, \.keyspace.attachments,
     ]

@@ -71,6 +71,7 @@ import Testing
   /// keys fit in one leaf, so `SimulationRunTests` covers the bug that depends on the tree's shape.
   // Invariants: S1.
   @Test(
+    .slow,
     arguments: StateBug.allCases.filter {
       ![.quotaIgnored, .deleteRejectedAtQuota, .restoreDropsLeases, .restoreFreesLocks].contains($0)
         && $0 != .tombstonesCharged
@@ -141,7 +142,7 @@ import Testing
 
   /// The model comparison only verifies the paths that the workload exercises.
   // Invariants: S1.
-  @Test func workloadCoversErrorCodesAndReplyKinds() throws {
+  @Test(.slow) func workloadCoversErrorCodesAndReplyKinds() throws {
     let coveredElsewhere: [ErrorCode] = [
       .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
       .lockTimedOut, .lockCancelled, .tooManyOperations,

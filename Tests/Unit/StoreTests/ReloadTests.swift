@@ -110,7 +110,7 @@ import Testing
 
   /// Set `ROOST_SEEDS` and `ROOST_STEPS` for a longer run.
   // Invariants: S9.
-  @Test func reloadedStateAppliesEveryCommandLikeOriginal() throws {
+  @Test(.slow) func reloadedStateAppliesEveryCommandLikeOriginal() throws {
     let seedCount = Environment.integer("ROOST_SEEDS") ?? scaled(3, full: 100)
     let entryCount = Environment.integer("ROOST_STEPS") ?? scaled(250, full: 1000)
     var kinds: Set<UInt8> = []

@@ -1,5 +1,6 @@
 import RoostTesting
 import Synchronization
+import TestSupport
 import Testing
 
 /// Tests the faults that a test cluster injects into clients.
@@ -52,7 +53,7 @@ import Testing
     }
   }
 
-  @Test(arguments: TestCluster.ClientFault.allCases)
+  @Test(.slow, arguments: TestCluster.ClientFault.allCases)
   func longFaultExpiresSession(fault: TestCluster.ClientFault) async throws {
     try await TestCluster.with(members: 1) { test in
       let holder = try Holder(in: test)
@@ -77,7 +78,7 @@ import Testing
   }
 
   /// Regression test: the holder missed the event, and kept working next to the new holder.
-  @Test(arguments: [0, 100])
+  @Test(.slow, arguments: [0, 100])
   func detectsRevocationMissedWhileDisconnected(otherLockCount: Int) async throws {
     try await TestCluster.with(members: 3) { test in
       let holder = try Holder(in: test)

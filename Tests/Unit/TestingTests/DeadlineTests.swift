@@ -6,7 +6,7 @@ import Testing
 
 /// Tests that each call has one deadline, and says why it wasn't met.
 @Suite(.serialized, .hangTimeout) struct DeadlineTests {
-  @Test(arguments: [false, true])
+  @Test(.slow, arguments: [false, true])
   func callWithoutQuorumUsesItsWholeTimeout(hasSession: Bool) async throws {
     try await TestCluster.with(members: 2) { test in
       try await test.withFastForward {

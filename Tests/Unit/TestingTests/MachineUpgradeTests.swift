@@ -1,5 +1,6 @@
 import RoostTesting
 import RoostValues
+import TestSupport
 import Testing
 
 /// Tests upgrades of a state machine in a test cluster.
@@ -60,7 +61,7 @@ import Testing
     mutating func apply(_ amounts: [Int], at context: ApplyContext) -> Int { 0 }
   }
 
-  @Test func activatesNewVersionAfterLastMember() async throws {
+  @Test(.slow) func activatesNewVersionAfterLastMember() async throws {
     try await TestCluster.with(running: Original.self) { test in
       let original = Replicated<Original>(on: test.cluster)
       try await original.apply(1)

@@ -91,7 +91,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [true, false])
+  @Test(.slow, arguments: [true, false])
   func uncontendedLockCostsAtMostFivePlainLocks(reusesHandle: Bool) async throws {
     try await Self.withThreeClusters { tests in
       let counter = CallCounter()

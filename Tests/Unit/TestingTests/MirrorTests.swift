@@ -5,7 +5,7 @@ import Testing
 
 /// Tests that mirrors and watches outlast failures and report them.
 @Suite(.serialized, .hangTimeout) struct MirrorTests {
-  @Test(arguments: ["permission", "connection", "quorum"])
+  @Test(.slow, arguments: ["permission", "connection", "quorum"])
   func mirrorReportsLossAndCatchesUp(of loss: String) async throws {
     try await TestCluster.with(members: 2, requiresAuthentication: true) { test in
       try await test.withFastForward {

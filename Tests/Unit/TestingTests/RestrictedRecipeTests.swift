@@ -7,7 +7,7 @@ import Testing
 @Suite(.serialized, .hangTimeout) struct RestrictedRecipeTests {
   private struct ServiceError: Error {}
 
-  @Test func failureAndMembershipRecipesStayWithinPrefix() async throws {
+  @Test(.slow) func failureAndMembershipRecipesStayWithinPrefix() async throws {
     try await TestCluster.with(requiresAuthentication: true) { test in
       let client = try await test.client(
         user: "app",

@@ -1,6 +1,7 @@
 import Foundation
 import RoostTesting
 import RoostValues
+import TestSupport
 import Testing
 
 /// Tests that a test cluster rejects faulty state machines and accepts correct ones.
@@ -117,7 +118,7 @@ import Testing
     }
   }
 
-  @Test(arguments: ["dice", "clock", "hash order"])
+  @Test(.slow, arguments: ["dice", "clock", "hash order"])
   func rejectsNondeterministicState(command: String) async throws {
     let violation = try await Self.violation(of: Sloppy.self) { try await $0.apply(command) }
     #expect(violation.kind == .nondeterministic)
@@ -161,7 +162,7 @@ import Testing
     #expect(violation.description.contains("the result of the query 7 is 0 instead of 1"))
   }
 
-  @Test func acceptsHashOrderInPartsAndQueriesAcrossPowerLoss() async throws {
+  @Test(.slow) func acceptsHashOrderInPartsAndQueriesAcrossPowerLoss() async throws {
     try await TestCluster.with(running: Directory.self) { test in
       let directory = Replicated<Directory>(on: test.cluster)
       for number in 1...40 {
@@ -175,7 +176,7 @@ import Testing
     }
   }
 
-  @Test func acceptsCacheThatEqualityIgnores() async throws {
+  @Test(.slow) func acceptsCacheThatEqualityIgnores() async throws {
     try await TestCluster.with(members: 1, running: Squares.self) { test in
       let squares = Replicated<Squares>(on: test.cluster)
       try await squares.apply(3)

@@ -62,7 +62,7 @@ import Testing
     }
   }
 
-  @Test(.hangTimeout)
+  @Test(.slow, .hangTimeout)
   func reportsLockLossWhenRenewalFails() async throws {
     try await TestCluster.with { test in
       let (cluster, otherClient) = (test.cluster, try test.client())

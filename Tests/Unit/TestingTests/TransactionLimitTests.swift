@@ -11,7 +11,7 @@ import Testing
     try await space.perform(request)
   }
 
-  @Test func atomicallyReadsAndWritesKeysUnderGrant() async throws {
+  @Test(.slow) func atomicallyReadsAndWritesKeysUnderGrant() async throws {
     // Each read is a round trip, so 10,000 of them outlast the default timeout.
     let count = scaled(600, full: 10_000)
     try await withFastCluster { test in
@@ -115,7 +115,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [(scaled(4000, full: 25_000), 0), (100, 8000)])
+  @Test(.slow, arguments: [(scaled(4000, full: 25_000), 0), (100, 8000)])
   func releaseRemovesAnyNumberOfGrantKeys(count: Int, padding: Int) async throws {
     try await withFastCluster { test in
       let cluster = test.cluster

@@ -1,6 +1,7 @@
 import RoostPlatform
 import RoostRecipes
 import RoostTesting
+import TestSupport
 import Testing
 
 /// Tests the virtual clock of a test cluster.
@@ -41,7 +42,7 @@ import Testing
     }
   }
 
-  @Test func stalledThreadDoesNotExpireSession() async throws {
+  @Test(.slow) func stalledThreadDoesNotExpireSession() async throws {
     try await TestCluster.with(members: 1) { test in
       var configuration = ClientConfiguration()
       configuration.sessionLifetime = .milliseconds(500)

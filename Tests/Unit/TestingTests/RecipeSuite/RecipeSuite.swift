@@ -11,7 +11,7 @@ import Testing
     try await RecipeRun.perform(recipe, in: scenario)
   }
 
-  @Test(arguments: RecipeCase.all)
+  @Test(.slow, arguments: RecipeCase.all)
   func keepsGuaranteeUnderContention(recipe: RecipeCase) async throws {
     let scenario = RecipeScenario(disruption: .contention, isInsideElection: false)
     try await RecipeRun.perform(recipe, in: scenario)
