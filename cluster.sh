@@ -11,7 +11,7 @@ program=./cluster.sh
 
 usage() {
   cat <<TXT
-usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--debug]
+usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--release]
 
   start [N]            build if needed and start N nodes (default: 3)
   status               show cluster status; exit 0 only if there is a leader
@@ -20,7 +20,8 @@ usage: $program COMMAND [ARGUMENT] [--name NAME] [--port FIRST] [--debug]
   logs [N] [-f]        show logs for all nodes, or node N; -f follows them
   env                  print shell commands that set up kvctl for this cluster
   clean                stop the cluster and delete its data
-  build [PROGRAM...]   build kvd, kvctl, and optionally kvsim or kvbench
+  build [PROGRAM...]   make a release build of kvd and kvctl, and optionally
+                       of kvsim or kvbench
 
 fault injection:
   demo                 a one-minute tour of crashes, pauses, and partitions
@@ -39,16 +40,19 @@ administration:
   remove N             remove node N and delete its data
   backup FILE          back up the running cluster to FILE
   restore FILE         create a new cluster from a backup; use with --name
-  upgrade              rebuild and perform a rolling restart
+  upgrade              make a release build, clear any faults, and restart the
+                       nodes one at a time
 
 options:
   --name NAME          cluster to manage (default: \$KVCTL_CLUSTER, or main)
   --port FIRST         port of node 1; node N uses FIRST+N-1
                        (default: 7401, or the next free range)
   --tls                generate certificates and enable TLS (first start only)
-  --debug              use the debug build
+  --release            run nodes from the release build, and make it if needed
 
-Set ROOST_BIN_DIR to a directory of prebuilt programs to skip the build.
+Until a release build exists, the nodes run the debug build, which compiles
+sooner but is several times slower. Set ROOST_BIN_DIR to a directory of
+prebuilt programs to skip the build.
 TXT
 }
 
@@ -203,6 +207,7 @@ launch() {
     flags+=(--tls-certificate "$state/tls/hosts/all/node.pem" --tls-key "$state/tls/hosts/all/node.key" --tls-ca "$state/tls/ca.pem")
   fi
   : >"$state/n$n/faults"
+  "$bin/kvd" --version >"$state/n$n/version" 2>&1
   (
     # The node outlives this script and its terminal, so ignore their signals and close inherited
     # file descriptors.
@@ -325,19 +330,29 @@ start() {
   done
   "$bin/kvctl" cluster add "$name" "$(endpoints)" "${tls_flags[@]}" >/dev/null
   wait_until_ready
+  honor_release_option
   printf 'Dashboard: %s\n' "$(dashboard_url)"
   print_summary
+  has_debug_nodes && debug_notice
   print_hints
 }
 
 # Prints the health summary from the first line of `kvctl status`.
 print_summary() { kvctl status -o table | { read -r line && printf '%s\n' "$line"; }; }
 
-# Prints the flags that select this cluster, for use in hints.
-cluster_flags() {
-  [ "$name" = "$default_name" ] || printf ' --name %s' "$name"
-  [ "$mode" = release ] || printf ' --debug'
+# Succeeds if any node was started from a debug build, which may not be the current one.
+has_debug_nodes() { grep -qs '+debug$' "$state"/n*/version; }
+
+# Replaces the nodes that run a debug build, if --release was given.
+honor_release_option() { if [ -n "$wants_release" ] && has_debug_nodes; then restart_in_turn; fi; }
+
+debug_notice() {
+  printf 'This debug build is several times slower. For the release build: %s\n' \
+    "${ROOST_BIN_DIR:+ROOST_BIN_DIR= }$program upgrade$(cluster_flags)"
 }
+
+# Prints the flags that select this cluster, for use in hints.
+cluster_flags() { [ "$name" = "$default_name" ] || printf ' --name %s' "$name"; }
 
 print_hints() {
   local env kill demo
@@ -416,6 +431,7 @@ restart() {
   [ -n "${1:-}" ] || die "restart requires a node ID" "$program restart N$(cluster_flags)" 2
   lock_cluster
   local n
+  [ -z "$wants_release" ] || build
   n=$(resolve_node "$1") || exit
   stop_node "$n"
   launch "$n"
@@ -479,6 +495,7 @@ add() {
   require_cluster
   lock_cluster
   local n=0 attempts=100
+  [ -z "$wants_release" ] || build
   kvctl status >/dev/null 2>&1 || exit_if_denied $?
   # Never reuse a node ID, because the removed node's votes could still be counted.
   [ -f "$state/highest" ] && read -r n <"$state/highest"
@@ -536,8 +553,17 @@ load_backup() {
 upgrade() {
   require_cluster
   lock_cluster
-  local n leader
   build
+  restart_in_turn
+  print_summary
+}
+
+# Restarts the nodes one at a time, so that they run the current build.
+restart_in_turn() {
+  local n leader
+  # The cluster stays available only if the other nodes are healthy.
+  restore_nodes
+  wait_until_healthy
   leader=$(resolve_node leader) || exit
   # Restart the leader last, after a leadership transfer, so clients see only one brief pause.
   for n in $(nodes | grep -vx "$leader") "$leader"; do
@@ -547,7 +573,9 @@ upgrade() {
     wait_until_healthy
     printf 'node %s upgraded\n' "$n"
   done
-  print_summary
+  if [ "$(type -P kvctl)" = "$root/.build/debug/kvctl" ] && [ "$bin" != "$root/.build/debug" ]; then
+    printf 'hint: your PATH still has the debug build of kvctl: eval "$(%s env%s)"\n' "$program" "$(cluster_flags)"
+  fi
 }
 
 # Waits until every node is reachable and caught up.
@@ -563,7 +591,7 @@ wait_until_healthy() {
 # --- Argument parsing ---
 
 default_name=${KVCTL_CLUSTER:-main}
-name=$default_name port='' mode=release duration=60s seed='' backup='' tls=''
+name=$default_name port='' wants_release='' duration=60s seed='' backup='' tls=''
 lock_client_pids=()
 tls_flags=()
 args=()
@@ -578,7 +606,7 @@ while (($# > 0)); do
     --port=*) port=${1#*=} ;;
     --for=*) duration=${1#*=} ;;
     --seed=*) seed=${1#*=} ;;
-    --debug) mode=debug ;;
+    --release) wants_release=1 ;;
     --tls) tls=1 ;;
     -h | --help) args=(help) ;;
     -f) args+=(-f) ;;
@@ -595,10 +623,7 @@ case $port in *[!0-9]*) die "invalid port '$port'" "use a number, such as --port
 [ -z "$port" ] || ((10#$port >= 1024 && 10#$port <= 65500)) || die "port $port is out of range" "use a port from 1024 to 65500" 2
 
 state=${ROOST_HOME:-$root/.roost}/$name
-bin=$root/.build/$mode
-if [ -n "${ROOST_BIN_DIR:-}" ]; then
-  bin=$(cd -- "$ROOST_BIN_DIR" 2>/dev/null && pwd) || die "ROOST_BIN_DIR is not a directory: $ROOST_BIN_DIR"
-fi
+select_build "${args[0]:-}"
 load_credentials
 
 case ${args[0]:-help} in

@@ -35,7 +35,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages in each job share a build.
-        stages: [lint docs, unit e2e slow timed, interop cost sim]
+        stages: [lint docs, unit e2e slow timed, readme interop cost sim]
     steps:
       - uses: actions/checkout@v5
       - run: .ci/run ${{ matrix.stages }}

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the dashboard in headless Chromium against a local cluster, including node failures.
 
-usage: python3 Tests/Interop/browser.py [debug|release] [--pictures DIRECTORY] [--edited] [--timed]
+usage: python3 Tests/Interop/browser.py [--pictures DIRECTORY] [--edited] [--timed]
 
   --pictures DIRECTORY  save screenshots of each view (1440 and 390 pixels wide, light and dark)
   --edited              load the dashboard's source files instead of the copies embedded in kvd
@@ -373,8 +373,7 @@ def check_authentication(cluster, browser):
 def main():
     args = sys.argv[1:]
     screenshot_dir = args[args.index("--pictures") + 1] if "--pictures" in args else None
-    build = "debug" if "debug" in args else "release"
-    with Cluster("browser", 19501, build) as cluster, Browser(screenshot_dir) as browser:
+    with Cluster("browser", 19501) as cluster, Browser(screenshot_dir) as browser:
         browser.set_viewport(1440)
         if "--edited" in args:
             browser.serve_assets_from(ROOT / "Sources/Frontends/CAssets/Assets/Dashboard")

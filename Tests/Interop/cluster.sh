@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
 # Tests the cluster.sh commands end to end on an isolated cluster. Exits on the first failure.
-# usage: bash Tests/Interop/cluster.sh [--debug] [--tls]
-build='' tls=''
+# usage: bash Tests/Interop/cluster.sh [--tls]
+tls=''
 for argument in "$@"; do
   case $argument in
-    --debug) build=--debug ;;
     --tls) tls=--tls ;;
-    *) printf 'usage: bash Tests/Interop/cluster.sh [--debug] [--tls]\n' >&2 && exit 2 ;;
+    *) printf 'usage: bash Tests/Interop/cluster.sh [--tls]\n' >&2 && exit 2 ;;
   esac
 done
-source "${BASH_SOURCE[0]%/*}/with-cluster.sh" e2e 17401 $build $tls
+source "${BASH_SOURCE[0]%/*}/with-cluster.sh" e2e 17401 $tls
 # expect CODE TEXT COMMAND...: asserts that COMMAND exits with CODE and its output contains TEXT.
 expect() { expect_code "$1" "*$2*" "${@:3}"; }
 
@@ -25,27 +24,56 @@ patient_kvctl() {
 
 expect 0 "" test -z "$(cluster help | awk 'length > 80')"
 
-# Regression test: a file that was saved during a build counted as built.
+# A checkout with a fake toolchain shows what the script builds.
 checkout=$ROOST_HOME/checkout
-mkdir -p "$checkout"/{Sources/Tools,.build/release,toolchain}
+mkdir -p "$checkout"/{Sources/Tools,toolchain}
 cp -R "$root/Sources/Tools/cluster" "$checkout/Sources/Tools"
 cp "$root"/{cluster.sh,Package.swift} "$checkout"
 cat >"$checkout/toolchain/swift" <<'SCRIPT'
 #!/bin/sh
 cd "${0%/*}/.."
+[ "$1" != --version ] || exec echo "Swift version ${FAKE_VERSION:-6.3.1} (swift-RELEASE)"
+case $* in *'-c release'*) output=.build/release ;; *) output=.build/debug ;; esac
 [ -e Sources/Edited.swift ] || { sleep 1 && touch Sources/Edited.swift; }
-for name in kvd kvctl; do cp "$0" ".build/release/$name"; done
+mkdir -p $output
+for name in kvd kvctl; do cp /bin/false $output/$name; done
 SCRIPT
 chmod +x "$checkout/toolchain/swift"
-build_checkout() { ROOST_BIN_DIR='' PATH=$checkout/toolchain:$PATH "$checkout/cluster.sh" build; }
-expect 0 "building Roost" build_checkout
-expect 0 "building Roost" build_checkout
-expect_code 0 "" build_checkout
-# The same applies if the build fails after linking.
+in_checkout() { ROOST_BIN_DIR='' PATH=$checkout/toolchain:$PATH "$checkout/cluster.sh" "$@" --name fake; }
+# Regression test: a file that was saved during a build counted as built.
+expect 0 "building Roost" in_checkout build
+expect 0 "building Roost" in_checkout build
+expect_code 0 "" in_checkout build
+# With --tls, `start` stops right after the build, because the fake kvctl creates no certificates.
+start_and_list_builds() { in_checkout start --tls "$@" >/dev/null 2>&1; cd "$checkout/.build" && echo *; }
+expect_code 0 release start_and_list_builds
+rm -r "$checkout/.build"
+expect_code 0 debug start_and_list_builds
+echo '3 17601 1' >"$ROOST_HOME/fake/cluster"
+expect 0 ".build/debug" in_checkout env
+expect 0 "stopped" in_checkout stop --release
+# `swift test` may link a debug program after a change that it didn't compile.
+rm "$ROOST_HOME/fake/cluster"
+expect_code 1 "error: can't generate certificates" in_checkout start --tls
+touch "$checkout/Sources/Edited.swift"
+sleep 1
+touch "$checkout"/.build/debug/{kvd,kvctl}
+expect_code 1 "building Roost*" in_checkout start --tls
+expect_code 0 "debug release" start_and_list_builds --release
+echo '3 17601 1' >"$ROOST_HOME/fake/cluster"
+expect 0 ".build/release" in_checkout env
+# Debug builds can be stale with other toolchains, so these start with a release build.
+for version in 6.4 6.30 7.0; do
+  rm -r "$checkout/.build"
+  FAKE_VERSION=$version expect_code 0 release start_and_list_builds
+done
+# A build that fails after linking doesn't count either.
 rm "$checkout/Sources/Edited.swift"
 echo 'exit 1' >>"$checkout/toolchain/swift"
-expect 1 "build failed" build_checkout
-expect 1 "build failed" build_checkout
+touch "$checkout/Package.swift"
+expect 1 "build failed" in_checkout build
+expect 1 "build failed" in_checkout build
+expect 0 "deleted cluster" in_checkout clean
 rm -r "$checkout"
 
 expect 1 "cluster 'e2e' not found" cluster status
@@ -58,11 +86,11 @@ eval "$(cluster env)"
 expect 0 "e2e" kvctl cluster list
 expect 0 "leader" cluster status
 # The script manages the cluster that `env` selected, and its hints name any other one.
-expect 0 "leader" "$root/cluster.sh" status $build
+expect 0 "leader" "$root/cluster.sh" status
 expect 1 "start --name main" "$root/cluster.sh" status --name main
 kvctl cluster add remote 127.0.0.1:1 >/dev/null
 for command in start clean; do
-  KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command $build
+  KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command
 done
 KVCTL_CLUSTER=remote expect 2 "KVCTL_ENDPOINTS doesn't match" kvctl get greeting
 expect 0 "Removed" kvctl cluster remove remote
@@ -137,7 +165,7 @@ expect 0 "000 unchanged" kvctl import "$ROOST_HOME/import.jsonl"
 # Restore a backup into a new cluster.
 expect 0 "Backup verified" cluster backup "$ROOST_HOME/backup"
 expect 1 "restore requires a new cluster name" cluster restore "$ROOST_HOME/backup"
-restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $build $tls; }
+restored_cluster() { "$root/cluster.sh" "$@" --name copy --port 17501 $tls; }
 head -c 1000 "$ROOST_HOME/backup" >"$ROOST_HOME/truncated"
 expect 1 "is corrupt at byte" restored_cluster restore "$ROOST_HOME/truncated"
 expect 0 "nodes agree" restored_cluster restore "$ROOST_HOME/backup"

@@ -1,8 +1,6 @@
 """Runs the curl examples in Docs/reference/HTTP.md against a local cluster.
 
 Also validates the metrics and alerting rules with promtool.
-
-usage: python3 Tests/Interop/curl.py [debug|release]
 """
 
 import contextlib
@@ -92,8 +90,7 @@ def check_metrics(cluster):
 
 
 if __name__ == "__main__":
-    build = sys.argv[1] if len(sys.argv) > 1 else "release"
-    with Cluster("curl", 19401, build) as cluster:
+    with Cluster("curl", 19401) as cluster:
         lines = cluster.start_output.splitlines()
         assert any(re.fullmatch(r"Dashboard: http://127.0.0.1:1940[123]", line) for line in lines[:3]), cluster.start_output
         command_count = check_examples(cluster)

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Tests a cluster with etcdctl, including leader failover. Requires Debian's etcd-client package.
-# usage: etcd-client.sh [--debug]
 export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
-source "${BASH_SOURCE[0]%/*}/with-cluster.sh" etcd 17451 "$@"
+source "${BASH_SOURCE[0]%/*}/with-cluster.sh" etcd 17451
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
 ctl() { timeout 120 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" "$@"; }

@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Moves data from real etcd to Roost and back. Requires Debian's etcd-server and etcd-client.
 
-usage: etcd-migration.py [--debug]
-
 Set ETCD_BIN to a directory with the programs of another etcd version.
 """
 
@@ -21,9 +19,8 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 from node_processes import (
-    BIN, ENVIRONMENT, ETCD, ROOT, STABLE_LEADER, EtcdCluster, RoostCluster, TLSFiles, free_port)
+    BIN, ENVIRONMENT, ETCD, STABLE_LEADER, EtcdCluster, RoostCluster, TLSFiles, free_port)
 
-BIN_DIR = ROOT / ".build/debug" if "--debug" in sys.argv else BIN
 ETCDCTL, ETCDUTL = (
     shutil.which(name, path=os.environ.get("ETCD_BIN")) for name in ("etcdctl", "etcdutl"))
 ETCD_FLAGS = ["--heartbeat-interval=20", "--election-timeout=200"]
@@ -102,7 +99,7 @@ def start_roost(snapshot, *flags, size=1):
     """Restores a snapshot with `kvctl init`."""
     init_flags = ["--restore", snapshot, *flags]
     flags = STABLE_LEADER if size > 1 else []
-    with RoostCluster(size, flags, BIN_DIR, init_flags=init_flags) as cluster:
+    with RoostCluster(size, flags, init_flags=init_flags) as cluster:
         yield [Server(cluster, index) for index in range(size)]
 
 
@@ -197,7 +194,7 @@ def test_damaged_files(snapshot):
         (b"", "not a Roost backup or an etcd snapshot"),
     ]:
         (WORK / "damaged.db").write_bytes(data)
-        with RoostCluster(1, bin_dir=BIN_DIR, autostart=False) as cluster:
+        with RoostCluster(1, autostart=False) as cluster:
             output = run(*cluster.command(0), "--restore", WORK / "damaged.db", code=None)
             snapshots = list(cluster.data(0).glob("*.snapshot*"))
             check(message in output and not snapshots, f"{message}: {output}")
@@ -263,14 +260,14 @@ def test_users():
                 f"--cert={certificate}", f"--key={key}", *PATIENT, *args.split())
         ctl = check_clients(etcd, files)
         ctl("node", "snapshot", "save", WORK / "users.db", user="root:secret")
-    report = run(BIN_DIR / "kvctl", "backup", "check", WORK / "users.db")
+    report = run(BIN / "kvctl", "backup", "check", WORK / "users.db")
     for text in ['read key "/flag", write prefix "/inbox/"', 'with one: "app", "root", "web"']:
         check(text in report, f"kvctl backup check: {report}")
-    with RoostCluster(3, STABLE_LEADER, BIN_DIR, init_flags=[], tls=files["node"],
+    with RoostCluster(3, STABLE_LEADER, init_flags=[], tls=files["node"],
                       autostart=False) as roost:
         def kvctl(*args, **options):
             socket = f"--endpoints=unix:{roost.data(0)}/admin.socket"
-            return run(BIN_DIR / "kvctl", socket, "--timeout=100s", *args, **options)
+            return run(BIN / "kvctl", socket, "--timeout=100s", *args, **options)
 
         for index in range(3):
             roost.start(index)

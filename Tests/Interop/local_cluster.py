@@ -13,11 +13,14 @@ from node_processes import ROOT, wait_until
 
 
 class Cluster:
-    """A context manager that starts a three-node cluster and deletes it on exit."""
+    """A context manager that starts a three-node cluster and deletes it on exit.
 
-    def __init__(self, name, port, build):
-        self.flags = ["--name", name, "--port", str(port)] + (["--debug"] if build == "debug" else [])
-        self.bin_dir = ROOT / ".build" / build
+    The cluster runs the release build, or the programs in ROOST_BIN_DIR.
+    """
+
+    def __init__(self, name, port):
+        self.flags = ["--name", name, "--port", str(port), "--release"]
+        self.bin_dir = Path(os.environ.get("ROOST_BIN_DIR") or ROOT / ".build/release").resolve()
         self.port = port
 
     def __enter__(self):

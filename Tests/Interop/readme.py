@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Runs the commands of the README and the introduction, and checks their output and cleanup.
 
-Needs release builds of kvd and kvctl, plus curl, etcdctl, redis-cli, and ports 7401 to 7403.
+The pages run as they do for a new user, who has no release build: the script hides the link
+.build/release, so nothing else may use it meanwhile. It then moves a running cluster to the release
+build. Needs curl, etcdctl, redis-cli, and ports 7401 to 7403.
 """
 import contextlib
 import os
@@ -15,6 +17,8 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+RELEASE = ROOT / ".build/release"
+DEBUG_NOTICE = "several times slower. For the release build: ./cluster.sh upgrade\n"
 
 
 def commands(page):
@@ -33,8 +37,9 @@ class Shell:
     def __init__(self, home):
         self.home = home
         self.background_job = None
+        environment = {**os.environ, "ROOST_HOME": home, "ROOST_BIN_DIR": ""}
         self.process = subprocess.Popen(
-            ["bash"], cwd=ROOT, env={**os.environ, "ROOST_HOME": home}, text=True,
+            ["bash"], cwd=ROOT, env=environment, text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run(self, command, expected=None):
@@ -74,6 +79,8 @@ def follow_readme(shell):
     for command, expected in commands("README.md"):
         output = shell.run(command, expected)
         executed.append(command)
+        if command in ("./cluster.sh start", "./cluster.sh demo"):
+            assert output.count(DEBUG_NOTICE) == 1, output
         if command == "./cluster.sh start":
             dashboard = re.search(r"http://\S+", output)[0]
         elif command == "./cluster.sh kill leader":
@@ -107,6 +114,55 @@ def follow_introduction(shell):
     assert not shell.processes(), shell.processes()
 
 
+def expect_build(shell, build):
+    """Checks which build the three nodes run, and that everything that shows a version says so."""
+    programs = [Path(f"/proc/{pid}/exe").resolve() for pid in shell.processes()]
+    assert [program.parent.name for program in programs] == [build] * 3, programs
+    version = shell.run(f".build/{build}/kvd --version").split()[-1]
+    assert version.endswith("+debug") == (build == "debug"), version
+    assert shell.run("kvctl status").count(f"\t{version}\t") == 3
+    assert f'version="{version}"' in shell.run("curl -s http://127.0.0.1:7401/metrics")
+    assert (DEBUG_NOTICE in shell.run("./cluster.sh start")) == (build == "debug")
+
+
+@contextlib.contextmanager
+def hidden_release_build():
+    """Removes SwiftPM's link to the release build. The next release build creates it again."""
+    target = RELEASE.readlink() if RELEASE.is_symlink() else None
+    RELEASE.unlink(missing_ok=True)
+    try:
+        yield
+    finally:
+        if target and not RELEASE.is_symlink():
+            RELEASE.symlink_to(target)
+
+
+def move_to_release_build(shell):
+    shell.run("./cluster.sh start")
+    shell.run("""seq -f '{"key":"kept/%g","value":"v"}' 1000 >$ROOST_HOME/keys.jsonl""")
+    shell.run("kvctl import $ROOST_HOME/keys.jsonl")
+    contents = shell.run("kvctl get -r kept/ -o json")
+    assert contents.count("kept/") == 1000, contents
+    expect_build(shell, "debug")
+    assert not RELEASE.exists(), "a command made a release build"
+    # The README's reader may not have restarted the killed leader.
+    shell.run("./cluster.sh kill leader")
+    assert "PATH still has the debug build" in shell.run("./cluster.sh upgrade")
+    shell.run('eval "$(./cluster.sh env)"')
+    shell.run("command -v kvctl", str(RELEASE / "kvctl"))
+    expect_build(shell, "release")
+    shell.run("kvctl get -r kept/ -o json", contents)
+
+    # `start` reports what the nodes run, and replaces them only if --release asks for it.
+    shell.run("ROOST_BIN_DIR=.build/debug ./cluster.sh upgrade")
+    expect_build(shell, "debug")
+    shell.run("./cluster.sh pause 3 && ./cluster.sh restart 1 && ./cluster.sh restart 2")
+    shell.run("./cluster.sh start --release")
+    expect_build(shell, "release")
+    shell.run("kvctl get -r kept/ -o json", contents)
+    shell.run("./cluster.sh clean")
+
+
 def interrupt_demo_on_degraded_cluster(shell):
     shell.run("./cluster.sh start && kvctl put demo/mine kept && ./cluster.sh kill leader")
     log = f"{shell.home}/demo"
@@ -136,8 +192,9 @@ def main():
     for port in range(7401, 7404):
         socket.create_server(("127.0.0.1", port)).close()
     # Each page must work in a new shell, without anything that the other has set up.
-    run_in_new_shell(follow_introduction)
-    run_in_new_shell(follow_readme, interrupt_demo_on_degraded_cluster)
+    with hidden_release_build():
+        run_in_new_shell(follow_introduction)
+        run_in_new_shell(follow_readme, move_to_release_build, interrupt_demo_on_degraded_cluster)
     print("README and introduction: passed")
 
 

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Tests a cluster with redis-cli and redis-benchmark, including leader failover. Requires Debian's
 # redis-tools package.
-# usage: redis-client.sh [--debug]
-source "${BASH_SOURCE[0]%/*}/with-cluster.sh" redis "${PORT:-17461}" "$@"
+source "${BASH_SOURCE[0]%/*}/with-cluster.sh" redis "${PORT:-17461}"
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
 redis() { timeout 120 redis-cli -p "$((port + node - 1))" "$@"; }
@@ -71,9 +70,6 @@ wait "${workers[@]}"
 expect 30 redis get count
 # With authentication enabled, clients send a user token as the Redis password.
 eval "$(cluster env)"
-build=release
-[[ " $* " == *' --debug '* ]] && build=debug
-kvctl() { "$root/.build/$build/kvctl" "$@"; }
 expect '*' kvctl user set worker 'write redis/0/jobs/'
 token=$(kvctl token create worker --label test) || fail "could not create a token"
 expect '*' kvctl auth enable

@@ -1,7 +1,4 @@
-"""Tests that `kvctl top` survives node failures and restores the terminal on exit.
-
-usage: python3 Tests/Interop/terminal.py [debug|release]
-"""
+"""Tests that `kvctl top` survives node failures and restores the terminal on exit."""
 
 import fcntl
 import os
@@ -11,7 +8,6 @@ import select
 import signal
 import struct
 import subprocess
-import sys
 import termios
 import time
 
@@ -85,8 +81,7 @@ def endpoints(cluster):
 
 
 def main():
-    build = sys.argv[1] if len(sys.argv) > 1 else "release"
-    with Cluster("terminal", 19601, build) as cluster:
+    with Cluster("terminal", 19601) as cluster:
         cluster.put("greeting", "hello")
         healthy = "All three nodes agree. The cluster can lose one of them."
 

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Tests TLS with curl, openssl, etcdctl, and redis-cli. Reports and skips any missing client.
-# usage: tls-clients.sh [--debug]
 export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
-source "${BASH_SOURCE[0]%/*}/with-cluster.sh" tls 17171 "$@" --tls
+source "${BASH_SOURCE[0]%/*}/with-cluster.sh" tls 17171 --tls
 
 # is_installed PROGRAM: succeeds if PROGRAM is on the PATH, and prints a skip notice otherwise.
 is_installed() { command -v "$1" >/dev/null || { echo "skipping $1: not installed"; return 1; }; }

@@ -1,4 +1,5 @@
 # Provides an isolated cluster and assertion helpers that exit on the first failure.
+# The cluster runs the release build, or the programs in ROOST_BIN_DIR.
 # usage: source with-cluster.sh NAME PORT [CLUSTER_OPTION...]
 set -u
 root=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
@@ -7,7 +8,7 @@ export ROOST_HOME
 cd / || exit 1
 
 cluster_name=$1 port=$2
-cluster_options=("${@:3}")
+cluster_options=(--release "${@:3}")
 cluster() { "$root/cluster.sh" "$@" "${cluster_options[@]}" --name "$cluster_name" --port "$port"; }
 
 cleanup() {

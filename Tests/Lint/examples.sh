@@ -2,17 +2,16 @@
 # Builds the package in Docs/Examples with the dependency line from the README, and runs its
 # programs while killing members. With --build, runs only the examples that embed their own nodes.
 #
-# usage: bash Tests/Lint/examples.sh [--debug | --build]
+# usage: bash Tests/Lint/examples.sh [--build]
 set -u
 root=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
 ROOST_HOME=$(mktemp -d)
 export ROOST_HOME
 cd "$root" || exit 1
-build=${1:---release}
+build=${1:-}
 pids=()
 
-cluster() { [[ $build = --build ]] || "$root/cluster.sh" "$@" --name examples --port 18401 ${build#--release}; }
-kvctl() { "$root/.build/${build#--}/kvctl" "$@"; }
+cluster() { [[ $build = --build ]] || "$root/cluster.sh" "$@" --name examples --port 18401 --release; }
 
 cleanup() {
   local code=$? pid

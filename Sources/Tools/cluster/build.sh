@@ -1,12 +1,43 @@
-# The `build` command. Sourced by cluster.sh.
+# The choice between the debug and release builds, and the `build` command. Sourced by cluster.sh.
+
+has_release_build() { [ -x "$root/.build/release/kvd" ] && [ -x "$root/.build/release/kvctl" ]; }
+
+# Sets `bin` to the directory of the programs for command $1.
+select_build() {
+  case $1 in
+    build | upgrade) wants_release=1 ;;
+    start | restart | add | restore | demo | chaos) ;;
+    # The other commands start no node, so --release must not make them wait for a build.
+    *) wants_release='' ;;
+  esac
+  if [ -n "${ROOST_BIN_DIR:-}" ]; then
+    bin=$(cd -- "$ROOST_BIN_DIR" 2>/dev/null && pwd) || die "ROOST_BIN_DIR is not a directory: $ROOST_BIN_DIR"
+    wants_release=''
+  elif [ -n "$wants_release" ] || has_release_build; then
+    bin=$root/.build/release
+  else
+    bin=$root/.build/debug
+  fi
+}
+
+# Succeeds if Package.swift can't compile whole modules in debug builds with the installed toolchain.
+# An incremental debug build can then link two layouts of a struct, which corrupts the nodes' memory.
+has_unsafe_debug_builds() {
+  command -v swift >/dev/null || return 1
+  ! has_proc || [[ $(swift --version 2>&1) != *'Swift version 6.3'[!0-9]* ]]
+}
+
+# Prints the file whose modification time says which sources program $1 includes. `swift test` also
+# links the debug programs, possibly minutes after it has read a source, so their times don't count.
+stamp_of() { if [ "$bin" = "$root/.build/debug" ]; then echo "$bin/$1.stamp"; else echo "$bin/$1"; fi; }
 
 # Succeeds if each named program exists and is newer than the sources.
 is_built() {
   local target
   for target in "$@"; do
-    [ -x "$bin/$target" ] || return 1
+    [ -x "$bin/$target" ] && [ -e "$(stamp_of "$target")" ] || return 1
     [ -z "$(find "$root/Sources" "$root/Package.swift" -type d -name cluster -prune -o \
-      -newer "$bin/$target" -print -quit)" ] || return 1
+      -newer "$(stamp_of "$target")" -print -quit)" ] || return 1
   done
 }
 
@@ -26,10 +57,11 @@ build() {
     done
     return
   fi
+  [ "$bin" = "$root/.build/debug" ] && has_unsafe_debug_builds && bin=$root/.build/release
   is_built "$@" && return
   command -v swift >/dev/null || die "swift is not on the PATH" "install Swift 6.3 or newer from swift.org"
   # Debug builds use the default flags so that they share object files with `swift test`.
-  if [ "$mode" = release ]; then
+  if [ "$bin" = "$root/.build/release" ]; then
     flags+=(-c release -debug-info-format none)
     # macOS ships the Swift runtime.
     has_proc && flags+=(--static-swift-stdlib)
@@ -58,12 +90,12 @@ build() {
   if ! wait "$build_pid"; then
     cat "$log" >&2
     # Some programs may have been linked, so mark them all as out of date.
-    for target in "$@"; do touch -c -t 200001010000 "$bin/$target"; done
+    for target in "$@"; do touch -c -t 200001010000 "$(stamp_of "$target")"; done
     rm -f "$log" "$start_marker"
     die "build failed; see the compiler output above"
   fi
   # The programs may lack any change that was saved after the build started.
-  for target in "$@"; do touch -c -r "$start_marker" "$bin/$target"; done
+  for target in "$@"; do touch -r "$start_marker" "$(stamp_of "$target")"; done
   rm -f "$log" "$start_marker"
 }
 

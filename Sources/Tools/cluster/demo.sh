@@ -10,6 +10,7 @@ start_workload() {
   build
   restore_nodes
   wait_until_healthy
+  honor_release_option
   # A workload orphaned by kill -9 exits when its directory disappears.
   rm -rf -- "$state"/show.*
   workload_dir=$state/show.$$
@@ -27,13 +28,6 @@ start_workload() {
 
 # Runs kvctl in the background. Unlike `kvctl ... &`, this sets $! to kvctl itself, not a subshell.
 spawn_kvctl() { "$bin/kvctl" --endpoints "$(endpoints)" "${tls_flags[@]}" "$@" 9>&- & }
-
-# Clears all injected faults and starts the nodes that aren't running.
-restore_nodes() {
-  local n
-  heal >/dev/null
-  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
-}
 
 # Restores the cluster and stops the background clients, however the run ended.
 clean_up_workload() {
@@ -110,6 +104,7 @@ demo() {
   initial_transfers=$(read_counter 0)
   sleep 3
   narrate "Transferring money between 100 accounts, $(with_commas $((($(read_counter 0) - initial_transfers) / 3))) times per second. Total: 100,000."
+  has_debug_nodes && narrate_detail "$(debug_notice)"
   sleep 4
   spawn_lock_client ana
   await_file "$workload_dir/ana"

@@ -53,3 +53,10 @@ heal() {
   done
   printf 'cleared all partitions, disk delays, and pauses\n'
 }
+
+# Clears all injected faults and starts the nodes that aren't running.
+restore_nodes() {
+  local n
+  heal >/dev/null
+  for n in $(nodes); do pid_of "$n" >/dev/null || launch "$n"; done
+}
