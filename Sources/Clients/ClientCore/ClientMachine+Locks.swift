@@ -167,14 +167,12 @@ extension ClientMachine {
     guard let request = call.request, isOpen(request.session) else {
       return effects.notices.append(.lockLost(token: token, .sessionEnded))
     }
-    // A reentrant acquire returns the existing token.
-    guard !holds(token) else { return }
     heldGrants.append(HeldGrant(token: token, names: names))
   }
 
   private mutating func didRelease(_ release: Release, _ reply: Reply?) {
     switch reply {
-    case .released(depth: 0), .failure: removeHeldLock(release.token, release.name)
+    case .released, .failure: removeHeldLock(release.token, release.name)
     default: return
     }
   }

@@ -179,7 +179,7 @@ extension ReplicatedState {
       }
       info.token = request.token
       info.age = age(request.startTime)
-      info.depth = mode == 2 ? permits : current.depth
+      info.permits = mode == 2 ? permits : 1
       // A claim is reported as an exclusive lock.
       info.mode = current.mode == .claim ? 0 : mode
       infos.append(info)

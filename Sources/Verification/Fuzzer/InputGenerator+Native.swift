@@ -91,8 +91,7 @@ extension InputGenerator {
           owner: UInt64(below(2)),
           parent: oneIn(3) ? id(.fencingToken) : 0,
           wait: pick([0, ttl(), .max]),
-          delay: oneIn(4) ? number() : 0,
-          isReentrant: rarely(16)
+          delay: oneIn(4) ? number() : 0
         )
       )
     case 13, 14: .release(Release(token: id(.fencingToken), name: oneIn(4) ? lockName() : []))

@@ -42,7 +42,7 @@ import Testing
     var (harness, link) = try Self.makeAbandonedAcquire()
     _ = try Self.exchange(&harness, link, .outcome(.executed(.lock(.granted(token: 41)))))
     let release = Command.release(Release(token: 41, name: [108]))
-    #expect(try Self.exchange(&harness, link, .released(depth: 0)) == release)
+    #expect(try Self.exchange(&harness, link, .released) == release)
     #expect(try harness.takeFrames().isEmpty)
   }
 
@@ -52,7 +52,7 @@ import Testing
     let cancel = Command.cancelAcquire(Self.sequence)
     #expect(try Self.exchange(&harness, link, .lock(.granted(token: 41))) == cancel)
     let release = Command.release(Release(token: 41, name: [108]))
-    #expect(try Self.exchange(&harness, link, .released(depth: 0)) == release)
+    #expect(try Self.exchange(&harness, link, .released) == release)
     #expect(harness.effects.results.count == 2, "cleanup requests must not produce results")
   }
 
@@ -73,7 +73,7 @@ import Testing
     #expect(!harness.machine.holds(41))
     let retry = try #require(try harness.takeFrames().last { $0.kind == .request })
     #expect(try Request(decodingAll: retry.body).command == release)
-    harness.deliverReply(CallID(retry.correlation), .released(depth: 0), on: link)
+    harness.deliverReply(CallID(retry.correlation), .released, on: link)
     #expect(try harness.takeFrames().isEmpty)
   }
 }

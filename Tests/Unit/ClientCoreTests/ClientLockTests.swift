@@ -250,7 +250,7 @@ import Testing
     let check = try #require(try Self.renew(&harness, on: link).first)
     #expect(check.fences.map(\.lock) == [[1]])
     let release = harness.call(.command(.release(Release(token: 41, name: [1]))))
-    harness.deliverReply(release, .released(depth: 0), on: link)
+    harness.deliverReply(release, .released, on: link)
     harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
     #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
   }
@@ -277,7 +277,7 @@ import Testing
   @Test func releasedLockIsNotReportedAsLost() throws {
     var (harness, link) = try Self.makeLockHolder()
     let id = harness.call(.command(.release(Release(token: 41))))
-    harness.deliverReply(id, .released(depth: 0), on: link)
+    harness.deliverReply(id, .released, on: link)
     #expect(!harness.machine.holds(41))
     let close = harness.call(.command(.closeSession))
     harness.deliverReply(close, .done, on: link)

@@ -164,7 +164,7 @@ import Testing
     calls.begin(1, method, for: nil, now: now)
     calls.handle(message: request.span, for: 1, &context, &output)
     let correlationID = try #require(output.requests.first).correlationID
-    calls.handleReply(Reply.released(depth: 0).encoded().span, to: correlationID, &context, &output)
+    calls.handleReply(Reply.released.encoded().span, to: correlationID, &context, &output)
     guard case .end(_, let failure)? = calls.responses.first else {
       return #expect(Bool(false), "expected the call to fail")
     }

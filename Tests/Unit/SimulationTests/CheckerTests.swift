@@ -95,7 +95,7 @@ import TestSupport
     var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 5) == nil)
     let release = Self.request(1, 9, .release(Release(token: 5, name: Self.lock)))
-    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
+    #expect(model.observe(release, .released, at: .zero, isFirst: true) == nil)
     #expect(Self.acquire(&model, 2, token: 5) != nil)
     #expect(Self.acquire(&model, 2, token: 4) != nil)
     #expect(Self.acquire(&model, 2, token: 6) == nil)
@@ -139,7 +139,7 @@ import TestSupport
     var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     let release = Self.request(1, 9, .release(Release(token: 1, name: Self.lock)))
-    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) == nil)
+    #expect(model.observe(release, .released, at: .zero, isFirst: true) == nil)
     let options = WriteOptions(fence: Fence(lock: Self.lock, token: 1))
     let put = Self.request(1, 10, .operation(.put(Put(key: [1], value: [], options: options))))
     let written = Reply.written(WriteReply(revision: Revision(1), version: 1))
@@ -150,7 +150,7 @@ import TestSupport
     var model = Self.makeModel()
     #expect(Self.acquire(&model, 1, token: 1) == nil)
     let release = Self.request(2, 9, .release(Release(token: 1, name: Self.lock)))
-    #expect(model.observe(release, .released(depth: 0), at: .zero, isFirst: true) != nil)
+    #expect(model.observe(release, .released, at: .zero, isFirst: true) != nil)
   }
 
   @Test func detectsAcquireThatBypassesQueue() {
@@ -161,22 +161,6 @@ import TestSupport
     )
     #expect(Self.acquire(&model, 2, token: 1) == nil, "queue order is checked after the entry")
     #expect(model.endEntry() != nil)
-  }
-
-  /// Within one entry, a queued request is granted the lock and the same session reacquires it.
-  @Test func allowsReentrantAcquireInSameEntryAsGrant() {
-    var model = Self.makeModel()
-    let queuedAcquire = Self.request(1, 1, .acquire(Acquire([Acquire.Target(Self.lock)])))
-    #expect(
-      model.observe(queuedAcquire, .lock(.waiting(ahead: 0)), at: .zero, isFirst: true) == nil
-    )
-    model.beginEntry(grantingLater: [5])
-    let reentrant = Acquire([Acquire.Target(Self.lock)], isReentrant: true)
-    let granted = Reply.lock(.granted(token: 5))
-    let request = Self.request(1, 2, .acquire(reentrant))
-    #expect(model.observe(request, granted, at: .zero, isFirst: true) == nil)
-    #expect(model.observe(SessionID(1), SequenceNumber(1), granted, at: .zero) == nil)
-    #expect(model.endEntry() == nil)
   }
 
   @Test func detectsGrantOutOfFIFOOrder() {

@@ -210,7 +210,7 @@ extension ReplicatedState {
   ///
   /// If `isSettled` is true, also checks the invariants that hold only when no timers are due.
   func checkLocks(isSettled: Bool) {
-    var (waiting, requests, sharedGrants, granted) = (0, 0, 0, 0)
+    var (waiting, requests, granted) = (0, 0, 0)
     for slot in 0..<UInt32(locks.lockRequests.slotCount) {
       guard let request = locks.lockRequests[slot] else { continue }
       if request.isWaiting {
@@ -224,13 +224,11 @@ extension ReplicatedState {
       } else {
         granted += 1
         #expect(locks.findRequest(withToken: request.token) == slot)
-        sharedGrants +=
-          locks.entrySlots(slot).filter { locks.entries[$0]?.mode != .exclusive }.count
       }
       if request.hasWaited { requests += 1 }
     }
     #expect(locks.waiterIndex.count == waiting && locks.requestIndex.count == requests)
-    #expect(locks.sharedGrantIndex.count == sharedGrants && locks.grants.count == granted)
+    #expect(locks.grants.count == granted)
     for slot in 0..<UInt32(locks.locks.slotCount) {
       guard let lock = locks.locks[slot] else { continue }
       let modes = modes(of: lock.holders)

@@ -210,7 +210,7 @@ enum CommandExamples {
     ("waiting", .lock(.waiting(ahead: 2))),
     ("granted", .lock(.granted(token: 41))),
     ("claimed", .lock(.claimed(token: 41, key: bytes("q/a")))),
-    ("released", .released(depth: 0)),
+    ("released", .released),
     ("outcome executed", .outcome(.executed(.done))),
     ("outcome aborted", .outcome(.aborted)),
     ("watching", .watching(from: Revision(8))),
@@ -281,7 +281,7 @@ enum CommandExamples {
     info.sequence = SequenceNumber(9)
     info.token = 41
     info.age = 1500
-    info.depth = 1
+    info.permits = 1
     info.label = bytes("worker 7")
     return info
   }()

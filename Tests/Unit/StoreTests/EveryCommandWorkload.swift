@@ -14,6 +14,8 @@ struct EveryCommandWorkload {
   private var fences = [Fence(lock: [76], token: 1)]
   /// The sessions that have sent no request yet, which can become dedicated to a grant.
   private var unusedSessions: [SessionID] = []
+  /// The session of the latest acquire, until there has been a chance to cancel it.
+  private var acquiringSession: SessionID?
   private var nodeSession = SessionID.zero
   private var nodeSequence: UInt64 = 0
   private var requestCount: UInt64 = 0
@@ -79,10 +81,16 @@ struct EveryCommandWorkload {
   }
 
   /// Opens a session, or uses an earlier one for a claim or for a lock with a dedicated session.
+  ///
+  /// Some of those requests are then canceled.
   private mutating func sessionRequest() -> Request {
+    if let session = acquiringSession.take(), random.chance(1, in: 4) {
+      return Request(requestID(session, 2), .cancelAcquire(SequenceNumber(1)))
+    }
     guard let session = unusedSessions.popLast() else {
       return oneShot(.openSession(OpenSession(ttl: 500 + random.below(1500))))
     }
+    acquiringSession = session
     let target =
       random.chance(1, in: 2) ? Acquire.Target(Self.queue, .claim) : Acquire.Target(key())
     return Request(

@@ -77,16 +77,8 @@ import Testing
 
 /// Tests for lease and lock bugs that have occurred in other systems.
 @Suite struct LeaseAndLockFailureTests {
-  private func acquire(wait: UInt64 = .max, delay: UInt64 = 0, isReentrant: Bool = false) -> Command
-  {
-    .acquire(
-      Acquire(
-        [Acquire.Target(Array("L".utf8))],
-        wait: wait,
-        delay: delay,
-        isReentrant: isReentrant
-      )
-    )
+  private func acquire(wait: UInt64 = .max, delay: UInt64 = 0) -> Command {
+    .acquire(Acquire([Acquire.Target(Array("L".utf8))], wait: wait, delay: delay))
   }
 
   private func release(_ token: UInt64) -> Command {
@@ -157,20 +149,6 @@ import Testing
     let secondRelease = try driver.apply(requestID(first, 3), release(1))
     #expect(secondRelease == .failure(Failure(.lockNotHeld, bytes: Array("L".utf8))))
     #expect(driver.state.isFenceValid(Fence(lock: Array("L".utf8), token: 2)))
-  }
-
-  // Invariants: F21.
-  @Test func deduplicatesReentrantAcquireAfterSnapshotRestore() throws {
-    var driver = Driver()
-    let session = try driver.openSession()
-    _ = try driver.apply(requestID(session, 1), acquire(isReentrant: true))
-    _ = try driver.apply(requestID(session, 2), acquire(isReentrant: true))
-    _ = try driver.apply(requestID(session, 2), acquire(isReentrant: true))
-    driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
-    _ = try driver.apply(requestID(session, 2), acquire(isReentrant: true))
-    #expect(try driver.apply(requestID(session, 3), release(1)) == .released(depth: 1))
-    #expect(try driver.apply(requestID(session, 3), release(1)) == .released(depth: 1))
-    #expect(try driver.apply(requestID(session, 4), release(1)) == .released(depth: 0))
   }
 
   // Invariants: F4.

@@ -87,6 +87,13 @@ import Testing
     }
   }
 
+  @Test(arguments: [1, 3, 4] as [UInt8])
+  func rejectsUnknownAcquireFlags(flags: UInt8) {
+    var bytes = Acquire([Acquire.Target([1])], parent: UInt64(flags & 2)).encoded()
+    bytes[0] = flags
+    #expect(throws: WireError.invalid("acquire flags")) { try Acquire(decodingAll: bytes) }
+  }
+
   // Invariants: F20, H2.
   @Test func extremeTimestampsAndTTLsDoNotOverflow() throws {
     var driver = Driver()

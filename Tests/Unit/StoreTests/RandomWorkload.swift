@@ -296,8 +296,7 @@ struct RandomWorkload {
       targets,
       owner: random.below(2),
       wait: timeouts[Int(random.below(4))],
-      delay: random.below(2) * 300,
-      isReentrant: count == 1 && random.chance(1, in: 2)
+      delay: random.below(2) * 300
     )
   }
 

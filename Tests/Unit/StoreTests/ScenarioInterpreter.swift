@@ -275,7 +275,7 @@ final class ScenarioInterpreter {
   private func acquire(_ arguments: [String]) throws -> Acquire {
     var targets: [Acquire.Target] = []
     var (owner, parent, wait, delay) = (UInt64(0), UInt64(0), UInt64.max, UInt64(0))
-    for argument in arguments where argument != "again" {
+    for argument in arguments {
       let pair = argument.split(separator: "=").map(String.init)
       switch pair[0] {
       case "wait": wait = Self.nanoseconds(pair[1]) / 1_000_000
@@ -294,14 +294,7 @@ final class ScenarioInterpreter {
         targets.append(Acquire.Target(Array(components[0].utf8), mode))
       }
     }
-    return Acquire(
-      targets,
-      owner: owner,
-      parent: parent,
-      wait: wait,
-      delay: delay,
-      isReentrant: arguments.contains("again")
-    )
+    return Acquire(targets, owner: owner, parent: parent, wait: wait, delay: delay)
   }
 
   private func query(_ arguments: [String]) throws -> Query {
@@ -418,7 +411,7 @@ final class ScenarioInterpreter {
     case .lock(.granted(let token)): return "granted, token \(token)"
     case .lock(.claimed(let token, let key)):
       return "claimed \(String(decoding: key, as: UTF8.self)), token \(token)"
-    case .released(let depth): return "released, depth \(depth)"
+    case .released: return "released"
     case .outcome(.executed(let reply)): return "executed: \(format(reply))"
     case .outcome(let outcome): return "\(outcome)"
     case .watching(let start): return "watching from revision \(start)"
@@ -481,7 +474,7 @@ extension ReplicatedState {
       ("reply bytes", storedReplyBytes), ("one-shots", replyCache.count), ("timers", timers.count),
       ("locks", locks.locks.count), ("names", locks.names.count),
       ("requests", locks.lockRequests.count), ("entries", locks.entries.count),
-      ("grants", locks.grants.count), ("shared", locks.sharedGrantIndex.count),
+      ("grants", locks.grants.count),
       ("waited", locks.requestIndex.count), ("waiting", locks.waiterIndex.count),
       ("claiming", locks.claimWaiterCount), ("nested", locks.childIndex.count),
       ("in sessions", sessions.sum { Int($0.lockRequestCount) }),

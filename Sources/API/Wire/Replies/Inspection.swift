@@ -163,7 +163,7 @@ package struct LockInfo: Hashable, Sendable {
 ///     8     owner
 ///     8     token      fencing token, or 0 while waiting
 ///     8     age        milliseconds spent holding or waiting
-///     4     depth      reentrant hold count, or the number of permits in permits mode
+///     4     permits    number of permits in mode 2; otherwise 1
 ///     1     mode       0 exclusive, 1 shared, 2 permits
 ///     2+n   label      the session's label
 package struct LockRequestInfo: Hashable, Sendable {
@@ -172,7 +172,7 @@ package struct LockRequestInfo: Hashable, Sendable {
   package var owner: UInt64 = 0
   package var token: UInt64 = 0
   package var age: UInt64 = 0
-  package var depth: UInt32 = 0
+  package var permits: UInt32 = 0
   package var mode: UInt8 = 0
   package var label: [UInt8] = []
 
@@ -364,7 +364,7 @@ extension LockRequestInfo: WireCodable {
     owner = try input.read()
     token = try input.read()
     age = try input.read()
-    depth = try input.read()
+    permits = try input.read()
     mode = try input.read()
     label = try input.readShortBytes("label", limit: CommandLimits.labelByteCount)
   }
@@ -375,7 +375,7 @@ extension LockRequestInfo: WireCodable {
     output.append(littleEndian: owner)
     output.append(littleEndian: token)
     output.append(littleEndian: age)
-    output.append(littleEndian: depth)
+    output.append(littleEndian: permits)
     output.append(mode)
     output.append(short: label)
   }

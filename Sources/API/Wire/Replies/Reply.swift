@@ -28,8 +28,8 @@ package enum Reply: Hashable, Sendable {
   case renewed([Bool])
   /// The state of an `acquire` request (kind 9).
   case lock(LockState)
-  /// The owner's remaining hold count after releasing a lock (kind 10).
-  case released(depth: UInt32)
+  /// Confirmation that a lock was released (kind 10).
+  case released
   /// The outcome of an earlier request (kind 11).
   case outcome(OutcomeReply)
   /// Confirmation that a watch has started at the given revision (kind 12).

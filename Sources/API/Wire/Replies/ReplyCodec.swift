@@ -45,7 +45,7 @@ extension Reply: WireCodable {
       for _ in 0..<(try input.read(UInt32.self)) { results.append(try input.readFlag("renewal")) }
       self = .renewed(results)
     case 9: self = .lock(try LockState(decoding: &input))
-    case 10: self = .released(depth: try input.read())
+    case 10: self = .released
     case 11: self = .outcome(try OutcomeReply(decoding: &input, depth: depth - 1))
     case 12: self = .watching(from: try Revision(decoding: &input))
     default:
@@ -58,7 +58,7 @@ extension Reply: WireCodable {
     output.append(littleEndian: UInt16(0))
     output.append(kind)
     switch self {
-    case .failure, .done: break
+    case .failure, .done, .released: break
     case .written(let result): result.encode(into: &output)
     case .deleted(let result): result.encode(into: &output)
     case .value(let revision, let value):
@@ -75,7 +75,6 @@ extension Reply: WireCodable {
       output.append(littleEndian: UInt32(results.count))
       for isRenewed in results { output.append(isRenewed ? 1 : 0) }
     case .lock(let state): state.encode(into: &output)
-    case .released(let depth): output.append(littleEndian: depth)
     case .outcome(let outcome): outcome.encode(into: &output)
     case .watching(let start): start.encode(into: &output)
     case .boundedRead(let age, let reply):

@@ -108,7 +108,7 @@ package struct Outcome: Hashable, Sendable {
 /// A command that atomically acquires a set of locks, optionally waiting for them (kind 48).
 ///
 ///     size  field
-///     1     flags     bit 0: reentrant (requires a single lock); bit 1: has a parent
+///     1     flags     bit 1: has a parent; the other bits must be 0
 ///     8     owner     distinguishes threads that share a session
 ///     8     parent    only if bit 1 is set: the nonzero token of the enclosing grant
 ///     8     wait      timeout in milliseconds; 0 to fail immediately; all ones to wait forever
@@ -157,22 +157,19 @@ package struct Acquire: Hashable, Sendable {
   package let parent: UInt64
   package let wait: UInt64
   package let delay: UInt64
-  package let isReentrant: Bool
 
   package init(
     _ targets: [Target],
     owner: UInt64 = 0,
     parent: UInt64 = 0,
     wait: UInt64 = .max,
-    delay: UInt64 = 0,
-    isReentrant: Bool = false
+    delay: UInt64 = 0
   ) {
     self.targets = targets
     self.owner = owner
     self.parent = parent
     self.wait = wait
     self.delay = delay
-    self.isReentrant = isReentrant
   }
 
   /// Whether the request is for the first available key under a prefix.

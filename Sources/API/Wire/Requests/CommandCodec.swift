@@ -142,26 +142,26 @@ extension Outcome: WireCodable {
 extension Acquire: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     let flags = try input.read(UInt8.self)
-    guard flags < 4 else { throw .invalid("acquire flags") }
-    isReentrant = flags & 1 != 0
+    guard flags & ~2 == 0 else { throw .invalid("acquire flags") }
     owner = try input.read()
     parent = flags & 2 == 0 ? 0 : try input.read()
     guard parent != 0 || flags & 2 == 0 else { throw .invalid("parent token") }
     wait = try input.read()
     delay = try input.read()
     let count = try input.read(UInt16.self)
-    guard count >= 1, count <= CommandLimits.maxLocksPerAcquire, count == 1 || !isReentrant else {
+    guard count >= 1, count <= CommandLimits.maxLocksPerAcquire else {
       throw .invalid("number of locks")
     }
     var targets: [Target] = []
     for _ in 0..<count { targets.append(try Target(decoding: &input)) }
     self.targets = targets
-    guard !isClaim || (count == 1 && !isReentrant && targets[0].name.last == UInt8(ascii: "/"))
-    else { throw .invalid("claim") }
+    guard !isClaim || (count == 1 && targets[0].name.last == UInt8(ascii: "/")) else {
+      throw .invalid("claim")
+    }
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append((isReentrant ? 1 : 0) | (parent == 0 ? 0 : 2))
+    output.append(parent == 0 ? 0 : 2)
     output.append(littleEndian: owner)
     if parent != 0 { output.append(littleEndian: parent) }
     output.append(littleEndian: wait)

@@ -184,13 +184,7 @@ extension ReplicatedState {
       locks.lastToken -= 1
     case (.lockDelayIgnored, .acquire(let acquire)):
       return .acquire(
-        Acquire(
-          acquire.targets,
-          owner: acquire.owner,
-          parent: acquire.parent,
-          wait: acquire.wait,
-          isReentrant: acquire.isReentrant
-        )
+        Acquire(acquire.targets, owner: acquire.owner, parent: acquire.parent, wait: acquire.wait)
       )
     default: break
     }

@@ -68,58 +68,6 @@ extension LockTable {
     visit(childIndex, grant.token.bigEndianBytes)
   }
 
-  // MARK: Shared grants
-
-  private static func sharedGrantKey(
-    _ lock: UInt32,
-    _ session: UInt64,
-    _ owner: UInt64,
-    _ mode: Acquire.Mode
-  ) -> [UInt8] {
-    let (kind, permits, total) = mode.fields
-    var key = UInt64(lock).bigEndianBytes + session.bigEndianBytes + owner.bigEndianBytes
-    key.append(kind)
-    key.append(contentsOf: (UInt64(permits) << 32 | UInt64(total)).bigEndianBytes)
-    return key
-  }
-
-  mutating func indexSharedGrant(_ slot: UInt32) {
-    guard let entry = entries[slot], let request = lockRequests[entry.requestSlot] else { return }
-    let key = Self.sharedGrantKey(entry.lock, request.session, request.owner, entry.mode)
-    sharedGrantIndex.setSlot(slot, forKey: key + request.token.bigEndianBytes)
-  }
-
-  mutating func unindexSharedGrant(_ entry: LockQueueEntry, of request: LockRequest) {
-    let key = Self.sharedGrantKey(entry.lock, request.session, request.owner, entry.mode)
-    sharedGrantIndex.remove((key + request.token.bigEndianBytes).span)
-  }
-
-  /// Returns the newest entry through which the requester holds the target lock in the same mode,
-  /// or `nil` if there is none.
-  func heldEntry(
-    of target: Acquire.Target,
-    by requester: (session: UInt64, owner: UInt64)
-  ) -> UInt32? {
-    guard let lock = lock(named: target.name) else { return nil }
-    var entrySlot: UInt32?
-    if target.mode == .exclusive {
-      entrySlot = locks.withElement(lock) { $0.holders.first }
-    } else {
-      let start = Self.sharedGrantKey(lock, requester.session, requester.owner, target.mode)
-      let end = KeyRange(prefix: start).end
-      sharedGrantIndex.visit(from: start.span, to: end, isReverse: true) { record in
-        entrySlot = UInt32(record.created)
-        return false
-      }
-    }
-    guard let entrySlot, let entry = entries[entrySlot, orNone: Self.none],
-      entry.mode == target.mode,
-      let request = lockRequests[entry.requestSlot], request.session == requester.session,
-      request.owner == requester.owner, !isRevoked(entry.requestSlot)
-    else { return nil }
-    return entrySlot
-  }
-
   // MARK: Revoked grants
 
   /// Returns the fencing token of the lock's newest unrevoked grant, or `nil` if there is none.
@@ -158,9 +106,6 @@ extension LockTable {
       claimWaiterCount += entrySlots(slot).count { entries[$0]?.mode == .claim }
     } else {
       grants.setSlot(slot, forKey: request.token.bigEndianBytes)
-      for entrySlot in entrySlots(slot) where entries[entrySlot]?.mode != .exclusive {
-        indexSharedGrant(entrySlot)
-      }
     }
     indexChild(request, in: slot)
     if request.hasWaited {

@@ -62,8 +62,6 @@ struct LockQueueEntry: SlotElement {
   let requestSlot: UInt32
   var lock: UInt32
   let mode: Acquire.Mode
-  /// The number of times the owner has acquired the lock reentrantly, including the first.
-  var depth: UInt32 = 1
   var next = UInt32.max
   var previous = UInt32.max
   var nextInRequest = UInt32.max
@@ -94,8 +92,6 @@ struct LockTable: Sendable {
   var waiterIndex = RecordTree()
   /// An index of the requests that have a parent, keyed by the parent's token and slot.
   var childIndex = RecordTree()
-  /// An index of non-exclusive holder entries, keyed by lock, session, owner, mode, and token.
-  var sharedGrantIndex = RecordTree()
   /// A map from key prefixes to the names of the locks that guard them.
   var bindings = RecordTree()
   /// The latest fencing token, which increases monotonically across locks, restarts, and restores.
@@ -230,7 +226,6 @@ struct LockTable: Sendable {
         } ?? LockEntryList()
       append(entrySlot, to: &holders)
       locks.update(lock) { $0.holders = holders }
-      if mode != .exclusive { indexSharedGrant(entrySlot) }
     }
     grants.setSlot(requestSlot, forKey: token.bigEndianBytes)
     if wasWaiting { unindexWaiter(of: requestSlot) }
@@ -274,7 +269,6 @@ struct LockTable: Sendable {
         } ?? LockEntryList()
       unlink(entrySlot, from: &holders)
       locks.update(removed.lock) { $0.holders = holders }
-      if removed.mode != .exclusive { unindexSharedGrant(removed, of: request) }
     }
     detach(entrySlot, removed)
     entries.remove(entrySlot)

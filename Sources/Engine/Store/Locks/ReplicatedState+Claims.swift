@@ -45,7 +45,7 @@ extension ReplicatedState {
     }
     try context.charge(locks.entrySlots(slot).count)
     context.unlocks.append(fence)
-    Reply.released(depth: 0).encode(into: &output)
+    Reply.released.encode(into: &output)
   }
 
   /// Throws unless the caller's session holds every fence's grant.

@@ -9,7 +9,6 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
-    if try reenter(acquire, by: caller, into: &output) { return }
     try validateTargets(acquire.targets)
     let user = sessions.withElement(slot) { $0.user }
     if let failure = shortage(of: .locks, for: caller.principal, user: user) { throw failure }
@@ -105,23 +104,6 @@ extension ReplicatedState {
     return bytes
   }
 
-  /// Handles a reentrant acquire by the current holder, and returns `false` for any other request.
-  private mutating func reenter(
-    _ acquire: Acquire,
-    by caller: Caller,
-    into output: inout AppliedOutput
-  ) throws(Failure) -> Bool {
-    guard acquire.isReentrant else { return false }
-    let owner = (session: caller.session.rawValue, owner: acquire.owner)
-    guard let entrySlot = locks.heldEntry(of: acquire.targets[0], by: owner),
-      let (depth, requestSlot) = locks.entries[entrySlot].map({ ($0.depth, $0.requestSlot) })
-    else { return false }
-    guard depth < .max else { throw Failure(.limitReached) }
-    locks.entries.update(entrySlot) { $0.depth += 1 }
-    output.reply(.lock(.granted(token: locks.lockRequests[requestSlot]?.token ?? 0)))
-    return true
-  }
-
   /// Returns the current state of a lock request that had to wait.
   ///
   /// This lets a retry learn the state even after the client has acknowledged the original reply.
@@ -175,19 +157,14 @@ extension ReplicatedState {
     else { throw Failure(.lockNotHeld, bytes: release.name) }
     guard !release.name.isEmpty else {
       removeLockRequest(requestSlot, appliesDelay: false, into: &output)
-      return output.reply(.released(depth: 0))
+      return output.reply(.released)
     }
     guard let lock = locks.lock(named: release.name),
       let entrySlot = locks.findEntry(of: requestSlot, in: lock)
     else { throw Failure(.lockNotHeld, bytes: release.name) }
-    let depth = (locks.entries[entrySlot]?.depth ?? 1) - 1
-    if depth > 0 {
-      locks.entries.update(entrySlot) { $0.depth = depth }
-    } else {
-      removeLockEntry(entrySlot, of: requestSlot)
-      advanceQueues([lock], into: &output)
-    }
-    output.reply(.released(depth: depth))
+    removeLockEntry(entrySlot, of: requestSlot)
+    advanceQueues([lock], into: &output)
+    output.reply(.released)
   }
 
   /// Returns the caller as if it had sent its request in the dedicated session of a grant.

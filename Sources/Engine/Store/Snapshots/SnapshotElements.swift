@@ -240,7 +240,6 @@ extension LockQueueEntry: SnapshotElement {
       throw .invalid("lock mode")
     }
     self.mode = mode
-    depth = try input.read()
     next = try input.read()
     previous = try input.read()
     nextInRequest = try input.read()
@@ -251,7 +250,7 @@ extension LockQueueEntry: SnapshotElement {
     output.append(littleEndian: lock)
     let (kind, permits, total) = mode.fields
     output.append(kind)
-    for field in [permits, total, depth, next, previous, nextInRequest] {
+    for field in [permits, total, next, previous, nextInRequest] {
       output.append(littleEndian: field)
     }
   }

@@ -197,7 +197,7 @@ struct ClusterChecker {
     oracle.apply(payload, at: entry.index, time: entry.time, into: &output)
     quotas.beginEntry(byteCount: payload.count, before: statusBefore, after: oracle.status)
     hashes.append(oracle.stateHash)
-    locks.beginEntry(grantingLater: waiterTokens)
+    locks.beginEntry()
     var offset = 0
     var requestIndex = 0
     while payload.count - offset >= 4 {
@@ -211,20 +211,6 @@ struct ClusterChecker {
     }
     return checkEvents(of: entry, at: time) ?? locks.endEntry() ?? checkChanges(of: entry)
       ?? locks.checkOrphans(at: entry.time)
-  }
-
-  /// The fencing tokens that the current entry granted to waiters.
-  private var waiterTokens: Set<UInt64> {
-    var tokens: Set<UInt64> = []
-    for sessionEvent in output.events {
-      let bytes = [UInt8](output.eventBytes[sessionEvent.bytes])
-      guard case .lockResolved(_, .lock(.granted(let token)))? = try? Event(decodingAll: bytes)
-      else {
-        continue
-      }
-      tokens.insert(token)
-    }
-    return tokens
   }
 
   /// Checks the lock events that the entry produced.

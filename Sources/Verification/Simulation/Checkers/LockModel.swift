@@ -76,8 +76,6 @@ struct LockModel {
   /// The keys that the current entry granted to claims.
   private(set) var claimedKeys: [[UInt8]] = []
   private var lastToken: UInt64 = 0
-  /// The fencing tokens that the current entry grants to waiters.
-  private var waiterTokens: Set<UInt64> = []
   /// The highest fencing token granted before the current entry.
   private var lastTokenBeforeEntry: UInt64 = 0
   var coverage = CoverageCounts()
@@ -189,9 +187,8 @@ struct LockModel {
     return grant(token, waiter.acquire, to: waiterID.session, at: now)
   }
 
-  /// Starts a new log entry that grants `tokens` to waiters.
-  mutating func beginEntry(grantingLater tokens: Set<UInt64> = []) {
-    waiterTokens = tokens
+  /// Starts a new log entry.
+  mutating func beginEntry() {
     lastTokenBeforeEntry = lastToken
     bypasses = []
     claimedKeys = []
@@ -246,14 +243,6 @@ struct LockModel {
   ) -> String? {
     switch reply {
     case .lock(.granted(let token)):
-      if let existingGrant = grants[token], acquire.isReentrant,
-        existingGrant.session == caller.session
-      {
-        return nil
-      }
-      // This reenters a lock that was granted to a waiter earlier in the same entry. The model
-      // hasn't seen that grant yet, because events are observed after all replies.
-      if acquire.isReentrant, waiterTokens.contains(token) { return nil }
       recordBypass(of: acquire, before: totalWaiters + 1, at: now)
       return grant(token, acquire, to: caller.session, at: now)
     case .lock(.claimed(let token, let key)):
@@ -375,11 +364,11 @@ struct LockModel {
     let isHeld =
       grant?.session == caller && (release.name.isEmpty || names.contains(release.name))
     switch reply {
-    case .released(let depth):
+    case .released:
       guard isHeld else {
         return "a non-holder released \(text(release.name)) with token \(release.token)"
       }
-      if depth == 0 { drop(release.name, from: release.token) }
+      drop(release.name, from: release.token)
       return nil
     case .failure(let failure) where failure.code == .lockNotHeld && isHeld:
       return "release of \(text(release.name)) was rejected, but token \(release.token) holds it"

@@ -214,11 +214,8 @@ package struct WorkloadPlan: Equatable, Sendable {
     }
     let delay: UInt64 = random.chance(1, in: 4) ? random.below(maxLockDelay) : 0
     let wait: UInt64 = [0, 0, 300, 2000, .max][Int(random.below(5))]
-    let isReentrant = targets.count == 1 && random.chance(1, in: 8)
     let parent = wait == 2000 ? client.knownTokens.last ?? 0 : 0
-    return .command(
-      .acquire(Acquire(targets, parent: parent, wait: wait, delay: delay, isReentrant: isReentrant))
-    )
+    return .command(.acquire(Acquire(targets, parent: parent, wait: wait, delay: delay)))
   }
 
   private func queueCall(

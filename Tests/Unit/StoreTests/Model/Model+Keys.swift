@@ -180,7 +180,7 @@ extension Model {
       else { throw Failure(.fenced, bytes: fence.lock) }
       try context.charge(request.targets.count)
       context.unlocks.append((fence, request))
-      return .released(depth: 0)
+      return .released
     }
   }
 

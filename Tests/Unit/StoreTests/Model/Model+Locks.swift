@@ -59,24 +59,6 @@ extension Model {
     _ sequence: UInt64
   ) throws(Failure) -> Reply {
     guard let session else { throw Failure(.sessionRequired) }
-    if acquire.isReentrant,
-      let index = lockRequests.firstIndex(where: { request in
-        request.token != 0 && request.session == session && request.owner == acquire.owner
-          && request.targets.contains(acquire.targets[0])
-      })
-    {
-      // Reentrancy depth is tracked per lock. The workload only reenters one lock at a time.
-      let newest = lockRequests.indices.filter { index in
-        let request = lockRequests[index]
-        return request.token != 0 && request.session == session && request.owner == acquire.owner
-          && request.targets.contains(acquire.targets[0])
-      }.max { lockRequests[$0].token < lockRequests[$1].token }
-      depths[
-        RequestLockKey(requestID: lockRequests[newest ?? index].id, lock: acquire.targets[0].name),
-        default: 1
-      ] += 1
-      return .lock(.granted(token: lockRequests[newest ?? index].token))
-    }
     for (index, target) in acquire.targets.enumerated() {
       var total: UInt32 = 0
       if case .permits(_, let permits) = target.mode { total = permits }
@@ -245,25 +227,19 @@ extension Model {
     let requestID = lockRequests[index].id
     guard !release.name.isEmpty else {
       removeLockRequest(requestID, appliesDelay: false)
-      return .released(depth: 0)
+      return .released
     }
     guard lockRequests[index].targets.contains(where: { $0.name == release.name }) else {
       throw Failure(.lockNotHeld, bytes: release.name)
     }
-    let key = RequestLockKey(requestID: requestID, lock: release.name)
-    let depth = depths[key, default: 1] - 1
-    depths[key] = depth
-    if depth == 0 {
-      removeTarget(requestID, release.name)
-      grantWaiters([release.name])
-    }
-    return .released(depth: depth)
+    removeTarget(requestID, release.name)
+    grantWaiters([release.name])
+    return .released
   }
 
   private mutating func removeTarget(_ requestID: Int, _ name: [UInt8]) {
     guard let index = lockRequests.firstIndex(where: { $0.id == requestID }) else { return }
     lockRequests[index].targets.removeAll { $0.name == name }
-    depths[RequestLockKey(requestID: requestID, lock: name)] = nil
     guard lockRequests[index].targets.isEmpty else { return }
     lockRequests.remove(at: index)
     if let id = slotIDByRequest.removeValue(forKey: requestID) { requestSlotIDs.release(id) }
@@ -405,8 +381,7 @@ extension Model {
     let (mode, permits, _) =
       request.targets.first { $0.name == name }?.mode.fields ?? (kind: 0, taken: 0, total: 0)
     info.mode = mode
-    info.depth =
-      mode == 2 ? permits : depths[RequestLockKey(requestID: request.id, lock: name), default: 1]
+    info.permits = mode == 2 ? permits : 1
     info.label = sessions.first { $0.id == request.session }?.label ?? []
     return info
   }

@@ -62,11 +62,6 @@ struct Model {
     var hasWaited = false
   }
 
-  struct RequestLockKey: Hashable {
-    var requestID: Int
-    var lock: [UInt8]
-  }
-
   /// Builds IDs from a slot index and a generation, as the real slot tables do.
   struct IDAllocator {
     let kind: UInt64
@@ -115,10 +110,6 @@ struct Model {
   /// Lock requests in log order, which is also the order of every wait queue.
   var lockRequests: [ModelLockRequest] = []
   var nextRequestID = 0
-  /// The reentrancy depth for each request and lock.
-  ///
-  /// A missing entry means a depth of 1.
-  var depths: [RequestLockKey: UInt32] = [:]
   var requestSlotIDs = IDAllocator(kind: 1)
   var slotIDByRequest: [Int: UInt64] = [:]
   var lockIDs = IDAllocator(kind: 0)
