@@ -116,7 +116,7 @@ import Testing
       $0.get("a")
     }
     let first = try await cluster.perform(request)
-    #expect(!first.succeeded && first.steps.count == 2 && first.revision == 1)
+    #expect(!first.succeeded && first.steps.count == 2 && first.revision == 2)
     guard case .value(let entry) = first.steps.last else {
       Issue.record("\(first.steps)")
       return

@@ -51,7 +51,7 @@ import Testing
       revisions.append(change.revision)
       if revisions.count == 60 { break }
     }
-    #expect(revisions.map(\.rawValue) == Array(1...60))
+    #expect(revisions.map(\.rawValue) == Array(2...61))
   }
 
   // Invariants: L6.

@@ -57,7 +57,7 @@ import Testing
     _ = try await servers.leader()
     let endpoints = servers.endpoints
     let put = try Kvctl(["put", "k", "some value"], endpoints: endpoints)
-    #expect(put.code == 0 && put.output == "revision 1\n", "\(put.standardError)")
+    #expect(put.code == 0 && put.output == "revision 2\n", "\(put.standardError)")
     let get = try Kvctl(["get", "k"], endpoints: endpoints)
     #expect(get.code == 0 && get.output == "some value")
     let conflictingPut = try Kvctl(["put", "k", "other", "--if-absent"], endpoints: endpoints)

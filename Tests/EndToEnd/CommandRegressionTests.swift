@@ -75,7 +75,7 @@ import Testing
     try await Task.sleep(for: .milliseconds(700))
     try servers.start(1)
     let result = await put.waitForExit()
-    #expect(result.code == 0 && result.output == "revision 1\n", "\(result)")
+    #expect(result.code == 0 && result.output == "revision 2\n", "\(result)")
   }
 
   // Invariants: N7.

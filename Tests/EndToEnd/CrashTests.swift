@@ -36,7 +36,10 @@ import Testing
       #expect(entry?.version == 1, "key \(index) was written more than once")
     }
     let revisions = try await servers.states().map(\.revision)
-    #expect(revisions.max()?.rawValue == UInt64(count), "each put should be applied exactly once")
+    #expect(
+      revisions.max()?.rawValue == UInt64(1 + count),
+      "each put should be applied exactly once"
+    )
   }
 
   // Invariants: A12.

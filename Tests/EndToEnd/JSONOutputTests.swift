@@ -25,7 +25,7 @@ import Testing
   private static let keyCases = [
     Case("put", "k v", failing: "k w --if-absent", 4), Case("get", "k", failing: "none", 3),
     Case("ls", "--tree", failing: "--size", 2), Case("incr", "n", failing: "k", 1),
-    Case("edit", "k", failing: "''", 2), Case("diff", "k w", failing: "none --from 1", 3),
+    Case("edit", "k", failing: "''", 2), Case("diff", "k w", failing: "none --from 2", 3),
     Case("history", "k", failing: "none", 3), Case("watch", "k --from 1 -n 2", failing: "", 2),
     Case("export"), Case("import", "keys", failing: "- <<< '{}'", 1),
     Case("txn", "'then get k' 'then get none'", failing: "'then incr k'", 1),

@@ -59,7 +59,7 @@ import Testing
     }
     #expect(refused.standardError.contains("hint: kvctl backup create --local file"))
     let local = try session.require("kvctl backup create --local file --token-file cron")
-    #expect(local.output.contains("from \(servers.endpoint(leader)) at revision 2."))
+    #expect(local.output.contains("from \(servers.endpoint(leader)) at revision 3."))
     #expect(local.standardError.contains("may lack writes"))
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
 

@@ -35,11 +35,11 @@ import Testing
     #expect(
       put.code == 0
         && put.output.hasPrefix(
-          #"{"revision":4,"version":2,"previous":{"key":"b","value":"v b","#
+          #"{"revision":5,"version":2,"previous":{"key":"b","value":"v b","#
         ),
       "\(put.output)"
     )
-    #expect(try Kvctl(["get", "b", "--at", "3"], endpoints: endpoints).output == "v b")
+    #expect(try Kvctl(["get", "b", "--at", "4"], endpoints: endpoints).output == "v b")
     let expiringPut = try Kvctl(["put", "s", "x", "--ttl", "0.2"], endpoints: endpoints)
     #expect(expiringPut.code == 0)
     try await eventually { try Kvctl(["get", "s"], endpoints: endpoints).code == 3 }
@@ -57,11 +57,11 @@ import Testing
     ]
     let first = try Kvctl(["txn"] + lines, endpoints: endpoints)
     #expect(first.code == 4, "\(first.standardError)")
-    #expect(first.output == "else\trevision 1\nwritten\tversion 1\nvalue\tmade\n")
+    #expect(first.output == "else\trevision 2\nwritten\tversion 1\nvalue\tmade\n")
     let text = "# a comment\n" + lines.joined(separator: "\n") + "\n"
     let second = try Kvctl(["txn"], endpoints: endpoints, input: text)
     #expect(second.code == 0, "\(second.standardError)")
-    #expect(second.output == "then\trevision 2\nwritten\tversion 1\nremoved\t1\n")
+    #expect(second.output == "then\trevision 3\nwritten\tversion 1\nremoved\t1\n")
     #expect(try Kvctl(["get", "b"], endpoints: endpoints).output == "x y")
     for line in ["when x", "if value a", "then jump a", "if value a ~ b", "then put a \"b"] {
       let result = try Kvctl(["txn", line], endpoints: endpoints)

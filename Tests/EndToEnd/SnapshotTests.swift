@@ -108,7 +108,7 @@ import Testing
     for node in 1...3 { try servers.start(node) }
     try await Self.check(cluster, 59)
     let revisions = try await servers.states().map(\.revision)
-    #expect(revisions.max() == 60)
+    #expect(revisions.max() == 61)
     #expect(servers.log(1).contains("saved a snapshot through"))
   }
 

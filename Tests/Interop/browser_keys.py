@@ -158,7 +158,7 @@ def check_compacted_history(cluster, browser):
     for value in ("first", "second", "third", "fourth"):
         revision = call(cluster, "PUT", "/v1/keys/compacted", value)["revision"]
     call(cluster, "DELETE", "/v1/keys/compacted")
-    call(cluster, "POST", "/v3/kv/compaction", json.dumps({"revision": revision - 1}))
+    call(cluster, "POST", "/v3/kv/compaction", json.dumps({"revision": revision - 2}))
     show(browser, "compacted")
     browser.expect(".history .added", "fourth")
     browser.expect(".history li:last-child", "Earlier versions have been compacted")

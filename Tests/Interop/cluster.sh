@@ -100,14 +100,14 @@ eventually cluster status
 expect 0 "stopped" cluster stop leader
 expect 0 "puts kvctl on your PATH" cluster start
 [[ $(cluster status) =~ unreachable|unknown ]] && { echo "FAILED: a node is down after start"; exit 1; }
-expect 0 "revision 1" kvctl put greeting hello
+expect 0 "revision 2" kvctl put greeting hello
 expect 0 "hello" kvctl get greeting
 expect 4 "else" kvctl txn 'if absent greeting' 'then put greeting x'
 expect 0 "token 1" kvctl lock mine -- sh -c 'echo token $ROOST_FENCE'
 expect 0 "greeting" kvctl watch greeting --from 1 --limit 1
 expect 0 "killed" cluster kill leader
 expect 0 "hello" patient_kvctl get greeting
-expect 0 "revision 2" kvctl put greeting again
+expect 0 "revision 3" kvctl put greeting again
 for node in 1 2 3; do expect 0 "node $node started" cluster restart "$node"; done
 eventually cluster status
 expect 0 "again" kvctl get greeting
@@ -125,9 +125,9 @@ expect 0 "" flock -n "$ROOST_HOME/lock" true
 eventually cluster status
 # A partitioned leader is replaced, then rejoins when the partition heals.
 expect 0 "is partitioned" cluster partition leader
-expect 0 "revision 3" patient_kvctl put greeting again
-expect 0 "delayed by 100 ms" cluster slow-disk 1 100
 expect 0 "revision 4" patient_kvctl put greeting again
+expect 0 "delayed by 100 ms" cluster slow-disk 1 100
+expect 0 "revision 5" patient_kvctl put greeting again
 expect 0 "cleared all" cluster heal
 eventually cluster status
 expect 0 "Node 4 has joined as a voter." cluster add

@@ -87,6 +87,7 @@ extension ClusterStatus {
       status.lastIndex = LogIndex(3000)
       status.committed = LogIndex(3000)
       status.applied = LogIndex(3000)
+      status.revision = .initial
       status.nanosecondsSinceContact = 40_000_000
       status.uptimeNanoseconds = 3_600_000_000_000
       status.members = (1...3).map { member in

@@ -159,7 +159,7 @@ package struct CodecTestServer {
     context.spareByteCount = spareByteCount
     context.isInputBacklogged = isInputBacklogged
     context.isEncrypted = isEncrypted
-    context.node.revision = isLagging ? .zero : state.revision
+    context.node.revision = isLagging ? .initial : state.revision
     context.node.reportedRevision = reportedRevision
     context.node.alarms = state.alarms
     return context

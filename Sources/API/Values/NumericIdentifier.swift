@@ -38,7 +38,8 @@ extension NumericIdentifier {
 
 /// A version of the store, incremented by each transaction that modifies it.
 ///
-/// The first write produces revision 1. In comparisons, a missing key has revision 0.
+/// A new cluster is at revision 1, so the first write produces revision 2. In comparisons, a
+/// missing key has revision 0.
 public struct StoreRevision: NumericIdentifier {
   /// The revision number.
   public let rawValue: UInt64

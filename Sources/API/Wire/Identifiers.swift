@@ -1,8 +1,13 @@
 public import RoostBase
 
 /// A version of the store, incremented by each transaction that modifies it.
+///
+/// No store is ever at revision 0, so that value can mean the latest revision or a missing key.
 @usableFromInline
 package struct Revision: WireNumber {
+  /// The revision of a new cluster, which has no changes, as in etcd.
+  package static var initial: Revision { Revision(1) }
+
   @usableFromInline
   package let rawValue: UInt64
 

@@ -202,8 +202,6 @@ public struct ErrorGroup: Sendable {
     let (initial, revision) = try await space.retrying(while: \.isTransient) {
       var state = State()
       let revision = StoreRevision(try await space.cluster.revision())
-      // Reading at revision 0 would return the latest entries instead of none.
-      guard revision > 0 else { return (state, revision) }
       for try await entry in space.entries(as: [UInt8].self, at: revision) {
         state.apply(entry.key, entry.value)
       }

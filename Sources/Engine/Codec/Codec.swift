@@ -18,7 +18,7 @@ package struct NodeInfo: Equatable, Sendable {
   package var node = NodeID.zero
   package var term = Term.zero
   /// The newest revision that the node has applied.
-  package var revision = Revision.zero
+  package var revision = Revision.initial
   /// The highest revision reported to a client of this node.
   ///
   /// This can exceed ``revision``, because a write completes as soon as the leader applies it.

@@ -157,8 +157,6 @@ extension ReplicatedState {
     to revision: Revision,
     into output: inout AppliedOutput
   ) throws(Failure) {
-    // Revision 0 has no history to discard.
-    if revision == .zero, keyspace.compactedRevision == 0 { return output.reply(.done) }
     guard revision.rawValue > keyspace.compactedRevision else {
       throw Failure(.compacted, detail: keyspace.compactedRevision)
     }

@@ -128,7 +128,7 @@ extension ReplicatedState {
       return KeyspaceView(revision: revision, isLatest: query.readsLatest)
     }
     var view = KeyspaceView(revision: query.revision.rawValue, changeCount: changeCount)
-    let held = usesHolds && !view.isEmptyStore ? keyspace.holds.oldestRevision : nil
+    let held = usesHolds ? keyspace.holds.oldestRevision : nil
     guard view.revision >= min(keyspace.minReadableRevision, held ?? .max) else {
       throw Failure(.compacted, detail: keyspace.minReadableRevision)
     }
@@ -151,9 +151,7 @@ extension ReplicatedState {
     _ view: KeyspaceView,
     _ work: inout WorkBudget
   ) -> Page? {
-    guard requested.countOnly, !view.isLatest, !view.isEmptyStore, requested.filter == nil else {
-      return nil
-    }
+    guard requested.countOnly, !view.isLatest, requested.filter == nil else { return nil }
     let query = applyInjectedBug(to: requested)
     let (start, end) = (query.range.start, query.range.end)
     let changes = keyspace.changes
@@ -201,8 +199,7 @@ extension ReplicatedState {
     let query = applyInjectedBug(to: requested)
     let (range, revision) = (query.range, view.revision)
     if view.needsNoScan(for: query) {
-      let count =
-        view.isEmptyStore ? 0 : keyspace.tree.liveCount(from: range.start.span, to: range.end)
+      let count = keyspace.tree.liveCount(from: range.start.span, to: range.end)
       let page = Page(
         revision: Revision(revision),
         count: UInt64(count),

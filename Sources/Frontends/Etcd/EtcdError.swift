@@ -104,7 +104,7 @@ package struct EtcdError: Error, Hashable, Sendable {
   ///
   /// The status is one that clients neither retry nor mistake for a rejection.
   func afterWrite(at revision: Revision) -> EtcdError {
-    let prefix = "roost: the write was applied at revision \(revision.etcdRevision)"
+    let prefix = "roost: the write was applied at revision \(revision.rawValue)"
     return EtcdError(.unknown, "\(prefix), but reading its results failed: \(message)")
   }
 

@@ -208,7 +208,7 @@ import RoostWire
     return EtcdHeader(
       cluster: context.node.cluster,
       node: context.node.node,
-      revision: (revision ?? currentRevision).etcdRevision,
+      revision: (revision ?? currentRevision).rawValue,
       term: context.node.term
     )
   }
@@ -218,7 +218,6 @@ import RoostWire
 struct EtcdHeader: Sendable {
   let cluster: ClusterID
   let node: NodeID
-  /// The revision in etcd's numbering.
   var revision: UInt64
   let term: Term
 
@@ -237,15 +236,4 @@ struct EtcdHeader: Sendable {
       header.append(field: 4, term.rawValue)
     }
   }
-}
-
-extension Revision {
-  /// The revision in etcd's numbering, where an empty store is at revision 1 instead of 0.
-  var etcdRevision: UInt64 { rawValue + 1 }
-
-  /// Converts a revision from etcd's numbering.
-  ///
-  /// Zero and negative values map to `.zero`, which means the latest revision in both systems.
-  /// Revision 1, etcd's empty store, maps to the first native revision.
-  init(etcdRevision value: Int64) { self.init(value <= 0 ? 0 : UInt64(max(value - 1, 1))) }
 }

@@ -50,7 +50,7 @@ package enum EtcdSnapshotFormat {
     return bytes
   }
 
-  /// Returns the key for a change, given its revision in etcd's numbering.
+  /// Returns the key for a change, given its revision and its index in that revision.
   static func revisionKey(_ revision: UInt64, index: UInt64) -> [UInt8] {
     bigEndian(revision) + [UInt8(ascii: "_")] + bigEndian(index)
   }

@@ -37,8 +37,8 @@ private final class EtcdSnapshotLoader {
   private var buckets: [String: Range<Int>] = [:]
   private var importer: StateImporter
   private var warnings: [String] = []
-  /// The latest revision seen so far, in etcd's numbering.
-  private var revision: UInt64 = 1
+  /// The latest revision seen so far.
+  private var revision = Revision.initial.rawValue
   /// The live keys that exceed a limit, which a later change may still delete or shrink.
   private var oversizedKeys: [[UInt8]: String] = [:]
   /// The live keys whose lease doesn't exist.
@@ -182,9 +182,9 @@ private final class EtcdSnapshotLoader {
     do throws(WireError) { state = try decoder.finish() } catch { throw Self.error(for: error) }
     guard state.status.keys + state.status.changes == 0,
       state.appliedIndex <= origin.position.index,
-      state.revision.rawValue < Self.maxCounter
+      state.revision >= .initial, state.revision.rawValue <= Self.maxCounter
     else { throw .corrupt("the roost bucket is inconsistent") }
-    revision = state.revision.rawValue + 1
+    revision = state.revision.rawValue
     importer = StateImporter(into: state, omitsValues: options.omitsValues)
     return origin
   }
@@ -303,7 +303,7 @@ private final class EtcdSnapshotLoader {
     }
     revision = max(revision, waitingRevision)
     if waitingRevision < revision { try applyWaitingChanges() }
-    importer.beginLastRevision(Revision(revision - 1))
+    importer.beginLastRevision(Revision(revision))
     try applyWaitingChanges()
     try reportInvalidKeys()
   }
@@ -378,8 +378,8 @@ private final class EtcdSnapshotLoader {
       lease = 0
     }
     let metadata = StateImporter.Version(
-      created: Revision(created - 1),
-      modified: Revision(modified - 1),
+      created: Revision(created),
+      modified: Revision(modified),
       number: version,
       lease: lease
     )
@@ -412,7 +412,7 @@ private final class EtcdSnapshotLoader {
         """
       )
     }
-    guard revision > 1 else { return }
+    guard revision > Revision.initial.rawValue else { return }
     warnings.append(
       """
       not importing history; reads and watches before revision \(revision) fail as compacted

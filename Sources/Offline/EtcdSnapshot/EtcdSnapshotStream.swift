@@ -108,7 +108,7 @@ private struct EtcdDatabaseEncoder: Sendable {
   private(set) var isFinished = false
   private var exporter: StateExporter
   private let origin: EtcdSnapshotFormat.Origin
-  private var lastChange: (revision: Revision, index: UInt64) = (.zero, 0)
+  private var lastChange: (revision: Revision, index: UInt64) = (.initial, 0)
   /// The state that doesn't fill an entry yet.
   ///
   /// Entries of a fixed size keep the layout independent of the order of a machine's parts.
@@ -157,16 +157,15 @@ private struct EtcdDatabaseEncoder: Sendable {
 
   private mutating func add(_ entry: KeyValue, valueByteCount: Int) {
     lastChange = (entry.modified, entry.modified == lastChange.revision ? lastChange.index + 1 : 0)
-    // An empty store is at revision 1 in etcd, instead of 0.
-    let key = EtcdSnapshotFormat.revisionKey(entry.modified.rawValue + 1, index: lastChange.index)
+    let key = EtcdSnapshotFormat.revisionKey(entry.modified.rawValue, index: lastChange.index)
     var record = EtcdRecord()
     record.append(1, entry.key)
     guard entry.version > 0 else {
       return writer.add(key: key + [EtcdSnapshotFormat.deletionMarker], value: record.bytes)
     }
     let omitted = valueByteCount - entry.value.count
-    record.append(2, entry.created.rawValue + 1)
-    record.append(3, entry.modified.rawValue + 1)
+    record.append(2, entry.created.rawValue)
+    record.append(3, entry.modified.rawValue)
     record.append(4, entry.version)
     if valueByteCount > 0 { record.append(5, entry.value, omittedByteCount: omitted) }
     record.append(6, entry.lease)
@@ -177,7 +176,7 @@ private struct EtcdDatabaseEncoder: Sendable {
   private mutating func finishKeys() {
     if lastChange.revision < exporter.revision {
       // No watch can match a deletion of the empty key.
-      let key = EtcdSnapshotFormat.revisionKey(exporter.revision.rawValue + 1, index: 0)
+      let key = EtcdSnapshotFormat.revisionKey(exporter.revision.rawValue, index: 0)
       writer.add(key: key + [EtcdSnapshotFormat.deletionMarker], value: [])
     }
     writer.finishBucket(named: "key")
@@ -186,8 +185,8 @@ private struct EtcdDatabaseEncoder: Sendable {
   /// Marks the history as compacted.
   private mutating func addMetadata() {
     writer.add(key: Array("consistent_index".utf8), value: EtcdSnapshotFormat.bigEndian(1))
-    if exporter.revision > .zero {
-      let revision = EtcdSnapshotFormat.revisionKey(exporter.revision.rawValue + 1, index: 0)
+    if exporter.revision > .initial {
+      let revision = EtcdSnapshotFormat.revisionKey(exporter.revision.rawValue, index: 0)
       for key in EtcdSnapshotFormat.compactionKeys { writer.add(key: key, value: revision) }
     }
     writer.add(key: Array("term".utf8), value: EtcdSnapshotFormat.bigEndian(1))

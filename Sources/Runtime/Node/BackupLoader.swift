@@ -92,12 +92,11 @@ struct BackupLoader {
         """
       )
     }
-    // An empty store is at revision 1 in etcd, instead of 0.
     note(
       .info,
       """
-      imported \(status.keys) keys and \(status.leases) leases from etcd; etcd clients see \
-      revision \(status.revision + 1), and leases restart with their full TTL
+      imported \(status.keys) keys and \(status.leases) leases from etcd at revision \
+      \(status.revision), and leases restart with their full TTL
       """
     )
   }

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostEtcd
+import RoostStore
 import RoostWire
 import TestSupport
 import Testing
@@ -47,6 +48,22 @@ import Testing
   @Test mutating func ignoresUnknownFieldsAndParametersAndFurtherMessages() {
     #expect(call("kv/put?pretty=1", "{\"key\":'a',\"client\":{\"id\":[1]}} {\"key\":'b'}") == "2 }")
     #expect(call("kv/range", "{\"key\":'a',\"range_end\":'z'}").hasSuffix("\"count\":\"1\"}"))
+  }
+
+  @Test mutating func showsSameRevisionAsNativeProtocol() {
+    #expect(call("kv/range", "{\"key\":'a'}") == "1 }" && server.state.revision == Revision(1))
+    server.put("a", "1")
+    let native = server.sendRequest("GET /v1/entries/a").body
+    #expect(native.contains(#""revision":2,"createRevision":2"#))
+    let etcd = call("kv/range", "{\"key\":'a'}")
+    #expect(etcd.hasPrefix("2 ") && etcd.contains(#""create_revision":"2","mod_revision":"2""#))
+    #expect(call("kv/range", "{\"key\":'a',\"revision\":1}") == "2 }")
+  }
+
+  @Test mutating func compactsInitialRevisionOnce() {
+    #expect(call("kv/compaction", #"{"revision":1}"#) == "1 }")
+    #expect(call("kv/compaction", #"{"revision":1}"#).contains("has been compacted"))
+    #expect(call("kv/range", "{\"key\":'a',\"revision\":1}") == "1 }")
   }
 
   /// The stream has more messages than a call may have in flight.

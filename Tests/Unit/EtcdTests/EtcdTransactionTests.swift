@@ -118,7 +118,7 @@ import Testing
     #expect(
       client.call(.transaction, atFirstRevision + put("k", field(3, integer: 9))).status == "5"
     )
-    #expect(client.server.state.revision == Revision(2))
+    #expect(client.server.state.revision == Revision(3))
   }
 
   @Test mutating func readOnlyTransactionSkipsLogUnlessComparisonIsTooLarge() throws {

@@ -89,7 +89,7 @@ import Testing
         .body
     }
     #expect(send(count: 10_001).contains("transaction has 10001 operations; the limit is 10000"))
-    #expect(send(count: 10_000).hasPrefix(#"{"succeeded":true,"revision":1,"#))
+    #expect(send(count: 10_000).hasPrefix(#"{"succeeded":true,"revision":2,"#))
     #expect(server.state.status.keys == 10_000)
   }
 

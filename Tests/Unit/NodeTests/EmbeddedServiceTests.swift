@@ -259,7 +259,7 @@ import Testing
       revision = try await Task { try await cluster.put("k", 1, under: grant) }.value
     }
     try await node.run()
-    #expect(revision == 1)
+    #expect(revision == 2)
   }
 
   @Test func stoppedNodeCreatesNoClients() async throws {

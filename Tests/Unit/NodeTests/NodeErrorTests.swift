@@ -17,10 +17,10 @@ import Testing
 
     init() {
       var importer = StateImporter(into: ReplicatedState(), omitsValues: false)
-      let (bytes, first) = ([UInt8](repeating: 7, count: 500), Revision(1))
+      let (bytes, first) = ([UInt8](repeating: 7, count: 500), Revision(2))
       let version = StateImporter.Version(created: first, modified: first, number: 1, lease: 0)
       importer.put(bytes.span, bytes.span, version)
-      importer.beginLastRevision(Revision(2))
+      importer.beginLastRevision(Revision(3))
       let state = importer.finish()
       encoder = StateEncoder(of: state)
       footprint = (0..<8).map { UInt8(truncatingIfNeeded: state.footprint >> (8 * $0)) }

@@ -25,7 +25,7 @@ import Testing
       AUTH other any -> -WRONGPASS invalid username-password pair or user is disabled.
       SELECT 0 -> +OK
       TIME -> *2 $10 1800000001 $1 0
-      ROLE -> *3 $6 master :0 *0
+      ROLE -> *3 $6 master :1 *0
       XADD list x -> -ERR unknown command 'XADD', with args beginning with: 'list' 'x' (Roost supports the commands for locks, semaphores, and rate limiters)
       """
     )

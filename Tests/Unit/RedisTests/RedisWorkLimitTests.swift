@@ -46,7 +46,7 @@ import Testing
     #expect(reply.starts(with: "-\(RedisError.tooManyKeys.message)".utf8))
     #expect(client.server.state.status.keys == 0)
     #expect(client.server.exchange(RedisTestClient.encode(["MSET"] + pairs[2...])).first == 43)
-    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 1)
+    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 2)
   }
 
   @Test(.slow) mutating func execAcceptsWatchedWritesUpToTransactionLimit() {
@@ -54,7 +54,7 @@ import Testing
     let commands = [["WATCH"] + keys, ["MULTI"]] + keys.map { ["SET", $0, "value"] }
     _ = client.server.exchange(commands.flatMap { RedisTestClient.encode($0) })
     #expect(client.server.exchange(RedisTestClient.encode(["EXEC"])).starts(with: "*10000".utf8))
-    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 1)
+    #expect(client.server.state.status.keys == 10_000 && client.server.state.status.revision == 2)
     #expect(client.server.maxWorkPerCall < 5 * WorkBudget.maxAtomicCost / 2)
   }
 

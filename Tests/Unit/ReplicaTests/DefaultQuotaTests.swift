@@ -143,12 +143,12 @@ import Testing
     let id = cluster.replicas[exhausted].id
     let failure = Failure(.outOfMemory, detail: id.rawValue, bytes: Array("node \(id)".utf8))
     #expect(cluster.replies[put] == .failure(failure))
-    #expect(cluster.replies[delete] == .deleted(DeleteReply(revision: .zero, count: 0)))
+    #expect(cluster.replies[delete] == .deleted(DeleteReply(revision: .initial, count: 0)))
     cluster.isolated = [exhausted]
     cluster.run(for: .seconds(2))
     _ = cluster.request(ReplicaCluster.put("a", "1", requestID: 3), at: other, 3)
     cluster.run(for: .milliseconds(200))
-    #expect(cluster.replicas[other].state.revision == Revision(1))
+    #expect(cluster.replicas[other].state.revision == Revision(2))
   }
 
   @Test func memberExitsIfStateOutgrowsItsMemory() throws {
@@ -171,7 +171,7 @@ import Testing
       _ = cluster.request(Self.request(append, id), at: 0, id)
       cluster.run(for: .milliseconds(5))
     }
-    #expect(cluster.replicas[0].state.revision == Revision(20))
+    #expect(cluster.replicas[0].state.revision == Revision(21))
     #expect(cluster.replicas[0].state.memoryByteCount < 8 << 20)
   }
 
@@ -192,7 +192,7 @@ import Testing
     }
     #expect(cluster.replicas[0].state.memoryByteCount > 1 << 20)
     cluster.run(for: .seconds(6))
-    #expect(cluster.replicas[0].state.oldestRevision == Revision(319))
+    #expect(cluster.replicas[0].state.oldestRevision == Revision(320))
     #expect(cluster.replicas[0].state.memoryByteCount < 200_000)
     #expect(cluster.replicas[0].nextDeadline > cluster.now, "the node must be able to sleep")
   }
@@ -209,7 +209,7 @@ import Testing
     #expect([leader, follower].allSatisfy { cluster.replicas[$0].consensus.firstIndex <= first })
     cluster.isolated = []
     cluster.run(for: .seconds(2))
-    #expect(cluster.replicas[lagging].state.revision == Revision(4))
+    #expect(cluster.replicas[lagging].state.revision == Revision(5))
     #expect([leader, follower].allSatisfy { cluster.replicas[$0].consensus.firstIndex > first })
   }
 

@@ -33,14 +33,14 @@ import Testing
       guard case .written(let reply)? = cluster.replies[ticket] else { return nil }
       return reply.revision.rawValue
     }
-    #expect(revisions == [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
+    #expect(revisions == [2, 3, 4, 5, 6, 7, 8, 9, 10, 11])
   }
 
   @Test mutating func heldReadSucceedsOnceLeaderIsElected() throws {
     try loseLeader()
     let ticket = cluster.query("k", .linearizable, at: followers[1], 1)
     cluster.run(for: .milliseconds(100))
-    #expect(cluster.replies[ticket] == .value(revision: .zero, nil))
+    #expect(cluster.replies[ticket] == .value(revision: .initial, nil))
   }
 
   @Test mutating func requestsFailOnceHoldEndsWithoutLeader() throws {

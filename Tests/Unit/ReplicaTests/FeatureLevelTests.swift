@@ -113,7 +113,7 @@ import TestSupport
     cluster.run(for: .seconds(1))
     #expect(cluster.exitReasons[downgraded]?.contains("level 2") == true)
     #expect(
-      cluster.replicas[downgraded].state.revision == .zero,
+      cluster.replicas[downgraded].state.revision == .initial,
       "later entries must not be applied"
     )
   }

@@ -33,7 +33,7 @@ import Testing
     }
     cluster.run(for: .milliseconds(200))
     #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
-    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(3) })
+    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(4) })
   }
 
   /// Regression test: a client received the reply to another client's request.
@@ -76,7 +76,7 @@ import Testing
     let second = cluster.request(request, at: (leader + 1) % 3, 2)
     cluster.settle()
     #expect(cluster.replies[first] == cluster.replies[second] && cluster.replies[first] != nil)
-    #expect(cluster.replicas[leader].state.revision == Revision(1))
+    #expect(cluster.replicas[leader].state.revision == Revision(2))
   }
 
   // Invariants: E1.
@@ -99,7 +99,7 @@ import Testing
       return
     }
     #expect(Set(cluster.replicas.map(\.state.stateHash)).count == 1)
-    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(1) })
+    #expect(cluster.replicas.allSatisfy { $0.state.revision == Revision(2) })
   }
 
   /// Regression test: a client waited until its deadline for a reply that had been lost.
@@ -126,7 +126,7 @@ import Testing
       Issue.record("expected a successful retry, got \(String(describing: cluster.replies[retry]))")
       return
     }
-    #expect(result.revision == Revision(1), "the write must be applied exactly once")
+    #expect(result.revision == Revision(2), "the write must be applied exactly once")
   }
 
   /// Asks a leader to hand over, and returns its reply.
@@ -309,7 +309,7 @@ import Testing
       cluster.replicas[follower].receive(delayed, from: sender.id, now: cluster.now)
       let read = cluster.boundedRead("k", bound, at: follower, step)
       cluster.run(for: .milliseconds(40))
-      #expect(cluster.replies[read] == .failure(Failure(.replicaTooStale, detail: 0)))
+      #expect(cluster.replies[read] == .failure(Failure(.replicaTooStale, detail: 1)))
     }
     cluster.isolated = []
     cluster.run(for: .milliseconds(200))
@@ -326,7 +326,9 @@ import Testing
     var cluster = ReplicaCluster()
     let initialRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: 0, 1)
     cluster.settle()
-    #expect(cluster.replies[initialRead] == .boundedRead(age: .max, .value(revision: .zero, nil)))
+    #expect(
+      cluster.replies[initialRead] == .boundedRead(age: .max, .value(revision: .initial, nil))
+    )
     let leader = try cluster.elect()
     _ = cluster.request(ReplicaCluster.put("k", "v", requestID: 1), at: leader, 2)
     cluster.run(for: .milliseconds(200))
@@ -335,7 +337,7 @@ import Testing
     _ = cluster.request(ReplicaCluster.put("k", "w", requestID: 2), at: leader, 3)
     cluster.run(for: .milliseconds(100))
     let bounds = [
-      ReadBound(revision: Revision(1)), ReadBound(revision: Revision(2)),
+      ReadBound(revision: Revision(2)), ReadBound(revision: Revision(3)),
       ReadBound(revision: .zero, age: 1_000_000), ReadBound(revision: .zero, age: 1_000_000_000),
     ]
     let tickets = bounds.enumerated().map {
@@ -343,7 +345,7 @@ import Testing
     }
     let leaderRead = cluster.boundedRead(
       "k",
-      ReadBound(revision: Revision(2), age: 200_000_000),
+      ReadBound(revision: Revision(3), age: 200_000_000),
       at: leader,
       20
     )
@@ -356,7 +358,7 @@ import Testing
       #expect(Self.value(in: reply) == "v" && (90_000_000...200_000_000).contains(age))
     }
     for index in [1, 2] {
-      #expect(cluster.replies[tickets[index]] == .failure(Failure(.replicaTooStale, detail: 1)))
+      #expect(cluster.replies[tickets[index]] == .failure(Failure(.replicaTooStale, detail: 2)))
     }
     guard case .boundedRead(_, let reply) = cluster.replies[leaderRead] else {
       Issue.record(
@@ -385,7 +387,7 @@ import Testing
     )
     let unboundedRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: laggingFollower, 3)
     cluster.settle()
-    #expect(cluster.replies[boundedRead] == .failure(Failure(.replicaTooStale, detail: 0)))
+    #expect(cluster.replies[boundedRead] == .failure(Failure(.replicaTooStale, detail: 1)))
     guard case .boundedRead(let age, _) = cluster.replies[unboundedRead] else {
       Issue.record(
         "expected a stale read result, got \(String(describing: cluster.replies[unboundedRead]))"

@@ -27,7 +27,7 @@ import Testing
   }
 
   private mutating func watch(_ id: UInt64) -> ClientTicket {
-    let request = WatchRequest(watch: id, range: .all, start: Revision(2)).encoded()
+    let request = WatchRequest(watch: id, range: .all, start: Revision(3)).encoded()
     let ticket = cluster.ticket(at: follower, id)
     cluster.replicas[follower].handleWatchRequest(
       request.span,
@@ -55,7 +55,7 @@ import Testing
     let state = cluster.replicas[leader].state
     #expect(!replica.isLoadingState && replica.appliedStateHash == state.stateHash)
     let revisions = cluster.watchEvents.flatMap(\.changes).map(\.entry.modified.rawValue)
-    #expect(revisions == Array(2...state.revision.rawValue), "the watch must miss nothing")
+    #expect(revisions == Array(3...state.revision.rawValue), "the watch must miss nothing")
     #expect(!cluster.warnings.joined().contains { $0.contains("diverged") })
   }
 

@@ -83,7 +83,7 @@ struct AdminFixture {
     let anna = try fixture.logIn("anna", ["write a"])
     try fixture.run(Self.put("a"), on: anna)
     let line =
-      #"{"user":"anna","action":"key.put","subjects":["a"],"revision":1,"outcome":"success"}"#
+      #"{"user":"anna","action":"key.put","subjects":["a"],"revision":2,"outcome":"success"}"#
     #expect(fixture.lines("key.put") == (auditsWrites ? [line] : []))
   }
 
@@ -110,9 +110,9 @@ struct AdminFixture {
     try fixture.run(.revokeLease(7))
     for _ in 0..<5 { fixture.node.turn(after: .milliseconds(50)) }
     try fixture.run(.operation(.deleteRange(DeleteRange(KeyRange(from: [97], to: [122])))))
-    #expect(fixture.lines("lease.revoke").first?.contains(#"["a"],"revision":4"#) == true)
-    #expect(fixture.lines("key.expire").first?.contains(#"["b"],"revision":5"#) == true)
-    #expect(fixture.lines("key.deleteRange").first?.contains(#""revision":6,"count":1"#) == true)
+    #expect(fixture.lines("lease.revoke").first?.contains(#"["a"],"revision":5"#) == true)
+    #expect(fixture.lines("key.expire").first?.contains(#"["b"],"revision":6"#) == true)
+    #expect(fixture.lines("key.deleteRange").first?.contains(#""revision":7,"count":1"#) == true)
   }
 
   @Test func recordsDeniedRequestsOnlyAsRejections() throws {

@@ -79,7 +79,7 @@ import Testing
     guard case .leaseGranted(let id, _) = try state.execute(.grantLease(ttl: 1000)) else {
       throw Failure(.leaseNotFound)
     }
-    #expect(state.revision == Revision(8) && id >> 56 == 4)
+    #expect(state.revision == Revision(9) && id >> 56 == 4)
   }
 
   @Test func exportsImportedValueThatExceedsPage() throws {

@@ -30,9 +30,9 @@ import Testing
     #expect(!content.warnings.joined().contains("without a lease"))
     var state = try content.seed().reloadedState()
     let entries = try state.entries()
-    #expect(state.revision == Revision(8) && entries.map(\.key) == [[97], [98]])
+    #expect(state.revision == Revision(9) && entries.map(\.key) == [[97], [98]])
     #expect(
-      entries.map(\.created.rawValue) == [3, 1] && entries.map(\.modified.rawValue) == [3, 7]
+      entries.map(\.created.rawValue) == [4, 2] && entries.map(\.modified.rawValue) == [4, 8]
     )
     #expect(
       entries.map(\.version) == [1, 5] && entries.map(\.lease) == [0x694D_8A5B_0C3E_1F07, 0]
@@ -41,7 +41,7 @@ import Testing
     #expect(try state.leaseTTLs() == [0x694D_8A5B_0C3E_1F07: 90_000])
     #expect(state.nextDeadline == ClusterTime(90_000_000_000))
     try state.execute(.revokeLease(0x694D_8A5B_0C3E_1F07))
-    #expect(state.revision == Revision(9) && state.status.keys == 1)
+    #expect(state.revision == Revision(10) && state.status.keys == 1)
   }
 
   @Test(arguments: ["finishedCompactRev", "scheduledCompactRev", "etcdutl bump"])
@@ -54,7 +54,15 @@ import Testing
       database.set("key", EtcdDatabase.revisionKey(70))
     }
     let state = try BackupContent.load(database.pages, salvages: true).state
-    #expect(state.revision == Revision(69) && state.status.keys == 1)
+    #expect(state.revision == Revision(70) && state.status.keys == 1)
+  }
+
+  @Test func importsEmptyStoreAtInitialRevision() throws {
+    var state = try BackupContent.load(EtcdDatabase().pages, salvages: true).seed().reloadedState()
+    #expect(state.revision == .initial)
+    let request = WatchRequest(watch: 1, range: .all, start: .initial)
+    #expect(try state.query(.changes(request, offset: 0)).errorCode == nil)
+    #expect(try state.execute(.compactOnce(.initial)) == .done)
   }
 
   @Test(arguments: [0, 1000] as [UInt64])
@@ -64,9 +72,9 @@ import Testing
     database.put("b", at: 11)
     var seed = try BackupContent.load(database.pages, salvages: true).seed()
     seed.bumpRevision(by: bump)
-    let (state, latest) = (try seed.reloadedState(), 10 + bump)
+    let (state, latest) = (try seed.reloadedState(), 11 + bump)
     #expect(state.revision == Revision(latest))
-    #expect(try state.entries().map(\.modified.rawValue) == [4, 10])
+    #expect(try state.entries().map(\.modified.rawValue) == [5, 11])
     for (revision, code) in [(latest - 1, .compacted), (latest, nil)] as [(UInt64, ErrorCode?)] {
       #expect(try state.query(.get(Get(key: [97], revision: Revision(revision)))).errorCode == code)
       var (watches, watchCode) = (WatchTable(state: state), ErrorCode?.none)
@@ -84,7 +92,7 @@ import Testing
     if !wasCompacted { database.put("a", at: 2) }
     database.put("a", at: 7, history: (created: 2, version: 4))
     var state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
-    var request = WatchRequest(watch: 1, range: .all, start: Revision(6))
+    var request = WatchRequest(watch: 1, range: .all, start: Revision(7))
     request.wantsPrevious = true
     guard case .inspection(.changes(_, let changes)) = try state.query(.changes(request, offset: 0))
     else { throw CancellationError() }

@@ -86,9 +86,9 @@ import TestSupport
   @Test func acceptsCompleteOrderedWatchEvents() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
-    #expect(watch.didReceive([record.changes[0]], through: Revision(1), in: record) == nil)
+    #expect(watch.didReceive([record.changes[0]], through: Revision(2), in: record) == nil)
     let remaining = Array(record.changes[1...])
-    #expect(watch.didReceive(remaining, through: Revision(4), in: record) == nil)
+    #expect(watch.didReceive(remaining, through: Revision(5), in: record) == nil)
   }
 
   @Test(arguments: [[1], [0, 2], [1, 0], [0, 0], [0, 1, 0]])
@@ -102,7 +102,7 @@ import TestSupport
   @Test func detectsWatchProgressPastUndeliveredEvents() {
     var (watch, record) = Self.watch()
     #expect(watch.didStart(at: Revision(1), in: record) == nil)
-    #expect(watch.didReceive([record.changes[0]], through: Revision(2), in: record) != nil)
+    #expect(watch.didReceive([record.changes[0]], through: Revision(3), in: record) != nil)
   }
 
   @Test func detectsWatchEventWithWrongValue() {
@@ -283,10 +283,10 @@ import TestSupport
       return record.check(Self.call(get, .replied(reply)))
     }
     let (first, second) = (record.changes[0].entry, record.changes[1].entry)
-    #expect(checkRead(first, at: 1) == nil, "a stale but consistent read is valid")
-    #expect(checkRead(second, at: 1) != nil)
-    #expect(checkRead(first, at: 2) != nil)
-    #expect(checkRead(nil, at: 1) != nil)
+    #expect(checkRead(first, at: 2) == nil, "a stale but consistent read is valid")
+    #expect(checkRead(second, at: 2) != nil)
+    #expect(checkRead(first, at: 3) != nil)
+    #expect(checkRead(nil, at: 2) != nil)
   }
 
   @Test func detectsIncorrectRangeOrCount() {
@@ -298,13 +298,13 @@ import TestSupport
       return record.check(Self.call(kind, .replied(Reply.page(page).encoded())))
     }
     let (a, b) = (record.changes[2].entry, record.changes[3].entry)
-    #expect(checkRead([a, b], 2, at: 4) == nil)
-    #expect(checkRead([a], 1, at: 3) == nil)
-    #expect(checkRead([a], 1, at: 4) != nil)
-    #expect(checkRead([a, b], 2, at: 3) != nil)
+    #expect(checkRead([a, b], 2, at: 5) == nil)
+    #expect(checkRead([a], 1, at: 4) == nil)
+    #expect(checkRead([a], 1, at: 5) != nil)
+    #expect(checkRead([a, b], 2, at: 4) != nil)
     query.countOnly = true
-    #expect(checkRead([], 2, at: 4) == nil)
-    #expect(checkRead([], 1, at: 4) != nil)
+    #expect(checkRead([], 2, at: 5) == nil)
+    #expect(checkRead([], 1, at: 5) != nil)
   }
 
   // MARK: Nodes

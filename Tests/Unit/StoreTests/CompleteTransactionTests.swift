@@ -142,15 +142,15 @@ extension Driver {
     _ = try driver.transact(Self.puts(40..<43))
     for changeCount in [0, 1, 2, 3, UInt64.max] {
       var query = RangeQuery(.all)
-      (query.revision, query.changeCount, query.countOnly) = (Revision(2), changeCount, true)
+      (query.revision, query.changeCount, query.countOnly) = (Revision(3), changeCount, true)
       let page = Page(
-        revision: Revision(2),
+        revision: Revision(3),
         count: 40 + min(changeCount, 3),
         next: nil,
         entries: []
       )
       #expect(try driver.read(.range(query)) == .page(page))
-      query.revision = Revision(changeCount == 0 ? .max : 3)
+      query.revision = Revision(changeCount == 0 ? .max : 4)
       #expect(try driver.read(.range(query)).code == .futureRevision)
     }
   }
@@ -165,7 +165,7 @@ extension Driver {
     driver.time += 59_000_000_000
     _ = try driver.apply([Request]())
     #expect(try Self.previousCount(reply, in: driver) == 40)
-    #expect(try driver.read(.get(Get(key: [1], revision: Revision(2)))).code == .compacted)
+    #expect(try driver.read(.get(Get(key: [1], revision: Revision(3)))).code == .compacted)
     let deadline = try #require(driver.state.nextDeadline).rawValue
     #expect(deadline > driver.time, "held history must not cause an endless series of entries")
     #expect(!driver.state.hasCompactedChanges, "nor may a leader that is short of disk space")
@@ -245,7 +245,7 @@ extension Driver {
     let list = Operation.range(RangeQuery(KeyRange(prefix: Array("k".utf8))))
     #expect(try driver.transact(Self.puts(0..<1) + [list], as: user).hasDeferredResults)
     var query = RangeQuery(.all)
-    (query.revision, query.changeCount) = (Revision(1), 1)
+    (query.revision, query.changeCount) = (Revision(2), 1)
     #expect(try driver.read(.range(query), as: user).code == .permissionDenied)
     let transaction = TransactionOperation(then: [list], otherwise: [Self.list])
     #expect(try driver.read(.transaction(transaction), as: user).code == .permissionDenied)

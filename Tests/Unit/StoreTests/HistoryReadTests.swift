@@ -40,7 +40,7 @@ import Testing
     // The watchers arrive in batches, each of which starts behind the scan.
     for index in 0..<200 {
       let range = KeyRange(from: Self.key(2 * index), to: Self.key(2 * index) + [0])
-      let start = Revision(UInt64(4 - index / 50))
+      let start = Revision(UInt64(5 - index / 50))
       let request = WatchRequest(watch: UInt64(index), range: range, start: start)
       let id = WatcherID(connection: UInt64(index % 3), watch: request.watch)
       try table.start(request, as: id, by: .none, on: driver.state)
@@ -54,7 +54,7 @@ import Testing
     }
     // Separate passes would take about 1,000 turns.
     #expect(turnCount < 60)
-    for index in UInt64(0)..<200 { #expect(received[index] == Array((4 - index / 50)...11)) }
+    for index in UInt64(0)..<200 { #expect(received[index] == Array((5 - index / 50)...12)) }
   }
 
   @Test mutating func watcherContinuesAloneAfterOverflowingSharedScan() throws {

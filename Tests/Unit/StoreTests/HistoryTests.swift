@@ -11,14 +11,14 @@ import Testing
     var keyspace = MVCCStore()
     let key: [UInt8] = [1]
     let count: UInt64 = scaled(4000, full: 20_000)
-    for revision in 1...count {
+    for revision in 2...count {
       keyspace.begin(at: 0)
       keyspace.put(key.span, revision.bigEndianBytes.span, lease: 0)
       keyspace.commit()
     }
     guard let newest = keyspace.find(key.span) else { return #expect(Bool(false)) }
     var maxSteps = 0
-    for revision in stride(from: UInt64(1), through: count, by: 7) {
+    for revision in stride(from: UInt64(2), through: count, by: 7) {
       var work = WorkBudget.unlimited
       let record = keyspace.version(of: newest, at: revision, &work)
       #expect(record?.value == revision.bigEndianBytes)
@@ -26,7 +26,7 @@ import Testing
     }
     #expect(maxSteps <= 3 * 15, "lookup took \(maxSteps) steps for \(count) versions")
     var work = WorkBudget.unlimited
-    let first = keyspace.version(of: newest, at: 0, &work)
+    let first = keyspace.version(of: newest, at: 1, &work)
     #expect(first == nil)
   }
 
@@ -36,8 +36,8 @@ import Testing
   func historicalReadsMatchPastStates(seed: UInt64) throws {
     var random = SplitMix64(seed: seed)
     var (keyspace, work) = (MVCCStore(), WorkBudget.unlimited)
-    var states: [[UInt8: UInt64]] = [[:]]
-    for revision in UInt64(1)...1500 {
+    var states: [[UInt8: UInt64]] = [[:], [:]]
+    for revision in UInt64(2)...1500 {
       var state = states[states.count - 1]
       keyspace.begin(at: revision)
       for _ in 0...random.below(3) {

@@ -50,7 +50,7 @@ import Testing
       let lateReply = try driver.apply(requestID(session, 4), put("a", "1"))
       #expect(lateReply == .failure(Failure(.sessionExpired)))
     }
-    #expect(driver.state.revision == .zero)
+    #expect(driver.state.revision == .initial)
   }
 
   // Invariants: E15.
@@ -206,7 +206,7 @@ import Testing
     ])
     #expect(replies[0] == .failure(Failure(.leaseNotFound, detail: lease)))
     #expect(replies[1] == .renewed([false]))
-    #expect(replies[2] == .value(revision: Revision(2), nil))
+    #expect(replies[2] == .value(revision: Revision(3), nil))
     #expect(driver.state.keyspace.attachments.count == 0)
   }
 
@@ -224,7 +224,7 @@ import Testing
     options.lifetime = .milliseconds(ttl)
     let write = Command.operation(.put(Put(key: [1], value: [], options: options)))
     #expect(try driver.apply(requestID(session, 3), write) == rejection)
-    #expect(driver.state.leases.count == 0 && driver.state.revision == .zero)
+    #expect(driver.state.leases.count == 0 && driver.state.revision == .initial)
   }
 }
 
@@ -245,18 +245,18 @@ import Testing
     }
   }
 
-  private func makeDriver(revisions: UInt64) throws -> Driver {
+  private func makeDriver(at revision: UInt64) throws -> Driver {
     var driver = Driver()
     let session = try driver.openSession()
-    for index in UInt64(0)..<revisions {
-      _ = try driver.apply(requestID(session, index + 1), put("a", "\(index)"))
+    for index in 1..<revision {
+      _ = try driver.apply(requestID(session, index), put("a", "\(index)"))
     }
     return driver
   }
 
   // Invariants: G6.
   @Test func watchFromFutureRevisionSkipsEarlierChanges() throws {
-    var driver = try makeDriver(revisions: 3)
+    var driver = try makeDriver(at: 3)
     var table = WatchTable(state: driver.state)
     var request = WatchRequest(watch: 1, range: .all, start: Revision(6))
     request.wantsProgress = true
@@ -276,7 +276,7 @@ import Testing
 
   // Invariants: G9.
   @Test func watchStartsAtNextRevisionByDefault() throws {
-    var driver = try makeDriver(revisions: 3)
+    var driver = try makeDriver(at: 3)
     var table = WatchTable(state: driver.state)
     let request = WatchRequest(watch: 1, range: .all)
     let id = WatcherID(connection: 1, watch: 1)
@@ -291,7 +291,7 @@ import Testing
 
   // Invariants: G12.
   @Test func resumedWatchHasNoDuplicatesOrGaps() throws {
-    let driver = try makeDriver(revisions: 8)
+    let driver = try makeDriver(at: 8)
     for lastRevision in UInt64(1)...8 {
       // Use a new table, as if the client had reconnected to another node.
       var table = WatchTable(state: driver.state)
@@ -304,7 +304,7 @@ import Testing
 
   // Invariants: G2.
   @Test func watchReceivesMissedChangesAfterSnapshotInstall() throws {
-    var driver = try makeDriver(revisions: 2)
+    var driver = try makeDriver(at: 2)
     let oldState = driver.state
     var table = WatchTable(state: oldState)
     let request = WatchRequest(watch: 1, range: .all)

@@ -93,20 +93,20 @@ import TestSupport
       return #expect(Bool(false))
     }
     #expect(result.succeeded && result.results.count == Self.limit)
-    #expect(driver.state.status.keys == 10_000 && driver.state.revision == Revision(1))
+    #expect(driver.state.status.keys == 10_000 && driver.state.revision == Revision(2))
   }
 
   // Invariants: S3, S6.
   @Test mutating func rangeCountsAsOneOperation() throws {
     for start in [0, 6000] { _ = try apply(.init(then: Self.puts(start..<(start + 6000)))) }
     let transaction = TransactionOperation(
-      compares: [Compare(.allKeys(.all, .modified(2)), .lessOrEqual)],
+      compares: [Compare(.allKeys(.all, .modified(3)), .lessOrEqual)],
       then: [.deleteRange(DeleteRange(.all))] + Self.puts(0..<1)
     )
     guard case .transaction(let result) = try applyInTurns(transaction) else {
       return #expect(Bool(false))
     }
-    #expect(result.results.first == .deleted(DeleteReply(revision: Revision(3), count: 12_000)))
+    #expect(result.results.first == .deleted(DeleteReply(revision: Revision(4), count: 12_000)))
     #expect(driver.state.status.keys == 1)
   }
 
@@ -153,7 +153,7 @@ import TestSupport
     driver.output.auditLevel = .writes
     let request = request(.init(then: Self.puts(0..<600)))
     let replies = try driver.apply([request, request])
-    #expect(replies.count == 2 && replies[0] == replies[1] && driver.state.revision == Revision(1))
+    #expect(replies.count == 2 && replies[0] == replies[1] && driver.state.revision == Revision(2))
     #expect(driver.output.auditRecords.map(\.subjects.count) == [600])
   }
 

@@ -213,7 +213,7 @@ import TestSupport
   @Test mutating func statusHidesSizesAndHashWithoutMonitorRule() throws {
     _ = try driver.applyOneShot(put("a", "1"), as: anna)
     var visible = StateStatus()
-    (visible.revision, visible.time) = (1, driver.time)
+    (visible.revision, visible.time) = (2, driver.time)
     #expect(try driver.read(.status, as: bert) == .inspection(.status(visible)))
     _ = try driver.setUser("bert", ["monitor"])
     #expect(try driver.read(.status, as: bert) == .inspection(.status(driver.state.status)))

@@ -30,7 +30,7 @@ import Testing
     let deleted = KeyRange(prefix: Array("k11".utf8))
     server.run(.operation(.deleteRange(DeleteRange(deleted))))
     put(1100..<1150)
-    for (revision, expected) in [(1, 399), (2, 799), (3, 999), (4, 899), (5, 949)] {
+    for (revision, expected) in [(1, 0), (2, 399), (3, 799), (4, 999), (5, 899), (6, 949)] {
       let page = try count(from: "k1001", to: "k2000", at: UInt64(revision))
       #expect(page?.count == UInt64(expected) && page?.next == nil, "revision \(revision)")
     }
@@ -40,7 +40,7 @@ import Testing
     put(1000..<1400)
     put(1400..<1800)
     put(3000..<3150, suffix: String(repeating: "a", count: 8000))
-    let page = try count(from: "k", to: "l", at: 2)
+    let page = try count(from: "k", to: "l", at: 3)
     #expect(page?.count == 512 && page?.next == Array("k1512".utf8))
   }
 }

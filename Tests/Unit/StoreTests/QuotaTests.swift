@@ -158,7 +158,7 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
       expiry: ClusterTime(driver.time + 9_000_000_000)
     )
     #expect(try driver.apply(identity, swap, as: anna).code == .overloaded)
-    #expect(driver.state.revision == Revision(2))
+    #expect(driver.state.revision == Revision(3))
     driver.time += 2_000_000_000
     #expect(try driver.apply(identity, swap, as: anna).code == nil)
   }

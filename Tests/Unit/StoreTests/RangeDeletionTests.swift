@@ -37,7 +37,7 @@ import Testing
     let fill = TransactionOperation(compares: [], then: puts, otherwise: [])
     _ = try driver.apply(requestID(session, 2), .operation(.transaction(fill)))
     for _ in 0..<2 { #expect(try driver.apply(requestID(session, 3), .revokeLease(7)) == .done) }
-    #expect(driver.state.revision == Revision(count == 0 ? 0 : 2))
+    #expect(driver.state.revision == Revision(count == 0 ? 1 : 3))
     #expect(driver.state.keyspace.tree.liveCount == 0)
     #expect(try driver.apply(requestID(session, 4), .revokeLease(7)).code == .leaseNotFound)
   }
@@ -246,7 +246,7 @@ import Testing
   @Test func clientCompactionRejectsRepeatedAndFutureRevisions() throws {
     var driver = Driver()
     let session = try driver.openSession()
-    for sequence in UInt64(1)...9 {
+    for sequence in UInt64(2)...9 {
       _ = try driver.apply(requestID(session, sequence), put("a", "\(sequence)"))
     }
     func get(_ revision: UInt64) throws -> Reply {

@@ -100,14 +100,14 @@ import Testing
     try change(.setAuthEnabled(true, initialAdmin: .admin))
     #expect(try send(id, as: anna).code == .alreadyAcknowledged)
     #expect(try send(id, as: .admin) == first)
-    #expect(driver.state.revision == Revision(1))
+    #expect(driver.state.revision == Revision(2))
   }
 
   @Test(arguments: ids) mutating func anonymousRetryReportsUnknownOutcome(id: OneShotID) throws {
     _ = try send(id, as: anna)
     try change(.setAuthEnabled(false, initialAdmin: .admin))
     #expect(try send(id, as: .none).code == .alreadyAcknowledged)
-    #expect(driver.state.revision == Revision(1))
+    #expect(driver.state.revision == Revision(2))
   }
 
   @Test mutating func deniesAccessToSessionRequestsOfAnotherUser() throws {

@@ -70,8 +70,8 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     let first = try driver.apply(requestID(session, 1), put("a", "1"))
     let second = try driver.apply(requestID(session, 2), put("a", "2"))
     #expect(try driver.apply(requestID(session, 1), put("a", "1")) == first)
-    #expect(first == .written(WriteReply(revision: Revision(1), version: 1)))
-    #expect(second == .written(WriteReply(revision: Revision(2), version: 2)))
+    #expect(first == .written(WriteReply(revision: Revision(2), version: 1)))
+    #expect(second == .written(WriteReply(revision: Revision(3), version: 2)))
     let value = try driver.read(.get(Get(key: Array("a".utf8))))
     guard case .value(_, let entry?) = value else { return #expect(Bool(false), "\(value)") }
     #expect(entry.value == Array("2".utf8))
@@ -96,7 +96,7 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     driver.time += 1_000_000_000
     let lateReply = try driver.apply(requestID(session, 1), put("a", "1"))
     #expect(lateReply == .failure(Failure(.sessionExpired)))
-    #expect(driver.state.revision == .zero)
+    #expect(driver.state.revision == .initial)
   }
 
   @Test func keepAliveExtendsSession() throws {
@@ -118,10 +118,10 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     let reply = try driver.apply(requestID(session, 513), put("a", "1"))
     #expect(reply == .failure(Failure(.windowExceeded)))
     let inWindowReply = try driver.apply(requestID(session, 512), put("a", "1"))
-    #expect(inWindowReply == .written(WriteReply(revision: Revision(1), version: 1)))
+    #expect(inWindowReply == .written(WriteReply(revision: Revision(2), version: 1)))
     // Sequence numbers can arrive out of order.
     let outOfOrderReply = try driver.apply(requestID(session, 3), put("a", "2"))
-    #expect(outOfOrderReply == .written(WriteReply(revision: Revision(2), version: 2)))
+    #expect(outOfOrderReply == .written(WriteReply(revision: Revision(3), version: 2)))
   }
 }
 
@@ -135,7 +135,7 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     var driver = Driver()
     let request = oneShot(1, expiry: driver.time + 30_000_000_000)
     let first = try driver.apply(request, put("a", "1"))
-    #expect(first == .written(WriteReply(revision: Revision(1), version: 1)))
+    #expect(first == .written(WriteReply(revision: Revision(2), version: 1)))
     // For the next hour, every retry either gets the original reply or is rejected as expired.
     for _ in 0..<360 {
       driver.time += 10_000_000_000
@@ -145,7 +145,7 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
       case .failure(let failure): #expect(failure.code == .oneShotExpired)
       default: Issue.record("\(retryReply)")
       }
-      #expect(driver.state.revision == Revision(1))
+      #expect(driver.state.revision == Revision(2))
     }
   }
 

@@ -311,7 +311,7 @@ import TestSupport
     #expect(store.driver.state.keyspace.changes.count == (setting == nil ? 50 : 120))
     // Resetting the setting restores the limit, without another write.
     try store.configure(setting ?? .memoryQuota, 0)
-    #expect(store.driver.state.oldestRevision == Revision(70))
+    #expect(store.driver.state.oldestRevision == Revision(71))
   }
 
   @Test func largeRevisionOutlastsChangeLimitOnlyWhileHeld() throws {
@@ -334,7 +334,7 @@ import TestSupport
       _ = try driver.transact([write("hot", 1)])
     }
     let entryCount = try driver.runUntilIdle()
-    #expect(driver.state.oldestRevision == Revision(90))
+    #expect(driver.state.oldestRevision == Revision(91))
     #expect((300..<330).contains((driver.time - start) / 1_000_000_000))
     #expect(entryCount < 110, "one entry for each one-shot ID, and a few for the history")
   }

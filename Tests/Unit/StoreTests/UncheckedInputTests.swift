@@ -31,7 +31,7 @@ import Testing
     let transaction = TransactionOperation(then: Array(repeating: get, count: 65_536))
     let code = try driver.applyOneShot(.operation(.transaction(transaction)), as: .none).code
     #expect(code == .tooManyOperations)
-    #expect(driver.state.revision == .zero)
+    #expect(driver.state.revision == .initial)
   }
 
   @Test func invalidQueriesWatchesAndAdminRequestsAreRejected() throws {

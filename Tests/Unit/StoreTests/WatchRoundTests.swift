@@ -92,9 +92,9 @@ import Testing
       if calls == 7 {
         // Adding and canceling watches mid-round must not cause gaps or duplicates.
         try fixture.watch(5000)
-        try fixture.watch(5001, start: 2)
+        try fixture.watch(5001, start: 3)
         fixture.table.cancel(WatcherID(connection: 999, watch: 999))
-        try fixture.watch(5003, start: 3)
+        try fixture.watch(5003, start: 4)
       }
     } while fixture.table.hasWork
     #expect(calls > 20)
@@ -137,7 +137,7 @@ import Testing
         fixture.table.cancel(WatcherID(connection: 1, watch: watchID))
       }
       for watchID in UInt64(1000)..<1050 {
-        try fixture.watch(watchID + 100 * UInt64(value), start: UInt64(value), on: 1)
+        try fixture.watch(watchID + 100 * UInt64(value), start: UInt64(value) + 1, on: 1)
       }
       repeat { _ = try fixture.advance(steps: 20) } while fixture.table.hasWork
     }
@@ -148,10 +148,10 @@ import Testing
       let caseIndex = watchID % 7 == 0 || watchID % 7 > 3 ? 0 : Int(watchID % 7)
       #expect(fixture.values(watchID) == expected[caseIndex].filter { $0 > 0 }.map { [$0] })
     }
-    for startRevision in UInt8(1)...3 {
+    for firstValue in UInt8(1)...3 {
       for watchID in UInt64(1000)..<1050 {
         #expect(
-          fixture.values(watchID + 100 * UInt64(startRevision)) == (startRevision...3).map { [$0] }
+          fixture.values(watchID + 100 * UInt64(firstValue)) == (firstValue...3).map { [$0] }
         )
       }
     }
@@ -161,8 +161,8 @@ import Testing
   @Test func groupedWatchSkipsChangesBeforeStartRevision() throws {
     var fixture = try Fixture()
     try fixture.watch(1, on: 1)
-    try fixture.watch(2, start: 2, on: 1)
-    try fixture.watch(3, start: 4, on: 1)
+    try fixture.watch(2, start: 3, on: 1)
+    try fixture.watch(3, start: 5, on: 1)
     try fixture.watch(4, on: 1)
     for value in UInt8(1)...3 { try fixture.run(put(1, [value])) }
     repeat { _ = try fixture.advance(steps: 1000) } while fixture.table.hasWork
@@ -188,7 +188,7 @@ import Testing
       fixture.table.cancel(WatcherID(connection: watchID / 4, watch: watchID))
     }
     // The new watch reuses a slot that was freed when a group was removed.
-    try fixture.watch(77, start: 2, on: unnotified[0] / 4)
+    try fixture.watch(77, start: 3, on: unnotified[0] / 4)
     repeat { notifiedCount += try fixture.advance(steps: 3) } while fixture.table.hasWork
     #expect(notifiedCount == 40 - cancelled.count)
     for watchID in UInt64(0)..<40 {
@@ -225,7 +225,7 @@ import Testing
     repeat { _ = try fixture.advance(steps: 50) } while fixture.table.hasWork
     for watchID in UInt64(0)..<100 {
       let events = fixture.received[watchID, default: []]
-      #expect(events.last?.compactedBelow == Revision(3))
+      #expect(events.last?.compactedBelow == Revision(4))
       #expect([[], [[1]]].contains(fixture.values(watchID)))
     }
     #expect(fixture.table.count == 0)
@@ -245,7 +245,7 @@ import Testing
     let events = fixture.received[1, default: []]
     #expect(calls > 4 && events.count > 4)
     #expect(events.dropLast().allSatisfy { $0.hasMore } && events.last?.hasMore == false)
-    #expect(events.allSatisfy { $0.revision == Revision(1) })
+    #expect(events.allSatisfy { $0.revision == Revision(2) })
     #expect(fixture.values(1).map { $0[0] } == Array(0..<20))
   }
 
@@ -263,7 +263,7 @@ import Testing
     repeat { _ = try fixture.advance(steps: 12) } while fixture.table.hasWork
     let events = fixture.received[1, default: []]
     #expect(fixture.values(1).map { $0[0] } == Array(0..<4))
-    #expect(events.last?.hasMore == false && events.last?.revision == Revision(1))
+    #expect(events.last?.hasMore == false && events.last?.revision == Revision(2))
   }
 
   // Invariants: G10.
@@ -303,7 +303,7 @@ import Testing
     var count = output.events.count
     while fixture.table.hasWork { count += try fixture.advance(steps: 500) }
     #expect(count == 1500)
-    #expect(fixture.received.values.allSatisfy { $0.map { $0.revision } == [Revision(1)] })
+    #expect(fixture.received.values.allSatisfy { $0.map { $0.revision } == [Revision(2)] })
   }
 
   // Invariants: G11, U3.
@@ -316,7 +316,7 @@ import Testing
     fixture.credential = try fixture.driver.setUser("anna", ["read"])
     let bert = try fixture.driver.setUser("bert", ["write"])
     try fixture.watch(1)
-    try fixture.watch(2, start: 1)
+    try fixture.watch(2, start: 2)
     _ = try fixture.driver.applyOneShot(.operation(put(1, [1])), as: bert)
     repeat { _ = try fixture.advance(steps: 100) } while fixture.table.hasWork
     _ = try fixture.driver.setUser("anna", ["read other/"])

@@ -227,7 +227,7 @@ import Testing
       case .watch(let progress) = events[1]
     else { return #expect(Bool(false), "\(events)") }
     #expect(first.changes.count == 1 && progress.changes.isEmpty)
-    #expect(first.revision == Revision(1) && progress.revision == Revision(1))
+    #expect(first.revision == Revision(2) && progress.revision == Revision(2))
   }
 
   @Test func newestOnlyCoalescesChangesToSameKey() throws {
@@ -246,7 +246,7 @@ import Testing
     let events = try output.events.map { try Event(decodingAll: Array(output.bytes[$0.bytes])) }
     guard case .watch(let event)? = events.first else { return #expect(Bool(false)) }
     #expect(event.changes.map { $0.entry.value } == [Array("9".utf8)])
-    #expect(event.revision == Revision(9))
+    #expect(event.revision == Revision(10))
   }
 
   // Invariants: G7.
@@ -282,7 +282,7 @@ import Testing
         guard case .watch(let event) = try Event(decodingAll: Array(output.bytes[bytes])) else {
           continue
         }
-        #expect(event.revision == Revision(2))
+        #expect(event.revision == Revision(3))
         deliveredCount += event.changes.count
         lastEvent = event
       }

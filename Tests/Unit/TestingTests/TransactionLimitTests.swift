@@ -26,7 +26,7 @@ import Testing
         }
       }
       let entries = try await cluster.entries(as: Int.self).all()
-      #expect(entries.count == count && entries.allSatisfy { $0.value == 1 && $0.modified == 2 })
+      #expect(entries.count == count && entries.allSatisfy { $0.value == 1 && $0.modified == 3 })
     }
   }
 

@@ -312,7 +312,7 @@ package struct RangeQuery: Hashable, Sendable {
   package var revision: Revision = .zero
   /// The number of the next revision's changes to include, or `nil` to read a whole revision.
   ///
-  /// If this is set, revision 0 is the empty store instead of the latest revision.
+  /// If this is set, revision 0 doesn't mean the latest revision, and has no keys.
   package var changeCount: UInt64?
   package var limit: UInt32 = 0
   package var byteLimit: UInt32 = 0

@@ -90,8 +90,10 @@ extension ClusterClient {
     guard case .status(let store) = try await inspect(.status) else {
       throw RoostError.unexpectedReply
     }
+    // The initial revision has no changes, so an empty store needs no watch.
+    let first = max(store.oldestRevision, Revision.initial.rawValue + 1)
     do {
-      return try await changes(of: keys, from: max(store.oldestRevision, 1), to: store.revision)
+      return try await changes(of: keys, from: first, to: store.revision)
     } catch let error as RoostError where error.code == .compacted {
       return try await changes(of: keys, from: error.detail, to: store.revision)
     }

@@ -9,12 +9,9 @@ struct KeyspaceView {
   /// The position of the first change that the view excludes, or `nil` if `changeCount` is 0.
   var firstHiddenChange: UInt64?
 
-  /// Whether the view is the state before the first write.
-  var isEmptyStore: Bool { revision == 0 && changeCount == 0 && !isLatest }
-
   /// Returns whether a query can be answered without visiting any keys.
   func needsNoScan(for query: RangeQuery) -> Bool {
-    isEmptyStore || isLatest && query.countOnly && query.filter == nil
+    isLatest && query.countOnly && query.filter == nil
   }
 }
 

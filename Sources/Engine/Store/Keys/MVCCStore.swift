@@ -11,7 +11,7 @@ struct MVCCStore: Sendable {
   var tree = RecordTree()
   var changes = ChangeLog()
   /// The current revision, incremented by each transaction that changes a key.
-  private(set) var revision: UInt64 = 0
+  private(set) var revision = Revision.initial.rawValue
   /// The oldest revision whose history is retained.
   private(set) var oldestRevision: UInt64 = 0
   /// The revision that clients have compacted to.
@@ -369,7 +369,7 @@ extension MVCCStore {
     precondition(!hasChanges || revision == pendingRevision, "changes must have that revision")
     commit()
     self.revision = revision
-    compactOnce(to: revision)
+    if revision > Revision.initial.rawValue { compactOnce(to: revision) }
   }
 
   /// Discards all history and continues at a later revision, which has no changes.

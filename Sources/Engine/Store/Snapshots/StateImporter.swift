@@ -116,14 +116,14 @@ package struct StateImporter {
       return true
     }
     lastRevision = revision.rawValue
-    state.keyspace.restartHistory(at: max(revision.rawValue, 1) - 1, position: nextPosition)
+    state.keyspace.restartHistory(at: revision.rawValue - 1, position: nextPosition)
     state.keyspace.begin(at: state.time.rawValue)
   }
 
   /// Returns the imported state.
   package mutating func finish() -> ReplicatedState {
     guard let lastRevision else { preconditionFailure("the last revision has not begun") }
-    if lastRevision > 0 { state.keyspace.commitAsOnlyRevision(lastRevision) }
+    state.keyspace.commitAsOnlyRevision(lastRevision)
     if isLastRevisionIncomplete { state.keyspace.restartHistory(at: lastRevision) }
     state.rebuildQuotas()
     return state

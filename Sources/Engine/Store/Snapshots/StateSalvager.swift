@@ -24,7 +24,7 @@ package struct StateSalvager {
   private var hasReachedEnd = false
   private var isSkippingMachinePart = false
   private var lastKey: [UInt8]?
-  private var maxRevision: UInt64 = 0
+  private var maxRevision = Revision.initial.rawValue
   private var nextPosition: UInt64 = 0
   /// The leases that were found after a gap, whose slots are unknown.
   private var strayLeases: [LeaseRecord] = []

@@ -13,7 +13,7 @@ extension EtcdEntry {
   /// Returns the size of the message, given the sizes of its key and value.
   func etcdByteCount(key: Int, value: Int) -> Int {
     ProtobufSize.ofBytes(key) + ProtobufSize.ofBytes(value)
-      + ProtobufSize.ofVarint(created.etcdRevision) + ProtobufSize.ofVarint(modified.etcdRevision)
+      + ProtobufSize.ofVarint(created.rawValue) + ProtobufSize.ofVarint(modified.rawValue)
       + ProtobufSize.ofVarint(version) + ProtobufSize.ofVarint(lease)
   }
 
@@ -26,8 +26,8 @@ extension EtcdEntry {
   ) {
     output.append(message: field, byteCount: etcdByteCount(key: key.count, value: value.count))
     output.append(field: 1, key)
-    output.append(field: 2, created.etcdRevision)
-    output.append(field: 3, modified.etcdRevision)
+    output.append(field: 2, created.rawValue)
+    output.append(field: 3, modified.rawValue)
     output.append(field: 4, version)
     output.append(field: 5, value)
     output.append(field: 6, lease)

@@ -60,7 +60,7 @@ struct RangeCall: EtcdCall {
     guard request.isGet, case .single(let key) = try request.keys else {
       return try RangeReader(request).continueMeasuring(&turn)
     }
-    let get = Get(key: key, revision: Revision(etcdRevision: request.revision))
+    let get = Get(key: key, revision: Revision(UInt64(clamping: request.revision)))
     turn.submit(.get(get), request.isSerializable ? turn.localReadLevel : .linearizable)
   }
 
@@ -118,7 +118,6 @@ private struct RangeCountCache: Sendable {
     init?(_ reader: RangeReader, _ turn: borrowing EtcdTurn) {
       let request = reader.scan.request
       guard request.limit > 0, case .range(let range) = reader.scan.keys, !request.countOnly,
-        !request.isAtEmptyRevision,
         request.sortTarget == .key, !request.isDescending, !request.hasRevisionBounds
       else { return nil }
       revision = reader.scan.revision

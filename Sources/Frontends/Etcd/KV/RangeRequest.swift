@@ -98,22 +98,17 @@ struct RangeRequest: Sendable {
 
   var keys: EtcdKeys { get throws(EtcdError) { try EtcdKeys(key, end: end) } }
 
-  /// Whether the request reads etcd revision 1, at which the store was empty.
-  var isAtEmptyRevision: Bool { revision == 1 }
-
   var hasRevisionBounds: Bool { revisionBounds.indices.contains { revisionBounds[$0] != 0 } }
 
   /// Whether the response is exactly the result of a native get.
-  var isGet: Bool {
-    end.isEmpty && !countOnly && !hasRevisionBounds && !isAtEmptyRevision && !hasInvalidSortOption
-  }
+  var isGet: Bool { end.isEmpty && !countOnly && !hasRevisionBounds && !hasInvalidSortOption }
 
   /// The native revision filter, or `nil` if the request sets no revision bounds.
   var filter: RangeQuery.Filter? {
     guard revisionBounds.indices.contains(where: { revisionBounds[$0] > 0 }) else { return nil }
     func revisionRange(_ lowest: Int64, _ highest: Int64) -> ClosedRange<Revision> {
-      let lowest = Revision(lowest <= 0 ? 0 : UInt64(lowest - 1))
-      let highest = Revision(highest <= 0 ? .max : UInt64(highest - 1))
+      let lowest = Revision(UInt64(clamping: lowest))
+      let highest = Revision(highest <= 0 ? .max : UInt64(highest))
       return lowest...max(lowest, highest)
     }
     return RangeQuery.Filter(

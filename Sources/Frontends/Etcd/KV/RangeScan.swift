@@ -32,8 +32,7 @@ struct RangeScan: Sendable {
     guard !request.hasInvalidSortOption else { throw .invalidSortOption }
     self.request = request
     keys = try request.keys
-    revision = request.isAtEmptyRevision ? .zero : Revision(etcdRevision: request.revision)
-    changeCount = request.isAtEmptyRevision ? 0 : nil
+    revision = Revision(UInt64(clamping: request.revision))
     let hasEntries = !request.countOnly && !request.hasEmptyFilter
     unreadRange = hasEntries ? keys.range : nil
     if keys == .none { totalCount = 0 }

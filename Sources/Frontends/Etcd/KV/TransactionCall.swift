@@ -214,8 +214,8 @@ struct EtcdCompare: Sendable {
       switch target {
       case .version: return compare(operand) { .version(key: key, $0) }
       case .lease: return compare(lease: operand) { .lease(key: key, $0) }
-      case .created: return compare(revision: operand) { .created(key: key, $0) }
-      case .modified: return compare(revision: operand) { .modified(key: key, $0) }
+      case .created: return compare(operand) { .created(key: key, $0) }
+      case .modified: return compare(operand) { .modified(key: key, $0) }
       case .value:
         guard value.count <= CommandLimits.valueByteCount else { throw .tooLarge }
         // In etcd, a value comparison always fails if the key doesn't exist. A native comparison
@@ -233,8 +233,8 @@ struct EtcdCompare: Sendable {
     switch target {
     case .version: return compare(operand) { .allKeys(range, .version($0)) }
     case .lease: return compare(lease: operand) { .allKeys(range, .lease($0)) }
-    case .created: return compare(revision: operand) { .allKeys(range, .created($0)) }
-    case .modified: return compare(revision: operand) { .allKeys(range, .modified($0)) }
+    case .created: return compare(operand) { .allKeys(range, .created($0)) }
+    case .modified: return compare(operand) { .allKeys(range, .modified($0)) }
     case .value:
       guard value.count <= CommandLimits.valueByteCount else { throw .tooLarge }
       return [Compare(.allKeys(range, .value(value)), relation)]
@@ -255,23 +255,6 @@ struct EtcdCompare: Sendable {
   private func compare(lease: Int64, _ subject: (UInt64) -> Compare.Subject) -> [Compare] {
     guard relation == .equal || relation == .notEqual else { return compare(lease, subject) }
     return [Compare(subject(UInt64(bitPattern: lease)), relation)]
-  }
-
-  /// Translates a revision comparison from etcd's numbering.
-  ///
-  /// Revision 1 is a special case because no key has it: in etcd, missing keys have revision 0, and
-  /// existing keys have 2 or higher.
-  private func compare(
-    revision: Int64,
-    _ subject: (UInt64) -> Compare.Subject
-  ) -> [Compare] {
-    guard revision == 1 else { return compare(revision > 1 ? revision - 1 : revision, subject) }
-    return switch relation {
-    case .equal: [Compare(subject(0), .less)]
-    case .notEqual: [Compare(subject(0), .greaterOrEqual)]
-    case .greater: [Compare(subject(0), .greater)]
-    default: [Compare(subject(0), .equal)]
-    }
   }
 }
 

@@ -75,7 +75,7 @@ struct TransactionResponse: Sendable {
       // As in etcd, the header has only the revision, and is empty for a nested transaction.
       let isNested = if case .transaction = operation { true } else { false }
       if !isNested, let writtenRevision, reply.hasEffect { stepRevision = writtenRevision }
-      let revision = isNested ? 0 : stepRevision.etcdRevision
+      let revision = isNested ? 0 : stepRevision.rawValue
       writer.append { output in output.append(message: 1) { $0.append(field: 3, revision) } }
       try append(operation, reply, &turn)
       writer.endMessage()

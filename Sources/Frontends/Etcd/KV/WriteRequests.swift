@@ -151,7 +151,7 @@ enum WriteCalls {
       return revision
     }
     guard revision > 0 else { throw .compacted }
-    turn.submit(.compactOnce(Revision(UInt64(revision - 1))))
+    turn.submit(.compactOnce(Revision(UInt64(revision))))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader()

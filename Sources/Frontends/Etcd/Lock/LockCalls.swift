@@ -105,7 +105,7 @@ struct AcquireCall: EtcdCall {
       output.append(message: 2) { leader in
         leader.append(field: 1, contender?.name ?? [])
         leader.append(field: 2, entry.key)
-        leader.append(field: 3, entry.created.etcdRevision)
+        leader.append(field: 3, entry.created.rawValue)
         leader.append(field: 4, entry.lease)
       }
     }
@@ -266,7 +266,7 @@ enum LockCalls {
     operation: Operation,
     _ turn: inout EtcdTurn
   ) {
-    let createRevision = Revision(etcdRevision: leader.createRevision).rawValue
+    let createRevision = UInt64(clamping: leader.createRevision)
     let transaction = TransactionOperation(
       compares: [
         Compare(.exists(key: leader.key, true)), Compare(.created(key: leader.key, createRevision)),

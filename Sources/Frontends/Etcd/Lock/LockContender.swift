@@ -86,7 +86,7 @@ struct LockContender: Sendable {
     request.key = Self.prefix(of: name)
     request.end = KeyRange(prefix: request.key).end ?? [0]
     request.keysOnly = true
-    request.revisionBounds[3] = Int64(clamping: createRevision.etcdRevision - 1)
+    request.revisionBounds[3] = Int64(clamping: createRevision.rawValue) - 1
     scan = try RangeScan(request)
     scan?.requestNextPage(&turn, step: Step.listPredecessors.rawValue)
   }

@@ -78,9 +78,8 @@ struct HashCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    revision = Revision(
-      etcdRevision: isHashKV ? try LeaseCalls.decodeIntegerFields(message).first : 0
-    )
+    let requested = isHashKV ? try LeaseCalls.decodeIntegerFields(message).first : 0
+    revision = Revision(UInt64(clamping: requested))
     guard turn.acquire(.scan) else { return }
     requestPage(.all, &turn)
   }
@@ -108,7 +107,7 @@ struct HashCall: EtcdCall {
       header.encode(into: &output)
       output.append(field: 2, UInt64(checksum.value))
       guard isHashKV else { return }
-      output.append(field: 4, revision.etcdRevision)
+      output.append(field: 4, revision.rawValue)
     }
   }
 }

@@ -44,7 +44,7 @@ struct EncodedWatchEvent: Sendable {
         if change.isRemoval {
           output.append(message: 2) { entry in
             entry.append(field: 1, change.entry.key)
-            entry.append(field: 3, change.entry.modified.etcdRevision)
+            entry.append(field: 3, change.entry.modified.rawValue)
           }
         } else {
           change.entry.encodeForEtcd(field: 2, into: &output)

@@ -238,7 +238,7 @@ struct WatchCall: EtcdCall {
     turn.watch(
       internalID,
       watch.range,
-      from: Revision(etcdRevision: watch.options.startRevision),
+      from: Revision(UInt64(clamping: watch.options.startRevision)),
       step: registerStep(.creation(internalID)),
       watch.options.configure
     )
@@ -395,7 +395,7 @@ struct WatchCall: EtcdCall {
       output.append(field: 2, UInt64(bitPattern: id))
       output.append(field: 4, true)
       // A compact revision of zero means that the user lost permission to read the range.
-      if compactRevision > .zero { output.append(field: 5, compactRevision.etcdRevision) }
+      if compactRevision > .zero { output.append(field: 5, compactRevision.rawValue) }
       let reason =
         compactRevision > .zero ? EtcdError.compacted : EtcdError(Failure(.permissionDenied))
       output.append(field: 6, reason.message)

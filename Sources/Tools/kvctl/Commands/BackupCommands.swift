@@ -218,7 +218,7 @@ enum BackupCommands {
       ("file", .string(path)),
       ("sizeBytes", .number(content.bytes)),
       ("keyCount", .number(content.keys)),
-      ("revision", .number(content.sourceRevision)),
+      ("revision", .number(content.revision)),
       ("clusterId", isEtcd ? nil : .string("\(ClusterID(content.cluster))")),
       ("identity", isEtcd ? nil : .string("\(ClusterIdentity(content.identity))"))
     )
@@ -242,7 +242,7 @@ enum BackupCommands {
       """
       \(HumanFormat.bytes(UInt64(content.bytes))), valid: \
       \(HumanFormat.count(UInt64(content.keys), "key")) from \(source) at revision \
-      \(HumanFormat.count(content.sourceRevision))
+      \(HumanFormat.count(content.revision))
       """
     )
     report.warnings = content.warnings
@@ -271,11 +271,6 @@ enum BackupCommands {
     }
     return Report(rows, ifEmpty: "no backups in \(path)")
   }
-}
-
-extension BackupFile.Content {
-  /// The revision as the source reported it, which for an empty store is 1 in etcd instead of 0.
-  fileprivate var sourceRevision: UInt64 { cluster == 0 ? revision + 1 : revision }
 }
 
 /// A temporary file that atomically replaces its destination when committed.

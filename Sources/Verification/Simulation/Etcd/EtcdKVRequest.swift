@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// A request to etcd's KV service, with revisions in the native numbering.
+/// A request to etcd's KV service.
 indirect enum EtcdKVRequest {
   /// A single key, or the keys in `key..<end` if `end` isn't empty.
   struct Keys {

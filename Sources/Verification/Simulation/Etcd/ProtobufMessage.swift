@@ -51,9 +51,9 @@ struct ProtobufMessage {
   mutating func add(_ number: Int, bytes: [UInt8]) { fields.append((number, .bytes(bytes))) }
   mutating func add(_ number: Int, message: Self) { add(number, bytes: message.encoded) }
 
-  /// Adds a revision in etcd's numbering, which is one higher, unless it is zero.
+  /// Adds a revision, unless it is zero.
   mutating func add(_ number: Int, revision: Revision) {
-    if revision != .zero { add(number, integer: revision.rawValue + 1) }
+    if revision != .zero { add(number, integer: revision.rawValue) }
   }
 
   /// Returns a message that has this one as its only field.
@@ -77,8 +77,8 @@ struct ProtobufMessage {
 
   func flag(_ number: Int) -> Bool { integer(number) != 0 }
 
-  /// Returns a revision in the native numbering, or zero if the field is missing.
-  func revision(_ number: Int) -> Revision { Revision(max(integer(number), 1) - 1) }
+  /// Returns a revision, or zero if the field is missing.
+  func revision(_ number: Int) -> Revision { Revision(integer(number)) }
 
   /// Returns a nested message, which is empty if the field is missing.
   func message(_ number: Int) throws(WireError) -> Self { try Self(decoding: bytes(number)) }

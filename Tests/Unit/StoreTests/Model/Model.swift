@@ -92,7 +92,7 @@ struct Model {
   var time: UInt64 = 0
   var index: UInt64 = 0
   var outputHash: UInt64 = 0
-  var revision: UInt64 = 0
+  var revision: UInt64 = 1
   var oldestRevision: UInt64 = 0
   var compactedRevision: UInt64 = 0
   /// Every change ever made.
@@ -344,7 +344,6 @@ struct Model {
       oldestRevision = max(oldestRevision, revision.rawValue)
       return .done
     case .compactOnce(let revision):
-      if revision == .zero, compactedRevision == 0 { return .done }
       guard revision.rawValue > compactedRevision else {
         throw Failure(.compacted, detail: compactedRevision)
       }
