@@ -1,5 +1,5 @@
 import RoostBase
-import RoostStore
+@testable import RoostStore
 import RoostWire
 import Testing
 import TestSupport
@@ -75,6 +75,16 @@ func requestID(_ session: SessionID, _ sequence: UInt64, acked: UInt64 = 1) -> R
     let value = try driver.read(.get(Get(key: Array("a".utf8))))
     guard case .value(_, let entry?) = value else { return #expect(Bool(false), "\(value)") }
     #expect(entry.value == Array("2".utf8))
+  }
+
+  @Test func acknowledgedRepliesReleaseTheirMemory() throws {
+    var replies = StoredReplies()
+    let (large, small) = ([UInt8](repeating: 1, count: 1 << 20), [UInt8](repeating: 2, count: 8))
+    replies.append(large.span, for: 1)
+    replies.append(small.span, for: 2)
+    replies.acknowledge(below: 2)
+    let buffer = try #require(Mirror(reflecting: replies).descendant("bytes") as? [UInt8])
+    #expect(buffer.capacity < 4096 && replies.contains(2))
   }
 
   // Invariants: E5.

@@ -59,7 +59,8 @@ struct StoredReplies: Sendable {
       bytes.removeAll(keepingCapacity: bytes.capacity <= 4096)
       head = 0
     } else if head > 1024, head > bytes.count / 2 {
-      bytes.removeFirst(head)
+      // Removing the bytes in place would keep the capacity, which no quota counts.
+      bytes = Array(bytes[head...])
       head = 0
     }
   }
