@@ -69,17 +69,16 @@ import Testing
   @Test func headerIsAsShortAsItsFieldsAllow() {
     let allocator = RecordAllocator()
     let (key, value): ([UInt8], [UInt8]) = ([1, 2, 3], [4, 5])
-    let max: UInt64 = 1 << 40 - 1
     let narrow = KeyRecord.Metadata(
-      modified: max,
-      created: max - 1 << 32 - 1,
+      modified: 1 << 56 - 2,
+      created: 1 << 56 - 1 << 33 - 3,
       version: 3,
       lease: 0,
-      position: max - 1 << 33 - 2
+      position: 1 << 40 - 4
     )
     let cases: [(field: WritableKeyPath<KeyRecord.Metadata, UInt64>, UInt64, Int)] = [
-      (\.version, max, 32), (\.lease, .max, 40), (\.modified, max + 1, 72), (\.created, .max, 72),
-      (\.version, max + 1, 72), (\.position, .max, 72),
+      (\.version, 1 << 24 - 1, 32), (\.lease, .max, 40), (\.modified, 1 << 56, 72),
+      (\.created, .max, 72), (\.version, 1 << 24, 72), (\.position, 1 << 40, 72),
     ]
     for (field, number, headerByteCount) in cases {
       var metadata = narrow

@@ -8,17 +8,19 @@ import RoostBase
 ///     offset  size  field
 ///     0       4     CRC-32C of the key and value
 ///     4       2     key length
-///     6       2     header length: 32, 40, or 72
-///     8       4     value length
-///     12      16    bits 0 to 31 of each counter
-///     28      4     bits 32 to 39 of each counter
+///     6       1     header length: 32, 40, or 72
+///     7       3     value length
+///     10      7     modified
+///     17      7     created
+///     24      3     version
+///     27      5     position
 ///     32      8     lease, if the header is longer than 32 bytes
-///     40      32    each counter in full, if one of them needs more than 40 bits
+///     40      32    the four counters in full, if one of them doesn't fit in its field
 ///     ...     ...   key
 ///     ...     ...   value
 ///
-/// The counters are ``modified``, ``created``, ``version``, and ``position``, in that order. This
-/// layout is private to the process: snapshots, hashes, and quotas don't depend on it.
+/// Revisions get the widest fields, because a restore raises them to about 2^51. This layout is
+/// private to the process: snapshots, hashes, and quotas don't depend on it.
 ///
 /// SAFETY: A record obtained from a tree remains valid while that copy of the tree is alive and
 /// unmodified.
@@ -40,7 +42,9 @@ import RoostBase
     /// The length of the shortest header that holds these fields.
     @inline(__always)
     var headerByteCount: Int {
-      guard (modified | created | version | position) >> 40 == 0 else { return wideHeaderByteCount }
+      guard (modified | created) >> 56 | version >> 24 | position >> 40 == 0 else {
+        return wideHeaderByteCount
+      }
       return lease == 0 ? shortHeaderByteCount : leaseHeaderByteCount
     }
   }
@@ -56,25 +60,26 @@ import RoostBase
     _ metadata: Metadata,
     checksum: UInt32
   ) {
-    precondition(key.count <= Int(UInt16.max), "key length must fit in 16 bits")
+    precondition(key.count >> 16 | value.count >> 24 == 0, "lengths must fit in their fields")
     let headerByteCount = metadata.headerByteCount
     // SAFETY: The caller guarantees that the slot is large enough.
     @inline(__always)
-    func store<Value: BitwiseCopyable>(_ value: Value, at offset: Int) {
-      unsafe slot.storeBytes(of: value, toByteOffset: offset, as: Value.self)
+    func store<Value: FixedWidthInteger & BitwiseCopyable>(_ value: Value, at offset: Int) {
+      unsafe slot.storeBytes(of: value.littleEndian, toByteOffset: offset, as: Value.self)
     }
+    // The store of a revision also covers the byte before it, which the next store overwrites.
+    store(metadata.position << 24 | metadata.version, at: 24)
+    store(metadata.created << 8, at: 16)
+    store(metadata.modified << 8, at: 9)
+    store(UInt32(truncatingIfNeeded: value.count << 8 | headerByteCount), at: 6)
+    store(UInt16(truncatingIfNeeded: key.count), at: 4)
     store(checksum, at: 0)
-    store(UInt16(key.count), at: 4)
-    store(UInt16(headerByteCount), at: 6)
-    store(UInt32(value.count), at: 8)
     if headerByteCount > Self.shortHeaderByteCount { store(metadata.lease, at: 32) }
-    let counters: InlineArray<4, UInt64> = [
-      metadata.modified, metadata.created, metadata.version, metadata.position,
-    ]
-    for index in 0..<4 {
-      store(UInt32(truncatingIfNeeded: counters[index]), at: 12 + 4 * index)
-      store(UInt8(truncatingIfNeeded: counters[index] >> 32), at: 28 + index)
-      if headerByteCount == Self.wideHeaderByteCount { store(counters[index], at: 40 + 8 * index) }
+    if headerByteCount == Self.wideHeaderByteCount {
+      store(metadata.modified, at: 40)
+      store(metadata.created, at: 48)
+      store(metadata.version, at: 56)
+      store(metadata.position, at: 64)
     }
     unsafe Self.copy(key, to: slot + headerByteCount)
     unsafe Self.copy(value, to: slot + headerByteCount + key.count)
@@ -100,13 +105,13 @@ import RoostBase
   }
 
   /// The revision that wrote this version.
-  var modified: UInt64 { counter(0) }
+  var modified: UInt64 { isWide ? field(40) : field(9) >> 8 }
   /// The revision that created the key.
-  var created: UInt64 { counter(1) }
+  var created: UInt64 { isWide ? field(48) : field(16) >> 8 }
   /// The number of writes since the key was created, or 0 for a tombstone.
-  var version: UInt64 { counter(2) }
+  var version: UInt64 { isWide ? field(56) : field(24) & 0xFF_FFFF }
   /// The position of this version's change in the change log.
-  var position: UInt64 { counter(3) }
+  var position: UInt64 { isWide ? field(64) : field(24) >> 24 }
   /// The lease or session ID, or 0 if there is none.
   var lease: UInt64 { headerByteCount == Self.shortHeaderByteCount ? 0 : field(32) }
 
@@ -114,8 +119,8 @@ import RoostBase
   /// The CRC-32C of the key and value.
   var checksum: UInt32 { field(0) }
   var keyByteCount: Int { Int(field(4) as UInt16) }
-  var headerByteCount: Int { Int(field(6) as UInt16) }
-  var valueByteCount: Int { Int(field(8) as UInt32) }
+  var headerByteCount: Int { Int(field(6) as UInt8) }
+  var valueByteCount: Int { Int((field(6) as UInt32) >> 8) }
   /// The combined length of the key and value.
   var byteCount: Int { keyByteCount + valueByteCount }
 
@@ -216,16 +221,12 @@ import RoostBase
   @inline(__always)
   func prefetch(_ byteCount: Int = 56) { unsafe Prefetch.bytes(at: start, count: byteCount) }
 
-  @inline(__always)
-  private func counter(_ index: Int) -> UInt64 {
-    guard headerByteCount != Self.wideHeaderByteCount else { return field(40 + 8 * index) }
-    return UInt64(field(12 + 4 * index) as UInt32) | UInt64(field(28 + index) as UInt8) << 32
-  }
+  private var isWide: Bool { headerByteCount == Self.wideHeaderByteCount }
 
   @inline(__always)
-  private func field<Value: BitwiseCopyable>(_ offset: Int) -> Value {
-    // SAFETY: Callers pass the offset and type of an aligned field that the header contains.
-    unsafe start.load(fromByteOffset: offset, as: Value.self)
+  private func field<Value: FixedWidthInteger & BitwiseCopyable>(_ offset: Int) -> Value {
+    // SAFETY: Callers pass an offset and a type whose bytes are all inside the header.
+    Value(littleEndian: unsafe start.loadUnaligned(fromByteOffset: offset, as: Value.self))
   }
 }
 
