@@ -12,8 +12,8 @@ package struct EntryInProgress: Sendable {
   var hasOutput = false
   let firstChange: UInt64
   let initialWrittenBytes: UInt64
-  /// The number of keys removed by incremental range deletions.
-  var deletedCount = 0
+  /// The state's ``ReplicatedState/potentialFootprint`` before the entry.
+  let initialFootprint: UInt64
 
   /// Adds the output that was appended after `start` to the checksums.
   fileprivate mutating func addToChecksums(_ output: AppliedOutput, from start: AppliedOutput.Mark)
@@ -86,7 +86,8 @@ extension ReplicatedState {
     var entry = EntryInProgress(
       payload: payload,
       firstChange: keyspace.changes.nextPosition,
-      initialWrittenBytes: keyspace.totalWrittenBytes
+      initialWrittenBytes: keyspace.totalWrittenBytes,
+      initialFootprint: potentialFootprint
     )
     let start = output.mark
     processTimers(into: &output)
@@ -115,7 +116,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) -> ApplyProgress {
     while true {
-      guard resumeOperation(&entry, &budget, into: &output) else { return .executing }
+      guard resumeOperation(&budget, into: &output) else { return .executing }
       guard entry.offset < entry.payload.count else { break }
       guard !budget.isExhausted else { return .paused }
       if entry.offset >= entry.nextPrefetchOffset {
@@ -141,17 +142,10 @@ extension ReplicatedState {
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
     let oldestChange = keyspace.changes.firstPosition
-    // Compact more changes than the entry added, so that history can shrink regardless of entry
-    // size. Changes from large range deletions are left for later entries to compact.
-    let changeCount = Int(keyspace.changes.nextPosition - entry.firstChange)
-    let cappedCount = changeCount - max(entry.deletedCount - limits.scanKeys, 0)
-    let writtenBytes = Int(keyspace.totalWrittenBytes &- entry.initialWrittenBytes)
-    compactHistory(
-      before: entry.firstChange,
-      steps: max(limits.cleanupSteps, cappedCount + cappedCount / 4 + 1),
-      byteCount: max(limits.minCompactionBytes, writtenBytes + writtenBytes / 4)
-    )
-    if writtenBytes == 0 { keyspace.tree.trimMemory() }
+    // Compact more than the entry added, so that no sequence of entries can outrun compaction.
+    let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint
+    compactHistory(before: entry.firstChange, atLeast: growth + growth / 4)
+    if keyspace.totalWrittenBytes == entry.initialWrittenBytes { keyspace.tree.trimMemory() }
     pruneStaleTimers()
     budget.charge(steps: Int(keyspace.changes.firstPosition - oldestChange))
     guard entry.hasOutput else { return }
@@ -161,7 +155,6 @@ extension ReplicatedState {
 
   /// Continues the pending operation, if any, and returns whether it is complete.
   private mutating func resumeOperation(
-    _ entry: inout EntryInProgress,
     _ budget: inout WorkBudget,
     into output: inout AppliedOutput
   ) -> Bool {
@@ -179,10 +172,6 @@ extension ReplicatedState {
         return false
       }
     }
-    // Whether any other operation is pending is a scheduling decision, which must not affect the
-    // state. One that runs immediately deletes at most a page of keys.
-    let deletedCount = current.execution.failure == nil ? current.execution.context.deletedCount : 0
-    entry.deletedCount += max(deletedCount - (current.range == nil ? limits.pageKeys : 0), 0)
     if current.execution.failure == nil, current.range == nil {
       commandWork = .unlimited
       stepsLeft = limits.cleanupSteps

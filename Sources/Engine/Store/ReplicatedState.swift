@@ -180,17 +180,18 @@ package struct ReplicatedState: Sendable {
     return start..<offset
   }
 
-  /// Discards changes that are outside the retention limits, up to the given step and byte budgets.
+  /// Discards changes that are outside the retention limits, as far as one entry's budget allows.
   ///
-  /// Changes at or after `end` belong to the current entry. They are kept because watchers haven't
-  /// received them yet.
-  mutating func compactHistory(before end: UInt64, steps: Int, byteCount: Int) {
-    var bytesLeft = byteCount
+  /// The budget is exceeded if that is necessary to shrink the history by `minByteCount`. Changes at
+  /// or after `end` belong to the current entry, and watchers haven't received them yet.
+  mutating func compactHistory(before end: UInt64, atLeast minByteCount: UInt64) {
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
     let (byteLimit, changeLimit) = (raisedHistoryByteLimit, historyChangeLimit)
     let retention = historyRetention
-    for _ in 0..<steps {
-      guard keyspace.changes.firstPosition < end, bytesLeft > 0 else { return }
+    let target = keyspace.historyBytes - min(keyspace.historyBytes, minByteCount)
+    var (steps, byteCount) = (limits.cleanupSteps, limits.minCompactionBytes)
+    while keyspace.changes.firstPosition < end {
+      guard steps > 0 && byteCount > 0 || keyspace.historyBytes > target else { return }
       if keyspace.historyBytes <= byteLimit, keyspace.changes.count <= changeLimit {
         let change = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
         let isExpired =
@@ -199,7 +200,8 @@ package struct ReplicatedState: Sendable {
         guard isExpired || change.revision <= keyspace.oldestRevision else { return }
       }
       guard keyspace.holds.isEmpty || !isOldestChangeHeld else { return }
-      bytesLeft -= keyspace.discardOldestChange()
+      byteCount -= keyspace.discardOldestChange()
+      steps -= 1
     }
   }
 }

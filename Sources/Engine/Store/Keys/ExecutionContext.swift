@@ -18,8 +18,6 @@ struct ExecutionContext: Sendable {
   var results: CompleteResults?
   /// The state of a transaction in `etcd` mode, or `nil` for any other command.
   var etcd: EtcdTransactionState?
-  /// The number of keys removed by range deletions.
-  var deletedCount = 0
   /// The work that hasn't been charged to a turn yet.
   var work = WorkBudget.unlimited
 

@@ -165,7 +165,6 @@ extension ReplicatedState {
     for record in removed { record.withKey { key in _ = keyspace.remove(key) } }
     // Deleting a key takes a scan, a lookup, a tombstone, and a change log entry.
     context.work.charge(keys: 4 * removed.count + 1)
-    context.deletedCount += removed.count
     if cursor.count < cursor.deleteCount, removed.count == batchCount, let last = removed.last {
       cursor.nextKey = last.key + [0]
       return context.cursor = cursor

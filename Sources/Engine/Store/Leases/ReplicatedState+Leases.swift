@@ -149,7 +149,6 @@ extension ReplicatedState {
   ) {
     let keys = attachedKeys(of: id, limit: keysPerStep)
     for key in keys { keyspace.remove(key.span) }
-    execution.context.deletedCount += keys.count
     execution.context.work.charge(keys: 8 * keys.count)
     guard keys.count < keysPerStep else { return }
     if let slot = leases.slot(of: id) { removeLease(slot) }

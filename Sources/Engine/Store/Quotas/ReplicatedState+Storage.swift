@@ -5,7 +5,7 @@ extension KeyRecord {
   /// An allowance for a record's header, alignment, and share of a tree node.
   ///
   /// Changing it changes how log entries are applied, so it doesn't follow the header's layout.
-  private static let overhead = 104
+  fileprivate static let overhead = 104
 
   /// The memory that a live key counts as using.
   ///
@@ -38,6 +38,15 @@ extension ReplicatedState {
 
   /// The ``storageUsage`` plus the size of the history.
   package var footprint: UInt64 { storageUsage &+ keyspace.historyBytes }
+
+  /// The ``footprint`` plus the most that deleting all keys could add to it.
+  ///
+  /// No deletion raises this figure, so a write pays in advance for compacting its key's deletion.
+  /// A deletion of any size then has no compaction to do in its own entry.
+  var potentialFootprint: UInt64 {
+    let growthPerKey = MVCCStore.changeByteCount - UInt64(KeyRecord.overhead)
+    return footprint &+ UInt64(keyspace.tree.liveCount) &* growthPerKey
+  }
 
   /// The effective quota, or `UInt64.max` if it isn't known yet.
   package var storageQuota: UInt64 { settings.quota }
