@@ -98,7 +98,8 @@ import Testing
       ),
       (
         "Key history size (default)",
-        "\(formatCount(limits.historyChanges)) changes, and a quarter of the storage quota"
+        "\(formatBytes(Int(limits.minHistoryBytes))) or half the size of the data, whichever is "
+          + "more, up to a quarter of the storage quota"
       ),
       ("Stored replies per session", formatBytes(limits.storedReplyBytes)),
       ("Stored replies across all sessions", formatBytes(limits.totalStoredReplyBytes)),

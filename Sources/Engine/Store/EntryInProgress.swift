@@ -12,6 +12,7 @@ package struct EntryInProgress: Sendable {
   var hasOutput = false
   let firstChange: UInt64
   let initialWrittenBytes: UInt64
+  let initialUsage: UInt64
   /// The state's ``ReplicatedState/potentialFootprint`` before the entry.
   let initialFootprint: UInt64
 
@@ -83,10 +84,13 @@ extension ReplicatedState {
     precondition(index > appliedIndex, "entry index must be greater than the applied index")
     appliedIndex = index
     time = max(time, applyInjectedBugBeforeEntry(at: timestamp))
+    let period = min(historyRetention.age, limits.historyAge)
+    peakUsage.record(storageUsage, at: time.rawValue, period: period)
     var entry = EntryInProgress(
       payload: payload,
       firstChange: keyspace.changes.nextPosition,
       initialWrittenBytes: keyspace.totalWrittenBytes,
+      initialUsage: storageUsage,
       initialFootprint: potentialFootprint
     )
     let start = output.mark
@@ -142,6 +146,7 @@ extension ReplicatedState {
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
     let oldestChange = keyspace.changes.firstPosition
+    if storageUsage < entry.initialUsage { peakUsage.didDrop(to: storageUsage) }
     // Compact more than the entry added, so that no sequence of entries can outrun compaction.
     let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint
     compactHistory(before: entry.firstChange, atLeast: growth + growth / 4)

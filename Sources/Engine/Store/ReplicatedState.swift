@@ -44,6 +44,7 @@ package struct ReplicatedState: Sendable {
   var users = UserTable()
   var quotas = QuotaLedger()
   var settings = ClusterSettings()
+  var peakUsage = PeakUsage()
   /// The application's state machine, if this binary has one.
   package var machine: (any ReplicatedMachine)?
   /// The state machine that wrote the loaded snapshot, if any.
@@ -126,6 +127,7 @@ package struct ReplicatedState: Sendable {
     if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
     if let deadline = historyDeadline { earliest = min(earliest ?? deadline, deadline) }
     if let end = keyspace.holds.nextDeadline { earliest = min(earliest ?? end, end) }
+    if let end = peakUsageDeadline { earliest = min(earliest ?? end, end) }
     if isHistoryOverLimit { earliest = min(earliest ?? .max, time.rawValue) }
     return earliest.map { ClusterTime($0) }
   }
@@ -186,13 +188,12 @@ package struct ReplicatedState: Sendable {
   /// or after `end` belong to the current entry, and watchers haven't received them yet.
   mutating func compactHistory(before end: UInt64, atLeast minByteCount: UInt64) {
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
-    let (byteLimit, changeLimit) = (raisedHistoryByteLimit, historyChangeLimit)
-    let retention = historyRetention
+    let (byteLimit, retention) = (raisedHistoryByteLimit, historyRetention)
     let target = keyspace.historyBytes - min(keyspace.historyBytes, minByteCount)
     var (steps, byteCount) = (limits.cleanupSteps, limits.minCompactionBytes)
     while keyspace.changes.firstPosition < end {
       guard steps > 0 && byteCount > 0 || keyspace.historyBytes > target else { return }
-      if keyspace.historyBytes <= byteLimit, keyspace.changes.count <= changeLimit {
+      if keyspace.historyBytes <= byteLimit {
         let change = keyspace.changes.revisionAndTime(of: keyspace.changes.firstPosition)
         let isExpired =
           keyspace.revision - change.revision >= retention.revisions

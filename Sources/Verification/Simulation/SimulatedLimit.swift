@@ -73,7 +73,7 @@ package struct SimulatedLimit {
       Self("cleanup steps", \.stateLimits.cleanupSteps),
       Self("one-shot replies", \.stateLimits.oneShots),
       Self("bytes per page", \.stateLimits.pageBytes, 50...2000),
-      Self("history changes", \.stateLimits.historyChanges, 200...600),
+      Self("minimum history", \.stateLimits.minHistoryBytes, 2000...40_000),
       Self("compaction bytes", \.stateLimits.minCompactionBytes, 1...100),
       Self("large revision", \.stateLimits.largeRevisionBytes, 100...1000),
       Self("keys per step", \.keysPerStep, 1...16),

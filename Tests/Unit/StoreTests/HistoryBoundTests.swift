@@ -7,6 +7,8 @@ import Testing
 
 /// Tests that the history stays proportional to the data, even if the writes never pause.
 @Suite struct HistoryBoundTests {
+  private static let second: UInt64 = 1_000_000_000
+
   private var driver = Driver()
 
   private mutating func configure(_ setting: ClusterSetting, _ value: UInt64) throws {
@@ -19,7 +21,9 @@ import Testing
     byteCount: Int,
     lifetime: KeyLifetime = .unbounded
   ) throws {
-    let (value, options) = ([UInt8](repeating: 1, count: byteCount), WriteOptions(lifetime: lifetime))
+    let (value, options) = (
+      [UInt8](repeating: 1, count: byteCount), WriteOptions(lifetime: lifetime)
+    )
     let puts = keys.map { Put(key: Array("\(10_000 + $0)".utf8), value: value, options: options) }
     let reply = try driver.transact(puts.map { .put($0) })
     try #require(reply.code == nil)
@@ -30,12 +34,22 @@ import Testing
     _ = try driver.applyOneShot(.operation(.deleteRange(DeleteRange(range))), as: .none)
   }
 
+  private mutating func wait(seconds: UInt64) throws {
+    let end = driver.time + seconds * Self.second
+    while let deadline = driver.state.nextDeadline?.rawValue, deadline <= end {
+      driver.time = max(driver.time, deadline)
+      _ = try driver.apply([UInt8]())
+    }
+    driver.time = end
+  }
+
   enum Load: CaseIterable {
     case fillAndFlush, fillAndRevoke, largeAfterSmall, smallAfterLarge
   }
 
   // Invariants: S5.
-  @Test(arguments: Load.allCases) mutating func footprintIsBoundedAfterEveryEntry(load: Load) throws {
+  @Test(arguments: Load.allCases) mutating func footprintIsBoundedAfterEveryEntry(load: Load) throws
+  {
     let quota: UInt64 = 60_000
     (driver.state.limits.cleanupSteps, driver.state.limits.scanKeys) = (2, 32)
     (driver.state.limits.pageKeys, driver.state.limits.minCompactionBytes) = (32, 1)
@@ -60,5 +74,51 @@ import Testing
       highest = max(highest, driver.state.footprint)
     }
     #expect(highest <= quota / 2 * 3)
+  }
+
+  // Invariants: S5.
+  @Test mutating func defaultSizeFollowsDataUnlessOperatorAsksForMore() throws {
+    try configure(.memoryQuota, 8 << 30)
+    try write(0..<10, byteCount: 10_000)
+    #expect(driver.state.historyByteLimit == 128 << 20)
+    driver.state.limits.minHistoryBytes = 10_000
+    #expect(driver.state.historyByteLimit == driver.state.storageUsage / 2)
+    try configure(.historyRetention, 3_600_000)
+    #expect(driver.state.historyByteLimit == 2 << 30)
+    try configure(.historySize, 5000)
+    #expect(driver.state.historyByteLimit == 5000)
+  }
+
+  // Invariants: S5.
+  @Test(arguments: [0, 200, 290, 5000] as [UInt64])
+  mutating func deletedKeysStayReadableForRetentionTime(secondsBefore: UInt64) throws {
+    driver.state.limits.minHistoryBytes = 10_000
+    try configure(.memoryQuota, 8 << 30)
+    try write(0..<100, byteCount: 5000)
+    try wait(seconds: secondsBefore)
+    // The second deletion must get its own five minutes.
+    for key in [50, 0] {
+      let (revision, limit) = (driver.state.revision, driver.state.historyByteLimit)
+      try delete(from: key)
+      #expect(driver.state.historyByteLimit >= limit)
+      try wait(seconds: 295)
+      try driver.reload()
+      _ = try driver.applyOneShot(put("0", "another write"), as: .none)
+      #expect(driver.state.oldestRevision <= revision)
+    }
+    try wait(seconds: 400)
+    #expect(driver.state.footprint < 11_000)
+  }
+
+  /// Copying the keys back takes long, and must not displace the ones that it hasn't read yet.
+  @Test(arguments: [0, 5000]) mutating func undoingDeletionKeepsItsHistory(byteCount: Int) throws {
+    driver.state.limits.minHistoryBytes = 1000
+    try configure(.memoryQuota, 8 << 30)
+    try write(0..<100, byteCount: byteCount)
+    let revision = driver.state.revision
+    try delete()
+    try wait(seconds: 240)
+    for key in 0..<100 { try write(key..<key + 1, byteCount: byteCount) }
+    #expect(driver.state.oldestRevision <= revision)
   }
 }

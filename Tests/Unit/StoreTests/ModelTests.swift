@@ -34,9 +34,9 @@ import Testing
 
   // Invariants: S5.
   @Test(arguments: seeds)
-  func repliesMatchModelWithFewChangesInHistory(seed: UInt64) throws {
+  func repliesMatchModelWithSmallHistory(seed: UInt64) throws {
     var limits = Self.limits
-    limits.historyChanges = 9
+    limits.historyBytes = 1200
     let state = ReplicatedState(limits: limits)
     #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
   }

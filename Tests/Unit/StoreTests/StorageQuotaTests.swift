@@ -300,23 +300,9 @@ import TestSupport
     #expect(store.driver.state.nextDeadline == nil)
   }
 
-  // Invariants: S5.
-  @Test(arguments: [nil, ClusterSetting.historyRetention, .historySize])
-  func limitsChangesInHistoryUnlessConfigured(setting: ClusterSetting?) throws {
-    #expect(StateLimits().historyChanges == 1 << 20)
-    var store = try Store(setting ?? .memoryQuota, 1 << 30)
-    store.driver.state.limits.historyChanges = 50
-    try store.driver.reload()
-    for _ in 0..<120 { _ = try store.error(.operation(write("hot", 1))) }
-    #expect(store.driver.state.keyspace.changes.count == (setting == nil ? 50 : 120))
-    // Resetting the setting restores the limit, without another write.
-    try store.configure(setting ?? .memoryQuota, 0)
-    #expect(store.driver.state.oldestRevision == Revision(71))
-  }
-
-  @Test func largeRevisionOutlastsChangeLimitOnlyWhileHeld() throws {
+  @Test func largeRevisionOutlastsSizeLimitOnlyWhileHeld() throws {
     var driver = Driver()
-    (driver.state.limits.historyChanges, driver.state.limits.largeRevisionBytes) = (50, 10_000)
+    (driver.state.limits.historyBytes, driver.state.limits.largeRevisionBytes) = (6400, 10_000)
     _ = try driver.transact((0..<300).map { write("k\($0)", 1) })
     _ = try driver.transact([write("later", 1)])
     #expect(driver.state.keyspace.changes.count == 301 && !driver.state.isHistoryOverLimit)

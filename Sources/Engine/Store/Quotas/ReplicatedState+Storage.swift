@@ -148,24 +148,29 @@ extension ReplicatedState {
     guard quota < .max else {
       return (settings.value(of: .historySize) ?? limits.historyBytes).addingSaturating(extra)
     }
-    let size = settings.value(of: .historySize) ?? quota / 4
+    let size = settings.value(of: .historySize) ?? min(quota / 4, defaultHistorySize)
     return min(size.addingSaturating(extra), max(quota - min(quota, storageUsage), quota / 32))
   }
 
-  /// The number of changes that the history may currently have.
+  /// Half the size of the data, plus room for recent deletions and for writing their keys back.
   ///
-  /// The limit keeps a high write rate from inflating snapshots and restarts. It doesn't apply to
-  /// recent large revisions, or if an operator has asked for a specific time or size.
-  var historyChangeLimit: Int {
-    guard settings[.historyRetention] == 0, settings[.historySize] == 0 else { return .max }
-    let extra = keyspace.holds.isEmpty ? 0 : keyspace.holds.largeRevisionByteCount
-    return Int(clamping: limits.historyChanges.addingSaturating(extra / MVCCStore.changeByteCount))
+  /// This keeps a high write rate from inflating memory, snapshots, and restarts. It doesn't apply
+  /// if an operator has asked for more than the default retention time.
+  private var defaultHistorySize: UInt64 {
+    guard historyRetention.age <= limits.historyAge else { return .max }
+    let size = max(limits.minHistoryBytes, storageUsage / 2)
+    return size.addingSaturating(2 &* peakUsage.deletedByteCount)
   }
 
-  /// Whether the history exceeds a limit, in which case every entry compacts part of it.
+  /// The time at which the room for deleted data may end, or `nil` if the history doesn't need it.
+  var peakUsageDeadline: UInt64? {
+    guard keyspace.historyBytes > limits.minHistoryBytes else { return nil }
+    return peakUsage.deletedByteCount > 0 ? peakUsage.periodEnd : nil
+  }
+
+  /// Whether the history exceeds its limit, in which case every entry compacts part of it.
   package var isHistoryOverLimit: Bool {
-    (keyspace.historyBytes > raisedHistoryByteLimit || keyspace.changes.count > historyChangeLimit)
-      && !isOldestChangeHeld
+    keyspace.historyBytes > raisedHistoryByteLimit && !isOldestChangeHeld
   }
 
   /// The time to retain history in nanoseconds, and the number of revisions that outlive that time.

@@ -124,7 +124,7 @@ package struct StateLimits: Hashable, Sendable {
   package var inlineResultBytes: Int { replyBytes / 3 }
   /// The step budget for cleaning up keys, lock requests, and timers in one entry.
   package var cleanupSteps = 192
-  /// The lower bound of the byte budget that each log entry gets for compacting history.
+  /// The byte budget for compacting history that an entry gets regardless of what it writes.
   ///
   /// Compaction has a byte budget because returning memory to the system takes time.
   package var minCompactionBytes = 1 << 20
@@ -136,8 +136,8 @@ package struct StateLimits: Hashable, Sendable {
   package var historyAge: UInt64 = 300_000_000_000
   /// The maximum size of the history in bytes, until the cluster has a storage quota.
   package var historyBytes: UInt64 = 64 << 20
-  /// The maximum number of changes in the history, unless its time or size is configured.
-  package var historyChanges: UInt64 = 1 << 20
+  /// The default size limit of a small store's history, unless its quota is too low for that.
+  package var minHistoryBytes: UInt64 = 128 << 20
   /// The default and maximum number of keys per page.
   package var pageKeys = 512
   package var pageBytes = 1 << 20

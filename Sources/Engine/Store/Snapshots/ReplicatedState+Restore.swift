@@ -43,6 +43,7 @@ extension ReplicatedState {
     let revision = keyspace.revision.addingSaturating(Self.revisionJump)
     removeOrphanedKeys(&summary)
     keyspace.skip(to: revision)
+    peakUsage = PeakUsage()
     epoch += 1
     timers = TimerHeap()
     restartLeases(at: time.rawValue)

@@ -215,6 +215,7 @@ extension ReplicatedState {
     locks.lastToken = header.lastToken
     applyLevelChange(header.level)
     settings = header.settings
+    peakUsage = header.peakUsage
     keyspace = MVCCStore(
       revision: header.revision,
       oldestRevision: header.oldestRevision,

@@ -398,6 +398,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 ///     3     feature level, as a `LevelChange`
 ///     ...   ``ClusterSettings``
 ///     ...   ``HistoryHolds``
+///     40    ``PeakUsage``
 struct SnapshotHeader {
   var epoch: UInt64
   var time: UInt64
@@ -414,6 +415,7 @@ struct SnapshotHeader {
   var compactedRevision: UInt64
   var settings: ClusterSettings
   var holds: HistoryHolds
+  var peakUsage: PeakUsage
 
   init(of state: ReplicatedState) {
     epoch = state.epoch
@@ -430,6 +432,7 @@ struct SnapshotHeader {
     compactedRevision = state.keyspace.compactedRevision
     settings = state.settings
     holds = state.keyspace.holds
+    peakUsage = state.peakUsage
   }
 }
 
@@ -449,6 +452,7 @@ extension SnapshotHeader: WireCodable {
     level = try LevelChange(decoding: &input)
     settings = try ClusterSettings(decoding: &input)
     holds = try HistoryHolds(decoding: &input)
+    peakUsage = try PeakUsage(decoding: &input)
   }
 
   func encode(into output: inout [UInt8]) {
@@ -462,6 +466,7 @@ extension SnapshotHeader: WireCodable {
     level.encode(into: &output)
     settings.encode(into: &output)
     holds.encode(into: &output)
+    peakUsage.encode(into: &output)
   }
 }
 
@@ -492,7 +497,7 @@ extension StateLimits: WireCodable {
   private static var uint64Fields: [WritableKeyPath<StateLimits, UInt64>] {
     [
       \.requestWindow, \.maxOneShotTTL, \.historyRevisions, \.historyAge, \.historyBytes,
-      \.historyChanges, \.largeRevisionBytes,
+      \.minHistoryBytes, \.largeRevisionBytes,
     ]
   }
 }

@@ -483,9 +483,7 @@ extension Model {
     }
   }
 
-  var isHistoryOverLimit: Bool {
-    historyBytes > limits.historyBytes || log.count - discardedCount > limits.historyChanges
-  }
+  var isHistoryOverLimit: Bool { historyBytes > limits.historyBytes }
 
   /// The time at which an idle cluster compacts its history, or `nil` if it can keep all of it.
   var historyDeadline: UInt64? {
