@@ -483,30 +483,36 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Proposes an empty entry when an expiration is due or a snapshot needs a new entry.
+  /// Proposes empty entries when cleanup or an expiration is due, or a snapshot needs a new entry.
   ///
   /// Leases expire only when an entry's timestamp advances the state's clock.
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
-    let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
-    guard isDue || consensus.needsEntryForSnapshot || needsEntryToFreeSpace else { return }
-    guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { return }
-    proposals.didPropose(OpenBatch.Chunk(), at: position)
+    let (hasBacklog, demand) = (hasCleanupBacklog, state.cleanupDemand)
+    var count = proposals.takeCleanupEntryCount(hasBacklog: hasBacklog, demand: demand)
+    // Any pending proposal advances the clock too.
+    if count == 0, proposals.isEmpty {
+      let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
+      if isDue || consensus.needsEntryForSnapshot { count = 1 }
+    }
+    var last: LogPosition?
+    for _ in 0..<count {
+      guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { break }
+      last = position
+    }
+    if let last { proposals.didProposeEmptyEntries(through: last) }
   }
 
   private var canProposeTimeAdvance: Bool {
-    consensus.isEstablished && !consensus.isTransferring && proposals.isEmpty && hasSpaceToCommit
-      && !isHalted
+    consensus.isEstablished && !consensus.isTransferring && hasSpaceToCommit && !isHalted
+      && !proposals.hasEmptyEntries(after: applied)
   }
 
-  /// Whether the leader must propose an empty entry so that the state can finish overdue work, such
+  private var hasCleanupBacklog: Bool { needsEntryToFreeSpace || state.hasCleanupBacklog }
+
+  /// Whether the leader must propose empty entries so that the state can finish overdue work, such
   /// as expiring leases.
-  ///
-  /// This is false while a request is pending, because applying any entry triggers that work.
-  private var needsTimeAdvance: Bool {
-    guard canProposeTimeAdvance else { return false }
-    return needsEntryToFreeSpace || state.nextDeadline.map { $0 <= state.time } ?? false
-  }
+  private var needsTimeAdvance: Bool { canProposeTimeAdvance && hasCleanupBacklog }
 
   // MARK: Applying
 

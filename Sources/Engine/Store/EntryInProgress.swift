@@ -15,6 +15,8 @@ package struct EntryInProgress: Sendable {
   let initialUsage: UInt64
   /// The state's ``ReplicatedState/potentialFootprint`` before the entry.
   let initialFootprint: UInt64
+  /// The number of steps that the entry's timers took.
+  var timerSteps = 0
 
   /// Adds the output that was appended after `start` to the checksums.
   fileprivate mutating func addToChecksums(_ output: AppliedOutput, from start: AppliedOutput.Mark)
@@ -95,6 +97,7 @@ extension ReplicatedState {
     )
     let start = output.mark
     processTimers(into: &output)
+    entry.timerSteps = limits.cleanupSteps - stepsLeft
     entry.addToChecksums(output, from: start)
     return entry
   }
@@ -145,14 +148,17 @@ extension ReplicatedState {
   }
 
   private mutating func finish(_ entry: EntryInProgress, budget: inout WorkBudget) {
-    let oldestChange = keyspace.changes.firstPosition
+    let (oldestChange, historyBytes) = (keyspace.changes.firstPosition, keyspace.historyBytes)
     if storageUsage < entry.initialUsage { peakUsage.didDrop(to: storageUsage) }
     // Compact more than the entry added, so that no sequence of entries can outrun compaction.
     let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint
     compactHistory(before: entry.firstChange, atLeast: growth + growth / 4)
     if keyspace.totalWrittenBytes == entry.initialWrittenBytes { keyspace.tree.trimMemory() }
     pruneStaleTimers()
+    // The leader can append many empty entries in a row, so their cleanup must end the turn too.
+    budget.charge(keys: 4 * entry.timerSteps)
     budget.charge(steps: Int(keyspace.changes.firstPosition - oldestChange))
+    budget.charge(bytes: Int((historyBytes - keyspace.historyBytes) / 8))
     guard entry.hasOutput else { return }
     let checksums = UInt64(entry.replyChecksum.value) | UInt64(entry.eventChecksum.value) << 32
     outputHash = StateHash.mix(outputHash ^ checksums)

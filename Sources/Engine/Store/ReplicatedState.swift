@@ -120,18 +120,6 @@ package struct ReplicatedState: Sendable {
     isLevelHeld = change.isHeld
   }
 
-  /// The time at which the leader must append an entry to trigger expiration or cleanup, even if
-  /// there are no requests.
-  package var nextDeadline: ClusterTime? {
-    var earliest = timers.first?.time
-    if let expiry = replyCache.nextDeadline { earliest = min(earliest ?? expiry, expiry) }
-    if let deadline = historyDeadline { earliest = min(earliest ?? deadline, deadline) }
-    if let end = keyspace.holds.nextDeadline { earliest = min(earliest ?? end, end) }
-    if let end = peakUsageDeadline { earliest = min(earliest ?? end, end) }
-    if isHistoryOverLimit { earliest = min(earliest ?? .max, time.rawValue) }
-    return earliest.map { ClusterTime($0) }
-  }
-
   /// Applies a committed entry, which contains a timestamp and zero or more requests.
   ///
   /// Every request gets exactly one reply, in order. A malformed request gets the same error on

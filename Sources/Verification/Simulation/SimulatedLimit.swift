@@ -115,6 +115,7 @@ package struct SimulatedLimit {
       ("unused memory", \.defragmenter.minUnusedByteCount, 1...2000),
       ("unsynced proposal bytes", \.proposals.unsyncedByteLimit, 100...2000),
       ("unapplied work", \.proposals.unappliedWorkTarget, 1000...100_000),
+      ("cleanup entries", \.proposals.cleanupEntryLimit, 1...4),
       ("bytes per entry", \.proposals.batch.maxChunkByteCount, 1...300),
       ("batched bytes", \.proposals.batch.maxByteCount, 12_000...20_000),
     ]

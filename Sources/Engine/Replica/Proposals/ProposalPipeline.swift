@@ -21,6 +21,8 @@ package struct ProposalPipeline: Sendable {
   package var unappliedWorkTarget = 16 << 20
   /// The most by which worst-case estimates are discounted while requests turn out to be cheap.
   private static let defaultMaxDiscount = 32
+  /// The maximum number of empty entries in one log write, unless new keys need more.
+  package var cleanupEntryLimit = 64
 
   package var batch = OpenBatch()
   /// The ratio of worst-case to actual work in recently applied entries.
@@ -36,6 +38,12 @@ package struct ProposalPipeline: Sendable {
   private var lastLevelChangeIndex = LogIndex.zero
   /// An upper bound on the index of the last entry that changes users or permissions.
   private var lastAuthChangeIndex = LogIndex.zero
+  /// The index of this leader's last empty entry.
+  private var lastEmptyIndex = LogIndex.zero
+  /// The size of the last group of empty entries, or 0 if the state has no cleanup backlog.
+  private var cleanupEntryCount = 0
+  /// The state's `cleanupDemand` when that size was chosen.
+  private var lastCleanupDemand = 0
   private let addressOnlyMarker = AddressOnlyMarker()
 
   /// Whether no request is batched and no proposal is waiting to be applied.
@@ -171,9 +179,30 @@ package struct ProposalPipeline: Sendable {
     let waiters = proposedBatches.flatMap(\.waiters)
     proposedBatches.removeAll()
     unsyncedWrites.removeAll()
-    lastLevelChangeIndex = .zero
+    (lastLevelChangeIndex, lastEmptyIndex) = (.zero, .zero)
     return waiters
   }
+
+  // MARK: Empty entries
+
+  /// Returns the number of empty entries to propose for the state's overdue cleanup, if any.
+  ///
+  /// Each entry does a fixed amount of cleanup, so one entry per log write would tie its rate to
+  /// the disk's latency. The number doubles while the backlog lasts, which wastes at most half of
+  /// them. Its limit grows by the `demand` of the writes since the last call.
+  mutating func takeCleanupEntryCount(hasBacklog: Bool, demand: Int) -> Int {
+    let limit = cleanupEntryLimit + max(demand - lastCleanupDemand, 0)
+    lastCleanupDemand = demand
+    cleanupEntryCount = hasBacklog ? min(max(2 * cleanupEntryCount, 1), limit) : 0
+    return cleanupEntryCount
+  }
+
+  mutating func didProposeEmptyEntries(through position: LogPosition) {
+    didPropose(OpenBatch.Chunk(), at: position)
+    lastEmptyIndex = position.index
+  }
+
+  func hasEmptyEntries(after applied: LogIndex) -> Bool { lastEmptyIndex > applied }
 
   // MARK: Pending auth and feature level changes
 

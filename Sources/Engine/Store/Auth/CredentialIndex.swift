@@ -12,8 +12,13 @@ struct CredentialIndex: Sendable {
 
   /// The entries, sorted by credential.
   private var entries: [Entry]
+  /// The expiry of each entry, in ascending order.
+  private var expiries: [UInt64]
 
-  init(_ entries: [Entry] = []) { self.entries = entries.sorted { $0.credential < $1.credential } }
+  init(_ entries: [Entry] = []) {
+    self.entries = entries.sorted { $0.credential < $1.credential }
+    expiries = entries.map(\.expiry).sorted()
+  }
 
   func contains(_ credential: Credential) -> Bool { entry(for: credential) != nil }
 
@@ -25,15 +30,23 @@ struct CredentialIndex: Sendable {
 
   /// Returns the earliest token expiration after `time`, or `UInt64.max` if there is none.
   func nextExpiry(after time: UInt64) -> UInt64 {
-    entries.reduce(.max) { $1.expiry > time ? min($0, $1.expiry) : $0 }
+    let index = expiries.partitionPoint { $0 <= time }
+    return index < expiries.count ? expiries[index] : .max
   }
 
   /// Makes `updated` the entries of one user, leaving those that it already has in place.
   mutating func setEntries(_ updated: [Entry], of user: Int) {
     let kept = Set(updated.map(\.credential))
-    entries.removeAll { $0.user == user && !kept.contains($0.credential) }
+    func isRemoved(_ entry: Entry) -> Bool {
+      entry.user == user && !kept.contains(entry.credential)
+    }
+    for entry in entries where isRemoved(entry) {
+      expiries.remove(at: expiries.partitionPoint { $0 <= entry.expiry } - 1)
+    }
+    entries.removeAll(where: isRemoved)
     for entry in updated where !contains(entry.credential) {
       entries.insert(entry, at: entries.partitionPoint { $0.credential < entry.credential })
+      expiries.insert(entry.expiry, at: expiries.partitionPoint { $0 <= entry.expiry })
     }
   }
 

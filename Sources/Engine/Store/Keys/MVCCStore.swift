@@ -38,6 +38,8 @@ struct MVCCStore: Sendable {
   /// A running total of key and value bytes written, used to measure the work done within a log
   /// entry.
   private(set) var totalWrittenBytes: UInt64 = 0
+  /// A running total of the keys attached to leases and sessions, which isn't replicated.
+  private(set) var totalAttachedCount = 0
 
   private var transactionStart: UInt64 = 0
   private var time: UInt64 = 0
@@ -276,6 +278,7 @@ struct MVCCStore: Sendable {
       let emptyValue: [UInt8] = []
       let metadata = KeyRecord.Metadata(modified: 0, created: 0, version: 1, lease: 0, position: 0)
       attachments.set(key.span, emptyValue.span, metadata)
+      totalAttachedCount &+= 1
     }
   }
 

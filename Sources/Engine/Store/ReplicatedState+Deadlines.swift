@@ -1,0 +1,48 @@
+package import RoostBase
+
+/// A part of the state that changes when cluster time passes, even if there are no requests.
+///
+/// Only an entry advances the state's time, so each such part must be listed here. Otherwise, it
+/// never changes in an idle cluster.
+private enum Expiration: CaseIterable {
+  /// Sessions, leases, keys with a TTL, lock delays, wait timeouts, and their cleanup.
+  case timers
+  case oneShotReplies
+  case tokens
+  case historyAge
+  case historySize
+  case historyHolds
+  case peakUsage
+}
+
+extension ReplicatedState {
+  /// The time at which the leader must append an entry, or `nil` if nothing will ever expire.
+  package var nextDeadline: ClusterTime? {
+    var earliest = UInt64.max
+    for expiration in Expiration.allCases {
+      earliest = min(earliest, deadline(of: expiration) ?? .max)
+    }
+    return earliest == .max ? nil : ClusterTime(earliest)
+  }
+
+  /// Whether the last entry left work that was already due, because it had run out of steps.
+  package var hasCleanupBacklog: Bool { nextDeadline.map { $0 <= time } ?? false }
+
+  /// A running total of the empty entries that suffice to expire the keys that have been written.
+  ///
+  /// A key takes at most two steps. Counting three lets the cleanup gain on the writes.
+  package var cleanupDemand: Int { keyspace.totalAttachedCount &* 3 / max(limits.cleanupSteps, 1) }
+
+  @inline(__always)
+  private func deadline(of expiration: Expiration) -> UInt64? {
+    switch expiration {
+    case .timers: timers.first?.time
+    case .oneShotReplies: replyCache.nextDeadline
+    case .tokens: nextTokenExpiry.rawValue
+    case .historyAge: historyDeadline
+    case .historySize: isHistoryOverLimit ? time.rawValue : nil
+    case .historyHolds: keyspace.holds.nextDeadline
+    case .peakUsage: peakUsageDeadline
+    }
+  }
+}
