@@ -152,8 +152,8 @@ class Client:
 
         A deletion's value is None. The watch starts at `start_revision`, or when iteration begins.
         It resumes on another node if its node fails or is silent for `idle_timeout`, and waits
-        through an outage. It fails with `compacted` if the changes are no longer retained; list the
-        keys again in that case.
+        through an outage. It fails with `compacted` if the changes are no longer retained, or with
+        `futureRevision` if the cluster has been replaced; list the keys again in those cases.
         """
         index, untrusted = self._preferred, set()
         while True:

@@ -17,6 +17,8 @@ package struct CodecTestServer {
   package var failure: ErrorCode?
   /// The error of the next read that confirms the user table for the gate.
   package var nextGateFailure: ErrorCode?
+  /// The error of the next watch request.
+  package var nextWatchFailure: ErrorCode?
   /// The error for each kind of command that fails without being applied.
   package var failures: [CommandKind: ErrorCode] = [:]
   /// Whether to drop all requests without replying.
@@ -285,6 +287,7 @@ package struct CodecTestServer {
     default:
       guard let watch = try? WatchRequest(decodingAll: body) else { return nil }
       do throws(Failure) {
+        if let code = nextWatchFailure.take() { throw Failure(code) }
         if watches.count == 0 { watches.skip(to: state) }
         let id = WatcherID(connection: 1, watch: watch.watch)
         let credential = request.credential ?? .none

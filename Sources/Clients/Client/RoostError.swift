@@ -147,6 +147,11 @@ extension RoostError {
   /// The oldest revision that can still be read, or `nil` unless the code is `compacted`.
   public var oldestRevision: StoreRevision? { code == .compacted ? StoreRevision(detail) : nil }
 
+  /// Whether a revision has been compacted or belongs to a cluster that this one has replaced.
+  ///
+  /// Either way, a reader must start again from the current state.
+  package var isHistoryUnavailable: Bool { code == .compacted || code == .futureRevision }
+
   /// Creates an error, such as for a test double to throw.
   ///
   ///     throw RoostError(.timedOut, "request timed out", mayHaveHappened: true)

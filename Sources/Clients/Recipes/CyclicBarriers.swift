@@ -158,7 +158,7 @@ struct Rendezvous: Sendable {
   /// Waits until none of the given parties holds its grant.
   func waitForDeparture(of parties: Set<Key>) async throws {
     let members = space.namespace("members")
-    try await members.restartingAfterCompaction {
+    try await members.restartingAfterHistoryLoss {
       let page = try await members.retrying(while: \.isOutage) {
         try await members.listWithRevision(.all)
       }

@@ -217,7 +217,7 @@ public struct ErrorGroup: Sendable {
   }
 
   private func observeAcrossCompaction(until condition: (State) -> Bool) async throws -> State {
-    try await space.restartingAfterCompaction { try await observe(until: condition) }
+    try await space.restartingAfterHistoryLoss { try await observe(until: condition) }
   }
 }
 

@@ -34,7 +34,7 @@ public struct CountDownLatch: Sendable {
 
   /// Waits until the count reaches zero.
   public func wait() async throws {
-    try await space.restartingAfterCompaction {
+    try await space.restartingAfterHistoryLoss {
       let page = try await space.listWithRevision(.key(key))
       if try page.values.first?.decoded(as: Int.self).value ?? 0 >= count { return }
       // Watch every change, because a reset may follow the last decrement immediately.

@@ -25,13 +25,13 @@ extension Keyspace {
     }
   }
 
-  /// Runs `operation` again if it fails because the history that it watches has been compacted.
-  func restartingAfterCompaction<Result>(
+  /// Runs `operation` again if it fails because the history that it watches is unavailable.
+  func restartingAfterHistoryLoss<Result>(
     _ operation: () async throws -> Result
   ) async throws -> Result {
     while true {
       do { return try await operation() } catch let error as RoostError {
-        guard error.code == .compacted else { throw error }
+        guard error.isHistoryUnavailable else { throw error }
       }
     }
   }
@@ -84,14 +84,14 @@ extension Keyspace {
     var iterator = removals.makeAsyncIterator()
     do {
       return try await iterator.next()?.revision
-    } catch let error as RoostError where error.code == .compacted {
+    } catch let error as RoostError where error.isHistoryUnavailable {
       return nil
     }
   }
 
   /// Waits until a range is empty, even if only for one revision.
   func waitUntilEmpty(_ keys: Keys) async throws {
-    try await restartingAfterCompaction {
+    try await restartingAfterHistoryLoss {
       let (initialCount, revision) = try await countWithRevision(keys)
       var count = initialCount
       guard count > 0 else { return }

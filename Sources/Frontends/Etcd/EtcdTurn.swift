@@ -128,6 +128,7 @@ import RoostWire
     _ configure: (inout WatchRequest) -> Void = { _ in }
   ) {
     var request = WatchRequest(watch: callID << 32 | UInt64(watchID), range: range, start: start)
+    request.allowsFutureStart = true
     configure(&request)
     output.appendRequest(.watch, correlationID: correlationID(step), retryTimeout: retryTimeout) {
       bytes in

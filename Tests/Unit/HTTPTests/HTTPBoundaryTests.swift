@@ -137,6 +137,17 @@ extension CodecTestServer {
     }
   }
 
+  // Invariants: G6.
+  @Test func onlyWatchWithStartRevisionKeepsWaitingForLeader() {
+    var server = CodecTestServer()
+    server.nextWatchFailure = .noQuorum
+    #expect(server.sendRequest("GET /v1/watch").status == "503 Service Unavailable")
+    server.nextWatchFailure = .noQuorum
+    // An immediate retry would keep the connection of a client that has left.
+    #expect(server.sendRequest("GET /v1/watch?startRevision=2").status == "")
+    #expect(server.wait(.milliseconds(100)).contains("id: 1"))
+  }
+
   @Test func rejectsLockReleaseWhenSequenceNumbersAreExhausted() {
     var server = CodecTestServer()
     server.run(.openSession(OpenSession(ttl: 10_000)))

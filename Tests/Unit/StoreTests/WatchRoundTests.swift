@@ -30,8 +30,10 @@ import Testing
     }
 
     mutating func watch(_ watchID: UInt64, start: UInt64 = 0, on connection: UInt64? = nil) throws {
+      var request = WatchRequest(watch: watchID, range: .all, start: Revision(start))
+      request.allowsFutureStart = true
       try table.start(
-        WatchRequest(watch: watchID, range: .all, start: Revision(start)),
+        request,
         as: WatcherID(connection: connection ?? watchID % 2, watch: watchID),
         by: credential,
         on: driver.state

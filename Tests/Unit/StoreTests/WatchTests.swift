@@ -157,6 +157,7 @@ import Testing
       request.excludesDeletes = template.excludesDeletes
       request.wantsPrevious = template.wantsPrevious
     }
+    request.allowsFutureStart = true
     do {
       try table.start(request, as: id, by: .none, on: driver.state)
     } catch {

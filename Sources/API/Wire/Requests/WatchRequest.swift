@@ -5,7 +5,8 @@ package import RoostBase
 ///     size  field
 ///     8     watch     a client-assigned ID, unique among the connection's active watches
 ///     1     flags     bit 0: exclude puts; bit 1: exclude deletes; bit 2: include previous values;
-///                     bit 3: newest change only; bit 4: send progress notifications
+///                     bit 3: newest change only; bit 4: send progress notifications;
+///                     bit 5: wait for a start revision that the cluster hasn't reached
 ///     ...   range
 ///     8     start     the first revision to report, or 0 for future changes only
 package struct WatchRequest: Hashable, Sendable {
@@ -19,6 +20,10 @@ package struct WatchRequest: Hashable, Sendable {
   package var newestOnly = false
   /// Whether to send progress notifications while the watch is idle.
   package var wantsProgress = false
+  /// Whether `start` may be beyond the cluster's next revision, as etcd allows.
+  ///
+  /// Such a revision usually comes from another cluster, so waiting for it would skip changes.
+  package var allowsFutureStart = false
 
   package init(watch: UInt64, range: KeyRange, start: Revision = .zero) {
     self.watch = watch
@@ -31,7 +36,7 @@ extension WatchRequest: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     watch = try input.read()
     let flags = try input.read(UInt8.self)
-    guard flags < 32 else { throw .invalid("watch flags") }
+    guard flags < 64 else { throw .invalid("watch flags") }
     range = try KeyRange(decoding: &input)
     start = try Revision(decoding: &input)
     excludesPuts = flags & 1 != 0
@@ -39,13 +44,14 @@ extension WatchRequest: WireCodable {
     wantsPrevious = flags & 4 != 0
     newestOnly = flags & 8 != 0
     wantsProgress = flags & 16 != 0
+    allowsFutureStart = flags & 32 != 0
   }
 
   package func encode(into output: inout [UInt8]) {
     output.append(littleEndian: watch)
     let flags: UInt8 =
       (excludesPuts ? 1 : 0) | (excludesDeletes ? 2 : 0) | (wantsPrevious ? 4 : 0)
-      | (newestOnly ? 8 : 0) | (wantsProgress ? 16 : 0)
+      | (newestOnly ? 8 : 0) | (wantsProgress ? 16 : 0) | (allowsFutureStart ? 32 : 0)
     output.append(flags)
     range.encode(into: &output)
     start.encode(into: &output)

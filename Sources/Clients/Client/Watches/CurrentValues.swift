@@ -46,8 +46,8 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
           return .some(try await changes?.next()?.entry)
         } catch let error as RoostError where error.code == .unreadable && !isFirst {
           sequence.cluster.report(error, during: "watch")
-        } catch let error as RoostError where error.code == .compacted {
-          // The missed changes were compacted. Only the latest value matters, so read it again.
+        } catch let error as RoostError where error.isHistoryUnavailable {
+          // The missed changes are gone. Only the latest value matters, so read it again.
           changes = nil
         }
       }

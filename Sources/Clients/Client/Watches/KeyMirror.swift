@@ -134,7 +134,7 @@ final class MirrorCore<Value: Storable>: Sendable {
       } catch let error as RoostError where error.code != .closed {
         let wasCurrent = state.withLock { $0.status == .current }
         backoff = wasCurrent ? .zero : min(backoff * 2 + .milliseconds(50), .seconds(1))
-        if error.code == .compacted { needsReload = true }
+        if error.isHistoryUnavailable { needsReload = true }
         setStatus(.stale(error))
       } catch {
         return setStatus(.closed)

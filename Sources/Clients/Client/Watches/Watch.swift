@@ -165,7 +165,8 @@ extension Keyspace {
   ///   - keys: The keys to watch.
   ///   - type: The type to decode values as.
   ///   - revision: The last revision the caller has seen. If `nil`, the watch reports every change
-  ///     made after this method returns.
+  ///     made after this method returns. If the cluster hasn't reached the revision, the sequence
+  ///     throws ``RoostError/Code/futureRevision``.
   ///   - options: The filters and delivery options.
   /// - Returns: An asynchronous sequence of changes.
   /// - Throws: ``RoostError`` if the current revision can't be read or the client is closed.

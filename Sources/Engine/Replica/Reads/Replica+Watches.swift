@@ -7,7 +7,8 @@ extension Replica {
   /// Handles a request to create a watch.
   ///
   /// A watch without a start revision first obtains a read index, so it never reports changes that
-  /// committed before the request. So does any watch while the permissions may be stale.
+  /// committed before the request. So does any watch while the permissions may be stale, and one
+  /// that starts ahead of this node, which fails only if it is ahead of the whole cluster.
   package mutating func handleWatchRequest(
     _ bytes: borrowing Span<UInt8>,
     from client: ClientTicket,
@@ -18,7 +19,9 @@ extension Replica {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
     if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
-    if request.start == .zero || hasStalePermissions(for: client.credential) {
+    if request.start == .zero || request.startsTooFarAhead(of: state)
+      || hasStalePermissions(for: client.credential)
+    {
       reads.add(request, from: client)
     } else {
       startWatch(request, of: client, into: &effects)

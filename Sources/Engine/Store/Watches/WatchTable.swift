@@ -199,6 +199,9 @@ package struct WatchTable: Sendable {
     guard start >= state.keyspace.minWatchableRevision else {
       throw Failure(.compacted, detail: state.keyspace.minWatchableRevision)
     }
+    guard !request.startsTooFarAhead(of: state) else {
+      throw Failure(.futureRevision, detail: state.keyspace.revision)
+    }
     cancel(id)
     let user = state.userID(of: credential)
     try state.requireWatchQuota(for: credential, count: watchCountsByUser[user] ?? 0)
@@ -441,4 +444,11 @@ package struct WatchTable: Sendable {
 extension WatcherID {
   /// The big-endian index key, which sorts by connection and then by watch ID.
   fileprivate var key: [UInt8] { connection.bigEndianBytes + watch.bigEndianBytes }
+}
+
+extension WatchRequest {
+  /// Returns whether the watch starts after the state's next revision without allowing that.
+  package func startsTooFarAhead(of state: ReplicatedState) -> Bool {
+    !allowsFutureStart && start.rawValue > state.keyspace.pendingRevision
+  }
 }

@@ -15,6 +15,8 @@ struct WatchStream: HTTPExchange {
   /// The event that is being sent, with its native size and the index of its next change.
   private var current: (event: WatchEvent, byteCount: Int, index: Int)?
   private(set) var heldByteCount = 0
+  /// Whether a request has failed for lack of a leader, after which the timer repeats it.
+  private var isWaitingForLeader = false
 
   var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
 
@@ -45,17 +47,31 @@ struct WatchStream: HTTPExchange {
 
   func begin(_ turn: inout HTTPTurn) { turn.submit(request) }
 
-  func handleReply(
+  mutating func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
+    // A browser never reconnects after an error status, so a resumed watch waits for a leader.
+    if request.start != .zero, case .failure(let failure)? = try? Reply(decodingAll: reply),
+      failure.code == .noQuorum
+    {
+      // The pause lets the server close the connection if the client has left.
+      isWaitingForLeader = true
+      return turn.timerDeadline = turn.context.now.advanced(by: .milliseconds(100))
+    }
     guard case .watching(let startRevision) = try Reply(reply) else { throw .unexpectedReply }
     beginStreamIfNeeded(&turn)
     // Send an initial ID so that a client can resume even if it disconnects before the first
     // change.
     let lastRevision = startRevision.rawValue - min(startRevision.rawValue, 1)
     turn.send(HTTPBody(Array("id: \(lastRevision)\n\n".utf8)))
+  }
+
+  mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
+    guard isWaitingForLeader else { throw .responseTimedOut }
+    turn.timerDeadline = .distantFuture
+    begin(&turn)
   }
 
   mutating func handle(

@@ -22,7 +22,7 @@ enum WatchCommand {
 
       Ctrl-C or SIGTERM also reaches COMMAND. Once that has exited, kvctl prints a
       command for resuming and exits with 130. Exits with 10 if the requested
-      revision has been compacted.
+      revision has been compacted, or with 1 if it is beyond the next one.
       """,
     options: [
       .prefix,
