@@ -19,10 +19,13 @@ extension RequestBatch {
 }
 
 extension ReplicatedState {
-  /// Returns a copy of the state after ``beginNewEpoch()``.
+  /// A plausible wall clock for a restore, in microseconds since 1970.
+  package static let testWallClock: UInt64 = 1_800_000_000_000_000
+
+  /// Returns a copy of the state after ``beginNewEpoch(at:)``.
   package func restoredInNewEpoch() -> ReplicatedState {
     var restored = self
-    restored.beginNewEpoch()
+    restored.beginNewEpoch(at: Self.testWallClock)
     return restored
   }
 }

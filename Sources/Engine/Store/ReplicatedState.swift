@@ -12,13 +12,13 @@ package import RoostWire
 /// a read.
 package struct ReplicatedState: Sendable {
   var limits: StateLimits
-  /// A counter that increases with each restore from a backup, invalidating all earlier IDs.
+  /// The number of restores that the data has been through, which is part of each generated ID.
   package internal(set) var epoch: UInt64
 
   var keyspace = MVCCStore()
   var sessions: SlotTable<Session>
   var leases: LeaseTable
-  var locks: LockTable
+  var locks = LockTable()
   /// The total size in bytes of the cached replies across all sessions.
   var storedReplyBytes = 0
   var replyCache = ReplyCache()
@@ -77,7 +77,6 @@ package struct ReplicatedState: Sendable {
     self.epoch = epoch
     sessions = SlotTable(kind: 0, epoch: epoch)
     leases = LeaseTable(epoch: epoch)
-    locks = LockTable(epoch: epoch)
   }
 
   /// Limits the number of keys in a leaf of the tree, which must be empty.
@@ -172,8 +171,8 @@ package struct ReplicatedState: Sendable {
 
   /// Discards changes that are outside the retention limits, as far as one entry's budget allows.
   ///
-  /// The budget is exceeded if that is necessary to shrink the history by `minByteCount`. Changes at
-  /// or after `end` belong to the current entry, and watchers haven't received them yet.
+  /// The budget is exceeded if that is necessary to shrink the history by `minByteCount`. Changes
+  /// at or after `end` belong to the current entry, and watchers haven't received them yet.
   mutating func compactHistory(before end: UInt64, atLeast minByteCount: UInt64) {
     if !keyspace.holds.isEmpty { keyspace.holds.removeExpired(now: time.rawValue) }
     let (byteLimit, retention) = (raisedHistoryByteLimit, historyRetention)

@@ -11,14 +11,17 @@ extension SlotElement {
 /// A generational slot map with O(1) lookup and IDs that are never reused.
 ///
 /// Removing an element increments its slot's generation, so stale IDs no longer resolve. A slot
-/// that runs out of generations is retired permanently. Restoring from a backup increments the
-/// epoch, so that new IDs exceed all earlier ones. An ID has this layout:
+/// that runs out of generations is retired permanently. An ID has this layout:
 ///
 ///     bits    field
-///     63..56  epoch
-///     55..25  generation, starting at 1
+///     63..56  epoch, which a restore increments
+///     55..25  generation
 ///     24..1   slot
 ///     0       kind
+///
+/// Clients keep IDs while their cluster is replaced by one that may have the same epoch. Before a
+/// slot issues its first such *public* ID, it therefore jumps to a pseudorandom generation. All
+/// public generations have their top bit set, which leaves the smaller IDs for clients to assign.
 struct SlotTable<Element: SlotElement>: Sendable {
   private struct Slot: Sendable {
     var generation: UInt32 = 1
@@ -28,6 +31,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
 
   static var none: UInt32 { .max }
   private static var slotLimit: Int { 1 << 24 }
+  private static var firstPublicGeneration: UInt32 { 1 << 30 }
   private static var generationLimit: UInt32 { 1 << 31 }
 
   private let kind: UInt64
@@ -38,7 +42,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
   private var firstFree = SlotTable.none
   private(set) var count = 0
 
-  init(kind: UInt64, epoch: UInt64) {
+  init(kind: UInt64, epoch: UInt64 = 0) {
     self.kind = kind & 1
     self.epoch = epoch & 0xFF
   }
@@ -78,15 +82,14 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Whether a batch of up to 64 elements can be inserted, with a margin for retired slots.
   var hasCapacityForBatch: Bool { count < Self.slotLimit - 65_536 }
 
-  /// Returns whether `id` is, was, or is about to be the ID of an element.
+  /// Returns whether `id` may be a public ID of this cluster or of one that it replaced.
   ///
-  /// A restored element keeps its ID, so this includes the IDs of earlier epochs.
-  func hasGenerated(_ id: UInt64) -> Bool {
-    let (slot, idInEpoch) = (id >> 1 & 0xFF_FFFF, id & (1 << 56 - 1))
-    guard slot < slots.count, id & 1 == kind, id >> 56 <= epoch, idInEpoch >= 1 << 25 else {
-      return false
-    }
-    return idInEpoch <= self.id(ofSlot: UInt32(slot)) & (1 << 56 - 1)
+  /// Those clusters may have had a later epoch and more slots. The margins for both take about one
+  /// in 100,000 of the IDs that clients choose at random.
+  func mayHaveIssued(_ id: UInt64) -> Bool {
+    let (slot, generation) = (id >> 1 & 0xFF_FFFF, id >> 25 & UInt64(Self.generationLimit - 1))
+    return id & 1 == kind && id >> 56 <= epoch + 8 && generation >= Self.firstPublicGeneration
+      && slot < max(slots.count, 4096)
   }
 
   /// Returns the slot for `id`, or `nil` if the element doesn't exist.
@@ -108,7 +111,15 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Changes the epoch in every generated ID, leaving the elements in their slots.
   mutating func advance(toEpoch epoch: UInt64) { self.epoch = epoch & 0xFF }
 
-  /// Returns the ID of the element in `slot`, or the ID its next element will get if it is free.
+  /// Makes every slot choose a new generation for its next public ID.
+  ///
+  /// Two restores of one backup would otherwise continue with the same IDs. The epoch must have
+  /// advanced, and the elements are then found only by ``slot(ofEarlierID:)``.
+  mutating func resetGenerations() {
+    for slot in 0..<slots.count { slots.update(slot) { $0.generation = 1 } }
+  }
+
+  /// Returns the ID of the element in `slot`.
   func id(ofSlot slot: UInt32) -> UInt64 {
     let generation = UInt64(slots.withElement(Int(slot)) { $0.generation })
     return epoch << 56 | generation << 25 | UInt64(slot) << 1 | kind
@@ -130,7 +141,9 @@ struct SlotTable<Element: SlotElement>: Sendable {
   }
 
   /// Inserts the element that `makeElement` creates for a new ID, and returns its slot.
-  mutating func insert(_ makeElement: (UInt64) -> Element) -> UInt32 {
+  ///
+  /// The ID is public if there is a `seed`, which must differ between clusters.
+  mutating func insert(seed: UInt64? = nil, _ makeElement: (UInt64) -> Element) -> UInt32 {
     precondition(hasCapacity, "slot table is full")
     count += 1
     if firstFree == Self.none {
@@ -138,6 +151,10 @@ struct SlotTable<Element: SlotElement>: Sendable {
       firstFree = UInt32(slots.count - 1)
     }
     let slot = firstFree
+    if let seed, slots.withElement(Int(slot), { $0.generation }) < Self.firstPublicGeneration {
+      let generation = Self.firstPublicGeneration | UInt32(StateHash.mix(seed) >> 34)
+      slots.update(Int(slot)) { $0.generation = generation }
+    }
     let element = makeElement(id(ofSlot: slot))
     firstFree = slots.update(Int(slot)) { slot in
       slot.element = element
@@ -147,7 +164,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
     return slot
   }
 
-  /// Inserts an element under an ID for which `isTaken` returns `false`, and returns its slot.
+  /// Inserts an element under a public ID that isn't taken, and returns its slot.
   ///
   /// A client can take a long run of consecutive IDs, so repeated collisions skip ahead by a
   /// pseudorandom number of generations.
@@ -159,7 +176,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
     var random = SplitMix64(seed: seed)
     var skippedCount: UInt32 = 0
     while true {
-      let slot = insert(makeElement)
+      let slot = insert(seed: seed, makeElement)
       guard isTaken(id(ofSlot: slot)) else { return slot }
       remove(slot, skipping: skippedCount)
       skippedCount = UInt32(random.below(1 << 16))

@@ -17,11 +17,15 @@ package struct ClusterSeed: Sendable {
     case unsupportedFeatureLevel(FeatureLevel)
     /// Data is corrupt or missing, and salvaging wasn't requested.
     case damaged([RecoveryFinding])
+    /// A revision bump was requested for data that Roost wrote.
+    case needlessRevisionBump
+    /// An etcd snapshot's revision, including the bump, is too high.
+    case revisionTooHigh(UInt64)
   }
 
   /// The restored state.
   ///
-  /// All sessions have ended, and any ID issued from now on exceeds those of the old cluster. Only
+  /// All sessions have ended, and the identifiers of earlier clusters won't be issued again. Only
   /// a state that was imported from etcd keeps its revision.
   package private(set) var state: ReplicatedState
   /// The last entry included in the state, after which the new log starts.
@@ -32,16 +36,23 @@ package struct ClusterSeed: Sendable {
   package let summary: RestoreSummary
 
   /// Creates a seed from the state as of `position`.
-  package init(_ oldState: ReplicatedState, at position: LogPosition) throws(SeedError) {
+  ///
+  /// Here and below, `wallClock` is the current time in microseconds since 1970.
+  package init(
+    _ oldState: ReplicatedState,
+    at position: LogPosition,
+    wallClock: UInt64
+  ) throws(SeedError) {
     var state = oldState
-    try self.init(taking: &state, at: position)
+    try self.init(taking: &state, at: position, wallClock: wallClock)
   }
 
   /// Creates a seed by converting a state in place, which leaves `oldState` empty.
   init(
     taking oldState: inout ReplicatedState,
     at position: LogPosition,
-    of membership: Membership = .none
+    of membership: Membership = .none,
+    wallClock: UInt64
   ) throws(SeedError) {
     guard oldState.canBeRestored else { throw .restoreLimitReached }
     // An older version of the application's machine would drop the fields that it doesn't know.
@@ -49,7 +60,7 @@ package struct ClusterSeed: Sendable {
     guard supportedLevel.covers(oldState.level) else {
       throw .unsupportedFeatureLevel(oldState.level)
     }
-    summary = oldState.beginNewEpoch()
+    summary = oldState.beginNewEpoch(at: wallClock)
     state = oldState
     oldState = ReplicatedState()
     formerMembership = membership
@@ -57,15 +68,19 @@ package struct ClusterSeed: Sendable {
   }
 
   /// Creates a seed that continues where etcd stopped, which leaves `importedState` empty.
-  init(importing importedState: inout ReplicatedState, at position: LogPosition) {
+  init(
+    importing importedState: inout ReplicatedState,
+    at position: LogPosition,
+    wallClock: UInt64,
+    revisionBump: UInt64
+  ) throws(SeedError) {
+    let revision = importedState.revision.rawValue + revisionBump
+    guard revision <= ReplicatedState.maxInitialCounter else { throw .revisionTooHigh(revision) }
+    summary = importedState.finishImport(at: wallClock, revisionBump: revisionBump)
     state = importedState
     importedState = ReplicatedState()
     self.position = position
-    summary = RestoreSummary()
   }
-
-  /// Skips `count` revisions, which then count as compacted.
-  package mutating func bumpRevision(by count: UInt64) { state.bumpRevision(by: count) }
 
   /// The data from which the founder creates the new cluster.
   package var initialData: InitialData {
@@ -187,10 +202,21 @@ package struct BackupContent: Sendable {
   }
 
   /// Moves the state into a seed for a new cluster, so that it isn't held in memory twice.
-  package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
-    let position = header.metadata.position
-    guard kind != .etcdSnapshot else { return ClusterSeed(importing: &state, at: position) }
-    return try ClusterSeed(taking: &state, at: position, of: header.metadata.membership)
+  package mutating func takeSeed(
+    wallClock: UInt64,
+    revisionBump: UInt64 = 0
+  ) throws(ClusterSeed.SeedError) -> ClusterSeed {
+    let (position, membership) = (header.metadata.position, header.metadata.membership)
+    guard kind != .etcdSnapshot else {
+      return try ClusterSeed(
+        importing: &state,
+        at: position,
+        wallClock: wallClock,
+        revisionBump: revisionBump
+      )
+    }
+    guard revisionBump == 0 else { throw .needlessRevisionBump }
+    return try ClusterSeed(taking: &state, at: position, of: membership, wallClock: wallClock)
   }
 }
 
@@ -284,9 +310,9 @@ package struct SurvivingMember: Sendable {
   package var isTruncated: Bool { !damage.isEmpty }
 
   /// Moves the state into a seed for a new cluster, so that it isn't held in memory twice.
-  package mutating func takeSeed() throws(ClusterSeed.SeedError) -> ClusterSeed {
+  package mutating func takeSeed(wallClock: UInt64) throws(ClusterSeed.SeedError) -> ClusterSeed {
     guard !isTruncated else { throw .damaged(damage) }
-    return try ClusterSeed(taking: &state, at: last, of: membership)
+    return try ClusterSeed(taking: &state, at: last, of: membership, wallClock: wallClock)
   }
 }
 
@@ -300,6 +326,16 @@ extension ClusterSeed.SeedError: CustomStringConvertible {
       "the data requires feature level \(level); upgrade to a version that supports it"
     case .damaged(let findings):
       "the data is damaged or incomplete: " + findings.map(\.cause).joined(separator: "; ")
+    case .needlessRevisionBump:
+      """
+      --bump-revision applies only to a snapshot that etcd wrote; omit it, because any other \
+      restore raises the revision by itself
+      """
+    case .revisionTooHigh(let revision):
+      """
+      revision \(revision) exceeds the limit of \(ReplicatedState.maxInitialCounter); copy the \
+      keys into a new cluster instead
+      """
     }
   }
 }

@@ -39,6 +39,9 @@ struct BackupLoader {
     }
     configuration.log?(.info, "restoring from \(path)")
     guard (try? Directory(at: path)) == nil else {
+      guard revisionBump == 0 else {
+        throw .configuration("\(ClusterSeed.SeedError.needlessRevisionBump)")
+      }
       return finish(try seed(fromArchive: path, until: time), isImport: false)
     }
     guard time == nil else {
@@ -59,15 +62,17 @@ struct BackupLoader {
     for line in content.warnings { note(.warning, line) }
     for line in content.salvageReport { note(.warning, "salvage: \(line)") }
     do throws(ClusterSeed.SeedError) {
-      return finish(try content.takeSeed(), isImport: content.kind == .etcdSnapshot)
+      let wallClock = SystemClock.wallClockMicroseconds()
+      let seed = try content.takeSeed(wallClock: wallClock, revisionBump: revisionBump)
+      return finish(seed, isImport: content.kind == .etcdSnapshot)
     } catch {
+      if error == .needlessRevisionBump { throw .configuration("\(error)") }
       throw .storage("cannot restore the backup: \(error)")
     }
   }
 
-  private mutating func finish(_ loaded: consuming ClusterSeed, isImport: Bool) -> InitialData {
-    var seed = loaded
-    seed.bumpRevision(by: revisionBump)
+  private mutating func finish(_ seed: ClusterSeed, isImport: Bool) -> InitialData {
+    if let warning = seed.summary.clockWarning { note(.warning, warning) }
     if isImport { describeImport(of: seed) } else { describe(seed) }
     var data = seed.initialData
     data.notes = notes
@@ -107,9 +112,9 @@ struct BackupLoader {
       .info,
       """
       loaded \(seed.state.status.keys) keys up to index \(seed.position.index); revisions resume \
-      at \(seed.state.revision), above any issued by the old cluster. \(seed.summary.leaseCount) \
-      leases and TTLs restart in full, and \(seed.summary.delayedLockCount) locks stay unavailable \
-      until their holders' sessions would have expired
+      at \(seed.state.revision). \(seed.summary.leaseCount) leases and TTLs restart in full, and \
+      \(seed.summary.delayedLockCount) locks stay unavailable until their holders' sessions would \
+      have expired
       """
     )
   }
@@ -237,7 +242,7 @@ extension SurvivingMember {
       throw .storage("\(path) contains no recoverable data\(reasons)")
     }
     do throws(ClusterSeed.SeedError) {
-      return try takeSeed()
+      return try takeSeed(wallClock: SystemClock.wallClockMicroseconds())
     } catch {
       guard case .damaged = error else { throw .storage("\(path): \(error)") }
       throw .storage("\(path): \(error). \(JournalError.salvageAdvice)")

@@ -34,6 +34,8 @@ public struct QuorumRecovery {
     public let corruptions: [String]
     /// Human-readable descriptions of the keys that end with their sessions or have expired.
     public let droppedKeys: [String]
+    /// A warning if the wall clock is wrong, so that revisions or fencing tokens may repeat.
+    public let clockWarning: String?
   }
 
   /// A summary of the data that would be recovered.
@@ -93,7 +95,8 @@ public struct QuorumRecovery {
       otherMembers: members.map(\.id).filter { $0 != nodeID }.map { MemberID($0.rawValue) },
       keyCount: Int(clamping: seed.state.status.keys),
       corruptions: survivor.findings.map { "\($0)" } + survivor.salvageReport,
-      droppedKeys: seed.summary.droppedKeys
+      droppedKeys: seed.summary.droppedKeys,
+      clockWarning: seed.summary.clockWarning
     )
   }
 

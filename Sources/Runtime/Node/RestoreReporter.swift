@@ -1,3 +1,4 @@
+import RoostBase
 import RoostPlatform
 import RoostRestore
 import RoostStorage
@@ -34,5 +35,17 @@ extension RestoreSummary {
       (sessionKeyCount, "belonged to sessions, which have ended"),
       (expiredKeyCount, "had already expired"),
     ].filter { $0.0 > 0 }.map { "dropping \($0.0) \($0.0 == 1 ? "key" : "keys") that \($0.1)" }
+  }
+
+  /// An operator-facing warning if revisions or fencing tokens couldn't follow the wall clock.
+  var clockWarning: String? {
+    unusableClock.map {
+      """
+      the wall clock (\(CalendarTime(second: $0 / 1_000_000))) is implausible or behind the \
+      data, so revisions or fencing tokens rise by 2^32 instead of following it. They may repeat \
+      those of another restore or recovery since this data was saved; to rule that out, correct \
+      the clock and start over before any client connects
+      """
+    }
   }
 }

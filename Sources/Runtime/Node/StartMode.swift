@@ -32,8 +32,8 @@ public enum StartMode: Sendable, Hashable {
     /// - Parameters:
     ///   - timeSince1970: The wall-clock time to restore an archive to, rounded down to a second.
     ///   - salvages: Whether to restore the readable parts of a damaged backup and log all losses.
-    ///   - revisionBump: A number to add to the restored revision. A snapshot of etcd keeps its
-    ///     revision, so pass more than the number of writes that followed the snapshot.
+    ///   - revisionBump: A number to add to the revision of a snapshot that etcd wrote. Pass more
+    ///     than the number of writes that followed the snapshot. Any other restore requires 0.
     public init(
       until timeSince1970: Duration? = nil,
       salvages: Bool = false,

@@ -23,10 +23,21 @@ package enum SystemClock {
 
   /// Returns the current Unix time, for logging and for requests that specify an absolute time.
   package static func wallClock() -> (seconds: Int, milliseconds: Int) {
+    let time = realTime()
+    return (time.tv_sec, time.tv_nsec / 1_000_000)
+  }
+
+  /// Returns the microseconds since 1970, or 0 if the clock shows an earlier time.
+  package static func wallClockMicroseconds() -> UInt64 {
+    let time = realTime()
+    return UInt64(clamping: time.tv_sec * 1_000_000 + time.tv_nsec / 1000)
+  }
+
+  private static func realTime() -> timespec {
     var time = timespec()
     // SAFETY: `clock_gettime` writes only to `time`.
     let result = unsafe clock_gettime(CLOCK_REALTIME, &time)
     precondition(result == 0, "failed to read CLOCK_REALTIME")
-    return (time.tv_sec, time.tv_nsec / 1_000_000)
+    return time
   }
 }

@@ -63,6 +63,7 @@ enum QuorumRecoveryCommand {
       """
     )
     for line in finding.corruptions + finding.droppedKeys { printMessage("warning: \(line)") }
+    if let line = finding.clockWarning { printMessage("warning: \(line)") }
     guard !finding.otherMembers.isEmpty else { return }
     let others = finding.otherMembers.map { "\($0)" }.joined(
       separator: finding.otherMembers.count == 2 ? " and " : ", "

@@ -192,8 +192,8 @@ enum ServerOptions {
       "bump-revision",
       .integer(0...StartMode.maxRevisionBump),
       help: """
-        With --restore, add this to the revision. Needed if etcd accepted writes after its \
-        snapshot was saved
+        With --restore of an etcd snapshot, add this to its revision. Needed if etcd accepted \
+        writes after the snapshot was saved
         """
     ),
     Option(

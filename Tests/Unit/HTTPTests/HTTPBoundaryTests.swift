@@ -1,5 +1,5 @@
 import RoostBase
-import RoostStore
+@testable import RoostStore
 import RoostWire
 import TestSupport
 import Testing
@@ -155,7 +155,7 @@ extension CodecTestServer {
     let acquire = Acquire([Acquire.Target([97], .exclusive)], owner: 0x4854_5450, wait: 0)
     server.applyNativeRequest(
       .acquire(acquire),
-      as: .session(SessionID(1 << 25), last, firstIncomplete: last)
+      as: .session(SessionID(server.state.sessions.id(ofSlot: 0)), last, firstIncomplete: last)
     )
     #expect(server.sendRequest("DELETE /v1/locks/a?fence=1").status == "409 Conflict")
     #expect(server.sendRequest("GET /v1/locks/a").body.contains("\"holderCount\":1"))

@@ -37,6 +37,11 @@ import Testing
 
     try file.write(to: URL(fileURLWithPath: path))
     #expect(try BackupFile(at: path).check().cluster == 0xC1)
+    do {
+      try await ClusterNode(configuration).stop()
+      Issue.record("the node bumped the revision of a snapshot that Roost wrote")
+    } catch { #expect("\(error)".contains("applies only to a snapshot that etcd wrote")) }
+    configuration.startMode = .restore(from: path)
     let node = try await ClusterNode(configuration)
     let cluster = try node.client(.patient())
     try await cluster.put("key", "value")

@@ -1,10 +1,12 @@
 import RoostRestore
+import RoostStore
+import TestSupport
 
 extension BackupContent {
   /// Returns a seed for a new cluster with this backup's data.
-  func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
+  func seed(revisionBump: UInt64 = 0) throws(ClusterSeed.SeedError) -> ClusterSeed {
     var copy = self
-    return try copy.takeSeed()
+    return try copy.takeSeed(wallClock: ReplicatedState.testWallClock, revisionBump: revisionBump)
   }
 }
 
@@ -12,6 +14,6 @@ extension SurvivingMember {
   /// Returns a seed for a new cluster with this member's data.
   func seed() throws(ClusterSeed.SeedError) -> ClusterSeed {
     var copy = self
-    return try copy.takeSeed()
+    return try copy.takeSeed(wallClock: ReplicatedState.testWallClock)
   }
 }

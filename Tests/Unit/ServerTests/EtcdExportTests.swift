@@ -8,6 +8,7 @@ import RoostServer
 import RoostStorage
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the etcd snapshots that Roost writes.
@@ -43,7 +44,11 @@ import Testing
     #expect(content.kind == .exportedSnapshot && content.cluster == ClusterID(7))
     #expect(content.warnings == [] && content.state.revision == state.revision)
     #expect(try content.state.entries() == state.entries())
-    let (seed, expected) = (try content.seed(), try ClusterSeed(state, at: .start))
+    let seed = try content.seed()
+    let expected = try ClusterSeed(state, at: .start, wallClock: ReplicatedState.testWallClock)
+    #expect(throws: ClusterSeed.SeedError.needlessRevisionBump) {
+      try content.seed(revisionBump: 1)
+    }
     let restored = try seed.reloadedState()
     #expect(restored == expected.state && seed.summary == expected.summary)
     #expect(seed.summary.delayedLockCount == 1 && seed.summary.sessionKeyCount == 1)

@@ -4,8 +4,9 @@ import RoostEtcdSnapshot
 import RoostJournal
 import RoostRestore
 import RoostStorage
-import RoostStore
+@testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests restoring the snapshots that etcd writes.
@@ -70,8 +71,7 @@ import Testing
     var database = EtcdDatabase()
     database.put("a", at: 5)
     database.put("b", at: 11)
-    var seed = try BackupContent.load(database.pages, salvages: true).seed()
-    seed.bumpRevision(by: bump)
+    let seed = try BackupContent.load(database.pages, salvages: true).seed(revisionBump: bump)
     let (state, latest) = (try seed.reloadedState(), 11 + bump)
     #expect(state.revision == Revision(latest))
     #expect(try state.entries().map(\.modified.rawValue) == [5, 11])
@@ -84,6 +84,17 @@ import Testing
       } catch { watchCode = error.code }
       #expect(watchCode == code)
     }
+  }
+
+  @Test func raisesFencingTokensAndKeepsCountersBelow2To53() throws {
+    var database = EtcdDatabase()
+    database.put("a", at: 5)
+    let state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
+    #expect(state.locks.lastToken == ReplicatedState.testWallClock)
+    database.put("b", at: 1 << 52 - 10)
+    let content = try BackupContent.load(database.pages, salvages: true)
+    #expect(try content.seed().summary.unusableClock != nil)
+    #expect(throws: ClusterSeed.SeedError.self) { try content.seed(revisionBump: 20) }
   }
 
   @Test(arguments: [false, true])
@@ -99,7 +110,7 @@ import Testing
     #expect(changes.map(\.entry) == (try state.entries()) && changes.map(\.entry.version) == [4])
     #expect(changes.map(\.previous?.value) == [wasCompacted ? nil : [2]])
 
-    state.beginNewEpoch()
+    state.beginNewEpoch(at: ReplicatedState.testWallClock)
     request = WatchRequest(watch: 1, range: .all, start: state.revision)
     var watches = WatchTable(state: state)
     _ = try watches.start(request, as: WatcherID(connection: 1, watch: 1), by: .none, on: state)

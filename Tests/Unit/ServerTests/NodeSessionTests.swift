@@ -1,7 +1,7 @@
 import RoostBase
 import RoostReplica
 @testable import RoostServer
-import RoostStore
+@testable import RoostStore
 import RoostWire
 import Testing
 
@@ -38,7 +38,7 @@ import Testing
     var node = try SingleNode(users: ["app": ["write a"]])
     _ = try node.open(sending: Self.put("a", as: "app"))
     let id = try node.connect(as: "app")
-    let firstSlot: UInt64 = 1 << 25
+    let firstSlot = node.driver.server.replica.state.sessions.id(ofSlot: 0)
     let open = Command.openSession(OpenSession(ttl: 1000, label: []))
     for (session, sequence, command) in [
       (firstSlot, 1, Command.put("a")), (firstSlot + 1, 1, .put("a")), (1, 0, open),

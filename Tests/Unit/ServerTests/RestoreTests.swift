@@ -29,7 +29,7 @@ import TestSupport
 
     init(epoch: Int = 0, term: UInt64 = 1, chunkByteCount: Int = 4000) throws {
       self.term = Term(term)
-      for _ in 0..<epoch { state.beginNewEpoch() }
+      for _ in 0..<epoch { state.beginNewEpoch(at: 0) }
       settings.snapshotChunkByteCount = chunkByteCount
       settings.maxRetainedLogBytes = 0
       settings.repackDivisor = 1000
@@ -463,7 +463,9 @@ import TestSupport
     default: try fixture.disk.perform(.write(name, offset: 0, bytes: zeros))
     }
     if loss == "both ends" { try fixture.damage(name, at: end - 100) }
-    let seed = try fixture.read(salvages: true).seed()
+    // Without a usable clock, the revision depends on the estimate of the epoch.
+    var member = try fixture.read(salvages: true)
+    let seed = try member.takeSeed(wallClock: 0)
     let state = try Self.start(seed)
     #expect(seed.initialData.position.term.rawValue >= state.epoch)
     #expect(state.epoch == (["state header", "first sector"].contains(loss) ? 4 : 6))

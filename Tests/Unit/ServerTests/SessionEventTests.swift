@@ -1,20 +1,21 @@
 import RoostBase
+import RoostReplica
 import RoostServer
+@testable import RoostStore
 import RoostWire
 import Testing
 
 @Suite struct SessionEventTests {
-  /// The ID of the first session in a new cluster.
-  private static let session = SessionID(1 << 25)
-
   private var node = ServerDriver()
   private var requestCount: UInt64 = 0
+
+  private var session: SessionID { SessionID(node.server.replica.state.sessions.id(ofSlot: 0)) }
 
   /// Sends a request in the session, or a one-shot request if `sequence` is `nil`.
   private mutating func send(_ command: Command, sequence: UInt64? = nil, on id: ConnectionID) {
     requestCount += 1
     let identity: RequestIdentity =
-      sequence.map { .session(Self.session, SequenceNumber($0), firstIncomplete: .zero) }
+      sequence.map { .session(session, SequenceNumber($0), firstIncomplete: .zero) }
       ?? .oneShot(OneShotID(high: 1, low: requestCount), expiry: ClusterTime(50_000_000_000))
     node.receive(.frame(.request, requestCount, Request(identity, command).encoded()), on: id)
     for _ in 0..<5 { node.turn() }

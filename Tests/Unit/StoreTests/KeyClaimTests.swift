@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the enqueue, claim, unlock, and reserve operations.
@@ -163,7 +164,7 @@ import Testing
   @Test func restoreKeepsRemainingDelay() throws {
     var store = try Store()
     try store.enqueue([1], delay: 5000)
-    _ = store.driver.state.beginNewEpoch()
+    _ = store.driver.state.beginNewEpoch(at: ReplicatedState.testWallClock)
     store.driver.time = store.driver.state.time.rawValue
     let session = try store.driver.openSession(as: store.user)
     let claim = Command.acquire(Acquire([Acquire.Target(Self.prefix, .claim)]))

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostWire
+import TestSupport
 import Testing
 
 @testable import RoostStore
@@ -14,7 +15,7 @@ import Testing
   }
 
   private static func restore(_ driver: inout Driver) throws -> RestoreSummary {
-    let summary = driver.state.beginNewEpoch()
+    let summary = driver.state.beginNewEpoch(at: ReplicatedState.testWallClock)
     driver.time = driver.state.time.rawValue
     try driver.reload()
     return summary

@@ -170,11 +170,12 @@ import TestSupport
   @Test func generatorSkipsRunOfTakenIDsInFewAttempts() {
     var table = SlotTable<Session>(kind: 0, epoch: 0)
     var attempts = 0
-    let slot = table.insert(avoiding: { $0 >> 25 <= 1_000_000 }, seed: 1) { id in
+    let limit = 1 << 30 + StateHash.mix(1) >> 34 + 1_000_000
+    let slot = table.insert(avoiding: { $0 >> 25 <= limit }, seed: 1) { id in
       attempts += 1
       return Session(id: id, ttl: 1, label: [], deadline: 1)
     }
-    #expect(table.id(ofSlot: slot) >> 25 > 1_000_000 && attempts < 100)
+    #expect(table.id(ofSlot: slot) >> 25 > limit && (2..<100).contains(attempts))
   }
 
   @Test mutating func fencingTokenWorksOnlyForHoldersUser() throws {

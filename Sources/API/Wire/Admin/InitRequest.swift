@@ -9,7 +9,7 @@ package import RoostBase
 ///     8     identity       from the last reply, or 0 to begin an attempt
 ///     2     member count   at most 64, followed by each ID (8) and address (1+n)
 ///     8     backup size    0 to create an empty cluster
-///     8     revision bump  added to the restored revision
+///     8     revision bump  added to the revision of an etcd snapshot
 ///     1     salvage        1 to keep the readable parts of a damaged backup
 ///     8     offset         of the part in the backup
 ///     4+n   part           at most 1 MiB of the backup

@@ -36,6 +36,9 @@ struct LeaseTable: Sendable {
   /// Starts generating IDs in a new epoch, while existing leases keep theirs.
   mutating func advance(toEpoch epoch: UInt64) { slots.advance(toEpoch: epoch) }
 
+  /// Makes the IDs of a new epoch independent of those that the slots have had.
+  mutating func resetGenerations() { slots.resetGenerations() }
+
   /// Returns the first occupied slot after the lease `id`, starting from the beginning if `id`
   /// is 0.
   func firstUsed(after id: UInt64) -> Int? {
@@ -55,7 +58,7 @@ struct LeaseTable: Sendable {
 
   /// Inserts a lease and returns its slot, generating an ID unless the client supplied one.
   ///
-  /// `seed` determines which IDs are skipped if generated IDs collide with client-assigned ones.
+  /// `seed` makes a generated ID differ from those of other clusters.
   mutating func insert(
     customID: UInt64?,
     seed: UInt64,
@@ -66,7 +69,7 @@ struct LeaseTable: Sendable {
       customIDs.setSlot(slot, forKey: customID.bigEndianBytes)
       return slot
     }
-    guard customIDs.count > 0 else { return slots.insert(makeLease) }
+    guard customIDs.count > 0 else { return slots.insert(seed: seed, makeLease) }
     return slots.insert(
       avoiding: { [customIDs] in customIDs.slot(forKey: $0.bigEndianBytes) != nil },
       seed: seed,

@@ -20,7 +20,7 @@ extension ReplicatedState {
   ) throws(Failure) -> UInt64 {
     guard leases.hasCapacity else { throw Resource.leases.failure(.table, limit: leases.count) }
     let deadline = try ttl.deadline(after: time.rawValue)
-    let slot = leases.insert(customID: customID, seed: outputHash ^ deadline) { id in
+    let slot = leases.insert(customID: customID, seed: idSeed) { id in
       LeaseRecord(
         id: id,
         ttl: ttl.nanoseconds,
@@ -83,7 +83,7 @@ extension ReplicatedState {
   /// take the ID, that user would receive the former owner's renewals and keys.
   private func canAssign(_ id: UInt64, by principal: Principal) -> Bool {
     guard leases.slot(of: id) == nil, sessions.slot(of: id) == nil else { return false }
-    return isAdmin(principal) || !(leases.slots.hasGenerated(id) || sessions.hasGenerated(id))
+    return isAdmin(principal) || !(leases.slots.mayHaveIssued(id) || sessions.mayHaveIssued(id))
   }
 
   /// Renews the leases that the caller owns, and throws if all of them belong to other users.

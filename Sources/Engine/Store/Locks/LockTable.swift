@@ -99,11 +99,11 @@ struct LockTable: Sendable {
   /// The number of claims that are waiting for a key, which isn't stored in snapshots.
   var claimWaiterCount = 0
 
-  init(epoch: UInt64) {
-    locks = SlotTable(kind: 0, epoch: epoch)
-    lockRequests = SlotTable(kind: 1, epoch: epoch)
-    entries = SlotTable(kind: 0, epoch: epoch)
-    lastToken = (epoch & 0xFF) << 56
+  init(lastToken: UInt64 = 0) {
+    locks = SlotTable(kind: 0)
+    lockRequests = SlotTable(kind: 1)
+    entries = SlotTable(kind: 0)
+    self.lastToken = lastToken
   }
 
   func lock(named name: [UInt8]) -> UInt32? { names.slot(forKey: name) }

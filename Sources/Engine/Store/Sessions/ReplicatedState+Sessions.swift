@@ -3,6 +3,12 @@ import RoostWire
 
 /// Commands that open, renew, and close sessions.
 extension ReplicatedState {
+  /// The seed for a new session or lease ID.
+  ///
+  /// An entry's time counts nanoseconds since the leader's election, so it differs between clusters
+  /// that have the same history. It is also the same in a salvage that has lost earlier entries.
+  var idSeed: UInt64 { time.rawValue }
+
   /// Returns the session's slot, or `nil` if it is unknown, closed, or past its deadline.
   func liveSession(_ id: SessionID) -> UInt32? {
     sessions.liveSlot(of: id.rawValue, at: time.rawValue)
@@ -41,7 +47,7 @@ extension ReplicatedState {
     }
     let deadline = try ttl.deadline(after: time.rawValue)
     // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
-    let slot = sessions.insert(avoiding: leases.isCustomID, seed: outputHash ^ deadline) { id in
+    let slot = sessions.insert(avoiding: leases.isCustomID, seed: idSeed) { id in
       Session(id: id, ttl: ttl.nanoseconds, label: label, deadline: deadline, user: user)
     }
     if isNodeOwned { sessions.update(slot) { $0.isNodeOwned = true } }

@@ -1,7 +1,7 @@
 import RoostBase
 import RoostWire
 
-/// The keys and locks that a restore doesn't carry over unchanged.
+/// The keys, locks, and counters that a restore doesn't carry over unchanged.
 package struct RestoreSummary: Equatable, Sendable {
   /// The number of keys that were dropped because they were attached to a session.
   package internal(set) var sessionKeyCount = 0
@@ -11,17 +11,38 @@ package struct RestoreSummary: Equatable, Sendable {
   package internal(set) var leaseCount = 0
   /// The number of locks that can't be granted until their holders' sessions would have expired.
   package internal(set) var delayedLockCount = 0
+  /// The wall clock in microseconds if it was unusable, so that another restore may repeat the
+  /// revisions or fencing tokens of this one.
+  package internal(set) var unusableClock: UInt64?
 
   package init() {}
+
+  /// Returns the value from which a revision or fencing token continues after a restore.
+  ///
+  /// No cluster issues more than one per microsecond, so the wall clock exceeds the values of every
+  /// earlier cluster, including those that the backup can't know about.
+  fileprivate mutating func raise(_ counter: UInt64, to wallClock: UInt64) -> UInt64 {
+    if ReplicatedState.plausibleWallClocks.contains(wallClock), wallClock > counter {
+      return wallClock
+    }
+    unusableClock = wallClock
+    return counter.addingSaturating(ReplicatedState.counterJump)
+  }
 }
 
 /// Seeding a new cluster from a backup or from a surviving member of an old cluster.
 extension ReplicatedState {
-  /// The amount that a restore adds to the revision.
+  /// The limit for the first revision and fencing token of a new cluster.
   ///
-  /// It exceeds the number of revisions that the old cluster could have created since the backup.
-  private static let revisionJump: UInt64 = 1 << 32
-  /// The largest epoch that fits in the 8 bits reserved for it in IDs and fencing tokens.
+  /// They then stay below 2^53, so that a `Double` holds them exactly.
+  package static let maxInitialCounter: UInt64 = 1 << 52 - 1
+  /// The microseconds since 1970 from the start of 2026 until that limit, which is in 2112.
+  fileprivate static let plausibleWallClocks = 1_767_225_600_000_000...maxInitialCounter
+  /// The amount that a restore adds to the revision and the fencing token if the clock is unusable.
+  ///
+  /// It exceeds the number of either that the old cluster could have issued since the backup.
+  fileprivate static let counterJump: UInt64 = 1 << 32
+  /// The largest epoch that fits in the 8 bits reserved for it in IDs.
   private static let maxEpoch: UInt64 = 255
 
   /// Whether an unused epoch remains for another restore.
@@ -32,17 +53,20 @@ extension ReplicatedState {
   /// - Sessions end, and their attached keys are dropped.
   /// - Leases keep their IDs and restart with their full TTL, because they may have been renewed.
   /// - Held locks become available after their holders' session TTL plus lock delay.
-  /// - The epoch is incremented, so new IDs and fencing tokens exceed all old ones.
+  /// - The epoch is incremented, and new IDs start at random generations.
   /// - Cluster time continues, so the reply cache still deduplicates one-shot requests.
-  /// - The revision jumps ahead and history is discarded, which forces old watches to restart.
+  /// - The revision and the fencing token jump to `wallClock`, in microseconds since 1970.
+  /// - History is discarded, which forces old watches to restart.
   @discardableResult
-  package mutating func beginNewEpoch() -> RestoreSummary {
+  package mutating func beginNewEpoch(at wallClock: UInt64) -> RestoreSummary {
     precondition(canBeRestored, "cannot restore: maximum epoch reached")
     applyInjectedBugBeforeRestore()
     var summary = RestoreSummary()
-    let revision = keyspace.revision.addingSaturating(Self.revisionJump)
+    let revision = summary.raise(keyspace.revision, to: wallClock)
+    locks.lastToken = summary.raise(locks.lastToken, to: wallClock)
     removeOrphanedKeys(&summary)
-    keyspace.skip(to: revision)
+    // Removing the keys took revisions too.
+    keyspace.skip(to: max(revision, keyspace.pendingRevision))
     peakUsage = PeakUsage()
     epoch += 1
     timers = TimerHeap()
@@ -58,12 +82,25 @@ extension ReplicatedState {
     return summary
   }
 
-  /// Replaces an epoch that was lost, and raises the revision to the lowest one of that epoch.
+  /// Converts a state that was imported from etcd into the initial state of a new cluster.
   ///
-  /// `estimate` may be too high, but not too low.
+  /// The revision only rises by `revisionBump`, which makes the earlier ones unreadable. The data
+  /// may have come to etcd from a Roost cluster, so the fencing token jumps as in a restore.
+  package mutating func finishImport(at wallClock: UInt64, revisionBump: UInt64) -> RestoreSummary {
+    var summary = RestoreSummary()
+    if revisionBump > 0 { keyspace.skip(to: keyspace.revision + revisionBump) }
+    locks.lastToken = summary.raise(keyspace.revision, to: wallClock)
+    return summary
+  }
+
+  /// Replaces an epoch that was lost, along with the revision and the fencing token.
+  ///
+  /// `estimate` may be too high, but not too low. The other two matter only if the restore's clock
+  /// is unusable.
   package mutating func replaceLostEpoch(with estimate: UInt64) {
     epoch = min(estimate, Self.maxEpoch)
-    keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.revisionJump))
+    keyspace.restartHistory(at: max(keyspace.revision, epoch * Self.counterJump))
+    locks.lastToken = max(locks.lastToken, keyspace.revision)
     sessions.advance(toEpoch: epoch)
     leases.advance(toEpoch: epoch)
   }
@@ -101,6 +138,7 @@ extension ReplicatedState {
 
   private mutating func restartLeases(at now: UInt64) {
     leases.advance(toEpoch: epoch)
+    leases.resetGenerations()
     for slot in 0..<UInt32(leases.slots.slotCount) {
       guard let lease = leases[slot] else { continue }
       guard liveLease(lease.id) != nil else {
@@ -114,7 +152,7 @@ extension ReplicatedState {
   }
 
   private mutating func restartLocks(at now: UInt64) {
-    var table = LockTable(epoch: epoch)
+    var table = LockTable(lastToken: locks.lastToken)
     table.bindings = locks.bindings
     for oldSlot in 0..<UInt32(locks.locks.slotCount) {
       guard let lock = locks.locks[oldSlot], case let delay = delay(of: lock), delay > 0 else {

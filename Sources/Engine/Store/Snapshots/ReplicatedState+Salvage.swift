@@ -29,11 +29,7 @@ package struct SalvageLosses {
 
   private func description(of section: SnapshotSection) -> String? {
     switch section {
-    case .header:
-      """
-      lost the cluster settings and feature level, which are reset to their defaults. The revision \
-      and fencing tokens resume from an estimate
-      """
+    case .header: "lost the cluster settings and feature level, which are reset to their defaults"
     case .leases:
       """
       lost part of the lease table; \(recreatedLeaseCount) leases or sessions that still had keys \
@@ -80,8 +76,8 @@ extension ReplicatedState {
   ) throws(WireError) {
     if !losses.sections.isDisjoint(with: [.sessions, .locks, .lockRequests, .lockEntries]) {
       losses.sections.insert(.locks)
-      var table = LockTable(epoch: epoch)
-      (table.bindings, table.lastToken) = (locks.bindings, locks.lastToken)
+      var table = LockTable(lastToken: locks.lastToken)
+      table.bindings = locks.bindings
       locks = table
       sessions = SlotTable(kind: 0, epoch: epoch)
     }

@@ -139,9 +139,4 @@ extension ReplicatedState {
     guard ReplicatedState(epoch: previousEpoch).canBeRestored else { return nil }
     return ReplicatedState(epoch: previousEpoch + 1)
   }
-
-  /// Raises the revision of a restored state, and makes all earlier ones unreadable.
-  package mutating func bumpRevision(by count: UInt64) {
-    if count > 0 { keyspace.skip(to: keyspace.revision.addingSaturating(count)) }
-  }
 }

@@ -28,7 +28,7 @@ enum InitCommand {
       Option(
         "bump-revision",
         .integer(0...InitRequest.maxRevisionBump),
-        help: "Add this to the revision. Needed if etcd accepted writes after its snapshot"
+        help: "Add this to an etcd snapshot's revision, if etcd accepted later writes"
       ),
     ],
     .remote(run)

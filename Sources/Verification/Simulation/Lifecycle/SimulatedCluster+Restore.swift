@@ -48,6 +48,8 @@ struct ClusterOrigin {
   let id: ClusterID
   let formerIdentity: ClusterIdentity
   let startTime: UInt64
+  /// The wall clock of the host that restores the data, in microseconds since 1970.
+  let wallClock: UInt64
   /// The backup that the founder restores, or the recovered disk; all other disks are empty.
   let data: RestoreInput.Data
   let isUpgraded: Bool
@@ -218,9 +220,12 @@ extension SimulatedCluster {
   /// Checks that `input` restores correctly, and returns the new cluster's origin if it does.
   private func makeOrigin(from input: RestoreInput) -> ClusterOrigin? {
     let id = ClusterID(clusterID.rawValue + 1)
+    // The hosts' clocks differ by less than a second, and each cluster runs for longer than that.
+    let wallClock = 1_800_000_000_000_000 + now / 1000 + operatorRandom.below(1_000_000)
     let restoredChecker: ClusterChecker?
     do {
-      restoredChecker = try check(try prepareDisk(from: input.data, in: id), against: input)
+      let disk = try prepareDisk(from: input.data, in: id, at: wallClock)
+      restoredChecker = try check(disk, against: input)
     } catch {
       reportViolation("restore failed", "\(error)")
       return nil
@@ -230,6 +235,7 @@ extension SimulatedCluster {
       id: id,
       formerIdentity: identity,
       startTime: now,
+      wallClock: wallClock,
       data: input.data,
       isUpgraded: nodes[0].isUpgraded,
       checker: restoredChecker
@@ -246,11 +252,15 @@ extension SimulatedCluster {
   /// Returns a disk with the new cluster's initial state.
   ///
   /// For a backup, only the checker reads that disk, and the nodes' state hashes must then match.
-  private func prepareDisk(from data: RestoreInput.Data, in id: ClusterID) throws -> SimulatedDisk {
+  private func prepareDisk(
+    from data: RestoreInput.Data,
+    in id: ClusterID,
+    at wallClock: UInt64
+  ) throws -> SimulatedDisk {
     switch data {
     case .backup(let bytes):
       let disk = SimulatedDisk()
-      try write(try seed(fromBackup: bytes), to: disk, of: nodes[0], in: id)
+      try write(try seed(fromBackup: bytes, at: wallClock), to: disk, of: nodes[0], in: id)
       return disk
     case .survivor(let index, let disk):
       // Retry after up to two power failures.
@@ -258,13 +268,13 @@ extension SimulatedCluster {
         disk.nextOperationFailure = .failed
         disk.operationsBeforeFailure = Int(operatorRandom.below(40))
         do {
-          try recoverQuorum(on: disk, of: nodes[index], in: id)
+          try recoverQuorum(on: disk, of: nodes[index], in: id, at: wallClock)
         } catch  where disk.nextOperationFailure == nil {
           hit(.restoreInterrupted)
         }
         disk.crash()
       }
-      try recoverQuorum(on: disk, of: nodes[index], in: id)
+      try recoverQuorum(on: disk, of: nodes[index], in: id, at: wallClock)
       return disk
     }
   }
@@ -273,7 +283,8 @@ extension SimulatedCluster {
   private func recoverQuorum(
     on disk: SimulatedDisk,
     of node: SimulatedNode,
-    in id: ClusterID
+    in id: ClusterID,
+    at wallClock: UInt64
   ) throws {
     if try Journal.finishReplacement(on: disk) { return }
     let inspection = try JournalInspection(of: disk)
@@ -284,7 +295,7 @@ extension SimulatedCluster {
       until: plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil,
       options: RestoreOptions()
     )
-    try write(try survivor.takeSeed(), to: disk, of: node, in: id)
+    try write(try survivor.takeSeed(wallClock: wallClock), to: disk, of: node, in: id)
   }
 
   private func write(
@@ -333,13 +344,15 @@ extension SimulatedCluster {
 
   /// Returns the result of loading a backup, which must be valid.
   func load(_ backup: [UInt8]) -> RestoreEvent {
-    do { return .loaded(try seed(fromBackup: backup).initialData) } catch {
+    do {
+      return .loaded(try seed(fromBackup: backup, at: origin?.wallClock ?? 0).initialData)
+    } catch {
       reportViolation("restore failed", "\(error)")
       return .failed("\(error)")
     }
   }
 
-  private func seed(fromBackup bytes: [UInt8]) throws -> ClusterSeed {
+  private func seed(fromBackup bytes: [UInt8], at wallClock: UInt64) throws -> ClusterSeed {
     let (file, name) = (try SimulatedBackupFile(bytes), SimulatedBackupFile.name)
     var content = try BackupContent(of: name, in: file, machine: restoringMachine)
     if content.state.status.changes > 0 || content.state.status.historyBytes > 0 {
@@ -349,9 +362,9 @@ extension SimulatedCluster {
     if plan.bug == nil, content.header.index.rawValue % 2 == 0 {
       content = try convertedToEtcdSnapshot(content)
     }
-    guard case .state? = plan.bug else { return try content.takeSeed() }
+    guard case .state? = plan.bug else { return try content.takeSeed(wallClock: wallClock) }
     let state = InjectedBug.injected(plan.bug, in: content.state)
-    return try ClusterSeed(state, at: content.header.metadata.position)
+    return try ClusterSeed(state, at: content.header.metadata.position, wallClock: wallClock)
   }
 
   private func convertedToEtcdSnapshot(_ content: BackupContent) throws -> BackupContent {

@@ -97,7 +97,7 @@ extension Model {
     } catch {
       self = checkpoint
       // A failed command still consumes the lease IDs that it allocated.
-      for _ in context.createdLeases { _ = leaseIDs.next() }
+      for _ in context.createdLeases { _ = leaseIDs.next(at: time) }
       for id in context.createdLeases { leaseIDs.release(id) }
       throw error
     }

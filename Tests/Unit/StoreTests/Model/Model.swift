@@ -69,10 +69,15 @@ struct Model {
     var generations: [UInt64] = []
     var freeSlots: [Int] = []
 
-    mutating func next() -> UInt64 {
-      if let slot = freeSlots.popLast() { return id(slot) }
-      generations.append(1)
-      return id(generations.count - 1)
+    /// Returns the next ID, which is public if the entry's `time` is given.
+    mutating func next(at time: UInt64? = nil) -> UInt64 {
+      let slot = freeSlots.popLast() ?? generations.count
+      if slot == generations.count { generations.append(1) }
+      if let time, generations[slot] < 1 << 30 {
+        var random = SplitMix64(seed: time)
+        generations[slot] = 1 << 30 + random.next() >> 34
+      }
+      return id(slot)
     }
 
     private func id(_ slot: Int) -> UInt64 {
@@ -130,8 +135,7 @@ struct Model {
     (time, index) = (state.time.rawValue, state.appliedIndex.rawValue)
     (revision, oldestRevision) = (state.revision.rawValue, state.oldestRevision.rawValue)
     (sessionIDs.epoch, leaseIDs.epoch) = (state.epoch, state.epoch)
-    (requestSlotIDs.epoch, lockIDs.epoch) = (state.epoch, state.epoch)
-    lastToken = state.epoch << 56
+    lastToken = state.locks.lastToken
   }
 
   // MARK: Entries
@@ -365,7 +369,7 @@ struct Model {
       throw Resource.sessions.failure(.table, limit: limits.sessions)
     }
     let ttl = open.ttl * 1_000_000
-    let id = sessionIDs.next()
+    let id = sessionIDs.next(at: time)
     sessions.append(Session(id: id, ttl: ttl, label: open.label, deadline: time + ttl))
     return .sessionOpened(
       OpenSessionReply(session: SessionID(id), ttl: open.ttl, time: ClusterTime(time))
@@ -410,7 +414,7 @@ struct Model {
       throw Resource.leases.failure(.table, limit: limits.leases)
     }
     // A lease with a client-chosen ID still occupies a slot.
-    let assignedID = leaseIDs.next()
+    let assignedID = leaseIDs.next(at: customID == nil ? time : nil)
     let id = customID ?? assignedID
     if customID != nil { assignedLeaseIDs[id] = assignedID }
     leases.append(

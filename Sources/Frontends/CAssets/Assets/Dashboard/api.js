@@ -45,10 +45,6 @@ export function url(collection, name, parameters = {}) {
   return `/v1/${collection}${path}${query.length ? '?' : ''}${query.join('&')}`
 }
 
-/** Parses a response, keeping revisions as strings because they are 64-bit integers. */
-export const parseJSON = text =>
-  JSON.parse(text.replace(/"(revision|createRevision|oldestRevision)":(\d+)/g, '"$1":"$2"'))
-
 /** Sends a request and returns its JSON response, or throws an `APIError`. */
 export async function request(method, path, {headers, body, signal, timeout} = {}) {
   const signals = [AbortSignal.timeout(timeout ?? REQUEST_TIMEOUT_MS), signal].filter(Boolean)
@@ -63,9 +59,9 @@ export async function request(method, path, {headers, body, signal, timeout} = {
     const outcome = method === 'GET' ? 'notExecuted' : 'unknown'
     throw new APIError(0, {error: 'the node is not responding', outcome})
   }
-  if (response.ok) return parseJSON(text)
+  if (response.ok) return JSON.parse(text)
   const isJSON = response.headers.get('Content-Type') === 'application/json'
-  throw new APIError(response.status, isJSON ? parseJSON(text) : {error: 'HTTP ' + response.status})
+  throw new APIError(response.status, isJSON ? JSON.parse(text) : {error: 'HTTP ' + response.status})
 }
 
 /** Sends a GET request, and waits for the user's rate limit if necessary. */

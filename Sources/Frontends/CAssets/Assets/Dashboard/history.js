@@ -23,7 +23,7 @@ async function* changes(key, entry, signal) {
     }
     let previous = null
     try {
-      const at = BigInt(entry.revision) - 1n
+      const at = entry.revision - 1
       if (entry.version > 1 && at > 0) previous = await readKey(key, {at, signal})
     } catch (error) {
       if (error.status !== 410) throw error

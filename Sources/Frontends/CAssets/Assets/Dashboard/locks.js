@@ -108,7 +108,7 @@ async function* etcdLocks(signal) {
   }
   for (const [name, contenders] of locks) {
     const [holder, ...waiters] = contenders.sort((left, right) =>
-      Number(BigInt(left.createRevision) - BigInt(right.createRevision)))
+      left.createRevision - right.createRevision)
     yield {name, holder, waiters, id: holder.key + holder.createRevision}
   }
 }

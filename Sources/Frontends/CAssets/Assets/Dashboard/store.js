@@ -1,6 +1,6 @@
 // Operations on keys and leases. An entry has the API's fields, with `key` and `value` as bytes.
 
-import {APIError, authorization, events, get, ignoring, parseJSON, request, url} from './api.js'
+import {APIError, authorization, events, get, ignoring, request, url} from './api.js'
 import {fromJSON, toArray} from './bytes.js'
 import {readablePrefixes, readsLocally} from './user.js'
 
@@ -81,14 +81,14 @@ export const readLease = (id, {limit = 0, signal} = {}) =>
 export async function findDeletion(key, before, signal) {
   const probe = url('search', null, {prefix: key, limit: 1, local: readsLocally()})
   const now = (await get(probe, {signal})).revision
-  const last = before ? BigInt(before) - 1n : BigInt(now)
-  for (let from = 1n; from <= last;) {
+  const last = before ? before - 1 : now
+  for (let from = 1; from <= last;) {
     const path = url('watch', null, {key, previous: true, startRevision: from})
     const response = await fetch(path, {headers: authorization(), signal})
-    const result = response.ok ? await replay(response, last) : parseJSON(await response.text())
+    const result = response.ok ? await replay(response, last) : JSON.parse(await response.text())
     if (!result?.error) return result
     if (!result.oldestRevision) throw new APIError(response.status, result)
-    from = BigInt(result.oldestRevision) > from ? BigInt(result.oldestRevision) : from + 1n
+    from = Math.max(result.oldestRevision, from + 1)
   }
   return null
 }
@@ -97,12 +97,12 @@ export async function findDeletion(key, before, signal) {
 async function replay(response, last) {
   let deletion = null
   for await (const {event, id, data} of events(response)) {
-    const change = data && parseJSON(data)
+    const change = data && JSON.parse(data)
     if (event === 'end') return change
-    if (change?.type === 'delete' && change.previous && BigInt(change.revision) <= last) {
+    if (change?.type === 'delete' && change.previous && change.revision <= last) {
       deletion = {revision: change.revision, previous: decodeEntry(change.previous)}
     }
-    if (id && BigInt(id) >= last) return deletion
+    if (id && Number(id) >= last) return deletion
   }
   return {error: 'the node closed the connection'}
 }
