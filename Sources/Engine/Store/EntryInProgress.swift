@@ -152,7 +152,8 @@ extension ReplicatedState {
     if storageUsage < entry.initialUsage { peakUsage.didDrop(to: storageUsage) }
     // Compact more than the entry added, so that no sequence of entries can outrun compaction.
     let growth = max(potentialFootprint, entry.initialFootprint) - entry.initialFootprint
-    compactHistory(before: entry.firstChange, atLeast: growth + growth / 4)
+    let byteCount = applyInjectedBug(toCompaction: growth + growth / 4, since: entry.firstChange)
+    compactHistory(before: entry.firstChange, atLeast: byteCount)
     if keyspace.totalWrittenBytes == entry.initialWrittenBytes { keyspace.tree.trimMemory() }
     pruneStaleTimers()
     // The leader can append many empty entries in a row, so their cleanup must end the turn too.

@@ -38,7 +38,7 @@ extension ReplicatedState {
     switch expiration {
     case .timers: timers.first?.time
     case .oneShotReplies: replyCache.nextDeadline
-    case .tokens: nextTokenExpiry.rawValue
+    case .tokens: applyInjectedBug(toTokenExpiry: nextTokenExpiry.rawValue)
     case .historyAge: historyDeadline
     case .historySize: isHistoryOverLimit ? time.rawValue : nil
     case .historyHolds: keyspace.holds.nextDeadline

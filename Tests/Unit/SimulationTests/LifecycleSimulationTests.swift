@@ -1,3 +1,4 @@
+import RoostBase
 import RoostJournal
 import RoostReplica
 import RoostStore
@@ -60,6 +61,31 @@ import Testing
     plan.lifecycle.procedures = [.upgrade]
     plan.lifecycle.restores = [.backup]
     Self.expect(.backupRestored, .retryAfterRestore, in: plan)
+  }
+
+  // Invariants: K9, S5.
+  @Test(.slow) func findsDefectsThatNeedSecondRestoreIdlenessOrUnbrokenLoad() {
+    var (restoring, idle, busy) = (Self.makePlan(), Self.makeSmallPlan(), Self.makeSmallPlan())
+    restoring.lifecycle.restores = [.backup, .earlierData, .earlierData]
+    restoring.clients[1].watchCount = 2
+    idle.lifecycle.procedures = [.idle]
+    var random = SplitMix64(seed: 1)
+    busy.addFillAndFlush(&random)
+    // With a fast disk, the leader would finish the cleanup while it waits for the next request.
+    busy.diskLatency.write = 10_000_000...20_000_000
+    Self.expect(.earlierBackupRestored, .clientSurvivedRestore, in: restoring)
+    Self.expect(.idlePeriodEnded, in: idle)
+    Self.expect(.storeRefilled, in: busy)
+    #expect(Self.violation(in: restoring, with: .restoreIgnoresClock) == "restored state differs")
+    guard InjectedBug.canInject else { return }
+    let cases: [(SimulationPlan, StateBug, String)] = [
+      (restoring, .idsNotRandomized, "invariant violated"),
+      (idle, .tokenExpiryNotScheduled, "expired late"),
+      (busy, .compactionFallsBehind, "invariant violated"),
+    ]
+    for (plan, bug, kind) in cases {
+      #expect(Self.violation(in: plan, injecting: .state(bug)) == kind, "\(bug)")
+    }
   }
 
   @Test func restoresBackupThroughInit() {

@@ -54,6 +54,12 @@ package enum StateBug: String, CaseIterable, Sendable {
   case restoreFreesLocks
   /// A range read counts the tombstones that share a leaf with a live key.
   case tombstonesCharged
+  /// An entry compacts for its own changes, but not for the later deletion of its keys.
+  case compactionFallsBehind
+  /// An idle leader appends no entry when an access token expires.
+  case tokenExpiryNotScheduled
+  /// Every cluster generates the same session and lease IDs.
+  case idsNotRandomized
 }
 
 #if INJECTED_BUGS
@@ -104,6 +110,20 @@ extension ReplicatedState {
     for slot in 0..<UInt32(leases.slots.slotCount) {
       _ = leases.update(slot) { $0.isTerminating = true }
     }
+  }
+
+  func applyInjectedBug(toCompaction byteCount: UInt64, since firstChange: UInt64) -> UInt64 {
+    guard injectedBug == .compactionFallsBehind else { return byteCount }
+    let changeCount = keyspace.changes.nextPosition - firstChange
+    return min(byteCount, changeCount * MVCCStore.changeByteCount / 4 * 5)
+  }
+
+  func applyInjectedBug(toTokenExpiry time: UInt64) -> UInt64 {
+    injectedBug == .tokenExpiryNotScheduled ? .max : time
+  }
+
+  func applyInjectedBug(toIDSeed seed: UInt64) -> UInt64 {
+    injectedBug == .idsNotRandomized ? 0 : seed
   }
 
   private mutating func forEachSession(_ body: (inout Session) -> Void) {
@@ -315,6 +335,17 @@ extension ReplicatedState {
 
   @inline(__always)
   func applyInjectedBugBeforeRestore() {}
+
+  @inline(__always)
+  func applyInjectedBug(toCompaction byteCount: UInt64, since firstChange: UInt64) -> UInt64 {
+    byteCount
+  }
+
+  @inline(__always)
+  func applyInjectedBug(toTokenExpiry time: UInt64) -> UInt64 { time }
+
+  @inline(__always)
+  func applyInjectedBug(toIDSeed seed: UInt64) -> UInt64 { seed }
 
   @inline(__always)
   mutating func executeWithBugInjection(

@@ -8,6 +8,8 @@ package enum LifecycleBug: String, CaseIterable, Sendable {
   case restoreDropsMachine
   /// Recovers only a survivor's snapshot, without the entries that follow it.
   case recoveryIgnoresLog
+  /// Derives revisions and fencing tokens from the backup alone, so a second restore repeats them.
+  case restoreIgnoresClock
   /// Omits the identity from handshakes and notices, so that members never compare it.
   case identityIgnored
   /// Never verifies files in the background.

@@ -61,6 +61,9 @@ struct ClusterChecker {
   private var logChecker = LogChecker()
   private(set) var record: ChangeRecord
   private var timeChecker = TimeChecker()
+  private var footprintChecker = FootprintChecker()
+  /// The session and lease IDs that this cluster and all earlier ones have generated.
+  private var issuedIDs: Set<UInt64> = []
   /// Whether to compare entry timestamps with simulated time.
   ///
   /// The comparison is valid only in runs without clock jumps.
@@ -246,6 +249,16 @@ struct ClusterChecker {
       let (change, previous) = (record.changes[index], record.entry(before: index))
       if let problem = locks.observe(change, previous: previous, at: entry.time) { return problem }
     }
+    let replacedByteCount = record.changes.indices[first...].reduce(0) { sum, index in
+      sum + (record.changes[index].isRemoval ? 0 : record.entry(before: index)?.value.count ?? 0)
+    }
+    if let problem = footprintChecker.check(
+      oracle,
+      entryByteCount: entry.payload.count,
+      replacedByteCount: replacedByteCount
+    ) {
+      return problem
+    }
     let missingKey = locks.claimedKeys.first { key in
       record.entry(of: key, at: oracle.revision) == nil
         && !record.changes[first...].contains { $0.entry.key == key }
@@ -298,6 +311,9 @@ struct ClusterChecker {
       requestsOverLimit.insert(requestKey)
     }
     guard !Self.isNotAdmitted(decoded) else { return nil }
+    if let id = Self.generatedID(in: decoded, to: request.command), !issuedIDs.insert(id).inserted {
+      return "ID \(id) was issued twice"
+    }
     executions[requestKey] = Execution(appliedAt: time, reply: reply)
     if case .oneShot(_, let expiry) = request.identity { oneShots.append((bytes, expiry)) }
     if case .operation(.put(let put)) = request.command {
@@ -308,6 +324,14 @@ struct ClusterChecker {
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
+  }
+
+  private static func generatedID(in reply: Reply, to command: Command) -> UInt64? {
+    switch (command, reply) {
+    case (.openSession, .sessionOpened(let opened)): opened.session.rawValue
+    case (.grantLease, .leaseGranted(let id, _)): id
+    default: nil
+    }
   }
 
   private mutating func checkRetry(
@@ -430,7 +454,7 @@ struct ClusterChecker {
 extension ClusterChecker {
   /// Creates the checker for a cluster that is restored at the simulated time `time`.
   ///
-  /// `latest` is the old cluster's checker at the end of its run.
+  /// `latest` is the previous cluster's checker at the end of its run. The data may be older.
   init(continuing restore: RestoreChecker, after latest: ClusterChecker, at time: UInt64) {
     self.init(restore.restored, checksTime: true)
     let entries = oracle.allEntries
@@ -438,6 +462,7 @@ extension ClusterChecker {
     timeChecker.resume(from: oracle.time, at: time)
     record = ChangeRecord(observing: oracle, containing: entries)
     locks = LockModel(restoring: restore, after: latest.locks)
+    issuedIDs = latest.issuedIDs
     permissions = restore.model.permissions
     permissions.discardPastPeriods()
     quotas = restore.model.quotas

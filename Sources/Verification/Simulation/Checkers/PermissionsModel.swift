@@ -46,6 +46,12 @@ struct PermissionsModel {
   /// Discards the rules that no longer apply, because a restored cluster never had them.
   mutating func discardPastPeriods() { periods = Array(periods.suffix(1)) }
 
+  /// Returns a command that gives the guest a second token, which no client uses.
+  static func addTemporaryToken(ttl: UInt64) -> Command {
+    let token = Array("temporary-token".utf8)
+    return .user(.addToken(user: guest, label: [50], ttl: ttl, Credential(token: token.span)))
+  }
+
   /// Returns a command that gives the guest random rules, which may equal the current ones.
   static func randomRuleChange(_ random: inout SplitMix64) -> Command {
     let prefixes = ["", "k", "k1", "a", "e", "n0", "d"].map { Array($0.utf8) }

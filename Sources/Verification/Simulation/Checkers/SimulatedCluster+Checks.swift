@@ -48,9 +48,13 @@ extension SimulatedCluster {
       process.checkedIndex = process.checkedIndex.next
       let index = process.checkedIndex
       guard let entry = process.withReplica({ $0.consensus.entry(at: index) }) else { continue }
+      let isNew = index > checker.commitIndex
       if let problem = checker.didApply(entry, in: term, at: now) {
         reportViolation(problem.kind, "node \(node.id): \(problem.text)")
       }
+      guard isNew else { continue }
+      expirations.lastCommitTime = now
+      checkExpirations()
     }
     report.committedCount = checker.entries.count
   }

@@ -117,7 +117,9 @@ extension SimulatedCluster {
     _ checker: inout ClusterChecker
   ) -> String? {
     let localTime = client.now(now)
-    if let session = machine.openSession,
+    // A restore ends sessions early. It delays their locks instead, which `LockModel` checks.
+    let isFormerSession = client.formerSession != nil && machine.openSession == client.formerSession
+    if let session = machine.openSession, !isFormerSession,
       let problem = checker.checkAssumedValidity(
         in: session.rawValue,
         until: machine.validityDeadline,
@@ -126,7 +128,7 @@ extension SimulatedCluster {
     {
       return ": session \(problem)"
     }
-    for token in client.knownTokens where machine.holds(token) {
+    for token in client.knownTokens where machine.holds(token) && !isFormerSession {
       if let problem = checker.checkOwnership(of: token) { return " \(problem)" }
     }
     for lease in client.keepAliveLeases {

@@ -10,6 +10,8 @@ struct RecordedWatch {
   let request: WatchRequest
   /// The highest revision that had been observed when the watch was requested.
   let knownRevision: Revision
+  /// Whether the watch began in an earlier cluster, in which case it must fail.
+  var predatesRestore = false
   /// Whether a node has confirmed the watch.
   var isStarted = false
   /// The index in the change record at which to search for the next expected change.
@@ -45,6 +47,7 @@ struct RecordedWatch {
     through end: Revision?,
     in record: ChangeRecord
   ) -> String? {
+    guard !predatesRestore else { return "continued after a restore" }
     let changes = record.changes
     for change in receivedChanges {
       while nextIndex < changes.count, !matches(changes[nextIndex]) { nextIndex += 1 }

@@ -60,6 +60,7 @@ package final class SimulatedCluster {
   private let workloadSeed: SplitMix64
   var coverage = CoverageCounts()
   var availability = AvailabilityChecker()
+  var expirations = ExpirationChecker()
   /// Whether clients are still issuing new calls.
   var isWorkloadRunning = true
   /// Whether the recovery period has elapsed, after which calls must succeed.
@@ -128,7 +129,13 @@ package final class SimulatedCluster {
       isReconcilingMembership = false
     }
     for index in 0..<plan.nodeCount { addNode(index, random.split()) }
-    for index in plan.clients.indices { nativeDriver.addClient(index, random.split()) }
+    for index in plan.clients.indices {
+      if let client = origin?.clients.first(where: { $0.index == index }) {
+        nativeDriver.adopt(client)
+      } else {
+        nativeDriver.addClient(index, random.split())
+      }
+    }
     for client in plan.httpClients { addHTTPClient(client, random.split()) }
     for fault in plan.faults { queue.add(.fault(fault.action), at: fault.time) }
     targetRoles = nodes.map { _ in TargetRole.voter }
@@ -179,20 +186,21 @@ package final class SimulatedCluster {
     faults.heal()
     finishCreation()
     if origin == nil { run(for: plan.settlingTime) }
-    let restoreInput = performProcedures()
-    if origin != nil || restoreInput != nil || !plan.lifecycle.procedures.isEmpty {
+    let restoreInputs = performProcedures()
+    if origin != nil || !plan.lifecycle.restores.isEmpty || !plan.lifecycle.procedures.isEmpty {
       waitUntilStable()
       run(for: min(plan.settlingTime, Self.reconnectTime))
     }
     let probeStart = history.count
     hasSettled = true
+    expirations.healthySince = now
     run(for: plan.probeTime)
     isWorkloadRunning = false
     let didDrain = run(until: now + catchUpTimeout) { self.isQuiescent }
     checkLiveness(isQuiescent: didDrain, probes: probeStart...)
     checkHistory()
     report.virtualTime = now
-    if let restoreInput, report.passed { restore(restoreInput) }
+    if !plan.lifecycle.restores.isEmpty, report.passed { restore(adding: restoreInputs) }
     report.marks.merge(allCoverage.countsByName, uniquingKeysWith: +)
     return report
   }

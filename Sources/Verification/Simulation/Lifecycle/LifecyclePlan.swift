@@ -18,6 +18,10 @@ package struct LifecyclePlan: Equatable, Sendable {
     case probeHealth(Impairment)
     /// Lowers the quota, fills the store, and deletes keys again.
     case fillQuota
+    /// Alternates between filling the store and deleting a range, without a pause.
+    case fillAndFlush
+    /// Cuts off all clients for longer than every TTL.
+    case idle
     /// Damages a file on every node, waits for the scrubber, and cuts power to all nodes.
     case damageFiles
     /// Takes disks away from members, replaces the members, and brings old disks back.
@@ -61,13 +65,15 @@ package struct LifecyclePlan: Equatable, Sendable {
   /// The data from which a new cluster is created.
   package enum RestoreSource: Sendable {
     case backup, survivor
+    /// Any backup or disk that was captured before the last restore, which may have used it too.
+    case earlierData
   }
 
   /// Whether an operator creates each cluster, instead of the nodes' `--bootstrap` option.
   package var usesInit = false
   package var procedures: [Procedure] = []
   package var replacementMode = ReplacementMode.removeAndAdd
-  /// The restores to perform, each from the cluster that the previous one created.
+  /// The restores to perform, each of which replaces the cluster that the previous one created.
   package var restores: [RestoreSource] = []
   /// The largest quota that each node can support, or an empty array if it is unknown.
   package var memoryCapacities: [UInt64] = []
@@ -94,6 +100,10 @@ extension SimulationPlan {
     where restoreRandom.chance(1, in: 5) {
       lifecycle.restores.append(source)
     }
+    while (1...4).contains(lifecycle.restores.count), restoreRandom.chance(1, in: 2) {
+      let sources: [LifecyclePlan.RestoreSource] = [.earlierData, .earlierData, .backup, .survivor]
+      lifecycle.restores.append(sources[Int(restoreRandom.below(4))])
+    }
     var procedureRandom = random.split()
     let impairments = LifecyclePlan.Impairment.allCases
     let candidates: [LifecyclePlan.Procedure] = [
@@ -105,6 +115,8 @@ extension SimulationPlan {
       let position = procedureRandom.below(UInt64(lifecycle.procedures.count + 1))
       lifecycle.procedures.insert(procedure, at: Int(position))
     }
+    if procedureRandom.chance(1, in: 8) { lifecycle.procedures.append(.idle) }
+    if procedureRandom.chance(1, in: 8) { addFillAndFlush(&procedureRandom) }
     var replacementRandom = random.split()
     randomizeReplacement(&replacementRandom)
     var creationRandom = random.split()
@@ -114,6 +126,13 @@ extension SimulationPlan {
     let requiredCount = creationRandom.chance(2, in: 3) ? bootstrapMemberCount : 0
     let indexes = (0..<nodeCount).filter { $0 < requiredCount || creationRandom.chance(1, in: 2) }
     if !indexes.isEmpty { lifecycle.procedures.append(.startOnEmptyDisks(indexes)) }
+  }
+
+  /// Adds the procedure, and makes its entries large compared with the cleanup between them.
+  mutating func addFillAndFlush(_ random: inout SplitMix64) {
+    lifecycle.procedures.append(.fillAndFlush)
+    stateLimits.cleanupSteps = Int(random.draw(from: 1...4))
+    replicaLimits["cleanup entries"] = Int(random.draw(from: 1...2))
   }
 
   private mutating func randomizeReplacement(_ random: inout SplitMix64) {

@@ -11,23 +11,27 @@ extension SimulatedCluster {
   /// The interval at which procedures poll the cluster, in nanoseconds.
   private static let pollInterval = 20 * SimulationPlan.millisecond
 
-  /// Performs the plan's procedures, and returns the data for the next restore, if there is one.
-  func performProcedures() -> RestoreInput? {
+  /// Performs the plan's procedures, and returns the data that it captured for later restores.
+  func performProcedures() -> [RestoreInput] {
     for procedure in plan.lifecycle.procedures {
-      guard waitUntilStable() else { return nil }
+      guard waitUntilStable() else { return [] }
       trace("operator", "starting \(procedure)")
       switch procedure {
       case .upgrade: upgrade()
       case .replaceMember: replaceMember()
       case .probeHealth(let impairment): probeHealth(with: impairment)
       case .fillQuota: fillQuota()
+      case .fillAndFlush: fillAndFlush()
+      case .idle: stayIdle()
       case .damageFiles: damageFiles()
       case .swapDisks(let scenario): swapDisks(scenario)
       case .startOnEmptyDisks(let indexes): startOnEmptyDisks(indexes)
       }
     }
-    guard let source = plan.lifecycle.restores.first, waitUntilStable() else { return nil }
-    return captureRestoreInput(from: source)
+    let restores = plan.lifecycle.restores
+    guard let source = restores.first, source != .earlierData else { return [] }
+    let sources = restores.contains(.earlierData) ? [.backup, source] : [source]
+    return sources.compactMap { waitUntilStable() ? captureRestoreInput(from: $0) : nil }
   }
 
   // MARK: Waiting

@@ -11,11 +11,7 @@ extension SimulatedCluster {
 
   func fillQuota() {
     let client = OperatorClient(of: self)
-    guard configure(quota: 0, client), waitUntilStable() else { return }
-    // An admin can only lower the quota, and a node may support even less.
-    let supported = status(.quotaBytes)
-    let quota = min(status(.quotaUsedBytes) + Self.headroom, supported > 0 ? supported : .max)
-    guard configure(quota: quota, client), fill(to: quota, client) else { return }
+    guard let quota = lowerQuota(client), fill(to: quota, client) else { return }
     hit(.quotaFilled)
     let fillers = KeyRange(prefix: Array((OperatorClient.keyPrefix + Self.fillerPrefix).utf8))
     guard case .deleted? = client.execute(.operation(.deleteRange(DeleteRange(fillers)))) else {
@@ -29,6 +25,34 @@ extension SimulatedCluster {
     }
     _ = configure(quota: 0, client)
     if report.passed { exerciseAlarm(client) }
+  }
+
+  /// Creates and deletes many small keys in a loop, which ``FootprintChecker`` checks.
+  func fillAndFlush() {
+    let client = OperatorClient(of: self)
+    guard lowerQuota(client) != nil else { return }
+    let prefix = OperatorClient.keyPrefix + "+"
+    for _ in 0..<16 {
+      for batch in 0..<3 {
+        let puts = (0..<48).map {
+          Operation.put(Put(key: Array("\(prefix)\(batch)\($0)".utf8), value: []))
+        }
+        _ = client.execute(.operation(.transaction(TransactionOperation(then: puts))))
+      }
+      _ = client.execute(
+        .operation(.deleteRange(DeleteRange(KeyRange(prefix: Array(prefix.utf8)))))
+      )
+    }
+    if report.passed, configure(quota: 0, client) { hit(.storeRefilled) }
+  }
+
+  /// Sets the quota just above the usage and returns it, or returns `nil` if that fails.
+  private func lowerQuota(_ client: OperatorClient) -> UInt64? {
+    guard configure(quota: 0, client), waitUntilStable() else { return nil }
+    // An admin can only lower the quota, and a node may support even less.
+    let supported = status(.quotaBytes)
+    let quota = min(status(.quotaUsedBytes) + Self.headroom, supported > 0 ? supported : .max)
+    return configure(quota: quota, client) ? quota : nil
   }
 
   /// Raises the NOSPACE alarm for a few writes, whose results `QuotaModel` checks.

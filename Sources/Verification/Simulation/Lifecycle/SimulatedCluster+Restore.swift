@@ -26,6 +26,9 @@ struct RestoreInput {
   let minIndex: LogIndex
 }
 
+/// Captured data, along with the checker of its cluster at the end of that cluster's run.
+typealias RestorePoint = (input: RestoreInput, checker: ClusterChecker)
+
 /// A backup file, which is found under any name, like the file that `kvd --restore` opens.
 private struct SimulatedBackupFile: ReadableFiles {
   static let name = "backup"
@@ -54,6 +57,10 @@ struct ClusterOrigin {
   let data: RestoreInput.Data
   let isUpgraded: Bool
   let checker: ClusterChecker
+  /// The data that was captured from all earlier clusters.
+  var restorePoints: [RestorePoint] = []
+  /// The clients of the previous cluster that keep running.
+  var clients: [SimulatedClient] = []
 
   /// Returns the recovered disk if it belongs to `node`.
   func disk(of node: Int) -> SimulatedDisk? {
@@ -64,7 +71,8 @@ struct ClusterOrigin {
 /// Backup, restore, and quorum recovery.
 ///
 /// The old cluster keeps running after the capture, so it issues revisions and fencing tokens that
-/// the restored data doesn't include. The new cluster starts when the old one's run has ended.
+/// the restored data doesn't include. The new cluster starts when the old one's run has ended,
+/// and most of the old one's native clients carry on with their sessions, leases, and watches.
 extension SimulatedCluster {
   private static let heldLock = Acquire.Target(Array("operator".utf8))
 
@@ -181,11 +189,20 @@ extension SimulatedCluster {
 
   // MARK: Restore
 
-  /// Creates a new cluster from `input`, runs it, and adds the results to this cluster's report.
-  func restore(_ input: RestoreInput) {
-    guard let origin = makeOrigin(from: input) else { return }
+  /// Performs the plan's next restore, runs the new cluster, and adds its results to the report.
+  ///
+  /// `inputs` holds the data that was captured from this cluster.
+  func restore(adding inputs: [RestoreInput]) {
+    let points = (origin?.restorePoints ?? []) + inputs.map { (input: $0, checker: checker) }
+    let point = points[
+      inputs.isEmpty ? Int(operatorRandom.below(UInt64(points.count))) : points.count - 1
+    ]
+    guard var origin = makeOrigin(from: point) else { return }
+    origin.restorePoints = points
+    origin.clients = clients.filter { _ in operatorRandom.chance(3, in: 4) }
+    if inputs.isEmpty { hit(.earlierBackupRestored) }
     let source: LifecyclePlan.RestoreSource =
-      if case .backup = input.data { .backup } else { .survivor }
+      if case .backup = point.input.data { .backup } else { .survivor }
     hit(source == .backup ? .backupRestored : .quorumRecovered)
     trace("operator", "starting cluster \(origin.id) from the \(source)")
     let newPlan = plan.restored(from: source, at: now, &operatorRandom)
@@ -203,29 +220,29 @@ extension SimulatedCluster {
         from: nodes[leader],
         with: OperatorClient(of: self),
         crashing: false
-      ),
-      let origin = makeOrigin(
-        from: RestoreInput(
-          data: .backup(bytes),
-          checkpoint: checkpoint,
-          minIndex: checkpoint.commitIndex
-        )
       )
     else { return nil }
+    let minIndex = checkpoint.commitIndex
+    let input = RestoreInput(data: .backup(bytes), checkpoint: checkpoint, minIndex: minIndex)
+    guard let origin = makeOrigin(from: (input, checker)) else { return nil }
     let cluster = SimulatedCluster(plan, frontends: frontends, origin: origin, traceHandler)
     cluster.finishCreation()
     return cluster
   }
 
-  /// Checks that `input` restores correctly, and returns the new cluster's origin if it does.
-  private func makeOrigin(from input: RestoreInput) -> ClusterOrigin? {
+  /// Checks that `point` restores correctly, and returns the new cluster's origin if it does.
+  private func makeOrigin(from point: RestorePoint) -> ClusterOrigin? {
+    var data = point.input.data
+    // A later restore may need the disk as it is now.
+    if case .survivor(let node, let disk) = data { data = .survivor(node: node, disk.copy()) }
     let id = ClusterID(clusterID.rawValue + 1)
     // The hosts' clocks differ by less than a second, and each cluster runs for longer than that.
-    let wallClock = 1_800_000_000_000_000 + now / 1000 + operatorRandom.below(1_000_000)
+    var wallClock = 1_800_000_000_000_000 + now / 1000 + operatorRandom.below(1_000_000)
+    if plan.bug == .lifecycle(.restoreIgnoresClock) { wallClock = 0 }
     let restoredChecker: ClusterChecker?
     do {
-      let disk = try prepareDisk(from: input.data, in: id, at: wallClock)
-      restoredChecker = try check(disk, against: input)
+      let disk = try prepareDisk(from: data, in: id, at: wallClock)
+      restoredChecker = try check(disk, against: point)
     } catch {
       reportViolation("restore failed", "\(error)")
       return nil
@@ -236,7 +253,7 @@ extension SimulatedCluster {
       formerIdentity: identity,
       startTime: now,
       wallClock: wallClock,
-      data: input.data,
+      data: data,
       isUpgraded: nodes[0].isUpgraded,
       checker: restoredChecker
     )
@@ -390,8 +407,9 @@ extension SimulatedCluster {
   /// Compares a restored data directory with the model, and returns the new cluster's checker.
   private func check(
     _ disk: SimulatedDisk,
-    against input: RestoreInput
+    against point: RestorePoint
   ) throws(JournalError) -> ClusterChecker? {
+    let (input, source) = point
     let loader = StateLoader(machine: plan.machine(isUpgraded: nodes[0].isUpgraded))
     let (_, recovery, state) = try loader.openJournal(
       on: disk.copy(),
@@ -402,16 +420,17 @@ extension SimulatedCluster {
     )
     let position = recovery.snapshot?.header.metadata.position ?? .start
     guard let state, position.index >= input.minIndex,
-      let model = checker.replay(from: input.checkpoint, through: position)
+      let model = source.replay(from: input.checkpoint, through: position)
     else {
       let text = "restored \(position.traceDescription), expected at least entry \(input.minIndex)"
       reportViolation("restore lost entries", text)
       return nil
     }
-    if model.commitIndex > checker.commitIndex || model.entries.last != checker[position.index] {
+    if model.commitIndex > source.commitIndex || model.entries.last != source[position.index] {
       hit(.uncommittedEntriesRecovered)
     }
-    let comparison = RestoreChecker(model: model, restored: state)
+    let restored = InjectedBug.injected(plan.bug, in: state)
+    let comparison = RestoreChecker(model: model, restored: restored)
     if let problem = comparison.check(lastRevision: checker.oracle.revision) {
       reportViolation("restored state differs", problem)
     }

@@ -33,6 +33,31 @@ final class NativeClientDriver: ClientDriver {
     startWatches(of: client)
   }
 
+  /// Takes over an idle client of the cluster that this one replaces, whose connections are reset.
+  func adopt(_ client: SimulatedClient) {
+    cluster.hit(.clientSurvivedRestore)
+    clients.append(client)
+    (client.formerSession, client.nextTick) = (client.machine.openSession, .max)
+    for id in client.watches.keys.sorted() {
+      client.watches[id] = cluster.watches.count
+      let request = WatchRequest(watch: 0, range: .all)
+      cluster.watches.append(
+        RecordedWatch(
+          client: client.index,
+          generation: client.generation,
+          request: request,
+          knownRevision: client.highestRevision,
+          predatesRestore: true
+        )
+      )
+    }
+    let links = client.connections.keys.sorted()
+    client.connections = [:]
+    for link in links { client.didDisconnect(link, reason: "connection reset", at: now) }
+    performEffects(client)
+    startLanes(of: client)
+  }
+
   /// Returns a client's endpoint addresses, which are node indexes formatted as strings.
   private func endpoints(of client: Int) -> [String] {
     let addresses = (0..<plan.nodeCount).map { "\(($0 + client) % plan.nodeCount)" }
@@ -384,13 +409,19 @@ final class NativeClientDriver: ClientDriver {
     case .refused(let failure):
       cluster.watches[index].isFinished = true
       client.watches[id] = nil
-      cluster.trace("client \(client.index + 1)", "watch rejected: \(failure.code)")
-      guard failure.code != .permissionDenied else {
-        cluster.hit(.guestWatchRevoked)
-        client.rejectedWatchCount += 1
-        return
-      }
-      startWatch(client, from: .zero)
+      handleRefusal(failure, of: id, client)
+    }
+  }
+
+  private func handleRefusal(_ failure: Failure, of id: WatchID, _ client: SimulatedClient) {
+    cluster.trace("client \(client.index + 1)", "watch rejected: \(failure.code)")
+    switch failure.code {
+    case .futureRevision:
+      cluster.reportViolation("watch", "watch \(id) is ahead of revision \(failure.detail)")
+    case .permissionDenied:
+      cluster.hit(.guestWatchRevoked)
+      client.rejectedWatchCount += 1
+    default: startWatch(client, from: .zero)
     }
   }
 }

@@ -32,6 +32,8 @@ final class SimulatedClient {
   var highestRevision = Revision.zero
   /// The number of watches that failed with `permissionDenied` and will be retried.
   var rejectedWatchCount = 0
+  /// The session that was open when the cluster was replaced, whose end the client can't foresee.
+  var formerSession: SessionID?
   /// The requests that failed with an unknown outcome.
   var unknownOutcomes: [Outcome] = []
 
