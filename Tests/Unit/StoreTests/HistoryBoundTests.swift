@@ -121,4 +121,24 @@ import Testing
     for key in 0..<100 { try write(key..<key + 1, byteCount: byteCount) }
     #expect(driver.state.oldestRevision <= revision)
   }
+
+  /// A tombstone has its own copy of the key, and deferred results keep a deletion in the history.
+  // Invariants: S5.
+  @Test(arguments: [false, true])
+  mutating func footprintCoversMemoryOfDeletedLongKeys(defersResults: Bool) throws {
+    let quota: UInt64 = 2 << 20
+    driver.state.limits.replyBytes = 30_000
+    try configure(.memoryQuota, quota)
+    for round in UInt8(0)..<3 {
+      for index in 0... {
+        let key = [round] + Array("\(index)".utf8) + [UInt8](repeating: 0, count: 3900)
+        let reply = try driver.applyOneShot(.operation(.put(Put(key: key, value: []))), as: .none)
+        guard reply.code == nil else { break }
+      }
+      _ = try driver.transact([.deleteRange(DeleteRange(.all, wantsPrevious: defersResults))])
+      try driver.reload()
+      #expect(driver.state.memoryByteCount < driver.state.footprint / 4 * 5 + 200_000)
+      #expect(driver.state.footprint <= quota / 3 * 7)
+    }
+  }
 }

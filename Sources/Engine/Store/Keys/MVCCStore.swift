@@ -28,7 +28,7 @@ struct MVCCStore: Sendable {
   private(set) var footprint: UInt64 = 0
   /// The approximate overhead of a change, excluding the key and value that it retains.
   static let changeByteCount: UInt64 = 128
-  /// The size of the history: a fixed overhead per change, plus the superseded keys and values.
+  /// The size of the history: an overhead per change, the superseded versions, and the tombstones.
   private(set) var historyBytes: UInt64 = 0
   /// An index of the keys attached to each lease or session.
   ///
@@ -248,7 +248,9 @@ struct MVCCStore: Sendable {
     var liveDelta: UInt64 = 0
     var footprintDelta: UInt64 = 0
     var historyDelta = Self.changeByteCount
-    if !record.isTombstone {
+    if record.isTombstone {
+      historyDelta &+= UInt64(record.tombstoneByteCount)
+    } else {
       hashDelta &+= record.hash
       liveDelta &+= UInt64(record.byteCount)
       footprintDelta &+= record.footprint
@@ -331,6 +333,7 @@ struct MVCCStore: Sendable {
     }
     guard change.isRemoval else { return byteCount }
     let tombstone = change.record
+    historyBytes &-= UInt64(tombstone.tombstoneByteCount)
     let removed = tombstone.withKey { key -> KeyRecord? in
       guard let newest = tree.find(key), newest.isSameVersion(as: tombstone) else { return nil }
       return tree.take(key)
@@ -396,6 +399,7 @@ extension MVCCStore {
   mutating func didRestore(_ change: KeyChange, isInTree: Bool) {
     historyBytes &+= Self.changeByteCount
     if change.replacesLiveRecord { historyBytes &+= UInt64(change.previousByteCount) }
+    if change.isRemoval { historyBytes &+= UInt64(change.record.tombstoneByteCount) }
     changes.append(change)
     if isInTree { _ = changes.takeOwnership(ofRecordAt: changes.nextPosition - 1) }
     transactionStart = changes.nextPosition

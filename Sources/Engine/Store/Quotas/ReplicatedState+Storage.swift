@@ -13,11 +13,16 @@ extension KeyRecord {
   /// placed the record. Otherwise, the replicas would disagree on whether a write fits.
   @inline(__always)
   var footprint: UInt64 {
-    // The index of attached keys has a second copy of the key.
-    let (copies, bytes) = lease == 0 ? (1, byteCount) : (2, byteCount &+ keyByteCount)
+    // A second copy of the key is in the index of attached keys, or will be in its tombstone.
+    let (copies, extra) = lease == 0 ? (1, tombstoneByteCount) : (2, keyByteCount)
+    let bytes = byteCount &+ extra
     // Size classes are an eighth apart.
     return UInt64(truncatingIfNeeded: copies &* Self.overhead &+ bytes &+ bytes >> 3)
   }
+
+  /// The memory for a tombstone's copy of the key, beyond what the fixed overheads cover.
+  @inline(__always)
+  var tombstoneByteCount: Int { max(keyByteCount &- 32, 0) }
 }
 
 /// The storage quota and the retention of history.

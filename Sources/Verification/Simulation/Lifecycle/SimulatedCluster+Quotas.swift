@@ -70,7 +70,9 @@ extension SimulatedCluster {
   /// An upper bound on the usage that one command adds, in bytes.
   private var maxCommandSize: UInt64 {
     let threshold = UInt64(plan.workload.valueSizeThresholds.max() ?? 0)
-    return max(plan.workload.maxPadding, threshold, UInt64(Self.fillerKeyLength)) + 1000
+    // A long key counts twice, plus an eighth.
+    let fillerSize = UInt64(Self.fillerKeyLength) * 9 / 4
+    return max(plan.workload.maxPadding, threshold, fillerSize) + 1000
   }
 
   /// Writes keys until one is rejected, and returns whether the quota was enforced.
