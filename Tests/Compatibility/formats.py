@@ -9,12 +9,14 @@ Each directory in Releases holds what that release produced:
   backup.roost  a backup of the same state
   state.json    the keys, users, leases, locks, settings, and Redis collections in both
   session.txt   the frames that a client exchanged with a node after it restarted on that directory
+  log.txt       log entries and their state hashes, which FrozenLogTests in `swift test` replays
 
 --record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
 the directory of the programs.
 """
 
 import json
+import os
 import socket
 import struct
 import subprocess
@@ -144,7 +146,7 @@ def converse(node, frames):
     lines = []
     for kind, body in frames:
         reply = connection.call(kind, body)
-        # Only an error's code is stable, not its wording.
+        # A node may reword the errors that it generates, so only the code is compared.
         reply = reply if reply.startswith(b"\0\0") else reply[:2]
         lines += [f"> {kind} {body.hex()}", f"< {reply.hex()}"]
     if not connection.events:
@@ -152,8 +154,17 @@ def converse(node, frames):
     return lines + [f"! {connection.events[0].hex()}"]
 
 
+def record_log(path):
+    """Runs the unit test that generates a log with every command and error."""
+    environment = {**os.environ, "ROOST_ONLY": "StoreTests", "ROOST_RECORD_LOG": str(path)}
+    subprocess.run(["swift", "test", "--filter", "FrozenLogTests/generatedLog"], check=True,
+                   cwd=Path(__file__).resolve().parents[2], env=environment)
+    assert path.is_file(), f"no test wrote {path}"
+
+
 def record(directory):
     directory.mkdir(parents=True)
+    record_log(directory.resolve() / "log.txt")
     with Node() as node:
         token, session, fence = populate(node)
         retry = session.request(b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 1))
