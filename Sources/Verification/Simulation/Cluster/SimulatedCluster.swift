@@ -3,6 +3,7 @@ import RoostWire
 package import RoostCodec
 import RoostBase
 import RoostRaft
+import RoostStore
 
 /// A deterministic discrete-event simulation of a cluster and its clients.
 ///
@@ -219,9 +220,12 @@ package final class SimulatedCluster {
 
   /// The timeout for all nodes to catch up, in nanoseconds.
   ///
-  /// With small message limits, a lagging node needs one message per entry.
+  /// With small message limits, a lagging node needs one message per entry and snapshot chunk.
   var catchUpTimeout: UInt64 {
-    Self.drainTimeout + UInt64(checker.entries.count) * 10 * SimulationPlan.millisecond
+    let chunkCount =
+      checker.oracle.estimatedSnapshotByteCount / plan.settings.snapshotChunkByteLimit
+    let messageCount = UInt64(checker.entries.count + chunkCount)
+    return Self.drainTimeout + messageCount * 10 * SimulationPlan.millisecond
   }
 
   /// Processes events until time `end`, until `isDone` returns `true`, or until a violation occurs.
