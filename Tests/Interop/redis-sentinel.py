@@ -24,6 +24,8 @@ from node_processes import BIN, RoostCluster, free_port, wait_until
 # Long enough that no lock expires during the test, so every loss of a lock is a failure.
 LOCK_SECONDS = 3600
 UNAVAILABLE = (redis.ConnectionError, redis.TimeoutError)
+# A node is busy while it catches up after a restart or a partition.
+TRANSIENT_ERRORS = ("outcome unknown", "quorum", "not in contact", "node is busy")
 
 
 def retry(operation):
@@ -34,7 +36,7 @@ def retry(operation):
             return operation()
         except (*UNAVAILABLE, redis.ResponseError) as error:
             is_transient = isinstance(error, UNAVAILABLE) or any(
-                text in str(error) for text in ("outcome unknown", "quorum", "not in contact"))
+                text in str(error) for text in TRANSIENT_ERRORS)
             if not is_transient or time.monotonic() > deadline:
                 raise
             time.sleep(0.05)
