@@ -224,6 +224,9 @@ import Testing
     let compact = Command.compact(fixture.driver.state.revision)
     _ = try fixture.driver.apply(requestID(fixture.session, fixture.sequence), compact)
     _ = try fixture.driver.apply([UInt8]())
+    // One call doesn't have the budget to move both groups to replay.
+    _ = try fixture.advance(steps: 50)
+    #expect(fixture.table.groups.count == 1)
     repeat { _ = try fixture.advance(steps: 50) } while fixture.table.hasWork
     for watchID in UInt64(0)..<100 {
       let events = fixture.received[watchID, default: []]

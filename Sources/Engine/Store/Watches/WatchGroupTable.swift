@@ -101,13 +101,6 @@ extension WatchTable {
       return group
     }
 
-    /// Removes and returns all groups.
-    mutating func removeAll() -> [WatchGroup] {
-      let removedGroups = (0..<groups.count).compactMap { groups[$0] }
-      self = WatchGroupTable()
-      return removedGroups
-    }
-
     /// Moves a pending group out of the table so that it can be mutated without a copy.
     ///
     /// The caller must return it with ``putBack(_:as:)``.

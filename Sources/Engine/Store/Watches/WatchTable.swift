@@ -122,6 +122,8 @@ package struct WatchTable: Sendable {
   private var closingConnections: [UInt64] = []
   /// The next group to receive a progress notification, or `nil` if none are being sent.
   private var progressCursor: Int?
+  /// The group that was last unsynced because of a gap in the change log.
+  private var gapCursor = 0
   private let addressOnlyMarker = AddressOnlyMarker()
   /// The next group to reauthorize after a user change or token expiration.
   private var permissionCheckCursor: Int?
@@ -207,7 +209,7 @@ package struct WatchTable: Sendable {
     try state.requireWatchQuota(for: credential, count: watchCountsByUser[user] ?? 0)
     if user != 0 { watchCountsByUser[user, default: 0] += 1 }
     // A watcher that joined in the middle of a round could miss some of that round's changes.
-    let isSynced = start > max(revision, round?.revision ?? 0)
+    let isSynced = start > max(revision, round?.revision ?? 0) && !hasGap(state)
     let watcher = Watcher(
       id: id,
       request: request,
@@ -325,8 +327,9 @@ package struct WatchTable: Sendable {
     into output: inout WatchOutput
   ) {
     let changes = state.keyspace.changes
-    if nextPosition < changes.firstPosition { markAllUnsynced(state) }
     var remainingSteps = syncedSteps
+    defer { hasPendingChanges = nextPosition < changes.nextPosition }
+    if hasGap(state), !markAllUnsynced(state, &remainingSteps) { return }
     closeConnections(&remainingSteps)
     recheckPermissions(state, &remainingSteps, into: &output)
     notifySyncedWatchers(state, &remainingSteps, into: &output)
@@ -338,7 +341,6 @@ package struct WatchTable: Sendable {
       scan.advance(on: changes, steps: replaySteps, minWatcherCount: minSharedScanCount)
       catchUp(state, &replaySteps, into: &output)
     }
-    hasPendingChanges = nextPosition < changes.nextPosition
   }
 
   /// Cancels synced watches that have lost read permission, even if their range is idle.
@@ -399,14 +401,23 @@ package struct WatchTable: Sendable {
     }
   }
 
-  /// Marks all watchers as unsynced after a gap in the change log.
-  ///
-  /// This happens when a snapshot replaces the state or undelivered changes are compacted.
-  private mutating func markAllUnsynced(_ state: ReplicatedState) {
+  /// Returns whether a snapshot has replaced the state or undelivered changes were compacted.
+  private func hasGap(_ state: ReplicatedState) -> Bool {
+    nextPosition < state.keyspace.changes.firstPosition
+  }
+
+  /// Continues to mark all watchers as unsynced after a gap, and returns whether it has finished.
+  private mutating func markAllUnsynced(_ state: ReplicatedState, _ steps: inout Int) -> Bool {
     round = nil
-    for group in groups.removeAll() { markUnsynced(group) }
+    while groups.count > 0 {
+      guard steps > 0 else { return false }
+      gapCursor = (gapCursor + 1) % groups.idUpperBound
+      steps -= groups[gapCursor].map { 6 + $0.members.count } ?? 1
+      unsyncGroup(gapCursor)
+    }
     nextPosition = state.keyspace.changes.nextPosition
     revision = max(revision, state.keyspace.revision)
+    return true
   }
 
   /// Marks a watcher as synced by adding it to a group.
@@ -419,10 +430,7 @@ package struct WatchTable: Sendable {
 
   /// Removes a group and queues its members for history replay.
   mutating func unsyncGroup(_ groupID: Int) {
-    if let group = groups.remove(groupID) { markUnsynced(group) }
-  }
-
-  private mutating func markUnsynced(_ group: WatchGroup) {
+    guard let group = groups.remove(groupID) else { return }
     let revision = revision
     for member in group.members {
       updateWatcher(member.slot) { watcher in
