@@ -21,6 +21,8 @@ package struct ReplicaLimits: Sendable {
   /// Delivering an event to a connection costs about five steps, no matter how many identical
   /// watches the connection has. One turn can therefore notify about 1,000 connections.
   package var watchDeliverySteps = 5000
+  /// The limit of ``Replica/waiterBudget``, which covers more requests than a turn can receive.
+  package var waiterWork = 4 << 20
 
   package init() {}
 }
@@ -61,6 +63,18 @@ package struct Replica: Sendable {
   var reads = ReadTable()
   var forwards: ForwardTable
   var electionHold = ElectionHold()
+  /// The writes that have failed but haven't been answered, with at most one entry's in each group.
+  var failedWrites = ReleasingQueue<(waiters: ArraySlice<Waiter>, failure: Failure)>()
+  /// The current turn's budget for answering or resubmitting requests whose wait has ended.
+  ///
+  /// One event, such as an election, can end the wait of every request in flight. If that exhausts
+  /// the budget, ``nextDeadline`` requests another turn immediately.
+  package var waiterBudget = WorkBudget.unlimited
+  /// Whether a membership with removed addresses has committed since the last empty entry.
+  ///
+  /// A node saves its commit index only with a log write. Without another entry, it would accept
+  /// those addresses again after a restart.
+  private var needsEntryAfterRemoval = false
   var snapshotScheduler: SnapshotScheduler
   var snapshotCoordinator = SnapshotCoordinator()
   var disk = DiskSpaceMonitor()
@@ -89,6 +103,8 @@ package struct Replica: Sendable {
   var leaderTracker: LeaderTracker
   /// The last entry that could change permissions and was still unapplied at startup, if any.
   var lastRecoveredAuthChange: LogPosition?
+  /// The newest membership that was known to be committed but was still unapplied at startup.
+  package let recoveredMembership: Membership
   #if INJECTED_BUGS
   var injectedBug: ReplicaBug?
   #endif
@@ -120,6 +136,11 @@ package struct Replica: Sendable {
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)
     leaderTracker = LeaderTracker(now: now)
+    let entry = initialState.entries.last {
+      $0.kind == .membership && $0.index > initialState.metadata.index
+        && $0.index <= initialState.commitHint
+    }
+    recoveredMembership = entry?.membership ?? .none
     noteAuthChanges(in: initialState.entries)
   }
 
@@ -158,7 +179,7 @@ package struct Replica: Sendable {
   /// Periodic maintenance shares the turns of heartbeats and of the server's housekeeping, so that
   /// it doesn't wake an idle node.
   package var nextDeadline: Instant {
-    guard maintenanceDeadline != nil else { return Instant(nanoseconds: 0) }
+    if maintenanceDeadline == nil || waiterBudget.isExhausted { return Instant(nanoseconds: 0) }
     // Unapplied entries and undelivered watch events can be processed immediately.
     let hasWork = applier.canApply || watches.hasWork && !isLoadingState || defragmenter.hasWork
     if hasWork, !isDiverged, !isOutdated { return Instant(nanoseconds: 0) }
@@ -176,14 +197,14 @@ package struct Replica: Sendable {
   /// Returns whether ``finishTurn(now:into:)`` has input that it can process now.
   package func hasPendingInput(now: Instant) -> Bool {
     if maintenanceDeadline == nil || !raftEffects.isEmpty { return true }
-    if electionHold.deadline == nil, reads.hasOpenGroup || !electionHold.writes.isEmpty {
-      return true
-    }
+    let canResubmit = !electionHold.writes.isEmpty && !waiterBudget.isExhausted
+    if electionHold.deadline == nil, reads.hasOpenGroup || canResubmit { return true }
     return proposals.hasBatch && (!consensus.isLeader || canProposeBatch(now: now))
   }
 
-  /// Fires any Raft timers that are due.
+  /// Renews ``waiterBudget`` for a new turn, and fires any Raft timers that are due.
   package mutating func tick(now: Instant) {
+    waiterBudget = WorkBudget(limit: admission.limits.waiterWork)
     if now >= consensus.nextDeadline { consensus.tick(now: now, into: &raftEffects) }
   }
 
@@ -276,11 +297,12 @@ package struct Replica: Sendable {
       runMaintenance(now: now, into: &effects)
     }
     // The previous phases may have added requests, or found a reason to reject them.
-    proposeBatch(now: now, into: &effects)
+    proposeBatch(now: now)
     requestReadIndex(now: now)
     // Any phase may have ended this node's leadership.
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     drainRaftEffects(now: now, into: &effects)
+    replyToFailedWrites(now: now, into: &effects)
     if consensus.isLeader { leaderTracker.didLead(now: now) }
     guard !pendingWarnings.isEmpty else { return }
     effects.warnings += pendingWarnings
@@ -291,7 +313,6 @@ package struct Replica: Sendable {
   private mutating func settleWaitingRequests(now: Instant, into effects: inout ReplicaEffects) {
     if raftEffects.leaderChanged { leadershipChanged(into: &effects) }
     updateElectionHold(now: now, into: &effects)
-    expireForwards(now: now, into: &effects)
   }
 
   /// Applies committed entries until the budget is exhausted, and replies to their waiters.
@@ -411,7 +432,10 @@ package struct Replica: Sendable {
     for read in raftEffects.entryReads { effects.enqueue(.readEntries(read)) }
     for read in raftEffects.snapshotReads { effects.enqueue(.read(read)) }
     for chunk in raftEffects.snapshotChunks { effects.enqueue(.receive(chunk)) }
-    if raftEffects.membershipChanged { effects.membershipChanged = true }
+    if raftEffects.membershipChanged {
+      effects.membershipChanged = true
+      needsEntryAfterRemoval = !consensus.committedMembership.removedContacts.isEmpty
+    }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
     if raftEffects.membershipChanged || raftEffects.needsSnapshot { scheduleMaintenance() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }
@@ -427,21 +451,19 @@ package struct Replica: Sendable {
       failed: raftEffects.readsFailed,
       applied: applied
     )
+    if !raftEffects.readsFailed.isEmpty { reads.didFail(raftEffects.readsFailed) }
     reads.didConfirm(raftEffects.readsReady)
-    for id in raftEffects.readsFailed { fail(reads.take(id), .noQuorum, into: &effects) }
     raftEffects.removeAll()
   }
 
   // MARK: Proposing
 
   /// Proposes the batched requests, unless too many writes are in flight.
-  private mutating func proposeBatch(now: Instant, into effects: inout ReplicaEffects) {
+  private mutating func proposeBatch(now: Instant) {
     guard proposals.hasBatch else { return }
-    guard consensus.isLeader else {
-      return failBatch(Failure(.notLeader, detail: leader.rawValue), into: &effects)
-    }
-    guard hasSpaceToCommit else { return failBatch(noSpaceFailure, into: &effects) }
-    guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged), into: &effects) }
+    guard consensus.isLeader else { return failBatch(Failure(.notLeader, detail: leader.rawValue)) }
+    guard hasSpaceToCommit else { return failBatch(noSpaceFailure) }
+    guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged)) }
     guard canProposeBatch(now: now) else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0
@@ -451,7 +473,7 @@ package struct Replica: Sendable {
         proposals.didPropose(chunk, at: position)
         byteCount += chunk.bytes.count
       } catch {
-        for waiter in chunk.waiters { respond(waiter, Self.failure(for: error), into: &effects) }
+        fail([chunk.waiters[...]], with: Self.failure(for: error))
       }
     }
     if hasAuthChange { proposals.markAuthChange(through: consensus.lastIndex) }
@@ -470,8 +492,8 @@ package struct Replica: Sendable {
       && proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
   }
 
-  private mutating func failBatch(_ failure: Failure, into effects: inout ReplicaEffects) {
-    for waiter in proposals.abandonBatch() { respond(waiter, failure, into: &effects) }
+  private mutating func failBatch(_ failure: Failure) {
+    fail(proposals.abandonBatch(), with: failure)
   }
 
   private static func failure(for error: ProposalError) -> Failure {
@@ -483,13 +505,14 @@ package struct Replica: Sendable {
     }
   }
 
-  /// Proposes empty entries when cleanup or an expiration is due, or a snapshot needs a new entry.
+  /// Proposes empty entries when cleanup or an expiration is due, or something needs a new entry.
   ///
   /// Leases expire only when an entry's timestamp advances the state's clock.
   private mutating func proposeTimeAdvance(now: Instant) {
     guard canProposeTimeAdvance else { return }
     let (hasBacklog, demand) = (hasCleanupBacklog, state.cleanupDemand)
     var count = proposals.takeCleanupEntryCount(hasBacklog: hasBacklog, demand: demand)
+    if needsEntryAfterRemoval { count = max(count, 1) }
     // Any pending proposal advances the clock too.
     if count == 0, proposals.isEmpty {
       let isDue = state.nextDeadline.map { consensus.clusterTime(now: now) >= $0 } ?? false
@@ -500,7 +523,9 @@ package struct Replica: Sendable {
       guard let position = try? consensus.propose([], now: now, into: &raftEffects) else { break }
       last = position
     }
-    if let last { proposals.didProposeEmptyEntries(through: last) }
+    guard let last else { return }
+    proposals.didProposeEmptyEntries(through: last)
+    needsEntryAfterRemoval = false
   }
 
   private var canProposeTimeAdvance: Bool {
@@ -606,14 +631,8 @@ package struct Replica: Sendable {
     scheduleMaintenance()
     proposals.markAuthChange(through: consensus.lastIndex)
     effects.leaderChanges.append(report)
-    if !consensus.isLeader {
-      for waiter in proposals.abandonProposals() {
-        respond(waiter, Failure(.leadershipLost), into: &effects)
-      }
-    }
-    for forward in forwards.takeAll(exceptTo: leader) {
-      respond(.client(forward), Failure(.leadershipLost), into: &effects)
-    }
+    if !consensus.isLeader { fail(proposals.abandonProposals(), with: Failure(.leadershipLost)) }
+    if forwards.leader != leader { forwards.markAllLost() }
   }
 
   /// Whether no client requests are in flight, including admin requests.
@@ -622,6 +641,7 @@ package struct Replica: Sendable {
   /// Whether no reads, writes, or forwarded requests are in flight.
   package var isDataPathIdle: Bool {
     proposals.isEmpty && forwards.isEmpty && reads.isEmpty && electionHold.writes.isEmpty
+      && failedWrites.isEmpty
   }
 
   /// Starts a leadership transfer, returning `false` if this leader has no eligible target.

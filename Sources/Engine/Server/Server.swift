@@ -103,6 +103,7 @@ package struct Server: Sendable {
     memory = ClientMemoryPool(settings)
     peers = PeerTransport(probeTimeout: settings.probeTimeout)
     peerPolicy = PeerPolicy(lastIndexAtStartup: replica.consensus.lastIndex)
+    if settings.encryption != .off { peerPolicy.reportedMembership = replica.recoveredMembership }
     timers = ServerTimers(settings, now: now)
     metrics = ServerMetrics(node: settings.id, startedAt: now)
     self.replica.auditLevel = settings.auditsWrites ? .writes : .admin

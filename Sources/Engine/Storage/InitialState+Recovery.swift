@@ -16,5 +16,6 @@ extension InitialState {
       snapshot: recovered.snapshot?.descriptor,
       lastPositionBeforeCorruption: recovered.lastPositionBeforeCorruption ?? .start
     )
+    commitHint = recovered.commitHint
   }
 }

@@ -85,6 +85,7 @@ package struct SimulatedLimit {
       Self("snapshot interval", \.snapshotByteCount),
       Self("watch replay steps", \.clientLimits.catchUpSteps, 8...40),
       Self("watch delivery steps", \.clientLimits.watchDeliverySteps, 1...20),
+      Self("waiter work per turn", \.clientLimits.waiterWork, 1...5000),
       Self("turn budget", \.turnBudget),
       Self("outbox bytes", \.server.outboxByteLimit, 500...20_000),
       Self("client memory", \.server.maxClientBufferBytes, 1000...50_000),

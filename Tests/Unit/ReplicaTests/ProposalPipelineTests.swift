@@ -123,11 +123,11 @@ import Testing
   @Test mutating func returnsEachWaiterOnce() {
     propose(at: 2)
     #expect(pipeline.takeProposal(through: LogIndex(1)) == nil)
-    #expect(pipeline.takeWaiters() == [waiter])
+    #expect(pipeline.takeWaiters() == [[waiter]])
     #expect(pipeline.takeProposal(through: LogIndex(2))?.waiters == [])
     propose(at: 3)
     pipeline.markLevelChange(at: LogIndex(4))
-    #expect(pipeline.abandonProposals() == [waiter])
+    #expect(pipeline.abandonProposals() == [[waiter]])
     #expect(pipeline.isEmpty && !pipeline.hasLevelChange(after: .zero))
   }
 }

@@ -63,6 +63,19 @@ import Testing
   }
 
   // Invariants: I12.
+  @Test(arguments: [1, 3] as [UInt64])
+  func restartRemembersRemovalThatNoWriteFollowed(id: UInt64) throws {
+    let network = try Self.makeCluster()
+    var change = MembershipChange([MemberUpdate(NodeID(id), .removed)])
+    change.repliesImmediately = true
+    try network.administer(.change(change))
+    try network.run(for: .seconds(1))
+    for other: UInt64 in [1, 3] { network.stop(other) }
+    try network.start(2, on: network.stop(2))
+    #expect(try verdict(as: id, .member("m\(id)"), in: network) == .unknownMember)
+  }
+
+  // Invariants: I12.
   @Test func memberCannotKeepAccessByAnnouncingAddressesBeforeRemoval() throws {
     let network = try Self.makeCluster()
     var notice = BootstrapNotice(incarnation: network[3].consensus.incarnation, condition: .member)

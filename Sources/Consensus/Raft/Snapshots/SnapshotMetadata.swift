@@ -73,6 +73,8 @@ package struct InitialState: Hashable, Sendable {
   /// The node may have acknowledged entries up to this position. Until it catches up, it doesn't
   /// campaign and votes only for candidates that are at least this up-to-date.
   package var lastPositionBeforeCorruption: LogPosition
+  /// The commit index as of the last log write, on which Raft itself doesn't rely.
+  package var commitHint = LogIndex.zero
 
   package init(
     incarnation: Incarnation = .zero,

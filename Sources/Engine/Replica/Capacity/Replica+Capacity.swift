@@ -80,7 +80,7 @@ extension Replica {
     guard clusterDisk.isAnyMemberShort else { return }
     if clusterDisk.hasBeenExhausted(for: forwardTimeout, now: now) {
       // These requests are already in the log, so they may still commit later.
-      for waiter in proposals.takeWaiters() { respond(waiter, Failure(.timedOut), into: &effects) }
+      fail(proposals.takeWaiters(), with: Failure(.timedOut))
     }
     if clusterDisk.isTransferDue(at: disk.level, now: now), transferLeadership(now: now) {
       clusterDisk.didStartTransfer(now: now)

@@ -8,7 +8,7 @@ struct ElectionHold: Sendable {
   /// The end of the current hold, or `nil` if there is none.
   private(set) var deadline: Instant?
   /// The held writes in arrival order, whose memory is charged to their connections.
-  var writes: [(bytes: [UInt8], client: ClientTicket)] = []
+  var writes = ReleasingQueue<(bytes: [UInt8], client: ClientTicket)>()
   private var hadLeader = false
 
   /// Returns whether a new write must wait, which it also does to stay behind earlier ones.

@@ -102,10 +102,10 @@ package struct ProposalPipeline: Sendable {
     return (batch.take(maxWork: batch.worstCaseWork > 0 ? availableWork : 0), hasAuthChange)
   }
 
-  /// Removes all batched requests and returns their waiters.
-  mutating func abandonBatch() -> [Waiter] {
-    var waiters: [Waiter] = []
-    while hasBatch { waiters += batch.take(maxWork: .max).flatMap(\.waiters) }
+  /// Removes all batched requests and returns the waiters of each chunk.
+  mutating func abandonBatch() -> [ArraySlice<Waiter>] {
+    var waiters: [ArraySlice<Waiter>] = []
+    while hasBatch { waiters += batch.take(maxWork: .max).map { $0.waiters[...] } }
     return waiters
   }
 
@@ -162,21 +162,17 @@ package struct ProposalPipeline: Sendable {
     return first.waiters.prefix(count)
   }
 
-  /// Removes and returns the waiters of all proposals.
+  /// Removes and returns the waiters of each proposal.
   ///
   /// The proposals themselves remain in flight.
-  mutating func takeWaiters() -> [Waiter] {
-    var waiters: [Waiter] = []
-    for index in proposedBatches.indices where !proposedBatches[index].waiters.isEmpty {
-      waiters += proposedBatches[index].waiters
-      proposedBatches[index].waiters = []
-    }
-    return waiters
+  mutating func takeWaiters() -> [ArraySlice<Waiter>] {
+    defer { for index in proposedBatches.indices { proposedBatches[index].waiters = [] } }
+    return proposedBatches.map(\.waiters).filter { !$0.isEmpty }
   }
 
   /// Stops tracking all proposals after a loss of leadership, and returns their waiters.
-  mutating func abandonProposals() -> [Waiter] {
-    let waiters = proposedBatches.flatMap(\.waiters)
+  mutating func abandonProposals() -> [ArraySlice<Waiter>] {
+    let waiters = takeWaiters()
     proposedBatches.removeAll()
     unsyncedWrites.removeAll()
     (lastLevelChangeIndex, lastEmptyIndex) = (.zero, .zero)

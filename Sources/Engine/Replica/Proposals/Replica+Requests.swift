@@ -21,6 +21,12 @@ struct ForwardTable: Sendable {
 
   private var items: [UInt64: Item] = [:]
   private var lastCorrelationID: UInt64
+  /// A lower bound on the correlation IDs of all pending requests.
+  private var oldestCorrelationID = UInt64.max
+  /// The last correlation ID whose reply is considered lost regardless of its deadline.
+  private var lastLostCorrelationID: UInt64 = 0
+  /// The destination of all pending requests whose replies aren't considered lost.
+  private(set) var leader = NodeID.zero
   /// A lower bound on the deadlines of all pending requests.
   private(set) var nextExpiry = Instant.distantFuture
 
@@ -36,7 +42,10 @@ struct ForwardTable: Sendable {
     to leader: NodeID,
     until expiry: Instant
   ) -> ForwardTicket {
+    if leader != self.leader { markAllLost() }
+    self.leader = leader
     lastCorrelationID += 1
+    if items.isEmpty { oldestCorrelationID = lastCorrelationID }
     items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry)
     nextExpiry = min(nextExpiry, expiry)
     return ForwardTicket(member: leader, correlationID: lastCorrelationID)
@@ -47,25 +56,28 @@ struct ForwardTable: Sendable {
     return items.removeValue(forKey: ticket.correlationID)?.client
   }
 
-  mutating func takeAll(to leader: NodeID) -> [ClientTicket] {
-    take { $0.leader == leader }
+  mutating func markAllLost() {
+    lastLostCorrelationID = lastCorrelationID
+    if !items.isEmpty { nextExpiry = Instant(nanoseconds: 0) }
   }
 
-  mutating func takeAll(exceptTo leader: NodeID) -> [ClientTicket] {
-    take { $0.leader != leader }
-  }
-
-  mutating func takeExpired(_ now: Instant) -> [ClientTicket] {
-    guard now >= nextExpiry else { return [] }
-    let clients = take { $0.expiry <= now }
-    nextExpiry = items.values.lazy.map(\.expiry).min() ?? .distantFuture
-    return clients
-  }
-
-  /// Removes and returns the matching requests in the order in which they were forwarded.
-  private mutating func take(where predicate: (Item) -> Bool) -> [ClientTicket] {
-    let ids = items.compactMap { predicate($0.value) ? $0.key : nil }
-    return ids.sorted().compactMap { items.removeValue(forKey: $0)?.client }
+  /// Removes and returns the oldest request if its reply is considered lost and the budget allows.
+  mutating func popLost(now: Instant, _ budget: inout WorkBudget) -> ClientTicket? {
+    while now >= nextExpiry, !budget.isExhausted {
+      if let item = items[oldestCorrelationID] {
+        if oldestCorrelationID <= lastLostCorrelationID || now >= item.expiry {
+          budget.charge(requests: 1)
+          return items.removeValue(forKey: oldestCorrelationID)?.client
+        }
+        nextExpiry = item.expiry
+      } else if items.isEmpty {
+        nextExpiry = .distantFuture
+      } else {
+        budget.charge(steps: 1)
+        oldestCorrelationID += 1
+      }
+    }
+    return nil
   }
 }
 
@@ -86,10 +98,20 @@ extension Replica {
     if let offset = Request.identityByteCount(in: bytes), bytes[offset] == Request.credentialTag {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
+    if electionHold.holdsWrites(hasLeader: hasUsableLeader), rejection == nil {
+      return electionHold.writes.append((bytes.copied(), client))
+    }
+    submit(bytes, from: client, now: now, into: &effects)
+  }
+
+  private mutating func submit(
+    _ bytes: borrowing Span<UInt8>,
+    from client: ClientTicket,
+    now: Instant,
+    into effects: inout ReplicaEffects
+  ) {
     if let rejection {
       respond(.client(client), Failure(rejection), into: &effects)
-    } else if electionHold.holdsWrites(hasLeader: hasUsableLeader) {
-      electionHold.writes.append((bytes.copied(), client))
     } else if consensus.isLeader {
       add(bytes, of: client.credential, from: .client(client), now: now, into: &effects)
     } else if leader != .zero {
@@ -143,13 +165,6 @@ extension Replica {
   /// noticing.
   var forwardTimeout: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
-  /// Fails forwarded requests that have timed out, so that their clients can retry.
-  mutating func expireForwards(now: Instant, into effects: inout ReplicaEffects) {
-    for client in forwards.takeExpired(now) {
-      respond(.client(client), Failure(.leadershipLost), into: &effects)
-    }
-  }
-
   /// Fails a request that couldn't be sent to the leader.
   package mutating func didFailToForward(
     _ ticket: ForwardTicket,
@@ -161,10 +176,8 @@ extension Replica {
   }
 
   /// Fails all requests forwarded to a member after the link to it is lost.
-  package mutating func didLoseLink(to member: NodeID, into effects: inout ReplicaEffects) {
-    for client in forwards.takeAll(to: member) {
-      respond(.client(client), Failure(.leadershipLost), into: &effects)
-    }
+  package mutating func didLoseLink(to member: NodeID) {
+    if forwards.leader == member { forwards.markAllLost() }
   }
 
   /// The error for all new client requests, or `nil` if the node is serving.
@@ -255,14 +268,28 @@ extension Replica {
     let interval = consensus.settings.heartbeatInterval
     electionHold.update(hasLeader: hasUsableLeader, timeout: interval * 3, now: now)
     guard electionHold.deadline == nil, !electionHold.writes.isEmpty else { return }
-    let writes = electionHold.writes
-    electionHold.writes = []
-    for (bytes, client) in writes {
-      handleRequest(bytes.span, from: client, now: now, into: &effects)
+    while !waiterBudget.isExhausted, let (bytes, client) = electionHold.writes.popFirst() {
+      waiterBudget.charge(bytes: WorkBudget.requestCost + bytes.count)
+      submit(bytes.span, from: client, now: now, into: &effects)
     }
   }
 
   // MARK: Replies
+
+  mutating func fail(_ groups: [ArraySlice<Waiter>], with failure: Failure) {
+    for waiters in groups { failedWrites.append((waiters, failure)) }
+  }
+
+  /// Answers the writes that have failed or whose replies are lost, so that clients can retry.
+  mutating func replyToFailedWrites(now: Instant, into effects: inout ReplicaEffects) {
+    while !waiterBudget.isExhausted, let (waiters, failure) = failedWrites.popFirst() {
+      waiterBudget.charge(requests: waiters.count)
+      for waiter in waiters { respond(waiter, failure, into: &effects) }
+    }
+    while let client = forwards.popLost(now: now, &waiterBudget) {
+      effects.reply(Failure(.leadershipLost), to: client)
+    }
+  }
 
   func respond(_ waiter: Waiter, _ failure: Failure, into effects: inout ReplicaEffects) {
     respond(waiter, failure.encoded().span, into: &effects)

@@ -22,11 +22,6 @@ struct PendingQuery: Sendable {
 struct PendingQueries: Sendable {
   var batch = QueryBatch()
   var queries: [PendingQuery] = []
-
-  mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
-    _ = batch.add(query)
-    queries.append(PendingQuery(client: client, content: .query))
-  }
 }
 
 /// Linearizable queries that can be served from the local state.
@@ -62,26 +57,34 @@ struct ReadTable: Sendable {
     var index: LogIndex?
   }
 
-  /// The queries received since the last ReadIndex request.
+  /// The maximum size of a group, which is answered in one step.
+  private static let maxGroupSize = 2048
+
+  /// The queries received since the last group was closed.
   private var openGroup = PendingQueries()
-  /// The closed groups, sorted by ID.
+  /// The groups that filled up before their ReadIndex request, such as during an election.
+  private var fullGroups = ReleasingQueue<PendingQueries>()
+  /// The closed groups, sorted by ID and also by read index, with the unconfirmed ones last.
   var groups: [Group] = []
+  /// The groups that have failed but haven't been answered.
+  var failedGroups = ReleasingQueue<(queries: [PendingQuery], code: ErrorCode)>()
   private var lastID: UInt64 = 0
   /// The confirmed requests for a copy of the state, which wait for the current entry to finish.
-  var pendingCopies: [ClientTicket] = []
+  var pendingCopies = ReleasingQueue<ClientTicket>()
 
   /// The pending watches that haven't been canceled, by connection and watch ID.
   private var watches: [UInt64: [UInt64: [(serial: UInt64, client: ClientTicket)]]] = [:]
   private var lastWatchSerial: UInt64 = 0
 
-  var hasOpenGroup: Bool { !openGroup.queries.isEmpty }
+  var hasOpenGroup: Bool { !openGroup.queries.isEmpty || !fullGroups.isEmpty }
 
   var isEmpty: Bool {
-    pendingCopies.isEmpty && !hasOpenGroup && groups.allSatisfy { $0.pending.queries.isEmpty }
+    pendingCopies.isEmpty && !hasOpenGroup && groups.isEmpty && failedGroups.isEmpty
   }
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
-    openGroup.add(query, from: client)
+    _ = openGroup.batch.add(query)
+    append(PendingQuery(client: client, content: .query))
   }
 
   mutating func add(_ watch: WatchRequest, from client: ClientTicket) {
@@ -89,21 +92,28 @@ struct ReadTable: Sendable {
     watches[client.connection, default: [:]][watch.watch, default: []].append(
       (lastWatchSerial, client)
     )
-    openGroup.queries.append(
-      PendingQuery(client: client, content: .watch(watch, serial: lastWatchSerial))
-    )
+    append(PendingQuery(client: client, content: .watch(watch, serial: lastWatchSerial)))
   }
 
   mutating func addCopy(for client: ClientTicket) {
-    openGroup.queries.append(PendingQuery(client: client, content: .copy))
+    append(PendingQuery(client: client, content: .copy))
   }
 
-  /// Closes the open group and returns its read ID, or `nil` if the group is empty.
+  private mutating func append(_ query: PendingQuery) {
+    openGroup.queries.append(query)
+    if openGroup.queries.count == Self.maxGroupSize { fullGroups.append(takeOpenGroup()) }
+  }
+
+  private mutating func takeOpenGroup() -> PendingQueries {
+    defer { openGroup = PendingQueries() }
+    return openGroup
+  }
+
+  /// Closes the oldest group that has no read ID and returns that ID, or `nil` if there is none.
   mutating func closeGroup() -> ReadID? {
     guard hasOpenGroup else { return nil }
     let id = makeID()
-    groups.append(Group(id: id, pending: openGroup))
-    openGroup = PendingQueries()
+    groups.append(Group(id: id, pending: fullGroups.popFirst() ?? takeOpenGroup()))
     return id
   }
 
@@ -113,16 +123,21 @@ struct ReadTable: Sendable {
     return ReadID(lastID)
   }
 
+  /// Records read indexes, each of which is also valid for all the reads that arrived earlier.
   mutating func didConfirm(_ ready: [ReadyRead]) {
     for read in ready {
-      guard let groupIndex = groups.firstIndex(where: { $0.id == read.id }) else { continue }
-      groups[groupIndex].index = read.index
+      let end = groups.partitionPoint { $0.id <= read.id }
+      for position in min(readyCount(at: read.index), end)..<end {
+        groups[position].index = read.index
+      }
     }
   }
 
-  mutating func take(_ id: ReadID) -> [PendingQuery] {
-    guard let groupIndex = groups.firstIndex(where: { $0.id == id }) else { return [] }
-    return groups.remove(at: groupIndex).pending.queries.filter { claim($0) }
+  /// Fails the groups that Raft couldn't confirm, including any between them.
+  mutating func didFail(_ ids: [ReadID]) {
+    guard let first = ids.min(), let last = ids.max() else { return }
+    let start = groups.partitionPoint { $0.id < first }
+    fail(start..<groups.partitionPoint { $0.id <= last }, with: .noQuorum)
   }
 
   /// Cancels the pending watches with an ID, and returns their clients.
@@ -145,28 +160,24 @@ struct ReadTable: Sendable {
     return true
   }
 
-  /// Removes and returns all pending queries.
-  mutating func takeAll() -> [PendingQuery] {
-    defer {
-      openGroup = PendingQueries()
-      groups = []
-      pendingCopies = []
-    }
-    let copies = pendingCopies.map { PendingQuery(client: $0, content: .copy) }
-    return (copies + groups.flatMap(\.pending.queries) + openGroup.queries).filter { claim($0) }
+  mutating func failAll(with code: ErrorCode) {
+    while hasOpenGroup { _ = closeGroup() }
+    fail(groups.indices, with: code)
   }
 
-  /// Removes and returns the confirmed queries whose read index is after `index`.
-  mutating func take(after index: LogIndex) -> [PendingQuery] {
-    let queries = groups.filter { $0.index ?? .zero > index }.flatMap(\.pending.queries)
-    groups.removeAll { $0.index ?? .zero > index }
-    return queries.filter { claim($0) }
+  /// Fails the confirmed groups whose read index is after `index` with `busy`.
+  mutating func fail(after index: LogIndex) {
+    fail(readyCount(at: index)..<groups.partitionPoint { $0.index != nil }, with: .busy)
   }
 
-  /// Removes and returns the first group whose read index is at most `applied`, if any.
-  mutating func takeReady(at applied: LogIndex) -> PendingQueries? {
-    let position = groups.firstIndex { $0.index.map { $0 <= applied } ?? false }
-    return position.map { groups.remove(at: $0).pending }
+  private mutating func fail(_ range: Range<Int>, with code: ErrorCode) {
+    for position in range { failedGroups.append((groups[position].pending.queries, code)) }
+    groups.removeSubrange(range)
+  }
+
+  /// Returns the number of groups whose read index is at most `applied`.
+  func readyCount(at applied: LogIndex) -> Int {
+    groups.partitionPoint { $0.index.map { $0 <= applied } ?? false }
   }
 }
 
@@ -330,49 +341,65 @@ extension Replica {
       leaderTracker.didStartProbe(id, now: now)
       consensus.read(id, now: now, into: &raftEffects)
     }
-    guard electionHold.deadline == nil, let id = reads.closeGroup() else { return }
-    consensus.read(id, now: now, into: &raftEffects)
+    while electionHold.deadline == nil, let id = reads.closeGroup() {
+      consensus.read(id, now: now, into: &raftEffects)
+    }
   }
 
-  /// Starts the watches and copies whose read index is applied, and emits the queries.
+  /// Releases the reads whose read index is applied, and answers those that can't be served.
   mutating func releaseReads(now: Instant, into effects: inout ReplicaEffects) {
-    guard !isDiverged, !isLoadingState else {
-      return fail(reads.takeAll(), isDiverged ? .diverged : .busy, into: &effects)
+    guard !reads.isEmpty else { return }
+    if !isDiverged, !isLoadingState { releaseReadyGroups(into: &effects) }
+    let error: ErrorCode? =
+      isDiverged ? .diverged : isLoadingState ? .busy : isHalted ? .halted : nil
+    if let error { reads.failAll(with: error) }
+    // A member that is short of disk space may never get these entries, so send clients elsewhere.
+    if !admitsRequests { reads.fail(after: consensus.lastIndex) }
+    // Another member can answer sooner than a follower that is still catching up.
+    if !reads.groups.isEmpty, !consensus.isLeader,
+      leaderTracker.staleness(now: now) > Self.maxReadLag.nanoseconds
+    {
+      reads.fail(after: LogIndex(applied.rawValue + Self.maxReadLag.entries))
     }
-    while let pending = reads.takeReady(at: applied) {
+    while !waiterBudget.isExhausted, let (queries, code) = reads.failedGroups.popFirst() {
+      waiterBudget.charge(requests: queries.count)
+      for query in queries where reads.claim(query) {
+        effects.reply(Failure(code), to: query.client)
+      }
+    }
+    guard !reads.pendingCopies.isEmpty, error != nil || applier.isBetweenEntries else { return }
+    while !waiterBudget.isExhausted, let client = reads.pendingCopies.popFirst() {
+      waiterBudget.charge(requests: 4)
+      if let error {
+        effects.reply(Failure(error), to: client)
+      } else {
+        copyState(for: client, into: &effects)
+      }
+    }
+  }
+
+  /// Starts the watches of the groups whose read index is applied, and emits their queries.
+  private mutating func releaseReadyGroups(into effects: inout ReplicaEffects) {
+    let readyCount = reads.readyCount(at: applied)
+    var releasedCount = 0
+    while releasedCount < readyCount, !waiterBudget.isExhausted {
+      let pending = reads.groups[releasedCount].pending
+      releasedCount += 1
       var clients: [ClientTicket] = []
       clients.reserveCapacity(pending.batch.count)
       for query in pending.queries {
         switch query.content {
         case .watch(let request, _):
+          waiterBudget.charge(requests: 4)
           if reads.claim(query) { startWatch(request, of: query.client, into: &effects) }
         case .copy: reads.pendingCopies.append(query.client)
         case .query: clients.append(query.client)
         }
       }
+      waiterBudget.charge(requests: pending.queries.count)
       effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: clients))
     }
-    // A member that is short of disk space may never get these entries, so send clients elsewhere.
-    if !admitsRequests { fail(reads.take(after: consensus.lastIndex), .busy, into: &effects) }
-    if isHalted { fail(reads.takeAll(), .halted, into: &effects) }
-    // Another member can answer sooner than a follower that is still catching up.
-    if !reads.groups.isEmpty, !consensus.isLeader,
-      leaderTracker.staleness(now: now) > Self.maxReadLag.nanoseconds
-    {
-      let reach = LogIndex(applied.rawValue + Self.maxReadLag.entries)
-      fail(reads.take(after: reach), .busy, into: &effects)
-    }
-    guard !reads.pendingCopies.isEmpty, applier.isBetweenEntries else { return }
-    for client in reads.pendingCopies { copyState(for: client, into: &effects) }
-    reads.pendingCopies = []
-  }
-
-  mutating func fail(
-    _ queries: [PendingQuery],
-    _ code: ErrorCode,
-    into effects: inout ReplicaEffects
-  ) {
-    for query in queries { respond(.client(query.client), Failure(code), into: &effects) }
+    if releasedCount > 0 { reads.groups.removeFirst(releasedCount) }
   }
 
   /// Appends the reply that `read` produces, and returns the number of keys visited.

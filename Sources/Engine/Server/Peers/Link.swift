@@ -217,7 +217,7 @@ extension Server {
 
   mutating func handleLinkLoss(_ loss: PeerTransport.Loss) {
     switch loss {
-    case .bulk(let member): replica.didLoseLink(to: member, into: &effects)
+    case .bulk(let member): replica.didLoseLink(to: member)
     case .consensus(let retryAt, let warning):
       timers.scheduleHousekeeping(noLaterThan: retryAt)
       if let warning { log(.warning, warning) }

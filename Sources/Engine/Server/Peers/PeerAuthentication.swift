@@ -28,7 +28,7 @@ struct PeerPolicy: Sendable {
   var wasAuthEnabled = false
   /// Whether the state has been up to date at some point since startup.
   var hasCaughtUp = false
-  /// The newest committed membership that a peer has reported, which this node's log may lack.
+  /// The newest committed membership that a peer or the journal reported, which Raft may lack.
   var reportedMembership = Membership.none
 }
 

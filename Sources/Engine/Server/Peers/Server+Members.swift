@@ -43,7 +43,7 @@ extension Server {
     guard hello.role == .member, result == .accepted else { return }
     peers.didAccept(id, from: hello.sender)
     // The member may be replacing a dead connection on which it replied to forwarded requests.
-    replica.didLoseLink(to: hello.sender, into: &effects)
+    replica.didLoseLink(to: hello.sender)
   }
 
   private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {
@@ -198,7 +198,7 @@ extension Server {
   /// Closes links to removed members whose grace period has ended.
   mutating func closeExpiredLinks() {
     while let link = peers.popExpiredLink(now: now) {
-      replica.didLoseLink(to: link.member, into: &effects)
+      replica.didLoseLink(to: link.member)
       for id in [link.consensus.connection, link.bulk.connection] { if let id { close(id) } }
     }
   }
