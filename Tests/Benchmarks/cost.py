@@ -38,6 +38,7 @@ WORKLOADS = {
     "get:64": (NativeClient, NativeClient.get, 64),
     "etcd-put:64": (EtcdClient, EtcdClient.put, 64),
     "etcd-get:64": (EtcdClient, EtcdClient.get, 64),
+    "probe:1": (NativeClient, NativeClient.probe, 1),
 }
 KEY_COUNT = 2048
 WARMUP_BATCHES, MEASURED_BATCHES = 4, 32

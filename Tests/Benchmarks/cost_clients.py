@@ -31,7 +31,7 @@ def prefix16(data):
 class NativeClient:
     """A session. See PROTOCOL.md and ENCODINGS.md in Docs/reference for the encodings."""
 
-    REQUEST, QUERY = 1, 2
+    REQUEST, QUERY, STATUS = 1, 2, 4
     PUT, GET, OPEN_SESSION, ACQUIRE, RELEASE = 1, 5, 16, 48, 49
 
     def __init__(self, link):
@@ -68,6 +68,14 @@ class NativeClient:
         queries = [bytes([0, self.GET]) + prefix16(key) + bytes(8) for key in keys]
         for reply in self.exchange(self.QUERY, queries):
             assert VALUE in reply, f"key not found: {reply}"
+
+    def probe(self, keys):
+        """Sends one liveness probe per key, as an idle client does."""
+        frame = struct.pack("<IB3xQ", 0, self.STATUS, 0)
+        for _ in keys:
+            self.link.send(crc32c(frame) + frame)
+            reply = self.link.read(*struct.unpack("<4xI12x", self.link.read(20)))
+            assert 100 < len(reply) < 200, f"not a minimal status: {reply}"
 
     def lock(self, names):
         """Acquires each lock exclusively, and then releases it."""

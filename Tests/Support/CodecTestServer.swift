@@ -164,6 +164,9 @@ package struct CodecTestServer {
     context.node.revision = isLagging ? .initial : state.revision
     context.node.reportedRevision = reportedRevision
     context.node.alarms = state.alarms
+    context.node.members = cluster.members.map {
+      NodeInfo.Member(id: $0.id, address: $0.address, isVoter: $0.isVoter)
+    }
     return context
   }
 

@@ -41,10 +41,6 @@ package struct AuthenticationGate: Sendable {
     package var credential = Credential.none
     /// Whether the connection is encrypted or local, so that it can carry a token.
     package var isPrivate = true
-    /// Whether the node requires a client certificate and this TLS client didn't present one.
-    ///
-    /// Such a client may only probe the node's health, whatever token it has.
-    package var isMissingCertificate = false
     /// Whether the client has sent a token over an unencrypted network connection.
     package var sentTokenInPlaintext = false
     /// The last credential that was accepted while auth was enabled.
@@ -79,6 +75,10 @@ package struct AuthenticationGate: Sendable {
   /// This is `nil` if auth is disabled.
   package var isValid: (@Sendable (Credential) -> Bool)?
   package var connection = ConnectionState()
+  /// Whether the node requires a client certificate and this TLS client didn't present one.
+  ///
+  /// Such a client may only probe the node's health, whatever token it has.
+  package var isMissingCertificate = false
   /// The credentials rejected during the current call, which the server records.
   package var rejectedCredentials: [Credential] = []
   /// Whether the codec served a health check, a version check, or a static file during the current

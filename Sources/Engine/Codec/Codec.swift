@@ -3,14 +3,16 @@ package import RoostWire
 
 /// Node and cluster metadata for protocols that include it in their responses.
 package struct NodeInfo: Equatable, Sendable {
-  /// A member's ID and advertised address.
+  /// A member's ID, advertised address, and role.
   package struct Member: Equatable, Sendable {
     package let id: NodeID
     package let address: String
+    package let isVoter: Bool
 
-    package init(id: NodeID, address: String) {
+    package init(id: NodeID, address: String, isVoter: Bool = true) {
       self.id = id
       self.address = address
+      self.isVoter = isVoter
     }
   }
 
@@ -272,7 +274,7 @@ package protocol ConnectionCodec: Sendable {
 
   /// Whether the codec accepts a client that lacks a required certificate, to serve health probes.
   ///
-  /// See ``AuthenticationGate/ConnectionState/isMissingCertificate``.
+  /// See ``AuthenticationGate/isMissingCertificate``.
   static var servesProbes: Bool { get }
 
   /// The number of bytes buffered outside the outbox, which count toward the server's memory limit.

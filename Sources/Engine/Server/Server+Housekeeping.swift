@@ -22,24 +22,30 @@ extension Server {
     if timers.fireAcceptRetry(now: now) { steps.append(.listen(true)) }
   }
 
-  /// Closes timed-out connections, discards idle state, and retries stalled storage requests.
+  /// Starts checking the connections, discards idle state, and retries stalled storage requests.
   private mutating func checkTimeouts() {
     steps.append(.store(.retry))
     discardAbandonedBackups()
     steps.logSuppressedCounts(now: now)
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
     nodeSessions.discardIdle(now: now)
-    let ids = connections.ids
-    for id in ids where hasConnection(id) && !connections[id].isMember {
-      connections[id].outbox.releaseIdleStorage()
-      measureTables(of: id)
+    if sweep == nil { sweep = ConnectionScan() }
+  }
+
+  /// Measures the next connections, and closes those that have timed out or stalled.
+  mutating func continueSweep() {
+    guard var scan = sweep.take() else { return }
+    let ids = scan.next(scheduler.visitLimit, in: connections)
+    for id in ids where hasConnection(id) {
+      if !connections[id].isMember {
+        connections[id].outbox.releaseIdleStorage()
+        measureTables(of: id)
+      }
+      connections.dequeueIfEstablished(id)
+      if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
-    for id in ids where hasConnection(id) && (scheduler.canClose || peers.isLink(id)) {
-      checkDeadlines(of: id)
-    }
-    scheduler.removeNewcomers(missingFrom: connections)
-    passwords.prune(connections, now: now)
-    closeStalledClients(among: ids)
+    closeStalledClients(among: ids, of: &scan)
+    if !scan.isFinished { sweep = scan }
   }
 
   private mutating func checkDeadlines(of id: ConnectionID) {

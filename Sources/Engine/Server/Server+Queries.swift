@@ -21,6 +21,14 @@ extension Server {
     postpone(DeferredQuery(body.copied(), from: client))
   }
 
+  /// Serves or defers an authorized request for the node's or the collected cluster status.
+  mutating func handleStatusQuery(from client: ClientTicket) {
+    let id = ConnectionID(token: client.connection)
+    guard hasConnection(id) else { return }
+    if canServeImmediately(id), serveStatus(to: client, on: id) { return }
+    postpone(DeferredQuery([], from: client))
+  }
+
   /// Serves or defers the queries that the replica released.
   mutating func routeQueries() {
     guard !effects.readyQueries.isEmpty else { return }
@@ -43,11 +51,29 @@ extension Server {
   /// Serves a client's deferred queries while it has room and budget.
   mutating func serveQueries(of id: ConnectionID) {
     while canServe(id), let query = connections[id].flow.deferredQueries.first {
-      let start = effects.replyBytes.count
-      let keyCount = replica.serve(query, now: now, into: &effects)
-      guard keepReply(from: start, keyCount: keyCount, on: id) else { return }
+      guard serve(query, on: id) else { return }
       _ = connections[id].flow.deferredQueries.popFirst()
     }
+  }
+
+  /// Answers a deferred query, or returns `false` if memory is too low.
+  private mutating func serve(_ query: DeferredQuery, on id: ConnectionID) -> Bool {
+    guard query.client.frameKind == .query else { return serveStatus(to: query.client, on: id) }
+    let start = effects.replyBytes.count
+    let keyCount = replica.serve(query, now: now, into: &effects)
+    return keepReply(from: start, keyCount: keyCount, on: id)
+  }
+
+  private mutating func serveStatus(to client: ClientTicket, on id: ConnectionID) -> Bool {
+    let reply =
+      client.frameKind == .status
+      ? status(for: client.credential).encoded()
+      : statusCollector.result(showingIncarnations: canSeeIncarnations(client.credential))
+    // Health checks need the node's status, which is about as large as a connection's allowance.
+    guard client.frameKind == .status || admitReply(of: reply.count, on: id) else { return false }
+    sendReply(reply.span, to: client)
+    updateMemoryUsage(of: id)
+    return true
   }
 
   private func canServeImmediately(_ id: ConnectionID) -> Bool {
@@ -62,14 +88,19 @@ extension Server {
   private mutating func keepReply(from start: Int, keyCount: Int, on id: ConnectionID) -> Bool {
     let byteCount = effects.replyBytes.count - start
     charge(keyCount * WorkBudget.keyCost + byteCount, to: id)
-    let isTooLarge = byteCount > memory.allowance && !hasUnrestrictedMemory(id)
-    connections[id].flow.hasLargeQuery = isTooLarge
-    if isTooLarge {
+    guard admitReply(of: byteCount, on: id) else {
       effects.replyBytes.removeSubrange(start...)
       effects.replies.removeLast()
-    } else {
-      connections[id].flow.unroutedByteCount += byteCount
+      return false
     }
+    connections[id].flow.unroutedByteCount += byteCount
+    return true
+  }
+
+  /// Returns whether there is memory for a reply, and otherwise makes the connection wait for it.
+  private mutating func admitReply(of byteCount: Int, on id: ConnectionID) -> Bool {
+    let isTooLarge = byteCount > memory.allowance && !hasUnrestrictedMemory(id)
+    connections[id].flow.hasLargeQuery = isTooLarge
     return !isTooLarge
   }
 

@@ -16,6 +16,7 @@ extension Server {
     from id: ConnectionID,
     retrying retry: (arrivedAt: Instant, nodeSequence: NodeSequence?)? = nil
   ) throws(WireError) {
+    isAnsweringProbes = request.isLivenessProbe
     switch connections[id].peer {
     case .member(let member): try handle(request, body, from: member, on: id)
     case .client:
@@ -84,7 +85,8 @@ extension Server {
       replica.handleAdminRequest(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      sendStatus(to: ticket, requiring: request.statusAccess)
+      guard !request.isLivenessProbe else { return sendMinimalStatus(to: ticket) }
+      if !rejectIfDenied(request.statusAccess, to: ticket) { handleStatusQuery(from: ticket) }
     case .clusterStatus:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       if !rejectIfDenied(request.statusAccess, to: ticket) { collectClusterStatus(for: ticket) }
@@ -309,6 +311,9 @@ extension ClientTicket {
 }
 
 extension CodecRequest {
+  /// Whether a native client is only checking that the node is alive and has a leader.
+  var isLivenessProbe: Bool { kind == .status && correlationID == 0 && !isTranslated }
+
   /// The permission to request a status, of which a codec that delegates reveals only a part.
   fileprivate var statusAccess: Access { isDelegated ? .authenticated : .monitor }
 }

@@ -5,14 +5,16 @@ import RoostReplica
 
 /// The current phase of a graceful shutdown and its deadline.
 enum ShutdownPhase: Sendable {
+  /// Telling clients to send new requests to another node.
+  case notifying(ConnectionScan)
   /// Finishing in-flight requests while rejecting new ones.
   case draining(until: Instant)
   /// Waiting for another member to take over as leader.
   case transferringLeadership(until: Instant)
   /// Waiting for damaged files to be repaired from memory, which is lost when the process exits.
   case repairingFiles(since: Instant)
-  /// Sending the remaining replies to clients.
-  case flushing(until: Instant)
+  /// Sending the remaining replies to the clients that the scan hasn't passed.
+  case flushing(ConnectionScan, until: Instant)
   case stopped
 }
 
@@ -26,13 +28,19 @@ extension Server {
   private static let repairSaveTimeout = Duration.seconds(25)
 
   package mutating func beginShutdown() {
-    replica.admission.beginShutdown()
-    shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
     timers.scheduleHousekeeping(at: now)
-    for id in connections.ids where connections[id].codec.isTranslated {
+    notifyClients(continuing: ConnectionScan())
+  }
+
+  private mutating func notifyClients(continuing scan: ConnectionScan) {
+    var scan = scan
+    for id in scan.next(scheduler.visitLimit, in: connections) where isTranslated(id) {
       connections[id].beginGracefulShutdown()
       connections.scheduleFlush(id)
     }
+    guard scan.isFinished else { return shutdownPhase = .notifying(scan) }
+    replica.admission.beginShutdown()
+    shutdownPhase = .draining(until: now.advanced(by: settings.shutdownGracePeriod))
   }
 
   /// Whether shutdown is complete and the driver can release its resources.
@@ -41,6 +49,7 @@ extension Server {
   /// Moves to the next shutdown phase if the current one has finished or timed out.
   mutating func advanceShutdown() {
     timers.scheduleHousekeeping(noLaterThan: now.advanced(by: .milliseconds(2)))
+    if case .notifying(let scan) = shutdownPhase { notifyClients(continuing: scan) }
     if case .draining(let deadline) = shutdownPhase {
       guard replica.isIdle || now >= deadline else { return }
       // Transfer leadership so that the cluster doesn't have to wait for an election timeout.
@@ -59,9 +68,14 @@ extension Server {
         guard now >= start.advanced(by: timeout) else { return }
         log(.error, "stopping with damaged files; the next start may need a leader to repair them")
       }
-      shutdownPhase = .flushing(until: now.advanced(by: .seconds(1)))
+      shutdownPhase = .flushing(ConnectionScan(), until: now.advanced(by: .seconds(1)))
     }
-    guard case .flushing(let deadline) = shutdownPhase else { return }
-    if !connections.hasPendingClientOutput || now >= deadline { shutdownPhase = .stopped }
+    guard case .flushing(var scan, let deadline) = shutdownPhase else { return }
+    guard now < deadline else { return shutdownPhase = .stopped }
+    let ids = scan.next(scheduler.visitLimit, in: connections)
+    guard !replica.waiterBudget.isExhausted,
+      !ids.contains(where: connections.hasPendingClientOutput)
+    else { return }
+    shutdownPhase = scan.isFinished ? .stopped : .flushing(scan, until: deadline)
   }
 }

@@ -44,6 +44,10 @@ package struct Server: Sendable {
   var memory: ClientMemoryPool
   /// The times before which searching for connections to evict is pointless.
   var nextEviction = (strangers: Instant(nanoseconds: 0), users: Instant(nanoseconds: 0))
+  /// The evictions in progress, of which at most one is of a user's connections.
+  var evictions: [Eviction] = []
+  /// The periodic check of all connections, or `nil` between two checks.
+  var sweep: ConnectionScan?
   var peers: PeerTransport
   var peerPolicy: PeerPolicy
 
@@ -55,6 +59,8 @@ package struct Server: Sendable {
   private var applyBudget = WorkBudget(limit: 0)
 
   // Client requests.
+  /// Whether the last frame was an idle client's liveness probe, after which no other is expected.
+  package internal(set) var isAnsweringProbes = false
   var retries = RetryQueue()
   var nodeSessions = NodeSessions()
   /// The running workers, keyed by name.
@@ -170,14 +176,13 @@ package struct Server: Sendable {
 
   /// The latest time at which the driver must begin the next turn.
   package var nextDeadline: Instant {
-    guard !connections.hasPendingSends, !scheduler.hasPendingWork else {
-      return Instant(nanoseconds: 0)
-    }
+    guard !connections.hasPendingSends, !scheduler.hasPendingWork, sweep == nil, evictions.isEmpty
+    else { return Instant(nanoseconds: 0) }
     return min(
       replica.nextDeadline,
       timers.nextHousekeeping,
       nextFrontendDeadline,
-      min(statusCollector.deadline, passwords.nextDeadline)
+      min(statusCollector.nextDeadline, passwords.nextDeadline)
     )
   }
 
@@ -196,7 +201,7 @@ package struct Server: Sendable {
         replica.tick(now: now)
         if now >= nextFrontendDeadline { runFrontendTimers() }
         if now >= passwords.nextDeadline { checkPasswords() }
-        expireStatusCollection()
+        if now >= statusCollector.nextDeadline { advanceStatusCollection() }
         stage = .settling
         return .pollStorage
       case .settling: stage = .applying(didStore: settle())
@@ -216,6 +221,7 @@ package struct Server: Sendable {
       case .finishing:
         recordTurn()
         if timers.fireHousekeeping(now: now) { runPeriodicTasks() }
+        if sweep != nil { continueSweep() }
         connections.sendDirty(into: &steps, workLimit: settings.sendWorkLimit)
         stage = .notifying
       case .notifying:

@@ -235,6 +235,7 @@ final class NodeDriver {
     recorder?.flush()
     if application.isWaiting { application.didFinishTurn(of: server.replica) }
     audit.flush()
+    loop.setAllowsBusyPolling(!server.isAnsweringProbes)
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)

@@ -17,10 +17,12 @@ import Testing
     status.node = member
     collector.record(status, from: member)
     #expect(collector.isComplete)
-    let finished = collector.finish(localStatus: NodeStatus(), now: .ms(0))
-    #expect(finished.clients == clients)
-    #expect(collector.cachedResult(now: .ms(99)) == finished.result)
-    #expect(collector.cachedResult(now: .ms(100)) == nil)
+    #expect(collector.popReadyClient() == nil)
+    collector.finish(localStatus: NodeStatus(), now: .ms(0))
+    #expect(collector.hasFreshResult(now: .ms(99)) && !collector.hasFreshResult(now: .ms(100)))
+    // A client of the next round doesn't get the result of this one.
+    #expect(collector.enqueue(clients[0]) == true)
+    #expect((0..<3).map { _ in collector.popReadyClient() } == clients + [nil])
   }
 
   @Test mutating func doesNotWaitForMemberThatTimedOutLastTime() {
@@ -29,7 +31,7 @@ import Testing
     #expect(!collector.isComplete)
     collector.expire(now: .ms(150))
     #expect(collector.isComplete)
-    _ = collector.finish(localStatus: NodeStatus(), now: .ms(150))
+    collector.finish(localStatus: NodeStatus(), now: .ms(150))
     collector.begin(awaiting: [member], now: .ms(300))
     #expect(collector.isComplete)
   }

@@ -73,6 +73,7 @@ import Testing
   @Test func liveRatesStayNonzeroUnderRedisTraffic() throws {
     var node = start()
     let live = try connect(to: &node, sending: "GET /v1/live HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    node.turn(after: .zero)
     #expect(output(of: &node, on: live).hasPrefix("HTTP/1.1 200"))
     let redis = try connect(to: &node)
     for interval in 0..<5 {

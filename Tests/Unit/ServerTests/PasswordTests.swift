@@ -125,6 +125,7 @@ import Testing
     #expect(maxWork < 600_000)
   }
 
+  // Invariants: U11.
   @Test mutating func failuresDelayTheirAddressButNotTheirUser() throws {
     #expect(Self.token(in: try logIn("app", "secret")) != nil)
     for _ in 0..<5 { #expect(try logIn("app", "wrong").contains("authentication failed")) }
@@ -135,6 +136,18 @@ import Testing
     node.wait(seconds: 3)
     let responses = delayed.map { node.takeText(on: $0) }
     #expect(responses[0].contains("authentication failed") && Self.token(in: responses[1]) != nil)
+  }
+
+  // Invariants: U11.
+  @Test mutating func failuresDelayTheirWholeIPv6Network() throws {
+    #expect(Self.token(in: try logIn("app", "secret")) != nil)
+    for suffix in [":", ":1", ":1:2:3:4", "0:0:1::", ":2:0:0:1"] {
+      #expect(try logIn("app", "wrong", from: "2001:db8:" + suffix).contains("failed"))
+    }
+    for address in ["2001:db8:0:1::1", "2001::db8:1:2:3:4"] {
+      #expect(Self.token(in: try logIn("app", "secret", from: address)) != nil)
+    }
+    #expect(try logIn("app", "secret", from: "2001:db8::9").isEmpty)
   }
 
   @Test mutating func delayedLoginOutlastsHandshakeTimeout() throws {

@@ -46,6 +46,9 @@ final class ServerNetwork {
   }
 
   private(set) var hosts: [UInt64: Host] = [:]
+  /// The nodes that run no turns, although their connections stay open.
+  var frozen: Set<UInt64> = []
+  var turnInterval = Duration.milliseconds(10)
   private let peers: [ServerSettings.Peer]
   private let usesTLS: Bool
   private var now = Instant(nanoseconds: 1_000_000_000)
@@ -122,8 +125,8 @@ final class ServerNetwork {
   func run(for duration: Duration, observe: (Host) -> Void = { _ in }) throws {
     let end = now.advanced(by: duration)
     while now < end {
-      now = now.advanced(by: .milliseconds(10))
-      for id in hosts.keys.sorted() {
+      now = now.advanced(by: turnInterval)
+      for id in hosts.keys.sorted() where !frozen.contains(id) {
         try turn(self[id])
         observe(self[id])
       }

@@ -95,6 +95,7 @@ import TestSupport
     #expect(try driver.applyOneShot(.renewLeases(ids), as: anna) == .renewed([true, false]))
   }
 
+  // Invariants: U10.
   @Test mutating func removedUserStopsRenewingAndKeepsLockUntilTTL() throws {
     let (lease, holder) = (try driver.grantLease(as: anna), try driver.openSession(as: anna))
     try attach(["a"], to: lease)
@@ -117,6 +118,7 @@ import TestSupport
     #expect(retry == .lock(.granted(token: 2)))
   }
 
+  // Invariants: U10.
   @Test(arguments: [false, true])
   mutating func removingUserRevokesKeylessLeasesInBoundedSteps(restores: Bool) throws {
     driver.state.limits.cleanupSteps = 8

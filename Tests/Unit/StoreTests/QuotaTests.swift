@@ -224,6 +224,7 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(driver.state.quotas.nodeSessionCount == 0)
   }
 
+  // Invariants: U6.
   @Test func limitRuleBoundsNumberOfWatches() throws {
     var driver = try Driver.withAuthEnabled()
     let anna = try driver.setUser("anna", ["read"])

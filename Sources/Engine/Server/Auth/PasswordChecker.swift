@@ -4,7 +4,7 @@ import RoostWire
 
 /// Checks the passwords of waiting connections, one at a time and in slices of any size.
 ///
-/// Source addresses take turns. Each wrong password delays its address, never its user, whom a
+/// Client origins take turns. Each wrong password delays its origin, never its user, whom a
 /// stranger could otherwise lock out. A right password is remembered, so a fleet of clients costs
 /// one derivation. A client that gets no quick answer therefore knows that its guess was wrong, so
 /// the guess counts even if the client leaves.
@@ -12,49 +12,53 @@ struct PasswordChecker: Sendable {
   /// A connection's login and the password that it must match.
   struct Attempt: Sendable {
     let id: ConnectionID
-    let address: String?
+    let origin: ClientOrigin
     let login: AuthenticationGate.Login
     let salt: PasswordSalt
     let credential: Credential
   }
 
-  /// An address that is queued for its next attempt.
+  /// An origin that is queued for its next attempt.
   private struct Source: Comparable, Sendable {
-    /// The end of the address's penalty, or the time that it was queued if that is later.
+    /// The end of the origin's penalty, or the time that it was queued if that is later.
     let rank: Instant
     let sequence: UInt64
-    let address: String?
+    let origin: ClientOrigin
 
     static func < (left: Self, right: Self) -> Bool {
       (left.rank, left.sequence) < (right.rank, right.sequence)
     }
   }
 
-  /// The time that each wrong password adds to its address's penalty.
+  /// The time that each wrong password adds to its origin's penalty.
   private static let penalty = Duration.seconds(2)
-  /// The penalty that an address may have without waiting, which allows five quick failures.
+  /// The penalty that an origin may have without waiting, which allows five quick failures.
   private static let toleratedPenaltyNanoseconds: UInt64 = 8_000_000_000
 
   /// The time at which ``advance(now:_:)`` has work.
   private(set) var nextDeadline = Instant.distantFuture
   private var current: (attempt: Attempt, derivation: PasswordDerivation)?
-  /// The waiting attempts of each address that is in ``sources`` or has the current attempt.
-  private var waiting: [String?: ArraySlice<Attempt>] = [:]
+  private var waitingAttempts: [ConnectionID: Attempt] = [:]
+  /// The waiting connections of each origin that is in ``sources`` or has the current attempt.
+  private var waiting: [ClientOrigin: ConnectionList] = [:]
   private var sources = Heap<[Source]>()
   private var lastSequence: UInt64 = 0
-  private var penaltyEnds: [String?: Instant] = [:]
+  private var penaltyEnds: [ClientOrigin: Instant] = [:]
+  /// The keys of ``penaltyEnds``, in the order in which they are checked for expiration.
+  private var penalizedOrigins = FIFOQueue<ClientOrigin>()
   /// The tokens of the logins that have succeeded, keyed by their fingerprints.
   private var tokens: [Credential: [UInt8]] = [:]
 
-  /// Returns the token for a remembered password from an address that needn't wait, and otherwise
+  /// Returns the token for a remembered password from an origin that needn't wait, and otherwise
   /// queues the attempt.
   mutating func submit(_ attempt: Attempt, now: Instant) -> [UInt8]? {
-    if waiting[attempt.address] == nil {
-      let isDelayed = penaltyEnds[attempt.address].map { Self.delay(until: $0, now: now) > 0 }
+    if waiting[attempt.origin] == nil {
+      let isDelayed = penaltyEnds[attempt.origin].map { Self.delay(until: $0, now: now) > 0 }
       if isDelayed != true, let token = rememberedToken(for: attempt) { return token }
-      schedule(attempt.address, now: now)
+      schedule(attempt.origin, now: now)
     }
-    waiting[attempt.address, default: []].append(attempt)
+    waiting[attempt.origin, default: ConnectionList()].append(attempt.id)
+    waitingAttempts[attempt.id] = attempt
     nextDeadline = now
     return nil
   }
@@ -72,8 +76,8 @@ struct PasswordChecker: Sendable {
     while current == nil {
       guard !budget.isExhausted, let source = popReadySource(now: now) else { return nil }
       budget.charge(requests: 4)
-      guard let attempt = waiting[source.address]?.popFirst() else {
-        waiting[source.address] = nil
+      guard let id = waiting[source.origin]?.first, let attempt = takeAttempt(of: id) else {
+        waiting[source.origin] = nil
         continue
       }
       if let token = rememberedToken(for: attempt) { return finish(attempt, token, now: now) }
@@ -83,23 +87,25 @@ struct PasswordChecker: Sendable {
     guard let token = current?.derivation.advance(&budget), let attempt = current.take()?.attempt
     else { return nil }
     guard Credential(token: token.span) == attempt.credential else {
-      penalize(attempt.address, now: now)
+      penalize(attempt.origin, now: now)
       return finish(attempt, nil, now: now)
     }
     tokens[attempt.login.fingerprint] = token
     return finish(attempt, token, now: now)
   }
 
-  /// Forgets old penalties and the attempts of closed connections.
-  mutating func prune(_ connections: ConnectionTable, now: Instant) {
-    penaltyEnds = penaltyEnds.filter { $0.value > now }
-    for (address, attempts) in waiting {
-      waiting[address] = attempts.filter { connections.contains($0.id) }[...]
-      // Only the first attempt could have had a quick answer.
-      if attempts.first.map({ connections.contains($0.id) }) == false {
-        penalize(address, now: now)
-      }
-    }
+  /// Forgets the waiting attempt of a closed connection, if it has one.
+  mutating func didClose(_ id: ConnectionID, now: Instant) {
+    guard let origin = waitingAttempts[id]?.origin else { return }
+    // Only the first attempt could have had a quick answer.
+    if waiting[origin]?.first == id { penalize(origin, now: now) }
+    _ = takeAttempt(of: id)
+  }
+
+  private mutating func takeAttempt(of id: ConnectionID) -> Attempt? {
+    guard let attempt = waitingAttempts.removeValue(forKey: id) else { return nil }
+    waiting[attempt.origin]?.remove(id)
+    return attempt
   }
 
   private func rememberedToken(for attempt: Attempt) -> [UInt8]? {
@@ -107,15 +113,21 @@ struct PasswordChecker: Sendable {
     return Credential(token: token.span) == attempt.credential ? token : nil
   }
 
-  private mutating func penalize(_ address: String?, now: Instant) {
-    let end = max(penaltyEnds[address] ?? now, now)
-    // Bound the penalty, so that an address recovers soon after its guessing stops.
+  private mutating func penalize(_ origin: ClientOrigin, now: Instant) {
+    // Checking two penalties for each new one keeps the expired ones from accumulating.
+    for _ in 0..<2 {
+      guard let old = penalizedOrigins.popFirst(), let end = penaltyEnds[old] else { break }
+      if end > now { penalizedOrigins.append(old) } else { penaltyEnds[old] = nil }
+    }
+    if penaltyEnds[origin] == nil { penalizedOrigins.append(origin) }
+    let end = max(penaltyEnds[origin] ?? now, now)
+    // Bound the penalty, so that an origin recovers soon after its guessing stops.
     if Self.delay(until: end, now: now) == 0 {
-      penaltyEnds[address] = end.advanced(by: Self.penalty)
+      penaltyEnds[origin] = end.advanced(by: Self.penalty)
     }
   }
 
-  /// Returns the nanoseconds that an address must wait if its penalty ends at the given time.
+  /// Returns the nanoseconds that an origin must wait if its penalty ends at the given time.
   private static func delay(until end: Instant, now: Instant) -> UInt64 {
     max(end.nanoseconds(since: now), toleratedPenaltyNanoseconds) - toleratedPenaltyNanoseconds
   }
@@ -131,17 +143,17 @@ struct PasswordChecker: Sendable {
     _ token: [UInt8]?,
     now: Instant
   ) -> (id: ConnectionID, token: [UInt8]?) {
-    if waiting[attempt.address]?.isEmpty == true {
-      waiting[attempt.address] = nil
+    if waiting[attempt.origin]?.isEmpty == true {
+      waiting[attempt.origin] = nil
     } else {
-      schedule(attempt.address, now: now)
+      schedule(attempt.origin, now: now)
     }
     return (attempt.id, token)
   }
 
-  private mutating func schedule(_ address: String?, now: Instant) {
+  private mutating func schedule(_ origin: ClientOrigin, now: Instant) {
     lastSequence += 1
-    let rank = max(penaltyEnds[address] ?? now, now)
-    sources.insert(Source(rank: rank, sequence: lastSequence, address: address))
+    let rank = max(penaltyEnds[origin] ?? now, now)
+    sources.insert(Source(rank: rank, sequence: lastSequence, origin: origin))
   }
 }

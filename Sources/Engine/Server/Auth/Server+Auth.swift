@@ -20,6 +20,11 @@ extension Server {
       || settings.rejectsAnonymousClients && !replica.state.isAuthEnabled
   }
 
+  /// Returns whether a TLS client currently needs a certificate and didn't present one.
+  func isMissingCertificate(_ id: ConnectionID) -> Bool {
+    connections[id].isEncrypted && requiresClientCertificate && connections[id].certificate == nil
+  }
+
   /// Returns the request's own credential, falling back to the connection's.
   func credential(of request: CodecRequest, on id: ConnectionID) -> Credential {
     request.credential ?? connections[id].gate.credential
@@ -34,7 +39,7 @@ extension Server {
     on id: ConnectionID
   ) -> Failure? {
     // Health probes run as the owner. The codec should have rejected every other request.
-    if connections[id].gate.isMissingCertificate, request.credential != .owner {
+    if isMissingCertificate(id), request.credential != .owner {
       return Failure(.notAuthenticated)
     }
     // An eavesdropper could use a plaintext token to impersonate the user.
@@ -79,17 +84,8 @@ extension Server {
     return replica.stalePermissionsError(for: credential)
   }
 
-  /// Replies with the node's status.
-  ///
-  /// A client without the permission receives only handshake and liveness information.
-  mutating func sendStatus(to client: ClientTicket, requiring access: Access) {
-    guard let failure = authorizationError(of: access, by: client.credential) else {
-      // The report visits every connection.
-      charge(16 * connections.count, to: ConnectionID(token: client.connection))
-      return sendReply(status(for: client.credential).encoded().span, to: client)
-    }
-    // Native clients use correlation ID 0 for liveness checks, which must always succeed.
-    guard client.correlationID == 0 else { return sendReply(failure.encoded().span, to: client) }
+  /// Answers a liveness probe with only the information that needs no permission.
+  mutating func sendMinimalStatus(to client: ClientTicket) {
     var minimalStatus = NodeStatus()
     minimalStatus.node = settings.id
     minimalStatus.cluster = settings.cluster

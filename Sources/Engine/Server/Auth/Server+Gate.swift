@@ -22,13 +22,7 @@ extension Server {
     else { return }
     gateVersion = (replica.state.userVersion, replica.state.nextTokenExpiry)
     passwords.didChangeUsers()
-    let wasAuthEnabled = context.gate.isValid != nil
     context.gate.isValid = replica.state.credentialValidator
-    guard wasAuthEnabled != replica.state.isAuthEnabled else { return }
-    for id in connections.ids where connections[id].isEncrypted {
-      connections[id].gate.isMissingCertificate =
-        requiresClientCertificate && connections[id].certificate == nil
-    }
   }
 
   /// Checks the credential of a native connection.
@@ -77,7 +71,7 @@ extension Server {
     else { return endGateWait(on: id, passwordToken: nil) }
     let attempt = PasswordChecker.Attempt(
       id: id,
-      address: connections[id].address,
+      origin: ClientOrigin(connections[id].address),
       login: login,
       salt: salt,
       credential: credential
@@ -183,7 +177,7 @@ extension Server {
   static func isPublic(_ request: CodecRequest, _ body: borrowing Span<UInt8>) -> Bool {
     switch request.kind {
     case .authenticate: true
-    case .status: request.correlationID == 0
+    case .status: request.isLivenessProbe
     case .query: body.count == 2 && (try? Query(decodingAll: body.extracting(1...))) == .currentUser
     default: false
     }

@@ -115,7 +115,7 @@ extension Server {
     replica.admission.isBootstrapping = false
     log(.info, "the cluster's identity is \(identity)")
     if let client { sendReply(existingClusterReply.encoded().span, to: client) }
-    for id in connections.ids where hasConnection(id) && connections[id].isMember {
+    for id in connections.memberIDs where hasConnection(id) {
       if closeIfOtherCluster(id) { continue }
       sendBootstrapNotice(on: id)
     }

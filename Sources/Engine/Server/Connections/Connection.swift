@@ -58,6 +58,8 @@ package struct Connection: Sendable {
   var codec: ConnectionProtocol
   var codecStatus = CodecStatus()
   package var outbox = Outbox()
+  /// The size of the output that the last flush left in the outbox.
+  var unflushedByteCount = 0
   /// Unprocessed input, which is either a partial request or requests delayed by backpressure.
   var inputBuffer: [UInt8] = []
   /// The number of bytes at the start of ``inputBuffer`` that have been processed.
@@ -65,6 +67,7 @@ package struct Connection: Sendable {
   /// The time at which the partial request in ``inputBuffer`` started to arrive.
   var inputBufferedAt = Instant(nanoseconds: 0)
   var phase: Phase
+  /// The remote endpoint, which only ``ConnectionTable/setPeer(of:to:)`` may change for a socket.
   package var peer = Peer.unknown
   package var source: ConnectionSource
   /// The IP address of an inbound connection, or `nil` if it has none.

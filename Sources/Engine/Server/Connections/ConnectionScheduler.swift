@@ -73,6 +73,8 @@ struct ConnectionScheduler: Sendable {
   var slice: Int { inputLimit / 4 }
   /// The work in one turn that makes a client heavy.
   var heavyThreshold: Int { inputLimit / 16 }
+  /// The number of connections or waiters that one step may visit before it yields.
+  var visitLimit: Int { max(inputLimit / WorkBudget.requestCost, 1) }
   var remaining: Int { max(2 * inputLimit - spent, 0) }
 
   /// Whether this turn has time to close another connection on the server's own initiative.
@@ -94,7 +96,8 @@ struct ConnectionScheduler: Sendable {
 
   mutating func charge(_ work: Int) { spent += work }
 
-  mutating func didClose() {
+  mutating func didClose(_ id: ConnectionID, from origin: ClientOrigin) {
+    newcomers.remove(id, from: origin)
     closeCount += 1
     spent += Self.closeCost
   }
@@ -119,8 +122,8 @@ struct ConnectionScheduler: Sendable {
     activate(account)
   }
 
-  mutating func enqueue(newcomer id: ConnectionID, from address: String?) {
-    newcomers.append(id, from: address)
+  mutating func enqueue(newcomer id: ConnectionID, from origin: ClientOrigin) {
+    newcomers.append(id, from: origin)
     activate(.newcomers)
   }
 
@@ -128,11 +131,6 @@ struct ConnectionScheduler: Sendable {
   mutating func setAdmitsNewcomers(_ admits: Bool) {
     admitsNewcomers = admits
     if admits, !newcomers.isEmpty { activate(.newcomers) }
-  }
-
-  /// Removes the closed connections that a steady stream of newer ones would keep queued.
-  mutating func removeNewcomers(missingFrom connections: ConnectionTable) {
-    newcomers.removeAll(missingFrom: connections)
   }
 
   mutating func nextMember() -> ConnectionID? { members.popFirst() }
@@ -200,33 +198,28 @@ struct ConnectionScheduler: Sendable {
 
 /// The connections that are waiting for the node to start their handshakes.
 ///
-/// Addresses take turns, so that a flood from some doesn't keep out the others. The newest
-/// connection of an address goes first, because in a backlog the oldest are about to give up.
+/// Origins take turns, so that a flood from some doesn't keep out the others. The newest connection
+/// of an origin goes first, because in a backlog the oldest are about to give up.
 private struct NewcomerQueue: Sendable {
-  private var stacks: [String?: [ConnectionID]] = [:]
-  private var addresses = FIFOQueue<String?>()
+  private var stacks: [ClientOrigin: ConnectionList] = [:]
+  private var origins = FIFOQueue<ClientOrigin>()
 
-  var isEmpty: Bool { addresses.isEmpty }
+  var isEmpty: Bool { origins.isEmpty }
 
-  mutating func append(_ id: ConnectionID, from address: String?) {
-    if stacks[address] == nil { addresses.append(address) }
-    stacks[address, default: []].append(id)
+  mutating func append(_ id: ConnectionID, from origin: ClientOrigin) {
+    if stacks[origin] == nil { origins.append(origin) }
+    stacks[origin, default: ConnectionList()].append(id)
   }
 
   mutating func pop() -> ConnectionID? {
-    while let address = addresses.popFirst() {
-      let id = stacks[address]?.popLast()
-      if stacks[address]?.isEmpty == true {
-        stacks[address] = nil
-      } else {
-        addresses.append(address)
-      }
+    while let origin = origins.popFirst() {
+      let id = stacks[origin]?.last
+      if let id { remove(id, from: origin) }
+      if stacks[origin]?.isEmpty == true { stacks[origin] = nil } else { origins.append(origin) }
       if let id { return id }
     }
     return nil
   }
 
-  mutating func removeAll(missingFrom connections: ConnectionTable) {
-    stacks = stacks.mapValues { $0.filter(connections.contains) }
-  }
+  mutating func remove(_ id: ConnectionID, from origin: ClientOrigin) { stacks[origin]?.remove(id) }
 }

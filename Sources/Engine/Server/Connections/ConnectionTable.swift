@@ -25,10 +25,14 @@ struct ConnectionTable: Sendable {
   private var slots: [Connection] = []
   private var freeSlots: [Int] = []
   private var sessionRoutes: [RouteKey: SessionRoute] = [:]
+  /// The connections to and from members.
+  private(set) var memberIDs: [ConnectionID] = []
+  private var clientCount = 0
+  private var unflushedByteCount = 0
+  /// The connections that may not have completed their handshake or authenticated yet.
+  private(set) var pendingHandshakes = ConnectionList()
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
-  /// The connections that may not have completed their handshake or authenticated yet.
-  private(set) var pendingHandshakes = FIFOQueue<ConnectionID>()
   private var dirtyClients = FIFOQueue<ConnectionID>()
   private var dirtyMembers: [ConnectionID] = []
   private var eventQueue = FIFOQueue<ConnectionID>()
@@ -36,12 +40,11 @@ struct ConnectionTable: Sendable {
   // MARK: Slots
 
   var count: Int { slots.count - freeSlots.count }
+  var slotCount: Int { slots.count }
 
-  /// The IDs of all connections, in slot order.
-  ///
-  /// - Complexity: O(*n*), and allocates.
-  var ids: [ConnectionID] {
-    slots.indices.compactMap {
+  /// Returns the connections in some slots, for a ``ConnectionScan``.
+  func ids(in range: Range<Int>) -> [ConnectionID] {
+    range.compactMap {
       slots[$0].exists ? ConnectionID(slot: $0, generation: slots[$0].generation) : nil
     }
   }
@@ -74,7 +77,7 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
-    if isHandshaking(id) { addPendingHandshake(id) }
+    if isHandshaking(id) { pendingHandshakes.append(id) }
     return id
   }
 
@@ -84,22 +87,16 @@ struct ConnectionTable: Sendable {
     return self[id].authenticationDeadline != nil
   }
 
-  private mutating func addPendingHandshake(_ id: ConnectionID) {
-    // Prune only when most entries are stale, which takes amortized constant time.
-    if pendingHandshakes.count > 2 * count {
-      var seen: Set<ConnectionID> = []
-      for _ in 0..<pendingHandshakes.count {
-        guard let old = pendingHandshakes.popFirst(), isHandshaking(old) else { continue }
-        if seen.insert(old).inserted { pendingHandshakes.append(old) }
-      }
-    }
-    pendingHandshakes.append(id)
+  /// Records the result of a connection's handshake.
+  mutating func setPeer(of id: ConnectionID, to peer: Connection.Peer) {
+    self[id].peer = peer
+    if peer == .client { clientCount += 1 } else { memberIDs.append(id) }
   }
 
   /// Requires an established connection to authenticate by `deadline`.
   mutating func markUnauthenticated(_ id: ConnectionID, until deadline: Instant) {
     self[id].authenticationDeadline = deadline
-    addPendingHandshake(id)
+    pendingHandshakes.append(id)
   }
 
   /// Removes an existing connection and releases its buffers and session routes.
@@ -107,6 +104,10 @@ struct ConnectionTable: Sendable {
     for session in self[id].sessions where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
+    if self[id].isMember { memberIDs.removeAll { $0 == id } }
+    if self[id].peer == .client, self[id].workerName == nil { clientCount -= 1 }
+    unflushedByteCount -= self[id].unflushedByteCount
+    pendingHandshakes.remove(id)
     self[id] = Connection(
       generation: id.generation,
       exists: false,
@@ -117,11 +118,17 @@ struct ConnectionTable: Sendable {
     freeSlots.append(id.slot)
   }
 
+  /// Dequeues a connection that has completed its handshake, so that few remain to be skipped.
+  mutating func dequeueIfEstablished(_ id: ConnectionID) {
+    if !pendingHandshakes.isEmpty, !isHandshaking(id) { pendingHandshakes.remove(id) }
+  }
+
   /// Dequeues the oldest accepted connection that hasn't completed its handshake or authenticated.
   ///
   /// Returns `nil` instead of `newcomer`, the connection that needs the slot.
   mutating func popOldestHandshake(before newcomer: ConnectionID? = nil) -> ConnectionID? {
-    while pendingHandshakes.first != newcomer, let id = pendingHandshakes.popFirst() {
+    while let id = pendingHandshakes.first, id != newcomer {
+      pendingHandshakes.remove(id)
       if isHandshaking(id) { return id }
     }
     return nil
@@ -132,13 +139,11 @@ struct ConnectionTable: Sendable {
   /// Whether any client is queued to send replies or watch events.
   var hasPendingSends: Bool { !eventQueue.isEmpty || !dirtyClients.isEmpty }
 
-  /// Whether any client has unsent output.
-  var hasPendingClientOutput: Bool {
-    slots.contains {
-      $0.peer == .client
-        && ($0.outbox.pendingByteCount > 0 || !$0.flow.inbox.isEmpty
-          || !$0.flow.deferredQueries.isEmpty || $0.flow.needsResume)
-    }
+  /// Returns whether a connection is a client's and has unsent output.
+  func hasPendingClientOutput(_ id: ConnectionID) -> Bool {
+    self[id].peer == .client
+      && (self[id].outbox.pendingByteCount > 0 || !self[id].flow.inbox.isEmpty
+        || !self[id].flow.deferredQueries.isEmpty || self[id].flow.needsResume)
   }
 
   mutating func scheduleFlush(_ id: ConnectionID) {
@@ -227,14 +232,14 @@ struct ConnectionTable: Sendable {
 
   // MARK: Accounting
 
+  mutating func didFlush(_ id: ConnectionID, leaving byteCount: Int) {
+    unflushedByteCount += byteCount - self[id].unflushedByteCount
+    self[id].unflushedByteCount = byteCount
+  }
+
   func report(into status: inout NodeStatus) {
-    var (clientCount, pendingBytes) = (UInt64(0), UInt64(0))
-    for slot in slots.indices where slots[slot].exists {
-      if slots[slot].peer == .client, slots[slot].workerName == nil { clientCount += 1 }
-      pendingBytes += UInt64(slots[slot].outbox.pendingByteCount)
-    }
     status[.connections] = UInt64(count)
-    status[.clientConnections] = clientCount
-    status[.sendBufferBytes] = pendingBytes
+    status[.clientConnections] = UInt64(clientCount)
+    status[.sendBufferBytes] = UInt64(unflushedByteCount)
   }
 }

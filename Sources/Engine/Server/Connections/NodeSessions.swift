@@ -30,7 +30,7 @@ struct NodeSessions: Sendable {
   private struct Pool: Sendable {
     var sessions: [SessionID] = []
     /// The writes that are waiting for a sequence number, oldest first.
-    var waiting: [Write] = []
+    var waiting = ReleasingQueue<Write>()
     var isOpening = false
   }
 
@@ -82,23 +82,18 @@ struct NodeSessions: Sendable {
     pools[user, default: Pool()].waiting.append(write)
   }
 
-  /// Assigns sequence numbers to as many waiting writes as possible, and returns those writes.
-  mutating func takeReady(for user: UInt64, now: Instant) -> [Write] {
-    var ready: [Write] = []
-    while ready.count < pools[user]?.waiting.count ?? 0,
-      var write = pools[user]?.waiting[ready.count],
-      let sequence = nextSequence(for: user, now: now)
-    {
-      write.ticket.nodeSequence = sequence
-      ready.append(write)
-    }
-    removeWaiting(ready.count, of: user)
-    return ready
+  /// Returns the oldest waiting write with a sequence number, or `nil` if none is available.
+  mutating func popReady(for user: UInt64, now: Instant) -> Write? {
+    guard pools[user]?.waiting.isEmpty == false, let sequence = nextSequence(for: user, now: now)
+    else { return nil }
+    var write = popWaiting(of: user)
+    write?.ticket.nodeSequence = sequence
+    return write
   }
 
-  private mutating func removeWaiting(_ count: Int, of user: UInt64) {
-    pools[user]?.waiting.removeFirst(count)
-    if pools[user]?.waiting.isEmpty != false { waitingUsers.removeAll { $0 == user } }
+  mutating func popWaiting(of user: UInt64) -> Write? {
+    if pools[user]?.waiting.count == 1 { waitingUsers.removeAll { $0 == user } }
+    return pools[user]?.waiting.popFirst()
   }
 
   /// Returns the credential with which to open another session, or `nil` if none should be opened.
@@ -117,13 +112,7 @@ struct NodeSessions: Sendable {
     pools[user]?.isOpening = false
   }
 
-  /// Returns the waiting writes, which the caller must fail.
-  mutating func didFailToOpen(for user: UInt64) -> [Write] {
-    pools[user]?.isOpening = false
-    let writes = pools[user]?.waiting ?? []
-    removeWaiting(writes.count, of: user)
-    return writes
-  }
+  mutating func didFailToOpen(for user: UInt64) { pools[user]?.isOpening = false }
 
   mutating func discard(_ id: SessionID) {
     guard let user = sessions.remove(id.rawValue)?.user else { return }
@@ -175,9 +164,13 @@ extension Server {
   /// Submits the waiting writes that now fit in a session, and opens sessions for the rest.
   mutating func submitWaitingWrites() {
     for user in nodeSessions.waitingUsers {
-      for write in nodeSessions.takeReady(for: user, now: now) {
+      while !replica.waiterBudget.isExhausted,
+        let write = nodeSessions.popReady(for: user, now: now)
+      {
+        replica.waiterBudget.charge(bytes: WorkBudget.requestCost + write.request.count)
         submitWithSequence(write.request.span, write.ticket)
       }
+      guard !replica.waiterBudget.isExhausted else { return }
       guard let credential = nodeSessions.beginOpening(for: user) else { continue }
       let open = OpenSession(ttl: NodeSessions.ttlMilliseconds, label: [])
       let ticket = ClientTicket(
@@ -199,7 +192,10 @@ extension Server {
     // The writes were never sent, so their outcome is known even if that of this request isn't.
     var failure = (try? Failure(decodingAll: reply)) ?? Failure(.busy)
     if failure.code.execution == .unknown { failure = Failure(.noQuorum) }
-    for write in nodeSessions.didFailToOpen(for: user) {
+    nodeSessions.didFailToOpen(for: user)
+    // The writes that the budget doesn't cover wait for another attempt.
+    while !replica.waiterBudget.isExhausted, let write = nodeSessions.popWaiting(of: user) {
+      replica.waiterBudget.charge(requests: 1)
       let isOtherToken =
         failure.code == .notAuthenticated && write.ticket.credential != ticket.credential
       effects.reply(isOtherToken ? Failure(.busy) : failure, to: write.ticket)

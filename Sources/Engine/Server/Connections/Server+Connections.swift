@@ -111,7 +111,6 @@ extension Server {
     connections[id].isEncrypted = true
     connections[id].gate.isPrivate = true
     connections[id].certificate = certificate
-    connections[id].gate.isMissingCertificate = requiresClientCertificate && certificate == nil
     if let name = certificate?.commonName, !name.isEmpty {
       connections[id].gate.credential = Credential(commonName: Array(name.utf8).span)
     }
@@ -186,6 +185,7 @@ extension Server {
     let eventBytes = connections[id].outbox.send(send)
     if eventBytes > 0 { replica.didSendEvents(eventBytes, on: id.token) }
     let pendingBytes = connections[id].outbox.pendingByteCount
+    connections.didFlush(id, leaving: pendingBytes)
     if pendingBytes < pendingBytesBefore {
       connections[id].flow.progressAt = now
       if pendingBytes > 0 { peers.didMakeProgress(id, now: now) }
@@ -237,7 +237,8 @@ extension Server {
     if let peer { checkForFailure(of: peer) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
     memory.remove(connections[id].charge)
-    scheduler.didClose()
+    scheduler.didClose(id, from: ClientOrigin(connections[id].address))
+    passwords.didClose(id, now: now)
     memory.requestByteCount -= connections[id].flow.reservedByteCount
     if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
     if let name = connections[id].workerName {

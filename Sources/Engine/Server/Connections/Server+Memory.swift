@@ -4,6 +4,17 @@ import RoostReplica
 import RoostStore
 import RoostWire
 
+/// The closing of an account's connections, starting with the largest and, among strangers, the
+/// oldest.
+struct Eviction: Sendable {
+  let account: AccountID
+  /// The size of the account's state at which the eviction ends.
+  let byteLimit: Int
+  /// The size up to which the valuable connections, which go last, are spared.
+  let spareByteLimit: Int
+  var scan = ConnectionScan()
+}
+
 /// Charges each connection's memory to its account in the ``ClientMemoryPool``.
 extension Server {
   /// The size of a connection's slots in the server and the driver.
@@ -108,13 +119,23 @@ extension Server {
     let byteCount = memory.stateByteCount(of: .strangers)
     if byteCount > limit || byteCount > limit / 4 * 3 && now >= nextEviction.strangers {
       let spareLimit = byteCount > limit ? limit / 8 * 7 : limit
-      evict(.strangers, downTo: limit / 8 * 5, sparingUpTo: spareLimit)
+      begin(Eviction(account: .strangers, byteLimit: limit / 8 * 5, spareByteLimit: spareLimit))
+    }
+    if memory.stateByteCount > memory.stateByteLimit / 2, now >= nextEviction.users,
+      let (account, limit) = memory.overdrawnAccount(fullLimit: settings.maxClientStateBytes)
+    {
+      begin(Eviction(account: account, byteLimit: limit, spareByteLimit: limit))
+    }
+    for _ in evictions.indices {
+      var eviction = evictions.removeFirst()
+      if !advance(&eviction) { evictions.append(eviction) }
     }
     scheduler.setAdmitsNewcomers(memory.stateByteCount(of: .strangers) <= limit / 4 * 3)
-    guard memory.stateByteCount > memory.stateByteLimit / 2, now >= nextEviction.users,
-      let (account, limit) = memory.overdrawnAccount(fullLimit: settings.maxClientStateBytes)
-    else { return }
-    evict(account, downTo: limit, sparingUpTo: limit)
+  }
+
+  private mutating func begin(_ eviction: Eviction) {
+    if evictions.contains(where: { $0.account.isUser == eviction.account.isUser }) { return }
+    evictions.append(eviction)
   }
 
   /// The time for which a stranger's TLS handshake is spared once the node has paid for it.
@@ -124,13 +145,13 @@ extension Server {
     .seconds(1 + settings.maxUnauthenticatedBytes / (16 << 20))
   }
 
-  /// Closes an account's connections, starting with the largest and, among strangers, the oldest.
-  ///
-  /// The valuable connections go last, and only while the account holds more than `spareLimit`.
-  private mutating func evict(_ account: AccountID, downTo limit: Int, sparingUpTo spareLimit: Int)
-  {
-    var candidates: [(rank: Int, weight: Double, id: ConnectionID)] = []
-    for id in connections.ids
+  /// Ranks or closes the next connections, and returns whether the eviction is finished.
+  private mutating func advance(_ eviction: inout Eviction) -> Bool {
+    let account = eviction.account
+    guard memory.stateByteCount(of: account) > eviction.byteLimit else { return true }
+    // Ranking is cheap, and the account can keep growing until that is done.
+    let ids = eviction.scan.next(4 * scheduler.visitLimit, in: connections)
+    for id in ids
     where connections[id].charge.account == account && !connections[id].source.isOwner {
       let age = Duration.nanoseconds(now.nanoseconds(since: connections[id].accountChangedAt))
       let isValuable =
@@ -138,21 +159,25 @@ extension Server {
         || connections[id].hasAnsweredHandshake && age < handshakeGracePeriod
       let byteCount = connections[id].charge.stateByteCount + connections[id].charge.bufferByteCount
       let weight = Double(byteCount) * (account.isUser ? 1 : age / .milliseconds(1) + 1)
-      candidates.append((isValuable ? 1 : 0, weight, id))
+      eviction.scan.candidates.insert(.init(id: id, weight: weight, isValuable: isValuable))
     }
-    scheduler.charge(connections.count * WorkBudget.stepCost)
-    candidates.sort { ($0.rank, $1.weight, $0.id.token) < ($1.rank, $0.weight, $1.id.token) }
-    for (rank, _, id) in candidates {
-      guard memory.stateByteCount(of: account) > (rank == 0 ? limit : spareLimit) else { break }
-      guard scheduler.canClose else { return }
+    scheduler.charge(ids.count * WorkBudget.stepCost)
+    guard eviction.scan.isFinished else { return false }
+    while let next = eviction.scan.candidates.first {
+      let limit = next.isValuable ? eviction.spareByteLimit : eviction.byteLimit
+      guard memory.stateByteCount(of: account) > limit else { break }
+      guard scheduler.canClose else { return false }
+      _ = eviction.scan.candidates.popFirst()
+      guard hasConnection(next.id), connections[next.id].charge.account == account else { continue }
       metrics.increment(\.rejectedAtConnectionLimit)
       let owner = account.isUser ? "its user holds" : "unauthenticated clients hold"
-      close(id, because: "\(owner) too much memory")
+      close(next.id, because: "\(owner) too much memory")
     }
     // Don't repeat the search in every turn if the remaining connections are spared.
-    guard memory.stateByteCount(of: account) > limit else { return }
+    guard memory.stateByteCount(of: account) > eviction.byteLimit else { return true }
     let time = now.advanced(by: ServerTimers.housekeepingInterval)
     if account.isUser { nextEviction.users = time } else { nextEviction.strangers = time }
+    return true
   }
 
   // MARK: Buffers
@@ -200,7 +225,9 @@ extension Server {
       connections[id].flow.overdraft = nil
       memory.endOverdraft(of: id)
     }
-    while let id = memory.nextWaiter() {
+    // Waking a client requests another turn, which continues with the remaining ones.
+    for _ in 0..<scheduler.visitLimit {
+      guard let id = memory.nextWaiter() else { break }
       guard hasConnection(id) else { continue }
       connections[id].flow.isWaitingForMemory = false
       if !hasUnrestrictedMemory(id) {

@@ -123,7 +123,7 @@ extension Server {
     guard account.isUser else {
       let queue = queue(for: id)
       guard queue == .newcomers else { return scheduler.enqueue(client: id, of: queue, .light) }
-      return scheduler.enqueue(newcomer: id, from: connections[id].address)
+      return scheduler.enqueue(newcomer: id, from: ClientOrigin(connections[id].address))
     }
     let priority: ConnectionScheduler.Priority =
       connections[id].flow.work >= scheduler.heavyThreshold
@@ -247,10 +247,9 @@ extension Server {
   }
 
   /// Closes the clients that have stopped reading, sooner if others need their memory.
-  mutating func closeStalledClients(among ids: [ConnectionID]) {
+  mutating func closeStalledClients(among ids: [ConnectionID], of scan: inout ConnectionScan) {
     // Freeing memory takes time, so leave the remaining clients for the next check.
     let target = memory.byteCount - Self.maxBytesFreedPerCheck
-    var candidates: [(id: ConnectionID, weight: Double)] = []
     for id in ids where hasConnection(id) && !connections[id].isMember {
       let duration = stallDuration(of: id)
       let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
@@ -260,13 +259,14 @@ extension Server {
         connections[id].charge.bufferByteCount > memory.allowance
       {
         let weight = duration / .seconds(1) * Double(connections[id].charge.bufferByteCount)
-        candidates.append((id, weight))
+        scan.candidates.insert(.init(id: id, weight: weight))
       }
     }
-    guard memory.isFull else { return }
-    candidates.sort { ($1.weight, $0.id.token) < ($0.weight, $1.id.token) }
-    for (id, _) in candidates where memory.byteCount > max(memory.byteLimit / 4 * 3, target) {
-      closeStalled(id)
+    guard scan.isFinished, memory.isFull else { return }
+    while scheduler.canClose, memory.byteCount > max(memory.byteLimit / 4 * 3, target),
+      let id = scan.candidates.popFirst()?.id
+    {
+      if hasConnection(id) { closeStalled(id) }
     }
   }
 

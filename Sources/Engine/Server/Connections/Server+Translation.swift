@@ -18,9 +18,9 @@ extension Server {
   mutating func admitFrontendClient(_ id: ConnectionID) {
     // A probe without a certificate stays subject to the handshake's timeout and eviction, so it
     // can't keep a slot from an authorized client.
-    let isMissingCertificate = connections[id].gate.isMissingCertificate
+    let isMissingCertificate = isMissingCertificate(id)
     if !isMissingCertificate { connections[id].phase = .open }
-    connections[id].peer = .client
+    connections.setPeer(of: id, to: .client)
     if isMissingRequiredTLS(id) {
       metrics.increment(\.rejectedHandshakes)
       reject(id, .tlsRequired)
@@ -47,6 +47,7 @@ extension Server {
   /// Every such call must be followed by ``endCodecCall(_:on:)``, which meters it.
   mutating func beginCodecCall(on id: ConnectionID) -> CodecOutput {
     context.gate.connection = connections[id].gate
+    context.gate.isMissingCertificate = isMissingCertificate(id)
     context.isEncrypted = connections[id].isEncrypted
     context.address = id.token
     refreshMirroredKeys()

@@ -14,21 +14,29 @@ struct ClusterStatusCollector: Sendable {
   /// The lifetime of a cached result.
   static let cacheTTL = Duration.milliseconds(100)
 
-  private var waitingClients: [ClientTicket] = []
+  private var waitingClients = FIFOQueue<ClientTicket>()
+  /// The number of clients at the front of the queue whose round has ended.
+  private var readyCount = 0
   /// The members that haven't responded yet, or `nil` if no round is in progress.
   private var pendingMembers: [NodeID]?
-  private(set) var deadline = Instant.distantFuture
+  private var deadline = Instant.distantFuture
   private var responses: [NodeStatus] = []
   /// The members that timed out and haven't responded since.
   private var unresponsiveMembers: [NodeID] = []
-  /// The most recent encoded result.
-  private var result: [UInt8] = []
+  /// The most recent encoded result, with the incarnations and with their hashes.
+  private var results: (full: [UInt8], masked: [UInt8]) = ([], [])
   private var resultExpiresAt = Instant(nanoseconds: 0)
 
   /// Whether a round is in progress and all responsive members have replied.
   var isComplete: Bool { pendingMembers?.allSatisfy { unresponsiveMembers.contains($0) } ?? false }
 
-  func cachedResult(now: Instant) -> [UInt8]? { now < resultExpiresAt ? result : nil }
+  var nextDeadline: Instant { readyCount > 0 || isComplete ? Instant(nanoseconds: 0) : deadline }
+
+  func hasFreshResult(now: Instant) -> Bool { now < resultExpiresAt }
+
+  func result(showingIncarnations: Bool) -> [UInt8] {
+    showingIncarnations ? results.full : results.masked
+  }
 
   /// Queues a client for the next result and returns whether the caller must begin a round.
   mutating func enqueue(_ client: ClientTicket) -> Bool {
@@ -54,26 +62,28 @@ struct ClusterStatusCollector: Sendable {
     if now >= deadline, let pendingMembers { unresponsiveMembers = pendingMembers }
   }
 
-  /// Ends the round and returns the encoded cluster status and the clients waiting for it.
-  mutating func finish(
-    localStatus: NodeStatus,
-    now: Instant
-  ) -> (result: [UInt8], clients: [ClientTicket]) {
+  /// Ends the round, which makes all waiting clients ready.
+  mutating func finish(localStatus: NodeStatus, now: Instant) {
     pendingMembers = nil
     deadline = .distantFuture
-    result = ClusterStatus(responder: localStatus.node, nodes: responses + [localStatus]).encoded()
+    let (id, nodes) = (localStatus.node, responses + [localStatus])
+    results.full = ClusterStatus(responder: id, nodes: nodes).encoded()
+    results.masked = ClusterStatus(responder: id, nodes: nodes.map(\.maskingIncarnations)).encoded()
     resultExpiresAt = now.advanced(by: Self.cacheTTL)
-    defer { waitingClients = [] }
-    return (result, waitingClients)
+    readyCount = waitingClients.count
+  }
+
+  mutating func popReadyClient() -> ClientTicket? {
+    guard readyCount > 0 else { return nil }
+    readyCount -= 1
+    return waitingClients.popFirst()
   }
 }
 
 extension Server {
   /// Replies with the cluster status, querying the members first if no result is cached.
   mutating func collectClusterStatus(for client: ClientTicket) {
-    if let cached = statusCollector.cachedResult(now: now) {
-      return sendClusterStatus(cached, to: client)
-    }
+    guard !statusCollector.hasFreshResult(now: now) else { return handleStatusQuery(from: client) }
     guard statusCollector.enqueue(client) else { return }
     var queriedMembers: [NodeID] = []
     for member in replica.consensus.membership.members where member.id != settings.id {
@@ -82,7 +92,6 @@ extension Server {
       queriedMembers.append(member.id)
     }
     statusCollector.begin(awaiting: queriedMembers, now: now)
-    finishStatusCollectionIfComplete()
   }
 
   /// Sends this node's status to the member that requested it.
@@ -100,18 +109,15 @@ extension Server {
     from member: NodeID
   ) throws(WireError) {
     statusCollector.record(try NodeStatus(decodingAll: body), from: member)
-    finishStatusCollectionIfComplete()
   }
 
-  /// Finishes the current status collection if it has timed out.
-  mutating func expireStatusCollection() {
+  /// Ends a round that is complete or has timed out, and answers some of the clients that waited.
+  mutating func advanceStatusCollection() {
     statusCollector.expire(now: now)
-    finishStatusCollectionIfComplete()
-  }
-
-  private mutating func finishStatusCollectionIfComplete() {
-    guard statusCollector.isComplete else { return }
-    let (result, clients) = statusCollector.finish(localStatus: status(), now: now)
-    for client in clients { sendClusterStatus(result, to: client) }
+    if statusCollector.isComplete { statusCollector.finish(localStatus: status(), now: now) }
+    for _ in 0..<scheduler.visitLimit {
+      guard let client = statusCollector.popReadyClient() else { return }
+      handleStatusQuery(from: client)
+    }
   }
 }

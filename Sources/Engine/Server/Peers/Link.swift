@@ -177,7 +177,7 @@ extension Server {
       return close(id, because: rejection.reason)
     }
     connections[id].phase = .open
-    connections[id].peer = .member(member)
+    connections.setPeer(of: id, to: .member(member))
     sendBootstrapNotice(on: id)
     connections[id].isClosing = peers.isIntroduction(id)
     guard !connections[id].isClosing, peers.didOpen(id, now: now) == .consensus,

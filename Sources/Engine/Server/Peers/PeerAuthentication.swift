@@ -214,7 +214,7 @@ extension Server {
     peerPolicy.remoteAddress = memberAddresses.first { !isLoopback($0) }
     peerPolicy.wasAuthEnabled = isAuthEnabledForPeers
     if let reason = peerConfigurationError { logThrottled(.error, reason) }
-    for id in connections.ids {
+    for id in connections.memberIDs {
       guard case .member(let member) = connections[id].peer else { continue }
       updateEvidence(on: id, for: member)
       // The link to a removed member stays open until the member sends anything on it, so that the
@@ -324,7 +324,7 @@ extension Server {
   /// Returns whether a client may see the incarnations that authenticate peers.
   ///
   /// Until a node has caught up, it may not have applied the entry that enables auth.
-  private func canSeeIncarnations(_ credential: Credential) -> Bool {
+  func canSeeIncarnations(_ credential: Credential) -> Bool {
     guard settings.encryption != .off, credential != .owner else { return true }
     return (replica.state.isAuthEnabled || peerPolicy.hasCaughtUp)
       && replica.state.authorizationError(of: .administer, by: credential) == nil
@@ -343,21 +343,11 @@ extension Server {
     }
     return masked
   }
-
-  /// Sends an encoded cluster status to a client that may monitor the cluster.
-  mutating func sendClusterStatus(_ encoded: [UInt8], to client: ClientTicket) {
-    guard !canSeeIncarnations(client.credential) else { return sendReply(encoded.span, to: client) }
-    guard let status = try? ClusterStatus(decodingAll: encoded) else {
-      return sendReply(Failure(.malformed).encoded().span, to: client)
-    }
-    let nodes = status.nodes.map(\.maskingIncarnations)
-    sendReply(ClusterStatus(responder: status.responder, nodes: nodes).encoded().span, to: client)
-  }
 }
 
 extension NodeStatus {
   /// A copy with each incarnation replaced by its hash, which still reveals a lost data directory.
-  fileprivate var maskingIncarnations: NodeStatus {
+  var maskingIncarnations: NodeStatus {
     func mask(_ incarnation: UInt64) -> UInt64 {
       SHA256.hash(Incarnation(incarnation).encoded()[...]).prefix(8).reduce(0) {
         $0 << 8 | UInt64($1)

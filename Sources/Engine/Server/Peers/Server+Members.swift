@@ -28,7 +28,7 @@ extension Server {
       clusterTime: context.clusterTime
     )
     if result == .accepted {
-      connections[id].peer = hello.role == .member ? .member(hello.sender) : .client
+      connections.setPeer(of: id, to: hello.role == .member ? .member(hello.sender) : .client)
       if hello.role == .member { connections[id].codec.useMemberFrameLimit() }
     } else {
       connections[id].isClosing = true
@@ -51,7 +51,7 @@ extension Server {
       return .unknownVersion
     }
     guard !isMissingRequiredTLS(id) else { return .notEncrypted }
-    if hello.role == .client, connections[id].gate.isMissingCertificate {
+    if hello.role == .client, isMissingCertificate(id) {
       reportClosure(of: id, because: Self.missingCertificateMessage)
       return .wrongCertificate
     }
@@ -112,7 +112,7 @@ extension Server {
     evictPendingHandshakes(below: limit + 1, for: id)
     guard connections.count <= limit else { return false }
     // With auth enabled, the client stays a stranger until it logs in.
-    return context.gate.isValid != nil || connections[id].gate.isMissingCertificate
+    return context.gate.isValid != nil || isMissingCertificate(id)
       || admit(id, as: connections[id].gate.credential)
   }
 
@@ -175,8 +175,10 @@ extension Server {
 
   /// Updates the members and host names that codecs see.
   private mutating func publishAddresses() {
-    context.node.members = replica.consensus.membership.members.map {
-      NodeInfo.Member(id: $0.id, address: String(decoding: $0.contact, as: UTF8.self))
+    let membership = replica.consensus.membership
+    context.node.members = membership.members.map {
+      let address = String(decoding: $0.contact, as: UTF8.self)
+      return NodeInfo.Member(id: $0.id, address: address, isVoter: membership.isVoter($0.id))
     }
     let advertised = context.node.members.first { $0.id == settings.id }?.address
     let configured = settings.peers.first { $0.id == settings.id }?.address

@@ -7,15 +7,13 @@ import RoostWire
 /// As in etcd, every user may call `MemberList` and `Status`, which many programs do at startup.
 enum ClusterCalls {
   static let members = UnaryCall { (_, turn) throws(EtcdError) in
-    turn.submit(.clusterStatus, isDelegated: true)
-  } onReply: { (reply, turn) throws(EtcdError) in
-    let cluster = try ClusterStatus(decodingStatus: reply)
+    let members = turn.context.node.members
     var header = turn.header()
     header.revision = 0
     let scheme = turn.context.node.isEncrypted ? "https://" : "http://"
     turn.respond { output in
       header.encode(into: &output)
-      for member in cluster.members {
+      for member in members {
         let address = scheme + member.address
         output.append(message: 2) { nested in
           nested.append(field: 1, member.id.rawValue)

@@ -82,7 +82,7 @@ package struct HTTPCodec: ConnectionCodec {
         switch event {
         case .head(let parsedHead):
           head = parsedHead
-          if context.gate.connection.isMissingCertificate { try restrictToProbe() }
+          if context.gate.isMissingCertificate { try restrictToProbe() }
           try hostValidator.validate(head, on: context.node, isEncrypted: context.isEncrypted)
           credential = head.token.map { Credential(token: $0) }
           admit(&context, &outbox, &output)

@@ -100,10 +100,7 @@ enum ServerCommands {
     }
     guard timeout >= 0 else { throw .failure("ERR timeout is negative") }
     try turn.transaction.requireNoWrites()
-    guard case .count(let voterCount) = try turn.transaction.result(of: .voterCount) else {
-      return .integer(0)
-    }
-    return .integer(Int64(voterCount / 2))
+    return .integer(Int64(turn.node.members.count(where: \.isVoter) / 2))
   }
 
   @Sendable private static func cluster(

@@ -14,8 +14,6 @@ enum RedisQuery: Hashable, Sendable {
   indirect case names(KeyListing)
   /// A request to start watching a channel for messages.
   indirect case subscribe(RedisChannel)
-  /// The number of voting members.
-  case voterCount
   /// Whether this node can reach a leader that has a quorum.
   case quorum
   /// The user that a credential belongs to; `nil` stands for the connection's own credential.
@@ -52,7 +50,7 @@ enum RedisQuery: Hashable, Sendable {
     case .subscribe(let channel): channel.name.bytes.count
     case .storeScript(let key, let value), .storeCursor(let key, let value):
       key.byteCount + value.bytes.count
-    case .remainingTTL, .count, .voterCount, .quorum, .user: 0
+    case .remainingTTL, .count, .quorum, .user: 0
     }
   }
 }
@@ -187,8 +185,6 @@ struct PendingRedisQuery: Sendable {
         correlationID: correlationID,
         retryTimeout: Self.quorumTimeout
       ) { $0 += [ReadLevel.linearizable.rawValue] + Query.currentUser.encoded() }
-    case .voterCount:
-      return output.appendRequest(.clusterStatus, correlationID: correlationID) { _ in }
     case .subscribe(let channel):
       var watch = WatchRequest(watch: correlationID, range: channel.range)
       watch.excludesDeletes = true
@@ -228,10 +224,6 @@ struct PendingRedisQuery: Sendable {
     to correlationID: UInt64,
     _ budget: inout WorkBudget
   ) -> Progress {
-    if case .voterCount = query {
-      let members = (try? ClusterStatus(decodingAll: reply))?.members ?? []
-      return .completed(.count(UInt64(members.count { $0.isVoter })))
-    }
     switch (query, try? Reply(decodingAll: reply)) {
     case (.quorum, .inspection?): return .completed(.hasQuorum(true))
     case (.quorum, _): return .completed(.hasQuorum(false))

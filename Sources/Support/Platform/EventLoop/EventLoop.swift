@@ -55,6 +55,7 @@ package final class EventLoop: SerialExecutor {
   private let thread = Atomic<UInt>(0)
   private let isStopping = Atomic(false)
   private let spinLimit: Duration
+  private let allowsBusyPolling = Atomic(true)
 
   /// Creates an event loop that, under load, busy-polls for up to `spinLimit` before blocking.
   package init(spinLimit: Duration = .zero) throws(SystemError) {
@@ -103,6 +104,11 @@ package final class EventLoop: SerialExecutor {
   ) throws(SystemError) {
     let flags = (reading ? ROOST_CAN_READ : 0) | (writing ? ROOST_CAN_WRITE : 0)
     try poller.watch(ROOST_WATCH_CHANGE, descriptor, flags: flags, token: token)
+  }
+
+  /// Allows or suspends busy polling, which is wasted on frequent events that aren't urgent.
+  package func setAllowsBusyPolling(_ isAllowed: Bool) {
+    allowsBusyPolling.store(isAllowed, ordering: .relaxed)
   }
 
   /// Schedules a turn.
@@ -180,7 +186,8 @@ package final class EventLoop: SerialExecutor {
     let start = SystemClock.monotonicNanoseconds()
     let milliseconds = Self.milliseconds(from: start, until: deadline)
     var count: Int32 = 0
-    if milliseconds != 0, busyPoll.shouldPoll(at: start) {
+    let maySpin = milliseconds != 0 && allowsBusyPolling.load(ordering: .relaxed)
+    if maySpin, busyPoll.shouldPoll(at: start) {
       count = spin(from: start, until: deadline, busyPoll: &busyPoll, in: &events)
     }
     if count == 0 { count = poll(milliseconds, in: &events) }
