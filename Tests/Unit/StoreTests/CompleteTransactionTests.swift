@@ -185,6 +185,16 @@ extension Driver {
     #expect(throws: Failure.self) { try Self.previousCount(reply, in: driver) }
   }
 
+  @Test func repeatedLargeDeletionsDoNotAccumulateInHistory() throws {
+    var driver = Driver()
+    driver.state.limits.historyBytes = 100_000
+    for _ in 0..<8 {
+      for key in 0..<5 { _ = try driver.transact(Self.puts(key..<key + 1, byteCount: 500_000)) }
+      _ = try driver.applyOneShot(.operation(.deleteRange(DeleteRange(.all))), as: .none)
+    }
+    #expect(driver.state.keyspace.historyBytes < 10_000_000)
+  }
+
   /// Watchers receive a large revision over many turns, and later writes used to evict it.
   @Test(arguments: [false, true])
   func largeRevisionOutlastsHistorySizeButNotCompaction(isCompacted: Bool) throws {

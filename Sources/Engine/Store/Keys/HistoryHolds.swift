@@ -35,8 +35,13 @@ struct HistoryHolds: Sendable {
   var oldestRevision: UInt64? { holds.lazy.map(\.revision).min() }
   /// The number of bytes by which the history may exceed its limit.
   var extraByteCount: UInt64 { holds.reduce(0) { max($0, $1.byteCount) } }
-  /// The total size of the large revisions that are held.
-  var largeRevisionByteCount: UInt64 { holds.reduce(0) { $0.addingSaturating($1.largeByteCount) } }
+  /// The total size of the large revisions that are held, up to twice the largest one.
+  ///
+  /// Without that bound, loading and deleting a few MB in a loop would fill the whole quota.
+  var largeRevisionByteCount: UInt64 {
+    let total = holds.reduce(0) { $1.largeByteCount.addingSaturating($0) }
+    return min(total, extraByteCount.addingSaturating(extraByteCount))
+  }
 
   /// Holds `revision` for a transaction that added `byteCount` bytes to the history.
   mutating func add(revision: UInt64, byteCount: UInt64, isLarge: Bool, now: UInt64) {
