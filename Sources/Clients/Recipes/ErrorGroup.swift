@@ -123,7 +123,7 @@ public struct ErrorGroup: Sendable {
     removal.require(.count(.prefix("alive/"), .equal, 0))
     removal.removeAll(.all)
     while try await !space.perform(removal).succeeded {
-      _ = try await observeAcrossCompaction { $0.alive.isEmpty }
+      _ = try await observeAcrossHistoryLoss { $0.alive.isEmpty }
     }
   }
 
@@ -165,7 +165,7 @@ public struct ErrorGroup: Sendable {
   /// Returns the reason to cancel a participant's closure, or `nil` if the task is cancelled.
   private func waitForInterruption() async -> (any Error)? {
     do {
-      return await firstFailure(in: try await observeAcrossCompaction { $0.hasFailed })
+      return await firstFailure(in: try await observeAcrossHistoryLoss { $0.hasFailed })
     } catch {
       return Task.isCancelled ? nil : error
     }
@@ -216,7 +216,7 @@ public struct ErrorGroup: Sendable {
     throw CancellationError()
   }
 
-  private func observeAcrossCompaction(until condition: (State) -> Bool) async throws -> State {
+  private func observeAcrossHistoryLoss(until condition: (State) -> Bool) async throws -> State {
     try await space.restartingAfterHistoryLoss { try await observe(until: condition) }
   }
 }

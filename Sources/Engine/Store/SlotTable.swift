@@ -85,7 +85,7 @@ struct SlotTable<Element: SlotElement>: Sendable {
   /// Returns whether `id` may be a public ID of this cluster or of one that it replaced.
   ///
   /// Those clusters may have had a later epoch and more slots. The margins for both take about one
-  /// in 100,000 of the IDs that clients choose at random.
+  /// in 100,000 of the IDs that clients choose at random, or more once there are over 4,096 slots.
   func mayHaveIssued(_ id: UInt64) -> Bool {
     let (slot, generation) = (id >> 1 & 0xFF_FFFF, id >> 25 & UInt64(Self.generationLimit - 1))
     return id & 1 == kind && id >> 56 <= epoch + 8 && generation >= Self.firstPublicGeneration
