@@ -21,9 +21,7 @@ package struct HeapMeter {
 
   package init() {}
 
-  /// The bytes allocated since the meter was created, less the bytes freed.
-  ///
-  /// This includes the allocator's headers and its per-thread caches of small free blocks.
+  /// The bytes allocated since the meter was created, with their headers, less the bytes freed.
   package var growth: Int { Self.allocatedByteCount - initialByteCount }
 
   /// Whether the process uses glibc's allocator, which a sanitizer replaces.
@@ -35,10 +33,22 @@ package struct HeapMeter {
 
   private static var allocatedByteCount: Int {
     guard let statistics else { return 0 }
+    fillThreadCache()
     // SAFETY: Words 4 and 7 are `hblkhd` and `uordblks`: the mapped blocks, and all others in use.
     return unsafe withUnsafeBytes(of: statistics()) {
       unsafe $0.load(fromByteOffset: 32, as: Int.self) + $0.load(fromByteOffset: 56, as: Int.self)
     }
+  }
+
+  /// Fills the thread's cache of small free blocks, which count as used, to keep its size constant.
+  private static func fillThreadCache() {
+    func cycle(_ count: Int, byteCount: Int) {
+      // SAFETY: Each block is freed once and never accessed.
+      let block = unsafe malloc(byteCount)
+      if count > 1 { cycle(count - 1, byteCount: byteCount) }
+      unsafe free(block)
+    }
+    for byteCount in stride(from: 24, through: 1032, by: 16) { cycle(16, byteCount: byteCount) }
   }
 }
 

@@ -147,6 +147,7 @@ struct TLSSessionTests {
     var pair = try SessionPair(Self.context(.dialing, trusting: authority, presenting: nil), server)
     pair.client.offerProtocol(Array("unknown".utf8))
     try pair.pump()
+    pair.server.releaseLargeBuffers()
     var (record, sizes) = ([UInt8](), [pair.server.heldByteCount >> 10])
     try pair.client.encrypt([UInt8](repeating: 1, count: 5000), from: 0, count: 5000, into: &record)
     for part in [record[..<5], record[5...]] {

@@ -18,9 +18,9 @@ package struct TLSCertificates: Sendable {
   ) throws(TLSError) {
     self.paths = paths
     files = try TLSFiles(paths)
-    clientContext = try TLSContext(files, for: .dialing)
+    clientContext = try Self.makeContext(files, for: .dialing)
     self.serverContext = try accepting.map { (side) throws(TLSError) in
-      try TLSContext(files, for: side)
+      try Self.makeContext(files, for: side)
     }
   }
 
@@ -30,12 +30,28 @@ package struct TLSCertificates: Sendable {
   package mutating func refresh() throws(TLSError) -> Bool {
     let newFiles = try TLSFiles(paths)
     guard newFiles != files else { return false }
-    let clientContext = try TLSContext(newFiles, for: .dialing)
+    let clientContext = try Self.makeContext(newFiles, for: .dialing)
     serverContext = try serverContext.map { (old) throws(TLSError) in
-      try TLSContext(newFiles, for: old.side)
+      try Self.makeContext(newFiles, for: old.side)
     }
     self.clientContext = clientContext
     files = newFiles
     return true
+  }
+
+  /// Creates a context, unless its chain would fail the peers' ``HandshakeScreen``.
+  private static func makeContext(
+    _ files: TLSFiles,
+    for side: TLSContext.Side
+  ) throws(TLSError) -> TLSContext {
+    let context = try TLSContext(files, for: side)
+    guard let path = files.certificate?.path else { return context }
+    var (screen, loader) = (HandshakeScreen(), TLSLoader(library: context.library))
+    do throws(TLSError) {
+      try screen.check(chain: loader.presentedChain(of: context.context))
+    } catch {
+      throw TLSError("peers would reject \(path): \(error)")
+    }
+    return context
   }
 }

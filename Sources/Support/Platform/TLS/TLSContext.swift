@@ -82,7 +82,10 @@ package final class TLSContext: @unchecked Sendable {
     /// The TLS 1.2 cipher suites that have forward secrecy and authenticated encryption.
     static let tls12Ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
     static let groups: Int32 = 92
-    static let noCompression: UInt64 = 1 << 17
+    /// Disables compressed records, and the compressed certificates of OpenSSL 3.2 and later.
+    static let noCompression: UInt64 = 1 << 17 | 1 << 34
+    /// Leaves the session out of tickets, or OpenSSL would parse a certificate for each one.
+    static let noStatelessTickets: UInt64 = 1 << 14
     static let noRenegotiation: UInt64 = 1 << 30
     static let verifyPeer: Int32 = 1
   }
@@ -106,13 +109,14 @@ package final class TLSContext: @unchecked Sendable {
       unsafe library.SSL_CTX_ctrl(context, Setting.groups, 0, UnsafeMutableRawPointer(mutating: $0))
     }
     _ = library.SSL_CTX_set_options(context, Setting.noCompression | Setting.noRenegotiation)
+    _ = library.SSL_CTX_set_options(context, Setting.noStatelessTickets)
     // Without a session ticket, clients that use Nagle's algorithm wait 40 ms for their first
     // response.
     _ = library.SSL_CTX_set_num_tickets(context, 1)
     library.SSL_CTX_set_verify(context, Setting.verifyPeer, nil)
-    guard side != .dialing else { return }
     let limit = TLSSession.maxHandshakeByteCount
     _ = library.SSL_CTX_ctrl(context, Setting.maxCertificateChainSize, limit, nil)
+    guard side != .dialing else { return }
     unsafe library.SSL_CTX_set_alpn_select_cb(
       context,
       { _, selected, selectedLength, offered, count, _ in

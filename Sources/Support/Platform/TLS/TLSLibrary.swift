@@ -26,6 +26,10 @@ typealias TLSObject = UInt
       TLSObject, UnsafeMutablePointer<UnsafePointer<UInt8>?>?, UnsafeMutablePointer<UInt8>?,
       UnsafePointer<UInt8>?, UInt32, UnsafeMutableRawPointer?
     ) -> Int32
+  typealias MessageCallback =
+    @convention(c) (
+      Int32, Int32, Int32, UnsafeMutableRawPointer?, Int, TLSObject, UnsafeRawPointer?
+    ) -> Void
 
   // Errors.
   let ERR_clear_error: @convention(c) () -> Void
@@ -47,6 +51,8 @@ typealias TLSObject = UInt
   let EVP_PKEY_free: VoidFunction
 
   // Certificates.
+  let i2d_X509:
+    @convention(c) (TLSObject, UnsafeMutablePointer<UnsafeMutablePointer<UInt8>?>) -> Int32
   let X509_free: VoidFunction
   let X509_check_private_key: BinaryFunction
   let X509_get_subject_name: ObjectFunction
@@ -103,6 +109,7 @@ typealias TLSObject = UInt
     unsafe PEM_read_bio_X509 = try functions("PEM_read_bio_X509")
     unsafe PEM_read_bio_PrivateKey = try functions("PEM_read_bio_PrivateKey")
     EVP_PKEY_free = try functions("EVP_PKEY_free")
+    unsafe i2d_X509 = try functions("i2d_X509")
     X509_free = try functions("X509_free")
     X509_check_private_key = try functions("X509_check_private_key")
     X509_get_subject_name = try functions("X509_get_subject_name")
@@ -159,6 +166,7 @@ typealias TLSObject = UInt
   let SSL_CTX_set1_cert_store: @convention(c) (TLSObject, TLSObject) -> Void
   let SSL_CTX_set_alpn_select_cb:
     @convention(c) (TLSObject, ALPNCallback?, UnsafeMutableRawPointer?) -> Void
+  let SSL_CTX_get0_certificate: ObjectFunction
   let SSL_CTX_use_certificate: BinaryFunction
   let SSL_CTX_use_PrivateKey: BinaryFunction
 
@@ -170,6 +178,7 @@ typealias TLSObject = UInt
   let SSL_set_bio: @convention(c) (TLSObject, TLSObject, TLSObject) -> Void
   let SSL_set_session_id_context: @convention(c) (TLSObject, UnsafePointer<UInt8>?, UInt32) -> Int32
   let SSL_set_alpn_protos: @convention(c) (TLSObject, UnsafePointer<UInt8>?, UInt32) -> Int32
+  let SSL_set_msg_callback: @convention(c) (TLSObject, MessageCallback) -> Void
   let SSL_state_string: @convention(c) (TLSObject) -> UnsafePointer<CChar>
   let SSL_set_accept_state: VoidFunction
   let SSL_set_connect_state: VoidFunction
@@ -207,6 +216,7 @@ typealias TLSObject = UInt
     unsafe SSL_CTX_set_verify = try functions("SSL_CTX_set_verify")
     SSL_CTX_set1_cert_store = try functions("SSL_CTX_set1_cert_store")
     unsafe SSL_CTX_set_alpn_select_cb = try functions("SSL_CTX_set_alpn_select_cb")
+    SSL_CTX_get0_certificate = try functions("SSL_CTX_get0_certificate")
     SSL_CTX_use_certificate = try functions("SSL_CTX_use_certificate")
     SSL_CTX_use_PrivateKey = try functions("SSL_CTX_use_PrivateKey")
     SSL_new = try functions("SSL_new")
@@ -216,6 +226,7 @@ typealias TLSObject = UInt
     SSL_set_bio = try functions("SSL_set_bio")
     unsafe SSL_set_session_id_context = try functions("SSL_set_session_id_context")
     unsafe SSL_set_alpn_protos = try functions("SSL_set_alpn_protos")
+    unsafe SSL_set_msg_callback = try functions("SSL_set_msg_callback")
     unsafe SSL_state_string = try functions("SSL_state_string")
     SSL_set_accept_state = try functions("SSL_set_accept_state")
     SSL_set_connect_state = try functions("SSL_set_connect_state")

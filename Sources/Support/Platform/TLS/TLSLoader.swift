@@ -5,7 +5,12 @@ struct TLSLoader {
   let library: TLSLibrary
 
   private enum Setting {
+    static let setChain: Int32 = 88
     static let chainCertificate: Int32 = 89
+    static let buildChain: Int32 = 105
+    static let getChain: Int32 = 115
+    /// Builds as much of a chain as possible, even if it can't be verified.
+    static let ignoreErrors = 0x8 | 0x10
     /// Treats every certificate in a CA bundle as a trust anchor, even if it's an intermediate.
     static let partialChain: UInt = 0x80000
   }
@@ -107,6 +112,28 @@ struct TLSLoader {
     }
     let parsedChain = chain.map { TLSCertificate($0, library) }
     return (parsedChain.first, parsedChain.map(\.validity.upperBound))
+  }
+
+  /// Returns the DER encodings of the certificates that `context` sends in a handshake.
+  func presentedChain(of context: TLSObject) -> [ArraySlice<UInt8>] {
+    var issuers: TLSObject = 0
+    // SAFETY: `getChain` stores one pointer, and each encoding is copied before it is freed.
+    _ = unsafe library.SSL_CTX_ctrl(context, Setting.getChain, 0, &issuers)
+    // If the file has only a leaf, OpenSSL adds its issuers from the CA bundle in each handshake.
+    let isAutomatic = issuers == 0
+    if isAutomatic {
+      _ = library.SSL_CTX_ctrl(context, Setting.buildChain, Setting.ignoreErrors, nil)
+      _ = unsafe library.SSL_CTX_ctrl(context, Setting.getChain, 0, &issuers)
+    }
+    defer { if isAutomatic { _ = library.SSL_CTX_ctrl(context, Setting.setChain, 0, nil) } }
+    let indices = 0..<max(0, library.OPENSSL_sk_num(issuers))
+    let leaf = library.SSL_CTX_get0_certificate(context)
+    return ([leaf] + indices.map { library.OPENSSL_sk_value(issuers, $0) }).map { certificate in
+      var start: UnsafeMutablePointer<UInt8>?
+      let count = unsafe library.i2d_X509(certificate, &start)
+      defer { unsafe library.CRYPTO_free(start, nil, 0) }
+      return unsafe ArraySlice(UnsafeBufferPointer(start: start, count: max(0, Int(count))))
+    }
   }
 
   /// Throws an error if other members would reject the local certificate.

@@ -19,9 +19,7 @@ package final class TLSSession {
   package static let headroom = 32 << 10
   /// The maximum number of bytes passed to OpenSSL at a time, which keeps its buffers small.
   private static let maxChunkSize = 16 << 10
-  /// The most that a client may send before its handshake is complete.
-  ///
-  /// OpenSSL parses a certificate chain in one step, which takes long for many small certificates.
+  /// The most that a peer may send before its handshake is complete.
   package static let maxHandshakeByteCount = 16 << 10
   /// The maximum number of records without application data, such as key updates, in one read.
   private static let maxControlRecords = 32
@@ -30,8 +28,7 @@ package final class TLSSession {
 
   /// The memory that OpenSSL 3.0 allocates for a session, as measured.
   private enum Footprint {
-    static let established = 16 << 10
-    static let certificate = 6 << 10
+    static let established = 15 << 10
     /// The buffers for a record and a handshake message, and the handshake's keys.
     static let buffers = 56 << 10
     /// The buffer for the longest ClientHello, which is allocated as soon as it is announced.
@@ -41,6 +38,7 @@ package final class TLSSession {
   private enum Code {
     static let wantRead: Int32 = 2
     static let zeroReturn: Int32 = 6
+    static let callbackArgument: Int32 = 16
     static let serverName: Int32 = 55
     static let pendingByteCount: Int32 = 10
     /// Disallows partial wildcards and never matches the host against the common name.
@@ -56,10 +54,13 @@ package final class TLSSession {
   /// The expected server name, or `nil` for an inbound connection.
   private let host: String?
   private var receivedByteCount = 0
-  private var peerCertificateCount = 0
+  private var screen = HandshakeScreen()
+  /// The reason why `screen` rejected a message, if it did.
+  private var rejection: TLSError?
   /// Whether the input ended with a handshake or with a complete record of application data.
   private var isBetweenRecords = false
-  private var hasLargeBuffers = false
+  /// The size of the largest write to either of the current BIOs.
+  private var bufferSize = 0
   /// Whether the handshake has completed.
   package private(set) var isEstablished = false
   /// Whether the peer has sent `close_notify`.
@@ -82,14 +83,16 @@ package final class TLSSession {
     self.host = host
     session = library.SSL_new(context.context)
     guard session != 0, replaceBuffers() else { throw SystemError("TLS", errno: ENOMEM) }
+    installScreen()
     if let host { try configureClient(host) } else { configureServer() }
   }
 
   deinit { library.SSL_free(session) }
 
-  /// An estimate of the memory that the session takes.
+  /// An estimate of the memory that the session takes, including the result of ``peer()``.
   package var heldByteCount: Int {
-    let byteCount = Footprint.established + peerCertificateCount * Footprint.certificate
+    let largeBuffers = bufferSize > Self.maxIdleBufferSize ? 2 * bufferSize : 0
+    let byteCount = Footprint.established + screen.heldByteCount + largeBuffers
     guard !isBetweenRecords else { return byteCount }
     // SAFETY: the result is a static string.
     let isReadingHello = unsafe String(cString: library.SSL_state_string(session)) == "TRCH"
@@ -98,10 +101,29 @@ package final class TLSSession {
 
   /// Frees the buffers that a large read or write left behind, if they are empty.
   package func releaseLargeBuffers() {
-    guard hasLargeBuffers, isEstablished, !hasPendingBytes(input), !hasPendingBytes(output) else {
-      return
+    guard bufferSize > Self.maxIdleBufferSize, isEstablished else { return }
+    if !hasPendingBytes(input), !hasPendingBytes(output), replaceBuffers() { bufferSize = 0 }
+  }
+
+  /// Has OpenSSL pass each handshake message to `screen`, decrypted and whole but not yet parsed.
+  private func installScreen() {
+    // SAFETY: the callback runs only within this object's methods. `start` points to `count` bytes
+    // in OpenSSL's writable message buffer, which begin with a header of four bytes.
+    let owner = unsafe Unmanaged.passUnretained(self).toOpaque()
+    _ = unsafe library.SSL_ctrl(session, Code.callbackArgument, 0, owner)
+    unsafe library.SSL_set_msg_callback(session) { isSent, version, kind, start, count, _, owner in
+      guard isSent == 0, kind == Int32(Code.handshake), let owner = unsafe owner else { return }
+      let session = unsafe Unmanaged<TLSSession>.fromOpaque(owner).takeUnretainedValue()
+      let buffer = unsafe UnsafeMutableRawBufferPointer(start: start, count: count)
+      let (message, isTLS13) = (unsafe [UInt8](buffer), version == TLSContext.tls13)
+      do throws(TLSError) {
+        try session.screen.check(message[4...], type: message[0], isTLS13: isTLS13)
+      } catch {
+        // The callback can't return an error, but OpenSSL fails to decode a body of zeros.
+        session.rejection = error
+        _ = unsafe buffer[4...].initializeMemory(as: UInt8.self, repeating: 0)
+      }
     }
-    hasLargeBuffers = !replaceBuffers()
   }
 
   /// Gives the session new BIOs, which it owns, or returns `false` if there is no memory for them.
@@ -183,13 +205,15 @@ package final class TLSSession {
     {
       return (0, Self.plaintextPeerError("peer is not using TLS"))
     }
-    if count > Self.maxIdleBufferSize { hasLargeBuffers = true }
+    bufferSize = max(bufferSize, min(count, Self.maxChunkSize))
     // SAFETY: all ranges are in bounds, and plaintext never overwrites unconsumed ciphertext.
     return unsafe buffer.withUnsafeMutableBytes { rawBuffer in
       var (plaintextCount, offset, controlRecordCount) = (0, start, 0)
       do throws(SystemError) {
         while offset < start + count, !receivedCloseNotify {
-          let chunkSize = min(Self.maxChunkSize, start + count - offset)
+          let limit =
+            isEstablished ? Self.maxChunkSize : Self.maxHandshakeByteCount - receivedByteCount
+          let chunkSize = min(limit, start + count - offset)
           let bytes = unsafe UnsafeRawBufferPointer(
             rebasing: rawBuffer[offset..<(offset + chunkSize)]
           )
@@ -250,16 +274,15 @@ package final class TLSSession {
     guard !isEstablished else { return }
     library.ERR_clear_error()
     let result = library.SSL_do_handshake(session)
+    guard rejection == nil else { throw failure() }
     if result == 1 {
       isEstablished = true
       isBetweenRecords = !hasPendingBytes(input)
     } else if library.SSL_get_error(session, result) != Code.wantRead {
       throw failure()
-    } else if host == nil, receivedByteCount > Self.maxHandshakeByteCount {
+    } else if receivedByteCount >= Self.maxHandshakeByteCount {
       throw SystemError("TLS", message: "handshake exceeds \(Self.maxHandshakeByteCount) bytes")
     }
-    guard peerCertificate != nil else { return }
-    peerCertificateCount = Int(library.OPENSSL_sk_num(library.SSL_get_peer_cert_chain(session))) + 1
   }
 
   /// Returns an error if the server disconnected during the handshake, or `nil` for a normal close.
@@ -306,7 +329,7 @@ package final class TLSSession {
     // SAFETY: no pointer escapes, and `BIO_read` initializes the buffer before it's copied.
     let count = library.BIO_ctrl(self.output, Code.pendingByteCount, 0, nil)
     guard count > 0 else { return }
-    if count > Self.maxIdleBufferSize { hasLargeBuffers = true }
+    bufferSize = max(bufferSize, count)
     unsafe withUnsafeTemporaryAllocation(of: UInt8.self, capacity: count) { rawBuffer in
       _ = unsafe library.BIO_read(self.output, rawBuffer.baseAddress, Int32(count))
       unsafe output.append(contentsOf: UnsafeBufferPointer(rawBuffer))
@@ -353,7 +376,9 @@ package final class TLSSession {
     let reason = library.takeErrorReason()
     let verifyResult = Int32(library.SSL_get_verify_result(session))
     let errorMessage =
-      if verifyResult != 0 {
+      if let rejection {
+        rejection.description
+      } else if verifyResult != 0 {
         library.errorMessage(
           for: verifyResult,
           on: peerCertificate.map { TLSCertificate($0, library) },
@@ -373,6 +398,7 @@ package final class TLSSession {
     case 1042, 1043, 1046: "peer rejected the local certificate; see the peer's log for details"
     case 1045: "peer rejected the local certificate as expired"
     case 1048: "peer does not trust the CA that signed the local certificate"
+    case 1050: "peer rejected the handshake or the local certificate; see the peer's log"
     case 1116: "peer requires a client certificate; pass --tls-certificate and --tls-key"
     case 1070, 258: "peer does not support TLS \(host == nil ? "1.2 or " : "")1.3"
     case 193: "no shared cipher; TLS 1.2 requires ECDHE with AES-GCM or ChaCha20-Poly1305"
