@@ -7,6 +7,8 @@ import RoostBase
 /// with sequence number 0 until it is dropped.
 struct StoredReplies: Sendable {
   private static let headerByteCount = 12
+  /// The capacity that the buffer may have beyond twice the ``byteCount`` that its quota counts.
+  private static let spareByteCount = 256
 
   private var bytes: [UInt8] = []
   private var head = 0
@@ -17,6 +19,8 @@ struct StoredReplies: Sendable {
 
   /// Stores a reply for a sequence number that must not already have one.
   mutating func append(_ reply: borrowing Span<UInt8>, for sequence: UInt64) {
+    let addedCount = Self.headerByteCount + reply.count
+    if bytes.count + addedCount > bytes.capacity { reallocate(for: byteCount + addedCount) }
     bytes.append(littleEndian: sequence)
     bytes.append(littleEndian: UInt32(reply.count))
     bytes.append(contentsOf: reply)
@@ -55,14 +59,20 @@ struct StoredReplies: Sendable {
     while head < bytes.count, sequenceNumber(at: head) < firstIncomplete {
       head += Self.headerByteCount + Int(length(at: head))
     }
-    if head == bytes.count {
-      bytes.removeAll(keepingCapacity: bytes.capacity <= 4096)
-      head = 0
-    } else if head > 1024, head > bytes.count / 2 {
-      // Removing the bytes in place would keep the capacity, which no quota counts.
-      bytes = Array(bytes[head...])
+    if bytes.capacity > 2 * byteCount + Self.spareByteCount {
+      reallocate(for: byteCount)
+    } else if head == bytes.count {
+      bytes.removeAll(keepingCapacity: true)
       head = 0
     }
+  }
+
+  /// Moves the unacknowledged replies to a buffer with room for `count` bytes and 50% more.
+  private mutating func reallocate(for count: Int) {
+    var moved: [UInt8] = []
+    moved.reserveCapacity(count + count / 2 + Self.spareByteCount / 2)
+    moved.append(contentsOf: bytes.span.extracting(droppingFirst: head))
+    (bytes, head) = (moved, 0)
   }
 
   private func sequenceNumber(at offset: Int) -> UInt64 { bytes.load(at: offset) }

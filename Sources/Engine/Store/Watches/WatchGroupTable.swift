@@ -84,6 +84,7 @@ extension WatchTable {
     mutating func remove(_ slot: Int, from groupID: Int) {
       let isEmpty = groups.update(groupID) { group in
         group?.members.removeAll { $0.slot == slot }
+        group?.members.releaseSpareCapacity()
         return group?.members.isEmpty ?? false
       }
       if isEmpty { remove(groupID) }

@@ -74,7 +74,7 @@ package struct WatchTable: Sendable {
     var byteCount = 0
     var unsentBytes = 0
     /// The slots of unsynced watchers in round-robin order, possibly including canceled ones.
-    var unsyncedSlots = FIFOQueue<Int>()
+    var unsyncedSlots = ReleasingQueue<Int>()
     /// Whether the connection is in `replayQueue`.
     var isQueued = false
   }
