@@ -19,14 +19,14 @@ package struct Outbox: Sendable {
   /// The stream offset of the first unsent byte.
   private var streamPosition: UInt64 = 0
   /// The ending stream offset and size of each watch event.
-  private var events: [(end: UInt64, byteCount: Int)] = []
+  @usableFromInline var events: [(end: UInt64, byteCount: Int)] = []
   private var firstEvent = 0
 
   package init() {}
 
   @inlinable package var pendingByteCount: Int { bytes.count - sentByteCount }
-  /// The size of the buffer, including sent bytes that haven't been released.
-  @inlinable package var heldByteCount: Int { bytes.count }
+  /// The size of the buffer and the event marks, including sent ones that haven't been released.
+  @inlinable package var heldByteCount: Int { bytes.count + 16 * events.count }
   /// The storage that the outbox may keep once it is empty.
   @inlinable package var retainedByteCount: Int { min(bytes.capacity, Self.maxIdleCapacity) }
   @inlinable package var isFull: Bool { pendingByteCount >= Self.highWaterMark }
@@ -85,7 +85,7 @@ package struct Outbox: Sendable {
       events.removeAll(keepingCapacity: events.capacity <= 16)
       firstEvent = 0
     } else if firstEvent > 64, firstEvent > events.count / 2 {
-      events.removeFirst(firstEvent)
+      events = Array(events[firstEvent...])
       firstEvent = 0
     }
     return byteCount

@@ -221,6 +221,7 @@ struct ConnectionTable: Sendable {
     guard previous != id else { return }
     if let previous, contains(previous) {
       self[previous].sessions.removeAll { $0 == key }
+      self[previous].sessions.releaseSpareCapacity()
       // Invalidate the cache so that the route is updated if the session moves back.
       self[previous].lastSession = .zero
     }

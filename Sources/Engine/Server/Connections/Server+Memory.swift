@@ -33,7 +33,7 @@ extension Server {
     var state = connections[id].retained.byteCount + connections[id].outbox.retainedByteCount
     if connections[id].codec.isTranslated {
       buffers += connections[id].codecStatus.heldByteCount + connections[id].flow.inboxByteCount
-      buffers += retries.byteCount(on: id)
+      buffers += retries.byteCount(on: id) + 64 * connections[id].flow.inbox.count
       state += connections[id].codecStatus.retainedByteCount
     }
     guard state != old.stateByteCount || buffers != old.bufferByteCount else { return }
