@@ -95,7 +95,9 @@ struct KeyGroups: HTTPExchange {
   private var groups: [(prefix: [UInt8], count: UInt64)] = []
   /// The pagination cursor: the last key or prefix listed, or `nil` if there are no more.
   private var cursor: [UInt8]?
-  private(set) var heldByteCount = 0
+  private var responseByteCount = 0
+
+  var heldByteCount: Int { responseByteCount + 256 * keys.count }
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
     prefix = try call.target.takeKey("prefix") ?? []
@@ -119,7 +121,7 @@ struct KeyGroups: HTTPExchange {
   }
 
   private var hasRoom: Bool {
-    keys.count + groups.count < limit && heldByteCount < Self.responseByteLimit
+    keys.count + groups.count < limit && responseByteCount < Self.responseByteLimit
   }
 
   func begin(_ turn: inout HTTPTurn) { requestPage(&turn, level) }
@@ -153,7 +155,7 @@ struct KeyGroups: HTTPExchange {
     revision = max(revision, page.revision)
     for entry in page.entries {
       guard hasRoom else { return respond(&turn) }
-      heldByteCount += entry.key.count + 128
+      responseByteCount += entry.key.count + 128
       if let group = group(of: entry.key) {
         groups.append((group, 0))
         var query = RangeQuery(KeyRange(prefix: group))

@@ -23,7 +23,9 @@ struct KeySearch: HTTPExchange {
   private var revision = Revision.zero
   private var pageCount = 0
   private var scannedCount = 0
-  private(set) var heldByteCount = 0
+  private var responseByteCount = 0
+
+  var heldByteCount: Int { responseByteCount + 256 * matches.count }
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
     let prefix = try call.target.takeKey("prefix") ?? []
@@ -59,13 +61,13 @@ struct KeySearch: HTTPExchange {
     revision = page.revision
     pageCount += 1
     for entry in page.entries {
-      guard matches.count < limit, heldByteCount < Self.responseByteLimit else {
+      guard matches.count < limit, responseByteCount < Self.responseByteLimit else {
         return respond(next: entry.key, &turn)
       }
       scannedCount += 1
       guard !requiresLease || entry.lease != 0, matcher.matches(entry.key) else { continue }
       matches.append(Self.describe(entry))
-      heldByteCount += entry.key.count + 128
+      responseByteCount += entry.key.count + 128
     }
     guard let next = page.next, pageCount < Self.maxPagesPerRequest else {
       return respond(next: page.next, &turn)

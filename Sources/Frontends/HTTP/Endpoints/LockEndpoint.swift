@@ -117,6 +117,7 @@ struct LockList: HTTPExchange {
   private let level: ReadLevel
   private var names: [[UInt8]] = []
   private var details: [JSON?] = []
+  private(set) var heldByteCount = 0
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
     cursor = try call.target.take("after") ?? []
@@ -130,8 +131,6 @@ struct LockList: HTTPExchange {
     }
   }
 
-  var heldByteCount: Int { names.count * 512 }
-
   func begin(_ turn: inout HTTPTurn) {
     // The query's lower bound is inclusive, so the first result may be the cursor itself.
     turn.submit(.locks(from: cursor, limit: limit + 1), level)
@@ -142,6 +141,8 @@ struct LockList: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
+    // A JSON value takes several times the native encoding.
+    heldByteCount += 256 + 8 * reply.count
     switch try Reply(reply) {
     case .inspection(.locks(let locks)) where step == 0:
       names = locks.filter { $0.name != cursor }.prefix(Int(limit)).map(\.name)

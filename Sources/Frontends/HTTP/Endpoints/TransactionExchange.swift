@@ -61,7 +61,8 @@ struct TransactionExchange: HTTPExchange {
     guard decoded.hasDeferredResults else {
       return turn.respond(HTTPResponse(json: TransactionEndpoint.json(result)))
     }
-    (reply, heldByteCount) = (result, bytes.count)
+    // Small entries take several times their encoding.
+    (reply, heldByteCount) = (result, 3 * bytes.count)
     turn.timerDeadline = .distantFuture
     turn.beginJSONStream()
     send(#"{"succeeded":\#(result.succeeded),"revision":\#(result.revision),"results":["#, &turn)

@@ -14,11 +14,14 @@ struct WatchStream: HTTPExchange {
   private var queuedEvents = ReleasingQueue<[UInt8]>()
   /// The event that is being sent, with its native size and the index of its next change.
   private var current: (event: WatchEvent, byteCount: Int, index: Int)?
-  private(set) var heldByteCount = 0
+  private var eventByteCount = 0
   /// Whether a request has failed for lack of a leader, after which the timer repeats it.
   private var isWaitingForLeader = false
 
   var hasPendingWork: Bool { current != nil || !queuedEvents.isEmpty }
+  var heldByteCount: Int {
+    eventByteCount + 64 * queuedEvents.count + 256 * (current?.event.changes.count ?? 0)
+  }
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
     guard call.head.method == .get else {
@@ -82,7 +85,7 @@ struct WatchStream: HTTPExchange {
     guard session == 0 else { return }
     beginStreamIfNeeded(&turn)
     queuedEvents.append(event.copied())
-    heldByteCount += event.count
+    eventByteCount += event.count
     try resume(&turn)
   }
 
@@ -103,7 +106,7 @@ struct WatchStream: HTTPExchange {
       } else {
         Self.finish(event, &turn)
         turn.outbox.markEvent(byteCount)
-        heldByteCount -= byteCount
+        eventByteCount -= byteCount
         current = nil
       }
     }

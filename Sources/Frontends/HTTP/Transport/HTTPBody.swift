@@ -50,9 +50,10 @@ struct HTTPBodyQueue: Sendable {
   private var fragments = ReleasingQueue<HTTPBody.Fragment>()
   /// The number of bytes already written from the first fragment.
   private var offset = 0
-  private(set) var byteCount = 0
+  private var byteCount = 0
 
   var isEmpty: Bool { fragments.isEmpty }
+  var heldByteCount: Int { byteCount + 64 * fragments.count }
 
   mutating func append(_ body: HTTPBody, _ outbox: inout Outbox, _ budget: inout WorkBudget) {
     if isEmpty, body.fragments.count == 1, body.fragments[0].bytes.count <= HTTPBody.sliceByteCount

@@ -38,7 +38,7 @@ package struct HTTPCodec: ConnectionCodec {
   }
 
   package var heldByteCount: Int {
-    parser.heldByteCount + unsentBody.byteCount
+    parser.heldByteCount + unsentBody.heldByteCount
       + (exchange.map { $0.heldByteCount + decodedBodyByteCount } ?? 0)
   }
 
@@ -230,7 +230,7 @@ package struct HTTPCodec: ConnectionCodec {
     let byteCount = head.method == .post ? request.body.count : 0
     context.budget.charge(jsonBytes: byteCount)
     // Small operations take several times their JSON, but their number is limited.
-    decodedBodyByteCount = byteCount + 4 * min(byteCount, 512 << 10)
+    decodedBodyByteCount = request.body.count + 4 * min(byteCount, 512 << 10)
     begin(handler, &context, &outbox, &output)
   }
 
