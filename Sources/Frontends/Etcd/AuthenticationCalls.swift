@@ -12,6 +12,8 @@ struct AuthenticateCall: EtcdCall {
   private var token: [UInt8]?
   private var hasAwaitedLeader = false
 
+  var retainedByteCount: Int { login.name.count + login.secret.count }
+
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn

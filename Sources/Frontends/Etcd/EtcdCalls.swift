@@ -40,6 +40,8 @@ package struct EtcdCalls: Sendable {
   private static let maxRequestsPerCall = 256
   /// The approximate size of a call's state.
   private static let callByteCount = 768
+  /// The approximate size of an element of a call's inbox, apart from the event that it shares.
+  private static let deliveryByteCount = 192
   /// The number of bytes of watch responses that a call produces in one step.
   private static let eventBatchByteCount = 32 << 10
 
@@ -60,7 +62,7 @@ package struct EtcdCalls: Sendable {
 
   /// An input that is waiting until its call can produce output.
   private enum Delivery: Sendable {
-    case event(EncodedWatchEvent, id: UInt64, watches: [UInt32])
+    case event(EncodedWatchEvent, watches: [UInt32])
     /// A reply that must not overtake earlier events.
     case reply([UInt8], step: Int)
   }
@@ -121,16 +123,14 @@ package struct EtcdCalls: Sendable {
   /// The unanswered requests of calls that have ended, which still count toward ``load``.
   private var orphanedLoads: [UInt64: RequestLoad] = [:]
   /// The native watches of ended calls that haven't been canceled yet.
-  private var abandonedWatches = FIFOQueue<UInt64>()
+  private var abandonedWatches = ReleasingQueue<UInt64>()
   /// The native size of each queued event, and the number of calls that have yet to send it.
   private var queuedEvents: [UInt64: (byteCount: Int, callCount: Int)] = [:]
   private var lastEventID: UInt64 = 0
 
   /// The calls' timers, including those that have since been changed.
   private var timers = Heap<[Timer]>()
-  private var callsNeedingLeader: Set<UInt64> = []
-  /// The calls to fail because there is no leader, in reverse order.
-  private var leaderlessCalls: [UInt64] = []
+  private var callsNeedingLeader = WaitQueue()
   private var leaderlessSince: Instant?
   private var nextLeaderCheck = Instant.distantFuture
 
@@ -149,6 +149,7 @@ package struct EtcdCalls: Sendable {
     callStateByteCount + activeCalls.count * Self.callByteCount
       + activeCalls.capacity * (MemoryLayout<ActiveCall>.stride + 8)
       + 48 * (orphanedLoads.capacity + queuedEvents.capacity + responses.capacity)
+      + 32 * (timers.count + abandonedWatches.count)
   }
   package var nextDeadline: Instant {
     min(nextLeaderCheck, timers.first?.deadline ?? .distantFuture)
@@ -234,6 +235,10 @@ package struct EtcdCalls: Sendable {
       turn.context.callStatistics.receivedByteCount += UInt64(message.count)
       if !activeCall.method.isClientStreaming { activeCall.load.byteCount += message.count }
       try Self.deliver(message, to: &activeCall, &turn)
+      // A decoded transaction can be far larger than its message.
+      if activeCall.method == .transaction {
+        activeCall.load.byteCount = max(message.count, activeCall.call.heldByteCount)
+      }
     }
   }
 
@@ -283,6 +288,7 @@ package struct EtcdCalls: Sendable {
 
   /// Cancels all calls after the client disconnects.
   package mutating func cancelAll(_ context: inout CodecContext, _ output: inout CodecOutput) {
+    context.budget.charge(requests: activeCalls.count)
     // The server removes a closed connection's watches, so only lock calls have to clean up.
     for callID in activeCalls.ids where [.lock, .campaign].contains(activeCalls[callID]?.method) {
       cancel(callID, &context, &output)
@@ -331,20 +337,21 @@ package struct EtcdCalls: Sendable {
     lastEventID += 1
     var callCount = 0
     if case .watch(let watchEvent)? = try? Event(decodingAll: event) {
-      let encodedEvent = EncodedWatchEvent(watchEvent, &context)
+      let encodedEvent = EncodedWatchEvent(watchEvent, id: lastEventID, &context)
       let watchesByCall = Dictionary(grouping: watchEvent.watches) { $0 >> 32 }
       context.budget.charge(keys: watchesByCall.count)
       context.budget.charge(steps: watchEvent.watches.count)
       for callID in watchesByCall.keys.sorted() where activeCalls[callID] != nil {
         let watches = watchesByCall[callID, default: []].map { UInt32(truncatingIfNeeded: $0) }
-        activeCalls[callID]?.inbox.append(.event(encodedEvent, id: lastEventID, watches: watches))
+        activeCalls[callID]?.inbox.append(.event(encodedEvent, watches: watches))
+        activeCalls[callID]?.heldByteCount += Self.deliveryByteCount
         runnableCalls.insert(callID)
         callCount += 1
       }
     }
     guard callCount > 0 else { return responses.append(.eventsSent(byteCount: event.count)) }
     queuedEvents[lastEventID] = (event.count, callCount)
-    heldByteCount += event.count
+    heldByteCount += event.count + callCount * Self.deliveryByteCount
   }
 
   /// Releases an event's flow control credit once its last call is done with it.
@@ -373,12 +380,8 @@ package struct EtcdCalls: Sendable {
     let now = context.now
     let isFine = context.node.hasLeader || callsNeedingLeader.isEmpty
     leaderlessSince = isFine ? nil : leaderlessSince ?? now
-    if leaderlessCalls.isEmpty, let leaderlessSince,
-      now >= leaderlessSince.advanced(by: Self.leaderlessTimeout)
-    {
-      leaderlessCalls = callsNeedingLeader.sorted(by: >)
-    }
-    while let callID = leaderlessCalls.popLast() {
+    let deadline = leaderlessSince?.advanced(by: Self.leaderlessTimeout) ?? .distantFuture
+    while now >= deadline, let callID = callsNeedingLeader.popFirst() {
       context.budget.charge(requests: 2)
       withCall(callID, &context, &output) { (_, _) throws(EtcdError) in throw .noLeader }
       if context.budget.isExhausted { return }
@@ -433,7 +436,7 @@ package struct EtcdCalls: Sendable {
       activeCall.load.count = max(activeCall.load.count - 1, 0)
       try activeCall.call.handleReply(reply.span, to: step, &turn)
       return nil
-    case .event(let event, let id, let watches)?:
+    case .event(let event, let watches)?:
       repeat {
         turn.context.budget.charge(requests: 1)
         try activeCall.call.handleEvent(event, for: watches[activeCall.deliveredCount], &turn)
@@ -443,7 +446,7 @@ package struct EtcdCalls: Sendable {
       guard activeCall.deliveredCount == watches.count else { return nil }
       activeCall.inbox.popFirst()
       activeCall.deliveredCount = 0
-      return id
+      return event.id
     }
   }
 
@@ -574,7 +577,8 @@ package struct EtcdCalls: Sendable {
     load.count += activeCall.load.count - activeCall.recordedLoad.count
     load.byteCount += activeCall.load.byteCount - activeCall.recordedLoad.byteCount
     activeCall.recordedLoad = activeCall.load
-    let deferredCount = activeCall.deferredMessage?.count ?? 0
+    let deferredCount =
+      (activeCall.deferredMessage?.count ?? 0) + activeCall.inbox.count * Self.deliveryByteCount
     let byteCount = isFinished ? 0 : activeCall.call.heldByteCount + deferredCount
     heldByteCount += byteCount - activeCall.heldByteCount
     activeCall.heldByteCount = byteCount
@@ -604,10 +608,10 @@ package struct EtcdCalls: Sendable {
     runnableCalls.remove(callID)
     callsAwaitingGate.remove(callID)
     slotPool.stopWaiting(callID)
-    if !callsNeedingLeader.isEmpty { callsNeedingLeader.remove(callID) }
+    callsNeedingLeader.remove(callID)
     while let delivery = activeCall.inbox.popFirst() {
       switch delivery {
-      case .event(_, let id, _): didDeliverEvent(id)
+      case .event(let event, _): didDeliverEvent(event.id)
       case .reply:
         activeCall.load.count -= 1
         load.count -= 1

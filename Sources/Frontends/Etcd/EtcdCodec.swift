@@ -4,7 +4,7 @@ import RoostWire
 
 /// A codec that serves the etcd v3 gRPC API on a single connection.
 package struct EtcdCodec: ConnectionCodec {
-  /// The number of unsent response bytes at which all calls wait for the client to read.
+  /// The memory of unsent responses at which all calls wait for the client to read.
   private static let maxPendingBytes = 8 << 20
   /// The number of calls that a connection may have even if there is no memory for more state.
   private static let guaranteedCallCount = 16
@@ -70,7 +70,7 @@ package struct EtcdCodec: ConnectionCodec {
       || !waitingStreams.isEmpty && calls.canStartRequest
   }
 
-  package var unsentByteCount: Int { connection.pendingByteCount }
+  package var unsentByteCount: Int { connection.bufferByteCount }
 
   package mutating func resume(
     context: inout CodecContext,
@@ -83,7 +83,7 @@ package struct EtcdCodec: ConnectionCodec {
     if calls.isAwaitingGate { calls.retryAuthentication(&context, &output) }
     // Run the calls first, so that a large response can't keep the others from being produced.
     runDeferredWork(&context, &outbox, &output)
-    connection.flush(into: &outbox)
+    context.budget.charge(keys: connection.flush(into: &outbox))
     flushResponses(&outbox)
   }
 
@@ -96,7 +96,8 @@ package struct EtcdCodec: ConnectionCodec {
     flushResponses(&outbox)
     var didWork = true
     while didWork, !context.budget.isExhausted, !outbox.isFull {
-      while let id = connection.drainedStreams.popFirst() {
+      while !context.budget.isExhausted, let id = connection.drainedStreams.popFirst() {
+        context.budget.charge(keys: 1)
         calls.wake(id)
         retryMessage(of: id)
       }
@@ -174,7 +175,7 @@ package struct EtcdCodec: ConnectionCodec {
       }
       flushResponses(&outbox)
     }
-    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
+    calls.hasRoom = connection.bufferByteCount < Self.maxPendingBytes
     guard connection.failure != nil else { return offset }
     output.shouldClose = true
     return input.count
@@ -350,7 +351,7 @@ package struct EtcdCodec: ConnectionCodec {
   /// Writes the calls' queued responses to their HTTP/2 streams and updates flow control.
   private mutating func flushResponses(_ outbox: inout Outbox) {
     if !calls.responses.isEmpty { writeResponses(&outbox) }
-    calls.hasRoom = connection.pendingByteCount < Self.maxPendingBytes
+    calls.hasRoom = connection.bufferByteCount < Self.maxPendingBytes
     buffers.grantReservations(&connection, &outbox)
     connection.withholdReceiveWindow(buffers.shouldWithholdWindow, into: &outbox)
   }

@@ -3,7 +3,7 @@ import RoostBase
 /// A first-in, first-out queue of distinct call or stream IDs that supports removal.
 struct WaitQueue: Sendable {
   /// The IDs in order, including removed ones that haven't been skipped yet.
-  private var order = FIFOQueue<UInt64>()
+  private var order = ReleasingQueue<UInt64>()
   private var members: Set<UInt64> = []
 
   var isEmpty: Bool { members.isEmpty }

@@ -37,7 +37,9 @@ import Testing
     var budget = WorkBudget.unlimited
     repeat {
       sorter.add(entries, byteLimit: 2000, &budget)
-      #expect(sorter.heldByteCount <= 2000)
+      // The sorter also holds the entries on either side of its window.
+      let largest = entries.map { $0.key.count + $0.value.count + 96 }.max() ?? 0
+      #expect(sorter.heldByteCount <= 2000 + 2 * largest)
     } while !sorter.finishMeasuringPass()
     let sizes = entries.sorted { $0.value.lexicographicallyPrecedes($1.value) }
       .map { ProtobufSize.ofBytes($0.etcdByteCount(withValue: true)) }

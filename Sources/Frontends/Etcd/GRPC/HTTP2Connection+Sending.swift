@@ -24,9 +24,12 @@ extension HTTP2Connection {
       return outbox.append { $0.appendFrame(.data, stream: id, data) }
     }
     pendingByteCount += data.count
+    bufferByteCount -= streams[id]?.heldByteCount ?? 0
     streams[id]?.buffer(data)
+    bufferByteCount += streams[id]?.heldByteCount ?? 0
+    let isBehindOthers = hasSendableData
     enqueueIfReady(id)
-    flush(into: &outbox)
+    if !isBehindOthers { flush(into: &outbox) }
   }
 
   /// Sends a complete response consisting of headers, a body, and trailers.
@@ -83,6 +86,7 @@ extension HTTP2Connection {
   mutating func removeStream(_ id: UInt32) -> Bool {
     guard let stream = streams.remove(id) else { return false }
     pendingByteCount -= stream.pendingByteCount
+    bufferByteCount -= stream.heldByteCount
     readyStreams.remove(UInt64(id))
     return true
   }
@@ -125,7 +129,10 @@ extension HTTP2Connection {
   package var hasSendableData: Bool { !readyStreams.isEmpty && sendWindow > 0 }
 
   /// Sends buffered frames round-robin until the send windows are exhausted or the outbox is full.
-  package mutating func flush(into outbox: inout Outbox) {
+  ///
+  /// - Returns: The number of frames, which is limited because many streams may have tiny ones.
+  @discardableResult
+  package mutating func flush(into outbox: inout Outbox) -> Int {
     if hasSendableData, !outbox.isFull {
       // Growing the outbox one frame at a time would copy most of the data a second time.
       let room = Outbox.highWaterMark - outbox.pendingByteCount + maxOutboundFrameSize
@@ -134,21 +141,26 @@ extension HTTP2Connection {
         outbox.append { $0.reserveCapacity($0.count + byteCount + byteCount / 64) }
       }
     }
-    while sendWindow > 0, !outbox.isFull, let id = readyStreams.popFirst() {
+    var count = 0
+    while count < 256, sendWindow > 0, !outbox.isFull, let id = readyStreams.popFirst() {
       sendFrame(on: UInt32(id), into: &outbox)
+      count += 1
     }
+    return count
   }
 
   private mutating func sendFrame(on id: UInt32, into outbox: inout Outbox) {
     guard var stream = streams.remove(id) else { return }
     let count = min(stream.pendingByteCount, sendWindow, stream.sendWindow, maxOutboundFrameSize)
     if count > 0 {
+      bufferByteCount -= stream.heldByteCount
       outbox.append { bytes in
         bytes.appendFrameHeader(.data, stream: id, length: count)
         stream.drain(count, into: &bytes)
       }
       sendWindow -= count
       pendingByteCount -= count
+      bufferByteCount += stream.heldByteCount
     }
     streams.insert(stream, for: id)
     if stream.pendingByteCount > 0 {

@@ -76,6 +76,8 @@ package struct HTTP2Connection: Sendable {
   var drainedStreams = WaitQueue()
   /// The total number of unsent bytes buffered in all streams.
   package internal(set) var pendingByteCount = 0
+  /// The memory that those bytes keep allocated.
+  var bufferByteCount = 0
 
   private var overheadFrameBudget: Int
   private var lastBudgetRefill = Instant(nanoseconds: 0)
@@ -90,7 +92,7 @@ package struct HTTP2Connection: Sendable {
   package var streamCount: Int { streams.count }
 
   /// The size of the buffered response data and partial headers.
-  var heldByteCount: Int { pendingByteCount + partialHeaderBlock.count }
+  var heldByteCount: Int { bufferByteCount + partialHeaderBlock.count }
 
   /// The memory of the header decoder and of the tables and queues that have a slot per stream.
   var retainedByteCount: Int { decoder.retainedByteCount + 256 * streams.capacity }
@@ -224,7 +226,7 @@ package struct HTTP2Connection: Sendable {
         header.stream,
         by: Int(input.bigEndianUInt32(at: payload.lowerBound) & 0x7FFF_FFFF)
       )
-      flush(into: &outbox)
+      context.budget.charge(keys: flush(into: &outbox))
     case .pushPromise: throw .protocol
     case .settings, .ping, .priority, .goAway, nil:
       try chargeOverheadFrame(now)

@@ -19,6 +19,9 @@ struct HTTP2Stream: Sendable {
   private var offset = 0
   private(set) var pendingByteCount = 0
 
+  /// The memory of the chunks, each of which stays allocated until its last byte is sent.
+  var heldByteCount: Int { pendingByteCount + offset + 64 * chunks.count }
+
   init(receiveWindow: Int, sendWindow: Int) {
     self.receiveWindow = receiveWindow
     self.sendWindow = sendWindow

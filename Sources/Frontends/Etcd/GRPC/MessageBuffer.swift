@@ -25,6 +25,7 @@ package struct MessageBuffer: Sendable {
   package init(maxMessageSize: Int) { self.maxMessageSize = maxMessageSize }
 
   package var byteCount: Int { bytes.count - start }
+  var heldByteCount: Int { bytes.count }
 
   /// Whether a complete message is buffered.
   package var hasMessage: Bool { nextLength.map { $0 <= byteCount } ?? false }

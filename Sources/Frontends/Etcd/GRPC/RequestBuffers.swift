@@ -82,7 +82,7 @@ struct RequestBuffers: Sendable {
   }
 
   private mutating func count(_ stream: Stream, sign: Int) {
-    byteCount += sign * stream.buffer.byteCount
+    byteCount += sign * stream.buffer.heldByteCount
     reservedByteCount += sign * stream.reservedByteCount
     if stream.buffer.hasMessage { waitingByteCount += sign * stream.buffer.byteCount }
   }

@@ -27,6 +27,8 @@ struct EtcdGateway: HTTPExchange {
   private let method: EtcdMethod
   /// The values in the request's body, until they have been converted.
   private var request: [JSON]?
+  /// The memory of those values apart from their text.
+  private var valueByteCount = 0
   /// The request messages that haven't been passed to the call.
   private var messages = ReleasingQueue<[UInt8]>()
   private var callID: UInt64 = 0
@@ -45,6 +47,7 @@ struct EtcdGateway: HTTPExchange {
 
   var heldByteCount: Int {
     calls.heldByteCount + calls.retainedByteCount + bufferedByteCount + message.count
+      + valueByteCount
   }
   var hasPendingWork: Bool {
     request != nil || !responses.isEmpty || calls.hasRunnableCall || canDeliverMessage
@@ -84,6 +87,9 @@ struct EtcdGateway: HTTPExchange {
     request =
       call.body.isEmpty ? [.object([])] : try call.decodeBodySequence(isTransaction: isTransaction)
     bufferedByteCount = call.body.count
+    // Each value follows white space, a quote, a comma, or an opening bracket or brace.
+    let valueCount = call.body.count { $0 <= 34 || $0 == 44 || $0 | 32 == 123 }
+    valueByteCount = 96 * min(valueCount, 16 * CommandLimits.maxTransactionSize)
   }
 
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) { advance(&turn) }
@@ -95,7 +101,7 @@ struct EtcdGateway: HTTPExchange {
 
   private mutating func beginCall(_ request: [JSON], _ turn: inout HTTPTurn) {
     turn.context.budget.charge(jsonBytes: bufferedByteCount)
-    bufferedByteCount = 0
+    (bufferedByteCount, valueByteCount) = (0, 0)
     // As in etcd, a call that takes one message ignores the others.
     for value in request.prefix(method.isClientStreaming ? .max : 1) {
       do throws(EtcdError) {

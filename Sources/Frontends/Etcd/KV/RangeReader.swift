@@ -50,7 +50,7 @@ struct RangeReader: Sendable {
   }
 
   var heldByteCount: Int {
-    let request = MemoryLayout<Self>.size + 2 * (scan.request.key.count + scan.request.end.count)
+    let request = MemoryLayout<Self>.size + 2 * scan.keyByteCount
     return request + buffer.count + (sorter?.heldByteCount ?? 0)
   }
 

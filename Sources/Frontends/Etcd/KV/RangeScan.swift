@@ -18,7 +18,7 @@ struct RangeScan: Sendable {
   private(set) var isRevisionPinned = false
   /// The number of entries returned so far.
   private(set) var entryCount = 0
-  /// The key of the last entry returned.
+  /// The key of the last entry, if the limit cut the result short outside a transaction.
   private(set) var lastKey: [UInt8]?
   /// Whether the request's limit cut the result short.
   private(set) var hasMore = false
@@ -39,6 +39,7 @@ struct RangeScan: Sendable {
   }
 
   var isFinished: Bool { unreadRange == nil }
+  var keyByteCount: Int { request.key.count + request.end.count + (unreadRange?.start.count ?? 0) }
 
   private var isReverse: Bool { request.sortTarget == .key && request.isDescending }
 
@@ -138,7 +139,9 @@ struct RangeScan: Sendable {
     }
     budget.charge(keys: 2 * entries.count)
     entryCount += entries.count
-    if let last = entries.last { lastKey = reply.extracting(last.key).copied() }
+    if hasMore, changeCount == nil, let last = entries.last {
+      lastKey = reply.extracting(last.key).copied()
+    }
     return entries
   }
 

@@ -101,6 +101,7 @@ struct RangeSorter: Sendable {
   private var isRewound = false
   /// The batch whose values are being fetched.
   private var batch: [KeyValue] = []
+  private var batchByteCount = 0
   private var missingValueCount = 0
   /// Whether new entries may keep their values, up to the retention limit.
   var keepsValues = true
@@ -111,7 +112,10 @@ struct RangeSorter: Sendable {
 
   init(_ request: RangeRequest) { self.request = request }
 
-  var heldByteCount: Int { window.heldByteCount }
+  var heldByteCount: Int {
+    window.heldByteCount + batchByteCount + (window.overflow?.byteCount ?? 0)
+      + (lastConsumed?.byteCount ?? 0)
+  }
   var isSorted: Bool { window.unsorted.isEmpty }
   var isEmpty: Bool { isWindowDrained && isLastWindow }
   var needsScan: Bool { isWindowDrained && !isLastWindow }
@@ -122,13 +126,14 @@ struct RangeSorter: Sendable {
 
   /// Returns the size limit for the current window, which leaves half of the spare memory free.
   func windowByteLimit(spareByteCount: Int) -> Int {
-    min(max((spareByteCount + heldByteCount) / 2, Self.minWindowByteCount), Self.maxWindowByteCount)
+    let byteCount = (spareByteCount + window.heldByteCount) / 2
+    return min(max(byteCount, Self.minWindowByteCount), Self.maxWindowByteCount)
   }
 
   /// Adds the next entries of a pass, and stops the window from growing beyond `byteLimit`.
   mutating func add(_ entries: [KeyValue], byteLimit: Int, _ budget: inout WorkBudget) {
     // Shrinking a window would take time that isn't proportional to the number of new entries.
-    let byteLimit = max(byteLimit, heldByteCount)
+    let byteLimit = max(byteLimit, window.heldByteCount)
     budget.charge(requests: entries.count)
     for entry in entries {
       let candidate = makeCandidate(entry)
@@ -145,7 +150,9 @@ struct RangeSorter: Sendable {
         window.unsorted.insert(candidate)
       }
       account(for: candidate, count: 1)
-      while heldByteCount > byteLimit, window.count > 1, let last = window.unsorted.popFirst() {
+      while window.heldByteCount > byteLimit, window.count > 1,
+        let last = window.unsorted.popFirst()
+      {
         window.overflow = last
         account(for: last, count: -1)
         chargeForHeapUpdate(last, &budget)
@@ -195,7 +202,7 @@ struct RangeSorter: Sendable {
     let comparesValues = request.sortTarget == .value
     let dropsValue =
       !comparesValues && !entry.value.isEmpty
-      && (!keepsValues || heldByteCount >= Self.valueRetentionLimit)
+      && (!keepsValues || window.heldByteCount >= Self.valueRetentionLimit)
     let revisions = (created: entry.created, modified: entry.modified)
     return Candidate(
       entry: dropsValue
@@ -234,9 +241,8 @@ struct RangeSorter: Sendable {
     changeCount: UInt64? = nil,
     _ turn: inout EtcdTurn
   ) -> [KeyValue]? {
-    var byteCount = 0
     while window.sorted.count > 0, batch.count < Self.stepEntryCount,
-      byteCount < RangeScan.pageByteLimit, missingValueCount < Self.maxFetchesPerBatch
+      batchByteCount < RangeScan.pageByteLimit, missingValueCount < Self.maxFetchesPerBatch
     {
       let candidate = window.sorted.removeLast()
       lastConsumed = candidate
@@ -247,7 +253,7 @@ struct RangeSorter: Sendable {
         missingValueCount += 1
       }
       batch.append(candidate.entry)
-      byteCount += Int(candidate.encodedByteCount)
+      batchByteCount += Int(candidate.encodedByteCount)
       window.heldByteCount -= candidate.byteCount
     }
     turn.context.budget.charge(keys: batch.count)
@@ -272,7 +278,9 @@ struct RangeSorter: Sendable {
 
   private mutating func takeBatchIfComplete() -> [KeyValue]? {
     guard missingValueCount == 0 else { return nil }
-    defer { batch = [] }
+    // A transaction keeps its finished sorters, and each of these entries can have a large value.
+    if window.sorted.count == 0, isLastWindow { (lastConsumed, window.overflow) = (nil, nil) }
+    defer { (batch, batchByteCount) = ([], 0) }
     return batch
   }
 }

@@ -11,6 +11,8 @@ struct RangeStreamCall: EtcdCall {
   private var reader: RangeReader?
 
   var heldByteCount: Int { reader?.heldByteCount ?? 0 }
+  /// The size of the bounds, which count as state because any number of streams can be paused.
+  var retainedByteCount: Int { reader?.scan.keyByteCount ?? 0 }
 
   mutating func handle(
     message: borrowing Span<UInt8>,

@@ -53,7 +53,10 @@ struct ResponseWriter: Sendable {
   }
 
   /// Starts a nested message, which lasts until the matching call to ``endMessage()``.
-  mutating func beginMessage(field: Int) { parts.append(.begin(field)) }
+  mutating func beginMessage(field: Int) {
+    parts.append(.begin(field))
+    heldByteCount += 128
+  }
   mutating func endMessage() { parts.append(.end) }
 
   mutating func handleReply(
@@ -129,6 +132,7 @@ struct ResponseWriter: Sendable {
   private mutating func write(_ turn: inout EtcdTurn) throws(EtcdError) {
     var chunk = partialChunk
     partialChunk = []
+    heldByteCount -= chunk.count
     while let part = parts.last {
       if case .bytes(let bytes) = part { chunk += bytes }
       if case .entries(let index) = part {
@@ -136,6 +140,7 @@ struct ResponseWriter: Sendable {
         if !readers[index].hasAllEntries {
           guard chunk.count < Self.minChunkByteCount else { break }
           guard turn.acquire(.scan), try update(index, { $0.readMore(&turn) }) else {
+            heldByteCount += chunk.count
             return partialChunk = chunk
           }
           continue

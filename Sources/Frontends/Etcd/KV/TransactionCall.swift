@@ -281,13 +281,16 @@ struct TransactionCall: EtcdCall {
     } catch {
       throw error.isTooLarge ? .tooManyOperations : EtcdError(error)
     }
-    guard !request.returnsEntries || turn.acquire(.write) else { return }
+    // A response keeps a reader and bounds for each range, so a long one needs a scarcer slot.
+    let keyByteCount = min(message.count, 2 * CommandLimits.keyByteCount * steps.count)
+    let slot: CallSlot = 1024 * steps.count + keyByteCount > 512 << 10 ? .collect : .write
+    guard !request.returnsEntries || turn.acquire(slot) else { return }
     var transaction = try request.transaction
     transaction.mode = .etcd
     guard TransactionSize(transaction).violation == nil else { throw .tooManyOperations }
     try DuplicateKeyCheck.run(on: request)
     self.request = request
-    requestByteCount = message.count
+    requestByteCount = message.count + 256 * steps.count
     guard transaction.isReadOnly else { return turn.submit(.operation(.transaction(transaction))) }
     query = transaction
     let level = request.isSerializable ? turn.localReadLevel : .linearizable

@@ -50,7 +50,8 @@ struct AcquireCall: EtcdCall {
 
   init(isElection: Bool) { self.isElection = isElection }
 
-  var heldByteCount: Int { (request?.value.count ?? 0) + (contender?.name.count ?? 0) }
+  var heldByteCount: Int { request.map { $0.name.count + $0.value.count } ?? 0 }
+  var retainedByteCount: Int { 3 * (contender?.name.count ?? 0) }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
@@ -147,6 +148,9 @@ struct LeaderCall: EtcdCall {
   private var lastSentRevision = Revision.zero
 
   init(isStreaming: Bool) { self.isStreaming = isStreaming }
+
+  var heldByteCount: Int { oldest.map { $0.key.count + $0.value.count } ?? 0 }
+  var retainedByteCount: Int { 3 * name.count }
 
   mutating func handle(
     message: borrowing Span<UInt8>,

@@ -14,16 +14,16 @@ struct EncodedWatchEvent: Sendable {
   let revision: Revision
   let hasMore: Bool
   let compactedBelow: Revision?
-  /// The number of watches that share this event.
-  let watchCount: Int
+  /// A nonzero number that is unique within the connection.
+  let id: UInt64
   /// The changes, encoded as the repeated `events` field (11) of a `WatchResponse`.
   let changes: [UInt8]
 
-  init(_ event: WatchEvent, _ context: inout CodecContext) {
+  init(_ event: WatchEvent, id: UInt64, _ context: inout CodecContext) {
     revision = event.revision
     hasMore = event.hasMore
     compactedBelow = event.compactedBelow
-    watchCount = max(event.watches.count, 1)
+    self.id = id
     var bytes = Self.encode(event.changes, &context.budget)
     if bytes.count >= 16 << 10 {
       if let shared = context.shared[SharedChanges.self], shared.bytes.compare(to: bytes) == 0 {

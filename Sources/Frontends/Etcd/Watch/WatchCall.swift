@@ -29,8 +29,27 @@ struct WatchCall: EtcdCall {
     var byteCount = 0
     /// The size of the changes in JSON, which is measured only if the transport uses JSON.
     var jsonByteCount = 0
-    /// This watch's part of the buffered bytes, which it shares with other watches.
-    var heldByteCount = 0
+  }
+
+  /// The memory of the events that watches have buffered.
+  ///
+  /// Any one of the watches that share an event keeps all of it allocated, so an event is counted
+  /// once, until no watch buffers anything.
+  private struct BufferedEvents: Sendable {
+    private(set) var byteCount = 0
+    private var referenceCount = 0
+    private var lastID: UInt64 = 0
+
+    mutating func retain(_ event: EncodedWatchEvent) {
+      byteCount += 48 + (event.id == lastID ? 0 : event.changes.capacity)
+      referenceCount += 1
+      lastID = event.id
+    }
+
+    mutating func release(count: Int) {
+      referenceCount -= count
+      if referenceCount == 0 { self = Self() }
+    }
   }
 
   private struct Watch: Sendable {
@@ -97,10 +116,11 @@ struct WatchCall: EtcdCall {
   private var postponedEvents: ArraySlice<(event: EncodedWatchEvent, internalID: UInt32)> = []
 
   private var boundsByteCount = 0
-  private(set) var heldByteCount = 0
+  private var buffered = BufferedEvents()
   private(set) var timerDeadline = Instant.distantFuture
 
   var isWritingMessage: Bool { writer != nil }
+  var heldByteCount: Int { buffered.byteCount }
 
   var retainedByteCount: Int { boundsByteCount + tableByteCount + 32 * pendingSteps.capacity }
 
@@ -376,7 +396,7 @@ struct WatchCall: EtcdCall {
     guard let watch = watches.removeValue(forKey: internalID) else { return }
     internalIDs[watch.id] = nil
     boundsByteCount -= watch.boundsByteCount
-    heldByteCount -= watch.partial?.heldByteCount ?? 0
+    buffered.release(count: watch.pendingEvents.count + (watch.partial?.chunks?.count ?? 0))
   }
 
   /// Cancels a watch after compaction and reports the oldest revision that is still available.
@@ -423,9 +443,9 @@ struct WatchCall: EtcdCall {
     for internalID: UInt32,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard watches[internalID]?.isCreated == true else {
+    guard watches[internalID]?.isCreated != false else {
       watches[internalID]?.pendingEvents.append(encodedEvent)
-      return
+      return buffered.retain(encodedEvent)
     }
     deliver(encodedEvent, internalID, &turn)
   }
@@ -453,24 +473,23 @@ struct WatchCall: EtcdCall {
       return watches[internalID] = watch
     }
     var partial = watch.partial.take() ?? PartialRevision(revision: revision)
-    heldByteCount -= partial.heldByteCount
     partial.byteCount += changes.count
     if turn.usesJSON {
       partial.jsonByteCount += ResponseTranscoder.byteCount(ofEvents: changes)
       turn.context.budget.charge(jsonBytes: changes.count)
     }
     partial.chunks?.append(changes)
-    partial.heldByteCount += changes.count / encodedEvent.watchCount + 8
+    if partial.chunks != nil { buffered.retain(encodedEvent) }
     guard encodedEvent.hasMore else {
+      buffered.release(count: partial.chunks?.count ?? 0)
       watches[internalID] = watch
       return send(partial, to: watch, internalID, &turn)
     }
     if partial.chunks == nil || partial.byteCount > Self.revisionByteLimit
-      || turn.connectionByteCount >= Self.connectionByteLimit
+      || turn.connectionByteCount >= Self.connectionByteLimit || turn.context.spareByteCount <= 0
     {
-      (partial.chunks, partial.heldByteCount) = (nil, 0)
+      buffered.release(count: partial.chunks.take()?.count ?? 0)
     }
-    heldByteCount += partial.heldByteCount
     watch.partial = partial
     watches[internalID] = watch
   }
@@ -533,6 +552,7 @@ struct WatchCall: EtcdCall {
   private mutating func deliverPostponedEvents(_ turn: inout EtcdTurn) {
     while writer == nil, let (event, internalID) = postponedEvents.popFirst() {
       deliver(event, internalID, &turn)
+      buffered.release(count: 1)
     }
     if postponedEvents.isEmpty { postponedEvents = [] }
   }
@@ -540,6 +560,7 @@ struct WatchCall: EtcdCall {
   // MARK: Cancellation
 
   mutating func cancel(_ turn: inout EtcdTurn) {
+    turn.context.budget.charge(keys: watches.count)
     turn.abandonedWatches = watches.keys.sorted()
     watches = [:]
     internalIDs = [:]
