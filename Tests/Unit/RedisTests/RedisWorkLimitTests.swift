@@ -206,7 +206,10 @@ import Testing
       WatchEvent(watches: requests.map(\.correlationID), revision: Revision(1), changes: [change])
     ).encoded()
     driver.deliver(event)
-    #expect(driver.codec.unsentByteCount == event.count && driver.drain().eventByteCount == 0)
+    #expect(
+      (event.count..<2 * event.count).contains(driver.codec.unsentByteCount)
+        && driver.drain().eventByteCount == 0
+    )
     let (byteCount, eventByteCount) = readAll(&driver)
     #expect(byteCount > 19 << 19 && eventByteCount == event.count)
   }

@@ -219,7 +219,10 @@ enum StringCommands {
     let start = max(first < 0 ? first + count : first, 0)
     let end = min(max(last < 0 ? last + count : last, 0), count - 1)
     guard start <= end, last >= 0 || first >= 0 || first <= last else { return .bulk([]) }
-    return .bytes(text[Int(start)...Int(end)])
+    // A slice would keep all of `text` allocated, which is a copy if the value is escaped.
+    guard end - start < count / 2 else { return .bytes(text[Int(start)...Int(end)]) }
+    try turn.meter.charge(bytes: Int(end - start))
+    return .bulk(Array(text[Int(start)...Int(end)]))
   }
 
   @Sendable private static func setRange(

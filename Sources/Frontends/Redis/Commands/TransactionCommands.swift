@@ -11,8 +11,9 @@ enum TransactionCommands {
     /// The commands that haven't completed, with the next one last.
     fileprivate var commands: [RedisCommand]
     fileprivate var replies = AggregateReplyBuilder()
+    fileprivate var replyByteCount = 0
 
-    var byteCount: Int { replies.reply().byteCount + session.queuedByteCount }
+    var byteCount: Int { replyByteCount + session.queuedByteCount }
   }
 
   static let specs: [String: CommandSpec] = [
@@ -147,6 +148,7 @@ enum TransactionCommands {
         }
       }
       try run.replies.append(reply, &turn.meter)
+      run.replyByteCount += reply.heldByteCount
     }
     if hasPendingQuery { throw .needsQuery }
     // This check comes last, so that it covers the time of the reads even if nothing is committed.

@@ -44,7 +44,7 @@ struct ReplyStream: Sendable {
 
   mutating func append(_ event: ChannelEvent, version: Int) {
     newItems.append(.event(event, version: version))
-    eventByteCount += event.byteCount
+    eventByteCount += event.heldByteCount
   }
 
   /// Writes until the stream is empty, a batch's replies are complete, or the codec must yield.
@@ -65,7 +65,7 @@ struct ReplyStream: Sendable {
         hasReplies = false
         return
       case .event(let event, _)? where event.isComplete:
-        eventByteCount -= event.byteCount
+        eventByteCount -= event.heldByteCount
         outbox.markEvent(event.byteCount)
       case .event(var event, let version)?:
         if let message = event.nextMessage(&budget) {

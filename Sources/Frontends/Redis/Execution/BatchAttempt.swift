@@ -18,11 +18,12 @@ struct BatchAttempt: Sendable {
   /// Whether commands were left to a later batch because of a limit.
   private(set) var wasCutShort = false
   private var replyByteCount = 0
+  private var heldReplyByteCount = 0
 
   init(_ turn: RedisTurn) { self.turn = turn }
 
   /// The size of the replies, queries, and writes.
-  var heldByteCount: Int { replyByteCount + turn.transaction.heldByteCount }
+  var heldByteCount: Int { heldReplyByteCount + turn.transaction.heldByteCount }
 
   /// Runs as many of the remaining commands as can share one transaction, or until one suspends.
   ///
@@ -61,6 +62,7 @@ struct BatchAttempt: Sendable {
       }
       replies.append((turn.session.filter(reply), turn.session.version))
       replyByteCount += reply.byteCount
+      heldReplyByteCount += reply.heldByteCount
       turn.commandCount += 1
       // A client that blocks on its last command doesn't hold up the clients after it.
       if sessionOfNextClient(in: clients) != nil { turn.isComplete = false }

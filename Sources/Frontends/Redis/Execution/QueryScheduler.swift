@@ -34,12 +34,17 @@ struct QueryScheduler: Sendable {
   private var resultByteCount = 0
   /// The size of the names that the active listing has collected.
   private var listingByteCount = 0
+  /// The number of names in the results of listings.
+  private var nameCount = 0
 
   init(firstCorrelationID: UInt64) { nextCorrelationID = firstCorrelationID }
 
   var isIdle: Bool { activeWeight == 0 }
   var hasPageToFilter: Bool { filteringQuery != nil }
-  var heldByteCount: Int { resultByteCount + listingByteCount }
+  var heldByteCount: Int {
+    resultByteCount + listingByteCount + 192 * results.count + 32 * nameCount
+      + (filteringQuery?.pageByteCount ?? 0)
+  }
   var startedWatches: [UInt64] { subscriptions.map(\.watchID) }
 
   mutating func allocateCorrelationID() -> UInt64 {
@@ -50,7 +55,7 @@ struct QueryScheduler: Sendable {
   mutating func discardReads() {
     results = [:]
     for (query, watchID) in subscriptions { results[query] = .count(watchID) }
-    resultByteCount = 0
+    (resultByteCount, nameCount) = (0, 0)
     failure = nil
     isStale = false
     newestRevision = .zero
@@ -95,7 +100,8 @@ struct QueryScheduler: Sendable {
     }
     listingByteCount = 0
     activeWeight -= pending.query.weight
-    if failure != nil { round.queries = [] }
+    // Even an empty slice keeps its array allocated.
+    if failure != nil || round.queries.isEmpty { round.queries = [] }
     submitQueuedQueries(&budget, &output)
   }
 
@@ -120,6 +126,7 @@ struct QueryScheduler: Sendable {
     where entry.lease != 0 && results[.remainingTTL(lease: entry.lease)] == nil:
       start(.remainingTTL(lease: entry.lease), &budget, &output)
     case .milliseconds(0): isStale = true
+    case .names(.aggregate(_, let names, _), _): nameCount += names.count
     default: break
     }
   }

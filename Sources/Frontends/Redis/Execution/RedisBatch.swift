@@ -481,7 +481,8 @@ extension RedisBatch {
     precondition(worker != nil, "response from a worker that has no job")
     switch response {
     case .completed(let outcome):
-      attemptByteCount = outcome.replies.reduce(32 * outcome.results.count) { $0 + $1.0.byteCount }
+      attemptByteCount = outcome.replies.reduce(0) { $0 + $1.0.heldByteCount }
+      attemptByteCount += MemoryLayout<Reply>.stride * outcome.results.count
       phase = .completed(outcome)
     case .stopped(let isOutcomeUnknown): restart(isOutcomeUnknown ? .unknownOutcome : nil)
     }
@@ -540,7 +541,7 @@ extension RedisBatch {
     commands = jobCommands
     delegation = (commands[0].name, queue.key)
     restart()
-    attemptByteCount = 0
+    (attemptByteCount, committedReads) = (0, [])
     phase = .delegated(worker: name)
     return true
   }

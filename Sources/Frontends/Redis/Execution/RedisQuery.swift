@@ -143,6 +143,8 @@ struct PendingRedisQuery: Sendable {
   private var nextKey: [UInt8]?
   /// The memory used by `names`.
   private(set) var heldByteCount = 0
+  /// The memory of the latest page.
+  private(set) var pageByteCount = 0
 
   init(_ query: RedisQuery, at revision: Revision) {
     self.query = query
@@ -259,6 +261,7 @@ struct PendingRedisQuery: Sendable {
     case (.names, .page(let page)?):
       budget.charge(steps: 2 * page.entries.count)
       unfilteredEntries = page.entries[...]
+      pageByteCount = reply.count + 128 * page.entries.count
       scannedCount += page.entries.count
       nextKey = page.next
       return .needsFiltering

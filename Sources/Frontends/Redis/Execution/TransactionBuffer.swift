@@ -87,9 +87,12 @@ struct TransactionBuffer: Sendable {
     self.canDefer = canDefer
   }
 
-  var heldByteCount: Int { queryByteCount + writtenByteCount }
+  /// The memory that outlasts the buffer, including replaced values that replies may be slices of.
+  var heldByteCount: Int {
+    queryByteCount + writtenByteCount + undoByteCount + 160 * operations.count
+  }
   /// The approximate size of the read set and the undo log.
-  var indexByteCount: Int { 384 * (readSet.count + undoLog.count) + readByteCount + undoByteCount }
+  var indexByteCount: Int { 384 * (readSet.count + undoLog.count) + readByteCount }
 
   // MARK: Savepoints
 

@@ -10,7 +10,7 @@ import RoostWire
 struct RedisWorker: ConnectionCodec {
   /// The commands that a client has handed over.
   ///
-  /// The client's connection keeps accounting for their memory.
+  /// The client's connection accounts for their memory until it closes.
   struct Job: Sendable {
     let address: UInt64
     let commands: [RedisCommand]
@@ -52,10 +52,16 @@ struct RedisWorker: ConnectionCodec {
 
   private let queue: WorkerDirectory.Queue
   private var reservation: KeyReservation
+  /// The first jobs in line, which are enough for a batch.
   private var waitingJobs: [Job] = []
+  /// The other jobs by address, so that no step has to move or search all of them.
+  private var backlog: [UInt64: Job] = [:]
+  private var backlogOrder = ReleasingQueue<UInt64>()
   /// The jobs in `batch`, in order.
   private var runningJobs: [Job] = []
   private var cancelledAddresses: Set<UInt64> = []
+  /// The size of the running jobs whose clients have disconnected.
+  private var orphanedByteCount = 0
   private var batch: RedisBatch?
   /// The number of commands for the next batch, which shrinks when a batch is cut short.
   private var batchSize = maxBatchCommands
@@ -74,9 +80,12 @@ struct RedisWorker: ConnectionCodec {
 
   var nextDeadline: Instant { min(timer, batch?.nextDeadline ?? .distantFuture) }
   var hasPendingWork: Bool { batch?.isRunnable ?? !waitingJobs.isEmpty }
-  var heldByteCount: Int { batch?.heldByteCount ?? 0 }
-  /// The size of a suspended script, because queued commands are charged to their connections.
-  var retainedByteCount: Int { batch?.retainedByteCount ?? 0 }
+  var heldByteCount: Int { (batch?.heldByteCount ?? 0) + orphanedByteCount }
+  /// The size of a suspended script and the queues, whose commands their connections pay for.
+  var retainedByteCount: Int {
+    let jobCount = waitingJobs.capacity + backlog.capacity + 2 * runningJobs.capacity
+    return (batch?.retainedByteCount ?? 0) + jobCount * MemoryLayout<Job>.stride
+  }
 
   // MARK: Running jobs
 
@@ -130,7 +139,14 @@ struct RedisWorker: ConnectionCodec {
       byteCount += job.byteCount
     }
     waitingJobs.removeFirst(runningJobs.count - previousCount)
+    refillWaitingJobs()
     budget.charge(steps: 2 * commandCount + waitingJobs.count / 4)
+  }
+
+  private mutating func refillWaitingJobs() {
+    while waitingJobs.count < Self.maxBatchCommands, let address = backlogOrder.popFirst() {
+      if let job = backlog.removeValue(forKey: address) { waitingJobs.append(job) }
+    }
   }
 
   /// Sends each client its part of the outcome, and requeues the jobs that didn't run.
@@ -146,7 +162,7 @@ struct RedisWorker: ConnectionCodec {
     var replies = outcome.replies[...]
     for (job, session) in zip(runningJobs, sessions) {
       let part = RedisBatch.Outcome(
-        replies: Array(replies.prefix(job.commands.count)),
+        replies: replies.prefix(job.commands.count).map { ($0.detached, $1) },
         session: session,
         unusedWatches: [],
         results: outcome.results
@@ -160,7 +176,7 @@ struct RedisWorker: ConnectionCodec {
       contentsOf: unfinishedJobs.filter { !cancelledAddresses.contains($0.address) },
       at: 0
     )
-    (runningJobs, cancelledAddresses) = ([], [])
+    (runningJobs, cancelledAddresses, orphanedByteCount) = ([], [], 0)
     batchSize =
       finished.wasCutShort ? outcome.replies.count : min(2 * batchSize, Self.maxBatchCommands)
     context.budget.charge(bytes: finished.heldByteCount / 2 + 16 * waitingJobs.count)
@@ -170,11 +186,18 @@ struct RedisWorker: ConnectionCodec {
 
   mutating func handleMessage(_ payload: any Sendable) {
     switch payload as? Request {
-    case .run(let job)?: waitingJobs.append(job)
+    case .run(let job)?:
+      guard waitingJobs.count >= Self.maxBatchCommands else { return waitingJobs.append(job) }
+      backlog[job.address] = job
+      backlogOrder.append(job.address)
     case .cancel(let address)?:
+      guard backlog.removeValue(forKey: address) == nil else { return }
       waitingJobs.removeAll { $0.address == address }
-      if batch != nil { cancelledAddresses.insert(address) }
+      refillWaitingJobs()
       if let index = runningJobs.firstIndex(where: { $0.address == address }) {
+        cancelledAddresses.insert(address)
+        orphanedByteCount +=
+          runningJobs[index].byteCount + runningJobs[index].session.retainedByteCount
         batch?.cancelBlockingPops(ofClient: index)
       }
     case nil: preconditionFailure("unexpected message for a worker")
@@ -217,9 +240,10 @@ struct RedisWorker: ConnectionCodec {
   mutating func handleDisconnect(context: inout CodecContext, into output: inout CodecOutput) {
     context.shared[WorkerDirectory.self]?.remove(queue)
     reservation.release(&output)
-    for (index, job) in (runningJobs + waitingJobs).enumerated() {
+    let addresses = (runningJobs + waitingJobs).map(\.address) + backlog.keys.sorted()
+    for (index, address) in addresses.enumerated() {
       let response = Response.stopped(isOutcomeUnknown: index < runningJobs.count)
-      output.messages.append(CodecMessage(response, to: .connection(job.address)))
+      output.messages.append(CodecMessage(response, to: .connection(address)))
     }
   }
 

@@ -98,6 +98,7 @@ struct ChannelEvent: Sendable {
     self.byteCount = byteCount
   }
 
+  var heldByteCount: Int { byteCount + 192 * changes.count + 64 * channels.count }
   var isComplete: Bool { position == changes.count * channels.count }
 
   /// Examines the next change and channel, and returns their message if they match.

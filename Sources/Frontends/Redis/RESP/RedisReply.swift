@@ -54,6 +54,23 @@ enum RedisReply: Sendable {
     case .aggregate(_, _, let byteCount): byteCount
     }
   }
+
+  /// The approximate memory, apart from the rest of the values that the strings are slices of.
+  ///
+  /// - Complexity: O(*n*) in the number of elements.
+  var heldByteCount: Int {
+    guard case .aggregate(_, let elements, _) = self else { return 48 + byteCount }
+    return elements.reduce(96) { $0 + $1.heldByteCount }
+  }
+
+  /// A copy whose strings don't keep the rest of their values allocated.
+  var detached: RedisReply {
+    switch self {
+    case .bytes(let bytes): .bulk(Array(bytes))
+    case .aggregate(let kind, let elements, _): RedisReply(kind, elements.map(\.detached))
+    default: self
+    }
+  }
 }
 
 /// An aggregate reply that enforces the reply size limit and charges for its elements as it grows.
