@@ -5,7 +5,7 @@ import RoostPlatform
 /// Runs the whole-node fuzzer on consecutive seeds.
 enum FuzzCommand: Subcommand {
   static let name = "fuzz"
-  static let summary = "Send generated requests from hostile clients to a real node"
+  static let summary = "Send generated requests from hostile clients to a real cluster"
   static let optionTable: [Option] = [
     Option(
       "protocol",
@@ -17,14 +17,14 @@ enum FuzzCommand: Subcommand {
     Option("seeds", .integer(1...UInt64(Int.max)), help: "Maximum number of seeds"),
     Option("minutes", .integer(1...100_000), default: "1", help: "Time limit"),
     Option("turn-ms", .integer(1...1_000_000), default: "100", help: "CPU time limit for a stall"),
-    Option("memory-mib", .integer(64...1 << 20), default: "512", help: "Memory limit of the node"),
+    Option("memory-mib", .integer(64...1 << 20), default: "512", help: "Memory limit of each node"),
     Option("keep-going", help: "Continue after a seed fails"),
   ]
 
   static let usage = """
     usage: kvsim fuzz [OPTIONS]
 
-    Starts the kvd that is next to kvsim for each seed. Needs Linux and openssl.
+    Starts three nodes per seed with the kvd next to kvsim. Needs Linux and openssl.
     Exits with 1 if any seed fails. In a debug build, raise --turn-ms.
     """
 
@@ -51,8 +51,9 @@ enum FuzzCommand: Subcommand {
       HostEnvironment.flush()
       var report = try run(plan, limits)
       // The kernel charges a thread for some work that isn't its own, such as reclaiming memory.
-      if report.violations.keys.elementsEqual([.stall]) {
-        print("  repeating to confirm a stall of \(report.longestStall / 1_000_000) ms")
+      // A leader also steps down if other processes stall its disk.
+      if !report.violations.isEmpty, Set(report.violations.keys).isSubset(of: [.stall, .election]) {
+        print("  repeating to confirm: \(report.violations.values.joined(separator: "; "))")
         report = try run(plan, limits)
       }
       totals.add(report, of: plan)
@@ -69,12 +70,12 @@ enum FuzzCommand: Subcommand {
     let path = CommandLine.arguments[0]
     let directory = path.lastIndex(of: "/").map { path[...$0] } ?? ""
     do {
-      let node = try NodeProcess(
+      let nodes = try NodeProcess.startCluster(
         executable: "\(directory)kvd",
         options: plan.nodeOptions,
         byteCount: limits.byteCount
       )
-      return Fuzzer(plan, target: node, limits: limits).run()
+      return Fuzzer(plan, targets: nodes, limits: limits).run()
     } catch {
       throw error as? UsageError ?? UsageError("\(error)")
     }

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostCLI
 import RoostFuzzer
 import RoostLibc
@@ -31,18 +32,31 @@ final class NodeProcess: FuzzTarget {
     }
   }
 
-  /// Creates a certificate in a directory, and runs the node there with a memory limit in KiB.
+  /// Runs a node in a directory, with a memory limit in KiB and the certificate in another one.
+  ///
+  /// The first node creates that certificate, which is also the CA's.
   private static let script = """
-    home=$1 && ulimit -m "$2" && shift 2 && exec 2>"$home/log" &&
-      openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node \
-        -addext subjectAltName=IP:127.0.0.1 -addext extendedKeyUsage=serverAuth,clientAuth \
-        -keyout "$home/node.key" -out "$home/node.pem" &&
-      exec "$@" --data-dir "$home/data" --tls-ca "$home/node.pem" \
-        --tls-certificate "$home/node.pem" --tls-key "$home/node.key"
+    home=$1 && tls=$2 && ulimit -m "$3" && host=$4 && shift 4 && exec 2>"$home/log" &&
+      { [ "$home" != "$tls" ] ||
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node \
+          -addext "subjectAltName=IP:$host" -addext extendedKeyUsage=serverAuth,clientAuth \
+          -keyout "$tls/node.key" -out "$tls/node.pem"; } &&
+      exec "$@" --data-dir "$home/data" --tls-ca "$tls/node.pem" \
+        --tls-certificate "$tls/node.pem" --tls-key "$tls/node.key"
+    """
+  /// Writes `chain.pem` in a directory: a user's certificate, and then the Base64 arguments.
+  private static let chainScript = """
+    cd "$1" && user=$2 && shift 2 && exec >chain.pem && { [ -e "$user.pem" ] ||
+      openssl req -x509 -key node.key -CA node.pem -CAkey node.key -subj "/CN=$user" \
+        -addext extendedKeyUsage=clientAuth -out "$user.pem"; } && cat "$user.pem" &&
+      for text; do
+        printf '%s\\n' '-----BEGIN CERTIFICATE-----' "$text" '-----END CERTIFICATE-----'
+      done | fold -w 64
     """
 
+  private let tlsDirectory: String
   private let directory: String
-  private let port: UInt16
+  private let address: String
   let process: ChildProcess
   private let start = ContinuousClock.now
   private var tls: TLSContext?
@@ -50,20 +64,43 @@ final class NodeProcess: FuzzTarget {
   private var statisticsPath = ""
   private var buffer = [UInt8](repeating: 0, count: 1 << 18)
 
-  /// Starts a node that sizes itself for `byteCount` bytes of memory, and waits for its event loop.
-  init(executable: String, options: [String], byteCount: UInt64) throws {
-    guard let anyPort = SocketAddress("127.0.0.1:0") else { preconditionFailure("invalid address") }
-    port = try Socket.listening(at: anyPort).localPort()
+  /// Starts three nodes that each size themselves for `byteCount` bytes of memory.
+  static func startCluster(
+    executable: String,
+    options: [String],
+    byteCount: UInt64
+  ) throws -> [NodeProcess] {
+    // On an address of their own, the ports stay free while other clusters start.
+    let host = "127" + (0..<3).map { _ in ".\(1 + SystemRandom.next() % 254)" }.joined()
+    guard let anyPort = SocketAddress("\(host):0") else { preconditionFailure("invalid address") }
+    var ports: Set<UInt16> = []
+    while ports.count < 3 { ports.insert(try Socket.listening(at: anyPort).localPort()) }
+    let peers = zip(1..., ports).map { "\($0)=\(host):\($1)" }.joined(separator: ",")
+    return try ports.reduce(into: []) { nodes, port in
+      let command = [
+        executable, "--id=\(nodes.count + 1)", "--peers=\(peers)", "--cluster=7a", "--bootstrap",
+        "--no-busy-poll", "--segment-size=16MiB",
+        "--election-timeout=\(FuzzLimits.electionSeconds)s",
+      ]
+      nodes.append(try Self(command + options, at: (host, port), byteCount, peer: nodes.first))
+    }
+  }
+
+  /// Starts a node that shares the certificate of `peer`, and waits for its event loop.
+  private init(
+    _ command: [String],
+    at address: (host: String, port: UInt16),
+    _ byteCount: UInt64,
+    peer: NodeProcess?
+  ) throws {
+    self.address = "\(address.host):\(address.port)"
     directory = try Directory.makeTemporary(named: "kvsim-fuzz")
-    let shell = ["/bin/sh", "-c", Self.script, "sh", directory, "\(byteCount >> 10)"]
-    let command = [
-      executable, "--id=1", "--peers=1=127.0.0.1:\(port)", "--cluster=7a", "--bootstrap",
-      "--no-busy-poll", "--segment-size=16MiB",
-    ]
-    process = try ChildProcess(shell + command + options, inOwnGroup: false)
+    tlsDirectory = peer?.tlsDirectory ?? directory
+    let shell = ["/bin/sh", "-c", Self.script, "sh", directory, tlsDirectory, "\(byteCount >> 10)"]
+    process = try ChildProcess(shell + [address.host] + command, inOwnGroup: false)
     while statisticsPath.isEmpty {
       guard isRunning, uptime < .seconds(60) else {
-        throw UsageError("\(executable) failed to start: \(logLines.joined(separator: "\n"))")
+        throw UsageError("\(command[0]) failed to start: \(logLines.joined(separator: "\n"))")
       }
       usleep(5000)
       let tasks = "/proc/\(process.id)/task"
@@ -76,15 +113,14 @@ final class NodeProcess: FuzzTarget {
     guard WholeFile.exists(statisticsPath) else {
       throw UsageError("can't measure CPU time without \(statisticsPath)")
     }
-    let files = try TLSFiles(TLSFiles.Paths(authority: directory + "/node.pem"))
+    let files = try TLSFiles(TLSFiles.Paths(authority: tlsDirectory + "/node.pem"))
     tls = try TLSContext(files, for: .dialing)
   }
 
   deinit {
     process.kill()
     while process.exitCode == nil { usleep(1000) }
-    let removal = try? ChildProcess(["rm", "-rf", directory], inOwnGroup: false)
-    while let removal, removal.exitCode == nil { usleep(1000) }
+    Self.run(["rm", "-rf", directory])
   }
 
   var loopNanoseconds: UInt64 { UInt64(Self.text(of: statisticsPath).prefix { $0 != " " }) ?? 0 }
@@ -100,15 +136,34 @@ final class NodeProcess: FuzzTarget {
   var uptime: Duration { ContinuousClock.now - start }
 
   func connect(over transport: FuzzTransport) -> (any FuzzChannel)? {
-    let text =
-      transport == .adminSocket ? "unix:\(directory)/data/admin.socket" : "127.0.0.1:\(port)"
+    let text = transport == .adminSocket ? "unix:\(directory)/data/admin.socket" : self.address
     guard let address = SocketAddress(text),
-      let channel = try? SocketChannel.connecting(to: address, tls: transport == .tls ? tls : nil)
+      let channel = try? SocketChannel.connecting(to: address, tls: context(for: transport))
     else { return nil }
     return Channel(channel, to: self)
   }
 
   func pause() { usleep(100) }
+
+  private func context(for transport: FuzzTransport) -> TLSContext? {
+    guard case .certified(let user, let padding) = transport else {
+      return transport == .tls ? tls : nil
+    }
+    let shell = ["/bin/sh", "-c", Self.chainScript, "sh", tlsDirectory, user]
+    Self.run(shell + padding.map { Base64.encode($0) })
+    var paths = TLSFiles.Paths(authority: tlsDirectory + "/node.pem")
+    paths.identity = (tlsDirectory + "/chain.pem", tlsDirectory + "/node.key")
+    do {
+      return try TLSContext(TLSFiles(paths), for: .dialing)
+    } catch {
+      preconditionFailure("failed to issue a client certificate: \(error)")
+    }
+  }
+
+  private static func run(_ command: [String]) {
+    let child = try? ChildProcess(command, inOwnGroup: false)
+    while let child, child.exitCode == nil { usleep(1000) }
+  }
 
   /// Returns a file's contents, which are empty once the process that it describes has exited.
   private static func text(of path: String) -> String {

@@ -219,6 +219,8 @@ struct GRPCDialect: FuzzDialect {
     case data, headers, priority, reset, settings, push, ping, goAway, windowUpdate, continuation
   }
 
+  /// The number of bytes at the end of each call's first message that get no credit, if any.
+  var withheldCount: Int?
   private var stream = -1
   private var grantsCredit = true
   /// The streams that haven't received a message yet, and whether each one grants a lease.
@@ -245,8 +247,11 @@ struct GRPCDialect: FuzzDialect {
   }
 
   mutating func greeting(_ input: InputGenerator) -> [UInt8] {
-    grantsCredit = !input.oneIn(8)
-    let window = input.oneIn(6) ? input.pick([0, 1, 100, 1 << 31 - 1]) : 65_535
+    if withheldCount == nil, input.oneIn(8) { withheldCount = input.pick([1, input.size()]) }
+    grantsCredit = withheldCount != nil || !input.oneIn(8)
+    var window = input.oneIn(6) ? input.pick([0, 1, 100, 1 << 31 - 1]) : 65_535
+    // This lets only a message's prefix through, which has its length.
+    if withheldCount != nil { window = 5 }
     return Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
       + frame(.settings, 0, on: 0, [0, 4] + word(window)) + frame(.settings, 1, on: 0, [])
   }
@@ -291,13 +296,29 @@ struct GRPCDialect: FuzzDialect {
     return bytes + frame(.data, 0, on: stream, [0] + word(message.count) + message)
   }
 
-  private func headerBlock(_ path: [UInt8], _ input: InputGenerator) -> [UInt8] {
+  /// Returns a valid call that reads a short key, and credit for the connection to carry the value.
+  mutating func read(_ key: [UInt8], as user: FuzzUser) -> [UInt8] {
+    stream += 2
+    unanswered[stream] = false
+    let message: [UInt8] = [10, UInt8(key.count)] + key
+    return frame(.headers, 4, on: stream, validHeaders(Array("/etcdserverpb.KV/Range".utf8), user))
+      + frame(.data, 1, on: stream, [0] + word(message.count) + message)
+      + frame(.windowUpdate, 0, on: 0, word(1 << 20))
+  }
+
+  private func validHeaders(_ path: [UInt8], _ user: FuzzUser) -> [UInt8] {
     var block: [UInt8] = [0x83, 0x86, 0x04] + string(path)
     // The first call adds a Huffman-coded `content-type: application/grpc` to the dynamic table.
     let contentType: [UInt8] = [0x5F, 0x8B, 29, 117, 208, 98, 13, 38, 61, 76, 77, 101, 100]
     block += stream == 1 ? contentType : [0xBE]
-    var headers = [("te", Array("trailers".utf8))]
-    if let token = input.user.token { headers.append(("token", Array(token.utf8))) }
+    if let token = user.token {
+      block += [0] + ["token", token].flatMap { string(Array($0.utf8)) }
+    }
+    return block
+  }
+
+  private func headerBlock(_ path: [UInt8], _ input: InputGenerator) -> [UInt8] {
+    var (block, headers) = (validHeaders(path, input.user), [("te", Array("trailers".utf8))])
     if input.oneIn(8) {
       let unit = input.pick(Array("HMSmun".utf8))
       headers.append(("grpc-timeout", input.expand("int") + [unit]))
@@ -340,11 +361,15 @@ struct GRPCDialect: FuzzDialect {
       let payload = buffer.dropFirst(9).prefix(length)
       buffer.removeFirst(9 + length)
       guard head[3] == FrameType.data.rawValue, length > 0 else { continue }
-      for id in grantsCredit ? [0, stream] : [] {
+      for id in grantsCredit ? [0, stream] : [] where id == 0 || withheldCount == nil {
         response += frame(.windowUpdate, 0, on: id, word(length))
       }
       guard let grantsLease = unanswered.removeValue(forKey: stream) else { continue }
       successes += 1
+      if let withheldCount {
+        let credit = payload.dropFirst().prefix(4).reduce(0) { $0 << 8 | Int($1) } - withheldCount
+        if credit > 0 { response += frame(.windowUpdate, 0, on: stream, word(credit)) }
+      }
       guard grantsLease, length > 7 else { continue }
       // The lease ID follows the message prefix, the header field, and its own tag.
       let digits = payload.dropFirst(8 + Int(payload[payload.startIndex + 6]))
@@ -357,7 +382,7 @@ struct GRPCDialect: FuzzDialect {
 }
 
 extension [UInt8] {
-  fileprivate func chunks(of size: Int) -> [[UInt8]] {
+  func chunks(of size: Int) -> [[UInt8]] {
     stride(from: 0, to: count, by: size).map { Array(self[$0...].prefix(size)) }
   }
 }

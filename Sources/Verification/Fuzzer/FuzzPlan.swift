@@ -44,7 +44,7 @@ package struct FuzzPlan: Sendable {
 /// The result of a run.
 package struct FuzzReport: Sendable {
   package enum Violation: String, CaseIterable, Sendable {
-    case crash, stall, memory, livelock, bystander, leak, canary, logGrowth, logFlood
+    case crash, stall, election, memory, livelock, bystander, leak, canary, logGrowth, logFlood
   }
 
   /// A description of the first violation of each kind.
@@ -56,8 +56,13 @@ package struct FuzzReport: Sendable {
   package var peakByteCount: UInt64 = 0
 }
 
-/// The limits that the node's process must stay within.
+/// The limits that each node's process must stay within.
 package struct FuzzLimits: Sendable {
+  /// The nodes' election timeout, with which a cluster makes progress even on a busy machine.
+  package static let electionSeconds = 1
+
+  /// The real time between two answers from all nodes beyond which an election is expected.
+  package var slowTurn = Duration.seconds(electionSeconds) / 3
   /// The CPU time that the event loop may use while a request waits.
   package var stallNanoseconds: UInt64
   /// The resident size that the process may reach, including the stored data.

@@ -1,4 +1,4 @@
-/// A running single-node cluster, as the operating system sees it.
+/// A running node, as the operating system sees it.
 package protocol FuzzTarget: AnyObject {
   /// The CPU time that the node's event loop has used, in nanoseconds.
   var loopNanoseconds: UInt64 { get }
@@ -17,9 +17,11 @@ package protocol FuzzTarget: AnyObject {
   func pause()
 }
 
-package enum FuzzTransport: Sendable {
+package enum FuzzTransport: Equatable, Sendable {
   /// TLS without a client certificate.
   case tls
+  /// TLS with a valid certificate for `user`, followed by DER certificates that it doesn't need.
+  case certified(user: String, padding: [[UInt8]])
   /// Plain TCP to the port that requires TLS.
   case plaintext
   case adminSocket
@@ -42,6 +44,8 @@ final class FuzzSocket {
   var fragmentSize = Int.max
   /// The number of bytes to read per turn.
   var readLimit = Int.max
+  /// The number of bytes after which the client stops reading.
+  var remainingReadCount = Int.max
   private var channel: (any FuzzChannel)?
 
   init(_ channel: (any FuzzChannel)?) { self.channel = channel }
@@ -61,13 +65,15 @@ final class FuzzSocket {
       unsent = count < unsent.count ? unsent.dropFirst(count) : []
       budget = count == 0 ? 0 : min(budget - count, unsent.count)
     }
-    while case let room = min(readLimit, 4 << 20) - (received.count - receivedCount), room > 0 {
+    let limit = min(readLimit, remainingReadCount, 4 << 20)
+    while case let room = limit - (received.count - receivedCount), room > 0 {
       guard let bytes = channel?.receive(upTo: room) else {
         close()
         break
       }
       guard !bytes.isEmpty else { break }
       received += bytes
+      remainingReadCount -= bytes.count
     }
     return unsent.count < unsentCount || received.count > receivedCount
   }

@@ -31,11 +31,12 @@ extension InputGenerator {
       ])
       return (.backup, request.encoded())
     case 5, 6:
-      let member = NodeID(pick([1, 2, .max]))
+      // An admin that removed or moved a running member would rightly break the cluster.
+      let (member, leader) = (NodeID(pick([4, .max])), NodeID(pick([1, 2, 3, 4, .max])))
       let address = pick([[], Array("127.0.0.1:1".utf8), Array(key().prefix(255))])
       let update = MemberUpdate(member, pick([.learner, .voter, .removed]), address: address)
       let request: AdminRequest = pick([
-        .change(MembershipChange([update])), .transferLeadership(member), .holdLevel(oneIn(2)),
+        .change(MembershipChange([update])), .transferLeadership(leader), .holdLevel(oneIn(2)),
         .replaceMember(MemberReplacement(member)),
       ])
       return (.admin, request.encoded())

@@ -53,21 +53,22 @@ import Testing
     focus: FuzzProtocol? = .native,
     steps: Int = 60,
     seed: UInt64 = 1,
-    sabotage: (FuzzNode) -> Void = { _ in }
+    slowTurn: Duration = .zero,
+    sabotage: (FuzzCluster) -> Void = { _ in }
   ) throws -> FuzzReport {
     var plan = FuzzPlan(seed: seed, focus: focus)
     (plan.scenario, plan.scale, plan.stepCount) = (scenario, 256, steps)
     // On a busy machine, a debug node that runs scripts can take a minute to serve a new client.
     // Only the limits on its CPU time are independent of the load, so lift those on real time.
     var limits = FuzzLimits(stallNanoseconds: 10_000_000_000, byteCount: 512 << 20)
-    limits.timeout = patience * 5
-    let node = try NodeProcess(
+    (limits.timeout, limits.slowTurn) = (patience * 5, slowTurn)
+    let nodes = try NodeProcess.startCluster(
       executable: buildDirectory + "/kvd",
       options: ["--handshake-timeout=1h", "--frame-timeout=1h"],
       byteCount: limits.byteCount
     )
-    let fuzzer = Fuzzer(plan, target: node, limits: limits)
-    sabotage(fuzzer.node)
+    let fuzzer = Fuzzer(plan, targets: nodes, limits: limits)
+    sabotage(fuzzer.cluster)
     return fuzzer.run()
   }
 
@@ -124,9 +125,33 @@ import Testing
     #expect(report.violations[.memory] != nil && report.violations[.stall] != nil)
   }
 
-  @Test func detectsCrash() throws {
-    let report = try run { ($0.target as? NodeProcess)?.process.kill() }
-    #expect(report.violations[.crash]?.hasPrefix("the node exited") == true)
+  @Test(.slow, arguments: 0..<3) func detectsCrash(index: Int) throws {
+    let report = try run { ($0.targets[index] as? NodeProcess)?.process.kill() }
+    #expect(report.violations[.crash]?.hasPrefix("node \(index + 1) exited") == true)
+  }
+
+  @Test(.slow, arguments: [false, true])
+  func detectsElectionUnlessTurnsWereSlow(areTurnsSlow: Bool) throws {
+    let report = try run(steps: 1, slowTurn: areTurnsSlow ? .zero : .seconds(3600)) { cluster in
+      let term = cluster.status.term
+      while cluster.isAlive, cluster.status.term == term {
+        let request = AdminRequest.transferLeadership(
+          NodeID(cluster.status.leader.rawValue % 3 + 1)
+        )
+        _ = cluster.call(NativeDialect.frame(.admin, request.encoded()), as: nil)
+      }
+    }
+    #expect(areTurnsSlow ? report.violations.isEmpty : report.violations[.election] != nil)
+  }
+
+  @Test(.slow) func generatedCertificateAuthenticatesItsUser() throws {
+    _ = try run(steps: 1) { cluster in
+      let transport = FuzzTransport.certified(user: "bob", padding: [])
+      let socket = cluster.connect(to: cluster.targets[2], over: transport)
+      socket.unsent += "SELECT 2\r\n".utf8
+      while cluster.isAlive, socket.isOpen, socket.received.isEmpty { cluster.turn() }
+      #expect(String(decoding: socket.received, as: UTF8.self) == "+OK\r\n")
+    }
   }
 }
 #endif

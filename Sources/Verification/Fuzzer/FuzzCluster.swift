@@ -1,80 +1,120 @@
 import RoostBase
 import RoostWire
 
-/// The connections to the node under test, and the checks on its use of CPU time and memory.
-final class FuzzNode {
+/// The connections to the nodes under test, and the checks on their CPU time, memory, and term.
+final class FuzzCluster {
   /// The minimum lifetime of a one-shot ID from ``frame(_:identity:)``.
   private static let oneShotLifetime = Duration.nanoseconds(2 << 34)
 
-  let target: any FuzzTarget
+  let targets: [any FuzzTarget]
   var limits: FuzzLimits
   var report = FuzzReport()
-  /// The node's status at the end of the last turn.
-  private(set) var status = NodeStatus()
+  /// Whether the clients have no right to change the leader.
+  var checksElections = false
+  /// Each node's status at the end of the last turn.
+  private var statuses: [NodeStatus]
   /// The times at which the cached replies to well-behaved requests expire.
   private(set) var expiries: Set<UInt64> = []
   private var sockets: [FuzzSocket] = []
-  private let probe: FuzzSocket
-  private var probeReplies = ReplyReader()
+  private var probes: [(socket: FuzzSocket, replies: ReplyReader)]
   private var lastRequestID: UInt64 = 0
+  private var attemptCount = 0
+  private var lastTurnEnd = Duration.zero
+  /// The uptime until which a slow turn explains an election.
+  private var excuseDeadline = Duration.zero
 
-  /// Waits until the node is the leader and has set its quota.
-  init(_ target: any FuzzTarget, limits: FuzzLimits) {
-    self.target = target
+  /// Waits until the cluster has a leader and has set its quota.
+  init(_ targets: [any FuzzTarget], limits: FuzzLimits) {
+    self.targets = targets
     self.limits = limits
-    probe = FuzzSocket(target.connect(over: .adminSocket))
-    probe.unsent += NativeDialect.greeting(token: nil)
-    while isAlive, status[.quotaBytes] == 0, target.uptime < limits.timeout { turn() }
+    statuses = targets.map { _ in NodeStatus() }
+    probes = targets.map { (FuzzSocket($0.connect(over: .adminSocket)), ReplyReader()) }
+    for probe in probes { probe.socket.unsent += NativeDialect.greeting(token: nil) }
+    wait { $0[.quotaBytes] > 0 }
   }
 
+  /// The status of the node that is furthest ahead.
+  var status: NodeStatus {
+    statuses.max { ($0.term, $0.applied) < ($1.term, $1.applied) } ?? NodeStatus()
+  }
+
+  private var uptime: Duration { targets[0].uptime }
   var isAlive: Bool { report.violations[.crash] == nil }
 
   func fail(_ violation: FuzzReport.Violation, _ message: String) {
     if isAlive, report.violations[violation] == nil { report.violations[violation] = message }
   }
 
-  /// The end of the node's log, which says why the node exited or closed a connection.
-  var recentLog: String { target.logLines.suffix(30).joined(separator: "\n") }
+  /// The end of each node's log, which says why the node exited or closed a connection.
+  var recentLogs: String {
+    targets.flatMap { $0.logLines.suffix(30) + [""] }.joined(separator: "\n")
+  }
 
-  func connect(over transport: FuzzTransport) -> FuzzSocket {
+  func connect(to target: any FuzzTarget, over transport: FuzzTransport) -> FuzzSocket {
     let socket = FuzzSocket(target.connect(over: transport))
     sockets.append(socket)
     return socket
   }
 
-  /// Serves every socket once, waits for the node to answer, and returns whether any bytes moved.
+  /// Serves every socket once, waits for the nodes to answer, and returns whether bytes moved.
   @discardableResult
   func turn() -> Bool {
     sockets.removeAll { !$0.isOpen }
     let hasMoved = sockets.count { $0.exchange() } > 0
+    let term = status.term
     measureStall()
-    if !hasMoved { target.pause() }
+    checkElection(since: term)
+    if !hasMoved { targets[0].pause() }
     return hasMoved
   }
 
-  /// Requests the status, and measures the CPU time that the event loop uses before it answers.
+  /// Runs turns until every node's status satisfies `condition`, or the timeout has passed.
+  private func wait(until condition: (NodeStatus) -> Bool) {
+    let deadline = uptime + limits.timeout
+    while isAlive, !statuses.allSatisfy(condition), uptime < deadline { turn() }
+  }
+
+  /// Reports an election, unless a node may have been too slow to send or read heartbeats.
+  ///
+  /// Either the machine was busy then, or the node was, which ``measureStall()`` reports.
+  private func checkElection(since term: Term) {
+    let (now, timeout) = (uptime, Duration.seconds(FuzzLimits.electionSeconds))
+    if now - lastTurnEnd > limits.slowTurn { excuseDeadline = now + timeout * 10 }
+    lastTurnEnd = now
+    guard checksElections, status.term > term, now >= excuseDeadline else { return }
+    fail(.election, "term \(term) ended although all nodes answered promptly:\n\(recentLogs)")
+  }
+
+  /// Requests the status, and measures the CPU time that each event loop uses before it answers.
   ///
   /// A sample counts only if the reply is still missing after it was taken. The result is therefore
   /// a lower bound, however long either process is descheduled.
   private func measureStall() {
-    probe.unsent += NativeDialect.frame(.status, [])
-    probe.exchange()
-    let (start, deadline) = (target.loopNanoseconds, target.uptime + limits.timeout)
-    while isAlive {
-      let sample = target.loopNanoseconds
-      if let body = probeReplies.next(on: probe) {
-        return status = (try? NodeStatus(decodingAll: body)) ?? status
+    for probe in probes {
+      probe.socket.unsent += NativeDialect.frame(.status, [])
+      probe.socket.exchange()
+    }
+    let deadline = uptime + limits.timeout
+    var pending = targets.enumerated().map { (index: $0, target: $1, start: $1.loopNanoseconds) }
+    while isAlive, !pending.isEmpty {
+      pending.removeAll { index, target, start in
+        let (sample, socket) = (target.loopNanoseconds, probes[index].socket)
+        if let body = probes[index].replies.next(on: socket) {
+          statuses[index] = (try? NodeStatus(decodingAll: body)) ?? statuses[index]
+          return true
+        }
+        report.longestStall = max(report.longestStall, sample - min(start, sample))
+        if !target.isRunning || uptime > deadline {
+          fail(.crash, "node \(index + 1) \(target.isRunning ? "hangs" : "exited"):\n\(recentLogs)")
+        }
+        return false
       }
-      report.longestStall = max(report.longestStall, sample - min(start, sample))
-      if !target.isRunning || target.uptime > deadline {
-        fail(.crash, "the node \(target.isRunning ? "hangs" : "exited"):\n\(recentLog)")
-      }
-      target.pause()
+      pending.first?.target.pause()
     }
   }
 
-  /// Checks that the node comes to rest without clients, and what it has used up to then.
-  func finish() {
+  /// Checks that a node comes to rest without clients, and what it has used up to then.
+  func finish(_ target: any FuzzTarget) {
     for socket in sockets { socket.close() }
     let start = target.loopNanoseconds
     while isAlive {
@@ -82,12 +122,12 @@ final class FuzzNode {
       while target.uptime < end { target.pause() }
       guard target.loopNanoseconds > before + 10_000_000 else { break }
       guard target.loopNanoseconds < start + 50 * limits.stallNanoseconds else {
-        fail(.livelock, "the node stays busy without clients")
+        fail(.livelock, "a node stays busy without clients")
         break
       }
     }
     turn()
-    report.peakByteCount = target.peakByteCount
+    report.peakByteCount = max(report.peakByteCount, target.peakByteCount)
     if report.peakByteCount > limits.byteCount {
       fail(.memory, "used \(report.peakByteCount >> 20) MiB of \(limits.byteCount >> 20)")
     }
@@ -110,9 +150,24 @@ final class FuzzNode {
 
   /// Sends one frame on a new connection, as `user` or else as the data directory's owner.
   ///
+  /// The nodes take turns. If an election is expected and interrupts the request, it is resent.
+  ///
   /// - Returns: The reply, or `nil` if none arrives within the CPU time of 20 stalls.
   func call(_ frame: [UInt8], as user: FuzzUser?, afterTurn: () -> Void = {}) -> Reply? {
-    let socket = connect(over: user == nil ? .adminSocket : .tls)
+    let deadline = uptime + limits.timeout
+    while true {
+      let reply = attempt(frame, as: user, afterTurn: afterTurn)
+      guard case .failure(let failure)? = reply,
+        [.notLeader, .noQuorum, .timedOut, .leadershipLost].contains(failure.code),
+        !checksElections || uptime < excuseDeadline, uptime < deadline
+      else { return reply }
+    }
+  }
+
+  private func attempt(_ frame: [UInt8], as user: FuzzUser?, afterTurn: () -> Void) -> Reply? {
+    attemptCount += 1
+    let target = targets[attemptCount % targets.count]
+    let socket = connect(to: target, over: user == nil ? .adminSocket : .tls)
     defer { socket.close() }
     socket.unsent += NativeDialect.greeting(token: user?.token) + frame
     var replies = ReplyReader(skippedCount: user == nil ? 0 : 1)
@@ -142,18 +197,18 @@ final class FuzzNode {
   )
     -> Reply?
   {
-    let lastAttemptDeadline = target.uptime + limits.timeout - Self.oneShotLifetime
+    let lastAttemptDeadline = uptime + limits.timeout - Self.oneShotLifetime
     while true {
       let reply = call(frame(command, identity: identity), as: user, afterTurn: afterTurn)
       // The detail is the cluster time, which must be past the expiry and must not have jumped.
       guard case .failure(let failure)? = reply, failure.code == .oneShotExpired,
-        expiries.allSatisfy({ $0 < failure.detail }), .nanoseconds(failure.detail) < target.uptime,
-        target.uptime < lastAttemptDeadline
+        expiries.allSatisfy({ $0 < failure.detail }), .nanoseconds(failure.detail) < uptime,
+        uptime < lastAttemptDeadline
       else { return reply }
     }
   }
 
-  /// Runs a command that must succeed.
+  /// Runs a command that must succeed, and waits until every node has applied it.
   @discardableResult
   func execute(
     _ command: Command,
@@ -164,6 +219,8 @@ final class FuzzNode {
   {
     let reply = submit(command, as: user, identity: identity)
     if reply?.isSuccess != true { fail(.bystander, "setup failed: \(String(describing: reply))") }
+    turn()
+    wait { [applied = status.applied] in $0.applied >= applied }
     return reply
   }
 }
