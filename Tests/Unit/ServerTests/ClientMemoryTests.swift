@@ -1,10 +1,12 @@
 import RoostBase
 import RoostCodec
+import RoostEtcd
 import RoostFuzzer
 import RoostReplica
 @testable import RoostServer
 import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests the shares of the memory for connections.
@@ -98,6 +100,32 @@ import Testing
     node.settle()
     #expect(node.driver.server.memory.byteCount < 4 * Self.limit)
     #expect(try node.exchange(upload, on: node.connect(as: "app")).map(\.errorCode) == [nil])
+  }
+
+  // Invariants: I5.
+  @Test mutating func closesGRPCClientThatLeavesEndsOfResponsesUnread() throws {
+    node = try SingleNode { $0.maxClientBufferBytes = Self.limit }
+    try node.run(.put("k", byteCount: 1_000_000))
+    let (id, get) = (try node.open(sending: ""), GRPCFrames.message(GRPCFrames.field(1, "k")))
+    let calls = GRPCFrames.calls(.range, get, count: 30)
+    node.driver.receive(GRPCFrames.preface(window: 1_000_000) + calls, on: id)
+    node.wait(seconds: 1)
+    let byteCount = node.driver.takeSent(on: id).count
+    #expect((2_000_000..<12_000_000).contains(byteCount))
+    node.wait(seconds: 12)
+    #expect(node.driver.closed == [id] && node.driver.server.memory.byteCount == 0)
+  }
+
+  @Test(.slow) mutating func longTransactionsOfStalledGRPCClientTakeTurns() throws {
+    node = try SingleNode()
+    try node.run(.puts("j", count: 2000, byteCount: 300))
+    let range = GRPCFrames.field(1, GRPCFrames.field(1, "j"), GRPCFrames.field(2, "k"))
+    let get = GRPCFrames.field(2, GRPCFrames.field(1, GRPCFrames.field(1, "a")))
+    let message = GRPCFrames.message(GRPCFrames.field(2, range), get.times(1000))
+    let calls = GRPCFrames.calls(.transaction, message, count: 20)
+    node.driver.receive(GRPCFrames.preface(window: 0) + calls, on: try node.open(sending: ""))
+    node.wait(seconds: 1)
+    #expect((1 << 20..<6 << 20).contains(node.driver.server.memory.byteCount))
   }
 
   @Test func smallUserHasBufferRoomHoweverMuchOthersHold() {

@@ -6,7 +6,7 @@ import Testing
 /// A single-node cluster with helpers for native and frontend clients.
 struct SingleNode {
   var driver: ServerDriver
-  private var owner = ConnectionID(token: 0)
+  private(set) var owner = ConnectionID(token: 0)
   private var lastRequestID: UInt64 = 0
 
   /// Starts a node.
