@@ -78,10 +78,10 @@ class Servers:
     servers and waits until they are ready. An exception prints the end of each log.
     """
 
-    def __init__(self, size, flags=(), tls=None, autostart=True):
+    def __init__(self, size, flags=(), tls=None, autostart=True, endpoints=None):
         self.flags, self.tls, self.autostart = list(flags), tls, autostart
-        self.ports = [free_port() for _ in range(size)]
-        self.endpoints = [f"127.0.0.1:{port}" for port in self.ports]
+        self.endpoints = endpoints or [f"127.0.0.1:{free_port()}" for _ in range(size)]
+        self.ports = [int(endpoint.split(":")[1]) for endpoint in self.endpoints]
         self.processes, self.token = {}, None
         self.temporary = tempfile.TemporaryDirectory(prefix="roost-")
         self.home = Path(self.temporary.name)

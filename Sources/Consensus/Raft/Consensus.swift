@@ -17,6 +17,8 @@ package struct Consensus: Hashable, Sendable {
   package internal(set) var id: NodeID
   package internal(set) var incarnation: Incarnation
   package internal(set) var settings: RaftConfiguration
+  /// The election timeout in ``settings`` before it was adapted to the network.
+  let configuredElectionTimeout: ClosedRange<Duration>
 
   // Persistent state (Raft Figure 2). `durability` tracks the changes that aren't on disk yet.
   var hardState: HardState
@@ -90,6 +92,7 @@ package struct Consensus: Hashable, Sendable {
     )
     self.id = id
     self.settings = settings
+    configuredElectionTimeout = settings.electionTimeout
     incarnation = initialState.incarnation
     hardState = initialState.hardState
     log = Log(restoring: initialState)

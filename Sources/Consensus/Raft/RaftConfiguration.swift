@@ -2,8 +2,13 @@
 package struct RaftConfiguration: Hashable, Sendable {
   /// The interval between heartbeats.
   package var heartbeatInterval: Duration = .milliseconds(50)
-  /// The range from which each election timeout is randomly chosen.
+  /// The election timeout, up to the time after which a silent member counts as unresponsive.
+  ///
+  /// An election timer adds a random quarter of the lower bound at most. That is enough to avoid
+  /// split votes, because pre-votes break ties.
   package var electionTimeout: ClosedRange<Duration> = .milliseconds(300) ... .milliseconds(600)
+  /// Whether ``electionTimeout`` grows with the round trip between the voters.
+  package var adaptsElectionTimeout = true
   /// The time the leader waits to piggyback a new commit index on an append before sending it
   /// separately.
   package var commitNoticeDelay: Duration = .milliseconds(1)

@@ -97,11 +97,14 @@ struct LocalWrite: Hashable, Sendable {
   ///
   /// The elapsed time must be at least `minDuration`, and at least five times what the quorum
   /// needed to commit the same entries. The second condition avoids repeated leadership transfers
-  /// when all disks are slow or the nodes share a disk.
+  /// when all disks are slow or the nodes share a disk. It adds at most ten times `minDuration`,
+  /// because a slow link also delays the quorum.
   func isStalled(_ now: Instant, for minDuration: Duration) -> Bool {
     guard let committedAt else { return false }
     let quorumLatency = committedAt.nanoseconds(since: startedAt)
-    return now.nanoseconds(since: startedAt) >= max(minDuration.wholeNanoseconds, 5 * quorumLatency)
+    let minimum = minDuration.wholeNanoseconds
+    let limit = max(minimum, quorumLatency + min(4 * quorumLatency, 10 * minimum))
+    return now.nanoseconds(since: startedAt) >= limit
   }
 }
 
@@ -150,6 +153,12 @@ struct FollowerState: Hashable, Sendable {
   var verifiedIndex: LogIndex
   /// The last index acknowledged to the leader as durable.
   var acknowledgedIndex: LogIndex = .zero
+  /// Whether the last contact was a part of a message.
+  var isMidMessage = false
+  /// The time until which the link to the leader counts as saturated.
+  var congestedUntil = Instant(nanoseconds: 0)
+  /// The earliest time at which to acknowledge another part of a message.
+  var nextPartialAck = Instant(nanoseconds: 0)
   /// The latest heartbeat round received from the leader.
   var round: UInt64 = 0
   /// The driver's value in the last heartbeat.

@@ -17,7 +17,7 @@ package struct Outbox: Sendable {
   /// The number of bytes at the start of ``bytes`` that have been sent.
   @usableFromInline var sentByteCount = 0
   /// The stream offset of the first unsent byte.
-  private var streamPosition: UInt64 = 0
+  package private(set) var streamPosition: UInt64 = 0
   /// The ending stream offset and size of each watch event.
   @usableFromInline var events: [(end: UInt64, byteCount: Int)] = []
   private var firstEvent = 0

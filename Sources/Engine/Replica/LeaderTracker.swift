@@ -16,11 +16,13 @@ struct LeaderTracker: Sendable {
 
   /// The last time this node heard from a leader or was one.
   private(set) var lastContact: Instant
+  /// The last time this node received a complete message from a leader.
+  private var lastMessageTime: Instant
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
   private var backlog = Backlog.none
 
-  init(now: Instant) { lastContact = now }
+  init(now: Instant) { (lastContact, lastMessageTime) = (now, now) }
 
   /// Records the current leadership and returns whether it changed.
   mutating func update(_ report: LeaderReport) -> Bool {
@@ -37,10 +39,12 @@ struct LeaderTracker: Sendable {
 
   /// Records a message from the leader, and suspects a backlog if it ends a gap over `maxGap`.
   mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
-    if now > lastContact.advanced(by: maxGap) { backlog = .suspected }
-    lastContact = now
+    if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
+    (lastContact, lastMessageTime) = (now, now)
     if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
   }
+
+  mutating func didReceivePart(now: Instant) { lastContact = now }
 
   /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
   var needsProbe: Bool { backlog == .suspected }

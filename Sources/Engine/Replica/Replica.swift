@@ -215,16 +215,6 @@ package struct Replica: Sendable {
     consensus.didRunLate(by: delay, now: now)
   }
 
-  /// Handles a hint, which may be wrong, that a member's process has exited.
-  package mutating func suspectFailure(of member: NodeID, now: Instant) {
-    consensus.suspectFailure(of: member, now: now)
-  }
-
-  /// Handles a new connection for sending Raft messages to a member.
-  package mutating func didConnect(to member: NodeID) {
-    consensus.didConnect(to: member, into: &raftEffects)
-  }
-
   /// Handles a Raft message from a member.
   package mutating func receive(_ message: Message, from member: NodeID, now: Instant) {
     // Dropping a chunk is safe because the leader will resend it. Another snapshot must not replace

@@ -61,8 +61,11 @@ extension Server {
     case .open:
       // Don't count the time during which the server isn't reading.
       if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }
+      // A member's frame may take any time on a slow link, as long as it keeps arriving.
+      let start =
+        connections[id].isMember ? connections[id].flow.progressAt : connections[id].inputBufferedAt
       if connections[id].hasBufferedInput, connections[id].flow.needsInput,
-        now >= connections[id].inputBufferedAt.advanced(by: settings.frameTimeout)
+        now >= start.advanced(by: settings.frameTimeout)
       {
         metrics.increment(\.timedOutConnections)
         close(id, because: "timed out waiting for the rest of a frame")

@@ -142,7 +142,9 @@ extension Server {
     case .forwardInit: try handleForwardedInit(body, correlationID: request.correlationID, on: id)
     case .forwardInitReply: handleForwardedInitReply(body, correlationID: request.correlationID)
     case .probe: append(to: id) { $0.appendFrame(.probeReply, correlationID: 0) { _ in } }
-    case .probeReply: peers.didReceiveProbeReply(member, on: id, now: now)
+    case .probeReply:
+      peers.didReceiveProbeReply(member, on: id, now: now)
+      replica.didMeasure(roundTrip: peers.quorumRoundTrip(in: replica.consensus.membership))
     case .memberStatus: handleStatusRequest(from: member)
     case .memberStatusReply: try handleStatusReply(body, from: member)
     default: throw .invalid("frame kind on this connection")

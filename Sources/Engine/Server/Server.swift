@@ -263,6 +263,7 @@ package struct Server: Sendable {
       log(.info, "\(change)")
       steps.append(.notify(.leadership(change)))
       if change.leader != .zero { retries.makeAllDue() }
+      if change.role != .leader { closeBackloggedLinks() }
     }
     effects.leaderChanges.clear()
     for text in effects.warnings { log(.warning, text) }

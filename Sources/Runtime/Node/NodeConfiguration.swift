@@ -144,10 +144,13 @@ public struct NodeTiming: Sendable, Equatable {
   public var heartbeat: Duration = .milliseconds(50)
   /// The minimum time without leader contact before a follower starts an election.
   ///
-  /// The actual timeout is randomized between this value and twice this value.
-  public var election: Duration = .milliseconds(300)
+  /// Each timer adds up to a quarter at random. If this is `nil`, the timeout is ten times the
+  /// round trip between the voters, but at least 300 milliseconds and at most 2 seconds.
+  public var election: Duration?
 
-  /// Creates the default timing, which is suitable for a local network.
+  var minElection: Duration { election ?? .milliseconds(300) }
+
+  /// Creates the default timing, which adapts to the network.
   public init() {}
 }
 
@@ -250,10 +253,10 @@ extension NodeConfiguration {
         "member ID \(id) is not among the peers \(peers.keys.sorted())"
       )
     }
-    guard timing.heartbeat > .zero, timing.heartbeat * 3 <= timing.election else {
+    guard timing.heartbeat > .zero, timing.heartbeat * 3 <= timing.minElection else {
       throw .configuration(
         """
-        election timeout (\(timing.election)) must be at least three times the heartbeat \
+        election timeout (\(timing.minElection)) must be at least three times the heartbeat \
         interval (\(timing.heartbeat)), and both must be positive
         """
       )

@@ -328,6 +328,7 @@ final class NodeDriver {
   ///
   /// With TLS, this starts the handshake, and the server isn't notified until it completes.
   private func handleConnected(_ connection: SocketState) {
+    server.didOpenSocket(connection.id)
     guard connection.channel.needsHandshake else { return server.didConnect(connection.id) }
     do throws(SystemError) {
       _ = try connection.channel.send([], from: 0)

@@ -264,7 +264,7 @@ enum NodeStartup {
     settings.hostNames = [Process.hostName, listenHost].compactMap(\.self)
     settings.reportsReplies = configuration.trace != nil
     settings.auditsWrites = configuration.auditsWrites
-    let maxElectionTimeout = configuration.timing.election * 2
+    let maxElectionTimeout = configuration.timing.minElection * 2
     settings.probeTimeout = maxElectionTimeout
     settings.dialTimeout = max(settings.dialTimeout, maxElectionTimeout)
     settings.shutdownGracePeriod = maxElectionTimeout
@@ -313,7 +313,8 @@ enum NodeStartup {
   ) throws(NodeError) -> RaftConfiguration {
     var settings = RaftConfiguration()
     settings.heartbeatInterval = timing.heartbeat
-    settings.electionTimeout = timing.election...(timing.election * 2)
+    settings.electionTimeout = timing.minElection...(timing.minElection * 2)
+    settings.adaptsElectionTimeout = timing.election == nil
     settings.commitNoticeDelay = min(settings.commitNoticeDelay, timing.heartbeat)
     do throws(RaftConfigurationError) {
       try settings.validate()

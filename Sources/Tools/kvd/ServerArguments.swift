@@ -127,7 +127,7 @@ enum ServerArguments {
     configuration.tls = try readTLS(&arguments)
     configuration.allowsRemote = arguments.flag("allow-remote")
     configuration.timing.heartbeat = try arguments.duration("heartbeat-interval")
-    configuration.timing.election = try arguments.duration("election-timeout")
+    configuration.timing.election = try arguments.time(of: "election-timeout")
     configuration.usesIOUring = !arguments.flag("no-io-uring")
     configuration.allowsMovedData = arguments.flag("allow-moved-data")
     configuration.logRetention = try arguments.time(of: "log-retention")

@@ -243,8 +243,7 @@ enum ServerOptions {
     Option(
       "election-timeout",
       timeout,
-      default: format(NodeTiming().election),
-      help: "Minimum time without a leader before a follower starts an election"
+      help: "Time without a leader before an election (default: 10 round trips, from 300ms to 2s)"
     ),
     Option(
       "handshake-timeout",

@@ -203,6 +203,7 @@ package struct SimulationPlan: Sendable {
       nodeCount: [3, 3, 5][Int(random.below(3))],
       duration: duration
     )
+    if random.chance(1, in: 2) { conditions.bandwidth = Self.randomBandwidth(&random) }
     var time = 2 * Self.second
     while time < duration {
       let node = Int(random.below(UInt64(nodeCount)))
@@ -277,7 +278,12 @@ package struct SimulationPlan: Sendable {
   private mutating func randomizeNetwork(_ random: inout SplitMix64) {
     usesDatagrams = random.chance(1, in: 2)
     if random.chance(1, in: 4) { sendBufferSize = Int(random.draw(from: 4000...100_000)) }
-    if random.chance(1, in: 4) { conditions.bandwidth = random.draw(from: 300_000...20_000_000) }
+    if random.chance(1, in: 4) { conditions.bandwidth = Self.randomBandwidth(&random) }
+  }
+
+  /// Returns between 1 and 128 Mbit/s, in bytes per second.
+  private static func randomBandwidth(_ random: inout SplitMix64) -> UInt64 {
+    random.draw(from: 125_000...250_000) << random.below(7)
   }
 
   private mutating func randomizeMembers(_ random: inout SplitMix64) {

@@ -64,6 +64,7 @@ import Testing
       .timeoutNow,
       .snapshotChunk(SnapshotChunk(snapshot: snapshot, offset: 10, bytes: [4, 5, 6])),
       .snapshotReceived(SnapshotReceipt(index: LogIndex(8), checksum: 77, byteCount: 10)),
+      .snapshotReceived(SnapshotReceipt(index: .zero, checksum: 7, byteCount: 1, hasGap: true)),
       .notice([1, 2, 3]),
       .accepted(
         AppendAck(

@@ -16,7 +16,7 @@ import Testing
     let requestedCount = ProcessInfo.processInfo.environment["ROOST_RANDOM_SEEDS"].flatMap {
       UInt64($0)
     }
-    let count = requestedCount.map { $0 / Self.blockCount } ?? scaled(20, full: 100)
+    let count = requestedCount.map { $0 / Self.blockCount } ?? scaled(30, full: 100)
     var coverage = Coverage()
     for seed in block * count..<(block + 1) * count {
       var schedule = RandomSchedule(seed: seed)

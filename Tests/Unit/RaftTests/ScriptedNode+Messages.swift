@@ -53,7 +53,12 @@ extension ScriptedNode {
       let index = line["index"].map { LogIndex($0) } ?? core.snapshot?.metadata.index ?? .zero
       let checksum = line["checksum"] ?? 0
       return .snapshotReceived(
-        SnapshotReceipt(index: index, checksum: checksum, byteCount: number ?? 0)
+        SnapshotReceipt(
+          index: index,
+          checksum: checksum,
+          byteCount: number ?? 0,
+          hasGap: line["gap"] == 1
+        )
       )
     case "notice": return .notice([1])
     default: preconditionFailure("unknown message '\(line.words[2])'")

@@ -157,6 +157,16 @@ struct ScriptedNode {
     case "suspect": core.suspectFailure(of: node, now: now)
     case "connect": core.didConnect(to: node, into: &effects)
     case "from": core.step(message(line), from: node, now: now, into: &effects)
+    case "part":
+      let bytes = message(line).encoded()
+      core.didReceivePart(
+        of: bytes.span.extracting(first: 17),
+        from: node,
+        now: now,
+        into: &effects
+      )
+    case "slow-transfer": core.didObserveSlowTransfer(now: now, into: &effects)
+    case "round-trip": core.didMeasure(roundTrip: .milliseconds(number))
     case "propose":
       let payload = [UInt8](repeating: UInt8(ascii: "x"), count: Int(line["bytes"] ?? 1))
       _ = try core.propose(payload, now: now, into: &effects)

@@ -78,7 +78,23 @@ import Testing
     transfer.didSend(Self.chunkSize, now: now)
     transfer.didAcknowledge(through: 1 << 20, now: now)
     #expect(transfer.nextOffset == 1 << 20)
-    transfer.resetForRetry(now)
-    #expect(!transfer.canSend)
+    for _ in 0..<2 { transfer.didSend(Self.chunkSize, now: now) }
+    // Neither a late receipt nor the answer to a query is a sign of loss.
+    transfer.didQuery(now)
+    for _ in 0..<2 { transfer.didAcknowledge(through: 3 << 19, now: now) }
+    #expect(transfer.nextOffset == 2 << 20)
+    transfer.didAcknowledge(through: 3 << 19, hasGap: true, now: now)
+    #expect(transfer.nextOffset == 3 << 19)
+    // The answers to further queries report the same gap.
+    transfer.didSend(Self.chunkSize, now: now)
+    transfer.didAcknowledge(through: 3 << 19, hasGap: true, now: now)
+    #expect(transfer.nextOffset == 2 << 20)
+  }
+}
+
+extension SnapshotTransfer {
+  fileprivate mutating func didAcknowledge(through end: UInt64, hasGap: Bool = false, now: Instant)
+  {
+    didReceive(SnapshotReceipt(index: .zero, checksum: 1, byteCount: end, hasGap: hasGap), now: now)
   }
 }

@@ -111,6 +111,7 @@ enum TraceFormatter {
         "\(term) snapshot \(format(chunk.snapshot.metadata.position)) size \(chunk.snapshot.byteCount): \(detail)"
     case .snapshotReceived(let receipt):
       return "\(term) received \(receipt.byteCount) bytes of snapshot \(receipt.index)"
+        + (receipt.hasGap ? " and a gap" : "")
     case .notice(let bytes): return "\(term) notice \(bytes)"
     }
   }

@@ -208,7 +208,9 @@ import Testing
       now: cluster.now,
       into: &cluster.effects[follower]
     )
+    let write = cluster.request(ReplicaCluster.put("k", "v", requestID: 7), at: follower, 2)
     cluster.run(for: .seconds(60))
+    #expect(cluster.replies[write] == .failure(Failure(.leadershipLost)))
     #expect(cluster.replies[ticket] == nil, "a membership change should have a longer timeout")
     cluster.run(for: .seconds(61))
     #expect(cluster.replies[ticket] == .failure(Failure(.leadershipLost)))

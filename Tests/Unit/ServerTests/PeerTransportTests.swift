@@ -1,4 +1,5 @@
 import RoostBase
+import RoostRaft
 @testable import RoostServer
 import RoostWire
 import Testing
@@ -76,11 +77,44 @@ import Testing
     peers.didUse(member, .bulk)
     #expect(peers.poll(now: .ms(0)) == [.probe(bulk)])
     #expect(peers.poll(now: .ms(600)) == [.inspect(bulk)])
-    #expect(peers.failedProbe(on: bulk, isAcknowledged: false, now: .ms(600)) == .ms(0))
-    #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4799)) == nil)
-    #expect(peers.failedProbe(on: bulk, isAcknowledged: true, now: .ms(4800)) == .ms(0))
+    #expect(peers.failedProbe(on: bulk, backlog: 20, now: .ms(600)) == .ms(0))
+    #expect(peers.failedProbe(on: bulk, backlog: 0, now: .ms(4799)) == nil)
+    #expect(peers.failedProbe(on: bulk, backlog: 0, now: .ms(4800)) == .ms(0))
     peers.didReceiveProbeReply(member, on: bulk, now: .ms(4800))
     #expect(peers.poll(now: .ms(4800)) == [])
+  }
+
+  @Test mutating func probeWaitsOnlyWhileDataAheadOfItArrives() {
+    open(.consensus, on: consensus)
+    peers.didUse(member, .consensus)
+    _ = peers.poll(now: .ms(0))
+    peers.didQueueProbe(on: consensus, endingAt: 1_000_000)
+    let failures = (1...14).filter { (second: Int) in
+      let now = Instant.ms(0).advanced(by: .seconds(second))
+      _ = peers.didDeliver(through: second * 100_000, on: consensus, now: now)
+      return peers.failedProbe(on: consensus, backlog: 50_000, now: now) != nil
+    }
+    #expect(failures == [12, 13, 14])
+  }
+
+  @Test mutating func roundTripFollowsNetworkButNotQueueing() {
+    open(.consensus, on: consensus)
+    let membership = Membership(bootstrap: [Member(member)])
+    var now = Instant.ms(0)
+    peers.didUse(member, .consensus)
+    for (milliseconds, count, isCongested, expected) in [
+      (40, 1, false, 40), (160, 4, false, 40), (160, 1, false, 160), (900, 9, true, 160),
+      (1, 1, true, 1),
+    ] {
+      for _ in 0..<count {
+        now = now.advanced(by: .seconds(1))
+        _ = peers.poll(now: now)
+        if isCongested { peers.markCongested(member, now: now) }
+        let arrival = now.advanced(by: .milliseconds(milliseconds))
+        peers.didReceiveProbeReply(member, on: consensus, now: arrival)
+      }
+      #expect(peers.quorumRoundTrip(in: membership) == .milliseconds(expected))
+    }
   }
 
   @Test mutating func reportsRoundTripsAndFailuresOfConsensusLane() {

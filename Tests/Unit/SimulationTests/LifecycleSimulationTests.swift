@@ -88,6 +88,17 @@ import Testing
     }
   }
 
+  // Invariants: I15.
+  @Test(.slow) func largeWriteOnSlowLinksCausesNoElection() {
+    var plan = Self.makePlan()
+    plan.lifecycle.procedures = [.slowLinks, .slowLinks, .slowLinks]
+    Self.expect(.slowLinkWrite, in: plan)
+    guard InjectedBug.canInject else { return }
+    #expect(
+      Self.violation(in: plan, injecting: .replica(.livenessWaitsForEntries)) == "unavailable"
+    )
+  }
+
   @Test func restoresBackupThroughInit() {
     var plan = Self.makePlan()
     (plan.lifecycle.usesInit, plan.lifecycle.restores) = (true, [.backup])

@@ -119,6 +119,11 @@ package struct FrameHeader: Equatable, Sendable {
     let length = (0..<4).reduce(0) { $0 | Int(input[4 + $1]) << (8 * $1) }
     return byteCount + length
   }
+
+  /// Returns the unverified kind of the next frame, or `nil` if its header is incomplete.
+  package static func kind(of input: borrowing Span<UInt8>) -> FrameKind? {
+    input.count >= byteCount ? FrameKind(rawValue: input[8]) : nil
+  }
 }
 
 extension [UInt8] {

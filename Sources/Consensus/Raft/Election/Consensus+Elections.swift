@@ -64,7 +64,7 @@ extension Consensus {
     guard let followerState else { return false }
     let lastContact = followerState.lastContact
     if suspectsLeader { return now < lastContact.advanced(by: settings.heartbeatInterval) }
-    return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
+    return now < extendingForFollower(lastContact.advanced(by: settings.minElectionTimeout))
   }
 
   mutating func handlePreVote(
@@ -257,7 +257,7 @@ extension Consensus {
   /// Returns a random election timeout in nanoseconds.
   mutating func drawElectionTimeout() -> UInt64 {
     let minTimeout = settings.electionTimeout.lowerBound.wholeNanoseconds
-    let maxTimeout = settings.electionTimeout.upperBound.wholeNanoseconds
+    let maxTimeout = min(settings.electionTimeout.upperBound.wholeNanoseconds, minTimeout / 4 * 5)
     return minTimeout == maxTimeout ? minTimeout : random.draw(from: minTimeout...maxTimeout)
   }
 }

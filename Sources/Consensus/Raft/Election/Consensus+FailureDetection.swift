@@ -1,7 +1,7 @@
 package import RoostBase
 
-// Adjustments to the election timeout. A failure hint shortens it, and scheduling delays on this
-// host lengthen it. Both affect only when an election starts, so neither affects safety.
+// Adjustments to the election timeout. A failure hint shortens it, and a slow network or scheduling
+// delays on this host lengthen it. They affect only when an election starts, and never safety.
 
 extension Consensus {
   // MARK: Failure hints
@@ -46,6 +46,77 @@ extension Consensus {
     startPreVote(now: now, into: &effects)
   }
 
+  // MARK: Slow networks
+
+  /// The size from which a transfer can take most of an election timeout on a link of 1 Mbit/s.
+  package static let largeTransferByteCount = 16 << 10
+
+  /// The additional silence that is tolerated in the middle of a large transfer.
+  ///
+  /// A saturated link drops packets, and TCP then pauses for 200 ms or more.
+  private static let transferGracePeriod = Duration.milliseconds(600)
+
+  /// Sets the election timeout to ten round trips, between the configured timeout and 2 seconds.
+  package mutating func didMeasure(roundTrip: Duration) {
+    guard settings.adaptsElectionTimeout else { return }
+    let (configured, previous) = (configuredElectionTimeout, settings.minElectionTimeout)
+    let timeout = max(min(roundTrip * 10, .seconds(2)), configured.lowerBound)
+    settings.electionTimeout =
+      timeout...(configured.upperBound + (timeout - configured.lowerBound) * 2)
+    let end = electionDeadline.advanced(by: timeout).nanoseconds
+    electionDeadline = Instant(nanoseconds: end - min(previous.wholeNanoseconds, end))
+  }
+
+  /// Handles the arrival of more bytes of an incomplete message, given all of its bytes so far.
+  ///
+  /// Heartbeats wait behind entries, so a part of an append or a snapshot chunk counts as contact
+  /// with the leader. The reply repeats the last heartbeat round, so it confirms no read.
+  package mutating func didReceivePart(
+    of message: borrowing Span<UInt8>,
+    from sender: NodeID,
+    now: Instant,
+    into effects: inout Effects
+  ) {
+    guard Message.leaderTerm(ofTransferStartingWith: message) == term,
+      follow(sender, now: now, into: &effects)
+    else { return }
+    followerState?.isMidMessage = true
+    acknowledgePart(now: now, into: &effects)
+  }
+
+  /// Handles progress of any slow transfer to or from the leader, which may delay its heartbeats.
+  ///
+  /// This isn't contact, because the other node may no longer be the leader.
+  package mutating func didObserveSlowTransfer(now: Instant, into effects: inout Effects) {
+    followerState?.congestedUntil = now.advanced(by: Self.transferGracePeriod)
+    acknowledgePart(now: now, into: &effects)
+  }
+
+  private mutating func acknowledgePart(now: Instant, into effects: inout Effects) {
+    guard let nextAck = followerState?.nextPartialAck, now >= nextAck else { return }
+    followerState?.nextPartialAck = now.advanced(by: settings.heartbeatInterval)
+    sendAck(into: &effects)
+  }
+
+  /// Returns whether a quorum has replied recently enough to remain leader (CheckQuorum, thesis
+  /// §6.2).
+  ///
+  /// A reply counts from its arrival, because the heartbeat that it answers may have been queued.
+  func isQuorumActive(_ now: Instant) -> Bool {
+    guard let leaderState else { return false }
+    if let pauseGraceDeadline, now < pauseGraceDeadline { return true }
+    let quorumContact = leaderState.quorumValue { progress in
+      guard progress.id != id else { return now.nanoseconds }
+      let isReceiving =
+        progress.transfer != nil
+        || log.byteCount(after: progress.match) > Self.largeTransferByteCount
+      let grace = isReceiving ? Self.transferGracePeriod : .zero
+      return progress.lastContact?.advanced(by: grace).nanoseconds ?? 0
+    }
+    let lastContact = max(Instant(nanoseconds: quorumContact), leaderState.quorumCheckStart)
+    return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
+  }
+
   // MARK: Scheduling delays
 
   /// Records that this node ran `delay` later than it asked to, such as on an overloaded host.
@@ -55,8 +126,9 @@ extension Consensus {
   /// delays at other times.
   package mutating func didRunLate(by delay: Duration, now: Instant) {
     // The limit keeps the time to replace a silent leader bounded.
-    let limit = settings.electionTimeout.upperBound
-    recentDelay.add(delay, limit: limit, now: now)
+    let limit = configuredElectionTimeout.upperBound
+    // No extension would cover a peer's pause of this length, so it would only slow a failover.
+    if delay <= limit * 2 { recentDelay.add(delay, limit: limit, now: now) }
     guard delay > limit else { return }
     // The process was paused. Its peers' messages may be waiting, or they may have been paused too.
     if isLeader {
@@ -67,12 +139,18 @@ extension Consensus {
     }
   }
 
+  /// Extends a timer for transfers and scheduling delays, if there is a leader to protect.
+  func extendingForFollower(_ deadline: Instant) -> Instant {
+    guard let state = followerState else { return deadline }
+    let isReceiving = state.isMidMessage || state.lastContact < state.congestedUntil
+    return recentDelay.extending(
+      isReceiving ? deadline.advanced(by: Self.transferGracePeriod) : deadline
+    )
+  }
+
   /// The time at which the election timer fires.
-  ///
-  /// Scheduling delays extend it only while there is a leader to protect.
   var effectiveElectionDeadline: Instant {
-    var deadline = electionDeadline
-    if case .some = followerState { deadline = recentDelay.extending(deadline) }
+    let deadline = extendingForFollower(electionDeadline)
     return max(deadline, pauseGraceDeadline ?? deadline)
   }
 }

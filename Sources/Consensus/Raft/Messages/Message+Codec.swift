@@ -23,6 +23,15 @@ extension Message {
     case snapshotReceived = 15
     case notice = 16
   }
+
+  /// Returns the term of an incomplete append or snapshot chunk, or `nil` for any other message.
+  static func leaderTerm(ofTransferStartingWith bytes: borrowing Span<UInt8>) -> Term? {
+    var input = bytes.extracting(...)
+    guard let term = try? Term(decoding: &input), (try? Incarnation(decoding: &input)) != nil,
+      let kind = try? Kind(rawValue: input.read())
+    else { return nil }
+    return kind == .append || kind == .snapshotChunk ? term : nil
+  }
 }
 
 extension Message: WireCodable {
@@ -304,11 +313,13 @@ extension SnapshotReceipt: WireCodable {
     index = try LogIndex(validating: &input)
     checksum = try input.read()
     byteCount = try input.read()
+    hasGap = try input.readFlag("gap")
   }
 
   package func encode(into output: inout [UInt8]) {
     index.encode(into: &output)
     output.append(littleEndian: checksum)
     output.append(littleEndian: byteCount)
+    output.append(hasGap ? 1 : 0)
   }
 }

@@ -173,7 +173,7 @@ package struct SnapshotChunk: Hashable, Sendable {
 
   package let snapshot: SnapshotDescriptor
   package let offset: UInt64
-  /// The chunk's data, or empty to query how many bytes the follower already has.
+  /// The chunk's data, or empty to ask whether the follower has all the bytes before ``offset``.
   package let bytes: [UInt8]
 }
 
@@ -182,6 +182,8 @@ package struct SnapshotReceipt: Hashable, Sendable {
   package let checksum: UInt64
   /// The number of bytes the follower has received.
   package let byteCount: UInt64
+  /// Whether this answers an empty chunk beyond ``byteCount``, which means that a chunk was lost.
+  package var hasGap = false
 }
 
 /// A message and its recipient.

@@ -15,6 +15,7 @@ extension Consensus {
       effects.leaderChanged = true
     }
     followerState?.lastContact = now
+    followerState?.isMidMessage = false
     resetElectionTimer(now)
     return true
   }

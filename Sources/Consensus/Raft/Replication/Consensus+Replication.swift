@@ -322,18 +322,6 @@ extension Consensus {
     }
   }
 
-  /// Returns whether a quorum has responded recently enough to remain leader (CheckQuorum, thesis
-  /// §6.2).
-  func isQuorumActive(_ now: Instant) -> Bool {
-    guard let leaderState else { return false }
-    let lastContact = max(
-      Instant(nanoseconds: leaderState.quorumRound),
-      leaderState.quorumCheckStart
-    )
-    if let pauseGraceDeadline, now < pauseGraceDeadline { return true }
-    return now < recentDelay.extending(lastContact.advanced(by: settings.minElectionTimeout))
-  }
-
   /// Starts a new heartbeat round to confirm this node's leadership.
   mutating func beginRound(now: Instant, into effects: inout Effects) {
     guard let last = leaderState?.round else { return }

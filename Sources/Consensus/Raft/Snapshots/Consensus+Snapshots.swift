@@ -146,7 +146,7 @@ extension Consensus {
     guard let progress = leaderState?.progress[slot], let transfer = progress.transfer else {
       return
     }
-    let offer = SnapshotChunk(snapshot: transfer.snapshot, offset: 0, bytes: [])
+    let offer = SnapshotChunk(snapshot: transfer.snapshot, offset: transfer.nextOffset, bytes: [])
     send(.snapshotChunk(offer), to: progress.id, into: &effects)
   }
 
@@ -162,9 +162,9 @@ extension Consensus {
     leaderState?.progress[slot].lastContact = now
     let snapshot = transfer.snapshot
     guard receipt.index == snapshot.metadata.index, receipt.checksum == snapshot.checksum,
-      receipt.byteCount <= snapshot.byteCount, receipt.byteCount != transfer.acknowledgedOffset
+      receipt.byteCount <= snapshot.byteCount
     else { return }
-    leaderState?.progress[slot].transfer?.didAcknowledge(through: receipt.byteCount, now: now)
+    leaderState?.progress[slot].transfer?.didReceive(receipt, now: now)
     requestNextChunk(for: slot, into: &effects)
   }
 
@@ -220,20 +220,21 @@ extension Consensus {
     requestNextChunk(for: slot, into: &effects)
   }
 
-  /// Retries transfers that have stalled for an election timeout, in case a chunk or receipt was
-  /// lost.
+  /// Queries the followers whose transfers have made no progress for an election timeout.
+  ///
+  /// The link may only be slow, so nothing is sent again unless the answer reports a gap.
   mutating func tickSnapshots(now: Instant, into effects: inout Effects) {
     guard let count = leaderState?.progress.count else { return }
     for slot in 0..<count {
       guard let transfer = leaderState?.progress[slot].transfer,
         now >= transfer.lastProgressAt.advanced(by: settings.minElectionTimeout)
       else { continue }
-      // Switch to the latest snapshot if the follower has received nothing. Otherwise, resume the
+      // Switch to the latest snapshot if the follower has been sent nothing. Otherwise, resume the
       // same snapshot for as long as its file exists, even after a long outage.
-      if !transfer.hasBegun {
+      if transfer.nextOffset == 0 {
         restartSnapshot(for: slot, now: now, into: &effects)
       } else {
-        leaderState?.progress[slot].transfer?.resetForRetry(now)
+        leaderState?.progress[slot].transfer?.didQuery(now)
         offerSnapshot(to: slot, into: &effects)
       }
     }
@@ -286,7 +287,8 @@ extension Consensus {
       incoming?.hasPendingReceipt = true
       return
     }
-    sendReceipt(to: sender, into: &effects)
+    let hasGap = chunk.bytes.isEmpty && chunk.offset > expectedOffset
+    sendReceipt(to: sender, hasGap: hasGap, into: &effects)
   }
 
   /// Records that bytes from ``Effects/snapshotChunks`` have been written, but not necessarily
@@ -315,12 +317,13 @@ extension Consensus {
     report.minRepairIndex.map { $0 <= metadata.index } ?? false
   }
 
-  private func sendReceipt(to sender: NodeID, into effects: inout Effects) {
+  private func sendReceipt(to sender: NodeID, hasGap: Bool = false, into effects: inout Effects) {
     guard let incoming else { return }
     let receipt = SnapshotReceipt(
       index: incoming.snapshot.metadata.index,
       checksum: incoming.snapshot.checksum,
-      byteCount: incoming.byteCount
+      byteCount: incoming.byteCount,
+      hasGap: hasGap
     )
     send(.snapshotReceived(receipt), to: sender, into: &effects)
   }

@@ -10,8 +10,8 @@ struct SnapshotTransfer: Hashable, Sendable {
   /// The offset of the chunk being read from disk, if any.
   var pendingReadOffset: UInt64?
   private var window: SnapshotWindow
-  /// Whether the follower's last receipt acknowledged any bytes.
-  private(set) var hasBegun = false
+  /// Whether a query was sent since the last rewind, so that several answers cause only one.
+  private var hasQueried = false
   /// Whether the snapshot only repairs diverged state, in which case log replication continues.
   var repairsState = false
   /// The time of the last progress, used to retry stalled transfers.
@@ -38,24 +38,24 @@ struct SnapshotTransfer: Hashable, Sendable {
   }
 
   /// Records the number of bytes that the follower reports having.
-  mutating func didAcknowledge(through byteCount: UInt64, now: Instant) {
-    if let acknowledgedOffset, byteCount > acknowledgedOffset {
+  mutating func didReceive(_ receipt: SnapshotReceipt, now: Instant) {
+    let (byteCount, isChunkLost) = (receipt.byteCount, receipt.hasGap && hasQueried)
+    guard isChunkLost || byteCount != acknowledgedOffset else { return }
+    if let acknowledgedOffset, byteCount > acknowledgedOffset, !isChunkLost {
       window.didAcknowledge(through: byteCount, now: now)
       nextOffset = max(nextOffset, byteCount)
     } else {
-      // Either the follower is answering the leader's query for its offset, or it restarted and
-      // lost data. Resume from the reported offset.
+      // The transfer is starting, a chunk was lost, or the follower restarted and lost data.
+      hasQueried = false
       window.clearChunks()
       nextOffset = byteCount
     }
     acknowledgedOffset = byteCount
-    hasBegun = byteCount > 0
     lastProgressAt = now
   }
 
-  /// Marks the follower's offset as unknown after a suspected message loss.
-  mutating func resetForRetry(_ now: Instant) {
-    acknowledgedOffset = nil
+  mutating func didQuery(_ now: Instant) {
+    hasQueried = true
     pendingReadOffset = nil
     lastProgressAt = now
   }

@@ -37,8 +37,9 @@ extension Replica {
         into: &effects
       )
     } else if leader != .zero {
-      let deadline = now.advanced(by: forwardTimeout(forAdminRequest: bytes))
-      let ticket = forwards.add(client, to: leader, until: deadline)
+      let timeout = forwardTimeout(forAdminRequest: bytes)
+      let (deadline, isSlow) = (now.advanced(by: timeout), timeout > forwardTimeout)
+      let ticket = forwards.add(client, to: leader, until: deadline, isSlow: isSlow)
       var forward = Forward(
         ticket: ticket,
         isReply: false,

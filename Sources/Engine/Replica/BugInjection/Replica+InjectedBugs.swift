@@ -32,6 +32,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case promotedBeforeLoading
   /// Runs maintenance only at its interval, regardless of events.
   case maintenanceNotScheduled
+  /// Counts only complete messages as contact, so a large entry on a slow link causes an election.
+  case livenessWaitsForEntries
 }
 
 #if INJECTED_BUGS

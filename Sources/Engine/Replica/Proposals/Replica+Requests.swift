@@ -17,18 +17,24 @@ struct ForwardTable: Sendable {
     let client: ClientTicket
     /// The deadline after which the reply is considered lost.
     let expiry: Instant
+    /// Whether the request has the long timeout of a membership change.
+    let isSlow: Bool
   }
 
   private var items: [UInt64: Item] = [:]
   private var lastCorrelationID: UInt64
-  /// A lower bound on the correlation IDs of all pending requests.
+  /// A lower bound on the correlation IDs of the pending requests that aren't slow.
   private var oldestCorrelationID = UInt64.max
+  /// The correlation IDs of the slow requests, some of which may have been answered.
+  private var slowIDs = FIFOQueue<UInt64>()
   /// The last correlation ID whose reply is considered lost regardless of its deadline.
   private var lastLostCorrelationID: UInt64 = 0
   /// The destination of all pending requests whose replies aren't considered lost.
   private(set) var leader = NodeID.zero
   /// A lower bound on the deadlines of all pending requests.
   private(set) var nextExpiry = Instant.distantFuture
+  /// The time before which no request times out.
+  var minExpiry = Instant(nanoseconds: 0)
 
   var isEmpty: Bool { items.isEmpty }
 
@@ -40,19 +46,22 @@ struct ForwardTable: Sendable {
   mutating func add(
     _ client: ClientTicket,
     to leader: NodeID,
-    until expiry: Instant
+    until expiry: Instant,
+    isSlow: Bool = false
   ) -> ForwardTicket {
     if leader != self.leader { markAllLost() }
     self.leader = leader
     lastCorrelationID += 1
     if items.isEmpty { oldestCorrelationID = lastCorrelationID }
-    items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry)
+    items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry, isSlow: isSlow)
+    if isSlow { slowIDs.append(lastCorrelationID) }
     nextExpiry = min(nextExpiry, expiry)
     return ForwardTicket(member: leader, correlationID: lastCorrelationID)
   }
 
   mutating func take(_ ticket: ForwardTicket) -> ClientTicket? {
     guard items[ticket.correlationID]?.leader == ticket.member else { return nil }
+    if slowIDs.first == ticket.correlationID { _ = slowIDs.popFirst() }
     return items.removeValue(forKey: ticket.correlationID)?.client
   }
 
@@ -61,20 +70,27 @@ struct ForwardTable: Sendable {
     if !items.isEmpty { nextExpiry = Instant(nanoseconds: 0) }
   }
 
-  /// Removes and returns the oldest request if its reply is considered lost and the budget allows.
-  mutating func popLost(now: Instant, _ budget: inout WorkBudget) -> ClientTicket? {
+  /// Removes and returns a request whose reply is considered lost, if the budget allows.
+  mutating func popLost(now: Instant, grace: Duration, _ budget: inout WorkBudget) -> ClientTicket?
+  {
     while now >= nextExpiry, !budget.isExhausted {
-      if let item = items[oldestCorrelationID] {
-        if oldestCorrelationID <= lastLostCorrelationID || now >= item.expiry {
-          budget.charge(requests: 1)
-          return items.removeValue(forKey: oldestCorrelationID)?.client
-        }
-        nextExpiry = item.expiry
-      } else if items.isEmpty {
-        nextExpiry = .distantFuture
-      } else {
-        budget.charge(steps: 1)
+      budget.charge(steps: 1)
+      if let id = slowIDs.first, items[id] == nil {
+        _ = slowIDs.popFirst()
+      } else if oldestCorrelationID <= lastCorrelationID, items[oldestCorrelationID]?.isSlow ?? true
+      {
         oldestCorrelationID += 1
+      } else {
+        // The requests of each kind expire in order.
+        var next = Instant.distantFuture
+        for id in [oldestCorrelationID, slowIDs.first ?? 0] {
+          guard let item = items[id] else { continue }
+          next = min(next, max(item.expiry.advanced(by: grace), minExpiry))
+          guard id <= lastLostCorrelationID || now >= next else { continue }
+          budget.charge(requests: 1)
+          return items.removeValue(forKey: id)?.client
+        }
+        nextExpiry = next
       }
     }
     return nil
@@ -286,7 +302,11 @@ extension Replica {
       waiterBudget.charge(requests: waiters.count)
       for waiter in waiters { respond(waiter, failure, into: &effects) }
     }
-    while let client = forwards.popLost(now: now, &waiterBudget) {
+    guard now >= forwards.nextExpiry else { return }
+    // The leader may still be sending the entries to the other members, at 1 Mbit/s in total.
+    let bitCount = 8 * consensus.uncommittedByteCount * consensus.membership.members.count
+    let grace = min(Duration.microseconds(bitCount), .seconds(30))
+    while let client = forwards.popLost(now: now, grace: grace, &waiterBudget) {
       effects.reply(Failure(.leadershipLost), to: client)
     }
   }

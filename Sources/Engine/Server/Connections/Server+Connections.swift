@@ -186,10 +186,7 @@ extension Server {
     if eventBytes > 0 { replica.didSendEvents(eventBytes, on: id.token) }
     let pendingBytes = connections[id].outbox.pendingByteCount
     connections.didFlush(id, leaving: pendingBytes)
-    if pendingBytes < pendingBytesBefore {
-      connections[id].flow.progressAt = now
-      if pendingBytes > 0 { peers.didMakeProgress(id, now: now) }
-    }
+    if pendingBytes < pendingBytesBefore { connections[id].flow.progressAt = now }
     if connections[id].isClosing, pendingBytes == 0 || connections[id].peer != .client {
       close(id)
     } else if connections[id].isMember, pendingBytes > 16 * settings.outboxByteLimit {

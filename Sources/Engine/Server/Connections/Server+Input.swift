@@ -43,6 +43,7 @@ extension Server {
         connections[id].inputBufferedAt = now
       }
     }
+    if hasConnection(id), connections[id].hasBufferedInput { didReceivePartialFrame(on: id) }
     if hasConnection(id) { enforceUnauthenticatedLimit(on: id) }
     if hasConnection(id) { reschedule(id) }
   }

@@ -15,7 +15,7 @@ import RoostWire
 /// as the outage lasted, even if the peer is reachable over another connection. The node therefore
 /// sends *probes* on active connections and redials if the peer doesn't reply on the same
 /// connection. If the peer's kernel acknowledged the data, the peer is probably just busy and gets
-/// a longer timeout.
+/// a longer timeout. A probe doesn't time out while the data ahead of it is being delivered.
 ///
 /// Idle connections are probed too, but less often. Without these probes, a firewall could silently
 /// drop an idle connection, and the next request on it would be lost.
@@ -24,6 +24,17 @@ struct Link: Sendable {
 
   /// The sender ID of an introduction, which a peer treats like that of any unknown member.
   static let introducer = NodeID(.max)
+
+  /// A probe that hasn't been answered.
+  struct Probe: Sendable {
+    let sentAt: Instant
+    /// The later of ``sentAt`` and the last time that data ahead of the probe was delivered.
+    var progressAt: Instant
+    /// The stream offset of the end of the probe.
+    var endOffset = 0
+    /// The stream offset up to which the peer had acknowledged the data at the last inspection.
+    var deliveredOffset: Int?
+  }
 
   /// The connection, backoff, and probe state of one lane.
   struct LaneState: Sendable {
@@ -39,8 +50,7 @@ struct Link: Sendable {
     var failures = 0
     /// Whether anything was sent since the last probe.
     var hasSent = false
-    /// The send time of the outstanding probe, or `nil` if there is none.
-    var probedAt: Instant?
+    var probe: Probe?
     /// The earliest time to send the next probe.
     var nextProbe = Instant(nanoseconds: 0)
 
@@ -50,7 +60,7 @@ struct Link: Sendable {
       connection = nil
       isOpen = false
       hasSent = false
-      probedAt = nil
+      probe = nil
     }
 
     private var redialDelay: Duration {
@@ -82,6 +92,13 @@ struct Link: Sendable {
   var isIntroducing = false
   /// The failures and round-trip times of the consensus lane.
   var statistics = LinkStatistics()
+  /// The last few of those round trips.
+  var recentRoundTrips: [Duration] = []
+  /// The time until which a slow transfer in either direction may delay the probes of both lanes.
+  var congestedUntil = Instant(nanoseconds: 0)
+
+  /// The round trip without queueing, or zero if it is unknown.
+  var roundTrip: Duration { recentRoundTrips.min() ?? .zero }
 
   subscript(lane: Lane) -> LaneState {
     get { lane == .consensus ? consensus : bulk }
@@ -105,7 +122,10 @@ extension Server {
     for action in peers.poll(now: now) {
       switch action {
       case .dial(let member, let lane): dial(member, lane)
-      case .probe(let id): append(to: id) { $0.appendFrame(.probe, correlationID: 0) { _ in } }
+      case .probe(let id):
+        append(to: id) { $0.appendFrame(.probe, correlationID: 0) { _ in } }
+        let sentOffset = Int(connections[id].outbox.streamPosition)
+        peers.didQueueProbe(on: id, endingAt: sentOffset + pendingByteCount(on: id))
       case .inspect(let id): steps.append(.inspect(id))
       }
     }
@@ -113,15 +133,45 @@ extension Server {
 
   /// Handles the result of a socket inspection, closing the connection if its probe has failed.
   package mutating func didInspect(_ id: ConnectionID, unacknowledgedByteCount: Int) {
-    guard hasConnection(id),
-      let probedAt = peers.failedProbe(
-        on: id,
-        isAcknowledged: unacknowledgedByteCount <= 0,
-        now: now
-      )
+    guard hasConnection(id), let member = peers.member(dialedOn: id) else { return }
+    let offset = Int(connections[id].outbox.streamPosition) - unacknowledgedByteCount
+    if peers.didDeliver(through: offset, on: id, now: now) { didObserveSlowTransfer(with: member) }
+    guard let sentAt = peers.failedProbe(on: id, backlog: unacknowledgedByteCount, now: now) else {
+      return
+    }
+    close(id, because: "probe timed out after \(now.nanoseconds(since: sentAt) / 1_000_000) ms")
+  }
+
+  /// Counts the start of a member's frame as contact, because the rest may take a long time.
+  mutating func didReceivePartialFrame(on id: ConnectionID) {
+    guard case .member(let member) = connections[id].peer, !hasBootstrapState,
+      authenticationError(on: id, as: member) == nil
     else { return }
-    let elapsedMilliseconds = now.nanoseconds(since: probedAt) / 1_000_000
-    close(id, because: "probe timed out after \(elapsedMilliseconds) ms")
+    connections[id].flow.progressAt = now
+    metrics.nodeMetrics.recordContact(member, now: now)
+    if now > connections[id].inputBufferedAt.advanced(by: .milliseconds(10)) {
+      didObserveSlowTransfer(with: member)
+    }
+    let buffer = connections[id].inputBuffer
+    let frame = buffer.span.extracting(droppingFirst: connections[id].inputOffset)
+    guard FrameHeader.kind(of: frame) == .consensus else { return }
+    let message = frame.extracting(droppingFirst: FrameHeader.byteCount)
+    replica.didReceivePart(of: message, from: member, now: now)
+  }
+
+  private mutating func didObserveSlowTransfer(with member: NodeID) {
+    peers.markCongested(member, now: now)
+    replica.didObserveSlowTransfer(with: member, now: now)
+  }
+
+  /// Discards the entries that a former leader has yet to send.
+  ///
+  /// They would make its followers believe that it still leads, and delay its votes.
+  mutating func closeBackloggedLinks() {
+    for id in peers.consensusConnections
+    where connections[id].unflushedByteCount > Consensus.largeTransferByteCount {
+      close(id, because: "discarding the entries of an earlier leadership")
+    }
   }
 
   private mutating func dial(_ member: NodeID, _ lane: Link.Lane) {
@@ -134,6 +184,13 @@ extension Server {
     )
     let address = peers.beginDial(to: member, lane, on: id)
     steps.append(.connect(id, address: address))
+  }
+
+  /// Allows time for the handshakes of an outbound connection, given the round trip that TCP took.
+  package mutating func didOpenSocket(_ id: ConnectionID) {
+    guard hasConnection(id), case .connecting(let deadline) = connections[id].phase else { return }
+    let roundTrip = now.advanced(by: settings.dialTimeout).nanoseconds(since: deadline)
+    connections[id].phase = .connecting(until: deadline.advanced(byNanoseconds: 4 * roundTrip))
   }
 
   /// Starts the handshake on a newly established outbound connection.
@@ -184,6 +241,8 @@ extension Server {
       let addresses = peers.addresses(of: member)
     else { return }
     log(.info, "connected to member \(member) at \(addresses[0])")
+    // This starts a probe, which measures the round trip.
+    peers.didUse(member, .consensus)
     replica.didConnect(to: member)
     if !peers.hasDialed(member, .bulk) { dial(member, .bulk) }
   }

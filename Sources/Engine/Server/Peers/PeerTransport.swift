@@ -27,6 +27,9 @@ struct PeerTransport: Sendable {
   /// The time to keep a link to a removed member, so that the member can learn of its removal.
   static let removalGracePeriod = Duration.seconds(2)
 
+  /// The round trip from which a link may lengthen the election timeout, and is always measured.
+  private static let longRoundTrip = Duration.milliseconds(30)
+
   private let probeTimeout: Duration
   private var links: [Link] = []
   /// The most recently active inbound connection from each member.
@@ -230,31 +233,52 @@ struct PeerTransport: Sendable {
   private mutating func probe(_ index: Int, _ lane: Link.Lane, now: Instant) -> Action? {
     let state = links[index][lane]
     guard state.isOpen, let id = state.connection else { return nil }
-    if let probedAt = state.probedAt {
-      return now >= probedAt.advanced(by: probeTimeout) ? .inspect(id) : nil
+    if let start = state.probe?.progressAt {
+      return now >= start.advanced(by: probeTimeout) ? .inspect(id) : nil
     }
-    let idleDelay = state.hasSent ? .zero : probeTimeout * 10
+    let isFar = links[index].recentRoundTrips.last.map { $0 > Self.longRoundTrip } ?? false
+    let idleDelay = state.hasSent || lane == .consensus && isFar ? .zero : probeTimeout * 10
     guard now >= state.nextProbe.advanced(by: idleDelay) else { return nil }
     links[index][lane].hasSent = false
-    links[index][lane].probedAt = now
+    links[index][lane].probe = Link.Probe(sentAt: now, progressAt: now)
     links[index][lane].nextProbe = now.advanced(by: probeTimeout / 3)
     return .probe(id)
   }
 
-  /// Returns the send time of a timed-out probe, or `nil` if the connection should stay open.
-  ///
-  /// A peer whose kernel acknowledged the probe is probably just busy, so it gets more time.
-  func failedProbe(on id: ConnectionID, isAcknowledged: Bool, now: Instant) -> Instant? {
-    guard let (index, lane) = locate(id), let probedAt = links[index][lane].probedAt,
-      !isAcknowledged || now >= probedAt.advanced(by: probeTimeout * 8)
-    else { return nil }
-    return probedAt
+  mutating func didQueueProbe(on id: ConnectionID, endingAt offset: Int) {
+    if let (index, lane) = locate(id) { links[index][lane].probe?.endOffset = offset }
   }
 
-  /// Restarts the probe timeout after buffered data is written, which shows that the peer is alive.
-  mutating func didMakeProgress(_ id: ConnectionID, now: Instant) {
-    guard let (index, lane) = locate(id) else { return }
-    if links[index][lane].probedAt != nil { links[index][lane].probedAt = now }
+  /// Restarts the probe's timeout and returns `true` if more of the data ahead of it has arrived.
+  mutating func didDeliver(through offset: Int, on id: ConnectionID, now: Instant) -> Bool {
+    guard let (index, lane) = locate(id), let probe = links[index][lane].probe else { return false }
+    links[index][lane].probe?.deliveredOffset = offset
+    guard probe.deliveredOffset ?? .max < min(offset, probe.endOffset) else { return false }
+    links[index][lane].probe?.progressAt = now
+    return true
+  }
+
+  mutating func markCongested(_ member: NodeID, now: Instant) {
+    guard let index = linkIndex(to: member) else { return }
+    links[index].congestedUntil = now.advanced(by: probeTimeout * 4)
+  }
+
+  /// Returns the send time of a timed-out probe, or `nil` if the connection should stay open.
+  ///
+  /// `backlog` is the number of bytes that the peer's kernel hasn't acknowledged. Without any, the
+  /// peer is probably just busy, and with many, the link may be saturated. Both get more time.
+  func failedProbe(on id: ConnectionID, backlog: Int, now: Instant) -> Instant? {
+    guard let (index, lane) = locate(id), let probe = links[index][lane].probe else { return nil }
+    let factor = backlog <= 0 || now < links[index].congestedUntil ? 8 : backlog > 4096 ? 3 : 1
+    let timeout = probeTimeout * factor + min(links[index].roundTrip * 10, .seconds(2))
+    return now >= probe.progressAt.advanced(by: timeout) ? probe.sentAt : nil
+  }
+
+  /// Returns the time that a quorum needs to reply, even if the nearest other voter has failed.
+  func quorumRoundTrip(in membership: Membership) -> Duration {
+    let voters = links.filter { membership.isVoter($0.member) }
+    let roundTrips = voters.filter(\.consensus.isOpen).map(\.roundTrip).sorted()
+    return roundTrips.prefix((voters.count + 1) / 2 + 1).last ?? .zero
   }
 
   /// Marks a lane as active so that it is probed more often.
@@ -266,8 +290,14 @@ struct PeerTransport: Sendable {
   mutating func didReceiveProbeReply(_ member: NodeID, on id: ConnectionID, now: Instant) {
     guard let index = linkIndex(to: member), links[index].contains(id) else { return }
     let lane = links[index].lane(of: id)
-    guard let probedAt = links[index][lane].probedAt.take(), lane == .consensus else { return }
-    links[index].statistics.roundTrips.add(now.nanoseconds(since: probedAt))
+    guard let probe = links[index][lane].probe.take(), lane == .consensus else { return }
+    let nanoseconds = now.nanoseconds(since: probe.sentAt)
+    links[index].statistics.roundTrips.add(nanoseconds)
+    // A probe that waited behind a transfer only shows that the round trip isn't any longer.
+    let roundTrip = Duration.nanoseconds(nanoseconds)
+    let wasQueued = now < links[index].congestedUntil && !links[index].recentRoundTrips.isEmpty
+    guard !wasQueued || roundTrip < links[index].roundTrip else { return }
+    links[index].recentRoundTrips = links[index].recentRoundTrips.suffix(4) + [roundTrip]
   }
 
   // MARK: Inbound connections

@@ -32,7 +32,7 @@ final class MachineMonitor: CommandObserver {
   /// Opens the record of a locked data directory, and reports a command that was interrupted.
   init(_ configuration: NodeConfiguration, isLogNew: Bool) {
     log = configuration.log
-    electionTimeout = configuration.timing.election
+    electionTimeout = configuration.timing.minElection
     recorder = CommandRecorder(in: configuration.dataDirectory, isLogNew: isLogNew, log: log)
     if let index = recorder.interrupted?.index { reportInterruption(at: index) }
   }

@@ -86,7 +86,7 @@ package struct Socket: ~Copyable, Sendable {
   package static func connecting(to address: SocketAddress) throws(SystemError) -> Socket {
     let socket = try open(for: address)
     let fd = socket.descriptor.rawValue
-    if address.family != AF_UNIX { setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd) }
+    if address.family != AF_UNIX { setTCPOptions(on: fd) }
     // SAFETY: the pointer doesn't escape the closure.
     let result = unsafe address.withSockAddr { unsafe connect(fd, $0, $1) }
     guard result == 0 || errno == EINPROGRESS || errno == EINTR else {
@@ -110,12 +110,17 @@ package struct Socket: ~Copyable, Sendable {
       default: throw SystemError("accept")
       }
     }
-    // These fail harmlessly on non-TCP sockets.
-    Self.setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd)
-    // The kernel would otherwise buffer megabytes for a client that doesn't read, outside the
-    // node's memory limits. Bytes in flight don't count, so this doesn't limit throughput.
-    Self.setOption(Int32(IPPROTO_TCP), TCP_NOTSENT_LOWAT, to: 32 << 10, on: fd)
+    // This fails harmlessly on non-TCP sockets.
+    Self.setTCPOptions(on: fd)
     return Socket(adopting: fd)
+  }
+
+  private static func setTCPOptions(on fd: Int32) {
+    setOption(Int32(IPPROTO_TCP), TCP_NODELAY, on: fd)
+    // The kernel would otherwise buffer megabytes outside the node's memory limits, and keep
+    // sending them for a leader that has failed. Bytes in flight don't count, so this doesn't limit
+    // throughput.
+    setOption(Int32(IPPROTO_TCP), TCP_NOTSENT_LOWAT, to: 32 << 10, on: fd)
   }
 
   private static func setOption(_ level: Int32, _ option: Int32, to value: Int32 = 1, on fd: Int32)

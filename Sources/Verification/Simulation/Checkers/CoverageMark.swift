@@ -119,6 +119,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case quotaFilled = "store filled up to a quota"
   case writesResumed = "writes resumed after deleting keys"
   case storeRefilled = "store filled and flushed without a pause"
+  case slowLinkWrite = "large write over slow links"
   case idlePeriodEnded = "cluster idle for longer than every TTL"
   case fileRepaired = "damaged file repaired on a running node"
   case blackoutAfterDamage = "all nodes restarted after file damage"

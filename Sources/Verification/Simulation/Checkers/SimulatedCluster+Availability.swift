@@ -1,6 +1,8 @@
 import RoostBase
+import RoostClientCore
 import RoostRaft
 import RoostReplica
+import RoostWire
 
 /// Tracks how long a healthy majority has gone without making progress.
 struct AvailabilityChecker {
@@ -27,14 +29,14 @@ extension SimulatedCluster {
 
   /// Whether the plan's baseline conditions allow fast elections.
   ///
-  /// Availability isn't guaranteed if messages are reordered, lost, or slow, or if nodes have
+  /// Availability isn't guaranteed if messages are reordered, lost, or delayed, or if nodes have
   /// nondefault election priorities.
   private var isAvailabilityExpected: Bool {
     let conditions = plan.conditions
     return !plan.usesDatagrams && conditions.delay.upperBound <= 5 * SimulationPlan.millisecond
       && conditions.slowPermille == 0 && conditions.lossPermille == 0
       && conditions.corruptionPermille == 0
-      && conditions.bandwidth == nil && plan.turnDelay.upperBound <= SimulationPlan.millisecond
+      && plan.turnDelay.upperBound <= SimulationPlan.millisecond
       && plan.diskLatency.write.upperBound <= 5 * SimulationPlan.millisecond
       && plan.priorities.allSatisfy { $0 == 1 } && checker.checksTime && plan.bug == nil
       && plan.settings.messageByteLimit >= RaftConfiguration().messageByteLimit
@@ -66,6 +68,35 @@ extension SimulatedCluster {
         \(milliseconds(outage))
         """
     )
+  }
+
+  /// Writes large values over slow links, and checks that they commit without an election.
+  ///
+  /// Simulated entries are small, so the links are slow enough for each to take several seconds,
+  /// like 1 MB at a few Mbit/s. The workload would overload them, so it is cut off.
+  func writeOverSlowLinks() {
+    cutOffWorkload(true)
+    externalClientHost = network.spareHost
+    run(for: 3 * SimulationPlan.second)
+    let client = OperatorClient(of: self, endpoints: [randomNode().index])
+    var leaderTerm: Term? { leader.flatMap { nodes[$0].process?.term } }
+    let term = leaderTerm
+    var conditions = NetworkConditions()
+    conditions.bandwidth = operatorRandom.draw(from: 5000...15_000)
+    network.overrides.append(conditions)
+    let key = Array((OperatorClient.keyPrefix + "slow").utf8)
+    let put = Put(key: key, value: WorkloadPlan.value(now, padding: 17_000))
+    let reply = client.call(.command(.operation(.put(put))), timeout: 20 * SimulationPlan.second)
+    network.overrides.removeLast()
+    if leaderTerm != term {
+      reportViolation("unavailable", "a large write on a slow link deposed the leader")
+    } else if reply == nil, report.passed {
+      reportViolation("unavailable", "a large write on a slow link got no reply")
+    }
+    _ = client.put("slow")
+    externalClientHost = plan.nodeCount
+    cutOffWorkload(false)
+    hit(.slowLinkWrite)
   }
 
   private func endOutage() {

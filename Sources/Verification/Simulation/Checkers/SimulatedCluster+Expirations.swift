@@ -75,8 +75,7 @@ extension SimulatedCluster {
     let ttls = (0..<2).map { _ in operatorRandom.draw(from: 1000...66_000) }
     client.put("idle", options: WriteOptions(lifetime: .milliseconds(ttls[0])))
     if plan.hasUsers { _ = client.execute(PermissionsModel.addTemporaryToken(ttl: ttls[1])) }
-    let clientHosts = (0..<clients.count + textDrivers.count).map { nodes.count + $0 }
-    network.partition(clientHosts, from: Array(nodes.indices), by: 1)
+    cutOffWorkload(true)
     let end = now + Self.idleTime
     expirations.healthySince = now
     while report.passed, now < end {
@@ -84,7 +83,12 @@ extension SimulatedCluster {
       checkExpirations()
     }
     expirations.healthySince = nil
-    network.partition(clientHosts, from: Array(nodes.indices), by: -1)
+    cutOffWorkload(false)
     hit(.idlePeriodEnded)
+  }
+
+  func cutOffWorkload(_ isCutOff: Bool) {
+    let hosts = Array(nodes.count..<network.spareHost)
+    network.partition(hosts, from: Array(nodes.indices), by: isCutOff ? 1 : -1)
   }
 }

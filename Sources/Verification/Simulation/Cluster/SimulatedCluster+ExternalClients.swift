@@ -20,9 +20,6 @@ package struct ExternalConnection {
 
 /// Support for tests that run real clients against simulated nodes.
 extension SimulatedCluster {
-  /// The host of all external clients, which they share with the plan's first client.
-  private var externalClientHost: Int { plan.nodeCount }
-
   /// Starts connecting to the node with the given zero-based index.
   package func connect(_ client: any ExternalClient, to node: Int) -> ExternalConnection {
     let generation = UInt64(clients.first?.generation ?? 0)
@@ -35,7 +32,9 @@ extension SimulatedCluster {
 
   /// Sends `bytes`, which must consist of complete frames.
   package func send(_ bytes: [UInt8], on link: ExternalConnection) {
-    _ = write(bytes, from: 0, on: link.connection, at: externalClientHost) { header, body in
+    _ = write(bytes, from: 0, on: link.connection, at: link.connection.initiator.host) {
+      header,
+      body in
       if header.kind == .watch { externalWatchCount += 1 }
       var frame: [UInt8] = []
       frame.appendFrame(header.kind, correlationID: header.correlationID) { $0 += body }
@@ -45,7 +44,7 @@ extension SimulatedCluster {
 
   package func close(_ link: ExternalConnection) {
     link.connection.externalClient = nil
-    close(link.connection, at: externalClientHost)
+    close(link.connection, at: link.connection.initiator.host)
   }
 
   /// Delivers received bytes to an external client.
@@ -57,7 +56,7 @@ extension SimulatedCluster {
 
   func connectionDidClose(_ connection: SimulatedConnection, of client: any ExternalClient) {
     connection.externalClient = nil
-    close(connection, at: externalClientHost)
+    close(connection, at: connection.initiator.host)
     client.didDisconnect()
   }
 

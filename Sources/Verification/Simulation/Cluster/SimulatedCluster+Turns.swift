@@ -97,7 +97,10 @@ extension SimulatedCluster {
       }
       connection.acceptor?.token = id.token
       process.connections[id.token] = connection
-    case .connected(let connection): if let id = id(connection) { process.server.didConnect(id) }
+    case .connected(let connection):
+      guard let id = id(connection) else { return }
+      process.server.didOpenSocket(id)
+      process.server.didConnect(id)
     case .readable(let connection): if let id = id(connection) { process.server.markReadable(id) }
     case .writable(let connection): if let id = id(connection) { process.server.markWritable(id) }
     case .closed(let connection):

@@ -64,6 +64,8 @@ package final class SimulatedCluster {
   var expirations = ExpirationChecker()
   /// Whether clients are still issuing new calls.
   var isWorkloadRunning = true
+  /// The host of all external clients, which they normally share with the plan's first client.
+  lazy var externalClientHost = plan.nodeCount
   /// Whether the recovery period has elapsed, after which calls must succeed.
   var hasSettled = false
   var connectionCount: UInt64 = 0
@@ -113,7 +115,7 @@ package final class SimulatedCluster {
     self.protocolTraceHandler = protocolTraceHandler
     var random = SplitMix64(seed: plan.seed ^ 0x5DEE_CE66_D1CE_4E5B ^ startTime)
     network = SimulatedNetwork(
-      hostCount: plan.nodeCount + plan.clients.count + plan.httpClients.count,
+      hostCount: plan.nodeCount + plan.clients.count + plan.httpClients.count + 1,
       conditions: plan.conditions,
       random: random.split()
     )

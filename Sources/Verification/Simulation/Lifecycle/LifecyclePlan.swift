@@ -22,6 +22,8 @@ package struct LifecyclePlan: Equatable, Sendable {
     case fillAndFlush
     /// Cuts off all clients for longer than every TTL.
     case idle
+    /// Writes a value that takes several election timeouts to reach the other members.
+    case slowLinks
     /// Damages a file on every node, waits for the scrubber, and cuts power to all nodes.
     case damageFiles
     /// Takes disks away from members, replaces the members, and brings old disks back.
@@ -117,6 +119,10 @@ extension SimulationPlan {
     }
     if procedureRandom.chance(1, in: 8) { lifecycle.procedures.append(.idle) }
     if procedureRandom.chance(1, in: 8) { addFillAndFlush(&procedureRandom) }
+    // Datagrams take no bandwidth, and priorities can change the leader at any time.
+    if !usesDatagrams, Set(priorities).count == 1, procedureRandom.chance(1, in: 3) {
+      lifecycle.procedures.append(.slowLinks)
+    }
     var replacementRandom = random.split()
     randomizeReplacement(&replacementRandom)
     var creationRandom = random.split()

@@ -23,6 +23,7 @@ extension SimulatedCluster {
       case .fillQuota: fillQuota()
       case .fillAndFlush: fillAndFlush()
       case .idle: stayIdle()
+      case .slowLinks: writeOverSlowLinks()
       case .damageFiles: damageFiles()
       case .swapDisks(let scenario): swapDisks(scenario)
       case .startOnEmptyDisks(let indexes): startOnEmptyDisks(indexes)

@@ -32,6 +32,8 @@ extension SimulatedCluster {
     let client = OperatorClient(of: self)
     guard lowerQuota(client) != nil else { return }
     let prefix = OperatorClient.keyPrefix + "+"
+    expirations.healthySince = now
+    defer { expirations.healthySince = nil }
     for _ in 0..<16 {
       for batch in 0..<3 {
         let puts = (0..<48).map {

@@ -199,7 +199,8 @@ extension SimulatedCluster {
       return
     }
     flow.isTransmitting = true
-    let delay = network.streamDelay(from: flow.from, to: flow.to, byteCount: flow.pendingByteCount)
+    let byteCount = min(flow.pendingByteCount, network.maxDeliveryByteCount(of: flow))
+    let delay = network.streamDelay(from: flow.from, to: flow.to, byteCount: byteCount)
     queue.add(.flow(connection, flow), at: now + delay)
   }
 
@@ -231,9 +232,11 @@ extension SimulatedCluster {
       flow.clear()
       return notifyClosed(connection, to: flow.from)
     }
-    for var chunk in flow.takeChunks(upTo: 65_536) {
+    // A datagram must not arrive in the middle of a frame.
+    if !plan.usesDatagrams { flow.splitFirstChunk(at: network.maxDeliveryByteCount(of: flow)) }
+    for var chunk in flow.takeChunks(upTo: network.maxDeliveryByteCount(of: flow)) {
       // Don't corrupt HTTP, which has no checksum to detect errors that TCP misses.
-      if !connection.usesTextProtocol, network.shouldCorruptChunk() {
+      if !connection.usesTextProtocol, !chunk.isPartial, network.shouldCorruptChunk() {
         network.flipBit(in: &chunk.bytes)
         chunk.annotation = nil
         // A corrupted length can leave the receiver waiting for bytes that never arrive, so reset

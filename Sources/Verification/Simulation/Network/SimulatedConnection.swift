@@ -73,6 +73,8 @@ final class Flow {
   struct Chunk {
     var bytes: [UInt8]
     var annotation: Annotation?
+    /// Whether the rest of the frame follows in another chunk.
+    var isPartial = false
   }
 
   /// The initial retransmission timeout, in nanoseconds.
@@ -114,6 +116,13 @@ final class Flow {
   func write(_ chunk: Chunk) {
     pendingChunks.append(chunk)
     pendingByteCount += chunk.bytes.count
+  }
+
+  /// Splits the first pending chunk if it is larger than `byteLimit`.
+  func splitFirstChunk(at byteLimit: Int) {
+    guard let bytes = pendingChunks.first?.bytes, bytes.count > byteLimit else { return }
+    pendingChunks[0].bytes = Array(bytes[byteLimit...])
+    pendingChunks.insert(Chunk(bytes: Array(bytes[..<byteLimit]), isPartial: true), at: 0)
   }
 
   /// Removes and returns as many chunks as fit in `byteLimit`, but at least one if any are pending.

@@ -2,7 +2,7 @@ import RoostBase
 
 /// A model of reachability and latency between simulated hosts.
 ///
-/// Hosts are indexed consecutively, with nodes first and then clients.
+/// Hosts are indexed consecutively, with nodes first, then clients, and then ``spareHost``.
 struct SimulatedNetwork {
   /// The outcome of sending a packet.
   struct Delivery {
@@ -116,13 +116,25 @@ struct SimulatedNetwork {
     return lastArrival[linkIndex]
   }
 
+  /// A host without a workload client, whose bandwidth is never limited.
+  var spareHost: Int { hostCount - 1 }
+
+  private func bandwidth(from: Int, to: Int) -> UInt64? {
+    max(from, to) == spareHost ? nil : currentConditions.bandwidth
+  }
+
+  /// Returns the most that a stream delivers at once, which takes about 20 ms on a slow link.
+  func maxDeliveryByteCount(of flow: Flow) -> Int {
+    Int(min((bandwidth(from: flow.from, to: flow.to) ?? .max) / 50, 65_536))
+  }
+
   /// Returns the delivery delay for the next bytes of a stream.
   ///
   /// Packet loss is modeled as a retransmission delay.
   mutating func streamDelay(from: Int, to: Int, byteCount: Int) -> UInt64 {
     let conditions = currentConditions
     var delay = random.draw(from: conditions.delay) + extraDelays[from * hostCount + to]
-    if let bandwidth = conditions.bandwidth {
+    if let bandwidth = bandwidth(from: from, to: to) {
       delay += UInt64(byteCount) * 1_000_000_000 / bandwidth
     }
     if conditions.lossPermille > 0, random.chance(conditions.lossPermille, in: 1000) {
