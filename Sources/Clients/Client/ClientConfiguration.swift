@@ -9,7 +9,7 @@ public struct ClientConfiguration: Sendable {
   public var endpoints: [String]
   /// Whether to start with the first endpoint, such as the nearest member.
   ///
-  /// By default, a client starts with a random one, so that a fleet spreads over the members.
+  /// By default, a client tries them in random order, so that a fleet spreads over the members.
   public var prefersFirstEndpoint = false
   /// The TLS configuration, or `nil` to use plaintext connections.
   public var tls: ClientTLS?

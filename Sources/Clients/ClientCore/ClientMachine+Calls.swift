@@ -28,7 +28,10 @@ extension ClientMachine {
       if let index = calls[id]?.queuedEndpoint { endpoints[index].listenerCount -= 1 }
       calls.remove(id, from: &parkedQueue)
     case .pinned(let index): calls.remove(id, from: &endpoints[index].pinned)
-    case .sent(let index): calls.remove(id, from: &endpoints[index].inFlight)
+    case .sent(let index):
+      calls.remove(id, from: &endpoints[index].inFlight)
+      if calls[id]?.pinnedEndpoint != nil { endpoints[index].inFlightCounts.pinned -= 1 }
+      if calls[id]?.isLarge == true { endpoints[index].inFlightCounts.large -= 1 }
     }
     calls[id]?.location = location
     switch location {
@@ -72,6 +75,9 @@ extension ClientMachine {
     // On an idle connection, measure the idle timeout from this request, not from the last
     // response.
     if !endpoints[index].isBusy { endpoints[index].lastReceivedAt = now }
+    if endpoints[index].inFlight.isEmpty, !endpoints[index].hasOverdueResponse {
+      endpoints[index].inFlightSince = now
+    }
     move(id, to: .sent(index))
     if calls[id]?.sentAt == nil { calls[id]?.sentAt = now }
     calls[id]?.sendCount += 1
@@ -81,14 +87,28 @@ extension ClientMachine {
       calls[id]?.identity = identity
     }
     guard let call = calls[id] else { return }
-    var isTooLarge = false
+    var byteCount = 0
     effects.send(on: link) { bytes in
       let start = bytes.beginFrame(call.frameKind, correlationID: id.rawValue)
       call.encode(call.identity, newest: newestRevision, into: &bytes)
-      isTooLarge = bytes.count - start - FrameHeader.byteCount > Request.byteLimit
-      if isTooLarge { bytes.removeSubrange(start...) } else { bytes.endFrame(startedAt: start) }
+      byteCount = bytes.count - start - FrameHeader.byteCount
+      guard byteCount <= Request.byteLimit else { return bytes.removeSubrange(start...) }
+      bytes.endFrame(startedAt: start)
+      guard byteCount > PendingCall.largeByteCount,
+        case .session(let session, _, let firstIncomplete) = call.identity
+      else { return }
+      // On a slow link, the regular renewals wait behind large requests, so one precedes each.
+      let renewal = Request(.session(session, .zero, firstIncomplete: firstIncomplete), .keepAlive)
+      var frame: [UInt8] = []
+      frame.appendFrame(.request, correlationID: 0) { renewal.encode(into: &$0) }
+      bytes.insert(contentsOf: frame, at: start)
     }
-    guard isTooLarge else { return }
+    if call.pinnedEndpoint != nil { endpoints[index].inFlightCounts.pinned += 1 }
+    if byteCount > PendingCall.largeByteCount {
+      calls[id]?.isLarge = true
+      endpoints[index].inFlightCounts.large += 1
+    }
+    guard byteCount > Request.byteLimit else { return }
     let failure = Failure(.tooLarge, detail: UInt64(Request.byteLimit))
     finish(id, with: .replied(failure.encoded()), now: now, into: &effects)
   }
@@ -242,6 +262,10 @@ extension ClientMachine {
     if failure.code == .halted, calls[id]?.isCommand == true { return }
     if failure.code == .notLeader, failure.detail != 0 {
       prefer(NodeID(failure.detail))
+    } else if [.notLeader, .noQuorum, .leadershipLost].contains(failure.code) {
+      // The next endpoint may be the leader that has failed, so retry here until it responds.
+      guard index == preferredIndex, candidateIndex == nil else { return }
+      probeCandidate(after: index, now: now, into: &effects)
     } else {
       rotateEndpoint(from: index, now: now)
     }

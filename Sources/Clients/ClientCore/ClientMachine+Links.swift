@@ -3,6 +3,11 @@ import RoostWire
 
 /// Connection setup, input processing, and failover.
 extension ClientMachine {
+  /// The limit on a measured round trip in nanoseconds, which may include a pause of either side.
+  private static let maxRoundTrip: UInt64 = 400_000_000
+  /// The time for which a node that has timed out isn't subject to the response timeout.
+  private static let slowPeriod = Duration.seconds(10)
+
   /// Starts the handshake on a newly established connection.
   package mutating func didConnect(
     _ link: LinkID,
@@ -10,8 +15,12 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let index = endpoint(of: link) else { return }
+    if case .connecting(let since) = endpoints[index].state {
+      endpoints[index].roundTripNanoseconds = min(now.nanoseconds(since: since), Self.maxRoundTrip)
+    }
     endpoints[index].state = .handshaking(since: now)
     endpoints[index].lastReceivedAt = now
+    endpoints[index].clearTimeouts()
     effects.send(on: link) { Hello(role: .client, cluster: .zero).encode(into: &$0) }
   }
 
@@ -36,8 +45,7 @@ extension ClientMachine {
   ) {
     guard let index = endpoint(of: link) else { return }
     endpoints[index].lastReceivedAt = now
-    endpoints[index].isProbePending = false
-    endpoints[index].hasOverdueResponse = false
+    endpoints[index].clearTimeouts()
     do throws(WireError) {
       if endpoints[index].partialFrame.isEmpty {
         var input = bytes.extracting(...)
@@ -54,6 +62,7 @@ extension ClientMachine {
       let reason = "protocol error: \(error)"
       failEndpoint(index, because: reason, now: now, into: &effects)
     }
+    if index == candidateIndex, endpoints[index].isOpen { preferredIndex = index }
     advance(now: now, into: &effects)
   }
 
@@ -67,7 +76,8 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) throws(WireError) {
-    if case .handshaking = endpoints[index].state, input.count >= HelloReply.byteCount {
+    if case .handshaking(let since) = endpoints[index].state, input.count >= HelloReply.byteCount {
+      endpoints[index].roundTripNanoseconds = min(now.nanoseconds(since: since), Self.maxRoundTrip)
       try handleHelloReply(HelloReply(decoding: &input), from: index, now: now, into: &effects)
     }
     let limit = FrameHeader.bodyLimit
@@ -97,6 +107,9 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) throws(WireError) {
     if correlationID == 0 {
+      // Unlike the handshake, the first probe takes a single round trip even with TLS.
+      let elapsed = now.nanoseconds(since: endpoints[index].openedAt)
+      endpoints[index].roundTripNanoseconds = min(endpoints[index].roundTripNanoseconds, elapsed)
       handleProbeReply(body, from: index, into: &effects)
     } else if correlationID & Self.watchCorrelationBit != 0 {
       let wireID = correlationID & ~Self.watchCorrelationBit
@@ -119,7 +132,7 @@ extension ClientMachine {
     setInterruption(hasLeader ? nil : ErrorCode.noQuorum.message, at: index, into: &effects)
     guard !hasLeader, endpoints.count > 1 else { return }
     endpoints[index].failure = ErrorCode.noQuorum.message
-    if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
+    if index == preferredIndex { preferredIndex = endpoints[index].successor }
     failOverWatches(from: index, into: &effects)
     resendParked(for: index)
   }
@@ -163,6 +176,8 @@ extension ClientMachine {
     endpoints[index].failure = nil
     endpoints[index].clusterTime = reply.clusterTime
     endpoints[index].openedAt = now
+    // After one probe, the node keeps responding even if later ones are stuck behind requests.
+    sendProbe(to: index, into: &effects)
     if let link = endpoints[index].link { sendToken(on: link, into: &effects) }
   }
 
@@ -183,6 +198,7 @@ extension ClientMachine {
     endpoints[index].failure = reason
     endpoints[index].retryAt = now.advanced(by: .milliseconds(100))
     rotateEndpoint(from: index, now: now)
+    if index == candidateIndex { probeCandidate(after: index, now: now, into: &effects) }
     requeueSentCalls(from: index)
     resendParked(for: index)
     setInterruption(reason, at: index, into: &effects)
@@ -205,18 +221,21 @@ extension ClientMachine {
     }
     for id in pinned { move(id, to: .pinned(index)) }
     calls.prepend(&endpoints[index].inFlight, to: &sendQueue)
+    endpoints[index].inFlightCounts = (0, 0)
   }
 
   mutating func expireLinks(now: Instant, into effects: inout ClientEffects) {
     for index in endpoints.indices {
-      guard now >= endpoints[index].deadline(settings), let link = endpoints[index].link else {
-        continue
-      }
-      if endpoints[index].isOpen, !endpoints[index].isProbePending {
-        endpoints[index].isProbePending = true
+      let deadline = endpoints[index].deadline(settings, canFailOver: endpoints.count > 1)
+      guard now >= deadline, let link = endpoints[index].link else { continue }
+      if endpoints[index].isOpen, endpoints[index].probedAt == nil {
+        endpoints[index].probedAt = now
         // Any data received from the node proves that it is alive.
         sendProbe(to: index, into: &effects)
+      } else if endpoints[index].timedOutAt == nil {
+        endpoints[index].timedOutAt = now
       } else {
+        endpoints[index].slowUntil = now.advanced(by: Self.slowPeriod)
         effects.closes.append(link)
         failEndpoint(index, because: "timed out", now: now, into: &effects)
       }
@@ -229,9 +248,9 @@ extension ClientMachine {
     effects.send(on: link) { $0.appendFrame(.status, correlationID: 0) { _ in } }
   }
 
-  /// Returns whether any calls or watches are waiting to be sent to the endpoint.
+  /// Returns whether the endpoint is the candidate, or calls or watches wait to be sent to it.
   func needsConnection(_ index: Int) -> Bool {
-    if !endpoints[index].pinned.isEmpty { return true }
+    if !endpoints[index].pinned.isEmpty || index == candidateIndex { return true }
     guard index == preferredIndex else { return false }
     return
       !(sendQueue.isEmpty && awaitingSequence.isEmpty && retryQueue.isEmpty && idleWatches.isEmpty)
@@ -251,9 +270,23 @@ extension ClientMachine {
 
   /// Prefers the next endpoint if the one at `index` is preferred, skipping those in backoff.
   mutating func rotateEndpoint(from index: Int, now: Instant) {
-    guard index == preferredIndex else { return }
-    let candidates = (1...endpoints.count).map { (index + $0) % endpoints.count }
-    preferredIndex = candidates.first { now >= endpoints[$0].retryAt } ?? candidates[0]
+    if index == preferredIndex { preferredIndex = nextEndpoint(after: index, now: now) }
+  }
+
+  private func nextEndpoint(after index: Int, now: Instant) -> Int {
+    let order = sequence(first: endpoints[index].successor) { endpoints[$0].successor }
+    return order.prefix(endpoints.count).first { now >= endpoints[$0].retryAt }
+      ?? endpoints[index].successor
+  }
+
+  /// Makes the next endpoint the candidate and contacts it, unless it is the preferred one.
+  mutating func probeCandidate(after index: Int, now: Instant, into effects: inout ClientEffects) {
+    let next = nextEndpoint(after: index, now: now)
+    candidateIndex = next == preferredIndex ? nil : next
+    guard candidateIndex != nil, endpoints[next].isOpen else { return }
+    if !endpoints[next].isBusy { endpoints[next].lastReceivedAt = now }
+    endpoints[next].hasOverdueResponse = true
+    sendProbe(to: next, into: &effects)
   }
 
   /// Makes the given node's endpoint the preferred one.

@@ -193,7 +193,7 @@ extension ClientMachine {
       watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))
       endpoints[index].failure = failure.code.message
-      if index == preferredIndex { preferredIndex = (preferredIndex + 1) % endpoints.count }
+      if index == preferredIndex { preferredIndex = endpoints[index].successor }
     default:
       watches.remove(at: slot)
       effects.notices.append(.watch(id, .refused(failure)))

@@ -38,7 +38,9 @@ package struct ClientMachine: Sendable {
   var leases: [LeaseKeepAliveState] = []
   var leaseRenewalAt = Instant.distantFuture
   var isLeaseRenewalRejected = false
-  var preferredIndex: Int
+  var preferredIndex: Int { didSet { candidateIndex = nil } }
+  /// The endpoint that becomes the preferred one as soon as its node responds.
+  var candidateIndex: Int?
   /// The highest revision seen in any reply or watch event, used to keep reads monotonic.
   var newestRevision = Revision.zero
   var session = ClientSession.none
@@ -57,9 +59,14 @@ package struct ClientMachine: Sendable {
     self.settings = settings
     self.random = random
     self.endpoints = endpoints.map { Endpoint(address: $0) }
-    preferredIndex = 0
+    var order = Array(endpoints.indices)
     if !settings.prefersFirstEndpoint {
-      preferredIndex = Int(self.random.below(UInt64(endpoints.count)))
+      // If all clients used one order, a rolling restart would collect them on one member.
+      for index in order.indices { order.swapAt(index, Int(self.random.below(UInt64(index + 1)))) }
+    }
+    preferredIndex = order[0]
+    for (position, index) in order.enumerated() {
+      self.endpoints[index].successor = order[(position + 1) % order.count]
     }
   }
 
@@ -141,6 +148,7 @@ package struct ClientMachine: Sendable {
     watches = []
     heldGrants = []
     leases = []
+    candidateIndex = nil
     for id in calls.ids { finish(id, .closed, now: now, into: &effects) }
     for index in endpoints.indices {
       if let link = endpoints[index].link { effects.closes.append(link) }
@@ -163,7 +171,7 @@ package struct ClientMachine: Sendable {
     deadline = min(deadline, leaseRenewalAt)
     for index in endpoints.indices {
       let endpoint = endpoints[index]
-      deadline = min(deadline, endpoint.deadline(settings))
+      deadline = min(deadline, endpoint.deadline(settings, canFailOver: endpoints.count > 1))
       // A disconnected endpoint's retry time matters only if there is something to send to it.
       if endpoint.link == nil, needsConnection(index) { deadline = min(deadline, endpoint.retryAt) }
     }

@@ -11,17 +11,19 @@ package struct ClientSettings: Hashable, Sendable {
   package var identity = Identity.oneShot
   /// The timeout for connecting to an endpoint.
   ///
-  /// The handshake that follows has its own timeout of the same length.
-  package var connectTimeout = Duration.milliseconds(500)
+  /// The handshake that follows has its own timeout of the same length, plus four round trips.
+  package var connectTimeout = Duration.milliseconds(450)
   /// The time to wait for data from a node before sending a liveness probe.
   ///
-  /// It applies only while a response or event is expected. The connection is closed after twice
-  /// this time.
+  /// It applies only while a response or event is expected. The connection is closed if the probe
+  /// gets no response within this time and four round trips.
   package var idleTimeout = Duration.milliseconds(700)
+  /// The timeout that replaces ``idleTimeout`` while calls wait that are cheap to resend elsewhere.
+  package var responseTimeout = Duration.milliseconds(150)
   /// Whether a call fails before its deadline once every endpoint has failed twice, or once nodes
   /// have reported for ``quorumTimeout`` that there is no leader.
   package var failsFast = true
-  /// Whether to start with the first endpoint instead of a random one.
+  /// Whether to try the endpoints in the given order instead of a random one.
   package var prefersFirstEndpoint = true
   /// The time without a leader after which watches and queued acquires leave a node.
   package var quorumTimeout = Duration.seconds(3)

@@ -9,22 +9,40 @@ package struct Endpoint: Sendable {
     case open
   }
 
+  /// The time that the driver gets to read the connection after a timeout.
+  ///
+  /// If the client's own process was suspended, the node's response is already in the socket.
+  private static let gracePeriod = Duration.milliseconds(50)
+
   package let address: String
   /// The node ID from the most recent handshake.
   package internal(set) var node = NodeID.zero
+  /// The index of the endpoint to try after this one.
+  var successor = 0
   var state = State.idle
   var link: LinkID?
   /// Unsent calls that must go to this endpoint.
   var pinned = CallTable.Queue()
   /// Calls that were sent on the connection and are awaiting a response.
   var inFlight = CallTable.Queue()
+  /// The time at which `inFlight` last became nonempty.
+  var inFlightSince = Instant(nanoseconds: 0)
+  /// The numbers of calls in `inFlight` that can't be resent elsewhere, and that are costly to.
+  var inFlightCounts = (pinned: 0, large: 0)
   /// The number of watches and queued acquires that expect events on the connection.
   var listenerCount = 0
   /// The buffered bytes of an incomplete frame.
   var partialFrame: [UInt8] = []
   var lastReceivedAt = Instant(nanoseconds: 0)
-  var isProbePending = false
-  /// Whether an in-flight call timed out and nothing has been received since.
+  /// The time of the probe, if nothing has been received since.
+  var probedAt: Instant?
+  /// The start of the grace period, if nothing has been received since.
+  var timedOutAt: Instant?
+  /// The time until which the node gets the idle timeout, because it may be merely overloaded.
+  var slowUntil = Instant(nanoseconds: 0)
+  /// The round-trip time in nanoseconds, as measured while the connection was being set up.
+  var roundTripNanoseconds: UInt64 = 0
+  /// Whether nothing has been received since a call timed out or this became the candidate.
   ///
   /// The connection may be dead, so later calls must not reset the idle timer.
   var hasOverdueResponse = false
@@ -46,22 +64,36 @@ package struct Endpoint: Sendable {
     state = .idle
     link = nil
     partialFrame = []
-    isProbePending = false
+    clearTimeouts()
+  }
+
+  mutating func clearTimeouts() {
+    probedAt = nil
+    timedOutAt = nil
     hasOverdueResponse = false
   }
 
-  /// Returns the time at which the connect timeout or idle timeout expires.
-  func deadline(_ settings: ClientSettings) -> Instant {
+  /// Returns the time at which to probe the node, start the grace period, or disconnect.
+  func deadline(_ settings: ClientSettings, canFailOver: Bool) -> Instant {
+    if let timedOutAt { return timedOutAt.advanced(by: Self.gracePeriod) }
+    // This leaves time for a TLS handshake, or for TCP to retransmit a lost segment.
+    let margin = 4 * roundTripNanoseconds
     switch state {
-    case .idle: .distantFuture
-    case .connecting(let since), .handshaking(let since):
-      since.advanced(by: settings.connectTimeout)
+    case .idle: return .distantFuture
+    case .connecting(let since): return since.advanced(by: settings.connectTimeout)
+    case .handshaking(let since):
+      return since.advanced(by: settings.connectTimeout).advanced(byNanoseconds: margin)
     case .open:
-      !isBusy
-        ? .distantFuture
-        : lastReceivedAt.advanced(
-          by: isProbePending ? settings.idleTimeout * 2 : settings.idleTimeout
-        )
+      guard isBusy else { return .distantFuture }
+      let start = probedAt?.advanced(byNanoseconds: margin) ?? lastReceivedAt
+      guard inFlightCounts.large == 0 else {
+        return start.advanced(by: settings.idleTimeout * (probedAt == nil ? 1 : 3))
+      }
+      let idleDeadline = start.advanced(by: settings.idleTimeout)
+      guard canFailOver, !inFlight.isEmpty || hasOverdueResponse, inFlightCounts.pinned == 0,
+        partialFrame.isEmpty, start >= slowUntil
+      else { return idleDeadline }
+      return min(idleDeadline, max(start, inFlightSince).advanced(by: settings.responseTimeout))
     }
   }
 

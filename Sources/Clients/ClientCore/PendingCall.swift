@@ -31,6 +31,9 @@ struct PendingCall: Sendable {
     case parked
   }
 
+  /// The size above which a request is large, which takes half a second at 1 Mbit/s.
+  static let largeByteCount = 64 << 10
+
   let kind: CallKind
   let purpose: Purpose
   let deadline: Instant
@@ -42,6 +45,7 @@ struct PendingCall: Sendable {
   /// The time of the first attempt.
   var sentAt: Instant?
   var sendCount = 0
+  var isLarge = false
   /// The index of the endpoint that received the latest attempt.
   var lastEndpoint: Int?
   /// The error with which a node last asked the client to try again.

@@ -2,6 +2,7 @@ import RoostBase
 import RoostCodec
 import RoostReplica
 import RoostStorage
+import RoostWire
 
 /// Periodic maintenance.
 extension Server {
@@ -41,11 +42,26 @@ extension Server {
         connections[id].outbox.releaseIdleStorage()
         measureTables(of: id)
       }
+      if connections[id].flow.sendsProbes { answerDelayedProbe(on: id) }
       connections.dequeueIfEstablished(id)
       if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
     closeStalledClients(among: ids, of: &scan)
     if !scan.isFinished { sweep = scan }
+  }
+
+  /// Sends a probe reply if a probe would be stuck behind a request that is paused or arriving.
+  ///
+  /// A client that has stopped sending gets none, because reading it would count as progress.
+  private mutating func answerDelayedProbe(on id: ConnectionID) {
+    let isDelayed =
+      connections[id].hasBufferedInput && connections[id].flow.hasRecentInput
+      || connections[id].flow.requestCount > 0 && !acceptsRequests(id)
+      || connections[id].flow.isWaitingForMemory
+    connections[id].flow.hasRecentInput = false
+    guard isDelayed, connections[id].outbox.pendingByteCount == 0 else { return }
+    let reply = probeReply
+    append(to: id) { $0.appendFrame(.reply, correlationID: 0) { $0 += reply } }
   }
 
   private mutating func checkDeadlines(of id: ConnectionID) {

@@ -85,7 +85,11 @@ extension Server {
       replica.handleAdminRequest(body, from: ticket, now: now, into: &effects)
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      guard !request.isLivenessProbe else { return sendMinimalStatus(to: ticket) }
+      guard !request.isLivenessProbe else {
+        connections[id].flow.sendsProbes = true
+        let reply = probeReply
+        return sendReply(reply.span, to: ticket)
+      }
       if !rejectIfDenied(request.statusAccess, to: ticket) { handleStatusQuery(from: ticket) }
     case .clusterStatus:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }

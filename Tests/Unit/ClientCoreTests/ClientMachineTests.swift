@@ -52,7 +52,7 @@ struct ClientMachineHarness {
   }
 
   /// Accepts the most recent connection attempt and completes the handshake.
-  mutating func accept(leader: UInt64 = 1) throws -> LinkID {
+  mutating func accept(leader: UInt64 = 1, after delay: Duration = .zero) throws -> LinkID {
     let (link, endpoint) = try #require(takeConnect())
     machine.didConnect(link, now: now, into: &effects)
     effects.sends = effects.sends.filter { $0.bytes.count != Hello.byteCount }
@@ -63,7 +63,16 @@ struct ClientMachineHarness {
       leader: NodeID(leader),
       clusterTime: ClusterTime(0)
     )
+    now = now.advanced(by: delay)
     receive(reply.encoded(), on: link)
+    // Drop the probe that follows the handshake.
+    var probe: [UInt8] = []
+    probe.appendFrame(.status, correlationID: 0) { _ in }
+    if let index = effects.sends.firstIndex(where: { $0.link == link }) {
+      #expect(effects.sends[index].bytes.starts(with: probe))
+      effects.sends[index].bytes.trimPrefix(probe)
+      effects.sends.removeAll { $0.bytes.isEmpty }
+    }
     return link
   }
 
@@ -372,10 +381,10 @@ struct ClientMachineHarness {
     let id = harness.call(.query(.linearizable, .status), within: .seconds(10))
     let link = try harness.accept()
     _ = try harness.takeFrames()
-    harness.advanceTime(.milliseconds(800))
+    harness.advanceTime(.milliseconds(200))
     let ping = try harness.takeFrames()
     #expect(ping.map(\.kind) == [.status] && ping.first?.correlation == 0)
-    harness.advanceTime(.milliseconds(800))
+    harness.advanceTime(.milliseconds(200))
     #expect(harness.effects.closes == [link] && harness.result(of: id) == nil)
     #expect(harness.takeConnect()?.endpoint == 1)
   }

@@ -100,4 +100,33 @@ import Testing
     #expect(statuses.map(\.members.count) == [0, 1] && replies[0].count < 160)
     #expect(statuses.map(\.leader) == [NodeID(1), NodeID(1)])
   }
+
+  @Test(arguments: [false, true])
+  func repeatsProbeReplyWhileRequestIsArriving(hasProbed: Bool) throws {
+    var node = try SingleNode(users: [:])
+    let id = try node.connect(as: nil)
+    if hasProbed { node.driver.receive(.frame(.status, 0), on: id) }
+    node.settle()
+    _ = try node.takeFrames(.reply, on: id)
+    let request = node.frame(.put("k", byteCount: 1000))
+    // A client that stops sending gets nothing, because that would count as its progress.
+    for part in [request[..<100], request[100..<200], []] {
+      node.driver.receive(Array(part), on: id)
+      node.settle()
+      node.wait(seconds: 2)
+      #expect(try node.takeFrames(.reply, on: id).count == (hasProbed && !part.isEmpty ? 1 : 0))
+    }
+  }
+
+  @Test func repeatsProbeReplyWhileRequestWindowIsFull() throws {
+    var node = try SingleNode { $0.maxRequestsInFlight = 1 }
+    let id = try node.connect()
+    node.driver.node.isDiskStalled = true
+    let request = node.frame(.put("k"))
+    node.driver.receive(.frame(.status, 0) + request, on: id)
+    node.settle()
+    _ = try node.takeFrames(.reply, on: id)
+    node.wait(seconds: 1)
+    #expect(try node.takeFrames(.reply, on: id).count >= 3)
+  }
 }

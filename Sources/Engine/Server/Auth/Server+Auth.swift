@@ -84,14 +84,14 @@ extension Server {
     return replica.stalePermissionsError(for: credential)
   }
 
-  /// Answers a liveness probe with only the information that needs no permission.
-  mutating func sendMinimalStatus(to client: ClientTicket) {
+  /// The reply to a liveness probe, which has only the information that needs no permission.
+  var probeReply: [UInt8] {
     var minimalStatus = NodeStatus()
     minimalStatus.node = settings.id
     minimalStatus.cluster = settings.cluster
     minimalStatus.leader = replica.leader
     minimalStatus.clusterTime = context.clusterTime
     minimalStatus.nanosecondsSinceContact = replica.nanosecondsSinceLeaderContact(now: now)
-    sendReply(minimalStatus.encoded().span, to: client)
+    return minimalStatus.encoded()
   }
 }

@@ -28,6 +28,10 @@ struct ClientFlow: Sendable {
   var isScheduled = false
   /// Whether the client has renewed a session or lease on this connection.
   var sendsRenewals = false
+  /// Whether the client has sent a liveness probe on this connection.
+  var sendsProbes = false
+  /// Whether input has arrived since the last sweep of the connections.
+  var hasRecentInput = false
   /// The work done for the connection in `workTurn`, the last turn that served it.
   private(set) var work = 0
   private(set) var workTurn: UInt64 = 0

@@ -29,6 +29,7 @@ extension Server {
     } else {
       charge(bytes.count / 4, to: id)
       connections[id].gate.rejection = nil
+      connections[id].flow.hasRecentInput = true
       if connections[id].outbox.pendingByteCount == 0 { connections[id].flow.progressAt = now }
     }
     connections[id].flow.needsInput = false
