@@ -1,4 +1,4 @@
-import RoostBase
+package import RoostBase
 package import RoostWire
 
 /// The checks of storage, resources, security, and configuration.
@@ -11,6 +11,11 @@ extension ClusterStatus {
   /// A node that hasn't had a leader since it started has applied only part of its log.
   package var dataSource: NodeStatus? {
     leader ?? nodes.filter { $0[.leaderChanges] > 0 }.max { $0.applied < $1.applied }
+  }
+
+  /// The members that become voters once they have caught up.
+  package var pendingVoters: [NodeID] {
+    members.filter { !$0.isVoter && $0.targetRole == .voter }.map(\.id)
   }
 
   // MARK: Storage

@@ -180,7 +180,11 @@ package struct Diagnosis: Sendable {
       }
     for node in nodes.filter(\.isVoter) + nodes.filter({ !$0.isVoter }) {
       let severity: Problem.Severity = spareCount < 0 && node.isVoter ? .critical : .warning
-      guard let problem = node.problem(severity, hasLeader: hasLeader) else { continue }
+      guard var problem = node.problem(severity, hasLeader: hasLeader) else { continue }
+      if hasLeader, cluster.pendingVoters.contains(node.id) {
+        problem.advice? +=
+          " A membership change is waiting for it; to cancel, run 'kvctl member remove \(node.id)'."
+      }
       // A learner matters once it needs an operator, as when a replacement fails again.
       let matters = node.isVoter || [.lostData, .replacedData, .otherCluster].contains(node.fault)
       add(problem.with(impact: hasLeader && matters ? impact : nil))

@@ -66,4 +66,29 @@ import Testing
     cluster.run(for: .milliseconds(500))
     #expect(cluster.replicas[leader].status(now: cluster.now).members[follower].fault == nil)
   }
+
+  @Test func stalledNewMemberDoesNotBlockOtherPromotion() throws {
+    var cluster = ReplicaCluster(3, joining: 2)
+    let leader = try cluster.elect()
+    cluster.isolated = [Self.joiner]
+    var tickets: [ClientTicket] = []
+    for id in UInt64(4)...5 {
+      let incarnation = ReplicaCluster.joinerIncarnation.rawValue
+      let update = MemberUpdate(NodeID(id), .voter, incarnation: incarnation, address: [UInt8(id)])
+      let ticket = cluster.ticket(at: leader, id)
+      tickets.append(ticket)
+      cluster.replicas[leader].handleAdminRequest(
+        AdminRequest.change(MembershipChange([update])).encoded().span,
+        from: ticket,
+        now: cluster.now,
+        into: &cluster.effects[leader]
+      )
+      cluster.run(for: .seconds(3))
+    }
+    #expect(tickets.map { cluster.replies[$0] } == [nil, .done])
+    #expect(cluster.replicas[leader].consensus.membership.isVoter(NodeID(5)))
+    cluster.isolated = []
+    cluster.run(for: .seconds(2))
+    #expect(cluster.replies[tickets[0]] == .done)
+  }
 }

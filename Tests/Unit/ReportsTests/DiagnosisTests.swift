@@ -381,4 +381,13 @@ import Testing
       ]
     )
   }
+
+  @Test func namesMemberThatMembershipChangeWaitsFor() {
+    var member = MemberSummary(id: NodeID(4), isVoter: false, address: "", matchIndex: .zero)
+    (member.targetRole, member.fault) = (.voter, .unreachable)
+    let diagnosis = Self.diagnose { nodes in
+      for index in nodes.indices { nodes[index].members.append(member) }
+    }
+    #expect(diagnosis.problems.contains { $0.advice?.contains("member remove 4") == true })
+  }
 }

@@ -207,7 +207,9 @@ extension Consensus {
       let pendingVoters = membership.members.filter {
         $0.targetRole == .voter && !$0.isCurrentVoter
       }
-      guard pendingVoters.allSatisfy({ isCaughtUp($0.id, now) }) else { return }
+      guard pendingVoters.allSatisfy({ isCaughtUp($0.id, now) }) else {
+        return promoteWaitingMember(now: now, into: &effects)
+      }
       // Joint consensus can't be rolled back and can't finish without a majority of the future
       // voters. Check them again, because one may have failed since the change started.
       guard membership.hasFutureQuorum(where: { hasPersistedMembership($0) && isAlive($0, now) })
@@ -216,6 +218,22 @@ extension Consensus {
     case .joint:
       propose(membership.settled(), now: now, into: &effects)
     }
+  }
+
+  /// Promotes a future voter that has waited five election timeouts for the others to catch up.
+  ///
+  /// Adding a single voter needs no joint phase (thesis §4.1), so the rest of the change stays in
+  /// `catchingUp`, where it can still finish or be canceled.
+  private mutating func promoteWaitingMember(now: Instant, into effects: inout Effects) {
+    let waiting = leaderState?.progress.first { progress in
+      guard let catchUp = progress.catchUp, isCaughtUp(progress.id, now) else { return false }
+      return now >= catchUp.startedAt.advanced(by: settings.minElectionTimeout * 5)
+    }
+    guard let index = membership.members.firstIndex(where: { $0.id == waiting?.id }) else { return }
+    var next = membership.advanced(to: .catchingUp)
+    next.members[index].isCurrentVoter = true
+    guard next.hasQuorum(where: { hasPersistedMembership($0) && isAlive($0, now) }) else { return }
+    propose(next, now: now, into: &effects)
   }
 
   private func isCaughtUp(_ member: NodeID, _ now: Instant) -> Bool {

@@ -325,8 +325,9 @@ extension Replica {
     case .members(let updates):
       guard consensus.isLeader else { return .failure(Failure(.leadershipLost)) }
       let membership = consensus.membership
-      guard membership.phase == .settled, consensus.isMembershipCommitted else { return nil }
-      if updates.allSatisfy({ membership.isTargeting($0) }) { return .done }
+      guard consensus.isMembershipCommitted, membership.phase != .joint else { return nil }
+      if updates.allSatisfy(membership.hasCompleted) { return .done }
+      guard membership.phase == .settled else { return nil }
       return .failure(Failure(.membershipVersionMismatch, detail: membership.version))
     case .leader(let target):
       if consensus.isLeader {
@@ -356,6 +357,11 @@ extension Replica {
 }
 
 extension Membership {
+  /// Returns whether `update` is in effect, even if other members are still catching up.
+  fileprivate func hasCompleted(_ update: MemberUpdate) -> Bool {
+    isTargeting(update) && isVoter(update.id) == (update.targetRole == .voter)
+  }
+
   /// Returns whether `update` is in effect, or will be once the current change completes.
   func isTargeting(_ update: MemberUpdate) -> Bool {
     guard let member = self[update.id], member.targetRole != .removed else {

@@ -76,9 +76,10 @@ struct MemberChange {
   func diagnostic(for error: RoostError) async -> Diagnostic {
     let current = await cluster.status().status
     guard !Self.mayHaveChanged(despite: error, from: members, to: current?.members) else {
+      let waits = (current?.pendingVoters ?? []).map { "waiting for node \($0) to catch up" }
       var diagnostic = target.diagnostic(
         for: error,
-        partialOutcome: ["the change may have taken effect, or may do so later"]
+        partialOutcome: waits + ["the change may have taken effect, or may do so later"]
       )
       (diagnostic.exitCode, diagnostic.hint) = (ExitCode.unknownOutcome, target.hint("member list"))
       return diagnostic
