@@ -168,4 +168,14 @@ import Testing
       #expect(client[id].trailers.last?.contains("the write was applied at revision 12") == true)
     }
   }
+
+  @Test(arguments: [EtcdMethod.lock, .campaign])
+  mutating func uncontendedLockTakesOneTransaction(method: EtcdMethod) {
+    let response = client.call(method, field(1, text: "k"))
+    // The other request grants the lease.
+    #expect(response.status == "0" && client.server.requestCount == 2)
+    #expect(client.server.readLevels.isEmpty)
+    let contended = client.call(method, field(1, text: "k"))
+    #expect(contended.status == nil)
+  }
 }

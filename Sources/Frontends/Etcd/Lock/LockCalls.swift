@@ -95,19 +95,20 @@ struct AcquireCall: EtcdCall {
       return try begin(request, &turn)
     }
     guard
-      case .acquired(let entry, let revision)? = try contender?.handleReply(reply, to: step, &turn)
+      case .acquired(let lease, let current)? = try contender?.handleReply(reply, to: step, &turn),
+      let contender
     else {
       return
     }
-    let header = turn.header(revision)
-    turn.respond { [contender, isElection] output in
+    let header = turn.header(current)
+    turn.respond { [isElection] output in
       header.encode(into: &output)
-      guard isElection else { return output.append(field: 2, entry.key) }
+      guard isElection else { return output.append(field: 2, contender.key) }
       output.append(message: 2) { leader in
-        leader.append(field: 1, contender?.name ?? [])
-        leader.append(field: 2, entry.key)
-        leader.append(field: 3, entry.created.rawValue)
-        leader.append(field: 4, entry.lease)
+        leader.append(field: 1, contender.name)
+        leader.append(field: 2, contender.key)
+        leader.append(field: 3, contender.createRevision.rawValue)
+        leader.append(field: 4, lease)
       }
     }
   }

@@ -20,8 +20,8 @@ struct LockContender: Sendable {
 
   enum Progress: Sendable {
     case waiting
-    /// The contender holds the lock, and the entry is the current state of its key.
-    case acquired(KeyValue, at: Revision)
+    /// The contender holds the lock, and its key is attached to the lease.
+    case acquired(lease: UInt64, at: Revision)
   }
 
   let name: [UInt8]
@@ -43,12 +43,19 @@ struct LockContender: Sendable {
   var key: [UInt8] { Self.prefix(of: name) + Array(String(lease, radix: 16).utf8) }
 
   /// Creates the contender's key, or reads it if one already exists for this lease.
+  ///
+  /// The outer transaction succeeds if there is no other contender, which acquires the lock.
   func begin(value: [UInt8], _ turn: inout EtcdTurn) throws(EtcdError) {
     let put = try PutRequest(key: key, value: value, lease: lease).operation
-    let transaction = TransactionOperation(
+    let join = TransactionOperation(
       compares: [Compare(.exists(key: key, false))],
       then: [put],
       otherwise: [.get(Get(key: key))]
+    )
+    let transaction = TransactionOperation(
+      compares: [Compare(.count(KeyRange(prefix: Self.prefix(of: name)), 0))],
+      then: [put],
+      otherwise: [.transaction(join)]
     )
     turn.submit(.operation(.transaction(transaction)), step: Step.createKey.rawValue)
   }
@@ -66,14 +73,16 @@ struct LockContender: Sendable {
     switch (Step(rawValue: step), try Reply(reply)) {
     case (.createKey, .transaction(let result)):
       createRevision = result.revision
-      if case .value(_, let entry?)? = result.results.first { createRevision = entry.created }
+      if result.succeeded { return .acquired(lease: lease, at: result.revision) }
+      guard case .transaction(let join)? = result.results.first else { throw .unexpectedReply }
+      if case .value(_, let entry?)? = join.results.first { createRevision = entry.created }
       try findPredecessors(&turn)
     case (.confirm, .value(let revision, let entry)):
       // The lease may have expired during the wait, which deletes the key.
       guard let entry, entry.created == createRevision else {
         throw .sessionExpired
       }
-      return .acquired(entry, at: revision)
+      return .acquired(lease: entry.lease, at: revision)
     case (.watch, _), (.cancelWatch, _), (.release, _): break
     default: throw .unexpectedReply
     }
