@@ -32,6 +32,8 @@ package struct CodecTestServer {
   package var commandAfterNextRead: Command?
   /// Whether to simulate a node that hasn't yet applied a revision that clients have already seen.
   package var isLagging = false
+  /// The state that local reads see until a linearizable read makes the node catch up.
+  package var staleState: ReplicatedState?
   package var spareByteCount = 1 << 30
   package var isInputBacklogged = false
   package var maxWatches = Int.max
@@ -281,7 +283,8 @@ package struct CodecTestServer {
       var reply: [UInt8] = []
       state.estimatedTime = ClusterTime(now.nanoseconds)
       let query = body.span.extracting(droppingFirst: 1)
-      state.read(query, by: request.credential ?? .none, into: &reply)
+      if readLevels.last == .linearizable { staleState = nil }
+      (staleState ?? state).read(query, by: request.credential ?? .none, into: &reply)
       if let command = commandAfterNextRead.take() { run(command) }
       // Like a real leader, serve the read first and then commit the entry that processes any
       // expired deadline.

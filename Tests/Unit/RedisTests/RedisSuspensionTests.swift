@@ -64,9 +64,9 @@ import Testing
     )
     let start = client.server.readLevels.count
     #expect(client.call("EVAL", Self.sum, "0", "2000", "total") == ":2000")
-    // The other two reads are for the user and for the first key.
+    // The user is read twice, locally at first. Its second read and the first key need a quorum.
     let levels = client.server.readLevels[start...]
-    #expect(levels.count == 2001 && levels.count { $0 == .linearizable } == 2)
+    #expect(levels.count == 2002 && levels.count { $0 == .linearizable } == 2)
     #expect(client.send("GET total") == "$4 2000")
   }
 

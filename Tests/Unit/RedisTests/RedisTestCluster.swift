@@ -185,6 +185,7 @@ struct RedisTestCluster {
     var (codec, outbox) = (connections[index].codec, connections[index].outbox)
     var (context, output) = (contexts[node], CodecOutput())
     context.now = Instant(nanoseconds: nanoseconds)
+    context.node.revision = state.revision
     context.address = UInt64(index)
     context.budget = WorkBudget(limit: 1 << 19)
     context.gate.connection.credential = connections[index].credential

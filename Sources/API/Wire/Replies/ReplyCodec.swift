@@ -138,7 +138,7 @@ extension Reply {
     return try? revision(in: &input)
   }
 
-  private static func revision(in input: inout Span<UInt8>) throws(WireError) -> Revision? {
+  package static func revision(in input: inout Span<UInt8>) throws(WireError) -> Revision? {
     guard try input.read(UInt16.self) == 0 else { return nil }
     switch try input.read(UInt8.self) {
     case 1:

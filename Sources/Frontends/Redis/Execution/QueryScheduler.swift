@@ -15,6 +15,8 @@ struct QueryScheduler: Sendable {
     var maxResultBytes = 0
   }
 
+  /// Whether queries read this node's state, so that only a commit shows their results are current.
+  var isSpeculative = false
   private(set) var results: [RedisQuery: RedisQueryResult] = [:]
   private(set) var failure: RedisError?
   /// Whether a result is stale, which requires restarting the batch.
@@ -58,6 +60,7 @@ struct QueryScheduler: Sendable {
     (resultByteCount, nameCount) = (0, 0)
     failure = nil
     isStale = false
+    isSpeculative = false
     newestRevision = .zero
   }
 
@@ -147,7 +150,7 @@ struct QueryScheduler: Sendable {
     _ output: inout CodecOutput
   ) {
     activeWeight += query.weight
-    send(PendingRedisQuery(query, at: round.revision), &budget, &output)
+    send(PendingRedisQuery(query, at: round.revision, isLocal: isSpeculative), &budget, &output)
   }
 
   private mutating func send(

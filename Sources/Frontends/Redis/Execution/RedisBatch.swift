@@ -8,6 +8,9 @@ import RoostWire
 /// fetches it and makes another attempt. Otherwise, it commits their writes. A script that
 /// needs more, or that uses up the turn, suspends the attempt instead of ending it.
 ///
+/// A batch that may write is *speculative* at first: it reads the node's own state, which the
+/// commit validates. If it ends in any other way, it starts over with linearizable reads.
+///
 /// A client's batch that runs into contention hands its commands to a ``RedisWorker``, which runs
 /// those of many clients in a *shared* batch.
 struct RedisBatch: Sendable {
@@ -196,11 +199,22 @@ struct RedisBatch: Sendable {
     commandCount = attempt.replies.count + (attempt.turn.isSuspended ? 1 : 0)
     attemptByteCount = attempt.heldByteCount
     if attempt.wasCutShort { wasCutShort = true }
+    if attemptCount == 1, queries.results.isEmpty, canSpeculate(attempt.turn, context.node) {
+      queries.isSpeculative = true
+    }
+    if queries.isSpeculative, !attempt.turn.mayValidateReads { return queries.discardReads() }
     if attempt.turn.isSuspended {
       suspend(&attempt, from: session, &context, &output)
     } else {
       finish(attempt, from: session, reservation, &context, &output)
     }
+  }
+
+  private func canSpeculate(_ turn: RedisTurn, _ node: NodeInfo) -> Bool {
+    // A follower that hasn't applied its clients' last writes would probably waste a commit.
+    !turn.transaction.pendingQueries.isEmpty && turn.mayValidateReads && !isShared && node.hasLeader
+      && node.revision >= node.reportedRevision
+      && commands.prefix(commandCount).contains { $0.mayWrite && !$0.isPublic }
   }
 
   /// Keeps an attempt whose script is within its limits, and starts the reads that it waits for.
@@ -330,6 +344,7 @@ struct RedisBatch: Sendable {
 
   /// Bisects the batch to isolate the command that caused `error`, and then fails that command.
   private mutating func splitOrFail(_ error: RedisError) {
+    guard !queries.isSpeculative else { return restart() }
     guard commands.count > 1 else { return restart(error) }
     keepCommands(max(commandCount / 2, 1))
     restart()
@@ -359,7 +374,9 @@ struct RedisBatch: Sendable {
 
   private mutating func finishReadingIfIdle(now: Instant) {
     guard queries.isIdle else { return }
-    if let error = queries.failure {
+    if queries.isSpeculative, queries.failure != nil || queries.isStale {
+      restart()
+    } else if let error = queries.failure {
       if error.isCommandSpecific { splitOrFail(error) } else { restart(error) }
     } else if !queries.isStale {
       if !isSuspended { phase = .ready }
@@ -413,6 +430,10 @@ struct RedisBatch: Sendable {
       finishReadingIfIdle(now: context.now)
     case .committing(let commit) where commit.correlationID == correlationID:
       context.budget.charge(steps: commit.operations.count)
+      var input = reply.extracting(...)
+      if let revision = try? Reply.revision(in: &input) {
+        context.node.reportedRevision = max(context.node.reportedRevision, revision)
+      }
       handleReply(try? Reply(decodingAll: reply), to: commit, &context)
     default: break
     }

@@ -41,6 +41,14 @@ enum RedisQuery: Hashable, Sendable {
     }
   }
 
+  /// Whether a commit fails if the result was stale, by comparing the key or checking the token.
+  var isValidatedByCommit: Bool {
+    switch self {
+    case .key, .user: true
+    default: false
+    }
+  }
+
   /// The size of the query's key, name, or source.
   var byteCount: Int {
     switch self {
@@ -135,6 +143,7 @@ struct PendingRedisQuery: Sendable {
   let query: RedisQuery
   /// The revision at which to read the key, or 0 for the latest.
   private let revision: Revision
+  private let isLocal: Bool
   // Pagination state for key listings.
   private var names: [RedisReply] = []
   private var unfilteredEntries: ArraySlice<KeyValue> = []
@@ -146,9 +155,10 @@ struct PendingRedisQuery: Sendable {
   /// The memory of the latest page.
   private(set) var pageByteCount = 0
 
-  init(_ query: RedisQuery, at revision: Revision) {
+  init(_ query: RedisQuery, at revision: Revision, isLocal: Bool) {
     self.query = query
     self.revision = revision
+    self.isLocal = isLocal
   }
 
   func submit(as correlationID: UInt64, retryTimeout: Duration, _ output: inout CodecOutput) {
@@ -197,7 +207,7 @@ struct PendingRedisQuery: Sendable {
     }
     // A lease's TTL can be read locally. This node just returned a key attached to that lease, so
     // its state is recent enough. So can a key at a revision that this node has returned.
-    var level = ReadLevel.linearizable
+    var level: ReadLevel = isLocal ? .serializable : .linearizable
     if case .remainingTTL = query { level = .serializable }
     if case .key = query, revision != .zero { level = .serializable }
     output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {

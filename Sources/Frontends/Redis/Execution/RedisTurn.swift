@@ -55,6 +55,14 @@ struct RedisTurn: Sendable {
 
   var isSuspended: Bool { !suspendedScripts.isEmpty }
 
+  /// Whether the attempt can still lead to a commit that validates everything it has read.
+  ///
+  /// A suspended script doesn't qualify, because it may be too costly to run twice.
+  var mayValidateReads: Bool {
+    !transaction.needsCurrentState && !meter.isExceeded && !isSuspended
+      && (!transaction.pendingQueries.isEmpty || transaction.isReadyToCommit)
+  }
+
   /// Provides the query results and the node's caches, before commands run or continue.
   mutating func attach(_ results: [RedisQuery: RedisQueryResult], _ context: CodecContext) {
     transaction.queryResults = results

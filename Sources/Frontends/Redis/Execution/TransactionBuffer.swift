@@ -58,6 +58,8 @@ struct TransactionBuffer: Sendable {
   var canDefer: Bool
   /// Whether a script needs the result of a deferred increment, which takes another attempt.
   private(set) var needsDeferredValue = false
+  /// Whether a command depends on something that the commit doesn't validate.
+  private(set) var needsCurrentState = false
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
   /// The keys that were read, in order of first access.
@@ -161,6 +163,7 @@ struct TransactionBuffer: Sendable {
     try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
     try meter.charge(steps: 1)
+    if !query.isValidatedByCommit { needsCurrentState = true }
     if let cachedResult = queryResults[query] { return cachedResult }
     try enqueue(query)
     throw .needsQuery
@@ -181,6 +184,7 @@ struct TransactionBuffer: Sendable {
   /// Adds a query to the next round trip without waiting for its result.
   mutating func prefetch(_ query: RedisQuery) throws(CommandInterruption) {
     try meter.charge(steps: 1)
+    if !query.isValidatedByCommit { needsCurrentState = true }
     if failure == nil, queryResults[query] == nil { try enqueue(query) }
   }
 
@@ -233,6 +237,8 @@ struct TransactionBuffer: Sendable {
 
   /// Adds `key` to the read set and returns its committed state.
   mutating func read(_ key: RedisKey) throws(CommandInterruption) -> Read {
+    // The caller keeps the revision of the read, which must not precede the command.
+    needsCurrentState = true
     let modified = try committedValue(of: key)?.modified ?? .zero
     guard case .key(let revision, _)? = queryResults[.key(key)] else {
       throw .failure(.unexpectedReply)
@@ -393,6 +399,7 @@ struct TransactionBuffer: Sendable {
   mutating func removeScripts(of user: RedisUser) throws(CommandInterruption) {
     try removeAll(in: KeyRange(prefix: user.scriptPrefix))
     flushedUser = user
+    needsCurrentState = true
   }
 
   // MARK: Commit
