@@ -9,6 +9,8 @@ package final class DataFiles: ReadableFiles, Sendable {
   /// The lock file, held for this object's lifetime to keep other processes out of the directory.
   private let lock: File?
   private let lockPolicy: DirectoryLockPolicy
+  /// The size of the log writes since the last chunk of a zero-fill.
+  let recentLogByteCount = Atomic(0)
 
   /// Opens an existing directory without creating any files.
   package init(inspecting path: String) throws(DiskError) {
@@ -159,7 +161,8 @@ package final class DataFiles: ReadableFiles, Sendable {
     do throws(SystemError) {
       defer { Thread.sleep(for: .milliseconds(4)) }
       let fill = if let progress { progress } else { try beginFilling(name, byteCount: byteCount) }
-      return try fill.fillNextChunk() ? nil : fill
+      let logByteCount = recentLogByteCount.exchange(0, ordering: .relaxed)
+      return try fill.fillNextChunk(afterLogging: logByteCount) ? nil : fill
     } catch {
       throw DiskError("fill", name, error)
     }
@@ -222,6 +225,8 @@ package final class DataFiles: ReadableFiles, Sendable {
 
 /// The state of an incremental zero-fill, which must be advanced by only one thread.
 final class FillProgress: Sendable {
+  private static let unit = 64 << 10
+
   private let file: File
   private let byteCount: Int
   /// Whether each chunk needs an fsync, or else the last one would flush the whole file at once.
@@ -236,11 +241,12 @@ final class FillProgress: Sendable {
   }
 
   /// Fills the next chunk and returns whether the file is complete.
-  fileprivate func fillNextChunk() throws(SystemError) -> Bool {
+  fileprivate func fillNextChunk(afterLogging logByteCount: Int = 0) throws(SystemError) -> Bool {
     let start = bytesWritten.load(ordering: .relaxed)
     guard start < byteCount else { return true }
+    let limit = Self.chunkByteLimit(afterLogging: logByteCount)
     // New buffers are zero-initialized.
-    let zeros = DiskBuffer(capacity: chunkByteCount.load(ordering: .relaxed))
+    let zeros = DiskBuffer(capacity: min(chunkByteCount.load(ordering: .relaxed), limit))
     let startTime = SystemClock.monotonicNanoseconds()
     zeros.reset(byteCount: min(zeros.capacity, byteCount - start))
     // SAFETY: The buffer outlives the call.
@@ -253,11 +259,18 @@ final class FillProgress: Sendable {
     return start + zeros.byteCount == byteCount
   }
 
+  /// Returns the largest chunk to fill, given the size of the log writes since the previous one.
+  ///
+  /// Filling delays those writes, so it only needs to stay well ahead of them. Without any, the log
+  /// is either idle or waiting for this file.
+  static func chunkByteLimit(afterLogging byteCount: Int) -> Int {
+    byteCount == 0 ? .max : (2 * byteCount / unit + 1) * unit
+  }
+
   /// Returns the size of the next chunk, given how long the previous one took.
   ///
   /// A log write may have to wait for one chunk, so chunks should take about 16 ms.
   static func chunkByteCount(after previous: Int, nanoseconds: UInt64) -> Int {
-    let unit = 64 << 10
     let ideal = previous * 16_000_000 / max(Int(clamping: nanoseconds), 1)
     return max(unit, min(ideal, 2 * previous, 1 << 20) / unit * unit)
   }

@@ -148,6 +148,7 @@ package final class FileDisk: Disk {
 
   package func write(_ buffer: DiskBuffer, to name: String, at offset: Int, id: UInt64) {
     inFlightCount += 1
+    files.recentLogByteCount.add(buffer.byteCount, ordering: .relaxed)
     if blockedWrites.isEmpty, logWriter.write(buffer, to: name, at: offset, number: id) { return }
     blockedWrites.append((buffer, name, offset, id))
     scheduleWriteRetry()

@@ -13,4 +13,9 @@ import Testing
     }
     #expect(byteCount == expected)
   }
+
+  @Test func fillStaysJustAheadOfLog() {
+    let limits = [0, 4096, 40 << 10, 1 << 20].map(FillProgress.chunkByteLimit)
+    #expect(limits == [.max, 64 << 10, 128 << 10, 33 << 16])
+  }
 }
