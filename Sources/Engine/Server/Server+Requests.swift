@@ -93,7 +93,7 @@ extension Server {
       if !rejectIfDenied(request.statusAccess, to: ticket) { handleStatusQuery(from: ticket) }
     case .clusterStatus:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
-      if !rejectIfDenied(request.statusAccess, to: ticket) { collectClusterStatus(for: ticket) }
+      if !rejectIfDenied(.monitor, to: ticket) { collectClusterStatus(for: ticket) }
     case .backup:
       if !rejectIfDenied(.backup, to: ticket) { try handleBackup(body, from: ticket) }
     case .initialize: try handleInitRequest(body, from: ticket)

@@ -126,6 +126,20 @@ import Testing
     for id in ids { #expect(node.takeText(on: id).hasSuffix(":\(size + 1)\r\n")) }
   }
 
+  /// Regression test: a connection that already held memory could always build its reply.
+  @Test(.slow) func boundsMemoryOfLongScriptsThatExpandAfterRead() throws {
+    let (poolSize, size) = (1 << 20, 500_000)
+    var node = try SingleNode { $0.maxClientBufferBytes = poolSize }
+    let ids = try (0..<40).map { _ in try node.open(sending: "PING\r\n") }
+    node.settle()
+    node.driver.blockedConnections = Set(ids)
+    let script = "redis.call('get', 'k') return string.rep('x', \(size))"
+    let command = "EVAL_RO \"\(script)\" 0 \(String(repeating: "p", count: 17_000))\r\n"
+    for id in ids { node.driver.receive(Array(command.utf8), on: id) }
+    node.settle()
+    #expect((poolSize...6 * poolSize).contains(node.driver.server.clientMemoryByteCount))
+  }
+
   @Test func answersCompleteRequestsAfterHalfClose() throws {
     var node = try SingleNode()
     let id = try node.open(sending: String(repeating: "INCR n\r\n", count: 300) + "INCR")

@@ -43,6 +43,53 @@ import Testing
     #expect(node.driver.server.memory.stateByteCount == Server.connectionByteCount)
   }
 
+  // Invariants: I5.
+  @Test(.slow, arguments: [false, true])
+  mutating func smallRequestsThatExpandCannotOverfillPool(isFirstRequest: Bool) throws {
+    node = try SingleNode(users: ["reader": ["read a"], "app": ["write a"]]) {
+      $0.maxClientBufferBytes = Self.limit
+    }
+    try node.run(.put("a", byteCount: 300_000))
+    let range = #"{"request_range":{"key":"YQ=="}}"#
+    let ranges = repeatElement(range, count: 120).joined(separator: ",")
+    func post(_ body: String) -> String {
+      "POST /v3/kv/txn HTTP/1.1\r\nHost: localhost\r\nAuthorization: reader\r\n"
+        + "Content-Length: \(body.utf8.count)\r\n\r\n\(body)"
+    }
+    let crowd = try (0..<200).map { _ in try node.open(sending: isFirstRequest ? "" : post("{}")) }
+    node.settle()
+    node.driver.blockedConnections = Set(crowd)
+    for id in crowd {
+      node.driver.receive(
+        Array(post(#"{"success":[\#(ranges)],"failure":[\#(ranges)]}"#).utf8),
+        on: id
+      )
+      node.settle()
+    }
+    #expect((Self.limit...6 * Self.limit).contains(node.driver.server.memory.byteCount))
+    #expect(try node.exchange(node.frame(.put("a")), on: node.connect(as: "app")).count == 1)
+  }
+
+  // Invariants: I5.
+  @Test(.slow) mutating func trickleReadersCannotHoldUpAnotherUsersEvents() throws {
+    try node.run(.put("a", byteCount: 700_000))
+    let watcher = try node.connect(as: "root")
+    let request = WatchRequest(watch: 1, range: .all)
+    _ = try node.exchange(.frame(.watch, 1, request.encoded()), on: watcher)
+    let readers = try (0..<3).map { _ in try node.connect(as: "reader") }
+    node.driver.blockedConnections = Set(readers)
+    for id in readers { _ = try node.exchange(.gets("a"), on: id) }
+    for second in 1...30 {
+      if second == 15 {
+        #expect(node.driver.closed.isEmpty, "no event has been waiting")
+        try node.run(.put("b", byteCount: 100_000))
+      }
+      for id in readers { node.driver.node[id].readLimit = second }
+      node.wait(seconds: 1)
+    }
+    #expect(try node.takeFrames(.event, on: watcher).count == 1)
+  }
+
   @Test mutating func userHasCeilingOnLargeNode() throws {
     node = try SingleNode(users: ["reader": ["read a"]]) { $0.maxUserStateBytes = 100_000 }
     let counts = try ["reader", "root"].map { user in

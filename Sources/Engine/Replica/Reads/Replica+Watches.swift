@@ -100,6 +100,9 @@ extension Replica {
   /// Limits watches to small events while the node is short of memory for clients.
   package mutating func setClientMemoryLow(_ isLow: Bool) { watches.isMemoryLow = isLow }
 
+  /// Whether a watch is waiting for events from the history.
+  package var hasWatchesToReplay: Bool { watches.needsReplay }
+
   /// The number of active watches on this node.
   package var watchCount: Int { watches.count }
 

@@ -68,6 +68,8 @@ struct ClientMemoryPool: Sendable {
   var stateByteLimit: Int
   /// The total size of all clients' requests in flight.
   var requestByteCount = 0
+  /// The last time at which the buffers held up neither watches nor small requests.
+  var availableAt = Instant.distantFuture
   private(set) var overdrafts: [(id: ConnectionID, account: AccountID)] = []
 
   private var accounts = [Account](repeating: Account(), count: AccountID.strangers.index + 1)
@@ -186,6 +188,7 @@ struct ClientMemoryPool: Sendable {
   // MARK: Buffers
 
   var isFull: Bool { byteCount >= byteLimit }
+  var isFullTwiceOver: Bool { byteCount / 2 > byteLimit }
   var hasRequestBacklog: Bool { requestByteCount > backlogByteCount }
 
   /// Returns whether an account's buffers may grow.
@@ -194,6 +197,16 @@ struct ClientMemoryPool: Sendable {
   func hasBufferRoom(for id: AccountID) -> Bool {
     !isFull
       || 8 * accounts[id.index].bufferByteCount < max(3 * byteLimit - byteCount, byteLimit / 4)
+  }
+
+  /// Returns the account with the most buffers, if they have held others up for `duration`.
+  ///
+  /// An admin may hold up watches.
+  func overfillingAccount(for duration: Duration, now: Instant) -> AccountID? {
+    guard now >= availableAt.advanced(by: duration) else { return nil }
+    let id = accounts.indices.max { accounts[$0].bufferByteCount < accounts[$1].bufferByteCount }
+      .map(AccountID.init)
+    return id.flatMap { isFullTwiceOver || !isAdmin($0) ? $0 : nil }
   }
 
   mutating func addWaiter(_ id: ConnectionID, of account: AccountID) {

@@ -74,7 +74,11 @@ extension Server {
     move(id, to: account)
     updateMemoryUsage(of: id)
     let hasSlot = !memory.hasTooManyConnections(account, limit: settings.connectionLimit)
-    if hasSlot, memory.hasStateRoom(for: account) || credential == .owner { return true }
+    // A frontend has already run the request with which its client logged in.
+    let isOverfull = isMemoryExhausted(for: id) && !memory.isAdmin(account)
+    if hasSlot, !isOverfull, memory.hasStateRoom(for: account) || credential == .owner {
+      return true
+    }
     move(id, to: .strangers)
     return false
   }
@@ -192,17 +196,14 @@ extension Server {
 
   /// Returns whether a frontend must not run even within its allowance.
   ///
-  /// A frontend can turn a short request into a large write, so its allowance isn't a bound.
+  /// A frontend can turn a short request into a much larger one, so its allowance isn't a bound.
   func isMemoryExhausted(for id: ConnectionID) -> Bool {
-    memory.byteCount / 2 > memory.byteLimit && !hasUnrestrictedMemory(id)
+    memory.isFullTwiceOver && !hasUnrestrictedMemory(id) && connections[id].codec.isTranslated
   }
 
   func mayAllocate(_ id: ConnectionID) -> Bool {
     if hasUnrestrictedMemory(id) { return true }
-    let isUnbounded =
-      isMemoryExhausted(for: id) && connections[id].codec.isTranslated
-      && connections[id].codecStatus.hasPendingWork
-    return !isUnbounded && connections[id].charge.bufferByteCount < memory.allowance
+    return !isMemoryExhausted(for: id) && connections[id].charge.bufferByteCount < memory.allowance
   }
 
   func mayServeNextQuery(_ id: ConnectionID) -> Bool {
@@ -242,7 +243,9 @@ extension Server {
       if !connections[id].flow.isScheduled { connections[id].flow.overdraft?.isUsed = true }
     }
     // Watches get some memory beyond the limit, so that a busy node still replays their history.
-    replica.setClientMemoryLow(memory.byteCount > memory.byteLimit + memory.byteLimit / 8)
+    let isLow = memory.byteCount > memory.byteLimit + memory.byteLimit / 8
+    if !memory.isFullTwiceOver, !(isLow && replica.hasWatchesToReplay) { memory.availableAt = now }
+    replica.setClientMemoryLow(isLow)
   }
 }
 

@@ -250,10 +250,14 @@ extension Server {
   mutating func closeStalledClients(among ids: [ConnectionID], of scan: inout ConnectionScan) {
     // Freeing memory takes time, so leave the remaining clients for the next check.
     let target = memory.byteCount - Self.maxBytesFreedPerCheck
+    // This user's clients count as stalled even if they read.
+    let overfilling = memory.overfillingAccount(for: Self.stallTimeout * 2, now: now)
     for id in ids where hasConnection(id) && !connections[id].isMember {
-      let duration = stallDuration(of: id)
+      let silence = stallDuration(of: id)
+      let duration =
+        connections[id].charge.account == overfilling ? max(silence, Self.stallTimeout) : silence
       let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
-      if isBlocked, duration >= settings.frameTimeout {
+      if isBlocked, silence >= settings.frameTimeout {
         if memory.byteCount > target { closeStalled(id) }
       } else if duration >= min(Self.stallTimeout, settings.frameTimeout), !hasBufferRoom(id),
         connections[id].charge.bufferByteCount > memory.allowance

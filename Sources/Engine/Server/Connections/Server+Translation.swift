@@ -179,12 +179,8 @@ extension Server {
     on id: ConnectionID
   ) {
     var output = beginCodecCall(on: id)
-    // The codec only stores the reply for now. One that holds memory may free it by running.
-    if isMemoryExhausted(for: id),
-      connections[id].charge.bufferByteCount < memory.allowance
-    {
-      context.budget = WorkBudget(limit: 0)
-    }
+    // The codec only stores the reply, until the connection gets an overdraft.
+    if isMemoryExhausted(for: id) { context.budget = WorkBudget(limit: 0) }
     switch delivery {
     case .reply(let correlationID):
       connections[id].handleReply(bytes, to: correlationID, &context, &output)
@@ -233,6 +229,7 @@ extension Server {
         continue
       }
       var output = beginCodecCall(on: id)
+      if isMemoryExhausted(for: id) { context.budget = WorkBudget(limit: 0) }
       connections[id].tick(&context, &output)
       endCodecCall(&output, on: id)
     }

@@ -173,10 +173,13 @@ package struct WatchTable: Sendable {
     revision = state.keyspace.revision
   }
 
+  /// Whether a watch is waiting for events from the history.
+  package var needsReplay: Bool { !replayQueue.isEmpty }
+
   /// Whether ``advance(on:steps:syncedSteps:into:)`` has work to do even without new changes.
   package var hasWork: Bool {
     count > 0
-      && (hasPendingChanges || !replayQueue.isEmpty && !isMemoryLow || !closingConnections.isEmpty
+      && (hasPendingChanges || needsReplay && !isMemoryLow || !closingConnections.isEmpty
         || progressCursor != nil
         || permissionCheckCursor != nil)
   }
@@ -337,7 +340,7 @@ package struct WatchTable: Sendable {
     // Reduce the replay budget after heavy work to bound the total time, but keep a minimum so that
     // unsynced watchers aren't starved.
     var replaySteps = max(steps - (syncedSteps - remainingSteps) / 2, steps / 4)
-    if !isMemoryLow, !replayQueue.isEmpty {
+    if !isMemoryLow, needsReplay {
       scan.advance(on: changes, steps: replaySteps, minWatcherCount: minSharedScanCount)
       catchUp(state, &replaySteps, into: &output)
     }
