@@ -15,16 +15,26 @@ extension Server {
     on id: ConnectionID
   ) {
     var input = body.extracting(...)
-    guard let rawSessionID = try? input.read(UInt64.self) else { return }
+    guard let rawSessionID = try? input.read(UInt64.self), rawSessionID != 0,
+      let sequence = try? input.read(UInt64.self)
+    else { return }
     let session = SessionID(rawSessionID)
     let isUnchanged =
       session == connections[id].lastSession
       && credential == connections[id].lastSessionCredential
-    guard !isUnchanged, session != .zero else { return }
+    connections[id].lastSequence = max(isUnchanged ? connections[id].lastSequence : 0, sequence)
+    guard !isUnchanged else { return }
     // A lagging replica may not know the session yet, so delivery checks the credential again.
     guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
     let owner = replica.state.owner(of: session)
     let user = owner ?? replica.state.userID(of: credential)
+    // The network can still deliver old requests on a connection that its client has abandoned.
+    if !isTranslated(id), let current = connections.route(for: session, of: user)?.connection,
+      connections[current].serial > connections[id].serial,
+      connections[current].lastSession == session, connections[current].lastSequence >= sequence
+    {
+      return
+    }
     connections.route(session, of: user, to: id, credential: credential)
     // The replica may not know the user either, so route the next request again.
     if owner == nil, !session.isNodeOwned { connections[id].lastSession = .zero }

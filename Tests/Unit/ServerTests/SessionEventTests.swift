@@ -21,6 +21,22 @@ import Testing
     for _ in 0..<5 { node.turn() }
   }
 
+  /// Regression test: a request that a partition had delayed redirected the session's events.
+  @Test(arguments: [0, 1, 2, 3] as [UInt64])
+  mutating func onlyNewRequestMovesEventsToOlderConnection(sequence: UInt64) throws {
+    for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
+    let clients = (node.connectClient(), node.connectClient())
+    let (older, newer) = (try #require(clients.0), try #require(clients.1))
+    send(.openSession(OpenSession(ttl: 10_000)), on: older)
+    let acquire = Command.acquire(Acquire([Acquire.Target([97])], owner: 1, wait: 0))
+    send(acquire, sequence: 2, on: newer)
+    send(.keepAlive, sequence: 0, on: newer)
+    send(sequence == 0 ? .keepAlive : acquire, sequence: sequence, on: older)
+    send(.forceRelease([97]), on: newer)
+    let receiver = sequence > 2 ? older : newer
+    #expect(node.sentFrameKinds(on: receiver, after: HelloReply.byteCount).contains(.event))
+  }
+
   @Test mutating func otherClientCannotRedirectLockEvents() throws {
     for _ in 0..<100 { node.turn(after: .milliseconds(50)) }
     let clients = (node.connectClient(from: .loopback), node.connectClient())

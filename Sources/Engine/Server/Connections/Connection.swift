@@ -54,6 +54,8 @@ package struct Connection: Sendable {
 
   /// The number of times the slot has been reused.
   var generation: UInt32 = 0
+  /// A number that is higher for a connection that was opened later.
+  var serial = 0
   package var exists = true
   var codec: ConnectionProtocol
   var codecStatus = CodecStatus()
@@ -93,6 +95,8 @@ package struct Connection: Sendable {
   var timerDeadline = Instant.distantFuture
   /// The session that most recently sent a request on this connection.
   var lastSession = SessionID.zero
+  /// The highest sequence number of the recent requests in `lastSession`.
+  var lastSequence: UInt64 = 0
   /// The sessions whose lock events are routed to this connection.
   var sessions: [ConnectionTable.RouteKey] = []
   /// The credential sent with the most recent request in `lastSession`.

@@ -28,6 +28,7 @@ struct ConnectionTable: Sendable {
   /// The connections to and from members.
   private(set) var memberIDs: [ConnectionID] = []
   private var clientCount = 0
+  private var lastSerial = 0
   private var unflushedByteCount = 0
   /// The connections that may not have completed their handshake or authenticated yet.
   private(set) var pendingHandshakes = ConnectionList()
@@ -77,6 +78,8 @@ struct ConnectionTable: Sendable {
       slots.append(connection)
     }
     self[id].generation = id.generation
+    lastSerial += 1
+    self[id].serial = lastSerial
     if isHandshaking(id) { pendingHandshakes.append(id) }
     return id
   }
