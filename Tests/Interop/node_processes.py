@@ -224,7 +224,7 @@ class RoostCluster(Cluster):
         result = subprocess.run(
             [self.bin_dir / "kvctl", *arguments], cwd=self.home, text=True, capture_output=True,
             env={**ENVIRONMENT, "ROOST_HOME": self.home / "profile"}, input=stdin)
-        assert result.returncode == 0, f"kvctl {arguments}: {result.stderr}"
+        assert result.returncode == 0, f"kvctl {arguments}: {result.returncode} {result.stderr}"
         return result.stdout
 
     def add_user(self, name, *rules):

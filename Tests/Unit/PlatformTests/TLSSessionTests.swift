@@ -408,8 +408,24 @@ struct TLSSessionTests {
   }
 }
 
-/// Tests that a missing OpenSSL library produces an error with installation instructions.
+/// Tests the loading of the OpenSSL library.
 @Suite struct TLSLibraryTests {
+  private static func canCreateContext() -> Bool {
+    guard let library = try? TLSLibrary() else { return false }
+    let context = library.SSL_CTX_new(library.TLS_method())
+    library.SSL_CTX_free(context)
+    return context != 0
+  }
+
+  /// Regression test: OpenSSL's cleanup at exit crashed the threads that were still using it.
+  @Test(.requires(.tls)) func libraryStaysUsableWhileProcessExits() async {
+    await #expect(processExitsWith: .success) {
+      // Handlers run in reverse order, so this one runs after any that OpenSSL registers.
+      atexit { precondition(TLSLibraryTests.canCreateContext()) }
+      precondition(TLSLibraryTests.canCreateContext())
+    }
+  }
+
   @Test func reportsMissingOpenSSLLibrary() {
     let error = #expect(throws: TLSError.self) { _ = try TLSLibrary("libssl.so.of-nobody") }
     let message = error?.description ?? ""
