@@ -21,7 +21,7 @@ extension LedgerScenario {
     }
     // Each connection takes over the routes of the one before.
     let routes = (1...500 as ClosedRange<UInt64>).flatMap { id -> [UInt8] in
-      .frame(.request, 1, SessionID(id << 32).encoded())
+      .frame(.request, 1, SessionID(id << 32).encoded() + SequenceNumber(1).encoded())
     }
     return [
       Self("idle connections", kilobytes: 60, clients: 100, [hello]),
