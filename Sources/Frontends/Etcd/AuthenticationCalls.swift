@@ -18,17 +18,8 @@ struct AuthenticateCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    login = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var fields: (name: [UInt8], secret: [UInt8]) = ([], [])
-      while let (fieldNumber, wireType) = try input.readTag() {
-        switch fieldNumber {
-        case 1: fields.name = try input.readFieldBytes(wireType)
-        case 2: fields.secret = try input.readFieldBytes(wireType)
-        default: try input.skip(wireType)
-        }
-      }
-      return AuthenticationGate.Login(name: fields.name, secret: fields.secret)
-    }
+    let fields = try ProtobufFields(message)
+    login = AuthenticationGate.Login(name: fields.bytes[1], secret: fields.bytes[2])
     turn.context.budget.charge(bytes: 16 * message.count)
     try resume(&turn)
   }

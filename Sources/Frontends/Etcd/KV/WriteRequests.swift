@@ -139,17 +139,7 @@ enum WriteCalls {
   }
 
   static let compact = UnaryCall { (message, turn) throws(EtcdError) in
-    let revision = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var revision: Int64 = 0
-      while let (fieldNumber, wireType) = try input.readTag() {
-        if fieldNumber == 1 {
-          revision = try input.readSigned(wireType)
-        } else {
-          try input.skip(wireType)
-        }
-      }
-      return revision
-    }
+    let revision = try ProtobufFields(message).signed(1)
     guard revision > 0 else { throw .compacted }
     turn.submit(.compactOnce(Revision(UInt64(revision))))
   } onReply: { (reply, turn) throws(EtcdError) in

@@ -11,23 +11,6 @@ enum LeaseCalls {
   private static let maxEtcdTTL: Int64 = 9_000_000_000
   private static let maxTTL: Int64 = 366 * 86_400
 
-  /// Decodes fields 1 and 2 of a request as integers, such as a TTL and a lease ID.
-  static func decodeIntegerFields(
-    _ message: borrowing Span<UInt8>
-  ) throws(EtcdError) -> (first: Int64, second: Int64) {
-    try EtcdError.decoding(message) { (input) throws(WireError) in
-      var fields: (first: Int64, second: Int64) = (0, 0)
-      while let (fieldNumber, wireType) = try input.readTag() {
-        switch fieldNumber {
-        case 1: fields.first = try input.readSigned(wireType)
-        case 2: fields.second = try input.readSigned(wireType)
-        default: try input.skip(wireType)
-        }
-      }
-      return fields
-    }
-  }
-
   /// Clamps a requested TTL to the supported range and converts it to milliseconds.
   static func grantedTTL(_ seconds: Int64) throws(EtcdError) -> UInt64 {
     guard seconds <= maxEtcdTTL else { throw .leaseTTLTooLarge }
@@ -35,10 +18,9 @@ enum LeaseCalls {
   }
 
   static let grant = UnaryCall { (message, turn) throws(EtcdError) in
-    let (seconds, id) = try decodeIntegerFields(message)
-    let ttl = try grantedTTL(seconds)
-    let leaseID = UInt64(bitPattern: id)
-    turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: leaseID, ttl: ttl))
+    let fields = try ProtobufFields(message)
+    let (ttl, id) = (try grantedTTL(fields.signed(1)), fields.integers[2])
+    turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: id, ttl: ttl))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .leaseGranted(let id, let ttl) = try Reply(reply) else { throw .unexpectedReply }
     let header = turn.header()
@@ -50,8 +32,7 @@ enum LeaseCalls {
   }
 
   static let revoke = UnaryCall { (message, turn) throws(EtcdError) in
-    let id = try decodeIntegerFields(message).first
-    turn.submit(.revokeLease(UInt64(bitPattern: id)))
+    turn.submit(.revokeLease(try ProtobufFields(message).integers[1]))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .done = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader()
@@ -77,11 +58,10 @@ struct TimeToLiveCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let (id, includesKeys) = try LeaseCalls.decodeIntegerFields(message)
-    self.id = UInt64(bitPattern: id)
-    self.includesKeys = includesKeys != 0
-    guard !self.includesKeys || turn.acquire(.collect) else { return }
-    turn.submit(.lease(self.id, limit: self.includesKeys ? .max : 0))
+    let fields = try ProtobufFields(message)
+    (id, includesKeys) = (fields.integers[1], fields.integers[2] != 0)
+    guard !includesKeys || turn.acquire(.collect) else { return }
+    turn.submit(.lease(id, limit: includesKeys ? .max : 0))
   }
 
   mutating func handleReply(
@@ -98,7 +78,7 @@ struct TimeToLiveCall: EtcdCall {
       keyCount += page.count
       turn.context.budget.charge(keys: page.count)
       if includesKeys, let last = page.last, keyCount < lease.keyCount,
-        last.count < Self.maxKeyLength
+        last.count < CommandLimits.keyByteCount
       {
         return turn.submit(.leaseKeys(id, from: last + [0], limit: .max), .serializable)
       }
@@ -112,8 +92,6 @@ struct TimeToLiveCall: EtcdCall {
       turn.respond { LeaseCalls.encode(id, ttl: -1, header, into: &$0) }
     }
   }
-
-  private static let maxKeyLength = CommandLimits.keyByteCount
 }
 
 /// Implements the `LeaseLeases` RPC, which lists all leases.
@@ -167,7 +145,7 @@ struct KeepAliveCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let id = UInt64(bitPattern: try LeaseCalls.decodeIntegerFields(message).first)
+    let id = try ProtobufFields(message).integers[1]
     let step = nextStep(for: id)
     if cachedTTLs[id] == nil {
       turn.submit(.lease(id, limit: 0), step: step)

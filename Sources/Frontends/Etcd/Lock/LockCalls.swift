@@ -4,26 +4,14 @@ import RoostWire
 
 /// The fields shared by requests to the lock and election services.
 private struct ServiceRequest {
-  var name: [UInt8] = []
-  var lease: UInt64 = 0
-  var value: [UInt8] = []
+  let name: [UInt8]
+  var lease: UInt64
+  let value: [UInt8]
 
   init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
-    self = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var request = ServiceRequest()
-      while let (fieldNumber, wireType) = try input.readTag() {
-        switch fieldNumber {
-        case 1: request.name = try input.readFieldBytes(wireType)
-        case 2 where wireType == .varint: request.lease = try input.readVarint()
-        case 2, 3: request.value = try input.readFieldBytes(wireType)
-        default: try input.skip(wireType)
-        }
-      }
-      return request
-    }
+    let fields = try ProtobufFields(message)
+    (name, lease, value) = (fields.bytes[1], fields.integers[2], fields.bytes[3])
   }
-
-  private init() {}
 }
 
 /// Implements the `Lock` and `Campaign` RPCs, which block until the client acquires the lock.
@@ -242,8 +230,8 @@ enum LockCalls {
 
   /// Updates the election leader's value without starting a new election.
   static let proclaim = UnaryCall { (message, turn) throws(EtcdError) in
-    let (leader, value) = try decodeLeaderRequest(message)
-    let put = try PutRequest(key: leader.key, value: value, lease: leader.lease).operation
+    let leader = try LeaderRequest(message)
+    let put = try PutRequest(key: leader.key, value: leader.value, lease: leader.lease).operation
     submitIfLeader(leader, operation: put, &turn)
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
@@ -253,21 +241,32 @@ enum LockCalls {
 
   /// Resigns leadership, succeeding even if the caller is no longer the leader.
   static let resign = UnaryCall { (message, turn) throws(EtcdError) in
-    let (leader, _) = try decodeLeaderRequest(message)
+    let leader = try LeaderRequest(message)
     submitIfLeader(leader, operation: .delete(Delete(key: leader.key)), &turn)
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .transaction(let result) = try Reply(reply) else { throw .unexpectedReply }
     turn.respondWithHeader(at: result.revision)
   }
 
-  private struct LeaderKey {
-    var key: [UInt8] = []
-    var createRevision: Int64 = 0
-    var lease: UInt64 = 0
+  /// A `ProclaimRequest` or `ResignRequest` message, with the fields of its `LeaderKey`.
+  private struct LeaderRequest {
+    let key: [UInt8]
+    let createRevision: Int64
+    let lease: UInt64
+    let value: [UInt8]
+
+    init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
+      let fields = try ProtobufFields(message)
+      let leaderKey = fields.bytes[1]
+      let leader = try ProtobufFields(leaderKey.span)
+      (key, createRevision, lease) = (leader.bytes[2], leader.signed(3), leader.integers[4])
+      value = fields.bytes[2]
+      guard case .single = try EtcdKeys(key, end: []) else { throw .emptyKey }
+    }
   }
 
   private static func submitIfLeader(
-    _ leader: LeaderKey,
+    _ leader: LeaderRequest,
     operation: Operation,
     _ turn: inout EtcdTurn
   ) {
@@ -279,39 +278,5 @@ enum LockCalls {
       then: [operation]
     )
     turn.submit(.operation(.transaction(transaction)))
-  }
-
-  private static func decodeLeaderRequest(
-    _ message: borrowing Span<UInt8>
-  ) throws(EtcdError) -> (LeaderKey, value: [UInt8]) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var (leader, value): (LeaderKey, [UInt8]) = (LeaderKey(), [])
-      while let (fieldNumber, wireType) = try input.readTag() {
-        switch fieldNumber {
-        case 1:
-          leader = try input.readMessage(wireType) { (nested) throws(WireError) in
-            try decodeLeaderKey(&nested)
-          }
-        case 2: value = try input.readFieldBytes(wireType)
-        default: try input.skip(wireType)
-        }
-      }
-      return (leader, value)
-    }
-    guard case .single = try EtcdKeys(request.0.key, end: []) else { throw .emptyKey }
-    return request
-  }
-
-  private static func decodeLeaderKey(_ input: inout Span<UInt8>) throws(WireError) -> LeaderKey {
-    var leader = LeaderKey()
-    while let (fieldNumber, wireType) = try input.readTag() {
-      switch fieldNumber {
-      case 2: leader.key = try input.readFieldBytes(wireType)
-      case 3: leader.createRevision = try input.readSigned(wireType)
-      case 4: leader.lease = try input.readUnsigned(wireType)
-      default: try input.skip(wireType)
-      }
-    }
-    return leader
   }
 }

@@ -15,20 +15,10 @@ struct AlarmCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let fields = try EtcdError.decoding(message) { (input) throws(WireError) in
-      var fields: [UInt64] = [0, 0, 0]
-      while let (fieldNumber, wireType) = try input.readTag() {
-        if fieldNumber < 4 {
-          fields[fieldNumber - 1] = try input.readUnsigned(wireType)
-        } else {
-          try input.skip(wireType)
-        }
-      }
-      return fields
-    }
-    kind = Alarm.Kind(rawValue: UInt8(clamping: fields[2]))
-    member = fields[1]
-    guard let action = Action(rawValue: fields[0]), kind != nil || fields[2] == 0 else {
+    let fields = try ProtobufFields(message).integers
+    kind = Alarm.Kind(rawValue: UInt8(clamping: fields[3]))
+    member = fields[2]
+    guard let action = Action(rawValue: fields[1]), kind != nil || fields[3] == 0 else {
       throw EtcdError(.invalidArgument, "roost: invalid alarm action or type")
     }
     // Wait until this node has applied all earlier changes to the alarms.

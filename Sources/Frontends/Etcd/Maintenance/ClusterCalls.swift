@@ -53,8 +53,7 @@ enum ClusterCalls {
   }
 
   static let moveLeader = UnaryCall { (message, turn) throws(EtcdError) in
-    let target = try LeaseCalls.decodeIntegerFields(message).first
-    turn.submit(.transferLeadership(NodeID(UInt64(bitPattern: target))))
+    turn.submit(.transferLeadership(NodeID(try ProtobufFields(message).integers[1])))
   } onReply: { (reply, turn) throws(EtcdError) in
     _ = try Reply(reply)
     turn.respondWithHeader()
@@ -76,7 +75,7 @@ struct HashCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let requested = isHashKV ? try LeaseCalls.decodeIntegerFields(message).first : 0
+    let requested = isHashKV ? try ProtobufFields(message).signed(1) : 0
     revision = Revision(UInt64(clamping: requested))
     guard turn.acquire(.scan) else { return }
     requestPage(.all, &turn)

@@ -163,15 +163,7 @@ struct WatchCall: EtcdCall {
       case 2:
         request = .cancel(
           try input.readMessage(wireType) { (nested) throws(WireError) in
-            var id: Int64 = 0
-            while let (fieldNumber, wireType) = try nested.readTag() {
-              if fieldNumber == 1 {
-                id = try nested.readSigned(wireType)
-              } else {
-                try nested.skip(wireType)
-              }
-            }
-            return id
+            try ProtobufFields(decoding: &nested).signed(1)
           }
         )
       case 3:
