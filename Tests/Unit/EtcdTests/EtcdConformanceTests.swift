@@ -19,6 +19,19 @@ import Testing
     }
   }
 
+  @Test(
+    arguments: [
+      (.rangeStream, [40, 2], ["12", "RangeStream does not support custom sort orders"]),
+      (.rangeStream, [40, 1, 48, 3], ["12", "RangeStream does not support custom sort orders"]),
+      (.rangeStream, [80, 5], ["12", "RangeStream does not support revision filters"]),
+      (.rangeStream, [32, 9], ["11", "etcdserver: mvcc: required revision is a future revision"]),
+    ] as [(EtcdMethod, [UInt8], [String])]
+  )
+  func failsWithStatusOfEtcd(method: EtcdMethod, fields: [UInt8], trailers: [String]) {
+    var client = GRPCClient()
+    #expect(client.call(method, Self.key + fields).trailers == trailers)
+  }
+
   @Test func comparisonNeedsPermissionForItsKeyOnly() {
     var client = GRPCClient()
     client.logInAsUser()

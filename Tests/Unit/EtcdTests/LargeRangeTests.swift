@@ -38,20 +38,32 @@ import Testing
     #expect(client.maxHeldByteCount < 600_000 && client.server.maxWorkPerCall < 2 << 20)
   }
 
-  /// The options are a limit, descending order, a sort by revision, a filter, and `count_only`.
-  @Test(arguments: [[], [24, 7], [40, 2], [48, 3], [80, 5], [72, 1]] as [[UInt8]])
-  mutating func rangeStreamMergesToRangeResponse(options: [UInt8]) throws {
-    _ = fill(12, valueByteCount: 100_000)
-    let expected = try #require(client.call(.range, Self.range + options).messages.first)
-    let id = client.start(.rangeStream, [Self.range + options], isReading: false)
-    client.run()
-    client.server.put("k1011", "changed")
-    client.resumeReading(id)
-    let pages = client[id].messages.flatMap { $0[1] }
-    #expect(client[id].status == "0" && pages.allSatisfy { $0[2].count <= 3 })
-    #expect(pages.flatMap { $0.bytes[2] ?? [] } == expected.bytes[2] ?? [])
-    #expect(pages.dropLast().allSatisfy { $0.bytes[1] == nil && $0.integers.isEmpty })
-    #expect(pages.last?.bytes[1] == expected.bytes[1] && pages.last?.integers == expected.integers)
+  /// Regression test: Kubernetes stops reading at its limit, and the header came after that.
+  ///
+  /// The options are `keys_only`, `count_only`, ascending order, a past revision, an empty range,
+  /// and an inverted one.
+  @Test(
+    arguments: [[], [64, 1], [72, 1], [40, 1], [32, 8], [18, 2, 107, 48], [18, 1, 107]] as [[UInt8]]
+  )
+  mutating func rangeStreamEndsWithLastEntries(options: [UInt8]) throws {
+    let keys = fill(8, valueByteCount: 100_000)
+    // A page can end before a deleted key, and then the next one is empty.
+    for key in keys.suffix(2) { _ = client.call(.deleteRange, field(1, text: key)) }
+    for limit in 0...7 {
+      let request = Self.range + options + field(3, integer: limit)
+      let expected = try #require(client.call(.range, request).messages.first)
+      let id = client.start(.rangeStream, [request], isReading: false)
+      client.run()
+      client.server.put(keys[5], String(repeating: "\(limit)", count: 100_000))
+      client.resumeReading(id)
+      let pages = client[id].messages.flatMap { $0[1] }
+      #expect(client[id].status == "0" && client.maxHeldByteCount < 600_000)
+      #expect(pages.count == 1 || pages.allSatisfy { (1...3).contains($0[2].count) })
+      #expect(pages.flatMap { $0.bytes[2] ?? [] } == expected.bytes[2] ?? [])
+      #expect(pages.dropLast().allSatisfy { $0.bytes[1] == nil && $0.integers.isEmpty })
+      #expect(pages.last?.bytes[1] == expected.bytes[1])
+      #expect(pages.last?.integers == expected.integers)
+    }
     #expect(client.call(.rangeStream, field(1, text: "secret")).status == "7")
   }
 
@@ -73,6 +85,8 @@ import Testing
     client.server.run(.operation(.transaction(TransactionOperation(then: puts))))
     let request = Self.range + field(4, integer: 4) + field(9, integer: 1)
     #expect(client.call(.range, request).messages.first?.integers[4] == 3)
+    let stream = client.call(.rangeStream, Self.range + field(4, integer: 4))
+    #expect(stream.messages.map { $0[1].first?.integers } == [[4: 3]])
   }
 
   @Test mutating func concurrentListsSucceedWhileOneIsBlocked() {
@@ -111,8 +125,6 @@ import Testing
     let response = client.call(.range, request).messages.first
     #expect(response?.keys() == expected && response?.integers[4] == 25)
     #expect(response?.integers[3] == (limit == 0 ? nil : 1))
-    let pages = client.call(.rangeStream, request).messages.flatMap { $0[1] }
-    #expect(pages.flatMap { $0.keys() } == expected)
     #expect(client.maxHeldByteCount < 34 << 20)
   }
 
@@ -157,14 +169,15 @@ import Testing
     #expect(response.integers == [2: 10] && response.keys(in: 3) == keys)
   }
 
-  @Test mutating func compactionFailsUnreadResponse() {
+  @Test(arguments: [EtcdMethod.range, .rangeStream])
+  mutating func compactionFailsUnreadResponse(method: EtcdMethod) {
     _ = fill(10, valueByteCount: 100_000)
-    let id = client.start(.range, [Self.range], isReading: false)
+    let id = client.start(method, [Self.range], isReading: false)
     client.run()
     client.server.put("k", "v")
     client.server.run(.compactOnce(client.server.state.revision))
     client.resumeReading(id)
-    #expect(client[id].status == "11" && client[id].messages.isEmpty)
+    #expect(client[id].status == "11" && client[id].messages.isEmpty == (method == .range))
   }
 
   @Test mutating func laterPagesReuseCountOfEarlierPage() throws {

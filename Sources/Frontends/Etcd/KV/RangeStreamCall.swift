@@ -2,35 +2,42 @@ import RoostBase
 import RoostCodec
 import RoostWire
 
-/// Implements the `RangeStream` RPC, which sends a range as one message per page.
+/// Implements the `RangeStream` RPC, which sends a range at one revision as one message per page.
 ///
-/// All pages are read at one revision. Only the last message has the header, `more`, and `count`,
-/// so merging the messages gives the response of `Range`. Unlike `Range`, the call needs no total
-/// length, so it reads each page once.
+/// As in etcd, the message with the last entries also has the header, `more`, and `count`, and no
+/// message is empty unless the result is. Kubernetes stops reading once it has `limit` entries. The
+/// call counts the keys first, so it recognizes the last page without buffering it or reading on.
 struct RangeStreamCall: EtcdCall {
-  private var reader: RangeReader?
+  private var state: (counter: RangeReader, scan: RangeScan)?
+  /// The encoded header as of the count, or no bytes before that.
+  private var header: [UInt8] = []
 
-  var heldByteCount: Int { reader?.heldByteCount ?? 0 }
+  var heldByteCount: Int { MemoryLayout<RangeScan>.size + (state?.counter.heldByteCount ?? 0) }
   /// The size of the bounds, which count as state because any number of streams can be paused.
-  var retainedByteCount: Int { reader?.scan.keyByteCount ?? 0 }
+  var retainedByteCount: Int { state?.scan.keyByteCount ?? 0 }
 
   mutating func handle(
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
+    var request = try EtcdError.decoding(message) { (input) throws(WireError) in
       try RangeRequest(decoding: &input)
     }
-    reader = try RangeReader(request)
-    try resume(&turn)
+    let scan = try RangeScan(request)
+    guard request.sortTarget == .key, !request.isDescending else {
+      throw EtcdError(.unimplemented, "RangeStream does not support custom sort orders")
+    }
+    guard !request.hasRevisionBounds else {
+      throw EtcdError(.unimplemented, "RangeStream does not support revision filters")
+    }
+    request.countOnly = true
+    state = (try RangeReader(request), scan)
+    resume(&turn)
   }
 
-  mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) {
-    guard var reader = reader.take() else { return }
-    defer { self.reader = reader }
-    guard turn.acquire(reader.slot) else { return }
-    guard reader.isMeasured else { return reader.continueMeasuring(&turn) }
-    if reader.hasAllEntries || reader.readMore(&turn) { Self.sendPage(of: &reader, &turn) }
+  mutating func resume(_ turn: inout EtcdTurn) {
+    guard let (counter, scan) = state, turn.acquire(.scan) else { return }
+    if counter.isMeasured { scan.requestNextPage(&turn) } else { counter.continueMeasuring(&turn) }
   }
 
   mutating func handleReply(
@@ -38,33 +45,39 @@ struct RangeStreamCall: EtcdCall {
     to step: Int,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    guard var reader = reader.take() else { throw .unexpectedReply }
-    defer { self.reader = reader }
-    if reader.isMeasured {
-      guard try reader.handleMore(reply, step: step, &turn) else { return }
+    guard var (counter, scan) = state else { throw .unexpectedReply }
+    var body: [UInt8] = []
+    if counter.isMeasured {
+      body.reserveCapacity(reply.count)
+      for entry in try scan.handle(reply, &turn.context.budget) {
+        entry.encodeForEtcd(field: 2, from: reply, withValue: !scan.request.keysOnly, into: &body)
+      }
     } else {
-      try reader.measure(reply, bufferLimit: .max, &turn)
+      try counter.measure(reply, bufferLimit: 0, &turn)
+      scan.pin(counter.scan.revision)
+      header = scan.request.header(at: scan.revision, &turn).encoded
     }
-    Self.sendPage(of: &reader, &turn)
+    state = (counter, scan)
+    let (count, limit) = (Int(clamping: counter.totalCount), scan.request.limit)
+    let hasMore = !scan.request.countOnly && limit > 0 && limit < count
+    let hasAllEntries = scan.isFinished || scan.entryCount == (hasMore ? limit : count)
+    guard counter.isMeasured, hasAllEntries else {
+      if !body.isEmpty { Self.send(body, &turn) }
+      // Don't hold the slot while waiting for the client.
+      turn.release(.scan)
+      return turn.yield()
+    }
+    body.append(field: 3, hasMore)
+    body.append(field: 4, counter.totalCount)
+    Self.send(body, after: header, &turn)
+    turn.end()
   }
 
-  /// Sends the buffered entries, and then ends the call or waits for the client to read them.
-  private static func sendPage(of reader: inout RangeReader, _ turn: inout EtcdTurn) {
-    let isLast = reader.isMeasured && reader.hasAllEntries
-    var (header, entries, summary): ([UInt8], [UInt8], [UInt8]) = ([], [], [])
-    reader.drainBuffer(into: &entries)
-    if isLast {
-      header = reader.scan.request.header(at: reader.scan.revision, &turn).encoded
-      reader.encodeSummary(into: &summary)
-    }
-    if isLast || !entries.isEmpty {
-      var start: [UInt8] = []
-      start.append(message: 1, byteCount: header.count + entries.count + summary.count)
-      turn.context.budget.charge(bytes: entries.count)
-      turn.send(chunks: [start + header, entries, summary])
-    }
-    guard !isLast else { return turn.end() }
-    turn.release(.scan)
-    turn.yield()
+  /// Sends a message that wraps the fields of a `RangeResponse`.
+  private static func send(_ body: [UInt8], after header: [UInt8] = [], _ turn: inout EtcdTurn) {
+    var start: [UInt8] = []
+    start.append(message: 1, byteCount: header.count + body.count)
+    turn.context.budget.charge(bytes: body.count)
+    turn.send(chunks: [start + header, body])
   }
 }
