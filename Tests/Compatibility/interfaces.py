@@ -131,7 +131,8 @@ def metrics(text):
     yield from re.findall(r"^# TYPE (.*)", text, re.MULTILINE)
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
         for label, value in re.findall(r'(\w+)="(.*?)"', labels):
-            varies = label in ("le", "member", "grpc_code") or name == "roost_info"
+            varies = (label in ("le", "member", "grpc_code")
+                      or name in ("roost_info", "etcd_server_version"))
             yield f"{name} {label}" + ("" if varies else f"={value}")
 
 

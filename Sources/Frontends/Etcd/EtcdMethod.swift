@@ -34,11 +34,11 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
 
   /// The etcd version reported to clients, which use it to decide which features to enable.
   ///
-  /// kubeadm 1.34 requires at least 3.5.24. From 3.5.13 on, kube-apiserver serves consistent lists
-  /// from its cache, which relies on watch progress requests.
-  package static let serverVersion = "3.5.33"
+  /// With `RejectOldCluster`, the Go client rejects a server that is two minor versions older than
+  /// itself. kubeadm and kube-apiserver also have minimums.
+  package static let serverVersion = "3.7.1"
   /// The cluster and storage version, which etcd reports without a patch level.
-  static let clusterVersion = "3.5.0"
+  static let clusterVersion = "3.7.0"
 
   /// Whether the response is a stream of messages.
   package var isServerStreaming: Bool {

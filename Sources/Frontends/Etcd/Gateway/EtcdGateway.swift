@@ -20,7 +20,8 @@ struct EtcdGateway: HTTPExchange {
   static let version = HTTPResponse(
     json: .members(
       ("etcdserver", .string(EtcdMethod.serverVersion)),
-      ("etcdcluster", .string(EtcdMethod.clusterVersion))
+      ("etcdcluster", .string(EtcdMethod.clusterVersion)),
+      ("storage", .string(EtcdMethod.clusterVersion))
     )
   )
 
@@ -239,6 +240,8 @@ struct EtcdGateway: HTTPExchange {
       guard transcoder.isBetweenMessages else { return turn.abort() }
       if let failure {
         let error = JSON.members(
+          ("code", .number(failure.code.rawValue)),
+          // Clients that were written for etcd 3.5 read these two.
           ("grpc_code", .number(failure.code.rawValue)),
           ("http_code", .number(failure.status.rawValue)),
           ("message", .string(failure.message))

@@ -217,7 +217,7 @@ package enum EtcdSchema {
     AlarmMember 1:memberID:uint64 2:alarm:AlarmType
     AlarmResponse 1:header:ResponseHeader 2:alarms:*AlarmMember
     SnapshotRequest
-    SnapshotResponse 1:header:ResponseHeader 2:remaining_bytes:uint64 3:blob:bytes
+    SnapshotResponse 1:header:ResponseHeader 2:remaining_bytes:uint64 3:blob:bytes 4:version:string
     StatusRequest
     StatusResponse 1:header:ResponseHeader 2:version:string 3:dbSize:int64 4:leader:uint64
       5:raftIndex:uint64 6:raftTerm:uint64 7:raftAppliedIndex:uint64 8:errors:*string

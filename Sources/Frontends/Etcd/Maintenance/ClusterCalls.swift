@@ -42,7 +42,7 @@ enum ClusterCalls {
       if status.leader == .zero { output.append(field: 8, EtcdError.noLeader.message) }
       for alarm in status.alarms {
         let member = alarm.member == 0 ? "" : "memberID:\(alarm.member) "
-        output.append(field: 8, "\(member)alarm:\(alarm.kind.name) ")
+        output.append(field: 8, "\(member)alarm:\(alarm.kind.name)")
       }
       output.append(field: 9, status.etcdDatabaseSize)
       output.append(field: 10, status.role == .learner)

@@ -70,6 +70,7 @@ struct SnapshotCall: EtcdCall {
     turn.send { output in
       output.append(field: 2, remaining)
       output.append(field: 3, part)
+      output.append(field: 4, EtcdMethod.clusterVersion)
     }
   }
 
