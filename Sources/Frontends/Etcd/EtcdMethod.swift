@@ -109,11 +109,10 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
     }
   }
 
-  /// The protobuf type names of the request and response messages.
+  /// The protobuf type names of the request and response, for a method of the JSON gateway.
   var messageTypes: (request: String, response: String) {
     switch self {
     case .compact: return ("CompactionRequest", "CompactionResponse")
-    case .rangeStream: return ("RangeRequest", "RangeStreamResponse")
     case .observe: return ("LeaderRequest", "LeaderResponse")
     default:
       let name = rawValue.split(separator: "/").last.map(String.init) ?? ""

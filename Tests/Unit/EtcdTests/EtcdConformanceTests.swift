@@ -25,11 +25,36 @@ import Testing
       (.rangeStream, [40, 1, 48, 3], ["12", "RangeStream does not support custom sort orders"]),
       (.rangeStream, [80, 5], ["12", "RangeStream does not support revision filters"]),
       (.rangeStream, [32, 9], ["11", "etcdserver: mvcc: required revision is a future revision"]),
+      (.moveLeader, [], ["9", "etcdserver: bad leader transferee"]),
+      (.health, [], ["5", "unknown service"]),
+      (.resign, [10, 0], ["2", #""leader" field must be provided"#]),
     ] as [(EtcdMethod, [UInt8], [String])]
   )
   func failsWithStatusOfEtcd(method: EtcdMethod, fields: [UInt8], trailers: [String]) {
     var client = GRPCClient()
     #expect(client.call(method, Self.key + fields).trailers == trailers)
+  }
+
+  @Test func rejectsWatchFromNegativeRevision() throws {
+    var (client, request) = (GRPCClient(), Self.key)
+    request.append(field: 3, UInt64.max)
+    let response = try #require(client.call(.watch, field(1, request)).messages.first)
+    #expect(response.integers == [2: .max, 3: 1, 4: 1])
+  }
+
+  @Test func repeatedCampaignReplacesValue() throws {
+    var client = GRPCClient()
+    var lease: [UInt8] = []
+    lease.append(field: 2, UInt64(bitPattern: -26))
+    #expect(client.call(.grantLease, field(1, integer: 60) + lease).status == "0")
+    for (value, revision) in [("old", 2 as UInt64), ("new", 2), ("new", 3)] {
+      let stream = client.call(.campaign, Self.key + lease + field(3, text: value))
+      #expect(stream.messages.first?[1].first?.integers[3] == revision)
+    }
+    #expect(client.call(.lock, Self.key + lease).status == "0")
+    let leader = try #require(client.call(.leader, Self.key).messages.first?[2].first)
+    #expect(leader.bytes == [1: [Array("key/-1a".utf8)], 5: [Array("new".utf8)]])
+    #expect(leader.integers[2] == 2 && leader.integers[3] == 3)
   }
 
   @Test func comparisonNeedsPermissionForItsKeyOnly() {

@@ -115,6 +115,16 @@ import Testing
     #expect(last.integers[2] == .max && last[1].first?.integers[3] == 21)
   }
 
+  @Test mutating func progressRequestWaitsForWatchFromFutureRevision() {
+    let id = watch(Self.range + field(3, integer: 3))
+    client.send(Self.progress, on: id)
+    settle()
+    #expect(client[id].messages.count == 1)
+    client.server.put("other", "value")
+    settle()
+    #expect(client[id].messages.dropFirst().map { $0[1].first?.integers[3] } == [2])
+  }
+
   @Test mutating func chargesConnectionForWatchesUntilTheyEnd() {
     let key = field(1, [UInt8](repeating: 107, count: 8000))
     let id = watch(key, key, key)

@@ -165,7 +165,6 @@ package enum EtcdSchema {
       10:min_mod_revision:int64 11:max_mod_revision:int64 12:min_create_revision:int64
       13:max_create_revision:int64
     RangeResponse 1:header:ResponseHeader 2:kvs:*KeyValue 3:more:bool 4:count:int64
-    RangeStreamResponse 1:range_response:RangeResponse
     PutRequest 1:key:bytes 2:value:bytes 3:lease:int64 4:prev_kv:bool 5:ignore_value:bool
       6:ignore_lease:bool
     PutResponse 1:header:ResponseHeader 2:prev_kv:KeyValue

@@ -38,7 +38,9 @@ struct AcquireCall: EtcdCall {
 
   init(isElection: Bool) { self.isElection = isElection }
 
-  var heldByteCount: Int { request.map { $0.name.count + $0.value.count } ?? 0 }
+  var heldByteCount: Int {
+    request.map { $0.name.count + $0.value.count } ?? contender?.pendingValue?.count ?? 0
+  }
   var retainedByteCount: Int { 3 * (contender?.name.count ?? 0) }
 
   mutating func handle(
@@ -57,8 +59,8 @@ struct AcquireCall: EtcdCall {
     _ request: ServiceRequest,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let contender = try LockContender(name: request.name, lease: request.lease)
-    try contender.begin(value: request.value, &turn)
+    var contender = try LockContender(name: request.name, lease: request.lease)
+    try contender.begin(value: isElection ? request.value : nil, &turn)
     self.contender = contender
   }
 
@@ -88,7 +90,8 @@ struct AcquireCall: EtcdCall {
     else {
       return
     }
-    let header = turn.header(current)
+    var header = turn.header(current)
+    if isElection { header.revision = contender.joinRevision.rawValue }
     turn.respond { [isElection] output in
       header.encode(into: &output)
       guard isElection else { return output.append(field: 2, contender.key) }
@@ -258,6 +261,9 @@ enum LockCalls {
     init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
       let fields = try ProtobufFields(message)
       let leaderKey = fields.bytes[1]
+      guard !leaderKey.isEmpty else {
+        throw EtcdError(.unknown, #""leader" field must be provided"#)
+      }
       let leader = try ProtobufFields(leaderKey.span)
       (key, createRevision, lease) = (leader.bytes[2], leader.signed(3), leader.integers[4])
       value = fields.bytes[2]

@@ -16,6 +16,7 @@ struct LockContender: Sendable {
     case confirm
     case cancelWatch
     case release
+    case proclaim
   }
 
   enum Progress: Sendable {
@@ -27,6 +28,10 @@ struct LockContender: Sendable {
   let name: [UInt8]
   let lease: UInt64
   private(set) var createRevision = Revision.zero
+  /// The store's revision after this call created or found the key.
+  private(set) var joinRevision = Revision.zero
+  /// A candidate's value until its key has that value, or `nil` for a lock.
+  private(set) var pendingValue: [UInt8]?
   private var scan: RangeScan?
   /// The newest key that the scan has found so far.
   private var predecessor: KeyValue?
@@ -40,13 +45,16 @@ struct LockContender: Sendable {
 
   static func prefix(of name: [UInt8]) -> [UInt8] { name + [UInt8(ascii: "/")] }
 
-  var key: [UInt8] { Self.prefix(of: name) + Array(String(lease, radix: 16).utf8) }
+  var key: [UInt8] {
+    Self.prefix(of: name) + Array(String(Int64(bitPattern: lease), radix: 16).utf8)
+  }
 
   /// Creates the contender's key, or reads it if one already exists for this lease.
   ///
   /// The outer transaction succeeds if there is no other contender, which acquires the lock.
-  func begin(value: [UInt8], _ turn: inout EtcdTurn) throws(EtcdError) {
-    let put = try PutRequest(key: key, value: value, lease: lease).operation
+  mutating func begin(value: [UInt8]?, _ turn: inout EtcdTurn) throws(EtcdError) {
+    pendingValue = value
+    let put = try PutRequest(key: key, value: value ?? [], lease: lease).operation
     let join = TransactionOperation(
       compares: [Compare(.exists(key: key, false))],
       then: [put],
@@ -72,11 +80,23 @@ struct LockContender: Sendable {
     }
     switch (Step(rawValue: step), try Reply(reply)) {
     case (.createKey, .transaction(let result)):
-      createRevision = result.revision
+      (createRevision, joinRevision) = (result.revision, result.revision)
       if result.succeeded { return .acquired(lease: lease, at: result.revision) }
       guard case .transaction(let join)? = result.results.first else { throw .unexpectedReply }
-      if case .value(_, let entry?)? = join.results.first { createRevision = entry.created }
+      let value = pendingValue.take()
+      if case .value(_, let entry?)? = join.results.first {
+        createRevision = entry.created
+        // A repeated campaign keeps its place in the queue, but replaces its value.
+        if let value, value != entry.value {
+          let put = try PutRequest(key: key, value: value, lease: lease).operation
+          let isSameKey = Compare(.created(key: key, createRevision.rawValue))
+          let update = TransactionOperation(compares: [isSameKey], then: [put])
+          turn.submit(.operation(.transaction(update)), step: Step.proclaim.rawValue)
+          break
+        }
+      }
       try findPredecessors(&turn)
+    case (.proclaim, .transaction): try findPredecessors(&turn)
     case (.confirm, .value(let revision, let entry)):
       // The lease may have expired during the wait, which deletes the key.
       guard let entry, entry.created == createRevision else {

@@ -53,7 +53,10 @@ enum ClusterCalls {
   }
 
   static let moveLeader = UnaryCall { (message, turn) throws(EtcdError) in
-    turn.submit(.transferLeadership(NodeID(try ProtobufFields(message).integers[1])))
+    let target = NodeID(try ProtobufFields(message).integers[1])
+    // In a native request, 0 means any member.
+    guard target != .zero else { throw .badTransferee }
+    turn.submit(.transferLeadership(target))
   } onReply: { (reply, turn) throws(EtcdError) in
     _ = try Reply(reply)
     turn.respondWithHeader()
@@ -109,13 +112,18 @@ struct HashCall: EtcdCall {
   }
 }
 
-/// Implements the gRPC health service's `Check` and `Watch` RPCs, which always report `SERVING`.
+/// Implements the gRPC health service's `Check` and `Watch` RPCs.
+///
+/// As in etcd, only the empty service name is known. Its status is always `SERVING`.
 struct HealthCall: EtcdCall {
   let isStreaming: Bool
 
   func handle(message: borrowing Span<UInt8>, _ turn: inout EtcdTurn) throws(EtcdError) {
     turn.context.gate.didServePublicRequest = true
-    let body: (inout [UInt8]) -> Void = { $0.append(field: 1, 1 as UInt64) }
+    let isKnown = try ProtobufFields(message).bytes[1].isEmpty
+    guard isKnown || isStreaming else { throw EtcdError(.notFound, "unknown service") }
+    let (serving, serviceUnknown): (UInt64, UInt64) = (1, 3)
+    let body: (inout [UInt8]) -> Void = { $0.append(field: 1, isKnown ? serving : serviceUnknown) }
     if isStreaming { turn.send(body) } else { turn.respond(body) }
   }
 }

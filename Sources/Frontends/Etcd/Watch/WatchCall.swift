@@ -210,6 +210,9 @@ struct WatchCall: EtcdCall {
   }
 
   private mutating func create(_ createRequest: CreateRequest, _ turn: inout EtcdTurn) {
+    guard createRequest.startRevision >= 0 else {
+      return reject(because: EtcdError.compacted.message, &turn)
+    }
     guard createRequest.id == 0 || internalIDs[createRequest.id] == nil else {
       return reject(because: "mvcc: duplicate watch ID provided on the WatchStream", &turn)
     }
@@ -282,11 +285,16 @@ struct WatchCall: EtcdCall {
     submittedProgressCount = 0
     do throws(EtcdError) {
       guard case .watching(let next) = try Reply(reply) else { throw .unexpectedReply }
+      // Clients resume all watches from `next`, so wait while one of them starts later.
+      turn.context.budget.charge(steps: watches.count)
+      guard watches.values.allSatisfy({ $0.options.startRevision <= next.rawValue }) else {
+        throw .futureRevision
+      }
       // All events before revision `next` have already been sent.
       for _ in 0..<count { send(-1, at: Revision(next.rawValue - 1), &turn) { _ in } }
       requestProgress(&turn)
     } catch {
-      guard error == .tooManyRequests || error == .noLeader else { throw error }
+      guard [.tooManyRequests, .noLeader, .futureRevision].contains(error) else { throw error }
       waitingProgressCount = min(waitingProgressCount + count, Self.maxProgressRequests)
       timerDeadline = turn.context.now.advanced(by: Self.progressRetryDelay)
     }
