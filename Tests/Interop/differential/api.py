@@ -19,6 +19,7 @@ RangeRequest 1:key:bytes 2:range_end:bytes 3:limit 4:revision 5:sort_order 6:sor
   7:serializable:bool 8:keys_only:bool 9:count_only:bool 10:min_mod_revision 11:max_mod_revision
   12:min_create_revision 13:max_create_revision
 RangeResponse 1:header:Header 2:kvs:*KeyValue 3:more:bool 4:count
+RangeStreamResponse 1:range_response:RangeResponse
 PutRequest 1:key:bytes 2:value:bytes 3:lease 4:prev_kv:bool 5:ignore_value:bool 6:ignore_lease:bool
 PutResponse 1:header:Header 2:prev_kv:KeyValue
 DeleteRangeRequest 1:key:bytes 2:range_end:bytes 3:prev_kv:bool
@@ -45,13 +46,63 @@ LeaseLeasesResponse 1:header:Header 2:leases:*LeaseStatus
 WatchCreateRequest 1:key:bytes 2:range_end:bytes 3:start_revision 4:progress_notify:bool
   5:filters:*int64 6:prev_kv:bool 7:watch_id 8:fragment:bool
 WatchCancelRequest 1:watch_id
-WatchRequest 1:create:WatchCreateRequest 2:cancel:WatchCancelRequest
+WatchProgressRequest
+WatchRequest 1:create:WatchCreateRequest 2:cancel:WatchCancelRequest 3:progress:WatchProgressRequest
 Event 1:type 2:kv:KeyValue 3:prev_kv:KeyValue
 WatchResponse 1:header:Header 2:watch_id 3:created:bool 4:canceled:bool 5:compact_revision
   6:cancel_reason:string 7:fragment:bool 11:events:*Event
 AuthenticateRequest 1:name:string 2:password:string
 AuthenticateResponse 1:header:Header 2:token:string
+AuthStatusRequest
+AuthStatusResponse 1:header:Header 2:enabled:bool 3:authRevision
+LockRequest 1:name:bytes 2:lease
+LockResponse 1:header:Header 2:key:bytes
+UnlockRequest 1:key:bytes
+UnlockResponse 1:header:Header
+LeaderKey 1:name:bytes 2:key:bytes 3:rev 4:lease
+CampaignRequest 1:name:bytes 2:lease 3:value:bytes
+CampaignResponse 1:header:Header 2:leader:LeaderKey
+ProclaimRequest 1:leader:LeaderKey 2:value:bytes
+ProclaimResponse 1:header:Header
+ResignRequest 1:leader:LeaderKey
+ResignResponse 1:header:Header
+LeaderRequest 1:name:bytes
+LeaderResponse 1:header:Header 2:kv:KeyValue
+Member 1:id 2:name:string 3:peerURLs:*string 4:clientURLs:*string 5:isLearner:bool
+MemberListRequest 1:linearizable:bool
+MemberListResponse 1:header:Header 2:members:*Member
+AlarmRequest 1:action 2:memberID 3:alarm
+AlarmMember 1:memberID 2:alarm
+AlarmResponse 1:header:Header 2:alarms:*AlarmMember
+DowngradeInfo 1:enabled:bool 2:targetVersion:string
+StatusRequest
+StatusResponse 1:header:Header 2:version:string 3:dbSize 4:leader 5:raftIndex 6:raftTerm
+  7:raftAppliedIndex 8:errors:*string 9:dbSizeInUse 10:isLearner:bool 11:storageVersion:string
+  12:dbSizeQuota 13:downgradeInfo:DowngradeInfo
+DefragmentRequest
+DefragmentResponse 1:header:Header
+HashRequest
+HashResponse 1:header:Header 2:hash
+HashKVRequest 1:revision
+HashKVResponse 1:header:Header 2:hash 3:compact_revision 4:hash_revision
+MoveLeaderRequest 1:targetID
+MoveLeaderResponse 1:header:Header
+SnapshotRequest
+SnapshotResponse 1:header:Header 2:remaining_bytes 3:blob:bytes 4:version:string
+CheckRequest 1:service:string
+CheckResponse 1:status
 """
+
+SERVICES = {method: service for service, methods in {
+    "etcdserverpb.KV": "Range RangeStream Put DeleteRange Txn Compact",
+    "etcdserverpb.Lease": "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases",
+    "etcdserverpb.Auth": "Authenticate AuthStatus",
+    "etcdserverpb.Cluster": "MemberList",
+    "etcdserverpb.Maintenance": "Alarm Status Defragment Hash HashKV MoveLeader Snapshot",
+    "v3lockpb.Lock": "Lock Unlock",
+    "v3electionpb.Election": "Campaign Proclaim Resign Leader Observe",
+    "grpc.health.v1.Health": "Check Watch",
+}.items() for method in methods.split()}
 
 # Sort orders and targets.
 NONE, ASCEND, DESCEND = range(3)
@@ -135,8 +186,7 @@ class Client:
     def call(self, request):
         """Returns the response to a request, or an Error."""
         method = method_of(request)
-        service = "Lease" if "Lease" in method else "Auth" if method == "Authenticate" else "KV"
-        path = f"/etcdserverpb.{service}/{method}"
+        path = f"/{SERVICES[method]}/{method}"
         data = request.SerializeToString()
         options = dict(metadata=self.metadata, timeout=TIMEOUT)
         try:
@@ -147,6 +197,17 @@ class Client:
         except grpc.RpcError as error:
             return Error(error.code().name, error.details())
         return getattr(pb, method + "Response").FromString(data)
+
+    def stream(self, method, request, kind):
+        """Yields the messages of a response stream, followed by an Error if it fails."""
+        call = self.channel.unary_stream(f"/{SERVICES[method]}/{method}")(
+            request.SerializeToString(), metadata=self.metadata, timeout=TIMEOUT)
+        try:
+            yield from map(kind.FromString, call)
+        except grpc.RpcError as error:
+            yield Error(error.code().name, error.details())
+        finally:
+            call.cancel()
 
     def open_watch_stream(self):
         return WatchStream(self)

@@ -47,6 +47,23 @@ class Mismatch(Exception):
         super().__init__("\n".join([heading, *describe(request, "  ")[:120], *diff]))
 
 
+def read_range_stream(client, request):
+    """Returns the merged messages of a RangeStream call, or an Error if one of them is misplaced.
+
+    Only the number of entries per message is up to the server.
+    """
+    messages = list(client.stream("RangeStream", request, pb.RangeStreamResponse))
+    if isinstance(messages[-1], Error):
+        return messages[-1]
+    merged = pb.RangeResponse()
+    for number, message in enumerate(messages, 1):
+        fields = [field.name for field, _ in message.range_response.ListFields()]
+        if number < len(messages) and fields != ["kvs"] or number > 1 and "kvs" not in fields:
+            return Error("INVALID", f"message {number} of {len(messages)} has {fields}")
+        merged.MergeFrom(message.range_response)
+    return merged
+
+
 class WatchReader:
     """Sorts the responses on one stream into events per watch and other responses."""
 
@@ -158,13 +175,30 @@ class Comparison:
             return None
         expected = etcd.call(differences.for_etcd(request))
         self.expect_equal(request, node, actual, expected)
+        if isinstance(request, pb.RangeRequest):
+            self.stream_range(request, node, as_admin)
         if isinstance(expected, Error):
             self.error_count += 1
             return None
         self.revision = max(self.revision, expected.header.revision)
         return expected
 
+    def stream_range(self, request, node, as_admin):
+        """Compares Roost's RangeStream with etcd's, or with its Range if etcd is too old."""
+        roost, etcd = self.clients(node, as_admin)
+        if self.servers.is_etcd_current:
+            expected = read_range_stream(etcd, differences.for_etcd(request, is_stream=True))
+        elif any(field.name.startswith(("sort", "min", "max"))
+                 for field, _ in request.ListFields()):
+            return
+        else:
+            expected = etcd.call(request)
+        self.counts["RangeStream"] += 1
+        self.expect_equal(request, node, read_range_stream(roost, request), expected)
+
     def expect_equal(self, request, node, actual, expected):
+        if differences.is_same_lock_error(request, actual, expected):
+            return
         differences.reconcile(request, actual, expected)
         if type(actual) is not type(expected) or actual != expected:
             raise Mismatch(request, node, actual, expected)
@@ -187,7 +221,8 @@ class Comparison:
         node = self.choose_node(request)
         self.synchronize(node)
         readers = self.readers[node]
-        if self.servers.options.auth and request.range_end == b"\0":
+        if self.servers.options.auth and request.range_end == b"\0" and (
+                not self.servers.is_etcd_current):
             # etcd may accept this watch beyond the user's prefix, so only Roost gets it.
             readers[0].stream.send(pb.WatchRequest(create=request))
             response = readers[0].next_notice()

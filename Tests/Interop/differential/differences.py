@@ -23,7 +23,8 @@ MAX_TTL = 366 * 86_400
 NAMES = [
     "request-size", "transaction-size", "transaction-data", "overlapping-writes",
     "sort-ties", "sort-without-order", "header-revision", "maximum-ttl", "watch-batching",
-    "permission-checks", "compacted-watch", "invalid-fields",
+    "permission-checks", "compacted-watch", "invalid-fields", "keys-only", "lock-errors",
+    "maintenance-fields",
 ]
 # Two of these are never counted. Watches are always compared as lists of events (watch-batching),
 # and the workload doesn't send the fields that etcd's versions disagree on (invalid-fields).
@@ -136,10 +137,10 @@ def is_documented_rejection(request, response, read):
 # Requests that mean something else to etcd
 
 
-def for_etcd(request):
+def for_etcd(request, is_stream=False):
     """Returns the request that asks etcd for what Roost does with `request`."""
     def lacks_order(part):
-        return part.sort_target and part.sort_order == api.NONE and part.limit > 0
+        return part.sort_target and part.sort_order == api.NONE and (part.limit > 0 or is_stream)
 
     if isinstance(request, pb.LeaseGrantRequest) and MAX_TTL < request.ttl <= 9_000_000_000:
         tolerate("maximum-ttl")
@@ -160,6 +161,15 @@ def for_etcd(request):
 # Responses
 
 
+def is_same_lock_error(request, actual, expected):
+    """Returns whether etcd's lock or election service has Roost's error, but without its code."""
+    if (api.SERVICES.get(api.method_of(request), "").startswith("v3") and actual != expected
+            and isinstance(actual, Error) and actual._replace(code="UNKNOWN") == expected):
+        tolerate("lock-errors")
+        return True
+    return False
+
+
 def reconcile(request, actual, expected):
     """Changes Roost's and etcd's responses so that they are equal if all differences are known."""
     if isinstance(actual, Error) or type(actual) is not type(expected):
@@ -172,6 +182,11 @@ def reconcile(request, actual, expected):
         for op, *results in zip(ops, actual.responses, expected.responses):
             reconcile(api.operation_of(op), *map(api.operation_of, results))
     elif isinstance(request, pb.RangeRequest):
+        if request.keys_only and any(kv.lease for kv in actual.kvs) and not any(
+                kv.lease for kv in expected.kvs):
+            tolerate("keys-only")
+            for kv in actual.kvs:
+                kv.lease = 0
         if request.sort_target and actual.kvs != expected.kvs:
             reconcile_ties(request, actual, expected)
     elif not isinstance(request, (pb.PutRequest, pb.DeleteRangeRequest)):

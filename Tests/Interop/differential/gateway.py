@@ -15,7 +15,9 @@ PATHS = {
     "Range": "kv/range", "Put": "kv/put", "DeleteRange": "kv/deleterange", "Txn": "kv/txn",
     "Compact": "kv/compaction", "LeaseGrant": "lease/grant", "LeaseRevoke": "lease/revoke",
     "LeaseKeepAlive": "lease/keepalive", "LeaseTimeToLive": "lease/timetolive",
-    "LeaseLeases": "lease/leases", "Watch": "watch",
+    "LeaseLeases": "lease/leases", "Watch": "watch", "Lock": "lock/lock", "Unlock": "lock/unlock",
+    "Campaign": "election/campaign", "Proclaim": "election/proclaim", "Resign": "election/resign",
+    "Leader": "election/leader",
 }
 # The fields whose names in JSON differ from those in the schema.
 NAMES = {"id": "ID", "ttl": "TTL", "granted_ttl": "grantedTTL", "create": "create_request"}
@@ -81,7 +83,8 @@ def read_stream(response, kind):
             yield Error("INVALID", f"a chunk isn't one message: {chunk[:60]}")
             return
         if "error" in members:
-            yield Error(CODES[members["error"]["grpc_code"]], members["error"]["message"])
+            error = members["error"]
+            yield Error(CODES[error.get("code") or error["grpc_code"]], error["message"])
         else:
             yield decode(members["result"], kind())
 

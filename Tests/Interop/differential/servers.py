@@ -23,6 +23,7 @@ class Servers:
     def __init__(self, options, etcd, roost):
         self.options = options
         self.etcd_version = etcd.call(0, "maintenance/status")["version"]
+        self.is_etcd_current = [*map(int, self.etcd_version.split(".")[:2])] >= [3, 7]
         # As in etcd, only clients may compact the history.
         roost.kvctl("setting", "set", "history-retention", "24h")
         roost.kvctl("setting", "set", "history-size", "4GiB")

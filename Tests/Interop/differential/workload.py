@@ -1,6 +1,6 @@
 """Generates calls from a seed. The choices depend only on the seed and on etcd's responses."""
 
-from . import api, differences as limits
+from . import api, differences as limits, services
 from .api import pb
 from .servers import PREFIX
 
@@ -56,7 +56,8 @@ class Workload:
     def run(self, call_count):
         actions, weights = zip(
             (self.access_keys, 850), (self.use_lease, 80), (self.use_watch, 50), (self.compact, 6),
-            (self.send_large_request, 6), (self.use_bulk_range, 4), (self.use_many_leases, 0.2))
+            (self.send_large_request, 6), (self.use_bulk_range, 4), (self.use_many_leases, 0.2),
+            (self.hold_election, 3))
         while self.systems.counts.total() < call_count:
             if self.systems.counts.total() >= (self.huge_count + 1) * HUGE_INTERVAL:
                 self.use_bulk_range(HUGE_SHAPES[self.huge_count % len(HUGE_SHAPES)])
@@ -66,6 +67,8 @@ class Workload:
         for watch in self.watches:
             self.systems.cancel_watch(watch)
         self.call(pb.RangeRequest(key=b"\0", range_end=b"\0"), as_admin=True)
+        if self.systems.servers.is_etcd_current:
+            services.compare_maintenance(self.systems)
 
     # Fields
 
@@ -360,6 +363,14 @@ class Workload:
         for lease in ids:
             self.call(pb.LeaseRevokeRequest(id=lease))
 
+    def hold_election(self):
+        self.next_id += 1
+        lease = self.pick(self.next_id, -self.next_id)
+        self.call(pb.LeaseGrantRequest(id=lease, ttl=LEASE_TTLS[0]))
+        services.compare_lock(self.systems, lease)
+        services.compare_election(self.systems, lease, [self.value() for _ in range(3)])
+        self.call(pb.LeaseRevokeRequest(id=lease))
+
     # Watches
 
     def use_watch(self):
@@ -380,6 +391,8 @@ class Workload:
             request.start_revision = self.pick(
                 self.past_revision(), self.past_revision(), near_compaction,
                 self.systems.revision + self.random.randrange(4))
+        elif self.one_in(20) and self.systems.servers.is_etcd_current:
+            request.start_revision = -1
         if self.one_in(5):
             self.next_id += 1
             request.watch_id = self.next_id
