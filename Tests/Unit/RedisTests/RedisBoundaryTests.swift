@@ -24,7 +24,7 @@ import Testing
     ZRANGE z 0 1,ZREVRANGE z 0 1,ZRANGEBYSCORE z 0 1 LIMIT 0 1,ZREMRANGEBYSCORE z 0 1
     ZREMRANGEBYRANK z 0 1,ZINTERSTORE new 1 z WEIGHTS 1,HSCAN h 0 MATCH f,HINCRBYFLOAT h f 1
     HRANDFIELD h 1,COPY k new DB 1,PUBSUB CHANNELS c
-    PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c,SENTINEL MASTER roost
+    PUBLISH c 1,SUBSCRIBE c,PSUBSCRIBE c,UNSUBSCRIBE c,PUNSUBSCRIBE c,SENTINEL CKQUORUM roost
     """.split { $0 == "," || $0 == "\n" }.map { $0.split(separator: " ").map(String.init) }
 
   private static let values = scaled(

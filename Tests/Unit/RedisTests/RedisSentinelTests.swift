@@ -64,8 +64,12 @@ import Testing
 
   @Test mutating func sentinelNamesNoMasterWithoutQuorum() {
     #expect(send("SENTINEL MASTERS", hasQuorum: false) == "*0")
-    #expect(send("SENTINEL MASTER roost", hasQuorum: false).hasPrefix("-IDONTKNOW"))
     #expect(send("SENTINEL CKQUORUM roost", hasQuorum: false).hasPrefix("-NOQUORUM"))
+    for subcommand in ["MASTER", "GET-MASTER-ADDR-BY-NAME"] {
+      (driver.codec, driver.output.shouldClose) = (RedisCodec(), false)
+      #expect(send("PING\r\nSENTINEL \(subcommand) roost\r\nPING", hasQuorum: false) == "+PONG")
+      #expect(driver.output.shouldClose)
+    }
   }
 
   @Test mutating func switchMasterIsAnnouncedOncePerLeaderChange() {

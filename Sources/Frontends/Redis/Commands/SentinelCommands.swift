@@ -17,11 +17,6 @@ enum SentinelCommands {
 
   static let serviceName = "roost"
 
-  /// The error that makes clients ask another Sentinel.
-  private static let noLeader = RedisError(
-    "IDONTKNOW this node is not in contact with a leader: ask another node"
-  )
-
   @Sendable private static func sentinel(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
@@ -33,7 +28,7 @@ enum SentinelCommands {
       guard let leader = try confirmedLeader(&turn) else { return .array([]) }
       return .array([describeMaster(leader, turn.node)])
     case _ where command[2].elementsEqual(serviceName.utf8):
-      return try describeService(subcommand, &turn)
+      return try describeService(subcommand, origin: command.origin, &turn)
     case "GET-MASTER-ADDR-BY-NAME": return .nullArray
     default: throw .failure("ERR No such master with that name")
     }
@@ -41,6 +36,7 @@ enum SentinelCommands {
 
   private static func describeService(
     _ subcommand: String,
+    origin: RedisCommand.Origin,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
     if subcommand == "REPLICAS" || subcommand == "SLAVES" { return .array([]) }
@@ -50,8 +46,12 @@ enum SentinelCommands {
       return .array(others.map { describe($0, name: runID(of: $0.id), flags: "sentinel") })
     }
     guard let leader = try confirmedLeader(&turn) else {
-      guard subcommand == "CKQUORUM" else { throw .failure(noLeader) }
-      throw .failure("NOQUORUM this node is not in contact with a leader")
+      guard subcommand != "CKQUORUM", origin == .client else {
+        throw .failure("NOQUORUM this node is not in contact with a leader")
+      }
+      // Clients ask the next Sentinel after a lost connection, but some give up after an error.
+      turn.session.hasQuit = true
+      return .omitted
     }
     switch subcommand {
     case "MASTER": return describeMaster(leader, turn.node)

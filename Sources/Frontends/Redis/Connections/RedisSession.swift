@@ -40,7 +40,7 @@ struct RedisSession: Sendable {
   /// The pop that ended the last batch by blocking, until the codec passes it to its waiter.
   var blockedPop: BlockedPop?
   var replyMode = ReplyMode.on
-  /// Whether the client has sent QUIT.
+  /// Whether the connection closes after the current command, as it does after QUIT.
   var hasQuit = false
 
   init(id: Int64) { self.id = id }
