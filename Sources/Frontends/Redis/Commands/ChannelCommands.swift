@@ -122,7 +122,7 @@ enum ChannelCommands {
       if !subscriptions.contains(channel), let watchID = channel.sentinelWatchID {
         subscriptions.insert(channel, watchID: watchID)
       } else if !subscriptions.contains(channel),
-        case .count(let watchID) = try turn.transaction.result(of: .subscribe(channel))
+        case .watchID(let watchID) = try turn.transaction.result(of: .subscribe(channel))
       {
         subscriptions.insert(channel, watchID: watchID)
       }

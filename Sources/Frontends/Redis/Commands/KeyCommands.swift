@@ -115,28 +115,28 @@ enum KeyCommands {
     )
   }
 
+  private static func readRange(
+    _ query: RedisQuery,
+    for command: RedisCommand,
+    _ turn: inout RedisTurn
+  ) throws(CommandInterruption) -> RangeRead {
+    // End the batch, so that a pipeline's later writes don't conflict with changes to the range.
+    if command.origin == .client, !turn.isInScript { turn.isComplete = true }
+    return try turn.transaction.readRange(query)
+  }
+
   @Sendable private static func listKeys(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try turn.transaction.requireNoWrites()
-    let listing = try listing(matching: command[1], &turn)
-    guard case .names(let names, _) = try turn.transaction.result(of: .names(listing)) else {
-      return .array([])
-    }
-    return names
+    try readRange(.names(try listing(matching: command[1], &turn)), for: command, &turn).names
   }
 
   @Sendable private static func databaseSize(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try turn.transaction.requireNoWrites()
-    guard case .count(let count) = try turn.transaction.result(of: .count(turn.databaseRange))
-    else {
-      return .integer(0)
-    }
-    return .integer(Int64(count))
+    .integer(Int64(try readRange(.count(turn.databaseRange), for: command, &turn).count))
   }
 
   @Sendable private static func flush(
@@ -194,22 +194,19 @@ enum KeyCommands {
     else {
       throw .failure("ERR invalid cursor")
     }
-    try turn.transaction.requireNoWrites()
     var listing = try listing(matching: options.pattern, limit: options.pageSize, &turn)
     listing.type = options.type
     try turn.transaction.prefetch(.user(turn.session.credential))
     if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &turn) }
-    guard case .names(let names, let next) = try turn.transaction.result(of: .names(listing)) else {
-      return .array([])
-    }
+    let read = try readRange(.names(listing), for: command, &turn)
     var newCursor: UInt64 = 0
-    if let next {
+    if let next = read.next {
       guard !turn.isInReadOnlyScript else {
         throw .failure("ERR a multi-page SCAN stores a cursor, which read-only scripts cannot do")
       }
       newCursor = try saveCursor(at: next, &turn)
     }
-    return .array([.text(String(newCursor)), names])
+    return .array([.text(String(newCursor)), read.names])
   }
 
   /// Saves a scan's position and returns its cursor.

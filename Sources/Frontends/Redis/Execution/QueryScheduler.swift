@@ -21,7 +21,7 @@ struct QueryScheduler: Sendable {
   private(set) var failure: RedisError?
   /// Whether a result is stale, which requires restarting the batch.
   private(set) var isStale = false
-  /// The highest revision at which a key was read, or 0 if none was.
+  /// The highest revision at which a key or range was read, or 0 if none was.
   private(set) var newestRevision = Revision.zero
   private(set) var nextCorrelationID: UInt64
   /// The results of the subscriptions, which outlive a restart because their watches are running.
@@ -56,7 +56,7 @@ struct QueryScheduler: Sendable {
 
   mutating func discardReads() {
     results = [:]
-    for (query, watchID) in subscriptions { results[query] = .count(watchID) }
+    for (query, watchID) in subscriptions { results[query] = .watchID(watchID) }
     (resultByteCount, nameCount) = (0, 0)
     failure = nil
     isStale = false
@@ -114,9 +114,7 @@ struct QueryScheduler: Sendable {
     _ budget: inout WorkBudget,
     _ output: inout CodecOutput
   ) {
-    if case (.subscribe, .count(let watchID)) = (query, result) {
-      subscriptions.append((query, watchID))
-    }
+    if case .watchID(let watchID) = result { subscriptions.append((query, watchID)) }
     guard failure == nil else { return }
     if case .key(let revision, _) = result { newestRevision = max(newestRevision, revision) }
     let previous = results.updateValue(result, forKey: query)
@@ -129,7 +127,9 @@ struct QueryScheduler: Sendable {
     where entry.lease != 0 && results[.remainingTTL(lease: entry.lease)] == nil:
       start(.remainingTTL(lease: entry.lease), &budget, &output)
     case .milliseconds(0): isStale = true
-    case .names(.aggregate(_, let names, _), _): nameCount += names.count
+    case .range(let read):
+      newestRevision = max(newestRevision, read.revision)
+      if case .aggregate(_, let names, _) = read.names { nameCount += names.count }
     default: break
     }
   }

@@ -586,7 +586,8 @@ extension RedisBatch {
       let changed = zip(reads, committedReads).first {
         $0.key == $1.key && $0.modified != $1.modified
       }
-      if let read = changed?.0 ?? reads.first { return read.key }
+      let wildcard = transaction.firstKeys.first(where: \.isWildcard)
+      if let key = changed?.0.key ?? wildcard ?? reads.first?.key { return key }
     }
     guard !context.mirroredKeys.isEmpty else { return nil }
     return KeyReservation.firstReserved(of: transaction.firstKeys, aheadOf: nil, &context)

@@ -41,8 +41,8 @@ enum RedisQuery: Hashable, Sendable {
     }
   }
 
-  /// Whether a commit fails if the result was stale, by comparing the key or checking the token.
-  var isValidatedByCommit: Bool {
+  /// Whether the query is cheap to repeat, and a commit fails if its result was stale.
+  var allowsSpeculation: Bool {
     switch self {
     case .key, .user: true
     default: false
@@ -68,10 +68,9 @@ enum RedisQueryResult: Sendable {
   case key(Revision, KeyValue?)
   /// A lease's remaining TTL, which is at most `RedisTTL.maxMilliseconds`.
   case milliseconds(UInt64)
-  case count(UInt64)
+  case watchID(UInt64)
   case hasQuorum(Bool)
-  /// An array of the matching names, and the key at which to resume, if any.
-  indirect case names(RedisReply, next: [UInt8]?)
+  indirect case range(RangeRead)
   /// Whether auth is enabled, and the credential's user, if any.
   case user(isAuthEnabled: Bool, UserInfo?)
   /// The script's text, or `nil` if it is missing, doesn't match its digest, or couldn't be stored.
@@ -83,7 +82,7 @@ enum RedisQueryResult: Sendable {
   var byteCount: Int {
     switch self {
     case .key(_, let entry): 64 + (entry?.value.count ?? 0)
-    case .names(let names, _): 64 + names.byteCount
+    case .range(let read): 256 + read.names.byteCount + (read.next?.count ?? 0)
     case .script(let bytes), .cursor(let bytes): 64 + (bytes?.count ?? 0)
     default: 64
     }
@@ -141,8 +140,8 @@ struct PendingRedisQuery: Sendable {
   private static let quorumTimeout = Duration.seconds(2)
 
   let query: RedisQuery
-  /// The revision at which to read the key, or 0 for the latest.
-  private let revision: Revision
+  /// The revision at which to read keys, or 0 for the latest, which the first page replaces.
+  private var revision: Revision
   private let isLocal: Bool
   // Pagination state for key listings.
   private var names: [RedisReply] = []
@@ -169,11 +168,13 @@ struct PendingRedisQuery: Sendable {
     case .key(let key): storeQuery = .get(Get(key: key.bytes, revision: revision))
     case .remainingTTL(let lease): storeQuery = .lease(lease, limit: 0)
     case .count(let range):
-      var countQuery = RangeQuery(range)
-      countQuery.countOnly = true
+      var countQuery = RangeQuery(KeyRange(from: nextKey ?? range.start, to: range.end))
+      (countQuery.countOnly, countQuery.revision) = (true, revision)
       storeQuery = .range(countQuery)
     case .names(let listing):
-      storeQuery = .range(listing.query(from: nextKey ?? listing.range.start, after: scannedCount))
+      var pageQuery = listing.query(from: nextKey ?? listing.range.start, after: scannedCount)
+      pageQuery.revision = revision
+      storeQuery = .range(pageQuery)
     case .user(let credential):
       output.credential = credential
       storeQuery = .currentUser
@@ -206,10 +207,13 @@ struct PendingRedisQuery: Sendable {
       }
     }
     // A lease's TTL can be read locally. This node just returned a key attached to that lease, so
-    // its state is recent enough. So can a key at a revision that this node has returned.
-    var level: ReadLevel = isLocal ? .serializable : .linearizable
-    if case .remainingTTL = query { level = .serializable }
-    if case .key = query, revision != .zero { level = .serializable }
+    // its state is recent enough. So can keys at a revision that this node has returned.
+    let level: ReadLevel =
+      switch query {
+      case .remainingTTL: .serializable
+      case .key, .count, .names: isLocal || revision != .zero ? .serializable : .linearizable
+      default: isLocal ? .serializable : .linearizable
+      }
     output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {
       bytes in
       bytes.append(level.rawValue)
@@ -264,16 +268,20 @@ struct PendingRedisQuery: Sendable {
       return .completed(.script(result.succeeded ? source.bytes : nil))
     case (.cursor, .value(_, let entry)?): return .completed(.cursor(entry?.value))
     case (.unchanged, .transaction(let result)?): return .completed(.isUnchanged(result.succeeded))
-    case (.subscribe, .watching?): return .completed(.count(correlationID))
+    case (.subscribe, .watching?): return .completed(.watchID(correlationID))
     case (.user, .inspection(.users(let isAuthEnabled, let users))?):
       return .completed(.user(isAuthEnabled: isAuthEnabled, users.first))
-    case (.count, .page(let page)?): return .completed(.count(page.count))
+    case (.count(let range), .page(let page)?):
+      // Counting at an earlier revision can take several pages.
+      scannedCount += Int(page.count)
+      (revision, nextKey) = (page.revision, page.next)
+      return nextKey == nil ? complete(range) : .needsNextPage
     case (.names, .page(let page)?):
       budget.charge(steps: 2 * page.entries.count)
       unfilteredEntries = page.entries[...]
       pageByteCount = reply.count + 128 * page.entries.count
       scannedCount += page.entries.count
-      nextKey = page.next
+      (revision, nextKey) = (page.revision, page.next)
       return .needsFiltering
     default: return .failed(.unexpectedReply)
     }
@@ -296,6 +304,18 @@ struct PendingRedisQuery: Sendable {
     unfilteredEntries = []
     if nextKey != nil, scannedCount < listing.limit ?? .max { return .needsNextPage }
     budget.charge(bytes: 16 * names.count)
-    return .completed(.names(.array(names), next: nextKey))
+    return complete(listing.range)
+  }
+
+  private func complete(_ range: KeyRange) -> Progress {
+    let read = RangeRead(
+      query: query,
+      revision: revision,
+      range: KeyRange(from: range.start, to: nextKey ?? range.end),
+      count: UInt64(scannedCount),
+      names: .array(names),
+      next: nextKey
+    )
+    return .completed(.range(read))
   }
 }

@@ -22,8 +22,8 @@ struct RedisEntry: Sendable {
 /// The read set and buffered writes of an optimistic transaction.
 ///
 /// Commands run against the buffer in isolation. The commit includes the read set, so the cluster
-/// rejects it if another client has modified any of those keys. Every access is charged to the
-/// buffer's meter.
+/// rejects it if another client has modified any of those keys or ranges. Every access is charged
+/// to the buffer's meter.
 struct TransactionBuffer: Sendable {
   /// A key that was read, with the revision of the read and the key's modification revision.
   struct Read: Hashable, Sendable {
@@ -46,6 +46,8 @@ struct TransactionBuffer: Sendable {
 
   /// The maximum size of the keys and values to write, which exceeds the store's own limit.
   private static let maxWrittenBytes = 4 << 20
+  /// The number of listed names that a commit may check individually.
+  private static let maxComparedNames = 512
 
   var meter = WorkMeter()
   var queryResults: [RedisQuery: RedisQueryResult] = [:]
@@ -58,15 +60,17 @@ struct TransactionBuffer: Sendable {
   var canDefer: Bool
   /// Whether a script needs the result of a deferred increment, which takes another attempt.
   private(set) var needsDeferredValue = false
-  /// Whether a command depends on something that the commit doesn't validate.
+  /// Whether a command depends on something that must not be read speculatively.
   private(set) var needsCurrentState = false
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
   /// The keys that were read, in order of first access.
   private var readSet: [Read] = []
+  /// The ranges in the read set, each with its position in the order of first access.
+  private var ranges: [RedisQuery: (index: Int, read: RangeRead)] = [:]
   /// The earliest read of each watched key that was missing and must not have been created since.
   private var missingWatches: [RedisKey: Read] = [:]
-  /// The total size of the keys in `readSet`.
+  /// The total size of the keys in `readSet` and of the bounds in `ranges`.
   private var readByteCount = 0
   /// The total size of `pendingQueries`.
   private var queryByteCount = 0
@@ -94,7 +98,7 @@ struct TransactionBuffer: Sendable {
     queryByteCount + writtenByteCount + undoByteCount + 160 * operations.count
   }
   /// The approximate size of the read set and the undo log.
-  var indexByteCount: Int { 384 * (readSet.count + undoLog.count) + readByteCount }
+  var indexByteCount: Int { 384 * (readSet.count + ranges.count + undoLog.count) + readByteCount }
 
   // MARK: Savepoints
 
@@ -163,7 +167,7 @@ struct TransactionBuffer: Sendable {
     try throwIfFailed()
     guard !isSealed else { throw .needsOwnBatch }
     try meter.charge(steps: 1)
-    if !query.isValidatedByCommit { needsCurrentState = true }
+    if !query.allowsSpeculation { needsCurrentState = true }
     if let cachedResult = queryResults[query] { return cachedResult }
     try enqueue(query)
     throw .needsQuery
@@ -184,7 +188,7 @@ struct TransactionBuffer: Sendable {
   /// Adds a query to the next round trip without waiting for its result.
   mutating func prefetch(_ query: RedisQuery) throws(CommandInterruption) {
     try meter.charge(steps: 1)
-    if !query.isValidatedByCommit { needsCurrentState = true }
+    if !query.allowsSpeculation { needsCurrentState = true }
     if failure == nil, queryResults[query] == nil { try enqueue(query) }
   }
 
@@ -244,6 +248,22 @@ struct TransactionBuffer: Sendable {
       throw .failure(.unexpectedReply)
     }
     return Read(key: key, revision: revision, modified: modified)
+  }
+
+  /// Lists or counts keys, and adds their range to the read set.
+  mutating func readRange(_ query: RedisQuery) throws(CommandInterruption) -> RangeRead {
+    try requireNoWrites()
+    guard case .range(let read) = try result(of: query) else { throw .failure(.unexpectedReply) }
+    try meter.charge(keys: 4, bytes: 16 * query.byteCount)
+    if ranges[query] == nil {
+      ranges[query] = (ranges.count, read)
+      readByteCount += 2 * (read.range.start.count + (read.range.end?.count ?? 0))
+    }
+    return read
+  }
+
+  private var rangeReads: [RangeRead] {
+    ranges.isEmpty ? [] : ranges.values.sorted { $0.index < $1.index }.map(\.read)
   }
 
   /// Returns whether keys that are missing were never created since the earlier `reads`.
@@ -376,10 +396,8 @@ struct TransactionBuffer: Sendable {
     _ delta: Int64,
     to key: RedisKey
   ) throws(CommandInterruption) -> Int? {
-    switch bufferedWrites[key] {
-    case .absent?, .present?: return nil
-    case .incremented?, nil: guard canDefer, queryResults[.key(key)] == nil else { return nil }
-    }
+    guard canDefer, queryResults[.key(key)] == nil else { return nil }
+    guard case .incremented = bufferedWrites[key] ?? .incremented else { return nil }
     let update = Update(key: key.bytes, .add(delta), options: WriteOptions(lifetime: .keepExisting))
     try add(.update(update), byteCount: key.byteCount)
     bufferWrite(key, as: .incremented)
@@ -409,8 +427,11 @@ struct TransactionBuffer: Sendable {
   ///
   /// To get a consistent snapshot, a read-only batch repeats those reads at that revision.
   var rereads: (revision: Revision, queries: [RedisQuery])? {
-    guard let newest = readSet.lazy.map(\.revision).max() else { return nil }
-    let queries = readSet.compactMap { $0.revision < newest ? RedisQuery.key($0.key) : nil }
+    guard readSet.count + ranges.count > 1 else { return nil }
+    var newest = readSet.reduce(Revision.zero) { max($0, $1.revision) }
+    for (_, read) in ranges.values { newest = max(newest, read.revision) }
+    var queries = readSet.compactMap { $0.revision < newest ? RedisQuery.key($0.key) : nil }
+    for read in rangeReads where read.revision < newest { queries.append(read.query) }
     return queries.isEmpty ? nil : (newest, queries)
   }
 
@@ -418,19 +439,24 @@ struct TransactionBuffer: Sendable {
   /// writes.
   var commitCommand: Command? {
     guard let first = operations.first else { return nil }
-    if operations.count == 1, readSet.isEmpty { return .operation(first) }
-    let compares = readSet.map { read in
+    if operations.count == 1, readSet.isEmpty, ranges.isEmpty { return .operation(first) }
+    var compares = readSet.map { read in
       missingWatches[read.key]?.unchangedCompare
         ?? Compare(.modified(key: read.key.bytes, read.modified.rawValue))
     }
-    return .operation(.transaction(TransactionOperation(compares: compares, then: operations)))
+    let spareCount = min(CommandLimits.maxTransactionSize - compareCount, Self.maxComparedNames)
+    for read in rangeReads { compares += read.compares(maxNameCount: spareCount / ranges.count) }
+    var transaction = TransactionOperation(compares: compares, then: operations)
+    // Only this mode can compare or delete a range of any size.
+    if !ranges.isEmpty { transaction.mode = .complete }
+    return .operation(.transaction(transaction))
   }
 
   var isReadyToCommit: Bool { pendingQueries.isEmpty && !operations.isEmpty }
 
   var firstReads: [Read] { Array(readSet.prefix(KeyReservation.maxKeyCount)) }
 
-  /// The first few distinct keys that were read, requested, or written.
+  /// The first few distinct keys that were read, requested, or written, after any wildcards.
   var firstKeys: [RedisKey] {
     var keys = firstReads.map(\.key)
     for case .key(let key) in pendingQueries.prefix(KeyReservation.maxKeyCount - keys.count) {
@@ -440,10 +466,12 @@ struct TransactionBuffer: Sendable {
     where previous == nil && !readKeys.contains(key) {
       keys.append(key)
     }
-    return keys
+    guard !ranges.isEmpty else { return keys }
+    return rangeReads.prefix(KeyReservation.maxWildcardCount).map(\.wildcard) + keys
   }
 
-  private var stepCount: Int { readSet.count + operations.count }
+  private var compareCount: Int { readSet.count + 2 * ranges.count }
+  private var stepCount: Int { compareCount + operations.count }
 
   /// Whether the next command should start a new transaction to stay within the size limits.
   var isFull: Bool { stepCount >= 256 || writtenByteCount > CommandLimits.valueByteCount }
@@ -451,7 +479,7 @@ struct TransactionBuffer: Sendable {
   /// The error for a commit whose compares and operations don't fit in a request, if any.
   var commitError: RedisError? {
     guard !operations.isEmpty else { return nil }
-    guard readSet.count <= CommandLimits.maxTransactionSize else { return .tooManyKeys }
+    guard compareCount <= CommandLimits.maxTransactionSize else { return .tooManyKeys }
     return readByteCount + writtenByteCount > Self.maxWrittenBytes ? .tooLarge : nil
   }
 }

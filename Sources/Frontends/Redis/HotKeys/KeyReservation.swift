@@ -10,14 +10,17 @@ import RoostWire
 ///
 /// Reservations affect only the order of commits, never their correctness, so failing to store or
 /// remove one is harmless. Each is an expiring key, `redis-turns/NODE-WORKER/CRC/CRC/...`, which
-/// has the checksums of the reserved keys in its name.
+/// has the checksums of the reserved keys in its name. A batch that lists keys also reserves their
+/// prefix, as `CRC*LENGTH`, because a steady flow of new keys would otherwise starve it.
 struct KeyReservation: Sendable {
   static let prefix = Array("redis-turns/".utf8)
   /// The number of a batch's keys that are reserved or checked for reservations.
   static let maxKeyCount = 64
+  static let maxWildcardCount = 8
   /// The longest time for which a node that fails can delay the others, in milliseconds.
   private static let ttlMilliseconds: UInt64 = 1000
   private static let separator = UInt8(ascii: "/")
+  private static let star = UInt8(ascii: "*")
 
   private let namePrefix: [UInt8]
   /// The stored key and the time to renew it, or `nil` if nothing is reserved.
@@ -28,6 +31,8 @@ struct KeyReservation: Sendable {
   }
 
   /// Returns one of `keys` that is reserved ahead of `own`, or by anyone if `own` is `nil`.
+  ///
+  /// For a key under a reserved prefix, returns the prefix, so that its writers share one worker.
   static func firstReserved(
     of keys: [RedisKey],
     aheadOf own: KeyReservation?,
@@ -43,7 +48,19 @@ struct KeyReservation: Sendable {
     }
     guard !checksums.isEmpty else { return nil }
     context.budget.charge(keys: keys.count)
-    return keys.first { checksums.contains(checksum(of: $0)[...]) }
+    if let key = keys.first(where: { checksums.contains(checksum(of: $0)[...]) }) { return key }
+    let lengths = checksums.compactMap { text in
+      text.firstIndex(of: star).flatMap { UInt64(digits: text[($0 + 1)...]) }
+    }
+    for length in Set(lengths).sorted() {
+      for key in keys where key.byteCount >= length {
+        context.budget.charge(bytes: WorkBudget.keyCost + 2 * key.byteCount)
+        let prefix = Array(key.bytes.prefix(Int(length)))
+        let wildcard = RedisKey(wildcardFor: prefix)
+        if checksums.contains(checksum(of: wildcard)[...]) { return RedisKey(prefix: prefix) }
+      }
+    }
+    return nil
   }
 
   /// Reserves `keys`, or renews the existing reservation if it is about to expire.
@@ -63,7 +80,8 @@ struct KeyReservation: Sendable {
 
   private static func checksum(of key: RedisKey) -> [UInt8] {
     let bytes = key.bytes
-    return Array(String(CRC32C(of: bytes.span).value, radix: 16).utf8)
+    let digits = Array(String(CRC32C(of: bytes.span).value, radix: 16).utf8)
+    return key.isWildcard ? digits + [star] + String(bytes.count).utf8 : digits
   }
 
   /// Submits a write as the node's owner, under a correlation ID that batches ignore.

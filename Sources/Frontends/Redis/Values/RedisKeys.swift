@@ -28,6 +28,13 @@ struct RedisKey: Hashable, Sendable {
     self.name = try HashedBytes(name, &meter)
   }
 
+  /// Creates a wildcard, which stands for all keys that start with `bytes` in a reservation.
+  init(wildcardFor bytes: [UInt8]) { (prefix, name) = ([], HashedBytes(bytes)) }
+
+  /// Creates the key that has an empty name.
+  init(prefix: [UInt8]) { (self.prefix, name) = (prefix, HashedBytes([])) }
+
+  var isWildcard: Bool { prefix.isEmpty }
   var bytes: [UInt8] { prefix + name.bytes }
   var byteCount: Int { prefix.count + name.bytes.count }
 

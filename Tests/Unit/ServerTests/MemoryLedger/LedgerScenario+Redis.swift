@@ -100,7 +100,7 @@ extension LedgerScenario {
     let bodies = [
       "t[i] = {}", "t[i] = {a = i}", "t['k' .. i] = i", "t[i] = function() return i end",
       "t[i] = string.gmatch('a' .. i, 'a')", "redis.call('GET', 'k' .. i % 700)",
-      "redis.call('SET', 'k' .. i % 1500, i)",
+      "redis.call('SET', 'k' .. i % 1500, i)", "redis.call('KEYS', 'k' .. i % 400 .. '*')",
     ]
     return bodies.map { body in
       let script = """
