@@ -18,6 +18,7 @@ sys.dont_write_bytecode = True
 from node_processes import BIN, ROOT, STABLE_LEADER, RedisServer, RoostCluster
 from redis_differential import differences
 from redis_differential.comparison import Comparison
+from redis_differential.races import run_races
 from redis_differential.resp import Connection
 from redis_differential.workload import DATABASES, Round
 
@@ -72,6 +73,7 @@ def run_rounds(comparison, servers, options):
         comparison.begin_round(number)
         try:
             Round(comparison, servers, random.Random(f"{options.seed}/{number}")).run()
+            run_races(comparison, servers, random.Random(f"{options.seed}/{number}/races"))
         except OSError as error:
             recent = "\n  ".join(str(command)[:200] for command in list(comparison.history)[-40:])
             print(f"FAILED in round {number}: {error!r} after\n  {recent}")
@@ -104,7 +106,7 @@ def main():
     if missing and options.round is None:
         sys.exit(f"these supported commands were never sent: {' '.join(sorted(missing))}")
     print(f"redis-differential.py: {comparison.counts.total()} commands matched, including "
-          f"{comparison.error_count} errors")
+          f"{comparison.error_count} errors, and {comparison.race_count} races had a serial order")
 
 
 if __name__ == "__main__":

@@ -36,6 +36,7 @@ class Comparison:
         self.counts = collections.Counter()
         self.tolerated = collections.Counter()
         self.error_count = 0
+        self.race_count = 0
         # The kinds of mismatch that have been reported.
         self.mismatches = set()
         self.begin_round(0)
