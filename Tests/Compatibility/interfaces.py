@@ -71,7 +71,8 @@ def schema_lines(path, schema, is_input, document, parents=()):
         return
     if "type" in schema:
         yield f"{path}: {json.dumps(schema['type'])}".replace('"', "")
-    yield from (f"{path} = {value}" for value in schema.get("enum", []))
+    for keyword in ("enum", "x-extensible-enum"):
+        yield from (f"{path} = {value}" for value in schema.get(keyword, []))
     children = [(f"{path}.{name}", child) for name, child in schema.get("properties", {}).items()]
     children += [(path, child) for key in ("allOf", "anyOf", "oneOf") for child in schema.get(key, [])]
     children += [(path + "[]", schema["items"])] if "items" in schema else []

@@ -73,7 +73,11 @@ def check_client(url):
         check_keys(call, api, models, types)
         check_transaction(call, api, models)
         check_lock(call, api, types)
-        assert call(api.get_status).nodes[0].role == models.NodeRole.LEADER
+        status = call(api.get_status).to_dict()
+        assert status["nodes"][0]["role"] == "leader"
+        # A later release may add values.
+        status["nodes"][0].update(role="newRole", fault="newCode")
+        assert models.Status.from_dict({**status, "state": "newState"}).nodes[0].fault == "newCode"
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ import Testing
 
 /// Checks responses against the schemas in the OpenAPI document.
 ///
-/// Unlike a standard validator, it rejects fields that a schema doesn't list.
+/// Unlike a standard validator, it rejects fields and values that a schema doesn't list.
 package enum OpenAPISchema {
   package static let document: JSON = {
     let path = "Sources/Frontends/CAssets/Assets/openapi.json"
@@ -76,7 +76,7 @@ package enum OpenAPISchema {
       let matches = elements(of: options).count { differences(between: value, and: $0).isEmpty }
       return matches == 1 ? [] : ["matches \(matches) alternatives"]
     }
-    if let cases = schema["enum"], !elements(of: cases).contains(value) {
+    if let cases = schema["x-extensible-enum"], !elements(of: cases).contains(value) {
       return ["\(value) is not in the enum"]
     }
     switch (value, schema["type"]) {

@@ -59,6 +59,10 @@ enum HTTPRouter {
     if let key = call.target.path(after: "/v1/keys/") {
       return try KeyEndpoint.exchange(for: &call, key: key)
     }
+    // Ignoring a precondition would turn a conditional write into an unconditional one.
+    guard call.method == .get || (call.head.ifMatch ?? call.head.ifNoneMatch) == nil else {
+      throw HTTPError(.badRequest, "If-Match and If-None-Match apply only to /v1/keys/KEY")
+    }
     if let key = call.target.path(after: "/v1/entries/") {
       return try KeyEndpoint.readEntry(&call, key: key)
     }

@@ -36,6 +36,7 @@ extension Grammar {
       | {"check":"lock","lock":<quote:<lock>>,"fence":"<fencingToken>"}
     relation = "operator":"<:equal|notEqual|less|lessOrEqual|greater|greaterOrEqual>"
     step = {"op":<:"put"|"put"|"append">,<k>,"value":<v>} | {"op":<:"get"|"get"|"delete">,<k>}
+      | {"op":"put",<k>,"value":<v>,<:"ttl":"<time>"|"lease":"<lease>"|"keepTtl":true>}
       | {"op":"increment",<k>,"amount":<int>}
       | {"op":<:"list"|"list"|"deletePrefix">,"prefix":<quote:<prefix>>}
     k = "key":<quote:<key>>

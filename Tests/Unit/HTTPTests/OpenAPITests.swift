@@ -77,8 +77,20 @@ import Testing
     }
   }
 
+  /// A generated client rejects a response that has a value outside of an `enum`.
+  @Test func onlyRequestsHaveClosedEnums() {
+    let operations = paths.flatMap { OpenAPISchema.members(of: $0.item) }
+    let schemas = OpenAPISchema.members(of: document["components"]?["schemas"])
+    let responses =
+      operations.map { $0.value["responses"] } + [document["components"]?["responses"]]
+    let closed = (schemas + responses.flatMap(OpenAPISchema.members)).filter {
+      String(decoding: $0.value.encoded(), as: UTF8.self).contains(#""enum":"#)
+    }
+    #expect(closed.map(\.name) == ["Condition", "Operation"])
+  }
+
   @Test func listsEveryProblemCode() {
-    let codes = OpenAPISchema.elements(of: OpenAPISchema.named("ProblemCode")?["enum"])
+    let codes = OpenAPISchema.elements(of: OpenAPISchema.named("ProblemCode")?["x-extensible-enum"])
     #expect(codes == Problem.Code.allCases.map { JSON.string($0.rawValue) })
   }
 

@@ -76,7 +76,11 @@ enum KeyEndpoint {
     var options = WriteOptions()
     options.condition = try condition(call.head)
     options.fence = try fence(&call)
-    options.lifetime = try lifetime(&call)
+    options.lifetime = try lifetime(
+      lease: call.target.takeNumber("lease"),
+      ttl: call.target.takeMilliseconds("ttl"),
+      keepsTTL: call.target.takeFlag("keepTtl")
+    )
     let put = Put(key: key, value: call.body, options: options)
     return UnaryExchange { (turn) throws(HTTPError) in
       turn.submit(.operation(.put(put)), as: try turn.identity())
@@ -116,8 +120,7 @@ enum KeyEndpoint {
 
   /// Parses the write's precondition from the `If-Match` or `If-None-Match` header.
   ///
-  /// A quoted number is an `ETag`, which holds the key's modification revision and never repeats.
-  /// An unquoted number is the key's version, which resets when the key is deleted and recreated.
+  /// An `ETag` is the key's modification revision in quotes, so it never repeats.
   private static func condition(_ head: HTTPHead) throws(HTTPError) -> Condition? {
     if let ifNoneMatch = head.ifNoneMatch {
       guard ifNoneMatch == "*", head.ifMatch == nil else {
@@ -131,17 +134,14 @@ enum KeyEndpoint {
     guard let match = head.ifMatch else { return nil }
     if match == "*" { return .present }
     let digits = match.utf8.dropFirst().dropLast()
-    if match.hasPrefix("\""), match.hasSuffix("\""), let revision = UInt64(digits: digits) {
-      return .modified(Revision(revision))
-    }
-    guard let version = UInt64(digits: match.utf8) else {
+    guard match.hasPrefix("\""), match.hasSuffix("\""), let revision = UInt64(digits: digits) else {
       throw HTTPError(
         .badRequest,
-        "invalid If-Match header '\(match)': expected an ETag or a version number",
+        "invalid If-Match header '\(match)': expected a quoted ETag or *",
         hint: "send the ETag exactly as received, including the quotes"
       )
     }
-    return .version(version)
+    return .modified(Revision(revision))
   }
 
   /// Parses the `lock` and `fence` parameters of a fenced write.
@@ -154,10 +154,13 @@ enum KeyEndpoint {
     return Fence(lock: name, token: token)
   }
 
-  private static func lifetime(_ call: inout HTTPCall) throws(HTTPError) -> KeyLifetime {
-    let lease = try call.target.takeNumber("lease")
-    let ttl = try call.target.takeMilliseconds("ttl")
-    switch (lease, ttl, try call.target.takeFlag("keepTtl")) {
+  /// Returns the lifetime that a put asks for, alone or in a transaction.
+  static func lifetime(
+    lease: UInt64?,
+    ttl milliseconds: UInt64?,
+    keepsTTL: Bool
+  ) throws(HTTPError) -> KeyLifetime {
+    switch (lease, milliseconds, keepsTTL) {
     case (nil, nil, false): return .unbounded
     case (nil, nil, true): return .keepExisting
     case (let lease?, nil, false): return .lease(lease)

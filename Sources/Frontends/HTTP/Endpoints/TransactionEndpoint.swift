@@ -88,15 +88,19 @@ enum TransactionEndpoint {
 
   private static func operation(_ json: JSON) throws(HTTPError) -> Operation {
     var step = try TransactionStep(json)
+    let keepingTTL = WriteOptions(lifetime: .keepExisting)
     let operation: Operation
     switch try step.keyword("op") {
     case "get": operation = .get(Get(key: try step.key()))
     case "list": operation = .range(RangeQuery(try step.prefix()))
-    case "put": operation = try .put(Put(key: step.key(), value: step.value()))
+    case "put":
+      operation = try .put(Put(key: step.key(), value: step.value(), options: step.putOptions()))
     case "delete": operation = .delete(Delete(key: try step.key()))
     case "deletePrefix": operation = .deleteRange(DeleteRange(try step.prefix()))
-    case "increment": operation = try .update(Update(key: step.key(), .add(step.amount())))
-    case "append": operation = try .update(Update(key: step.key(), .append(step.value())))
+    case "increment":
+      operation = try .update(Update(key: step.key(), .add(step.amount()), options: keepingTTL))
+    case "append":
+      operation = try .update(Update(key: step.key(), .append(step.value()), options: keepingTTL))
     default: throw step.syntaxError("unknown 'op'")
     }
     try step.finish()
@@ -132,7 +136,7 @@ enum TransactionEndpoint {
 /// A condition or operation, whose fields are removed as they are parsed.
 private struct TransactionStep {
   /// The most fields that any step has.
-  private static let maxFieldCount = 4
+  private static let maxFieldCount = 6
 
   private let json: JSON
   private var fields: [JSON.Member]
@@ -204,6 +208,20 @@ private struct TransactionStep {
     try take("amount") { amount in
       if case .number(let text) = amount, text.utf8.count <= 64 { amount.signed } else { nil }
     }
+  }
+
+  mutating func putOptions() throws(HTTPError) -> WriteOptions {
+    let lease = json["lease"] == nil ? nil : try number("lease")
+    var (ttl, keepsTTL): (UInt64?, Bool) = (nil, false)
+    if json["ttl"] != nil {
+      ttl = HTTPTarget.milliseconds(try bytes("ttl", limit: 32))
+      guard ttl != nil else { throw syntaxError("'ttl' must be a duration such as 30s") }
+    }
+    if json["keepTtl"] != nil {
+      keepsTTL = try take("keepTtl") { if case .bool(let flag) = $0 { flag } else { nil } }
+    }
+    let lifetime = try KeyEndpoint.lifetime(lease: lease, ttl: ttl, keepsTTL: keepsTTL)
+    return WriteOptions(lifetime: lifetime)
   }
 
   mutating func relation() throws(HTTPError) -> Compare.Relation {

@@ -130,7 +130,7 @@ package struct HTTPTarget: Equatable, Sendable {
     return milliseconds
   }
 
-  private static func milliseconds(_ text: [UInt8]) -> UInt64? {
+  static func milliseconds(_ text: [UInt8]) -> UInt64? {
     let millisecond = Duration.milliseconds(1).attoseconds
     let decimals = text.drop { $0 != UInt8(ascii: ".") }.count { (48...57).contains($0) }
     // Reject excess precision instead of rounding it.

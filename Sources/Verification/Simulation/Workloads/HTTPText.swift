@@ -119,7 +119,6 @@ enum HTTPText {
     case nil: []
     case .absent: ["If-None-Match: *"]
     case .present: ["If-Match: *"]
-    case .version(let version): ["If-Match: \(version)"]
     default: nil
     }
   }

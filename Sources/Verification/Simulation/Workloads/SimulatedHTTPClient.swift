@@ -69,9 +69,7 @@ final class SimulatedHTTPClient {
     case 4, 5: return .command(.operation(.put(Put(key: key, value: value))))
     case 6: return .command(.operation(.delete(Delete(key: key))))
     default:
-      let condition: Condition =
-        [.absent, .present, .version(random.draw(from: 1...6))][Int(random.below(3))]
-      let options = WriteOptions(condition: condition)
+      let options = WriteOptions(condition: random.chance(1, in: 2) ? .absent : .present)
       return .command(.operation(.put(Put(key: key, value: value, options: options))))
     }
   }
