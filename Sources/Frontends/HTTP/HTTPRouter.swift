@@ -88,7 +88,8 @@ enum HTTPRouter {
     case "/v1/watch": return try WatchStream(&call)
     case "/v1/leases":
       try call.requireMethod(.get, .post)
-      return try call.method == .get ? LeaseList.exchange(&call) : LeaseEndpoint.grant(&call)
+      guard call.method == .get else { return try LeaseEndpoint.grant(&call) }
+      return try LeaseList.exchange(&call, Query.leases)
     case let path:
       // Resolve the path first, so that an unknown path gets a 404 with any method.
       let exchange = try routeReadOnly(path, &call)
@@ -111,13 +112,11 @@ enum HTTPRouter {
     case "/v1/tree": return try KeyGroups(&call)
     case "/v1/search": return try KeySearch(&call)
     case "/metrics": return MetricsExchange()
-    case "/v1/status":
-      return StatusExchange(clusterStatus: { HTTPResponse(json: Diagnosis($0).json) })
-    case "/v1/members":
-      return StatusExchange(clusterStatus: { HTTPResponse(json: MemberList.json($0)) })
+    case "/v1/status": return StatusExchange { Diagnosis($0).json }
+    case "/v1/members": return StatusExchange { MemberList.json($0) }
     case "/v1/live": return LiveStream()
     case "/v1/locks": return try LockList(&call)
-    case "/v1/sessions": return try SessionList.exchange(&call)
+    case "/v1/sessions": return try LeaseList.exchange(&call, Query.sessions)
     case "/v1/users": return try UserList.exchange(&call)
     case "/v1/whoami": return try WhoAmIExchange(&call)
     default:

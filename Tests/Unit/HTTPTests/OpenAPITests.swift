@@ -44,7 +44,7 @@ import Testing
   }
 
   @Test func documentsEveryQueryParameter() throws {
-    let names = try source().matches(of: #/target\.take[A-Za-z]*\("([A-Za-z]+)"\)/#)
+    let names = try source().matches(of: #/(?:target\.take[A-Za-z]*|takeFlag)\("([A-Za-z]+)"/#)
     #expect(names.count > 20)
     let text = String(decoding: document.encoded(), as: UTF8.self)
     for name in Set(names.map(\.output.1)) {

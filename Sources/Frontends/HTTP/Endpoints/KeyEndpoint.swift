@@ -43,7 +43,7 @@ enum KeyEndpoint {
     render: @escaping @Sendable (KeyValue) -> HTTPResponse
   ) throws(HTTPError) -> any HTTPExchange {
     let get = Get(key: key, revision: Revision(try call.target.takeNumber("revision") ?? 0))
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    let level = try call.target.takeReadLevel()
     let cachedETag = call.head.ifNoneMatch
     return UnaryExchange { turn in
       turn.submit(.get(get), level)
@@ -87,10 +87,8 @@ enum KeyEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .written(let result) = reply else { throw .unexpectedReply }
       var response = HTTPResponse(
-        json: .members(
-          ("revision", .number(result.revision.rawValue)),
-          ("version", .number(result.version))
-        )
+        fields: ("revision", .number(result.revision.rawValue)),
+        ("version", .number(result.version))
       )
       response.headers.append(.init("ETag", "\"\(result.revision)\""))
       return response
@@ -110,10 +108,8 @@ enum KeyEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .deleted(let result) = reply else { throw .unexpectedReply }
       return HTTPResponse(
-        json: .members(
-          ("revision", .number(result.revision.rawValue)),
-          ("deletedCount", .number(result.count))
-        )
+        fields: ("revision", .number(result.revision.rawValue)),
+        ("deletedCount", .number(result.count))
       )
     }
   }

@@ -21,7 +21,7 @@ struct KeyList: HTTPExchange {
     query.limit = try Self.limit(&call)
     query.revision = Revision(try call.target.takeNumber("revision") ?? 0)
     includesValues = try call.target.takeFlag("values")
-    level = try call.target.takeFlag("local") ? .serializable : .linearizable
+    level = try call.target.takeReadLevel()
   }
 
   /// Parses the page size from the `limit` parameter.
@@ -43,30 +43,17 @@ struct KeyList: HTTPExchange {
     guard case .page(let page) = try Reply(reply) else { throw .unexpectedReply }
     if page.entries.isEmpty, let next = page.next {
       // The scan hit its work limit after finding only deleted keys. Resume where it stopped.
-      query = query.resuming(from: next, at: page.revision)
+      (query.range, query.revision) = (KeyRange(from: next, to: query.range.end), page.revision)
       return turn.submit(.range(query), .serializable)
     }
     let last = page.next == nil ? nil : page.entries.last?.key
     turn.respond(
       HTTPResponse(
-        json: .members(
-          ("revision", .number(page.revision.rawValue)),
-          ("keys", .array(page.entries.map { $0.describe(withValue: includesValues) })),
-          ("next", last.map { JSON(bytes: $0) })
-        )
+        fields: ("revision", .number(page.revision.rawValue)),
+        ("keys", .array(page.entries.map { $0.describe(withValue: includesValues) })),
+        ("next", last.map { JSON(bytes: $0) })
       )
     )
-  }
-}
-
-extension RangeQuery {
-  /// Returns a query that continues this one from `start` at the given revision.
-  func resuming(from start: [UInt8], at revision: Revision) -> RangeQuery {
-    var query = RangeQuery(KeyRange(from: start, to: range.end))
-    query.limit = limit
-    query.byteLimit = byteLimit
-    query.revision = revision
-    return query
   }
 }
 
@@ -106,7 +93,7 @@ struct KeyGroups: HTTPExchange {
       throw HTTPError(.badRequest, "delimiter must be 1 to 16 bytes long")
     }
     limit = Int(try KeyList.limit(&call))
-    level = try call.target.takeFlag("local") ? .serializable : .linearizable
+    level = try call.target.takeReadLevel()
     let range = KeyRange(prefix: prefix)
     start = range.start
     end = range.end
@@ -192,12 +179,10 @@ struct KeyGroups: HTTPExchange {
     }
     turn.respond(
       HTTPResponse(
-        json: .members(
-          ("revision", .number(revision.rawValue)),
-          ("prefixes", .array(prefixes)),
-          ("keys", .array(keys)),
-          ("next", cursor.map { JSON(bytes: $0) })
-        )
+        fields: ("revision", .number(revision.rawValue)),
+        ("prefixes", .array(prefixes)),
+        ("keys", .array(keys)),
+        ("next", cursor.map { JSON(bytes: $0) })
       )
     )
   }

@@ -34,14 +34,11 @@ struct KeySearch: HTTPExchange {
     query = RangeQuery(KeyRange(from: start, to: KeyRange(prefix: prefix).end))
     query.keysOnly = true
     query.byteLimit = Self.pageByteLimit
-    let text = try call.target.take("contains") ?? []
-    guard text.count <= Self.maxTextByteCount else {
-      throw HTTPError(.badRequest, "'contains' must not exceed \(Self.maxTextByteCount) bytes")
-    }
+    let text = try call.target.takeKey("contains", limit: Self.maxTextByteCount) ?? []
     matcher = SubstringMatcher(text)
     requiresLease = try call.target.takeFlag("leased")
     limit = Int(try KeyList.limit(&call))
-    level = try call.target.takeFlag("local") ? .serializable : .linearizable
+    level = try call.target.takeReadLevel()
   }
 
   func begin(_ turn: inout HTTPTurn) { turn.submit(.range(query), level) }
@@ -89,12 +86,10 @@ struct KeySearch: HTTPExchange {
   private func respond(next: [UInt8]?, _ turn: inout HTTPTurn) {
     turn.respond(
       HTTPResponse(
-        json: .members(
-          ("revision", .number(revision.rawValue)),
-          ("scannedCount", .number(scannedCount)),
-          ("keys", .array(matches)),
-          ("next", next.map { JSON(bytes: $0) })
-        )
+        fields: ("revision", .number(revision.rawValue)),
+        ("scannedCount", .number(scannedCount)),
+        ("keys", .array(matches)),
+        ("next", next.map { JSON(bytes: $0) })
       )
     )
   }

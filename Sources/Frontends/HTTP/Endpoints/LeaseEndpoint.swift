@@ -13,7 +13,8 @@ enum LeaseEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .leaseGranted(let id, let ttl) = reply else { throw .unexpectedReply }
       return HTTPResponse(
-        json: .members(("lease", .string("\(id)")), ("ttlSeconds", .seconds(ttl * 1_000_000)))
+        fields: ("lease", .string("\(id)")),
+        ("ttlSeconds", .seconds(ttl * 1_000_000))
       )
     }
   }
@@ -39,7 +40,7 @@ enum LeaseEndpoint {
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .renewed(let results) = reply else { throw .unexpectedReply }
       guard results == [true] else { throw HTTPError(Failure(.leaseNotFound)) }
-      return HTTPResponse(json: .members(("lease", .string("\(id)")), ("renewed", .bool(true))))
+      return HTTPResponse(fields: ("lease", .string("\(id)")), ("renewed", .bool(true)))
     }
   }
 
@@ -48,7 +49,7 @@ enum LeaseEndpoint {
       turn.submit(.revokeLease(id), as: try turn.identity())
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .done = reply else { throw .unexpectedReply }
-      return HTTPResponse(json: .members(("lease", .string("\(id)")), ("revoked", .bool(true))))
+      return HTTPResponse(fields: ("lease", .string("\(id)")), ("revoked", .bool(true)))
     }
   }
 
@@ -60,33 +61,12 @@ enum LeaseEndpoint {
     _ id: UInt64
   ) throws(HTTPError) -> any HTTPExchange {
     let limit = UInt32(clamping: try call.target.takeNumber("limit") ?? 100)
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    let level = try call.target.takeReadLevel()
     return UnaryExchange { turn in
       turn.submit(.lease(id, limit: limit), level)
     } makeResponse: { (reply) throws(HTTPError) in
       guard case .inspection(.lease(let lease, let keys)) = reply else { throw .unexpectedReply }
       return HTTPResponse(json: JSONReport.describe(lease, keys))
-    }
-  }
-}
-
-/// The handler for `GET /v1/sessions`, which returns one page of open sessions.
-enum SessionList {
-  static func exchange(_ call: inout HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let after = try call.target.takeNumber("after") ?? 0
-    let limit = min(try KeyList.limit(&call), 250)
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
-    return UnaryExchange { turn in
-      turn.submit(.sessions(after: after, limit: limit), level)
-    } makeResponse: { (reply) throws(HTTPError) in
-      guard case .inspection(.sessions(let sessions)) = reply else { throw .unexpectedReply }
-      let next = sessions.count == Int(limit) ? sessions.last?.id : nil
-      return HTTPResponse(
-        json: .members(
-          ("sessions", .array(sessions.map(JSONReport.describe))),
-          ("next", next.map { .string("\($0)") })
-        )
-      )
     }
   }
 }

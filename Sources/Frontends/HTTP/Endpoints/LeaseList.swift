@@ -2,23 +2,29 @@ import RoostBase
 import RoostReports
 import RoostWire
 
-/// The handler for `GET /v1/leases`, which returns one page of leases.
+/// The handler for `GET /v1/leases` and `GET /v1/sessions`, which return one page in order of ID.
 enum LeaseList {
-  static func exchange(_ call: inout HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let after = try call.target.takeNumber("after") ?? 0
+  static func exchange(
+    _ call: inout HTTPCall,
+    _ makeQuery: (_ after: UInt64, _ limit: UInt32) -> Query
+  ) throws(HTTPError) -> any HTTPExchange {
     let limit = min(try KeyList.limit(&call), 250)
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    let query = makeQuery(try call.target.takeNumber("after") ?? 0, limit)
+    let level = try call.target.takeReadLevel()
     return UnaryExchange { turn in
-      turn.submit(.leases(after: after, limit: limit), level)
+      turn.submit(query, level)
     } makeResponse: { (reply) throws(HTTPError) in
-      guard case .inspection(.leases(let leases)) = reply else { throw .unexpectedReply }
-      let next = leases.count == Int(limit) ? leases.last?.id : nil
-      return HTTPResponse(
-        json: .members(
-          ("leases", .array(leases.map { JSONReport.describe($0) })),
-          ("next", next.map { .string("\($0)") })
-        )
-      )
+      func page(_ name: String, _ items: [JSON], _ lastID: String?) -> HTTPResponse {
+        let next = items.count == Int(limit) ? lastID.map(JSON.string) : nil
+        return HTTPResponse(fields: (name, .array(items)), ("next", next))
+      }
+      switch reply {
+      case .inspection(.leases(let list)):
+        return page("leases", list.map { JSONReport.describe($0) }, list.last.map { "\($0.id)" })
+      case .inspection(.sessions(let list)):
+        return page("sessions", list.map(JSONReport.describe), list.last.map { "\($0.id)" })
+      default: throw .unexpectedReply
+      }
     }
   }
 }

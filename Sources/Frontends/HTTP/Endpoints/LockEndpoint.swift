@@ -52,11 +52,9 @@ enum LockEndpoint {
     reporting field: String
   ) -> any HTTPExchange {
     let response = HTTPResponse(
-      json: .members(
-        ("lock", JSON(bytes: fence.lock)),
-        ("fence", .string("\(fence.token)")),
-        (field, .bool(true))
-      )
+      fields: ("lock", JSON(bytes: fence.lock)),
+      ("fence", .string("\(fence.token)")),
+      (field, .bool(true))
     )
     return GrantExchange(command: command, response: response)
   }
@@ -65,7 +63,7 @@ enum LockEndpoint {
     _ call: inout HTTPCall,
     _ name: [UInt8]
   ) throws(HTTPError) -> any HTTPExchange {
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    let level = try call.target.takeReadLevel()
     return UnaryExchange { turn in
       turn.submit(.lock(name, limit: 100), level)
     } makeResponse: { (reply) throws(HTTPError) in
@@ -120,15 +118,9 @@ struct LockList: HTTPExchange {
   private(set) var heldByteCount = 0
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
-    cursor = try call.target.take("after") ?? []
+    cursor = try call.target.takeKey("after", limit: CommandLimits.lockNameByteCount) ?? []
     limit = min(try KeyList.limit(&call), 100)
-    level = try call.target.takeFlag("local") ? .serializable : .linearizable
-    guard cursor.count <= CommandLimits.lockNameByteCount else {
-      throw HTTPError(
-        .badRequest,
-        "'after' must not exceed \(CommandLimits.lockNameByteCount) bytes"
-      )
-    }
+    level = try call.target.takeReadLevel()
   }
 
   func begin(_ turn: inout HTTPTurn) {
@@ -158,10 +150,8 @@ struct LockList: HTTPExchange {
     let next = names.count == Int(limit) ? names.last : nil
     turn.respond(
       HTTPResponse(
-        json: .members(
-          ("locks", .array(details.compactMap(\.self))),
-          ("next", next.map { JSON(bytes: $0) })
-        )
+        fields: ("locks", .array(details.compactMap(\.self))),
+        ("next", next.map { JSON(bytes: $0) })
       )
     )
   }

@@ -9,7 +9,7 @@ struct WhoAmIExchange: HTTPExchange {
   private let level: ReadLevel
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
-    level = try call.target.takeFlag("local") ? .serializable : .linearizable
+    level = try call.target.takeReadLevel()
   }
 
   func begin(_ turn: inout HTTPTurn) { turn.submit(.currentRoles, level) }
@@ -28,14 +28,12 @@ struct WhoAmIExchange: HTTPExchange {
     }
     turn.respond(
       HTTPResponse(
-        json: .members(
-          ("authEnabled", .bool(isAuthEnabled)),
-          ("user", roles.first.map { JSON(bytes: $0.name) }),
-          ("rules", .array(roles.flatMap(\.rules).map(UserList.describe))),
-          ("node", .number(node.node.rawValue)),
-          ("hasLeader", .bool(node.hasLeader)),
-          ("members", .array(members))
-        )
+        fields: ("authEnabled", .bool(isAuthEnabled)),
+        ("user", roles.first.map { JSON(bytes: $0.name) }),
+        ("rules", .array(roles.flatMap(\.rules).map(UserList.describe))),
+        ("node", .number(node.node.rawValue)),
+        ("hasLeader", .bool(node.hasLeader)),
+        ("members", .array(members))
       )
     )
   }
@@ -47,12 +45,9 @@ enum UserList {
   private static let largePageByteCount = 256 << 10
 
   static func exchange(_ call: inout HTTPCall) throws(HTTPError) -> any HTTPExchange {
-    let after = try call.target.take("after") ?? []
-    guard after.count <= CommandLimits.labelByteCount else {
-      throw HTTPError(.badRequest, "'after' must not exceed \(CommandLimits.labelByteCount) bytes")
-    }
+    let after = try call.target.takeKey("after", limit: CommandLimits.labelByteCount) ?? []
     let limit = min(try KeyList.limit(&call), 250)
-    let level: ReadLevel = try call.target.takeFlag("local") ? .serializable : .linearizable
+    let level = try call.target.takeReadLevel()
     return UnaryExchange { turn in
       turn.submit(.users(after: after, limit: limit), level)
     } makeResponse: { (reply) throws(HTTPError) in
@@ -62,11 +57,9 @@ enum UserList {
       let isFull = users.count == Int(limit) || reply.encoded().count >= largePageByteCount
       let next = isFull ? users.last?.name : nil
       return HTTPResponse(
-        json: .members(
-          ("authEnabled", .bool(isAuthEnabled)),
-          ("users", .array(users.map(describe))),
-          ("next", next.map { JSON(bytes: $0) })
-        )
+        fields: ("authEnabled", .bool(isAuthEnabled)),
+        ("users", .array(users.map(describe))),
+        ("next", next.map { JSON(bytes: $0) })
       )
     }
   }

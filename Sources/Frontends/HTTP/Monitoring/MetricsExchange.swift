@@ -15,11 +15,7 @@ struct MetricsExchange: HTTPExchange {
     var page = MetricsPage(try NodeStatus(statusReply: reply))
     for route in turn.configuration.routes { route.export(&page, turn.context.callStatistics) }
     turn.context.budget.charge(bytes: 8 * page.text.utf8.count)
-    var response = HTTPResponse(
-      type: "text/plain; version=0.0.4; charset=utf-8",
-      body: Array(page.text.utf8)
-    )
-    response.headers.append(HTTPResponse.Header("Cache-Control", "no-store"))
-    turn.respond(response)
+    let type = "text/plain; version=0.0.4; charset=utf-8"
+    turn.respond(HTTPResponse(type: type, body: Array(page.text.utf8)))
   }
 }

@@ -1,20 +1,18 @@
 import RoostBase
 import RoostWire
 
-/// An exchange that requests the node or cluster status and converts it to a response.
-struct StatusExchange<Status: WireCodable>: HTTPExchange {
-  let kind: FrameKind
-  let makeResponse: @Sendable (Status) -> HTTPResponse
+/// An exchange that requests the cluster status and responds with a description of it.
+struct StatusExchange: HTTPExchange {
+  let describe: @Sendable (ClusterStatus) -> JSON
 
-  func begin(_ turn: inout HTTPTurn) { turn.submit(kind) }
+  func begin(_ turn: inout HTTPTurn) { turn.submit(.clusterStatus) }
 
   func handleReply(
     _ reply: borrowing Span<UInt8>,
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    let status = try Status(statusReply: reply)
-    turn.respond(makeResponse(status))
+    turn.respond(HTTPResponse(json: describe(try ClusterStatus(statusReply: reply))))
   }
 }
 
@@ -26,11 +24,5 @@ extension WireCodable {
       throw .unexpectedReply
     }
     self = status
-  }
-}
-
-extension StatusExchange<ClusterStatus> {
-  init(clusterStatus makeResponse: @escaping @Sendable (ClusterStatus) -> HTTPResponse) {
-    self.init(kind: .clusterStatus, makeResponse: makeResponse)
   }
 }

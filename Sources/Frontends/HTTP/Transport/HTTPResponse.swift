@@ -28,6 +28,11 @@ package struct HTTPResponse: Equatable, Sendable {
     body = HTTPBody(json, suffix: "\n")
   }
 
+  /// Creates a response whose body is a JSON object, without the fields that are `nil`.
+  init(fields: (name: String, value: JSON?)...) {
+    self.init(json: .object(fields.compactMap { name, value in value.map { .init(name, $0) } }))
+  }
+
   /// Creates a response whose body is JSON that has already been encoded.
   package init(encodedJSON: [UInt8]) { self.init(type: "application/json", body: encodedJSON) }
 

@@ -97,11 +97,18 @@ package struct HTTPTarget: Equatable, Sendable {
     }
   }
 
+  mutating func takeReadLevel() throws(HTTPError) -> ReadLevel {
+    try takeFlag("local") ? .serializable : .linearizable
+  }
+
   /// Removes a parameter that holds a key, a prefix, or a list cursor.
-  mutating func takeKey(_ name: String) throws(HTTPError) -> [UInt8]? {
+  mutating func takeKey(
+    _ name: String,
+    limit: Int = CommandLimits.keyByteCount
+  ) throws(HTTPError) -> [UInt8]? {
     guard let key = try take(name) else { return nil }
-    guard key.count <= CommandLimits.keyByteCount else {
-      throw HTTPError(.badRequest, "'\(name)' must not exceed \(CommandLimits.keyByteCount) bytes")
+    guard key.count <= limit else {
+      throw HTTPError(.badRequest, "'\(name)' must not exceed \(limit) bytes")
     }
     return key
   }
