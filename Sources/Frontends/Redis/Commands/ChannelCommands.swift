@@ -4,24 +4,15 @@
 /// therefore reaches subscribers on every node exactly once, in log order.
 enum ChannelCommands {
   static let specs: [String: CommandSpec] = [
-    "PUBLISH": CommandSpec(3, publish), "SUBSCRIBE": allowedWhileSubscribed(-2, subscribe),
-    "PSUBSCRIBE": allowedWhileSubscribed(-2, subscribe),
-    "UNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
-    "PUNSUBSCRIBE": allowedWhileSubscribed(-1, unsubscribe),
+    "PUBLISH": CommandSpec(3, publish), "SUBSCRIBE": .control(-2, subscribe).allowingSubscribers(),
+    "PSUBSCRIBE": .control(-2, subscribe).allowingSubscribers(),
+    "UNSUBSCRIBE": .control(-1, unsubscribe).allowingSubscribers(),
+    "PUNSUBSCRIBE": .control(-1, unsubscribe).allowingSubscribers(),
     "PUBSUB": .readOnly(-2, inspect).with(subcommands: ["CHANNELS": -2, "NUMSUB": -2, "NUMPAT": 2]),
   ]
 
   /// The time that a message remains available to lagging nodes.
   private static let messageTTL = RedisTTL(clamping: 10_000)
-
-  private static func allowedWhileSubscribed(
-    _ arity: Int,
-    _ body: @escaping CommandSpec.Body
-  ) -> CommandSpec {
-    var spec = CommandSpec.control(arity, body)
-    spec.isAllowedWhileSubscribed = true
-    return spec
-  }
 
   @Sendable private static func publish(
     _ command: RedisCommand,

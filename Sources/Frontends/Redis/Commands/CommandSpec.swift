@@ -55,6 +55,13 @@ struct CommandSpec: Sendable {
     return spec
   }
 
+  /// Returns a copy of the spec that ``isAllowedWhileSubscribed``.
+  func allowingSubscribers() -> CommandSpec {
+    var spec = self
+    spec.isAllowedWhileSubscribed = true
+    return spec
+  }
+
   /// Returns a copy of the spec that accepts only the given subcommands, each with its arity.
   func with(subcommands: [String: Int]) -> CommandSpec {
     var spec = self

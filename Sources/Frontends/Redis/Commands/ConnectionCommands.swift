@@ -3,11 +3,11 @@ import RoostWire
 /// Connection management commands.
 enum ConnectionCommands {
   static let specs: [String: CommandSpec] = [
-    "PING": allowedWhileSubscribed(.readOnly(-1, ping)), "ECHO": .readOnly(2, echo),
+    "PING": .readOnly(-1, ping).allowingSubscribers(), "ECHO": .readOnly(2, echo),
     "HELLO": login(-1, hello), "AUTH": login(-2, authenticate),
     "SELECT": .control(2, runsImmediately: false, select),
-    "QUIT": allowedWhileSubscribed(login(-1, quit)),
-    "RESET": allowedWhileSubscribed(login(1, reset)),
+    "QUIT": login(-1, quit).allowingSubscribers(),
+    "RESET": login(1, reset).allowingSubscribers(),
     "CLIENT": .control(-2, runsImmediately: false, client).costing(requests: 2).with(
       subcommands: [
         "ID": 2, "GETNAME": 2, "SETNAME": 3, "SETINFO": 4, "NO-EVICT": 3, "NO-TOUCH": 3, "INFO": 2,
@@ -15,12 +15,6 @@ enum ConnectionCommands {
       ]
     ),
   ]
-
-  private static func allowedWhileSubscribed(_ spec: CommandSpec) -> CommandSpec {
-    var spec = spec
-    spec.isAllowedWhileSubscribed = true
-    return spec
-  }
 
   /// Returns the spec for a command that starts or ends a login, which needs no authentication.
   private static func login(_ arity: Int, _ body: @escaping CommandSpec.Body) -> CommandSpec {

@@ -144,9 +144,7 @@ enum HashCommands {
     guard let number = try DecimalNumber.parse(Array(text), &turn.meter) else {
       throw .failure("ERR hash value is not a float")
     }
-    guard let sum = number.adding(delta) else {
-      throw .failure("ERR increment would produce NaN or Infinity")
-    }
+    guard let sum = number.adding(delta) else { throw .failure(.nonFiniteIncrement) }
     let result = Array(sum.description.utf8)
     try hash.update([(command[2], result)], &turn.meter)
     try turn.putCollection(hash.encoded, count: hash.count, at: key)

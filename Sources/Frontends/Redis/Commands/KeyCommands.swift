@@ -260,16 +260,7 @@ enum KeyCommands {
     // Validate the stored cursor, because clients of other protocols can overwrite it.
     guard position.count <= CommandLimits.keyByteCount else { throw .failure("ERR invalid cursor") }
     try turn.meter.charge(bytes: 16 * position.count)
-    let isInRange = position >= range.start && range.end.map { position < $0 } ?? true
-    return isInRange ? KeyRange(from: position, to: range.end) : range
+    // The range has all keys with the prefix `range.start`.
+    return position.starts(with: range.start) ? KeyRange(from: position, to: range.end) : range
   }
-}
-
-extension [UInt8] {
-  /// Compares keys lexicographically, matching the store's order.
-  fileprivate static func < (left: [UInt8], right: [UInt8]) -> Bool {
-    left.lexicographicallyPrecedes(right)
-  }
-
-  fileprivate static func >= (left: [UInt8], right: [UInt8]) -> Bool { !(left < right) }
 }
