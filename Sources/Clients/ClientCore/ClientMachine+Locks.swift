@@ -120,8 +120,10 @@ extension ClientMachine {
   package func holds(_ token: UInt64) -> Bool { heldGrants.contains { $0.token == token } }
 
   /// Returns the time at which grants must be reported as lost unless the session is renewed.
+  ///
+  /// This leaves their holders a tenth of the TTL to stop.
   func lockLossDeadline(_ activeSession: OpenClientSession) -> Instant {
-    let margin = (settings.lockLossMargin ?? activeSession.ttl / 10).wholeNanoseconds
+    let margin = (activeSession.ttl / 10).wholeNanoseconds
     let expiry = activeSession.validUntil.nanoseconds
     return Instant(nanoseconds: expiry > margin ? expiry - margin : 0)
   }

@@ -31,10 +31,6 @@ package struct ClientSettings: Hashable, Sendable {
   package var retryDelay = Duration.milliseconds(20)
   /// The maximum lifetime of a one-shot request ID, which the cluster limits to one minute.
   package var oneShotLifetime = Duration.seconds(45)
-  /// The time between reporting locks as lost and the earliest possible expiry of the session.
-  ///
-  /// If `nil`, the margin is one tenth of the session TTL.
-  package var lockLossMargin: Duration?
   /// The maximum number of unread bytes per watch.
   ///
   /// A watch that exceeds this limit is suspended and later resumes from history.
