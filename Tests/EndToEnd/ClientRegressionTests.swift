@@ -77,7 +77,7 @@ import Testing
     try await withCluster { cluster in
       let grant = try #require(try await cluster.acquire([.exclusive("lock")], timeout: nil))
       async let loss = cluster.loss(of: grant)
-      try await eventually { await cluster.engine.dispatcher.waiterCount == 1 }
+      try await eventually { await cluster.engine.dispatcher.grantEnds.count == 1 }
       try await cluster.release(grant)
       #expect(await loss == nil)
     }

@@ -3,6 +3,7 @@ import RoostClientCore
 import RoostPlatform
 import RoostValues
 import RoostWire
+import Synchronization
 
 /// The event loop driver that performs I/O for a `ClientMachine` and resumes waiting callers.
 actor ClientEngine: LoopDriver {
@@ -15,6 +16,8 @@ actor ClientEngine: LoopDriver {
 
   /// The result of a call, the number of times it was sent, and the index of its last endpoint.
   struct CallCompletion {
+    static let closed = CallCompletion(result: .failed(.closed))
+
     let result: CallResult
     var sendCount = 0
     var endpoint: Int?
@@ -118,9 +121,7 @@ actor ClientEngine: LoopDriver {
     until deadline: Instant,
     now: Instant
   ) async -> CallCompletion {
-    guard !isClosed, !(isClosing && Self.takesWork(kind)) else {
-      return CallCompletion(result: .failed(.closed))
-    }
+    guard !isClosed, !(isClosing && Self.takesWork(kind)) else { return .closed }
     guard !Task.isCancelled else {
       return CallCompletion(result: .failed(.init(reason: .cancelled, mayHaveExecuted: false)))
     }
@@ -128,7 +129,11 @@ actor ClientEngine: LoopDriver {
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     return await withTaskCancellationHandler {
       // Results are delivered at the end of a turn, so the continuation is registered in time.
-      await withCheckedContinuation { continuations[id] = $0 }
+      await withCheckedContinuation { continuation in
+        // A task with an executor preference yields on its way here, so `close()` may have run.
+        guard !isClosed else { return continuation.resume(returning: .closed) }
+        continuations[id] = continuation
+      }
     } onCancel: {
       Task { await self.cancel(id) }
     }
@@ -203,12 +208,9 @@ actor ClientEngine: LoopDriver {
       for case .lockLost(token, let loss) in effects.notices { return loss }
       return dispatcher.knownLoss(of: token)
     }
-    let waiterID = dispatcher.nextWaiterID()
-    return await withTaskCancellationHandler {
-      await withCheckedContinuation { dispatcher.waitForLoss(of: token, at: waiterID, $0) }
-    } onCancel: {
-      Task { await self.cancelWaiter(id: waiterID) }
-    }
+    let end = dispatcher.end(ofGrant: token)
+    await end.event.wait()
+    return end.loss.withLock { $0 }
   }
 
   /// Resumes the tasks waiting in `waitForLoss(of:)` after a grant is released.
@@ -218,7 +220,7 @@ actor ClientEngine: LoopDriver {
     guard !machine.holds(token) else { return }
     // If a loss notice is pending, let it resume the waiters with the reason.
     for case .lockLost(token, _) in effects.notices { return }
-    dispatcher.didRelease(token)
+    dispatcher.endGrant(token)
   }
 
   /// Renews a lease until it expires or is revoked, and returns `true`.
@@ -227,16 +229,10 @@ actor ClientEngine: LoopDriver {
   func keepAlive(_ lease: UInt64, ttl: Duration) async -> Bool {
     guard !isClosed, !Task.isCancelled else { return false }
     machine.keepLeaseAlive(lease, ttl: ttl, now: self.now, into: &effects)
-    defer { if !dispatcher.hasWaiter(forLease: lease) { machine.stopLeaseKeepAlive(lease) } }
-    let waiterID = dispatcher.nextWaiterID()
-    return await withTaskCancellationHandler {
-      await withCheckedContinuation { dispatcher.waitForExpiration(of: lease, at: waiterID, $0) }
-    } onCancel: {
-      Task { await self.cancelWaiter(id: waiterID) }
-    }
+    await dispatcher.addWaiter(forLease: lease).wait()
+    if dispatcher.removeWaiter(forLease: lease) { machine.stopLeaseKeepAlive(lease) }
+    return !isClosed && !Task.isCancelled
   }
-
-  private func cancelWaiter(id waiterID: UInt64) { dispatcher.cancelWaiter(id: waiterID) }
 
   func watch(_ request: WatchRequest, reportsInterruptions: Bool) -> WatchID? {
     guard !isClosed else { return nil }
@@ -258,25 +254,14 @@ actor ClientEngine: LoopDriver {
 
   /// Returns a watch's next update, or `nil` if the task is canceled or the client is closed.
   func nextUpdate(of id: WatchID) async -> ClientWatchUpdate? {
-    guard !Task.isCancelled else { return nil }
-    let update: ClientWatchUpdate?
-    if dispatcher.hasUpdate(of: id) || isClosed {
-      update = dispatcher.takeUpdate(of: id)
-    } else {
-      update = await withTaskCancellationHandler {
-        await withCheckedContinuation { dispatcher.wait(for: id, $0) }
-      } onCancel: {
-        Task { await self.stopReading(id) }
-      }
-    }
+    while !Task.isCancelled, let change = dispatcher.nextChange(of: id) { await change.wait() }
+    guard !Task.isCancelled, let update = dispatcher.takeUpdate(of: id) else { return nil }
     if case .changes(let changes, _, _) = update {
       let byteCount = changes.reduce(0) { $0 + $1.byteCount }
       machine.didRead(byteCount, of: id, now: self.now, into: &effects)
     }
     return update
   }
-
-  private func stopReading(_ id: WatchID) { dispatcher.stopReading(id) }
 
   // MARK: Event loop
 

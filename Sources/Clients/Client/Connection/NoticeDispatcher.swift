@@ -1,4 +1,5 @@
 import RoostClientCore
+import Synchronization
 
 /// A dispatcher that delivers client notices to waiting tasks and buffers unread watch updates.
 ///
@@ -6,66 +7,34 @@ import RoostClientCore
 struct NoticeDispatcher {
   private struct Mailbox {
     var updates: [ClientWatchUpdate] = []
-    var reader: CheckedContinuation<ClientWatchUpdate?, Never>?
-  }
-
-  private struct LossWaiter {
-    let token: UInt64
-    let continuation: CheckedContinuation<ClientNotice.Loss?, Never>
-  }
-
-  private struct LeaseWaiter {
-    let lease: UInt64
-    let continuation: CheckedContinuation<Bool, Never>
+    var didChange: OneTimeEvent?
   }
 
   private var mailboxes: [WatchID: Mailbox] = [:]
-  private var lossWaiters: [UInt64: LossWaiter] = [:]
-  private var leaseWaiters: [UInt64: LeaseWaiter] = [:]
+  private(set) var grantEnds: [UInt64: GrantEnd] = [:]
+  private var leases: [UInt64: (didEnd: OneTimeEvent, waiterCount: Int)] = [:]
   /// Recently lost grants, retained for callers that start waiting just after the loss.
   private var recentLosses: [(token: UInt64, loss: ClientNotice.Loss)] = []
-  private var lastWaiterID: UInt64 = 0
-
-  /// The number of tasks waiting for a lock loss or lease expiration.
-  var waiterCount: Int { lossWaiters.count + leaseWaiters.count }
-
-  mutating func nextWaiterID() -> UInt64 {
-    lastWaiterID += 1
-    return lastWaiterID
-  }
 
   mutating func dispatch(_ notice: ClientNotice) {
     switch notice {
-    case .watch(let id, let update): deliver(update, of: id)
+    case .watch(let id, let update):
+      mailboxes[id]?.updates.append(update)
+      mailboxes[id]?.didChange.take()?.signal()
     case .lockLost(let token, let loss):
       if recentLosses.count == 1000 { recentLosses.removeFirst(500) }
       recentLosses.append((token, loss))
-      for (waiterID, waiter) in lossWaiters where waiter.token == token {
-        lossWaiters[waiterID] = nil
-        waiter.continuation.resume(returning: loss)
-      }
-    case .leaseEnded(let lease):
-      for (waiterID, waiter) in leaseWaiters where waiter.lease == lease {
-        leaseWaiters[waiterID] = nil
-        waiter.continuation.resume(returning: true)
-      }
+      endGrant(token, with: loss)
+    case .leaseEnded(let lease): leases[lease]?.didEnd.signal()
     case .sessionEnded, .renewalRejected: break
     }
   }
 
   /// Resumes all waiters when the client closes.
   mutating func finishAll() {
-    for waiter in lossWaiters.values { waiter.continuation.resume(returning: nil) }
-    for waiter in leaseWaiters.values { waiter.continuation.resume(returning: false) }
-    for mailbox in mailboxes.values { mailbox.reader?.resume(returning: nil) }
-    lossWaiters = [:]
-    leaseWaiters = [:]
-    mailboxes = [:]
-  }
-
-  mutating func cancelWaiter(id waiterID: UInt64) {
-    lossWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: nil)
-    leaseWaiters.removeValue(forKey: waiterID)?.continuation.resume(returning: false)
+    cancelLossWaiters()
+    for lease in leases.values { lease.didEnd.signal() }
+    for id in mailboxes.keys { close(id) }
   }
 
   // MARK: Locks and leases
@@ -75,70 +44,57 @@ struct NoticeDispatcher {
     recentLosses.last { $0.token == token }?.loss
   }
 
-  mutating func waitForLoss(
-    of token: UInt64,
-    at waiterID: UInt64,
-    _ continuation: CheckedContinuation<ClientNotice.Loss?, Never>
-  ) {
-    lossWaiters[waiterID] = LossWaiter(token: token, continuation: continuation)
+  /// Returns the end of a grant that is held.
+  mutating func end(ofGrant token: UInt64) -> GrantEnd {
+    let end = grantEnds[token] ?? GrantEnd()
+    grantEnds[token] = end
+    return end
   }
 
-  /// Handles the release of a grant by returning `nil` to every task that is waiting for its loss.
-  mutating func didRelease(_ token: UInt64) {
-    for (waiterID, waiter) in lossWaiters where waiter.token == token { cancelWaiter(id: waiterID) }
+  mutating func endGrant(_ token: UInt64, with loss: ClientNotice.Loss? = nil) {
+    guard let end = grantEnds.removeValue(forKey: token) else { return }
+    end.loss.withLock { $0 = loss }
+    end.event.signal()
   }
 
-  mutating func cancelLossWaiters() {
-    for waiterID in lossWaiters.keys { cancelWaiter(id: waiterID) }
+  mutating func cancelLossWaiters() { for token in grantEnds.keys { endGrant(token) } }
+
+  /// Returns the event that happens when a lease ends or the client closes.
+  mutating func addWaiter(forLease id: UInt64) -> OneTimeEvent {
+    let (didEnd, count) = leases[id] ?? (OneTimeEvent(), 0)
+    leases[id] = (didEnd, count + 1)
+    return didEnd
   }
 
-  func hasWaiter(forLease lease: UInt64) -> Bool {
-    leaseWaiters.values.contains { $0.lease == lease }
-  }
-
-  mutating func waitForExpiration(
-    of lease: UInt64,
-    at waiterID: UInt64,
-    _ continuation: CheckedContinuation<Bool, Never>
-  ) {
-    leaseWaiters[waiterID] = LeaseWaiter(lease: lease, continuation: continuation)
+  /// Removes one of a lease's waiters, and returns whether it was the last.
+  mutating func removeWaiter(forLease id: UInt64) -> Bool {
+    leases[id]?.waiterCount -= 1
+    if leases[id]?.waiterCount == 0 { leases[id] = nil }
+    return leases[id] == nil
   }
 
   // MARK: Watches
 
   mutating func open(_ id: WatchID) { mailboxes[id] = Mailbox() }
 
-  mutating func close(_ id: WatchID) {
-    mailboxes.removeValue(forKey: id)?.reader?.resume(returning: nil)
-  }
+  mutating func close(_ id: WatchID) { mailboxes.removeValue(forKey: id)?.didChange?.signal() }
 
-  private mutating func deliver(_ update: ClientWatchUpdate, of id: WatchID) {
-    guard let reader = mailboxes[id]?.reader else {
-      mailboxes[id]?.updates.append(update)
-      return
-    }
-    mailboxes[id]?.reader = nil
-    reader.resume(returning: update)
+  /// Returns the event to wait for, or `nil` if the watch has an update or is closed.
+  mutating func nextChange(of id: WatchID) -> OneTimeEvent? {
+    guard let mailbox = mailboxes[id], mailbox.updates.isEmpty else { return nil }
+    mailboxes[id]?.didChange = mailbox.didChange ?? OneTimeEvent()
+    return mailboxes[id]?.didChange
   }
-
-  func hasUpdate(of id: WatchID) -> Bool { mailboxes[id]?.updates.isEmpty != true }
 
   /// Removes and returns the oldest unread update, if any.
   mutating func takeUpdate(of id: WatchID) -> ClientWatchUpdate? {
     guard mailboxes[id]?.updates.isEmpty == false else { return nil }
     return mailboxes[id]?.updates.removeFirst()
   }
+}
 
-  mutating func wait(
-    for id: WatchID,
-    _ continuation: CheckedContinuation<ClientWatchUpdate?, Never>
-  ) {
-    precondition(mailboxes[id]?.reader == nil, "a watch must not be read by concurrent tasks")
-    mailboxes[id]?.reader = continuation
-  }
-
-  mutating func stopReading(_ id: WatchID) {
-    mailboxes[id]?.reader?.resume(returning: nil)
-    mailboxes[id]?.reader = nil
-  }
+/// The loss or release of a grant.
+final class GrantEnd: Sendable {
+  let event = OneTimeEvent()
+  let loss = Mutex<ClientNotice.Loss?>(nil)
 }

@@ -37,12 +37,12 @@ package final class OneTimeEvent: Sendable {
   func removeHandler(_ id: Int) { _ = state.withLock { $0.handlers.removeValue(forKey: id) } }
 
   /// Waits until the event has happened or the task is canceled.
-  package func wait() async {
+  package func wait(isolation: isolated (any Actor)? = #isolation) async {
     let wakeup = OneTimeEvent()
     let id = addHandler(wakeup.signal)
     defer { removeHandler(id) }
     await withTaskCancellationHandler {
-      await withCheckedContinuation { continuation in
+      await withCheckedContinuation(isolation: isolation) { continuation in
         wakeup.addHandler { continuation.resume() }
       }
     } onCancel: {
