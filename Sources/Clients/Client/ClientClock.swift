@@ -33,11 +33,14 @@ public struct ClientClock: Clock {
   /// The replacement for the system clock in the current task, if any.
   @TaskLocal package static var taskSource: (any TimeSource)?
 
-  static var system: ClientClock { ClientClock(SystemTimeSource()) }
-
   private let source: any TimeSource
 
   package init(_ source: any TimeSource) { self.source = source }
+
+  /// The supervisor on which the caller runs, if any, which new tasks don't inherit by themselves.
+  var currentSupervisor: (any Supervisor)? {
+    (source as? any Supervisor).flatMap { $0.isCurrent ? $0 : nil }
+  }
 
   /// The current instant.
   public var now: Instant { Instant(offset: .nanoseconds(source.now)) }
@@ -55,7 +58,7 @@ public struct ClientClock: Clock {
     let deadline = min(max(deadline.offset, .zero), .nanoseconds(UInt64.max)).wholeNanoseconds
     // Suspend at least once, so that a loop of zero-length sleeps can't starve other tasks.
     // `Task.yield()` bypasses the runtime's enqueue hook, so it would leave a test's scheduler.
-    if source.now >= deadline { await Task {}.value }
+    if source.now >= deadline { await Task(executorPreference: currentSupervisor) {}.value }
     while source.now < deadline, !Task.isCancelled { await source.sleep(until: deadline) }
     try Task.checkCancellation()
   }
@@ -63,7 +66,7 @@ public struct ClientClock: Clock {
 
 extension Keyspace {
   /// The clock on which the client measures time, which is virtual under `RoostTesting`.
-  public var clock: ClientClock { cluster.engine.clock }
+  public var clock: ClientClock { ClientClock(supervisor) }
 }
 
 /// The implementation of a ``ClientClock``.

@@ -93,6 +93,7 @@ public struct ClientHooks: Sendable {
   /// A callback that runs in the calling task at the start of each call.
   ///
   /// The callback returns a completion handler, which the client invokes when the call ends.
+  /// Neither may block, because the calls that renew a majority lock run on a shared thread.
   public var call: (@Sendable (CallStart) -> @Sendable (CallEnd) -> Void)?
 
   /// Creates an empty set of hooks.

@@ -41,7 +41,7 @@ struct Acceptors: Sendable {
     _ handle: @escaping @Sendable (Int, Response) async -> Void
   ) {
     for (index, cluster) in clusters.enumerated() {
-      Task { await handle(index, await send(transaction, to: cluster)) }
+      cluster.supervisor.start { await handle(index, await send(transaction, to: cluster)) }
     }
   }
 

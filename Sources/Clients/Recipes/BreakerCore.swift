@@ -72,7 +72,7 @@ final class BreakerCore: Sendable {
   private static let updateTimeout = Duration.milliseconds(250)
   private static let permitTimeout = Duration.seconds(1)
 
-  private let space: Namespace
+  let space: Namespace
   let mirror: KeyMirror<[UInt8]>
   private let threshold: Threshold
   private let window: Duration

@@ -155,7 +155,8 @@ public struct CircuitBreaker: Sendable {
     guard let callTimeout else {
       do { return .success(try await call()) } catch { return .failure(error) }
     }
-    let (result, interruption) = await GuardedClosure(on: []).run(call) { [clock = core.clock] in
+    let (closure, clock) = (GuardedClosure(on: []), core.clock)
+    let (result, interruption) = await closure.run(call, monitoredOn: core.space.supervisor) {
       (try? await clock.sleep(for: callTimeout)).map { TimedOut() }
     }
     return interruption.map { .failure($0) } ?? result

@@ -79,7 +79,8 @@ public struct ErrorGroup: Sendable {
       if let failure = await firstFailure(in: state) { throw failure }
       try Task.checkCancellation()
       try await space.withoutCancellation { try await start(id, under: grant) }
-      let (result, interruption) = await GuardedClosure(on: []).run(body) {
+      let closure = GuardedClosure(on: [])
+      let (result, interruption) = await closure.run(body, monitoredOn: space.supervisor) {
         await waitForInterruption()
       }
       var failure: Failure?

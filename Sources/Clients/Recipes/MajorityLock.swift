@@ -71,15 +71,14 @@ public struct MajorityLock: Sendable {
     try await validate()
     let driver = MajorityLockDriver(acceptors, ttl, cache.promise.withLock { $0.take() })
     for cluster in acceptors.clusters { cluster.beginCleanup() }
+    let closure = GuardedClosure(on: acceptors.clusters)
     let token: FencingToken
-    do { token = FencingToken(try await driver.acquire(timeout: timeout)) } catch {
+    do { token = FencingToken(try await driver.acquire(for: closure, timeout: timeout)) } catch {
       await release(driver)
       throw error
     }
-    let (result, interruption) = await GuardedClosure(on: acceptors.clusters).run {
+    let (result, interruption) = await closure.run {
       try await Self.enter(driver) { try await body(token) }
-    } until: {
-      await driver.waitForLoss().map { RoostError.lockLost($0) }
     }
     let wasHeld = await driver.isHeld
     await release(driver)
@@ -124,28 +123,38 @@ public struct MajorityLock: Sendable {
   }
 }
 
-/// Connects a ``QuorumLock`` state machine to real clusters and timers.
+/// Connects a ``QuorumLock`` state machine to real clusters and timers, on the supervisor.
 private actor MajorityLockDriver {
   /// The time by which the first attempt, or the cleanup of a failed one, may delay the caller.
   private static let gracePeriod = Duration.seconds(2)
 
   nonisolated let acceptors: Acceptors
+  private nonisolated let executor: any SerialExecutor
   private let ttl: Duration
   private let clock: ClientClock
   private let startTime: ClientClock.Instant
   private var lock: QuorumLock
   private var failures: PermanentFailures
-  private var timer: Task<Void, any Error>?
+  private var timer: Task<Void, Never>?
   private var watchers: [Task<Void, Never>] = []
   private var wasBlocked = false
   private var isFinished = false
   /// The time at which to stop retrying a release, because the lock has expired by then.
   private var stopTime = Instant.distantFuture
-  private var waiters: [CheckedContinuation<Void, Never>] = []
+  /// The closure that runs under the lock, until it is interrupted or the lock is released.
+  private var holder: GuardedClosure?
+  /// The event that happens at the next input.
+  private var didChange = OneTimeEvent()
+
+  nonisolated var unownedExecutor: UnownedSerialExecutor {
+    // SAFETY: This actor retains the executor, so it stays valid for the actor's lifetime.
+    unsafe executor.asUnownedSerialExecutor()
+  }
 
   init(_ acceptors: Acceptors, _ ttl: Duration, _ promise: QuorumPromise?) {
     self.acceptors = acceptors
     self.ttl = ttl
+    executor = acceptors.clusters[0].supervisor.actorExecutor
     clock = acceptors.clock
     startTime = acceptors.clock.now
     failures = PermanentFailures(of: acceptors)
@@ -171,16 +180,23 @@ private actor MajorityLockDriver {
   /// The time that the holder's closure gets to stop before the lock's validity ends.
   private var lossMargin: Duration { ttl / 10 }
 
-  /// Waits for the lock and returns its fencing token.
-  func acquire(timeout: Duration?) async throws -> UInt64 {
+  /// The fencing token, or `nil` if the lock isn't held or is about to be lost.
+  private var usableToken: UInt64? { lock.validToken(at: now.advanced(by: lossMargin)) }
+
+  /// Waits for the lock and returns its fencing token, after which a loss interrupts `closure`.
+  func acquire(for closure: GuardedClosure, timeout: Duration?) async throws -> UInt64 {
     defer { for watcher in watchers { watcher.cancel() } }
     let deadline = timeout.map { now.advanced(by: max($0, .zero)) } ?? .distantFuture
-    step { $0.tick(now: $1, into: &$2) }
+    tick()
     while true {
       try Task.checkCancellation()
       let openCount = acceptors.clusters.count { !$0.isClosing }
       guard openCount > acceptors.clusters.count / 2 else { throw RoostError.closed }
-      if let token = lock.validToken(at: now.advanced(by: lossMargin)) { return token }
+      if let token = usableToken {
+        holder = closure
+        tick()
+        return token
+      }
       if let error = failures.decisiveError { throw error }
       // The grant arrived too late to be of use.
       guard !isFinished else { throw RoostError.lockLost(.unproven) }
@@ -194,28 +210,18 @@ private actor MajorityLockDriver {
       if wasBlocked, watchers.isEmpty {
         watchers = acceptors.clusters.indices.map { watchLease(on: $0) }
       }
-      await waitForChange(until: limit)
+      await didChange.wait(until: instant(limit), on: clock)
     }
-  }
-
-  /// Waits until the lock is about to be lost, or returns `nil` if the task is cancelled.
-  func waitForLoss() async -> LockLoss? {
-    while !Task.isCancelled {
-      guard lock.validToken(at: now.advanced(by: lossMargin)) != nil, failures.decisiveError == nil
-      else { return .unproven }
-      let lossTime = lock.validUntil.nanoseconds - lossMargin.wholeNanoseconds
-      await waitForChange(until: Instant(nanoseconds: lossTime))
-    }
-    return nil
   }
 
   /// Releases the lock or cancels a pending acquisition, and returns any unused promise.
   func release() async -> QuorumPromise? {
+    holder = nil
     stopTime = now.advanced(by: ttl)
     let deadline = isHeld ? lock.validUntil : min(stopTime, now.advanced(by: Self.gracePeriod))
     step { $0.release(now: $1, into: &$2) }
     while !isFinished, now < deadline, failures.decisiveError == nil {
-      await waitForChange(until: deadline)
+      await didChange.wait(until: instant(deadline), on: clock)
     }
     return isFinished ? lock.promise.take() : nil
   }
@@ -232,11 +238,25 @@ private actor MajorityLockDriver {
     }
     if effects.events.contains(.blocked) { wasBlocked = true }
     if effects.events.contains(.finished) { isFinished = true }
-    resumeWaiters()
+    if usableToken == nil || failures.decisiveError != nil {
+      holder.take()?.interrupt(with: RoostError.lockLost(.unproven))
+    }
+    exchange(&didChange, with: OneTimeEvent()).signal()
+    scheduleTick()
+  }
+
+  private func tick() { step { $0.tick(now: $1, into: &$2) } }
+
+  private func scheduleTick() {
     timer?.cancel()
-    guard lock.nextDeadline < stopTime, failures.decisiveError == nil else { return }
-    timer = schedule(at: lock.nextDeadline) { driver in
-      driver.step { $0.tick(now: $1, into: &$2) }
+    var next = lock.nextDeadline
+    if holder != nil {
+      let lossTime = lock.validUntil.nanoseconds - lossMargin.wholeNanoseconds
+      next = min(next, Instant(nanoseconds: lossTime))
+    }
+    guard next < stopTime, failures.decisiveError == nil else { return }
+    timer = acceptors.clusters[0].supervisor.start { [clock, deadline = instant(next)] in
+      if (try? await clock.sleep(until: deadline)) != nil { await self.tick() }
     }
   }
 
@@ -258,37 +278,12 @@ private actor MajorityLockDriver {
       } catch {
         guard let error = error as? RoostError else { return }
         failures.record(.failure(error), from: index)
-        resumeWaiters()
+        tick()
       }
     }
   }
 
-  // MARK: Waiting
-
-  private func schedule(
-    at time: Instant,
-    _ action: @escaping @Sendable (isolated MajorityLockDriver) -> Void
-  ) -> Task<Void, any Error>? {
-    guard time != .distantFuture else { return nil }
-    return Task {
-      try await clock.sleep(until: startTime.advanced(by: .nanoseconds(time.nanoseconds)))
-      action(self)
-    }
-  }
-
-  /// Waits for the next input, the deadline, or cancellation, and may return early.
-  private func waitForChange(until deadline: Instant) async {
-    let timer = schedule(at: deadline) { $0.resumeWaiters() }
-    defer { timer?.cancel() }
-    await withTaskCancellationHandler {
-      await withCheckedContinuation { waiters.append($0) }
-    } onCancel: {
-      Task { await self.resumeWaiters() }
-    }
-  }
-
-  private func resumeWaiters() {
-    for continuation in waiters { continuation.resume() }
-    waiters = []
+  private func instant(_ time: Instant) -> ClientClock.Instant {
+    startTime.advanced(by: .nanoseconds(time.nanoseconds))
   }
 }

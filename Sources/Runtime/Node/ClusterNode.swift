@@ -55,7 +55,7 @@ public final class ClusterNode: Sendable {
     let failure = await withTaskCancellationHandler {
       await engine.waitForExit()
     } onCancel: {
-      Task { await stop() }
+      _ = beginStopping()
     }
     // A failed node's clients would otherwise wait for it forever.
     await stop()
@@ -70,17 +70,20 @@ public final class ClusterNode: Sendable {
   ///
   /// It is safe to call this method more than once. If one of those closures calls it, it returns
   /// at once and the node stops in the background.
-  public func stop() async {
+  public func stop() async { await beginStopping()?.value }
+
+  /// Starts the shutdown and returns its task, or `nil` if that task waits for the caller.
+  private func beginStopping() -> Task<Void, Never>? {
     let clients = state.withLock { state in
       state.isStopping = true
       return state.clients.compactMap(\.client)
     }
     let closings = clients.map { $0.beginClosing() }
-    let task = Task {
+    let task = Task(executorPreference: clients.first?.supervisor) {
       for closing in closings { await closing.value }
-      await engine.stop()
+      await self.engine.stop()
     }
-    if !clients.contains(where: \.isInsideGuardedClosure) { await task.value }
+    return clients.contains(where: \.isInsideGuardedClosure) ? nil : task
   }
 
   /// Returns the node's current metrics, or an empty array if it has stopped.

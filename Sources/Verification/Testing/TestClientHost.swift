@@ -73,7 +73,7 @@ final class TestClientHost: ClientHost {
   // MARK: ClientHost
 
   var executor: any SerialExecutor { loop }
-  var clock: ClientClock { ClientClock(scheduler) }
+  var supervisor: any Supervisor { scheduler }
   var now: UInt64 { scheduler.now }
 
   func start(driving driver: any LoopDriver) { loop.start(driving: driver) }

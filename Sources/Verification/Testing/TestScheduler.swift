@@ -13,7 +13,7 @@ import Synchronization
 ///
 /// The scheduler can't see waits for the outside world, such as `Task.sleep`. To keep these
 /// meaningful, virtual time runs no faster than real time unless the test is fast-forwarding.
-final class TestScheduler: TaskExecutor, LoopDriver, TimeSource {
+final class TestScheduler: Supervisor, LoopDriver {
   typealias Work = @Sendable () -> Void
 
   /// Identifies a timer and defines the order in which timers fire.
@@ -99,7 +99,7 @@ final class TestScheduler: TaskExecutor, LoopDriver, TimeSource {
     loop.wakeUp()
   }
 
-  /// Whether the caller is running on the scheduler's thread.
+  var actorExecutor: any SerialExecutor { VirtualEventLoop(on: self) }
   var isCurrent: Bool { loop.isOnLoop }
 
   // MARK: Jobs

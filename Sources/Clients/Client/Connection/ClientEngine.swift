@@ -27,7 +27,7 @@ actor ClientEngine: LoopDriver {
   private nonisolated let loop: EventLoop?
   private nonisolated let host: (any ClientHost)?
   private nonisolated let executor: any SerialExecutor
-  nonisolated let clock: ClientClock
+  nonisolated let supervisor: any Supervisor
   private var machine: ClientMachine
   private var links: [LinkID: Link] = [:]
   /// The nodes to reach through memory pipes, or `nil` to use sockets.
@@ -69,10 +69,10 @@ actor ClientEngine: LoopDriver {
     tokenFile: String? = nil
   ) throws(SystemError) {
     if let host = inProcessNodes as? any ClientHost {
-      (self.host, loop, executor, clock) = (host, nil, host.executor, host.clock)
+      (self.host, loop, executor, supervisor) = (host, nil, host.executor, host.supervisor)
     } else {
       let loop = try EventLoop()
-      (host, self.loop, executor, clock) = (nil, loop, loop, .system)
+      (host, self.loop, executor, supervisor) = (nil, loop, loop, try SystemSupervisor.shared())
     }
     self.certificates = certificates
     self.inProcessNodes = inProcessNodes
@@ -135,7 +135,7 @@ actor ClientEngine: LoopDriver {
         continuations[id] = continuation
       }
     } onCancel: {
-      Task { await self.cancel(id) }
+      supervisor.start { await self.cancel(id) }
     }
   }
 
@@ -195,6 +195,17 @@ actor ClientEngine: LoopDriver {
   func currentLoss(of token: UInt64) -> ClientNotice.Loss? {
     if machine.holds(token) { return nil }
     return dispatcher.knownLoss(of: token) ?? .sessionEnded
+  }
+
+  /// Arranges for the loss of a grant to interrupt a closure, or returns the loss if it is known.
+  func interrupt(_ closure: GuardedClosure, onLossOf grant: Grant) -> ClientNotice.Loss? {
+    if let loss = currentLoss(of: grant.token.rawValue) { return loss }
+    let end = dispatcher.end(ofGrant: grant.token.rawValue)
+    end.event.addHandler { [weak closure] in
+      guard let loss = end.loss.withLock({ $0 }) else { return }
+      closure?.interrupt(with: RoostError.lockLost(LockLoss(loss)))
+    }
+    return nil
   }
 
   /// Waits until a grant is lost and returns the reason.
@@ -449,7 +460,7 @@ actor ClientEngine: LoopDriver {
     do throws(SystemError) {
       try Thread.start(named: "roost-lookup") {
         let result = Result { () throws(HostName.LookupError) in try lookUp(name) }
-        Task { await self.didLookUp(endpoint, result) }
+        self.supervisor.start { await self.didLookUp(endpoint, result) }
       }
     } catch {
       didLookUp(endpoint, .failure(HostName.LookupError(reason: "\(error)")))

@@ -4,7 +4,7 @@ package import RoostPlatform
 package protocol ClientHost: InProcessNodes {
   /// The executor for the client's state, which schedules a turn after each job.
   var executor: any SerialExecutor { get }
-  var clock: ClientClock { get }
+  var supervisor: any Supervisor { get }
   /// The token to authenticate with, or an empty array for none.
   var token: [UInt8] { get }
 

@@ -24,7 +24,12 @@ extension ClusterClient {
   /// Use this method to run the client as a ServiceLifecycle service. Calling it is optional and
   /// only ties the client's lifetime to the application's.
   public func run() async throws {
-    await didClose.wait()
+    await withTaskCancellationHandler {
+      await didClose.wait()
+    } onCancel: {
+      // This task may not get a thread until the closures have been canceled.
+      _ = beginClosing()
+    }
     await close()
   }
 
@@ -47,7 +52,7 @@ extension ClusterClient {
   /// Starts closing the client unless that has already started, and returns the task that does it.
   package func beginClosing() -> Task<Void, Never> {
     shutdown.withLock { state in
-      let task = state.task ?? Task { await shutDown() }
+      let task = state.task ?? supervisor.start { await self.shutDown() }
       state.task = task
       return task
     }
@@ -141,7 +146,7 @@ extension Keyspace {
     let deadline = undo == nil ? nil : clock.now.advanced(by: .seconds(86_400))
     let timeout = timeout ?? (undo == nil ? nil : clock.now.duration(to: cluster.callDeadline))
     cluster.beginCleanup()
-    let task = Task {
+    let task = Task(executorPreference: clock.currentSupervisor) {
       defer { didEnd.signal() }
       return try await ClusterClient.$deadline.withValue(deadline) { try await operation() }
     }

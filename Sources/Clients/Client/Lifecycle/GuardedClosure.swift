@@ -45,14 +45,28 @@ package final class GuardedClosure: Sendable {
 
   // MARK: Running
 
-  /// Runs the closure, and cancels it without canceling the caller if `monitor` returns an error.
+  /// Runs the closure, and interrupts it if `monitor` returns an error.
   ///
   /// `monitor` is canceled when the closure returns, and must then return promptly. It isn't
   /// canceled along with the caller.
   package func run<Value>(
-    isolation: isolated (any Actor)? = #isolation,
     _ body: () async throws -> Value,
-    until monitor: @escaping @Sendable () async -> (any Error)?
+    monitoredOn supervisor: any Supervisor,
+    by monitor: @escaping @Sendable () async -> (any Error)?
+  ) async -> Outcome<Value> {
+    let monitorTask = supervisor.start {
+      if let error = await monitor() { self.interrupt(with: error) }
+    }
+    let result = await run(body).result
+    monitorTask.cancel()
+    await monitorTask.value
+    return (result, interruption.withLock { $0 })
+  }
+
+  /// Runs the closure, unless it is interrupted before it gets a thread.
+  package func run<Value>(
+    isolation: isolated (any Actor)? = #isolation,
+    _ body: () async throws -> Value
   ) async -> Outcome<Value> {
     for client in clients {
       client.shutdown.withLock { $0.closures[ObjectIdentifier(self)] = self }
@@ -64,27 +78,24 @@ package final class GuardedClosure: Sendable {
       didReturn.signal()
     }
     var result = Result<Value, any Error>.failure(CancellationError())
-    guard !interruptIfClosing() else { return (result, RoostError.closed) }
-    let monitorTask = Task { @concurrent in
-      if let error = await monitor() { interrupt(with: error) }
-    }
+    _ = interruptIfClosing(with: .closed)
     await runInTask(isolation: isolation) {
+      guard !didInterrupt.hasHappened else { return }
       do { result = .success(try await body()) } catch { result = .failure(error) }
     }
-    monitorTask.cancel()
-    await monitorTask.value
     return (result, interruption.withLock { $0 })
   }
 
   /// Cancels the closure if too many of its clients are closing, and returns whether they are.
-  func interruptIfClosing(with error: RoostError = .interruptedByClose) -> Bool {
+  func interruptIfClosing(with error: RoostError) -> Bool {
     let openCount = clients.count { $0.shutdown.withLock { !$0.isCancelling } }
     guard !clients.isEmpty, openCount <= clients.count / 2 else { return false }
     interrupt(with: error)
     return true
   }
 
-  private func interrupt(with error: any Error) {
+  /// Cancels the closure without canceling its caller.
+  package func interrupt(with error: any Error) {
     // A lost lock matters more to the caller than a closed client.
     interruption.withLock {
       if $0 == nil || (error as? RoostError)?.code == .lockLost { $0 = error }
@@ -107,7 +118,7 @@ package final class GuardedClosure: Sendable {
       await bodyTask.value
     } onCancel: {
       guard drainTimeout > .zero else { return bodyTask.cancel() }
-      Task { [clock = clients[0].clock] in
+      clients[0].supervisor.start { [self, clock = clients[0].clock] in
         await didReturn.wait(until: clock.now.advanced(by: drainTimeout), on: clock)
         bodyTask.cancel()
       }

@@ -151,7 +151,7 @@ extension Keyspace {
 
 /// The way in which a scoped call obtained its locks.
 private enum CriticalSectionEntry {
-  case acquired(Grant, [Acquire.Target])
+  case acquired(Grant, GuardedClosure)
   case reentered(Grant)
 }
 
@@ -187,9 +187,10 @@ extension Keyspace {
         continue
       }
       guard let grant else { return nil }
+      let closure = GuardedClosure(on: [cluster], holding: (grant, missing))
       // A client that was suspended while it waited can receive a grant that has already expired.
-      guard let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) else {
-        return .acquired(grant, missing)
+      guard let loss = await cluster.engine.interrupt(closure, onLossOf: grant) else {
+        return .acquired(grant, closure)
       }
       await releaseEventually(grant)
       guard timeout == nil else { throw RoostError.lockLost(LockLoss(loss)) }
@@ -204,14 +205,10 @@ extension Keyspace {
     switch entry {
     // The enclosing call cancels this task if the grant is lost, and releases it.
     case .reentered(let grant): return try await body(grant)
-    case .acquired(let grant, let targets):
+    case .acquired(let grant, let closure):
       cluster.beginCleanup()
       defer { cluster.endCleanup() }
-      let closure = GuardedClosure(on: [cluster], holding: (grant, targets))
-      let (result, interruption) = await closure.run(
-        { try await body(grant) },
-        until: lossMonitor(of: grant)
-      )
+      let (result, interruption) = await closure.run { try await body(grant) }
       let error: (any Error)? = if case .failure(let error) = result { error } else { nil }
       let wasHeld = await releaseEventually(grant, after: error)
       if let interruption { throw interruption }
@@ -229,14 +226,10 @@ extension Keyspace {
     drainTimeout: Duration = .zero,
     _ body: () async throws -> Value
   ) async -> GuardedClosure.Outcome<Value> {
-    if let loss = await cluster.engine.currentLoss(of: grant.token.rawValue) {
+    let closure = GuardedClosure(on: [cluster], holding: (grant, []), drainTimeout: drainTimeout)
+    if let loss = await cluster.engine.interrupt(closure, onLossOf: grant) {
       return (.failure(CancellationError()), RoostError.lockLost(LockLoss(loss)))
     }
-    let closure = GuardedClosure(on: [cluster], holding: (grant, []), drainTimeout: drainTimeout)
-    return await closure.run(body, until: lossMonitor(of: grant))
-  }
-
-  private func lossMonitor(of grant: Grant) -> @Sendable () async -> (any Error)? {
-    { await loss(of: grant).map { RoostError.lockLost($0) } }
+    return await closure.run(body)
   }
 }
