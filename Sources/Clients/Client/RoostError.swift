@@ -350,7 +350,7 @@ extension LockLoss: CustomStringConvertible {
     switch self {
     case .forced: "an operator force-released it"
     case .sessionEnded: "the client's session expired"
-    case .unproven: "the session could not be renewed in time"
+    case .unproven: "the session could not be renewed in time, or the lock could not be checked"
     }
   }
 }

@@ -150,7 +150,7 @@ extension ClientMachine {
       completeAcquire(sequence, reply, now: now, into: &effects)
     case .lockLost(let token, _):
       guard isOpen(SessionID(session)) else { return }
-      handleForcedRelease(token, into: &effects)
+      dropGrant(token, .forced, into: &effects)
     }
   }
 

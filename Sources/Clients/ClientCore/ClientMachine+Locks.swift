@@ -197,6 +197,10 @@ extension ClientMachine {
     let grants = Array(heldGrants.prefix(Self.maxGrantsPerCheck))
     guard !grants.isEmpty else { return }
     heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
+    check(grants, deadline: deadline, now: now)
+  }
+
+  private mutating func check(_ grants: [HeldGrant], deadline: Instant, now: Instant) {
     let checks = grants.map { grant in
       let compares = [Compare(.lockHeld(Fence(lock: grant.names.first ?? [], token: grant.token)))]
       return Operation.transaction(TransactionOperation(compares: compares, then: []))
@@ -212,22 +216,37 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     // A check also fails after the session has expired or the client has released the lock.
-    guard let validityDeadline, now < validityDeadline, case .replied(let body) = result,
-      case .transaction(let reply) = try? Reply(decodingAll: body)
+    guard let validityDeadline, now < validityDeadline, case .replied(let body) = result
     else { return }
-    for case (let grant, .transaction(let check)) in zip(grants, reply.results) {
-      guard !check.succeeded, heldGrants.contains(grant),
-        !calls.ids.contains(where: { calls[$0]?.mayRelease(grant.token) == true })
-      else { continue }
-      handleForcedRelease(grant.token, into: &effects)
+    switch try? Reply(decodingAll: body) {
+    case .transaction(let reply):
+      for case (let grant, .transaction(let check)) in zip(grants, reply.results) {
+        if !check.succeeded, isInUse(grant) { dropGrant(grant.token, .forced, into: &effects) }
+      }
+    case .failure(let failure) where failure.code == .permissionDenied:
+      for grant in grants where isInUse(grant) {
+        // The client would never learn of a revocation. The reply doesn't say which lock is denied.
+        guard grants.count > 1 else { return dropGrant(grant.token, .unproven, into: &effects) }
+        check([grant], deadline: validityDeadline, now: now)
+      }
+    default: break
     }
   }
 
-  /// Handles a forced release, which ends the entire grant.
-  mutating func handleForcedRelease(_ token: UInt64, into effects: inout ClientEffects) {
+  /// Returns whether all of a grant's locks are still held, and no release is pending.
+  private func isInUse(_ grant: HeldGrant) -> Bool {
+    heldGrants.contains(grant) && !calls.ids.contains { calls[$0]?.mayRelease(grant.token) == true }
+  }
+
+  /// Reports the loss of an entire grant, if it is held.
+  mutating func dropGrant(
+    _ token: UInt64,
+    _ loss: ClientNotice.Loss,
+    into effects: inout ClientEffects
+  ) {
     guard let index = heldGrants.firstIndex(where: { $0.token == token }) else { return }
     heldGrants.remove(at: index)
-    effects.notices.append(.lockLost(token: token, .forced))
+    effects.notices.append(.lockLost(token: token, loss))
   }
 
   mutating func expireUnconfirmedGrants(

@@ -217,7 +217,7 @@ import Testing
 
   @Test func keepsGrantIfCheckPassesOrIsRejected() throws {
     var (harness, link) = try Self.makeLockHolder()
-    for reply in [Self.checkReply(isHeld: true), .failure(Failure(.permissionDenied))] {
+    for reply in [Self.checkReply(isHeld: true), .failure(Failure(.overloaded))] {
       let check = try #require(try Self.renew(&harness, on: link).first)
       harness.deliverReply(check.id, reply, on: link)
       #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
