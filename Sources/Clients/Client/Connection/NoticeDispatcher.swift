@@ -88,8 +88,11 @@ struct NoticeDispatcher {
 
   /// Removes and returns the oldest unread update, if any.
   mutating func takeUpdate(of id: WatchID) -> ClientWatchUpdate? {
-    guard mailboxes[id]?.updates.isEmpty == false else { return nil }
-    return mailboxes[id]?.updates.removeFirst()
+    switch mailboxes[id]?.updates.first {
+    case .started, .changes, .interruption: mailboxes[id]?.updates.removeFirst()
+    // A failure stays, or a second loop over the watch would wait forever.
+    case .compacted, .refused, nil: mailboxes[id]?.updates.first
+    }
   }
 }
 

@@ -2,6 +2,7 @@ import RoostBase
 import RoostClientCore
 public import RoostValues
 import RoostWire
+import Synchronization
 
 /// A change to one key, reported by a watch.
 ///
@@ -77,7 +78,7 @@ public struct WatchOptions: Sendable, Hashable {
 /// - `permissionDenied`: The user may no longer read the keys.
 ///
 /// A slow consumer uses a bounded buffer in the client and no server resources. Only one task at a
-/// time may iterate over a watch.
+/// time may iterate over a watch, and each loop continues where the previous one stopped.
 public struct Watch<Value: Storable>: AsyncSequence, Sendable {
   private let handle: WatchHandle
   private let prefix: Key
@@ -88,19 +89,11 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
   }
 
   /// Creates an iterator over the watch's changes.
-  public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(handle, below: prefix) }
+  public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(watch: self) }
 
   /// An iterator over a watch's changes.
   public struct AsyncIterator: AsyncIteratorProtocol {
-    private let handle: WatchHandle
-    private let prefix: Key
-    private var changes: [WatchEvent.Change] = []
-    private var index = 0
-
-    init(_ handle: WatchHandle, below prefix: Key) {
-      self.handle = handle
-      self.prefix = prefix
-    }
+    fileprivate let watch: Watch
 
     /// Waits for the next change.
     ///
@@ -110,14 +103,7 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> Change<Value>? {
-      while index == changes.count {
-        if case .changes(let changes, _, _) = try await handle.next() {
-          self.changes = changes
-          index = 0
-        }
-      }
-      defer { index += 1 }
-      return Change(changes[index], below: prefix)
+      Change(try await watch.handle.nextChange(), below: watch.prefix)
     }
   }
 }
@@ -125,24 +111,31 @@ public struct Watch<Value: Storable>: AsyncSequence, Sendable {
 /// A handle that cancels its watch when it is deallocated.
 final class WatchHandle: Sendable {
   private let id: WatchID
-  private let engine: ClientEngine
   /// A strong reference that keeps the client alive while the watch exists.
   private let cluster: ClusterClient
+  private let unreadChanges = Mutex<ArraySlice<WatchEvent.Change>>([])
 
   init(_ id: WatchID, _ cluster: ClusterClient) {
     self.id = id
     self.cluster = cluster
-    engine = cluster.engine
   }
 
   deinit {
-    let (engine, id) = (engine, id)
+    let (engine, id) = (cluster.engine, id)
     Task { await engine.cancelWatch(id) }
+  }
+
+  func nextChange() async throws -> WatchEvent.Change {
+    while true {
+      if let change = unreadChanges.withLock({ $0.popFirst() }) { return change }
+      guard case .changes(let changes, _, _) = try await next() else { continue }
+      unreadChanges.withLock { $0 = (Array($0) + changes)[...] }
+    }
   }
 
   /// Returns the next update, or throws if the watch has terminated.
   func next() async throws -> ClientWatchUpdate {
-    guard let update = await engine.nextUpdate(of: id) else {
+    guard let update = await cluster.engine.nextUpdate(of: id) else {
       try Task.checkCancellation()
       throw RoostError.closed
     }
