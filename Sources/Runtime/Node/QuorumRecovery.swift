@@ -15,7 +15,7 @@ import RoostWire
 /// The new cluster starts with every entry in the member's log, including uncommitted ones. It has
 /// a new identity, so old members can't connect to it if they return. The original files are
 /// moved to a subdirectory unmodified.
-public struct QuorumRecovery {
+public final class QuorumRecovery {
   /// A summary of the surviving member's data directory.
   public struct Finding: Sendable, Equatable {
     /// The member's ID, which stays the same in the new cluster.
@@ -41,10 +41,10 @@ public struct QuorumRecovery {
   /// A summary of the data that would be recovered.
   public let finding: Finding
   private let path: String
-  private let disk: FileDisk
+  /// The locked directory and its state, or `nil` once ``perform(as:)`` has used them.
+  private var pending: (disk: FileDisk, seed: ClusterSeed)?
   private let identity: JournalIdentity
   private let contact: [UInt8]
-  private let seed: ClusterSeed
   private let reporter: RestoreReporter
 
   /// Reads a stopped member's data directory without modifying it.
@@ -65,7 +65,7 @@ public struct QuorumRecovery {
     progress: @escaping (String) -> Void = { _ in }
   ) throws(NodeError) {
     self.path = path
-    disk = try Self.open(path)
+    let disk = try Self.open(path)
     reporter = RestoreReporter(emit: progress)
     var options = RestoreOptions(budget: NodeLimits().memoryBudget, salvages: salvages)
     options.progress = reporter.update
@@ -79,7 +79,8 @@ public struct QuorumRecovery {
     } catch {
       throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
-    seed = try survivor.takeSeed(of: path)
+    let seed = try survivor.takeSeed(of: path)
+    pending = (disk, seed)
     identity = survivor.identity
     let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
     // A salvage may have lost the membership.
@@ -100,7 +101,7 @@ public struct QuorumRecovery {
     )
   }
 
-  /// Converts the member into a single-node cluster.
+  /// Converts the member into a single-node cluster and unlocks its directory, at most once.
   ///
   /// - Parameter cluster: A nonzero ID for the new cluster, or `nil` to keep the ID.
   /// - Returns: The path of the directory that now contains the original files.
@@ -108,6 +109,10 @@ public struct QuorumRecovery {
   ///   stay intact, and ``resume(at:)`` completes an interrupted recovery.
   public func perform(as cluster: RoostClusterID? = nil) throws(NodeError) -> String {
     guard cluster != 0 else { throw .usage("cluster ID must not be 0") }
+    guard let (disk, seed) = pending.take() else {
+      throw .configuration("this recovery of \(path) has already been performed")
+    }
+    defer { withExtendedLifetime(disk) {} }
     var random = SplitMix64(seed: SystemRandom.next())
     let journal = seed.journal(
       of: Member(

@@ -167,7 +167,11 @@ import Testing
     let contents = try await populate(withSnapshot: true)
     let path = root + "/original"
     #expect(throws: NodeError.self) { try QuorumRecovery(of: path, running: ChangedCommand.self) }
-    _ = try QuorumRecovery(of: path, running: Notes.self).perform(as: 2)
+    let recovery = try QuorumRecovery(of: path, running: Notes.self)
+    _ = try recovery.perform(as: 2)
+    // This call fails if the directory is still locked.
+    #expect(try !QuorumRecovery.resume(at: path))
+    #expect(throws: NodeError.self) { try recovery.perform(as: 3) }
     try await expectContents(contents, configuration(cluster: 2))
   }
 
