@@ -23,6 +23,8 @@ public final class ClusterClient: Sendable {
   let grantKeys = GrantKeys()
   let shutdown = Mutex(ShutdownState())
   let didClose = OneTimeEvent()
+  /// The in-process node, which would stop if it were deallocated.
+  private let node: (any Sendable)?
   private let lastOwnerID = Atomic<UInt64>(0)
 
   /// Creates a client that connects lazily on first use.
@@ -38,8 +40,10 @@ public final class ClusterClient: Sendable {
   package init(
     _ configuration: ClientConfiguration,
     lookUp: HostResolver? = nil,
-    inProcessNodes: (any InProcessNodes)? = nil
+    inProcessNodes: (any InProcessNodes)? = nil,
+    retaining node: (any Sendable)? = nil
   ) throws {
+    self.node = node
     var endpoints: [AddressBook.Endpoint] = []
     for text in configuration.endpoints where inProcessNodes == nil {
       guard let endpoint = AddressBook.Endpoint(text) else { throw Self.invalidEndpoint(text) }

@@ -98,7 +98,7 @@ public final class ClusterNode: Sendable {
   /// Creates a client that connects to this node in memory, without a socket.
   ///
   /// The node forwards writes to the leader and serves reads from local state after obtaining a
-  /// read index. Stopping the node closes the client.
+  /// read index. The client retains the node, and stopping the node closes the client.
   ///
   /// - Parameter configuration: The client's configuration. Its endpoints are ignored.
   /// - Returns: A new client.
@@ -114,7 +114,8 @@ public final class ClusterNode: Sendable {
       guard !state.isStopping else {
         throw RoostError(.closed, "the node has stopped or is stopping")
       }
-      let client = try ClusterClient(configuration, inProcessNodes: engine.inProcessClients)
+      let nodes = engine.inProcessClients
+      let client = try ClusterClient(configuration, inProcessNodes: nodes, retaining: self)
       state.clients = state.clients.filter { $0.client != nil } + [WeakClient(client: client)]
       return client
     }

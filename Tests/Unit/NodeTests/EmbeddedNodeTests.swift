@@ -16,6 +16,22 @@ import Testing
     }
   }
 
+  @Test func clientRetainsItsNode() async throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    weak var node: ClusterNode?
+    func connect() async throws -> ClusterClient {
+      let started = try await ClusterNode(.singleNode(in: directory))
+      node = started
+      return try started.client(.patient())
+    }
+    var client: ClusterClient? = try await connect()
+    try #require(node != nil)
+    try await client?.withLock("report") { _ in }
+    client = nil
+    try await eventually { node == nil }
+  }
+
   // Invariants: K18.
   @Test func servesInProcessClient() async throws {
     try await withSingleNode { node in
