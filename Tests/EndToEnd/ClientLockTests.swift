@@ -152,12 +152,13 @@ import Testing
     let cluster = try servers.client()
     let lease = try await cluster.leases.grant(for: .seconds(3))
     try await cluster.put("k", 1, expiration: .lease(lease.id))
-    async let end: Void = cluster.leases.keepAlive(lease)
+    let renewal = Task { try await cluster.leases.keepAlive(lease) }
     try await Task.sleep(for: lease.lifetime + .milliseconds(500))
     #expect(try await cluster.get("k", as: Int.self)?.lease == lease.id)
     #expect(try await cluster.leases.get(lease.id)?.lifetime == lease.lifetime)
     try await cluster.leases.revoke(lease.id)
-    try await end
+    let error = await #expect(throws: RoostError.self) { try await renewal.value }
+    #expect(error?.code == .leaseNotFound)
     #expect(try await cluster.get("k", as: Int.self) == nil)
   }
 

@@ -70,17 +70,17 @@ public struct Leases: Sendable {
     }
   }
 
-  /// Keeps renewing a lease, and returns once it has expired or been revoked.
+  /// Keeps renewing a lease from the client's thread, and ends only by throwing.
   ///
   /// Failed renewals are retried. If the cluster rejects them, ``ClientHooks/event`` says why.
   ///
   /// - Parameter lease: The lease to keep alive.
-  /// - Throws: `CancellationError` if the task is canceled, or ``RoostError`` if the client is
-  ///   closed. The lease is then left to expire.
+  /// - Throws: ``RoostError`` with the code `leaseNotFound` once the lease has expired or been
+  ///   revoked. After `CancellationError` or the code `closed`, the lease is left to expire.
   public func keepAlive(_ lease: Lease) async throws {
-    if await cluster.engine.keepAlive(lease.id.rawValue, ttl: lease.lifetime) { return }
+    let didEnd = await cluster.engine.keepAlive(lease.id.rawValue, ttl: lease.lifetime)
     try Task.checkCancellation()
-    throw RoostError.closed
+    throw didEnd ? RoostError(Failure(.leaseNotFound)) : RoostError.closed
   }
 
   /// Revokes a lease and deletes its keys in one revision.

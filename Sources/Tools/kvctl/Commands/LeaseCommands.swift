@@ -153,7 +153,9 @@ enum LeaseCommands {
     guard let lease = try await cluster.leases.get(LeaseID(id)) else { throw expired([id]) }
     let text = "Keeping lease \(id) alive. Press Ctrl-C to stop."
     Report(.members(("lease", .string("\(id)"))), text).print()
-    try await cluster.leases.keepAlive(lease)
+    do { try await cluster.leases.keepAlive(lease) } catch let error as RoostError {
+      guard error.code == .leaseNotFound else { throw error }
+    }
     throw expired([id])
   }
 
