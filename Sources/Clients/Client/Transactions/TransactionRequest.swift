@@ -2,34 +2,6 @@ import RoostBase
 public import RoostValues
 import RoostWire
 
-/// A comparison operator for a transaction check, with the stored value as its left operand.
-@nonexhaustive
-public enum Relation: Sendable, Hashable {
-  /// The operator `==`.
-  case equal
-  /// The operator `!=`.
-  case notEqual
-  /// The operator `<`.
-  case less
-  /// The operator `<=`.
-  case lessOrEqual
-  /// The operator `>`.
-  case greater
-  /// The operator `>=`.
-  case greaterOrEqual
-
-  var relation: Compare.Relation {
-    switch self {
-    case .equal: .equal
-    case .notEqual: .notEqual
-    case .less: .less
-    case .lessOrEqual: .lessOrEqual
-    case .greater: .greater
-    case .greaterOrEqual: .greaterOrEqual
-    }
-  }
-}
-
 /// A conditional batch of operations, applied atomically in one revision and one round trip.
 ///
 ///     var move = TransactionRequest()
@@ -45,6 +17,34 @@ public enum Relation: Sendable, Hashable {
 ///
 /// For read-modify-write logic, ``Keyspace/atomically(timeout:_:)`` is simpler.
 public struct TransactionRequest: Sendable {
+  /// A comparison operator for a transaction check, with the stored value as its left operand.
+  @nonexhaustive
+  public enum Relation: Sendable, Hashable {
+    /// The operator `==`.
+    case equal
+    /// The operator `!=`.
+    case notEqual
+    /// The operator `<`.
+    case less
+    /// The operator `<=`.
+    case lessOrEqual
+    /// The operator `>`.
+    case greater
+    /// The operator `>=`.
+    case greaterOrEqual
+
+    var relation: Compare.Relation {
+      switch self {
+      case .equal: .equal
+      case .notEqual: .notEqual
+      case .less: .less
+      case .lessOrEqual: .lessOrEqual
+      case .greater: .greater
+      case .greaterOrEqual: .greaterOrEqual
+      }
+    }
+  }
+
   /// A condition that determines which branch of a transaction runs.
   public struct Check: Sendable {
     let compare: @Sendable (_ prefix: Key) -> Compare

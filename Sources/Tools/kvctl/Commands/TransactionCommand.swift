@@ -116,7 +116,7 @@ enum TransactionCommand {
     var words = Arguments(bytes: [Array("--".utf8)] + tokens, options: [])
     let key = Key(bytes: try words.nextBytes("KEY"))
     func number() throws(UsageError) -> UInt64 { try words.nextNumber("N") }
-    func relation() throws(UsageError) -> Relation {
+    func relation() throws(UsageError) -> TransactionRequest.Relation {
       switch try words.nextValue("OP").choice(of: ["=", "!=", "<", "<=", ">", ">="]) {
       case "=": .equal
       case "!=": .notEqual
