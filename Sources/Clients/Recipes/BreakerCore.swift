@@ -206,13 +206,12 @@ final class BreakerCore: Sendable {
     }
     guard counts.calls > 0 else { return }
     var request = TransactionRequest()
-    request.perform(adding(counts.calls, to: "counts/calls"))
-    request.perform(adding(counts.failures, to: "counts/failures"))
+    request.add(counts.calls, to: "counts/calls", expiration: .time(window))
+    request.add(counts.failures, to: "counts/failures", expiration: .time(window))
     let sums: [Int]
     do {
       sums = try await space.perform(request).steps.compactMap { step in
-        guard case .transaction(let result) = step, case .written(let write)? = result.steps.first
-        else { return nil }
+        guard case .written(let write) = step else { return nil }
         return write.number.map { Int($0) }
       }
     } catch let error as RoostError where [.notANumber, .numberOverflow].contains(error.code) {
@@ -230,14 +229,6 @@ final class BreakerCore: Sendable {
       }
     }
     try await publishOpening()
-  }
-
-  private func adding(_ amount: Int, to key: Key) -> TransactionRequest {
-    var request = TransactionRequest()
-    request.require(.exists(key))
-    request.add(amount, to: key)
-    request.otherwise { $0.add(amount, to: key, expiration: .time(window)) }
-    return request
   }
 
   private func opening() -> TransactionRequest {

@@ -101,9 +101,9 @@ public struct KeyPage: Sendable, Equatable {
   /// when reading in reverse.
   package let next: Key?
 
-  init(_ page: Page) {
+  init(_ page: Page, below prefix: Key? = nil) {
     revision = StoreRevision(page.revision.rawValue)
-    values = page.entries.map { Entry($0) }
+    values = page.entries.map { Entry($0, below: prefix) }
     count = Int(clamping: page.count)
     next = page.next.map { Key(bytes: $0) }
   }

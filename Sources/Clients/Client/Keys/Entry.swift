@@ -40,9 +40,9 @@ extension Entry: Equatable where Value: Equatable {}
 extension Entry: Hashable where Value: Hashable {}
 
 extension Entry<[UInt8]> {
-  init(_ entry: KeyValue) {
+  init(_ entry: KeyValue, below prefix: Key? = nil) {
     path = Key(bytes: entry.key)
-    key = path
+    key = prefix.flatMap(path.dropping) ?? path
     value = entry.value
     created = StoreRevision(entry.created.rawValue)
     modified = StoreRevision(entry.modified.rawValue)

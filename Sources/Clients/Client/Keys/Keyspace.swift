@@ -238,9 +238,7 @@ extension Keyspace {
       return Int(result.number ?? 0)
     }
     var request = TransactionRequest()
-    request.require(.exists(key))
-    request.add(amount, to: key, expiration: .kept, under: grant)
-    request.otherwise { $0.add(amount, to: key, expiration: expiration, under: grant) }
+    request.add(amount, to: key, expiration: expiration, under: grant)
     guard case .written(let result) = try await perform(request).steps.first else {
       throw RoostError.unexpectedReply
     }
@@ -330,15 +328,15 @@ extension Keyspace {
   ///   - keys: The keys to read.
   ///   - type: The type to decode values as.
   ///   - reversed: Whether to iterate in descending order.
-  ///   - revision: The revision to read at, or `nil` for the latest when iteration starts.
   ///   - consistency: The consistency level of the read.
+  ///   - revision: The revision to read at, or `nil` for the latest when iteration starts.
   /// - Returns: An asynchronous sequence that fetches entries on demand.
   public func entries<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self,
     reversed: Bool = false,
-    at revision: StoreRevision? = nil,
-    consistency: ReadConsistency = .linearizable
+    consistency: ReadConsistency = .linearizable,
+    at revision: StoreRevision? = nil
   ) -> Entries<Value> {
     var query = PageQuery()
     query.isReverse = reversed

@@ -12,8 +12,9 @@ import RoostWire
 ///     let result = try await cluster.perform(move)
 ///
 /// A transaction can have 10,000 checks and 10,000 operations in each branch, and its encoding can
-/// take 1,600 KiB. A range counts as one check or operation. A larger transaction fails with the
-/// code `tooLarge` and has no effect.
+/// take 1,600 KiB. A range counts as one check or operation, and an `add` or `append` with an
+/// expiration as a nested transaction of one check and two operations. A larger transaction fails
+/// with the code `tooLarge` and has no effect.
 ///
 /// For read-modify-write logic, ``Keyspace/atomically(timeout:_:)`` is simpler.
 public struct TransactionRequest: Sendable {
@@ -170,6 +171,8 @@ public struct TransactionRequest: Sendable {
     case release(Grant)
   }
 
+  /// Whether the transaction stands for one `add` or `append` with an expiration.
+  private var isSingleUpdate = false
   private var checks: [Check] = []
   private var steps: [Step] = []
   private var elseSteps: [Step] = []
@@ -234,17 +237,15 @@ public struct TransactionRequest: Sendable {
   /// - Parameters:
   ///   - amount: The amount to add, which may be negative.
   ///   - key: The key to update.
-  ///   - expiration: The key's expiration policy.
+  ///   - expiration: The expiration policy if the key is created. An existing key keeps its own.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func add(
     _ amount: Int,
     to key: Key,
-    expiration: Expiration = .kept,
+    expiration: Expiration = .unbounded,
     under grant: Grant? = nil
   ) {
-    write(key, expiration, grant) { path, options in
-      .update(Update(key: path, .add(Int64(amount)), options: options))
-    }
+    update(key, expiration, grant) { .add(Int64(amount)) }
   }
 
   /// Adds an operation that appends to a key's value.
@@ -252,17 +253,47 @@ public struct TransactionRequest: Sendable {
   /// - Parameters:
   ///   - value: The bytes or text to append.
   ///   - key: The key to update.
-  ///   - expiration: The key's expiration policy.
+  ///   - expiration: The expiration policy if the key is created. An existing key keeps its own.
   ///   - grant: A grant that must still be held when the write is applied, or `nil` for no fencing.
   public mutating func append(
     _ value: some Storable,
     to key: Key,
-    expiration: Expiration = .kept,
+    expiration: Expiration = .unbounded,
     under grant: Grant? = nil
   ) {
-    write(key, expiration, grant) { path, options in
-      .update(Update(key: path, .append(try value.encoded()), options: options))
+    update(key, expiration, grant) { .append(try value.encoded()) }
+  }
+
+  /// Adds an update whose expiration applies only if it creates the key.
+  private mutating func update(
+    _ key: Key,
+    _ expiration: Expiration,
+    _ grant: Grant?,
+    _ change: @escaping @Sendable () throws -> Update.Change
+  ) {
+    @Sendable func operation(_ path: [UInt8], _ options: WriteOptions) throws -> Operation {
+      .update(Update(key: path, try change(), options: options))
     }
+    guard expiration != .unbounded, expiration != .kept else {
+      return write(key, .kept, grant, operation)
+    }
+    var choice = TransactionRequest()
+    choice.isSingleUpdate = true
+    choice.require(.exists(key))
+    choice.write(key, .kept, grant, operation)
+    choice.otherwise { $0.write(key, expiration, grant, operation) }
+    perform(choice)
+  }
+
+  /// Replaces the result of each transaction that stands for one update with that update's result.
+  fileprivate func unwrappingUpdates(in result: TransactionResult) -> TransactionResult {
+    var result = result
+    for case .nested(let inner, let index) in result.succeeded ? writes : elseWrites {
+      guard case .transaction(let nested) = result.steps.dropFirst(index).first else { continue }
+      let update = inner.isSingleUpdate ? nested.steps.first : nil
+      result.steps[index] = update ?? .transaction(inner.unwrappingUpdates(in: nested))
+    }
+    return result
   }
 
   private mutating func write(
@@ -402,9 +433,9 @@ public struct TransactionResult: Sendable, Equatable {
   /// The store revision after the transaction.
   public let revision: StoreRevision
   /// The result of each operation in the branch that ran.
-  public let steps: [Step]
+  public fileprivate(set) var steps: [Step]
 
-  init(_ reply: TransactionReply) throws(RoostError) {
+  init(_ reply: TransactionReply, below prefix: Key) throws(RoostError) {
     succeeded = reply.succeeded
     revision = StoreRevision(reply.revision.rawValue)
     var steps: [Step] = []
@@ -412,9 +443,9 @@ public struct TransactionResult: Sendable, Equatable {
       switch result.summary {
       case .written(let written): steps.append(.written(WriteResult(written)))
       case .deleted(let deleted): steps.append(.removed(RemovalResult(deleted)))
-      case .value(_, let keyValue): steps.append(.value(keyValue.map { Entry($0) }))
-      case .page(let page): steps.append(.page(KeyPage(page)))
-      case .transaction(let inner): steps.append(.transaction(try TransactionResult(inner)))
+      case .value(_, let entry): steps.append(.value(entry.map { Entry($0, below: prefix) }))
+      case .page(let page): steps.append(.page(KeyPage(page, below: prefix)))
+      case .transaction(let inner): steps.append(.transaction(try Self(inner, below: prefix)))
       case .released:
         steps.append(.removed(RemovalResult(DeleteReply(revision: reply.revision, count: 0))))
       default: throw .unexpectedReply
@@ -431,7 +462,7 @@ extension Keyspace {
   /// reads is linearizable and normally skips the log.
   ///
   /// - Parameter request: The transaction to execute.
-  /// - Returns: The result, whose entries have full keys that include any namespace prefix.
+  /// - Returns: The result, whose keys are relative to this keyspace.
   /// - Throws: ``RoostError`` if the request fails. If the transaction was applied but a large
   ///   result couldn't be fetched, ``RoostError/mayHaveHappened`` is `true`.
   @discardableResult
@@ -452,12 +483,12 @@ extension Keyspace {
       grantKeys.beginWrite(path(key).bytes, expiration)
     }
     let reply: TransactionReply
-    let result: TransactionResult
+    var result: TransactionResult
     do {
       reply = try await cluster.withDeadline(deadline) {
         try await cluster.transactOrQuery(transaction)
       }
-      result = try TransactionResult(reply)
+      result = try TransactionResult(reply, below: prefix)
     } catch {
       for (key, expiration) in request.expirations {
         grantKeys.failWrite(path(key).bytes, expiration, error: error)
@@ -469,8 +500,11 @@ extension Keyspace {
     }
     for (key, expiration) in request.expirations { grantKeys.endWrite(path(key).bytes, expiration) }
     for grant in released { await cluster.didUnlock(grant) }
-    guard Reply.transaction(reply).hasDeferredResults else { return result }
-    return try TransactionResult(await cluster.readDeferredResults(of: transaction, reply))
+    if Reply.transaction(reply).hasDeferredResults {
+      let complete = try await cluster.readDeferredResults(of: transaction, reply)
+      result = try TransactionResult(complete, below: prefix)
+    }
+    return request.unwrappingUpdates(in: result)
   }
 }
 
