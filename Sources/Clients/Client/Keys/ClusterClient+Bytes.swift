@@ -174,7 +174,8 @@ extension ClusterClient {
       return try await withDeadline { try await write(key, options, operation) }
     }
     while true {
-      let wire = try await wireOptions(options)
+      let session = options.expiration == .client ? try await openSession() : 0
+      let wire = try options.wire(session: session)
       do {
         let reply = try await grantKeys.trackWrite(options.expiration, key) {
           try await run(.operation(operation(wire)))
@@ -191,13 +192,6 @@ extension ClusterClient {
         continue
       }
     }
-  }
-
-  /// Converts write options to their wire representation, opening a session if necessary.
-  func wireOptions(_ options: PutOptions) async throws -> WriteOptions {
-    var session: UInt64 = 0
-    if options.expiration == .client { session = try await openSession() }
-    return try options.wire(session: session)
   }
 
   func validate(key: [UInt8]) throws(RoostError) {

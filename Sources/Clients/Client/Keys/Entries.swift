@@ -50,22 +50,11 @@ struct PageReader {
 /// takes so long that the revision is compacted, the sequence throws a ``RoostError`` with the
 /// code `compacted`.
 public struct Entries<Value: Storable>: AsyncSequence, Sendable {
-  private let cluster: ClusterClient
-  private let prefix: Key
-  private let keys: Keys
-  private let query: PageQuery
-
-  init(_ cluster: ClusterClient, below prefix: Key, _ keys: Keys, _ query: PageQuery) {
-    self.cluster = cluster
-    self.prefix = prefix
-    self.keys = keys
-    self.query = query
-  }
+  let pages: PageReader
+  let prefix: Key
 
   /// Creates an iterator that starts at the beginning of the range.
-  public func makeAsyncIterator() -> AsyncIterator {
-    AsyncIterator(pages: PageReader(cluster, keys, query), prefix: prefix)
-  }
+  public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(pages: pages, prefix: prefix) }
 
   /// Collects all entries into an array.
   ///

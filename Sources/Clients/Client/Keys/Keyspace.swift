@@ -232,10 +232,8 @@ extension Keyspace {
     expiration: Expiration = .unbounded,
     under grant: Grant? = nil
   ) async throws -> Int {
-    let options = PutOptions(expiration: .kept, guardedBy: grant)
     guard expiration != .unbounded, expiration != .kept else {
-      let result = try await cluster.update(path(key).bytes, .add(Int64(amount)), options)
-      return Int(result.number ?? 0)
+      return try await update(key, .add(Int64(amount)), grant)
     }
     var request = TransactionRequest()
     request.add(amount, to: key, expiration: expiration, under: grant)
@@ -255,9 +253,7 @@ extension Keyspace {
   /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func raise(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
-    let options = PutOptions(expiration: .kept, guardedBy: grant)
-    let result = try await cluster.update(path(key).bytes, .max(Int64(number)), options)
-    return Int(result.number ?? 0)
+    try await update(key, .max(Int64(number)), grant)
   }
 
   /// Atomically sets a key to the lesser of its current value and the given number.
@@ -270,9 +266,7 @@ extension Keyspace {
   /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func lower(_ key: Key, to number: Int, under grant: Grant? = nil) async throws -> Int {
-    let options = PutOptions(expiration: .kept, guardedBy: grant)
-    let result = try await cluster.update(path(key).bytes, .min(Int64(number)), options)
-    return Int(result.number ?? 0)
+    try await update(key, .min(Int64(number)), grant)
   }
 
   /// Atomically appends to a key's value.
@@ -289,9 +283,12 @@ extension Keyspace {
     to key: Key,
     under grant: Grant? = nil
   ) async throws -> Int {
+    try await update(key, .append(encode(value)), grant)
+  }
+
+  private func update(_ key: Key, _ change: Update.Change, _ grant: Grant?) async throws -> Int {
     let options = PutOptions(expiration: .kept, guardedBy: grant)
-    let bytes = try encode(value)
-    return Int(try await cluster.update(path(key).bytes, .append(bytes), options).number ?? 0)
+    return Int(try await cluster.update(path(key).bytes, change, options).number ?? 0)
   }
 }
 
@@ -342,7 +339,7 @@ extension Keyspace {
     query.isReverse = reversed
     query.revision = revision?.rawValue ?? 0
     query.consistency = consistency
-    return Entries(cluster, below: prefix, keys.within(prefix), query)
+    return Entries(pages: PageReader(cluster, keys.within(prefix), query), prefix: prefix)
   }
 
   /// Counts the keys in a range.

@@ -51,13 +51,7 @@ extension Keyspace {
     lockDelay: Duration = .zero,
     _ body: (Grant) async throws -> Result
   ) async throws -> Result {
-    let lock = LockTarget.exclusive(name)
-    return try await withLock(
-      [lock],
-      timeout: timeout,
-      lockDelay: lockDelay,
-      body
-    )
+    try await withLock([.exclusive(name)], timeout: timeout, lockDelay: lockDelay, body)
   }
 
   /// Acquires an array of locks, runs a closure, and releases the locks.

@@ -7,17 +7,9 @@ public import RoostValues
 /// compaction by skipping to the current value. An update that can't be decoded is skipped and
 /// reported to ``ClientHooks/event``, so the last valid value stays in effect.
 public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
-  private let cluster: ClusterClient
-  private let prefix: Key
-  private let key: Key
-  private let isCoalescing: Bool
-
-  init(_ cluster: ClusterClient, below prefix: Key, _ key: Key, isCoalescing: Bool) {
-    self.isCoalescing = isCoalescing
-    self.cluster = cluster
-    self.prefix = prefix
-    self.key = key
-  }
+  fileprivate let space: Namespace
+  fileprivate let key: Key
+  fileprivate let isCoalescing: Bool
 
   /// Creates an iterator whose first element is the key's value when iteration starts.
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(sequence: self) }
@@ -45,7 +37,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
           guard changes != nil else { return .some(try await restart()) }
           return .some(try await changes?.next()?.entry)
         } catch let error as RoostError where error.code == .unreadable && !isFirst {
-          sequence.cluster.report(error, during: "watch")
+          sequence.space.cluster.report(error, during: "watch")
         } catch let error as RoostError where error.isHistoryUnavailable {
           // The missed changes are gone. Only the latest value matters, so read it again.
           changes = nil
@@ -55,9 +47,8 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
 
     /// Returns the current entry, and starts watching the changes that follow it.
     private mutating func restart() async throws -> Entry<Value>? {
-      let cluster = sequence.cluster
-      let namespace = Namespace(cluster: cluster, prefix: sequence.prefix)
-      let page = try await cluster.page(.key(namespace.path(sequence.key)))
+      let namespace = sequence.space
+      let page = try await namespace.cluster.page(.key(namespace.path(sequence.key)))
       let watch = try await namespace.watch(
         .key(sequence.key),
         as: Value.self,
@@ -65,7 +56,7 @@ public struct CurrentValues<Value: Storable>: AsyncSequence, Sendable {
         options: WatchOptions(newestOnly: sequence.isCoalescing)
       )
       changes = watch.makeAsyncIterator()
-      return try page.values.first?.decoded(as: Value.self, below: sequence.prefix)
+      return try page.values.first?.decoded(as: Value.self, below: namespace.prefix)
     }
   }
 }
@@ -87,5 +78,8 @@ extension Keyspace {
     of key: Key,
     as type: Value.Type = Value.self,
     coalescing: Bool = true
-  ) -> CurrentValues<Value> { CurrentValues(cluster, below: prefix, key, isCoalescing: coalescing) }
+  ) -> CurrentValues<Value> {
+    let space = Namespace(cluster: cluster, prefix: prefix)
+    return CurrentValues(space: space, key: key, isCoalescing: coalescing)
+  }
 }

@@ -80,13 +80,8 @@ public struct WatchOptions: Sendable, Hashable {
 /// A slow consumer uses a bounded buffer in the client and no server resources. Only one task at a
 /// time may iterate over a watch, and each loop continues where the previous one stopped.
 public struct Watch<Value: Storable>: AsyncSequence, Sendable {
-  private let handle: WatchHandle
-  private let prefix: Key
-
-  init(_ handle: WatchHandle, below prefix: Key) {
-    self.handle = handle
-    self.prefix = prefix
-  }
+  fileprivate let handle: WatchHandle
+  fileprivate let prefix: Key
 
   /// Creates an iterator over the watch's changes.
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(watch: self) }
@@ -180,7 +175,7 @@ extension Keyspace {
     request.excludesDeletes = options.withoutRemovals
     request.wantsPrevious = options.wantsPrevious
     request.newestOnly = options.newestOnly
-    return Watch(try await cluster.watch(request), below: prefix)
+    return Watch(handle: try await cluster.watch(request), prefix: prefix)
   }
 }
 
