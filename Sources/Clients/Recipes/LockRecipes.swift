@@ -122,6 +122,14 @@ public struct DistributedSemaphore: Sendable {
 /// Waiters are served in FIFO order. The reported number of waiters was accurate at some point
 /// during the call.
 public struct FairMutex: Sendable {
+  /// The demand for a mutex.
+  public struct Load: Sendable, Hashable {
+    /// The number of callers that are waiting.
+    public let waiters: Int
+    /// Whether the mutex is held.
+    public let isHeld: Bool
+  }
+
   private let lock: ReadWriteLock
 
   /// Creates a handle to the named mutex.
@@ -152,10 +160,10 @@ public struct FairMutex: Sendable {
   }
 
   /// Returns the number of waiters and whether the mutex is held.
-  public func load() async throws -> (waiters: Int, isHeld: Bool) {
+  public func load() async throws -> Load {
     let (space, name) = (lock.space, lock.name)
     let path = Key(bytes: space.prefix.bytes + name.bytes)
     let status = try await space.cluster.admin.lock(path, waiters: 1)
-    return (status.waiterCount, !status.holders.isEmpty)
+    return Load(waiters: status.waiterCount, isHeld: !status.holders.isEmpty)
   }
 }

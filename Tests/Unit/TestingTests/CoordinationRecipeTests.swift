@@ -28,7 +28,8 @@ import Testing
     try await withFastCluster { test in
       let other = try test.client()
       let mutex = FairMutex("m", in: test.cluster.namespace("a"))
-      #expect(try await mutex.load() == (0, false))
+      let idle = try await mutex.load()
+      #expect(idle.waiters == 0 && !idle.isHeld)
       try await mutex.withLock { _ in
         let waiters = (0..<3).map { _ in
           Task { try await FairMutex("m", in: other.namespace("a")).withLock { _ in } }
@@ -38,7 +39,8 @@ import Testing
         for task in waiters { task.cancel() }
         try await test.sleep(0.1)
         let uncontended = try await mutex.load()
-        #expect(contended == (3, true) && uncontended == (0, true))
+        #expect(contended.waiters == 3 && contended.isHeld)
+        #expect(uncontended.waiters == 0 && uncontended.isHeld)
       }
       let semaphores = [test.cluster, other].map { DistributedSemaphore("s", permits: 1, in: $0) }
       let inner = try await semaphores[0].withPermits { _ in

@@ -8,6 +8,14 @@ import RoostWire
 /// Reads see a snapshot of the store at one revision, plus the transaction's own writes. Writes are
 /// buffered until the closure returns, and commit only if nothing the transaction read has changed.
 public struct Transaction: Sendable {
+  /// A key and its value, which has no revision because the transaction may have written it.
+  public struct Item<Value: Storable>: Sendable {
+    /// The key, relative to the transaction's keyspace.
+    public let key: Key
+    /// The value, including the transaction's own writes.
+    public let value: Value
+  }
+
   /// The buffered writes to one key.
   private struct PendingWrite {
     /// Whether `value` replaces the stored value.
@@ -114,7 +122,7 @@ public struct Transaction: Sendable {
   public mutating func entries<Value: Storable>(
     _ keys: Keys = .all,
     as type: Value.Type = Value.self
-  ) async throws -> [(key: Key, value: Value)] {
+  ) async throws -> [Item<Value>] {
     var values: [Key: [UInt8]] = [:]
     var remainingKeys = keys.within(prefix)
     var count = 0
@@ -138,7 +146,8 @@ public struct Transaction: Sendable {
       if values[key] == nil { readSet[key] = .some(nil) }
       values[key] = try await bytes(of: key)
     }
-    return try values.sorted { $0.key < $1.key }.map { ($0.key, try decode($0.value, of: $0.key)) }
+    return try values.sorted { $0.key < $1.key }
+      .map { Item(key: $0.key, value: try decode($0.value, of: $0.key)) }
   }
 
   /// Counts the keys in a range.
