@@ -98,6 +98,8 @@ public struct NodeConfiguration: Sendable {
   package var faultFile: String?
   /// The ASCII name from which ``cluster`` was derived, which the node reports in its status.
   package var clusterName = ""
+  /// Whether log messages name the options of `kvd` instead of this type's properties.
+  package var logsOptionNames = false
 
   /// Creates a configuration with default values for all optional settings.
   ///
@@ -204,41 +206,6 @@ public struct NodeLimits: Sendable, Equatable {
 
   /// Creates the default limits.
   public init() {}
-}
-
-/// An error that prevents a node from starting or continuing to run.
-@nonexhaustive
-public enum NodeError: Error, Sendable, Equatable {
-  /// The command-line arguments are invalid.
-  case usage(String)
-  /// The configuration is invalid.
-  case configuration(String)
-  /// The node can't listen on its address.
-  case listen(String)
-  /// The data directory or backup is missing, corrupt, or belongs to another node.
-  case storage(String)
-  /// A disk operation failed, which may succeed after a restart.
-  case disk(String)
-  /// The log contains entries that require a newer version of Roost.
-  case outdated(String)
-  /// A system call failed for another reason, such as running out of threads or file descriptors.
-  case system(String)
-  /// The node has stopped, so it can't perform the call.
-  case stopped
-  /// A sequence of applied commands can't continue without a gap.
-  case missedCommands(String)
-}
-
-extension NodeError: CustomStringConvertible {
-  /// A human-readable description of the error.
-  public var description: String {
-    switch self {
-    case .usage(let text), .configuration(let text), .listen(let text), .storage(let text),
-      .disk(let text), .outdated(let text), .system(let text), .missedCommands(let text):
-      text
-    case .stopped: "the node has stopped"
-    }
-  }
 }
 
 extension NodeConfiguration {

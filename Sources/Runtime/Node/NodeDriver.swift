@@ -390,7 +390,7 @@ final class NodeDriver {
   }
 
   private func logged(_ error: NodeError) -> NodeError {
-    configuration.log?(.error, "\(error)")
+    configuration.log?(.error, error.message)
     return error
   }
 

@@ -18,7 +18,7 @@ enum QuorumRecoveryCommand {
     do throws(NodeError) {
       return try recover(arguments)
     } catch {
-      printMessage("error: \(error)")
+      printMessage("error: \(error.message)")
       return ServerArguments.exitCode(for: error)
     }
   }

@@ -135,6 +135,7 @@ enum ServerArguments {
     configuration.replacesMembersAutomatically = arguments.flag("auto-replace")
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
     configuration.faultFile = try arguments.value(of: "fault-file")
+    configuration.logsOptionNames = true
     configuration.log = { ServerLog.write($0, $1) }
     return configuration
   }
@@ -260,9 +261,8 @@ enum ServerArguments {
   }
 
   static func exitCode(for error: NodeError) -> Int32 {
-    switch error {
-    case .usage: NodeExitCode.usage
-    case .configuration: NodeExitCode.configuration
+    switch error.code {
+    case .configuration: error.isUsageError ? NodeExitCode.usage : NodeExitCode.configuration
     case .listen: NodeExitCode.unavailable
     case .storage: NodeExitCode.data
     case .disk: NodeExitCode.inputOutput

@@ -26,7 +26,7 @@ let options: Arguments
 do throws(NodeError) {
   options = try OptionSources.merge(commandLine, environment: environment)
 } catch {
-  Process.printError("error: \(error)")
+  Process.printError("error: \(error.message)")
   Process.exit(ServerArguments.exitCode(for: error))
 }
 // Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
@@ -68,6 +68,7 @@ do {
   ServerLog.write(.info, "shutdown complete")
   Process.exit(0)
 } catch {
-  ServerLog.write(.error, "\(error)")
-  Process.exit(ServerArguments.exitCode(for: error as? NodeError ?? .system("\(error)")))
+  let error = error as? NodeError ?? .system("\(error)")
+  ServerLog.write(.error, error.message)
+  Process.exit(ServerArguments.exitCode(for: error))
 }

@@ -144,11 +144,8 @@ import Testing
         } catch { return error as? NodeError }
       }
       let write = Task { try await cluster.put("after", 2) }
-      guard case .disk(let reason) = await service.value else {
-        Issue.record("expected run() to throw a disk error")
-        return
-      }
-      #expect(reason.contains("cannot write the log"))
+      let error = try #require(await service.value)
+      #expect(error.code == .disk && error.description.contains("cannot write the log"))
       await cluster.close()
       await #expect(throws: RoostError.self) { try await write.value }
     }

@@ -153,7 +153,8 @@ import Testing
     #expect(try await old.saveSnapshot() >= index)
     try await Replicated<Counter>(on: old.client(.patient())).apply(1)
     await old.stop()
-    await #expect(throws: NodeError.stopped) { try await old.saveSnapshot() }
+    let failure = await #expect(throws: NodeError.self) { try await old.saveSnapshot() }
+    #expect(failure?.code == .stopped)
     let new = try await start(CounterV2.self)
     #expect(
       try await Replicated<CounterV2>(on: new.client(.patient())).apply(.init()) == [-1, 1, 2]

@@ -27,8 +27,8 @@ import Testing
     do {
       try await restarted.run()
       Issue.record("expected run() to throw NodeError.outdated")
-    } catch {
-      guard case NodeError.outdated(let reason) = error else { throw error }
+    } catch let error as NodeError where error.code == .outdated {
+      let reason = error.description
       #expect(reason.contains("level 2") && reason.contains("up to 1"))
     }
   }

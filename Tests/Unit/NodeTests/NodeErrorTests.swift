@@ -5,10 +5,11 @@ import RoostNode
 import RoostRaft
 import RoostStore
 import RoostWire
+import Synchronization
 import TestSupport
 import Testing
 
-/// Tests the errors of restores that fail although the backup isn't damaged.
+/// Tests the errors of nodes that can't start although no file is damaged.
 @Suite(.realTime, .hangTimeout) struct NodeErrorTests {
   /// A state of one key, whose header claims that it needs a pebibyte of memory.
   private struct HugeState: SnapshotSource {
@@ -48,7 +49,35 @@ import Testing
   /// The first page of a process is unmapped, so reading it fails with EIO.
   @Test func failedReadIsNotReportedAsDamage() async {
     let error = await Self.restoreError(from: "/proc/self/mem")
-    guard case .disk? = error else { return #expect(Bool(false), "\(String(describing: error))") }
+    #expect(error?.code == .disk)
+  }
+
+  @Test func messagesNamePropertiesInsteadOfOptions() async throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    let mistakes: [String: (inout NodeConfiguration) -> Void] = [
+      "or set allowsRemote if": { $0.listen = "192.0.2.1:1" },
+      "set NodeConfiguration.listen to": { $0.listen = "example.invalid:1" },
+      "StartMode.join requires": { ($0.peers, $0.startMode) = ([:], .join) },
+      "RestoreOptions(until:) requires": {
+        $0.startMode = .restore(from: "/dev/null", options: .init(until: .zero))
+      },
+    ]
+    for (advice, configure) in mistakes {
+      var configuration = NodeConfiguration.singleNode(in: directory)
+      configure(&configuration)
+      let error = try await #require(throws: NodeError.self) {
+        try await ClusterNode(configuration)
+      }
+      #expect(error.code == .configuration && error.message.contains("--"))
+      #expect(error.description.contains(advice) && !error.description.contains("--"))
+    }
+    let log = Mutex("")
+    var configuration = NodeConfiguration.singleNode(in: directory)
+    configuration.allowsMovedData = true
+    configuration.log = { _, line in log.withLock { $0 += line } }
+    try await ClusterNode(configuration).stop()
+    #expect(log.withLock { $0 }.contains("remove allowsMovedData"))
   }
 
   @Test(arguments: [false, true])

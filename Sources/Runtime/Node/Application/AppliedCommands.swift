@@ -15,7 +15,7 @@ public struct AppliedCommand<Machine: StateMachine>: Sendable {
 
 /// The commands that a node applies after ``initialState``, in log order and without gaps.
 ///
-/// The sequence finishes when the node stops. It throws ``NodeError/missedCommands(_:)`` if its
+/// The sequence finishes when the node stops. It throws ``NodeError/Code/missedCommands`` if its
 /// buffer overflows or a snapshot from the leader replaces the state. In that case, call
 /// ``ClusterNode/appliedCommands(of:bufferLimit:)`` again and start over from the new state.
 public struct AppliedCommands<Machine: StateMachine>: AsyncSequence, Sendable {
@@ -31,7 +31,7 @@ public struct AppliedCommands<Machine: StateMachine>: AsyncSequence, Sendable {
     ///
     /// - Parameter actor: The actor on which the iteration runs.
     /// - Returns: The command, or `nil` if the node has stopped or the task is canceled.
-    /// - Throws: ``NodeError/missedCommands(_:)`` if the sequence can't continue without a gap.
+    /// - Throws: ``NodeError/Code/missedCommands`` if the sequence can't continue without a gap.
     public mutating func next(
       isolation actor: isolated (any Actor)? = #isolation
     ) async throws -> AppliedCommand<Machine>? {

@@ -1,0 +1,103 @@
+import RoostDisk
+import RoostJournal
+import RoostPlatform
+
+/// An error that prevents a node from starting or continuing to run.
+public struct NodeError: Error, Sendable, Hashable, CustomStringConvertible {
+  /// The categories of node errors.
+  @nonexhaustive
+  public enum Code: String, Sendable, CaseIterable {
+    /// The configuration or an argument is invalid.
+    case configuration
+    /// The node can't listen on its address.
+    case listen
+    /// The data directory or backup is missing, corrupt, or belongs to another node.
+    case storage
+    /// A disk operation failed, which may succeed after a restart.
+    case disk
+    /// The log contains entries that require a newer version of Roost.
+    case outdated
+    /// A system call failed for another reason, such as running out of threads or file descriptors.
+    case system
+    /// The node has stopped, so it can't perform the call.
+    case stopped
+    /// A sequence of applied commands can't continue without a gap.
+    case missedCommands
+  }
+
+  /// The category of the error.
+  public let code: Code
+  /// The message for an operator, which names the options of `kvd`.
+  package let message: String
+  /// Whether `kvd` reports the error as a mistake in its command line.
+  package var isUsageError = false
+
+  /// A human-readable error message.
+  public var description: String { message.replacingOptionsWithProperties() }
+
+  static let stopped = Self(code: .stopped, message: "the node has stopped")
+
+  package static func usage(_ message: String) -> Self {
+    Self(code: .configuration, message: message, isUsageError: true)
+  }
+
+  package static func configuration(_ text: String) -> Self {
+    Self(code: .configuration, message: text)
+  }
+  package static func disk(_ text: String) -> Self { Self(code: .disk, message: text) }
+  package static func system(_ text: String) -> Self { Self(code: .system, message: text) }
+  static func listen(_ text: String) -> Self { Self(code: .listen, message: text) }
+  static func storage(_ text: String) -> Self { Self(code: .storage, message: text) }
+  static func outdated(_ text: String) -> Self { Self(code: .outdated, message: text) }
+  static func missedCommands(_ text: String) -> Self { Self(code: .missedCommands, message: text) }
+}
+
+extension String {
+  /// The options of `kvd` that messages name, and their counterparts, in the order of replacement.
+  private static let properties: KeyValuePairs = [
+    "pass --": "set --", "--allow-moved-data": "allowsMovedData", "--allow-remote": "allowsRemote",
+    "--auto-replace": "replacesMembersAutomatically", "--bump-revision": "revisionBump",
+    "--bootstrap and --restore options": "startMode", "--join": "StartMode.join",
+    "--listen": "NodeConfiguration.listen", "--log-retention": "logRetention",
+    "--restore-until": "RestoreOptions(until:)", "set --salvage": "set salvages",
+    "--tls-certificate, --tls-key, and --tls-ca": "NodeConfiguration.tls",
+    " and --tls-key": "", "--tls-certificate": "NodeConfiguration.tls",
+    "--tls-clients require": "requiresClientCertificate", "--tls options": "TLS settings",
+    "use --tls require": "turn off acceptsPlaintext", "--tls accept": "acceptsPlaintext",
+  ]
+
+  /// Rewrites a message for an application that embeds the node, which has no command line.
+  func replacingOptionsWithProperties() -> String {
+    contains("--") ? Self.properties.reduce(self) { $0.replacing($1.key, with: $1.value) } : self
+  }
+}
+
+/// The classification of errors in reading or writing a node's files.
+///
+/// Only data that is missing or wrong causes ``NodeError/Code/storage``. A supervisor gives up
+/// after that error, but a failed system call may succeed at the next start.
+extension NodeError {
+  init(_ cause: JournalError, _ message: String) {
+    switch cause {
+    case .disk(let error): self.init(error, message)
+    case .ownerMismatch, .newerFormat, .corruptIdentity, .copiedDirectory, .identityMissing,
+      .replacementInterrupted, .timeBeforeArchiveStart, .misnamedSegment, .corruptSnapshot,
+      .unusableState, .inconsistentData, .unrecoverableCorruption:
+      self = .storage(message)
+    }
+  }
+
+  init(_ cause: DiskError, _ message: String) {
+    switch cause.reason {
+    case .notFound: self = .storage(message)
+    case .failed where cause.isResourceShortage: self = .system(message)
+    case .noSpace, .readOnly, .permissionDenied, .locked, .writesInFlight, .checksumMismatch,
+      .failed:
+      self = .disk(message)
+    }
+  }
+
+  init(_ cause: SystemError, _ message: String) {
+    self.init(DiskError(cause.operation, "", cause), message)
+  }
+}
