@@ -85,13 +85,24 @@ extension Key {
 
   /// Appends a slash and a number, zero-padded to 20 digits so that keys sort in numeric order.
   ///
-  /// - Precondition: The number must not be negative.
+  /// A negative number is written as a minus sign and the 19 digits of its distance from
+  /// `Int64.min`, so it sorts before all greater numbers.
   public static func / (left: Key, right: Int) -> Key {
-    precondition(right >= 0, "numeric key component must not be negative")
-    return left / UInt64(right)
+    guard right < 0 else { return left / UInt64(right) }
+    var key = left / UInt64(Int64(right) - .min)
+    key.bytes[key.bytes.count - digitCount] = UInt8(ascii: "-")
+    return key
   }
 
-  /// The numeric suffix appended by the `/` operator, or `nil` if the key doesn't have one.
+  /// The `Int` appended by the `/` operator, or `nil` if the key doesn't end with one.
+  public var signedNumber: Int? {
+    let suffix = bytes.suffix(Self.digitCount)
+    guard suffix.first == UInt8(ascii: "-") else { return number.flatMap { Int(exactly: $0) } }
+    let distance = Key(bytes: [UInt8(ascii: "0")] + suffix.dropFirst()).number
+    return distance.flatMap { Int64(exactly: $0) }.flatMap { Int(exactly: $0 + .min) }
+  }
+
+  /// The number appended by the `/` operator, or `nil` if there is none or it is negative.
   public var number: UInt64? {
     let digits = bytes.suffix(Self.digitCount)
     guard digits.count == Self.digitCount,

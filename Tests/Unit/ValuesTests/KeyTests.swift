@@ -21,6 +21,12 @@ import Testing
     #expect(keys.map(\.number) == [0, 9, 10, 255, 256, UInt64(Int.max)])
     #expect(("queue" / UInt64.max).number == .max)
     #expect(Key("queue/17").number == nil)
+    let numbers = [Int.min, .min + 1, -256, -10, -9, -1, 0, 1, .max]
+    #expect(numbers.reversed().map { "queue" / $0 }.sorted().map(\.signedNumber) == numbers)
+    let negative: Key = "queue" / -1
+    #expect(negative == "queue/-9223372036854775807" && negative.number == nil)
+    let others: [Key] = ["-1", "queue/-9223372036854775808", "queue" / UInt64.max]
+    #expect(others.compactMap(\.signedNumber) == [])
   }
 
   @Test func keysSortLexicographically() {
