@@ -128,6 +128,8 @@ package struct PageQuery: Sendable, Hashable {
   package var keysOnly = false
   /// Whether each omitted value is replaced with its size, as a 4-byte integer.
   package var includesValueSizes = false
+  /// Whether to count the keys instead of returning them.
+  var countOnly = false
   package var consistency = ReadConsistency.linearizable
 
   package init() {}
@@ -176,20 +178,19 @@ extension ClusterClient {
     while true {
       let session = options.expiration == .client ? try await openSession() : 0
       let wire = try options.wire(session: session)
+      grantKeys.beginWrite(key, options.expiration)
       do {
-        let reply = try await grantKeys.trackWrite(options.expiration, key) {
-          try await run(.operation(operation(wire)))
-        } revision: { reply in
-          if case .written(let written) = reply { written.revision.rawValue } else { nil }
-        }
+        let reply = try await run(.operation(operation(wire)))
         guard case .written(let written) = reply else { throw RoostError.unexpectedReply }
+        grantKeys.didWrite(key, options.expiration, revision: written.revision.rawValue)
+        grantKeys.endWrite(key, options.expiration)
         return WriteResult(written)
-      } catch let error as RoostError
-        where error.code == .leaseNotFound && options.expiration == .client
-      {
-        // The session expired after its ID was read. Nothing was written, so retry with a new
+      } catch {
+        grantKeys.failWrite(key, options.expiration, error: error)
+        // If the session expired after its ID was read, nothing was written, so retry with a new
         // session.
-        continue
+        let isExpired = (error as? RoostError)?.code == .leaseNotFound
+        guard isExpired, options.expiration == .client else { throw error }
       }
     }
   }
@@ -313,6 +314,7 @@ extension ClusterClient {
     range.limit = UInt32(clamping: query.limit)
     range.isReverse = query.isReverse
     range.keysOnly = query.keysOnly
+    range.countOnly = query.countOnly
     range.includesValueSizes = query.includesValueSizes
     let reply = try await read(.range(range), query.consistency)
     guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
@@ -333,18 +335,15 @@ extension ClusterClient {
     _ consistency: ReadConsistency,
     at revision: UInt64
   ) async throws -> Int {
-    var start = keys.range.start
-    var count = 0
+    var query = PageQuery()
+    (query.countOnly, query.revision, query.consistency) = (true, revision, consistency)
+    var (remaining, count) = (keys, 0)
     // Counting at a past revision scans the range, which can take several requests.
     while true {
-      var range = RangeQuery(KeyRange(from: start, to: keys.range.end))
-      range.countOnly = true
-      range.revision = Revision(revision)
-      let reply = try await read(.range(range), consistency)
-      guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
-      count += Int(clamping: page.count)
+      let page = try await page(remaining, query)
+      count += page.count
       guard let next = page.next else { return count }
-      start = next
+      remaining = .range(from: next, to: keys.range.end.map { Key(bytes: $0) })
     }
   }
 

@@ -16,25 +16,6 @@ final class GrantKeys: Sendable {
 
   private let grants = Mutex<[FencingToken: TrackedKeys]>([:])
 
-  /// Runs a write and tracks the key if it expires with a grant.
-  func trackWrite(
-    _ expiration: Expiration,
-    _ key: [UInt8],
-    _ write: () async throws -> Reply,
-    revision: (Reply) -> UInt64?
-  ) async throws -> Reply {
-    beginWrite(key, expiration)
-    do {
-      let reply = try await write()
-      didWrite(key, expiration, revision: revision(reply) ?? 0)
-      endWrite(key, expiration)
-      return reply
-    } catch {
-      failWrite(key, expiration, error: error)
-      throw error
-    }
-  }
-
   /// Records a write that is about to be sent.
   ///
   /// Balance each call with `endWrite` or `failWrite`.

@@ -56,12 +56,10 @@ extension Keyspace {
 
   /// Returns the number of keys in a range and the revision at which they were counted.
   package func countWithRevision(_ keys: Keys) async throws -> (Int, StoreRevision) {
-    var range = RangeQuery(keys.within(prefix).range)
-    range.countOnly = true
-    guard case .page(let page) = try await cluster.send(.query(.linearizable, .range(range))) else {
-      throw RoostError.unexpectedReply
-    }
-    return (Int(clamping: page.count), StoreRevision(page.revision.rawValue))
+    var query = PageQuery()
+    query.countOnly = true
+    let page = try await cluster.page(keys.within(prefix), query)
+    return (page.count, page.revision)
   }
 
   /// Returns the entries in a range, with their full keys, and the revision of the read.

@@ -90,24 +90,19 @@ public struct Transaction: Sendable {
   private mutating func storedValue(_ key: Key) async throws -> [UInt8]? {
     if let cachedEntry = readSet[key] { return cachedEntry?.value }
     // The first read determines the revision for all later reads.
-    let keys = Keys.key(path(key))
-    let entry = try await page(keys, limit: 1).values.first
-    recordRead(key, entry)
+    let entry = try await page(.key(path(key))).values.first
+    readSet[key] = .some(entry)
+    request.require(.modified(key, .equal, entry?.modified ?? 0))
     return entry?.value
   }
 
-  private mutating func page(_ keys: Keys, limit: Int) async throws -> KeyPage {
+  private mutating func page(_ keys: Keys, countOnly: Bool = false) async throws -> KeyPage {
     var query = PageQuery()
     query.revision = revision ?? 0
-    query.limit = limit
+    query.countOnly = countOnly
     let page = try await cluster.withDeadline(deadline) { try await cluster.page(keys, query) }
     revision = page.revision.rawValue
     return page
-  }
-
-  private mutating func recordRead(_ key: Key, _ entry: Entry<[UInt8]>?) {
-    guard readSet.updateValue(entry, forKey: key) == nil else { return }
-    request.require(.modified(key, .equal, entry?.modified ?? 0))
   }
 
   /// Reads the keys and values in a range.
@@ -128,7 +123,7 @@ public struct Transaction: Sendable {
     var count = 0
     var newest: StoreRevision = 0
     while true {
-      let page = try await page(remainingKeys, limit: 0)
+      let page = try await page(remainingKeys)
       for entry in page.values {
         let key = entry.path.dropping(prefix) ?? entry.path
         readSet[key] = entry
@@ -158,15 +153,7 @@ public struct Transaction: Sendable {
   /// - Returns: The number of keys, taking this transaction's writes into account.
   /// - Throws: ``RoostError`` if the request fails.
   public mutating func count(_ keys: Keys = .all) async throws -> Int {
-    var range = RangeQuery(keys.within(prefix).range)
-    range.countOnly = true
-    range.revision = Revision(revision ?? 0)
-    let reply = try await cluster.withDeadline(deadline) {
-      try await cluster.read(.range(range), .linearizable)
-    }
-    guard case .page(let page) = reply else { throw RoostError.unexpectedReply }
-    revision = page.revision.rawValue
-    var count = Int(clamping: page.count)
+    var count = try await page(keys.within(prefix), countOnly: true).count
     request.require(.count(keys, .equal, count))
     for key in pendingWrites.keys where keys.contains(key) {
       let existed = try await storedValue(key) != nil
