@@ -189,7 +189,7 @@ let package = Package(
     unitTests("Simulation", "Etcd", "Redis"),
     unitTests("ModelChecker"),
     unitTests("Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),
-    unitTests("Testing", "Recipes"),
+    unitTests("Testing", "Node", "Recipes"),
     unitTests("CLI"),
     unitTests("kvd"),
     unitTests("kvctl"),

@@ -4,15 +4,15 @@ import Synchronization
 /// A task executor whose jobs may block without starving the cooperative thread pool.
 ///
 /// Its threads run until the process exits.
-final class ThreadPoolExecutor: TaskExecutor {
+package final class ThreadPoolExecutor: TaskExecutor {
   private let jobs = Mutex<[UnownedJob]>([])
   private let jobCount = DispatchSemaphore(value: 0)
 
-  init(threadCount: Int) {
+  package init(threadCount: Int) {
     for _ in 0..<threadCount { Thread.detachNewThread { self.runJobs() } }
   }
 
-  func enqueue(_ job: UnownedJob) {
+  package func enqueue(_ job: UnownedJob) {
     jobs.withLock { $0.append(job) }
     jobCount.signal()
   }
