@@ -62,6 +62,7 @@ import Testing
     let taken: Set = [
       "ClientError", "RequestID", "Queue", "RetryPolicy", "Lock", "Cluster", "Leadership", "Client",
       "SessionID", "Logger", "LogLevel", "Service", "Span", "Counter", "Gauge", "Timer", "Request",
+      "Relation",
     ]
     #expect(taken.intersection(try Self.publicTypeNames()) == [])
   }
