@@ -44,7 +44,7 @@ administration:
                        nodes one at a time
 
 options:
-  --name NAME          cluster to manage (default: \$KVCTL_CLUSTER, or main)
+  --name NAME          cluster to manage (default: \$ROOST_CLUSTER, or main)
   --port FIRST         port of node 1; node N uses FIRST+N-1
                        (default: 7401, or the next free range)
   --tls                generate certificates and enable TLS (first start only)
@@ -590,7 +590,7 @@ wait_until_healthy() {
 
 # --- Argument parsing ---
 
-default_name=${KVCTL_CLUSTER:-main}
+default_name=${ROOST_CLUSTER:-main}
 name=$default_name port='' wants_release='' duration=60s seed='' backup='' tls=''
 lock_client_pids=()
 tls_flags=()
@@ -638,8 +638,8 @@ case ${args[0]:-help} in
   logs) logs "${args[@]:1}" ;;
   env)
     require_cluster
-    printf 'export PATH=%q:"$PATH"\nexport KVCTL_ENDPOINTS=%s KVCTL_CLUSTER=%s\n' "$bin" "$(endpoints)" "$name"
-    if [ -d "$state/tls" ]; then printf 'export KVCTL_TLS_CA=%q\n' "$state/tls/ca.pem"; else echo 'unset KVCTL_TLS_CA'; fi
+    printf 'export PATH=%q:"$PATH"\nexport ROOST_ENDPOINTS=%s ROOST_CLUSTER=%s\n' "$bin" "$(endpoints)" "$name"
+    if [ -d "$state/tls" ]; then printf 'export ROOST_TLS_CA=%q\n' "$state/tls/ca.pem"; else echo 'unset ROOST_TLS_CA'; fi
     ;;
   partition) partition "${args[1]:-}" ;;
   slow-disk) slow_disk "${args[1]:-}" "${args[2]:-}" ;;

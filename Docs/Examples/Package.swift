@@ -17,7 +17,7 @@ let package = Package(
     .executableTarget(name: "tour", dependencies: roost),
     .executableTarget(name: "holders", dependencies: roost),
     .executableTarget(name: "embedded", dependencies: [node]),
-    .executableTarget(name: "bank", dependencies: [node]),
+    .executableTarget(name: "shop", dependencies: roost + [node]),
     .executableTarget(
       name: "ledger",
       dependencies: roost + [node, .product(name: "RoostHTTP", package: "roost")]

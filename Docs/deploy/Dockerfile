@@ -16,7 +16,7 @@ VOLUME /data
 EXPOSE 7401
 ENV KVD_DATA_DIR=/data
 # Inside the container, kvctl uses the node's admin socket, which needs no certificate or token.
-ENV KVCTL_ENDPOINTS=unix:/data/admin.socket
+ENV ROOST_ENDPOINTS=unix:/data/admin.socket
 # libdispatch would otherwise log that an unprivileged process can't raise thread priorities.
 ENV LIBDISPATCH_LOG=NO
 # Container runtimes block io_uring, so the node logs a notice and falls back to a writer thread.

@@ -145,11 +145,11 @@ spec:
               # The file names repeat, so this keeps the last 24 backups.
               command: [sh, -c, "exec kvctl backup create --timeout 1m /backups/$(date +%H).roost"]
               env:
-                - name: KVCTL_ENDPOINTS
+                - name: ROOST_ENDPOINTS
                   value: roost-0.roost.roost.svc,roost-1.roost.roost.svc,roost-2.roost.roost.svc
-                - { name: KVCTL_TLS_CA, value: /etc/roost/ca.pem }
-                - { name: KVCTL_TLS_CERTIFICATE, value: /etc/roost/backup.pem }
-                - { name: KVCTL_TLS_KEY, value: /etc/roost/backup.key }
+                - { name: ROOST_TLS_CA, value: /etc/roost/ca.pem }
+                - { name: ROOST_TLS_CERTIFICATE, value: /etc/roost/backup.pem }
+                - { name: ROOST_TLS_KEY, value: /etc/roost/backup.key }
               resources:
                 requests: { cpu: 250m, memory: 256Mi }
                 # Verifying a backup loads its keys into memory.

@@ -10,6 +10,7 @@ Each directory in Releases holds what that release produced:
   state.json    the keys, users, leases, locks, settings, and Redis collections in both
   session.txt   the frames that a client exchanged with a node after it restarted on that directory
   log.txt       log entries and their state hashes, which FrozenLogTests in `swift test` replays
+  application.roost  a backup with a state machine and the recipes' keys, for FrozenApplicationTests
 
 --record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
 the directory of the programs.
@@ -154,17 +155,19 @@ def converse(node, frames):
     return lines + [f"! {connection.events[0].hex()}"]
 
 
-def record_log(path):
-    """Runs the unit test that generates a log with every command and error."""
-    environment = {**os.environ, "ROOST_ONLY": "StoreTests", "ROOST_RECORD_LOG": str(path)}
-    subprocess.run(["swift", "test", "--filter", "FrozenLogTests/generatedLog"], check=True,
-                   cwd=Path(__file__).resolve().parents[2], env=environment)
-    assert path.is_file(), f"no test wrote {path}"
+def record_with_swift(directory):
+    """Runs the Swift tests that generate the log and the application's backup."""
+    paths = {"ROOST_RECORD_LOG": directory / "log.txt",
+             "ROOST_RECORD_APPLICATION": directory / "application.roost"}
+    subprocess.run(["swift", "test", "--filter", "FrozenLogTests/generatedLog|FrozenApplication"],
+                   check=True, cwd=Path(__file__).resolve().parents[2], env={**os.environ, **paths})
+    for path in paths.values():
+        assert path.is_file(), f"no test wrote {path}"
 
 
 def record(directory):
     directory.mkdir(parents=True)
-    record_log(directory.resolve() / "log.txt")
+    record_with_swift(directory.resolve())
     with Node() as node:
         token, session, fence = populate(node)
         retry = session.request(b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 1))

@@ -147,7 +147,7 @@ def fetch(cluster, path):
 
 def main():
     reference = re.sub("<!--.*?-->", "", (ROOT / "Docs/reference/KVCTL.md").read_text(), flags=re.S)
-    variables = re.findall(r"\b(?:ROOST|KVCTL)_[A-Z_]*[A-Z]", reference)
+    variables = re.findall(r"\bROOST_[A-Z_]*[A-Z]", reference)
     problems = frozen.compare("kvctl", [*kvctl_commands(), *variables])
     kvd_options = set(options("kvd", output("kvd", "--help"))) - {"kvd --fault-file"}
     problems += frozen.compare("kvd", kvd_options)

@@ -22,13 +22,13 @@ import Testing
 
   @Test func timeoutVariableAppliesUnlessOptionIsGiven() throws {
     func get(_ options: String..., variable: String) throws -> Kvctl {
-      let (endpoints, environment) = (["unix:/tmp/roost-nobody"], ["KVCTL_TIMEOUT": variable])
+      let (endpoints, environment) = (["unix:/tmp/roost-nobody"], ["ROOST_TIMEOUT": variable])
       return try Kvctl(["get", "k"] + options, endpoints: endpoints, environment: environment)
     }
     let start = ContinuousClock.now
     #expect(try get(variable: "1s").code == 5 && ContinuousClock.now - start >= .seconds(1))
     let invalid = try get(variable: "soon")
-    #expect(invalid.code == 2 && invalid.standardError.contains("'soon' for KVCTL_TIMEOUT"))
+    #expect(invalid.code == 2 && invalid.standardError.contains("'soon' for ROOST_TIMEOUT"))
     #expect(try get("--timeout", "100ms", variable: "soon").code == 5)
   }
 

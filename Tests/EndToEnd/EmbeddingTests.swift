@@ -1,6 +1,7 @@
 import RoostHTTP
 import RoostClient
 import RoostNode
+import RoostRecipes
 import RoostValues
 import Foundation
 import TestSupport
@@ -18,7 +19,7 @@ import Testing
     )
     // Create the log when the cluster first starts. Later starts reuse the existing log.
     configuration.startMode = .bootstrap
-    configuration.stateMachine = Accounts.self
+    configuration.stateMachine = Shop.self
     // Serves /metrics and health checks on the same port. Requires `import RoostHTTP`.
     configuration.frontends = [.http()]
     return try await ClusterNode(configuration)
@@ -112,39 +113,65 @@ import Testing
   // end
 
   // example: state machine
-  struct Accounts: StateMachine, Codable, Storable {
-    enum Command: Codable, Storable {
-      case deposit(Int, to: String)
-      case withdraw(Int, from: String)
-    }
+  struct Shop: StateMachine, Codable, Storable {
+    enum Command: Codable, Storable { case reserve(Int), pay(Int), expire(Int), ship(Int) }
+    enum Status: Codable, Storable { case reserved, paid, expired, shipped }
+    enum Rejection: Error, Codable, Storable { case duplicate, soldOut, notReserved }
 
-    static let name = "accounts"
-    var balances: [String: Int] = [:]
+    static let name = "shop"
+    var stock = 1000
+    var orders: [Int: Status] = [:]
 
-    mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
+    mutating func apply(_ command: Command, at context: ApplyContext) throws(Rejection) {
       switch command {
-      case .deposit(let amount, let name):
-        // `+=` would trap on overflow and crash every member.
-        let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
-        guard amount > 0, !overflow else { return false }
-        balances[name] = sum
-      case .withdraw(let amount, let name):
-        guard amount > 0, balances[name, default: 0] >= amount else { return false }
-        balances[name, default: 0] -= amount
+      case .reserve(let id):
+        guard orders[id] == nil else { throw .duplicate }
+        guard stock > 0 else { throw .soldOut }
+        (orders[id], stock) = (.reserved, stock - 1)
+      case .pay(let id):
+        guard orders[id] == .reserved else { throw .notReserved }
+        orders[id] = .paid
+      case .expire(let id):
+        // Throwing for a paid order would make its timer fire again.
+        if orders[id] == .reserved { (orders[id], stock) = (.expired, stock + 1) }
+      case .ship(let id): orders[id] = .shipped
       }
-      return true
     }
 
-    func answer(_ name: String) -> Int { balances[name, default: 0] }
+    func answer(_ id: Int, at context: QueryContext) -> Bool { orders[id] == .shipped }
   }
   // end
 
   // example: state machine client
-  static func buy(for price: Int, as name: String, on cluster: ClusterClient) async throws -> Bool {
-    let accounts = Replicated<Accounts>(on: cluster)
-    guard try await accounts.query(name) >= price else { return false }
-    // The balance may have changed since the query, so the command checks it again.
-    return try await accounts.apply(.withdraw(price, from: name))
+  struct OrderService {
+    let cluster: ClusterClient
+    var shop: Replicated<Shop> { Replicated(on: cluster) }
+    var shipments: WorkQueue<Int> { WorkQueue("shipments", in: cluster) }
+    var timers: WorkQueue<Shop.Command> { WorkQueue("timers", in: cluster) }
+
+    func order(_ id: Int, to address: String) async throws {
+      try await shop.apply(.reserve(id)) { transaction in
+        transaction.put("orders" / id, address)
+        transaction.enqueue(.expire(id), in: timers, after: .seconds(900))
+      }
+    }
+
+    func pay(_ id: Int) async throws {
+      try await shop.apply(.pay(id)) { $0.enqueue(id, in: shipments) }
+    }
+
+    func runShipments(_ send: @escaping @Sendable (Int) async throws -> Void) async throws {
+      try await shipments.run(workers: 8) { delivery in
+        try await send(delivery.job)  // A crash can repeat this, but not the command below.
+        try await delivery.complete { try $0.apply(.ship(delivery.job), to: shop) }
+      }
+    }
+
+    func runTimers() async throws {
+      try await timers.run(workers: 1) { delivery in
+        try await delivery.complete { try $0.apply(delivery.job, to: shop) }
+      }
+    }
   }
   // end
 
@@ -202,11 +229,22 @@ import Testing
     }
     #expect(try await count == 1)
     writer.cancel()
-    #expect(try await !Self.buy(for: 5, as: "ann", on: cluster))
-    try await Replicated<Accounts>(on: cluster).apply(.deposit(7, to: "ann"))
-    #expect(try await Self.buy(for: 5, as: "ann", on: cluster))
+    try await Self.checkOrders(on: cluster)
     await cluster.close()
     await node.stop()
+  }
+
+  private static func checkOrders(on cluster: ClusterClient) async throws {
+    let service = OrderService(cluster: cluster)
+    await #expect(throws: Shop.Rejection.notReserved) { try await service.pay(1) }
+    try await service.order(1, to: "Elm Street")
+    await #expect(throws: Shop.Rejection.duplicate) { try await service.order(1, to: "Oak Lane") }
+    try await service.pay(1)
+    #expect(try await [service.timers.count(), service.shipments.count()] == [1, 1])
+    let worker = Task { try await service.runShipments { #expect($0 == 1) } }
+    defer { worker.cancel() }
+    try await service.shipments.waitUntilEmpty()
+    #expect(try await service.shop.query(1))
   }
 
   @Test func guideQuotesExamplesVerbatim() throws {

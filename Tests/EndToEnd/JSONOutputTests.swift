@@ -49,7 +49,7 @@ import Testing
     Case("setting reset", "history-retention"), Case("backup create", "b", failing: "none/b", 1),
     Case("backup check", "b", failing: "keys", 9), Case("backup list", "", failing: "none", 1),
     Case("upgrade hold"), Case("upgrade list"), Case("upgrade finish", "--yes", failing: "", 2),
-    Case("cluster add", "c $KVCTL_ENDPOINTS", failing: "'*' a", 2),
+    Case("cluster add", "c $ROOST_ENDPOINTS", failing: "'*' a", 2),
     Case("cluster use", "c", failing: "none", 3), Case("cluster list", "", failing: "extra", 2),
     Case("user set", "u read", failing: "u write", 2),
     Case("user grant", "u lock", failing: "v lock", 3),
@@ -122,7 +122,7 @@ import Testing
     #expect((try? objects(in: success.output))?.isEmpty == false, "\(item.name): \(success)")
 
     // Without a timeout, kvctl doesn't wait for an unreachable cluster.
-    let prefix = item.code == 5 ? "KVCTL_TIMEOUT= " : ""
+    let prefix = item.code == 5 ? "ROOST_TIMEOUT= " : ""
     let failure = try run(prefix + "kvctl \(item.name) -o json \(item.failure)")
     #expect(failure.code == item.code && failure.output.isEmpty, "\(item.name): \(failure)")
     let errors = (try? objects(in: failure.standardError)) ?? []

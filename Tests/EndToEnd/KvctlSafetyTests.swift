@@ -14,11 +14,11 @@ import Testing
       kvctl cluster add other unix:none && kvctl cluster use other
       """
     )
-    let environment = "KVCTL_ENDPOINTS=unix:none KVCTL_CLUSTER=other KVCTL_TLS_CA=none"
+    let environment = "ROOST_ENDPOINTS=unix:none ROOST_CLUSTER=other ROOST_TLS_CA=none"
     let child = "-c roost \(command) -- sh -c 'cd / && kvctl auth status --timeout 20s'"
     try workspace.expect("\(environment) kvctl \(child)", "as admin")
     try workspace.expect(
-      "\(environment) kvctl -c roost \(command) -- sh -c '! env | grep -E ^KVCTL_[ET][NL]'"
+      "\(environment) kvctl -c roost \(command) -- sh -c '! env | grep -E ^ROOST_[ET][NL]'"
     )
     try workspace.expect(
       "\(environment) ROOST_TOKEN_FILE=none kvctl --token-file token \(child)",
@@ -37,11 +37,11 @@ import Testing
         "kvctl cluster add \(name) \(servers.endpoint(1)) && kvctl -c \(name) auth enable"
       )
     }
-    for kvctl in ["kvctl -c b", "kvctl --endpoints \(second.endpoint(1))", "KVCTL_CLUSTER=b kvctl"]
+    for kvctl in ["kvctl -c b", "kvctl --endpoints \(second.endpoint(1))", "ROOST_CLUSTER=b kvctl"]
     {
       try session.require("kvctl -c a lock l -- env \(kvctl) put k v && kvctl -c b rm k")
     }
-    let ambiguous = try session.run("KVCTL_CLUSTER=b kvctl put k v")
+    let ambiguous = try session.run("ROOST_CLUSTER=b kvctl put k v")
     #expect(ambiguous.code == 2 && ambiguous.standardError.contains("match"), "\(ambiguous)")
   }
 

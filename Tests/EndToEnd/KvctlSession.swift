@@ -31,7 +31,7 @@ struct KvctlSession {
   func enableAuth(addingUser name: String, rules: String) throws {
     try require(
       """
-      kvctl cluster add test $KVCTL_ENDPOINTS && kvctl auth enable &&
+      kvctl cluster add test $ROOST_ENDPOINTS && kvctl auth enable &&
       kvctl user set \(name) \(rules) &&
       kvctl token create \(name) > \(name)
       """

@@ -67,7 +67,7 @@ import Testing
 
   @Test(.slow) func nearlyFullStoreSurvivesOverwritesAndRestarts() async throws {
     let rounds = scaled(4, full: 7)
-    let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--max-memory", "8MiB"])
+    let servers = try Servers(3, ["--snapshot-threshold", "1MiB", "--max-storage-quota", "8MiB"])
     defer { servers.shutDown() }
     let leader = try await servers.leader()
     let cluster = try servers.client()

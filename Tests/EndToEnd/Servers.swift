@@ -386,11 +386,11 @@ final class Servers {
 struct Kvctl {
   /// The environment in which `kvctl` waits for a slow machine.
   static var environment: [String: String] {
-    ProcessInfo.processInfo.environment.merging(["KVCTL_TIMEOUT": "50s"]) { $1 }
+    ProcessInfo.processInfo.environment.merging(["ROOST_TIMEOUT": "50s"]) { $1 }
   }
 
   /// The variables that restore the default timeout, for commands that expect no response.
-  static let defaultTimeout = ["KVCTL_TIMEOUT": ""]
+  static let defaultTimeout = ["ROOST_TIMEOUT": ""]
 
   let code: Int32
   let output: String

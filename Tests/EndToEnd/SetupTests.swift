@@ -80,7 +80,7 @@ struct SetupTests {
       try workspace.start([node])
       let endpoint = "--endpoints \(workspace.address(node))"
       try await workspace.waitFor("kvctl \(endpoint) put greeting \(node)")
-      let rejection = try workspace.run("KVCTL_TIMEOUT= \(oldAdmin) \(endpoint) get greeting")
+      let rejection = try workspace.run("ROOST_TIMEOUT= \(oldAdmin) \(endpoint) get greeting")
       #expect([5, 11].contains(rejection.code) && rejection.output.isEmpty, "\(rejection)")
     }
   }

@@ -9,10 +9,10 @@ struct ShellCommand {
 
   init(_ line: String, endpoints: [String], environment: [String: String] = [:]) throws {
     var variables = Kvctl.environment.filter {
-      !$0.key.hasPrefix("KVCTL_") || $0.key == "KVCTL_TIMEOUT"
+      !["ROOST_ENDPOINTS", "ROOST_CLUSTER", "ROOST_TLS_"].contains(where: $0.key.hasPrefix)
     }
     variables["PATH"] = Servers.binaryDirectory + ":" + (variables["PATH"] ?? "/usr/bin:/bin")
-    if !endpoints.isEmpty { variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",") }
+    if !endpoints.isEmpty { variables["ROOST_ENDPOINTS"] = endpoints.joined(separator: ",") }
     let result = try TestProcess.run(
       "/bin/bash",
       ["-c", line],

@@ -43,7 +43,7 @@ import Testing
       let terminal = unsafe open("/dev/pts/\(ptyNumber)", O_RDWR | O_NOCTTY | O_CLOEXEC)
       try #require(terminal >= 0)
       var variables = Kvctl.environment
-      variables["KVCTL_ENDPOINTS"] = endpoints.joined(separator: ",")
+      variables["ROOST_ENDPOINTS"] = endpoints.joined(separator: ",")
       (variables["TERM"], variables["NO_COLOR"], variables["LC_ALL"]) = ("xterm", nil, "C.UTF-8")
       let process = try TestProcess(
         Servers.binaryDirectory + "/kvctl",

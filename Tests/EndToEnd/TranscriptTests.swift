@@ -85,7 +85,7 @@ import Testing
     _ = try await servers.leader()
     let (endpoints, environment) = (servers.endpoints, Self.makeEnvironment(servers.directory))
     let setupScript =
-      "kvctl put k $'a\\tb' && kvctl cluster add main $KVCTL_ENDPOINTS && kvctl lease grant 60"
+      "kvctl put k $'a\\tb' && kvctl cluster add main $ROOST_ENDPOINTS && kvctl lease grant 60"
     #expect(try ShellCommand(setupScript, endpoints: endpoints, environment: environment).code == 0)
     for command in Self.readOnlyCommands {
       for format in ["table", "tsv", "json", "jsonl", "name"] {

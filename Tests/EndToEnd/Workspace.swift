@@ -68,7 +68,7 @@ final class Workspace {
     sourceLocation: SourceLocation = #_sourceLocation
   ) async throws {
     try await eventually(sourceLocation: sourceLocation) {
-      try run("unset KVCTL_TIMEOUT; " + line)
+      try run("unset ROOST_TIMEOUT; " + line)
     } satisfies: {
       $0.matches(code, text)
     }

@@ -90,9 +90,9 @@ expect 0 "leader" "$root/cluster.sh" status
 expect 1 "start --name main" "$root/cluster.sh" status --name main
 kvctl cluster add remote 127.0.0.1:1 >/dev/null
 for command in start clean; do
-  KVCTL_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command
+  ROOST_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command
 done
-KVCTL_CLUSTER=remote expect 2 "KVCTL_ENDPOINTS doesn't match" kvctl get greeting
+ROOST_CLUSTER=remote expect 2 "ROOST_ENDPOINTS doesn't match" kvctl get greeting
 expect 0 "Removed" kvctl cluster remove remote
 ROOST_BIN_DIR=$ROOST_HOME expect 1 "kvd not found in" cluster build
 expect 0 "started" cluster restart leader

@@ -25,7 +25,7 @@ BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
 ETCD = os.path.join(os.environ.get("ETCD_BIN", ""), "etcd")
 # The caller's settings could reconfigure a server, or point a tool at another cluster.
 ENVIRONMENT = {name: value for name, value in os.environ.items()
-               if not re.match("ETCD|KVCTL_|KVD_|ROOST_|.*_proxy$", name, re.IGNORECASE)}
+               if not re.match("ETCD|KVD_|ROOST_|.*_proxy$", name, re.IGNORECASE)}
 # For tests that don't expect a leader change, which a stall of 300 ms would cause by default.
 STABLE_LEADER = ["--election-timeout", "2s", "--no-busy-poll"]
 REQUEST_ERRORS = (OSError, http.client.HTTPException)

@@ -104,70 +104,112 @@ awk '/^<!-- Package.swift -->/ { state = 1 } /^```$/ { if (state == 2) exit } st
 swift package --package-path "$ROOST_HOME" dump-package >/dev/null || fail "the tutorial's manifest is invalid"
 (cd "$ROOST_HOME" && timeout 60 "$programs/embedded") || fail "the embedded example failed"
 
-# serve ID RELEASE MODE: starts a member of the bank.
+# serve ID RELEASE MODE: starts a member of the shop.
 serve() {
-  : >"$ROOST_HOME/bank$1.txt"
-  run "bank$1" bank serve "$@"
-  banks[$1]=$pid
-  wait_for_line "bank$1" "member $1 started" 60
+  : >"$ROOST_HOME/shop$1.txt"
+  run "shop$1" shop serve "$@"
+  shops[$1]=$pid
+  wait_for_line "shop$1" "member $1 started" 60
 }
 
-bank() { "$programs/bank" "$@" >"$ROOST_HOME/client.txt" 2>&1; }
+shop() { timeout 120 "$programs/shop" "$@" >"$ROOST_HOME/client.txt" 2>&1; }
 
-# expect_balance AMOUNT MEMBER...
-expect_balance() {
-  local id
-  for id in "${@:2}"; do
-    # The query fails while there is no leader.
-    for _ in {1..10}; do bank balance "$id" ann && break; done
-    [[ $(<"$ROOST_HOME/client.txt") == "$1" ]] || fail "expected a balance of $1 on member $id"
+# Places orders and pays for two in three, until the file `stop` exists. Faults may fail some calls.
+place_orders() {
+  local id=1
+  until [[ -e stop ]]; do
+    "$programs/shop" order $((++id)) && ((id % 3)) && "$programs/shop" pay "$id" && echo "shipped $id" >>paid
+    sleep 0.05
+  done >orders.txt 2>&1
+}
+
+# Waits for three more payments, so that the next fault finds jobs in progress.
+wait_for_payments() {
+  local target=$(($(wc -l <paid) + 3)) tenths=600
+  until (($(wc -l <paid) >= target)); do
+    ((tenths-- > 0)) || fail "the shop takes no payments"
+    sleep 0.1
   done
 }
 
+# restart ID RELEASE: stops a member gracefully and starts a release in its place.
+restart() {
+  kill "${shops[$1]}"
+  wait "${shops[$1]}" || fail "member $1 did not stop cleanly"
+  grep -q "saved a snapshot" "shop$1.txt" || fail "member $1 saved no snapshot"
+  serve "$1" "$2" join
+  wait_for_payments
+}
+
+# audit FILE: checks that every order has expired or has one shipment, as those in FILE must.
+audit() {
+  shop audit || fail "the orders, keys, and shipments don't match"
+  ! grep -vxFf client.txt "$1" || fail "these paid orders were not shipped"
+  grep -q '^[1-9][0-9]* orders expired' client.txt || fail "no order expired"
+  echo "$(grep -c shipped client.txt) orders were shipped once, and $(tail -n 1 client.txt)"
+}
+
 expect_error() {
-  if bank "${@:2}" || ! grep -q "$1" "$ROOST_HOME/client.txt"; then fail "expected '$1' from: ${*:2}"; fi
+  if shop "${@:2}" || ! grep -q "$1" "$ROOST_HOME/client.txt"; then fail "expected '$1' from: ${*:2}"; fi
 }
 
 cd "$ROOST_HOME" || exit 1
-banks=()
+shops=()
 serve 1 v1 bootstrap
-bank deposit ann 100 || fail "could not deposit"
-expect_error invalidAmount deposit ann 9223372036854775807
+shop order 1 || fail "could not order"
+expect_error duplicate order 1
 for id in 2 3; do
   serve "$id" v1 join
-  bank add "$id" || fail "could not add member $id"
+  shop add "$id" || fail "could not add member $id"
 done
-expect_balance 100 1 2 3
-echo "the bank grew from one member to three"
+echo "the shop grew from one member to three"
 
-for id in 1 2 3; do
-  expect_error upgrade freeze bob
-  kill "${banks[id]}"
-  wait "${banks[id]}" || fail "member $id did not stop cleanly"
-  grep -q "saved a snapshot" "bank$id.txt" || fail "member $id saved no snapshot"
-  serve "$id" v2 join
-  bank deposit ann 1 || fail "could not deposit during the upgrade"
+: >paid
+place_orders &
+customer=$!
+pids+=("$customer")
+for _ in 1 2 3; do
+  run worker shop work
+  worker=$pid
+  wait_for_payments
+  leader=$(cat shop[123].txt | grep 'leads in term' | sort -nk 6 | tail -n 1 | cut -d ' ' -f 2)
+  crash "${shops[leader]}"
+  wait_for_payments
+  crash "$worker"
+  serve "$leader" v1 join
 done
+run worker shop work
+worker=$pid
+echo "the shop survived kill -9 of its leaders and workers"
+
+shop hold || fail "could not hold the version"
+for id in 1 2 3; do restart "$id" v2; done
+restart 1 v1
+shop finish || fail "could not release the hold"
+expect_error upgrade close
+restart 1 v2
+cp paid paid-before-backup
+shop backup shop.backup || fail "could not take a backup"
+wait_for_payments
+touch stop
+wait "$customer"
 # The leader enables the new command once it has heard from every upgraded member.
-for _ in {1..100}; do bank freeze bob && break; sleep 0.1; done
-expect_error frozen deposit bob 1
-expect_balance 103 1 2 3
-echo "the bank changed its schema in a rolling upgrade"
+for _ in {1..100}; do shop close && break; sleep 0.1; done
+echo "the shop changed its schema in a rolling upgrade, with a rollback"
 
-for id in 1 2 3; do crash "${banks[id]}"; done
+for id in 1 2 3; do crash "${shops[id]}"; done
 for id in 1 2 3; do serve "$id" v2 join; done
-expect_balance 103 1 2 3
-echo "the bank survived kill -9 of every member"
+expect_error soldOut order 0
+audit paid
+echo "the shop survived kill -9 of every member"
 
-bank backup bank.backup || fail "could not take a backup"
-bank deposit ann 1000 || fail "could not deposit after the backup"
-for id in 1 2 3; do crash "${banks[id]}"; done
-rm -rf bank1 bank2 bank3
-serve 1 v2 bank.backup
-expect_balance 103 1
-expect_error frozen deposit bob 1
-crash "${banks[1]}"
-echo "the bank was restored from a backup"
+for id in 1 2 3; do crash "${shops[id]}"; done
+rm -rf shop1 shop2 shop3
+serve 1 v2 shop.backup
+audit paid-before-backup
+crash "$worker"
+crash "${shops[1]}"
+echo "the shop was restored from a backup"
 cd "$root" || exit 1
 [[ $build != --build ]] || exit 0
 

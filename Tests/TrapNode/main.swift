@@ -21,7 +21,7 @@ struct BuggyNotes: StateMachine, Codable, Storable {
     return lines.count + .max
   }
 
-  func answer(_ query: Bool) -> [String] { lines }
+  func answer(_ query: Bool, at context: QueryContext) -> [String] { lines }
 }
 
 let arguments = CommandLine.arguments

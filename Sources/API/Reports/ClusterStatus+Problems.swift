@@ -64,7 +64,7 @@ extension ClusterStatus {
 
   private func quotaAdvice(from node: NodeStatus, remedy: String) -> String {
     let id = NodeID(node[.quotaMember])
-    guard id != .zero else { return "An admin set the quota. \(remedy), or reset memory-quota." }
+    guard id != .zero else { return "An admin set the quota. \(remedy), or reset storage-quota." }
     guard let member = self[id] else {
       return "Node \(id) sets the quota, and is unreachable. \(remedy), or start or remove it."
     }

@@ -3,15 +3,15 @@
 ///
 ///     struct Accounts: StateMachine, Codable, Storable {
 ///       enum Command: Codable, Storable { case deposit(Int, to: String) }
+///       enum Rejection: Error, Codable, Storable { case invalidAmount }
 ///       var balances: [String: Int] = [:]
 ///
-///       mutating func apply(_ command: Command, at context: ApplyContext) -> Bool {
+///       mutating func apply(_ command: Command, at context: ApplyContext) throws(Rejection) {
 ///         switch command {
 ///         case .deposit(let amount, let name):
 ///           let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
-///           guard amount > 0, !overflow else { return false }
+///           guard amount > 0, !overflow else { throw .invalidAmount }
 ///           balances[name] = sum
-///           return true
 ///         }
 ///       }
 ///     }
@@ -54,14 +54,18 @@ public protocol StateMachine: Sendable {
   ///   - context: The log index, cluster time, and active version, which are the same on all
   ///     members.
   /// - Returns: The response to send to the client.
-  /// - Throws: An error to send to the client. Earlier changes to the state aren't rolled back.
+  /// - Throws: An error to send to the client. It rejects the command, and rolls back the keys and
+  ///   jobs in the same transaction, but not earlier changes to the state.
   mutating func apply(_ command: Command, at context: ApplyContext) throws(CommandError) -> Response
 
   /// Evaluates a read-only query against the current state.
   ///
-  /// - Parameter query: The query to evaluate.
+  /// - Parameters:
+  ///   - query: The query to evaluate.
+  ///   - context: The current cluster time and the active version.
   /// - Returns: The result to send to the client.
-  func answer(_ query: Query) -> QueryResult
+  /// - Throws: An error to send to the client, which keeps its type if it is a ``CommandError``.
+  func answer(_ query: Query, at context: QueryContext) throws -> QueryResult
 
   /// Writes the complete state as snapshot parts, in any order.
   ///
@@ -90,7 +94,7 @@ public protocol StateMachine: Sendable {
   /// The encoding of responses, which is provided for `Void` and ``Storable`` types.
   static var responseCoding: ResponseCoding<Self> { get }
 
-  /// The version of the state machine's logic and stored format, from 1 to 255.
+  /// The version of the state machine's logic and stored format, from 1 to 65,535.
   ///
   /// Increment it by one whenever you add commands, change the behavior of existing ones, or change
   /// how parts are encoded. Members run different versions during a rolling upgrade, so check
@@ -142,7 +146,7 @@ extension StateMachine where Response == Void {
 
 extension StateMachine where Query == Never, QueryResult == Never {
   /// Satisfies the query requirement for state machines that don't support queries.
-  public func answer(_ query: Never) -> Never {}
+  public func answer(_ query: Never, at context: QueryContext) -> Never {}
 }
 
 extension StateMachine where Self: Storable {
@@ -177,6 +181,23 @@ public struct ApplyContext: Sendable, Hashable {
   ///   - version: The state machine version that all members support.
   public init(index: UInt64 = 1, time: Duration = .zero, version: Int = 1) {
     self.index = index
+    self.time = time
+    self.version = version
+  }
+}
+
+/// Metadata about the moment at which a query is evaluated.
+public struct QueryContext: Sendable, Hashable {
+  /// The answering member's estimate of the cluster time, which advances even without commands.
+  ///
+  /// It is at least the ``ApplyContext/time`` of every command that the query sees. Another member
+  /// may report an earlier time afterward, so only a command can decide that something has expired.
+  public let time: Duration
+  /// The state machine version that all members support.
+  public let version: Int
+
+  /// Creates a context for testing a state machine without a cluster.
+  public init(time: Duration = .zero, version: Int = 1) {
     self.time = time
     self.version = version
   }

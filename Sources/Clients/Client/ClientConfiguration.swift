@@ -53,14 +53,14 @@ public struct ClientConfiguration: Sendable {
 
   /// Creates a configuration from the environment variables that `kvctl` uses.
   ///
-  /// `KVCTL_ENDPOINTS` is a comma-separated list of endpoints and defaults to a local cluster.
-  /// `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, `KVCTL_TLS_KEY`, and `ROOST_TOKEN_FILE` are file
+  /// `ROOST_ENDPOINTS` is a comma-separated list of endpoints and defaults to a local cluster.
+  /// `ROOST_TLS_CA`, `ROOST_TLS_CERTIFICATE`, `ROOST_TLS_KEY`, and `ROOST_TOKEN_FILE` are file
   /// paths. Run `./cluster.sh env` to print the variables for a local cluster.
   ///
   /// - Returns: The configuration, with defaults for any unset variables.
   public static func fromEnvironment() -> ClientConfiguration {
     var configuration = ClientConfiguration()
-    if let endpointList = Process.environment("KVCTL_ENDPOINTS") {
+    if let endpointList = Process.environment("ROOST_ENDPOINTS") {
       configuration.endpoints = endpointList.split(separator: ",").map { String($0) }
     }
     configuration.tls = .fromEnvironment()
@@ -95,12 +95,12 @@ public struct ClientTLS: Sendable, Equatable {
     self.key = key
   }
 
-  /// Creates a configuration from `KVCTL_TLS_CA`, `KVCTL_TLS_CERTIFICATE`, and `KVCTL_TLS_KEY`.
+  /// Creates a configuration from `ROOST_TLS_CA`, `ROOST_TLS_CERTIFICATE`, and `ROOST_TLS_KEY`.
   ///
   /// - Returns: The configuration, or `nil` if no CA bundle is specified.
   package static func fromEnvironment() -> ClientTLS? {
     func file(_ name: String) -> String? {
-      Process.environment("KVCTL_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
+      Process.environment("ROOST_TLS_" + name).flatMap { $0.isEmpty ? nil : $0 }
     }
     return file("CA").map {
       ClientTLS(authority: $0, certificate: file("CERTIFICATE"), key: file("KEY"))

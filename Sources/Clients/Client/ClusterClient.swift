@@ -272,7 +272,7 @@ extension Command {
     case .release, .releaseGrant: "release"
     case .forceRelease, .bindPrefix, .unbindPrefix, .compact, .compactOnce, .configure, .setAlarm:
       "admin"
-    case .machine: "apply"
+    case .machine, .machineTransaction: "apply"
     case .user: "update_users"
     }
   }

@@ -4,7 +4,7 @@ package import RoostWire
 /// A client for an application-defined state machine that runs on the cluster's members.
 ///
 ///     let accounts = Replicated<Accounts>(on: cluster)
-///     let isPaid = try await accounts.apply(.withdraw(5, from: "ann"))
+///     try await accounts.apply(.deposit(5, to: "ann"))
 ///
 /// Any client can use the state machine through any member.
 public struct Replicated<Machine: StateMachine>: Sendable {
@@ -28,19 +28,42 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     _ command: Machine.Command,
     under grant: Grant? = nil
   ) async throws -> Machine.Response {
-    var request = MachineCommand(
-      version: UInt8(clamping: max(Machine.version(of: command), 1)),
-      fence: grant?.fence,
-      try Self.encode(command)
-    )
-    let writer = MachineIdentity(
-      version: UInt8(clamping: Machine.version),
-      name: Array(Machine.name.utf8)
-    )
-    if writer.version != request.version || !writer.name.isEmpty { request.writer = writer }
+    let request = try Self.request(for: command, under: grant)
     guard case .machine(let reply) = try await cluster.run(.machine(request)) else {
       throw RoostError.unexpectedReply
     }
+    return try Self.response(from: reply)
+  }
+
+  /// Applies a command in one transaction with the keys and jobs that a closure writes.
+  ///
+  ///     try await shop.apply(.order(id)) { transaction in
+  ///       transaction.put("orders" / id, order)
+  ///       transaction.enqueue(id, in: shipments)
+  ///     }
+  ///
+  /// This is ``Keyspace/atomically(timeout:_:)`` on the cluster with ``Transaction/apply(_:to:)``.
+  /// If `body` reads nothing, the call takes one round trip.
+  ///
+  /// - Parameters:
+  ///   - command: The command to apply.
+  ///   - grant: A grant that must still be held at the commit, or `nil` for no fencing.
+  ///   - body: A closure that reads and writes keys. It may run more than once.
+  /// - Returns: The state machine's response.
+  /// - Throws: Any error thrown by `body` or by ``apply(_:under:)``. If `body` or the command
+  ///   throws, nothing is written.
+  @discardableResult
+  public func apply(
+    _ command: Machine.Command,
+    under grant: Grant? = nil,
+    with body: (inout Transaction) async throws -> Void
+  ) async throws -> Machine.Response {
+    let (_, reply) = try await cluster.runTransaction(timeout: nil) { transaction in
+      try await body(&transaction)
+      try transaction.apply(command, to: self)
+      if let grant { transaction.requireHeld(grant) }
+    }
+    guard let reply else { throw RoostError.unexpectedReply }
     return try Self.response(from: reply)
   }
 
@@ -50,7 +73,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
   ///   - query: The query to run.
   ///   - consistency: The consistency level of the read.
   /// - Returns: The query result.
-  /// - Throws: ``RoostError`` if the request fails.
+  /// - Throws: ``RoostError`` if the request fails, or the error that the query throws.
   public func query(
     _ query: Machine.Query,
     consistency: ReadConsistency = .linearizable
@@ -59,7 +82,24 @@ public struct Replicated<Machine: StateMachine>: Sendable {
     guard case .machine(let reply) = try await cluster.read(request, consistency) else {
       throw RoostError.unexpectedReply
     }
+    if case .errorMessage(let text) = reply {
+      throw RoostError(.commandFailed, "the query failed: \(String(decoding: text, as: UTF8.self))")
+    }
     return try Self.value(from: reply) { try Machine.QueryResult(decoding: $0) }
+  }
+
+  static func request(for command: Machine.Command, under grant: Grant?) throws -> MachineCommand {
+    var request = MachineCommand(
+      version: UInt16(clamping: max(Machine.version(of: command), 1)),
+      fence: grant?.fence,
+      try encode(command)
+    )
+    let writer = MachineIdentity(
+      version: UInt16(clamping: Machine.version),
+      name: Array(Machine.name.utf8)
+    )
+    if writer.version != request.version || !writer.name.isEmpty { request.writer = writer }
+    return request
   }
 
   private static func encode(_ value: some Storable) throws -> [UInt8] {

@@ -52,6 +52,11 @@ extension ClusterClient {
     guard case .outcome(let outcome) = reply else { throw RoostError.unexpectedReply }
     switch outcome {
     case .executed(.failure(let failure)): return .refused(RoostError(failure))
+    case .executed(.transaction(let reply))
+    where !reply.succeeded && !reply.results.contains(where: \.hasEffect):
+      return .refused(RoostError(Failure(.conditionFailed)))
+    case .executed(.machine(let reply)) where !reply.isAccepted:
+      return .refused(RoostError(.commandFailed, "the state machine rejected the command"))
     case .executed: return .executed
     case .aborted: return .aborted
     case .waiting: return .waiting

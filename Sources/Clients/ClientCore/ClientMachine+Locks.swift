@@ -146,8 +146,9 @@ extension ClientMachine {
       case .lock(.claimed(let token, let key)): didGrant(token, [key], to: call, into: &effects)
       default: return
       }
-    case .operation(let operation):
-      guard !heldGrants.isEmpty, operation.contains({ $0 == CommandKind.unlock.rawValue }),
+    case .operation, .machineTransaction:
+      guard !heldGrants.isEmpty, let operation = command.keyOperation,
+        operation.contains({ $0 == CommandKind.unlock.rawValue }),
         let reply = try? Reply(decodingAll: body)
       else { return }
       for fence in operation.unlockedFences(in: reply) { removeHeldLock(fence.token, []) }

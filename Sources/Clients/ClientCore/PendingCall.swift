@@ -109,8 +109,8 @@ struct PendingCall: Sendable {
   func mayRelease(_ token: UInt64) -> Bool {
     switch kind {
     case .command(.release(let release)): release.token == token
-    case .command(.operation(let operation)): operation.mayUnlock(token)
     case .command(.closeSession): true
+    case .command(let command): command.keyOperation?.mayUnlock(token) == true
     default: false
     }
   }

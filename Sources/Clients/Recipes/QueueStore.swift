@@ -44,7 +44,8 @@ struct QueueStore: Sendable {
     name: ElementName = ElementName(base: [])
   ) -> TransactionRequest {
     var request = TransactionRequest()
-    request.enqueue(element, prefix: "\(livePrefix)\(rank)", suffix: name.key, after: delay)
+    let prefix: Key = "\(space.prefix)\(livePrefix)\(rank)"
+    request.enqueue(element, prefix: prefix, suffix: name.key, after: delay)
     return request
   }
 

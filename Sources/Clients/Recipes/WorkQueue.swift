@@ -93,7 +93,7 @@ public struct WorkQueue<Job: Storable>: Sendable {
   private let capacity: Int?
   /// The number of attempts after which a job becomes a dead letter, or `nil` for no limit.
   private let maxAttempts: Int?
-  private let store: QueueStore
+  fileprivate let store: QueueStore
 
   /// Creates a handle to the named queue.
   ///
@@ -347,6 +347,22 @@ public struct WorkQueue<Job: Storable>: Sendable {
       isDeadLetter = false
     }
     return Failure(error: error, job: job, attempt: attempt, isDeadLetter: isDeadLetter)
+  }
+}
+
+extension Transaction {
+  /// Adds a job to a queue when the transaction commits, regardless of the queue's capacity.
+  ///
+  /// - Parameters:
+  ///   - job: The job to add.
+  ///   - queue: A queue in any namespace of the transaction's cluster.
+  ///   - delay: The cluster time that must pass after the commit before the job is delivered.
+  public mutating func enqueue<Job>(
+    _ job: Job,
+    in queue: WorkQueue<Job>,
+    after delay: Duration = .zero
+  ) {
+    if let bytes = encode(job) { perform(queue.store.addition(of: bytes, after: delay)) }
   }
 }
 

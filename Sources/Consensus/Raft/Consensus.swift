@@ -49,7 +49,7 @@ package struct Consensus: Hashable, Sendable {
   var readSequence: UInt64 = 0
   var random: SplitMix64
   /// The log's feature level, which a member must support before it can be promoted to voter.
-  package var minFeatureLevel: UInt16 = 0
+  package var minFeatureLevel: UInt32 = 0
   /// Whether cluster time stands still while this node leads, because it can't renew any lease.
   package var isClockPaused = false
   /// Whether the caller is loading a snapshot, which keeps this node from campaigning.

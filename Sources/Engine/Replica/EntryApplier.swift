@@ -34,6 +34,10 @@ struct EntryApplier: Sendable {
   var currentEntry: LogEntry? { partialEntry?.entry }
   /// The state hash at ``applied``, or `nil` unless an entry is partially applied.
   var hashBeforeCurrentEntry: UInt64? { partialEntry?.previousHash }
+  /// The application's state machine in the copy on which a large operation is running, if any.
+  var workingMachine: (any ReplicatedMachine)? {
+    if case .running(let copy) = partialEntry?.workingState { copy.machine } else { nil }
+  }
 
   var auditLevel: AuditLevel {
     get { output.auditLevel }

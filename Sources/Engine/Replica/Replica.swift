@@ -168,6 +168,9 @@ package struct Replica: Sendable {
     LeaderReport(term: consensus.term, leader: consensus.leader, role: consensus.role)
   }
 
+  /// The application's state machine after every command that its observer has seen.
+  package var machine: (any ReplicatedMachine)? { applier.workingMachine ?? state.machine }
+
   /// Updates and returns this node's estimate of the cluster time.
   package mutating func clusterTime(now: Instant) -> ClusterTime {
     state.estimatedTime = consensus.clusterTime(now: now)

@@ -19,8 +19,7 @@ extension ReplicatedState {
       if try putFastPath(&input, by: caller.principal, into: &output.replyBytes) { return }
       // Decoding and authorizing take an allocation or a lookup for every few bytes, except in
       // large values. Only a transaction can have many such fields.
-      let kind = CommandKind(of: bytes)
-      let isTransaction = kind == .transaction || kind == .completeTransaction
+      let isTransaction = CommandKind(of: bytes)?.traits.cost == .transaction
       commandWork.charge(steps: min(input.count, isTransaction ? 3 << 17 : 1 << 16) / 4)
       let command = try Command(decoding: &input)
       try input.expectEnd()
@@ -46,8 +45,7 @@ extension ReplicatedState {
     let isUnsupported = { [features, level] (kind: UInt8) in
       features.level(ofKind: kind).map { !level.covers($0) } ?? true
     }
-    guard case .operation(let operation) = command else { return !isUnsupported(kind) }
-    return !operation.contains(isUnsupported)
+    return !isUnsupported(kind) && command.keyOperation?.contains(isUnsupported) != true
   }
 
   /// Executes a command that has no sequence number, rejecting it unless it is idempotent.
@@ -132,6 +130,8 @@ extension ReplicatedState {
     case .unbindPrefix(let prefix): unbind(prefix, into: &output)
     case .compact(let revision): try compact(to: revision, into: &output)
     case .machine(let command): try applyToMachine(command, by: caller, into: &output)
+    case .machineTransaction(let command, let transaction):
+      try applyToMachine(command, with: transaction, by: caller, into: &output)
     case .compactOnce(let revision): try compactOnce(to: revision, into: &output)
     case .configure(let setting, let value):
       try configure(setting, to: value, by: caller, into: &output)

@@ -49,7 +49,7 @@ extension NodeLimits {
   var memoryBudget: MemoryBudget {
     MemoryBudget(
       processByteCount: Int(clamping: ResourceUsage.memoryByteLimit),
-      maxQuota: maxMemoryBytes
+      maxQuota: maxStorageQuotaBytes
     )
   }
 }

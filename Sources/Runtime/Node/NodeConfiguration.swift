@@ -196,7 +196,7 @@ public struct NodeLimits: Sendable, Equatable {
   /// All keys and values are in memory. By default, a node supports about 3/8 of the memory that
   /// is available to the process. Lower that if the rest of the process needs much memory. The
   /// voter that supports the least sets the quota for the whole cluster.
-  public var maxMemoryBytes: Int?
+  public var maxStorageQuotaBytes: Int?
 
   /// The time a busy node polls for more work before sleeping, or zero to disable busy polling.
   ///
@@ -284,9 +284,9 @@ extension NodeConfiguration {
 
   private func checkStateMachine() throws(NodeError) {
     guard let stateMachine else { return }
-    guard (1...255).contains(stateMachine.version) else {
+    guard (1...65535).contains(stateMachine.version) else {
       throw .configuration(
-        "invalid version \(stateMachine.version) of \(stateMachine): expected 1 to 255"
+        "invalid version \(stateMachine.version) of \(stateMachine): expected 1 to 65535"
       )
     }
     guard stateMachine.name.utf8.count <= MachineIdentity.maxNameByteCount else {

@@ -170,7 +170,7 @@ final class NodeDriver {
   }
 
   /// The local copy of the application's state machine.
-  var machine: (any ReplicatedMachine)? { server.replica.state.machine }
+  var machine: (any ReplicatedMachine)? { server.replica.machine }
 
   var metrics: [NodeMetric] { NodeMetric.all(in: server.status()) }
 

@@ -106,7 +106,7 @@ enum NodeStartup {
     // Opening the journal reports any error.
     let monitor = MachineMonitor(configuration, isLogNew: (try? Journal.exists(on: disk)) == false)
     configuration.machine = type.makeReplicated(observer: monitor)
-    configuration.features.level = configuration.features.level.with(machine: UInt8(type.version))
+    configuration.features.level = configuration.features.level.with(machine: UInt16(type.version))
     return monitor
   }
 

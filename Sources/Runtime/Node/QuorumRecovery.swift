@@ -51,8 +51,8 @@ public final class QuorumRecovery {
   ///
   /// - Parameters:
   ///   - path: The data directory.
-  ///   - machine: The application's state machine. If `nil`, its data is preserved as opaque bytes,
-  ///     and the application applies the remaining commands at its next start.
+  ///   - machine: The application's state machine. If `nil`, its snapshot is preserved as
+  ///     opaque bytes, and the call fails if the log has later commands.
   ///   - salvages: Whether to keep the readable parts of damaged files instead of throwing.
   ///     ``Finding/corruptions`` then lists what was lost.
   ///   - progress: Called with a line of text at the start of each step, and every few seconds

@@ -18,9 +18,9 @@ token_path() { printf '%s/tokens/%s' "$(config_directory)" "$name"; }
 
 # Makes kvctl use this cluster's settings, whatever the environment selects for other commands.
 load_credentials() {
-  unset KVCTL_TLS_CA KVCTL_TLS_CERTIFICATE KVCTL_TLS_KEY
+  unset ROOST_TLS_CA ROOST_TLS_CERTIFICATE ROOST_TLS_KEY
   # A stopped cluster can have the same addresses as this one.
-  export KVCTL_CLUSTER=$name
+  export ROOST_CLUSTER=$name
   if [ -f "$(token_path)" ]; then
     ROOST_TOKEN_FILE=$(token_path)
     export ROOST_TOKEN_FILE

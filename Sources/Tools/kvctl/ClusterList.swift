@@ -32,17 +32,17 @@ struct ClusterList {
 
   /// Returns the cluster that has all of the given addresses.
   ///
-  /// If several do, prefers the one that `KVCTL_CLUSTER` names, and then the current one.
+  /// If several do, prefers the one that `ROOST_CLUSTER` names, and then the current one.
   func cluster(containing addresses: [String]) -> Item? {
     let wanted = Set(addresses.map { $0.lowercased() })
     let matches = items.filter { wanted.isSubset(of: $0.endpoints.map { $0.lowercased() }) }
-    return matches.first { $0.name == Process.environment("KVCTL_CLUSTER") }
+    return matches.first { $0.name == Process.environment("ROOST_CLUSTER") }
       ?? matches.first(where: \.isCurrent) ?? matches.first
   }
 
   /// A warning for each variable in the environment that takes precedence over the current cluster.
   static var overrideWarnings: [String] {
-    ["KVCTL_ENDPOINTS", "KVCTL_CLUSTER"].filter { Process.environment($0) != nil }
+    ["ROOST_ENDPOINTS", "ROOST_CLUSTER"].filter { Process.environment($0) != nil }
       .map { "\($0) overrides the current cluster; unset it" }
   }
 

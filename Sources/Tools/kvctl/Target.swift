@@ -55,7 +55,7 @@ struct Target {
     let endpoints = try arguments.value(of: "endpoints")
     let saved: ClusterList.Item?
     let addressText =
-      endpoints ?? (clusterOption == nil ? Process.environment("KVCTL_ENDPOINTS") : nil)
+      endpoints ?? (clusterOption == nil ? Process.environment("ROOST_ENDPOINTS") : nil)
     if let addressText {
       guard clusterOption == nil else { throw UsageError("--cluster conflicts with --endpoints") }
       let list = EndpointList(addressText)
@@ -69,7 +69,7 @@ struct Target {
       configuration.tls = try Self.tls(&arguments, default: .fromEnvironment() ?? saved?.tls)
       try list.validate(usesTLS: configuration.tls != nil)
     } else {
-      saved = try Self.savedCluster(named: clusterOption ?? Process.environment("KVCTL_CLUSTER"))
+      saved = try Self.savedCluster(named: clusterOption ?? Process.environment("ROOST_CLUSTER"))
       configuration.endpoints = saved?.endpoints ?? configuration.endpoints
       let defaultTLS: ClientTLS? = saved == nil ? .fromEnvironment() : saved?.tls
       configuration.tls = try Self.tls(&arguments, default: defaultTLS)
@@ -93,9 +93,9 @@ struct Target {
     if usesSocket { configuration.endpoints = ["unix:" + Self.packageSocket] }
     usesDefaultEndpoints = !isSelected && !usesSocket
     (configuration.failsFast, configuration.prefersFirstEndpoint) = (true, true)
-    let variables = ["KVCTL_TIMEOUT": Process.environment("KVCTL_TIMEOUT") ?? ""]
+    let variables = ["ROOST_TIMEOUT": Process.environment("ROOST_TIMEOUT") ?? ""]
     arguments.addDefaults(
-      from: Arguments(environment: variables, prefix: "KVCTL_", options: Self.options)
+      from: Arguments(environment: variables, prefix: "ROOST_", options: Self.options)
     )
     if let timeout = try arguments.time(of: "timeout") {
       // With an explicit timeout, keep retrying, since the servers may still be starting.
@@ -114,15 +114,15 @@ struct Target {
     configuration.tls == nil && configuration.tokenFile == nil && WholeFile.exists(socket)
   }
 
-  /// Throws if `KVCTL_CLUSTER` names a cluster that has none of the addresses in `KVCTL_ENDPOINTS`.
+  /// Throws if `ROOST_CLUSTER` names a cluster that has none of the addresses in `ROOST_ENDPOINTS`.
   ///
   /// One is enough, since members may have been removed since the variables were set.
   private static func requireClusterVariable(toMatch addresses: [String]) throws(UsageError) {
-    guard let name = Process.environment("KVCTL_CLUSTER") else { return }
+    guard let name = Process.environment("ROOST_CLUSTER") else { return }
     let saved = try ClusterList.read()[name]?.endpoints.map { $0.lowercased() } ?? []
     guard !addresses.contains(where: { saved.contains($0.lowercased()) }) else { return }
     throw UsageError(
-      "KVCTL_ENDPOINTS doesn't match the saved cluster '\(name)' in KVCTL_CLUSTER",
+      "ROOST_ENDPOINTS doesn't match the saved cluster '\(name)' in ROOST_CLUSTER",
       hint: "unset one of the variables, or pass -c or --endpoints"
     )
   }
@@ -155,13 +155,13 @@ struct Target {
     }
     let tls = isSaved.tls ? nil : configuration.tls
     let files = [
-      "KVCTL_TLS_CA": tls?.authority, "KVCTL_TLS_CERTIFICATE": tls?.certificate,
-      "KVCTL_TLS_KEY": tls?.key, "ROOST_TOKEN_FILE": isSaved.token ? nil : configuration.tokenFile,
+      "ROOST_TLS_CA": tls?.authority, "ROOST_TLS_CERTIFICATE": tls?.certificate,
+      "ROOST_TLS_KEY": tls?.key, "ROOST_TOKEN_FILE": isSaved.token ? nil : configuration.tokenFile,
     ]
     let addresses =
       usesDefaultEndpoints || isSaved.endpoints ? nil : endpoints.joined(separator: ",")
     return try files.mapValues { try $0.map { try Process.absolutePath($0) } }
-      .merging(["KVCTL_CLUSTER": name, "KVCTL_ENDPOINTS": addresses]) { $1 }
+      .merging(["ROOST_CLUSTER": name, "ROOST_ENDPOINTS": addresses]) { $1 }
       .mapValues { $0.map { Array($0.utf8) } }
   }
 
@@ -190,8 +190,8 @@ struct Target {
 
   /// Returns a `cluster.sh` command line that targets the same cluster.
   func scriptHint(_ command: String) -> String {
-    // The script's default is KVCTL_CLUSTER, or else `main`.
-    let isDefault = name == "main" && Process.environment("KVCTL_CLUSTER") == nil
+    // The script's default is ROOST_CLUSTER, or else `main`.
+    let isDefault = name == "main" && Process.environment("ROOST_CLUSTER") == nil
     return "./cluster.sh \(command)" + (name.flatMap { isDefault ? nil : " --name \($0)" } ?? "")
   }
 

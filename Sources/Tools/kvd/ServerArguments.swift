@@ -206,7 +206,9 @@ enum ServerArguments {
   private static func readLimits(_ arguments: inout Arguments) throws(UsageError) -> NodeLimits {
     var limits = NodeLimits()
     if arguments.flag("no-busy-poll") { limits.busyPollDuration = .zero }
-    if arguments.has("max-memory") { limits.maxMemoryBytes = try arguments.size("max-memory") }
+    if arguments.has("max-storage-quota") {
+      limits.maxStorageQuotaBytes = try arguments.size("max-storage-quota")
+    }
     limits.snapshotBytes = try arguments.size("snapshot-threshold")
     limits.scrubBytesPerSecond = try arguments.size("scrub-rate")
     limits.scrubInterval = try arguments.duration("scrub-interval")

@@ -258,7 +258,7 @@ enum ServerOptions {
       help: "Time limit for receiving a frame after its first byte"
     ),
     Option(
-      "max-memory",
+      "max-storage-quota",
       mebibytes(upTo: 1 << 24),
       help: """
         Upper limit on the storage quota that this node supports (default: about 3/8 of the \

@@ -100,6 +100,11 @@ extension InputGenerator {
     case 16:
       oneIn(2) ? .bindPrefix(BindPrefix(prefix: key(), lock: lockName())) : .unbindPrefix(key())
     case 17: pick([.compact(pastRevision()), .compactOnce(pastRevision())])
+    case 18 where oneIn(2):
+      .machineTransaction(
+        MachineCommand(value()),
+        TransactionOperation(then: list { operation(depth: 1) })
+      )
     case 18: .machine(MachineCommand(fence: fence(), value()))
     default: .user(userChange())
     }
@@ -122,7 +127,7 @@ extension InputGenerator {
 
   private func rule() -> UserRule {
     pick([
-      .read(prefix()), .write(prefix()), .lock(prefix()), .monitor, .admin,
+      .read(prefix()), .write(prefix()), .lock(prefix()), .monitor, .machine, .admin,
       .inherit(expand("user")), .limit(pick(UserRule.Limit.allCases), number()),
     ])
   }

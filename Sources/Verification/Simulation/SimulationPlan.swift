@@ -77,7 +77,7 @@ package struct SimulationPlan: Sendable {
   /// The application state machine and its version.
   ///
   /// If this is `nil` and the workload makes application calls, the nodes run `TallyMachine`.
-  package var application: (machine: any ReplicatedMachine, version: UInt8)?
+  package var application: (machine: any ReplicatedMachine, version: UInt16)?
   package var lifecycle = LifecyclePlan()
   /// The bug to inject, if any.
   package var bug: InjectedBug?

@@ -16,6 +16,8 @@ extension TestCluster {
     case lock(Key)
     /// Allows viewing the cluster's status, sessions, leases, and locks.
     case monitor
+    /// Allows commands and queries for the application's state machine.
+    case machine
     /// Allows everything.
     case admin
   }
@@ -115,6 +117,7 @@ extension TestCluster.Permission {
     case .write(let prefix): .write(prefix.bytes)
     case .lock(let prefix): .lock(prefix.bytes)
     case .monitor: .monitor
+    case .machine: .machine
     case .admin: .admin
     }
   }

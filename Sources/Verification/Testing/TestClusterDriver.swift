@@ -34,7 +34,7 @@ actor TestClusterDriver: LoopDriver {
     let audit = machine.map { MachineAudit($0, reportingTo: clients) }
     var plan = plan
     if let audit {
-      plan.application = (audit.referenceMachine, UInt8(audit.type.version))
+      plan.application = (audit.referenceMachine, UInt16(audit.type.version))
       // Save snapshots often, so that members that restart or fall behind load them.
       plan.snapshotByteCount = 2048
     }

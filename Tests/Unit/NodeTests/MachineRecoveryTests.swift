@@ -18,7 +18,9 @@ import Testing
       return lines.count
     }
 
-    func answer(_ separator: String) -> String { lines.joined(separator: separator) }
+    func answer(_ separator: String, at context: QueryContext) -> String {
+      lines.joined(separator: separator)
+    }
   }
 
   /// Decodes the snapshots of `Notes`, but not its commands.
@@ -78,8 +80,8 @@ import Testing
       try await cluster.put("padding", [UInt8](repeating: 0, count: 60_000))
       for await case .savedSnapshot in events { break }
     }
-    try await cluster.put("key", "value")
-    for text in ["second", "third"] { try await notes.apply(.init(text: text)) }
+    try await notes.apply(.init(text: "second")) { $0.put("key", "value") }
+    try await notes.apply(.init(text: "third"))
     await #expect(throws: RoostError.self) {
       try await Replicated<ChangedCommand>(on: cluster).apply(.init(title: "invalid"))
     }
@@ -115,14 +117,19 @@ import Testing
     restored.startMode = .restore(from: "\(root)/\(source)")
     try await expectContents(contents, restored)
 
-    // A binary that lacks the state machine can restore the backup, but can't serve the data.
+    // A binary that lacks the state machine can restore a backup, but can't serve the data.
     var tool = configuration(nil, directory: "by-tool", cluster: 3)
     tool.startMode = restored.startMode
     do {
       try await ClusterNode(tool).run()
       Issue.record("the node ran without the state machine")
-    } catch { #expect("\(error)".contains("application state machine")) }
-    try await expectContents(contents, configuration(directory: "by-tool", cluster: 3))
+    } catch {
+      let reason = source == "backup" ? "start the application" : "from within the application"
+      #expect("\(error)".contains(reason))
+    }
+    tool.stateMachine = Notes.self
+    if source == "backup" { tool.startMode = .join }
+    try await expectContents(contents, tool)
   }
 
   @Test(arguments: [false, true])
@@ -156,10 +163,26 @@ import Testing
   @Test(arguments: [false, true])
   func quorumRecoveryPreservesMachine(withSnapshot: Bool) async throws {
     let contents = try await populate(withSnapshot: withSnapshot)
-    for cluster in [nil, 3, nil] as [RoostClusterID?] {
-      _ = try QuorumRecovery(of: root + "/original").perform(as: cluster)
+    let path = root + "/original"
+    func files() throws -> [String: Data?] {
+      let names = try FileManager.default.subpathsOfDirectory(atPath: path)
+      return names.reduce(into: [:]) {
+        $0[$1] = FileManager.default.contents(atPath: "\(path)/\($1)")
+      }
     }
-    #expect(await startupError(configuration(ChangedCommand.self, cluster: 3)).contains("entry"))
+    let original = try files()
+    for salvages in [false, true] {
+      let error = #expect(throws: NodeError.self) {
+        try QuorumRecovery(of: path, salvages: salvages)
+      }
+      #expect(error?.description.contains("QuorumRecovery(of:running:)") == true)
+    }
+    #expect(try files() == original)
+    _ = try QuorumRecovery(of: path, running: Notes.self).perform()
+    // The new log has no commands, so it needs no state machine.
+    for cluster in [3, nil] as [RoostClusterID?] {
+      _ = try QuorumRecovery(of: path).perform(as: cluster)
+    }
     try await expectContents(contents, configuration(cluster: 3))
   }
 

@@ -108,7 +108,7 @@ import Testing
     let counters = (1...scaled(2, full: 4)).map { index in
       Task { await Self.runCounter("counter \(index)", on: endpoints) }
     }
-    try await cluster.admin.setFeatureLevelHeld(true)
+    try await cluster.admin.holdUpgrade()
     try await members.rollingRestart(with: Self.newRelease, cluster)
     try await Self.wait(cluster) { states in
       states.allSatisfy {
@@ -128,7 +128,7 @@ import Testing
     // Rollback is still possible while the feature level is held.
     try await members.rollingRestart(with: Self.oldRelease, cluster)
     try await members.rollingRestart(with: Self.newRelease, cluster)
-    try await cluster.admin.setFeatureLevelHeld(false)
+    try await cluster.admin.finishUpgrade()
     try await Self.wait(cluster) { $0.count == 3 && $0.allSatisfy { $0.featureLevel == 2 } }
     #expect(try Self.compact(at: endpoints[0]) == .done)
     for counter in counters {

@@ -14,7 +14,7 @@ import Testing
       return lines.count
     }
 
-    func answer(_ query: Bool) -> [String] { lines }
+    func answer(_ query: Bool, at context: QueryContext) -> [String] { lines }
   }
 
   private let root = "/tmp/roost-\(UUID().uuidString.prefix(8))"
@@ -124,6 +124,21 @@ import Testing
     return configuration
   }
 
+  // Invariants: M5, M7.
+  @Test(.slow) func transactionWhoseCommandTrapsWritesNothingUntilFixed() async throws {
+    let cluster = try await startCluster(["buggy"])
+    let order = Task {
+      try await Replicated<Notes>(on: cluster).apply("poison") { $0.add(1, to: "orders") }
+    }
+    _ = try await superviseUntilHalted(cluster)
+    #expect(try await cluster.get("orders", as: Int.self, consistency: .local) == nil)
+    try installNewBuild()
+    kill(1)
+    try start(1, as: "fixed")
+    #expect(try await order.value == 2)
+    #expect(try await cluster.get("orders", as: Int.self)?.value == 1)
+  }
+
   /// Follows "Recovering from a command that traps" in the embedding guide.
   // Invariants: M5.
   @Test(.slow, arguments: [false, true])
@@ -162,7 +177,7 @@ import Testing
     #expect(!log(1).contains("halting"))
   }
 
-  @Test(.slow, arguments: ["archive", "recovery", "opaque", "salvage"])
+  @Test(.slow, arguments: ["archive", "recovery", "salvage"])
   func fixedBuildRestoresDataOfHaltedNode(source: String) async throws {
     let cluster = try await startCluster(["buggy"])
     let poison = sendPoison(to: cluster)
@@ -173,7 +188,7 @@ import Testing
     if source != "archive" {
       let recovery = try QuorumRecovery(
         of: root + "/1",
-        running: source == "opaque" ? nil : Notes.self,
+        running: Notes.self,
         salvages: source == "salvage"
       )
       _ = try recovery.perform(as: 2)

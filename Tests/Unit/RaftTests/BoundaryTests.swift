@@ -106,9 +106,9 @@ import Testing
       (Self.problem(Membership.self, members), nil),
       (Self.problem(Membership.self, zero + [0, 65, 0]), "members"),
       (Self.problem(AppendRequest.self, append + [2, 0, 0, 0] + entry), "entries"),
-      (Self.problem(PeerReport.self, [1, 0, 0, 0]), "member report"),
-      (Self.problem(PeerReport.self, [8, 0, 0]), "member report"),
-      (Self.problem(PeerReport.self, [32, 0, 0] + zero), "member report"),
+      (Self.problem(PeerReport.self, [1, 0, 0, 0, 0]), "member report"),
+      (Self.problem(PeerReport.self, [8, 0, 0, 0]), "member report"),
+      (Self.problem(PeerReport.self, [32, 0, 0, 0] + zero), "member report"),
     ]
     for (index, (actual, expected)) in cases.enumerated() {
       #expect(actual == expected, "case \(index)")
@@ -127,7 +127,7 @@ import Testing
       change(&report)
       EncodingChecks.expectRoundTrip(report)
     }
-    #expect(PeerReport().encoded() == [0, 0, 0])
+    #expect(PeerReport().encoded() == [0, 0, 0, 0])
   }
 
   @Test func acceptsConfigurationAtEveryLimit() throws {

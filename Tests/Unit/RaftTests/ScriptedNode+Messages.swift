@@ -81,7 +81,7 @@ extension ScriptedNode {
     var report = PeerReport(
       minRepairIndex: line["repair"].map { LogIndex($0) },
       isBacklogged: line.has("backlogged"),
-      featureLevel: UInt16(line["level"] ?? 0)
+      featureLevel: UInt32(line["level"] ?? 0)
     )
     report.leadershipPenalty = UInt8(line["penalty"] ?? 0)
     report.isLoadingSnapshot = line.has("loading")

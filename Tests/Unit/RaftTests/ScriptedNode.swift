@@ -186,7 +186,7 @@ struct ScriptedNode {
       let incarnation = Incarnation(line["incarnation"] ?? 1)
       let contact = line.list("contact").map { UInt8($0) }
       try core.replace(node, with: incarnation, contact: contact, now: now, into: &effects)
-    case "require-level": core.minFeatureLevel = UInt16(number)
+    case "require-level": core.minFeatureLevel = UInt32(number)
     case "pause-clock": core.isClockPaused = number == 1
     case "loading": core.isLoadingState = number == 1
     case "attach": core.attachment = number

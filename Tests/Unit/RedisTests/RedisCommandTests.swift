@@ -109,7 +109,7 @@ import Testing
 
   @Test mutating func scanRenewalAndDeleteWorkWhileStoreIsFull() {
     for index in 0..<600 { _ = client.send("SET key:\(index) x EX 100") }
-    client.server.run(.configure(.memoryQuota, 1000))
+    client.server.run(.configure(.storageQuota, 1000))
     #expect(client.send("SET new x").hasPrefix("-OOM storage quota exceeded"))
     let first = client.send("SCAN 0").split(separator: " ")
     let second = client.send("SCAN \(first[2])").split(separator: " ")

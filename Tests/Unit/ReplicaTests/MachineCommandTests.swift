@@ -1,6 +1,7 @@
 import RoostBase
 import RoostReplica
 import RoostStore
+import RoostValues
 import RoostWire
 import Testing
 
@@ -10,7 +11,7 @@ import Testing
     let validCommands: Set<[UInt8]>
     var applied: [UInt8] = []
 
-    let version: UInt8 = 1
+    let version: UInt16 = 1
 
     func version(of command: [UInt8]) throws(WireError) -> Int {
       #expect(command != unauthorizedCommand, "the decoder ran for a caller without permission")
@@ -24,7 +25,7 @@ import Testing
       return .response(applied)
     }
 
-    func executeQuery(_ query: [UInt8]) -> MachineReply { .response(applied) }
+    func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply { .response(applied) }
     func makeParts() -> any SnapshotPartIterator { OpaqueMachine().makeParts() }
     mutating func restore(_ part: [UInt8]) { applied = part }
   }
@@ -110,15 +111,12 @@ import Testing
     cluster.run(for: .milliseconds(200))
     #expect(apply(Self.unauthorizedCommand, id: 4) == .failure(Failure(.notAuthenticated)))
     let denial = Failure.permissionDenied(
-      """
-      user 'u' lacks the 'write' permission for all keys, which the application's state machine \
-      requires
-      """
+      "user 'u' lacks the 'machine' permission to use the application's state machine"
     )
     #expect(apply(Self.unauthorizedCommand, id: 5, as: user) == .failure(denial))
 
     // The leader returns a retryable error while the permission change is pending.
-    _ = submit(.user(.set([117], [.write([])])), id: 6, as: admin)
+    _ = submit(.user(.set([117], [.machine])), id: 6, as: admin)
     #expect(apply([3], id: 7, as: user) == .failure(Failure(.busy)))
     #expect(apply([3], id: 7, as: user) == .machine(.response([3])))
   }

@@ -93,7 +93,7 @@ import Testing
   }
 
   /// Restarts the cluster with members that already hold different numbers.
-  private mutating func restart(with numbers: [[Int]], versions: [UInt8] = [1, 1, 1]) throws {
+  private mutating func restart(with numbers: [[Int]], versions: [UInt16] = [1, 1, 1]) throws {
     var states: [Int: ReplicatedState] = [:]
     for (member, parts) in numbers.enumerated() {
       var machine = TypedMachine<Numbers>()

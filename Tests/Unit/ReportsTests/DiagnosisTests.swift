@@ -245,7 +245,7 @@ import Testing
 
   @Test(
     arguments: [
-      (0, 0, "An admin set the quota. Delete keys, or reset memory-quota."),
+      (0, 0, "An admin set the quota. Delete keys, or reset storage-quota."),
       (2, 5000, "Node 2 sets the quota. Delete keys, or give that node more memory."),
       (2, 1000, "Node 2 sets the quota. Delete keys, or give that node more disk space."),
       (3, 0, "Node 3 sets the quota, and is unreachable. Delete keys, or start or remove it."),

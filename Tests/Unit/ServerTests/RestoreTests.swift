@@ -259,7 +259,7 @@ import TestSupport
   @Test(arguments: [false, true])
   func stateAtFullQuotaRestartsButNotInLessMemory(hasSnapshot: Bool) throws {
     let (fixture, budget) = (try Fixture(), MemoryBudget(processByteCount: 256 << 10))
-    try fixture.run(.configure(.memoryQuota, UInt64(try #require(budget.quota))))
+    try fixture.run(.configure(.storageQuota, UInt64(try #require(budget.quota))))
     try fixture.put(count: 45)
     try fixture.run(.operation(.deleteRange(DeleteRange(.all))))
     try fixture.put(count: 45)

@@ -89,7 +89,7 @@ import Testing
     let (large, small) = (cluster.nodes[0].replica, cluster.nodes[2].replica)
     #expect(error == .storageQuotaExceeded && large.state.quotaMember == small.id)
     #expect(small.diskSpace == .available && small.applied == large.applied)
-    #expect(try cluster.send(.configure(.memoryQuota, 1 << 20)) == .invalidSetting)
+    #expect(try cluster.send(.configure(.storageQuota, 1 << 20)) == .invalidSetting)
   }
 
   // Invariants: D14.

@@ -88,6 +88,17 @@ import Testing
     }
   }
 
+  // Invariants: M7.
+  @Test(.slow) func findsJobsOfRejectedCommand() {
+    var plan = Self.makePlan()
+    plan.workload.applicationCalls = 100
+    plan.lifecycle.restores = [.survivor]
+    Self.expect(.quorumRecovered, in: plan)
+    guard InjectedBug.canInject else { return }
+    plan.bug = .state(.rejectedCommandCommitsJobs)
+    #expect("\(SimulatedCluster(plan, frontends: allFrontends).run())".contains(" orders have "))
+  }
+
   // Invariants: I15.
   @Test(.slow) func largeWriteOnSlowLinksCausesNoElection() {
     var plan = Self.makePlan()

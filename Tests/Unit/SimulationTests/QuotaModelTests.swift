@@ -19,7 +19,7 @@ import Testing
     var status = StateStatus()
     (status.keys, status.keyBytes) = (10, 10_000)
     var model = QuotaModel()
-    _ = model.observe(.configure(.memoryQuota, quota), .done, isRestricted: false)
+    _ = model.observe(.configure(.storageQuota, quota), .done, isRestricted: false)
     model.beginEntry(byteCount: 50, before: status, after: status)
     return model.observe(command, reply, isRestricted: isRestricted)
   }
@@ -36,7 +36,7 @@ import Testing
     _ = model.observe(.configure(.supportedQuota, 1000), .done, isRestricted: false)
     let replies = [Reply.failure(Failure(.invalidSetting)), .done]
     let areValid = replies.map {
-      model.observe(.configure(.memoryQuota, quota), $0, isRestricted: false) == nil
+      model.observe(.configure(.storageQuota, quota), $0, isRestricted: false) == nil
     }
     #expect(areValid == [quota > 1000, quota <= 1000])
   }

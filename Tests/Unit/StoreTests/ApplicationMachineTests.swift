@@ -61,7 +61,7 @@ struct Inventory: StateMachine {
     return counts.count
   }
 
-  func answer(_ query: String) -> Int { counts[query] ?? 0 }
+  func answer(_ query: String, at context: QueryContext) -> Int { counts[query] ?? 0 }
   mutating func restore(_ part: SortedMap<String, Int>.Element) { counts[part.key] = part.value }
 }
 
@@ -71,7 +71,7 @@ struct Inventory: StateMachine {
     var state = ReplicatedState()
     var index: UInt64 = 0
 
-    init(_ machine: any ReplicatedMachine, version: UInt8 = 1) {
+    init(_ machine: any ReplicatedMachine, version: UInt16 = 1) {
       state.machine = machine
       state.applyLevelChange(LevelChange(FeatureLevel(release: 1, machine: version)))
     }
@@ -87,7 +87,7 @@ struct Inventory: StateMachine {
       return try? Reply(decodingAll: [UInt8](output.replyBytes[output.replyRange(0)]))
     }
 
-    mutating func apply(_ command: some Storable, version: UInt8 = 1) throws -> Reply? {
+    mutating func apply(_ command: some Storable, version: UInt16 = 1) throws -> Reply? {
       apply(.machine(MachineCommand(version: version, try command.encoded())))
     }
 
@@ -124,6 +124,21 @@ struct Inventory: StateMachine {
       try fixture.apply(Accounts.Command.withdraw(6, from: "ann")) == Self.machineReply(false)
     )
     #expect(try fixture.apply(Accounts.Command.withdraw(5, from: "ann")) == Self.machineReply(true))
+  }
+
+  /// The larger transaction runs over several steps.
+  // Invariants: M7.
+  @Test(arguments: [1, 600]) func resentTransactionGetsCachedReply(writeCount: Int) throws {
+    var fixture = Fixture(TypedMachine<FrozenMachine>())
+    let job = Operation.enqueue(Enqueue(prefix: [113, 47], value: []))
+    let jobs = TransactionOperation(then: Array(repeating: job, count: writeCount))
+    for (id, text, keyCount) in [(UInt64(70), "plain", 0), (71, "a", writeCount)] {
+      let command = Command.machineTransaction(MachineCommand(try text.encoded()), jobs)
+      let reply = fixture.apply(command, requestID: id)
+      #expect(fixture.apply(command, requestID: id) == reply)
+      #expect(fixture.state.status.keys == keyCount)
+    }
+    #expect(try fixture.apply("b") == Self.machineReply("ab 5 0 1"))
   }
 
   @Test func undecodableCommandLeavesStateUnchanged() throws {

@@ -92,8 +92,15 @@ enum CommandExamples {
     ("release grant", .releaseGrant(fence)),
     ("compact", .compact(Revision(1000))),
     ("machine", .machine(MachineCommand(version: 2, fence: fence, bytes("deposit")))),
+    (
+      "machine transaction",
+      .machineTransaction(
+        MachineCommand(bytes("order")),
+        TransactionOperation(then: [.put(Put(key: [97], value: [49]))])
+      )
+    ),
     ("compact once", .compactOnce(Revision(1000))),
-    ("configure", .configure(.memoryQuota, 1 << 30)),
+    ("configure", .configure(.storageQuota, 1 << 30)),
     ("set alarm", .setAlarm(Alarm(.noSpace, member: 2), isActive: true)),
     (
       "set user",

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostStore
+import RoostValues
 import RoostWire
 
 /// Extends ``RandomWorkload`` with hundreds of keys, many deletions, and the commands and
@@ -102,7 +103,7 @@ struct EveryCommandWorkload {
   // MARK: Keys
 
   private mutating func key(_ number: UInt64? = nil) -> [UInt8] {
-    Self.queue + Array(String(1000 + (number ?? random.below(400))).utf8)
+    Self.queue + Array(String(UInt64(1000) + (number ?? random.below(400))).utf8)
   }
 
   private mutating func range(maxWidth: UInt64) -> KeyRange {
@@ -194,7 +195,12 @@ struct EveryCommandWorkload {
       return .configure(setting, random.below(2) * (10_000 + random.below(40_000)))
     case 9:
       return .setAlarm(Alarm(.corrupt, member: random.below(2)), isActive: random.chance(1, in: 2))
-    default: return .machine(MachineCommand(version: 1, Array("\(random.below(9))".utf8)))
+    default:
+      let digit = random.below(9)
+      let command = MachineCommand(Array("\(digit)".utf8))
+      let job = Operation.enqueue(Enqueue(prefix: Self.queue, value: [3]))
+      return digit < 4
+        ? .machine(command) : .machineTransaction(command, TransactionOperation(then: [job]))
     }
   }
 }
@@ -207,11 +213,11 @@ struct ByteSumMachine: ReplicatedMachine {
     mutating func next() -> [UInt8]? { part.take() }
   }
 
-  let version: UInt8 = 1
+  let version: UInt16 = 1
   private var sum: UInt8 = 0
 
   func version(of command: [UInt8]) -> Int { 1 }
-  func executeQuery(_ query: [UInt8]) -> MachineReply { .response([sum]) }
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply { .response([sum]) }
   func makeParts() -> any SnapshotPartIterator { Parts(part: [sum]) }
   mutating func restore(_ part: [UInt8]) { sum = part[0] }
 

@@ -53,7 +53,7 @@ import Testing
     let quota: UInt64 = 60_000
     (driver.state.limits.cleanupSteps, driver.state.limits.scanKeys) = (2, 32)
     (driver.state.limits.pageKeys, driver.state.limits.minCompactionBytes) = (32, 1)
-    try configure(.memoryQuota, quota)
+    try configure(.storageQuota, quota)
     var highest: UInt64 = 0
     for round in 0..<8 {
       let lease = try driver.grantLease(as: .none)
@@ -78,7 +78,7 @@ import Testing
 
   // Invariants: S5.
   @Test mutating func defaultSizeFollowsDataUnlessOperatorAsksForMore() throws {
-    try configure(.memoryQuota, 8 << 30)
+    try configure(.storageQuota, 8 << 30)
     try write(0..<10, byteCount: 10_000)
     #expect(driver.state.historyByteLimit == 128 << 20)
     driver.state.limits.minHistoryBytes = 10_000
@@ -93,7 +93,7 @@ import Testing
   @Test(arguments: [0, 200, 290, 5000] as [UInt64])
   mutating func deletedKeysStayReadableForRetentionTime(secondsBefore: UInt64) throws {
     driver.state.limits.minHistoryBytes = 10_000
-    try configure(.memoryQuota, 8 << 30)
+    try configure(.storageQuota, 8 << 30)
     try write(0..<100, byteCount: 5000)
     try wait(seconds: secondsBefore)
     // The second deletion must get its own five minutes.
@@ -113,7 +113,7 @@ import Testing
   /// Copying the keys back takes long, and must not displace the ones that it hasn't read yet.
   @Test(arguments: [0, 5000]) mutating func undoingDeletionKeepsItsHistory(byteCount: Int) throws {
     driver.state.limits.minHistoryBytes = 1000
-    try configure(.memoryQuota, 8 << 30)
+    try configure(.storageQuota, 8 << 30)
     try write(0..<100, byteCount: byteCount)
     let revision = driver.state.revision
     try delete()
@@ -128,7 +128,7 @@ import Testing
   mutating func footprintCoversMemoryOfDeletedLongKeys(defersResults: Bool) throws {
     let quota: UInt64 = 2 << 20
     driver.state.limits.replyBytes = 30_000
-    try configure(.memoryQuota, quota)
+    try configure(.storageQuota, quota)
     for round in UInt8(0)..<3 {
       for index in 0... {
         let key = [round] + Array("\(index)".utf8) + [UInt8](repeating: 0, count: 3900)

@@ -203,7 +203,7 @@ import Testing
   @Test func claimAndRequeueWorkAtQuota() throws {
     var store = try Store()
     try store.enqueue([1])
-    _ = try store.driver.applyOneShot(.configure(.memoryQuota, 1), as: .admin)
+    _ = try store.driver.applyOneShot(.configure(.storageQuota, 1), as: .admin)
     #expect(try store.enqueue([2]).code == .storageQuotaExceeded)
     let fence = try Self.fence(of: store.claim())
     let requeue = Operation.enqueue(Enqueue(prefix: Self.prefix, value: [1]))

@@ -159,7 +159,7 @@ import TestSupport
 
   @Test mutating func fullStoreRejectsLargeWriteAndAcceptsLargeDeletion() throws {
     _ = try apply(.init(then: Self.puts(0..<600)))
-    driver.state.settings[.memoryQuota] = 1000
+    driver.state.settings[.storageQuota] = 1000
     #expect(try apply(.init(then: Self.puts(600..<1200))).code == .storageQuotaExceeded)
     #expect(
       try apply(.init(then: (0..<600).map { .delete(Delete(key: Self.key($0))) })).code == nil

@@ -67,14 +67,16 @@ import Testing
   #if INJECTED_BUGS
   /// The model comparison must detect each injected bug within 20 seeds.
   ///
-  /// The model has no quotas, tokens, or restores, so `LifecycleSimulationTests` covers those bugs.
-  /// Its keys fit in one leaf, so `SimulationRunTests` covers the one that depends on the tree.
+  /// The model has no quotas, tokens, restores, or application, so `LifecycleSimulationTests`
+  /// covers those bugs. Its keys fit in one leaf, so `SimulationRunTests` covers the one that
+  /// depends on the tree.
   // Invariants: S1.
   @Test(
     .slow,
     arguments: StateBug.allCases.filter {
       ![.quotaIgnored, .deleteRejectedAtQuota, .restoreDropsLeases, .restoreFreesLocks].contains($0)
         && ![.compactionFallsBehind, .tokenExpiryNotScheduled, .tombstonesCharged].contains($0)
+        && $0 != .rejectedCommandCommitsJobs
     }
   )
   func detectsInjectedBug(bug: StateBug) throws {

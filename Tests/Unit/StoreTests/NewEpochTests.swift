@@ -55,7 +55,7 @@ import Testing
   @Test func restoreKeepsSettingsAndUsage() throws {
     var driver = Driver()
     _ = try driver.applyOneShot(Self.put("ttl", .milliseconds(10_000)), as: .none)
-    _ = try driver.applyOneShot(.configure(.memoryQuota, 100), as: .none)
+    _ = try driver.applyOneShot(.configure(.storageQuota, 100), as: .none)
     let usage = driver.state.storageUsage
     _ = try Self.restore(&driver)
     #expect(driver.state.storageUsage == usage && driver.state.isStorageFull)

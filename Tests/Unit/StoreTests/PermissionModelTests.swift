@@ -139,7 +139,9 @@ private struct PermissionModel {
       return isAdmin(name)
     case .openSession, .keepAlive, .grantLease, .grantNamedLease, .release, .cancelAcquire:
       return true
-    case .machine: return canWrite(name, .all)
+    case .machine: return hasRule(name) { $0 == .machine }
+    case .machineTransaction(_, let transaction):
+      return hasRule(name) { $0 == .machine } && allows(name, Operation.transaction(transaction))
     }
   }
 
@@ -189,7 +191,7 @@ private struct PermissionModel {
       owns(name, id) && keyRanges(of: id).allSatisfy { canRead(name, $0) }
     case .lock(let lock, _): canLock(name, lock) || hasRule(name) { $0 == .monitor }
     case .status, .currentUser, .currentRoles: true
-    case .machine: canWrite(name, .all)
+    case .machine: hasRule(name) { $0 == .machine }
     case .users: isAdmin(name)
     case .permission(let other, _): other == name || isAdmin(name)
     }

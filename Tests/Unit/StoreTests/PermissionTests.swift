@@ -97,7 +97,8 @@ extension Reply {
     "compact once": ["write"],
     "configure": ["admin"],
     "set alarm": ["admin"],
-    "machine": ["write", "lock deploy"],
+    "machine": ["machine", "lock deploy"],
+    "machine transaction": ["machine", "write a"],
     "set user": ["admin"],
     "remove user": ["admin"],
     "add token": ["admin"],
@@ -121,7 +122,7 @@ extension Reply {
     "locks": ["monitor"],
     // Permission to acquire the lock also allows inspecting it.
     "lock": ["monitor"],
-    "machine query": ["write"],
+    "machine query": ["machine"],
     "current user": [],
     "current roles": [],
     "users": ["admin"],

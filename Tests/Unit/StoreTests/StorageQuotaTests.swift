@@ -73,7 +73,7 @@ import TestSupport
   // Invariants: S8.
   @Test(arguments: [1, 128, 1000])
   func rejectsGrowthAtQuotaAndResumesAfterDelete(valueSize: Int) throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     try store.fill(valueSize: valueSize)
     try store.driver.reload()
     let usage = store.driver.state.storageUsage
@@ -98,7 +98,7 @@ import TestSupport
   @Test func valuesOfEverySizeCountTowardQuota() throws {
     var counts: [Int] = []
     for valueSize in [16, 128, 1000, 9000] {
-      var store = try Store(.memoryQuota)
+      var store = try Store(.storageQuota)
       counts.append(try store.fill(valueSize: valueSize))
     }
     #expect(counts == [140, 70, 15, 1])
@@ -106,7 +106,7 @@ import TestSupport
 
   // Invariants: S8.
   @Test func locksAndRenewalsContinueAtQuota() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     _ = try store.driver.setUser("anna", ["write", "lock", "limit leases 100"])
     let lease = try store.driver.grantLease(as: store.user)
     let withTTL = WriteOptions(lifetime: .milliseconds(60_000))
@@ -132,7 +132,7 @@ import TestSupport
   // Invariants: U6.
   @Test(arguments: [1, 1000, 9000, 19_000])
   func adminsKeepReserveInStorageQuota(valueSize: Int) throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     let anna = store.user
     for size in [valueSize, 1] { try store.fill(valueSize: size, prefix: "\(size)-") }
     var codes: [ErrorCode?] = []
@@ -148,7 +148,7 @@ import TestSupport
 
   // Invariants: U6.
   @Test func leasesOfUsersCannotFillStore() throws {
-    var store = try Store(.memoryQuota, 64_000)
+    var store = try Store(.storageQuota, 64_000)
     var counts: [Int] = []
     for rules in [[], ["limit leases 60"], [], [], [], ["admin"]] {
       let user = try store.driver.setUser("user\(counts.count)", rules)
@@ -162,7 +162,7 @@ import TestSupport
   }
 
   @Test func retryOfAcceptedWriteIsNotRejectedAtQuota() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     let session = try store.driver.openSession(as: store.user)
     let command = Command.operation(write("first", 1))
     let reply = try store.driver.apply(requestID(session, 1), command, as: store.user)
@@ -171,8 +171,8 @@ import TestSupport
   }
 
   @Test func onlyAdminsChangeSettingsAndOnlyLeaderChangesSupportedQuota() throws {
-    var store = try Store(.memoryQuota)
-    #expect(try store.error(.configure(.memoryQuota, 0)) == .permissionDenied)
+    var store = try Store(.storageQuota)
+    #expect(try store.error(.configure(.storageQuota, 0)) == .permissionDenied)
     for setting in [ClusterSetting.supportedQuota, .quotaMember, .isQuotaBelowUsage, .nextQuota] {
       let forged = try store.driver.applyOneShot(.configure(setting, 1), as: .admin)
       #expect(forged == .failure(Failure(.permissionDenied)))
@@ -181,30 +181,30 @@ import TestSupport
     try store.report(quota: 99_999)
     #expect(store.driver.state.storageQuota == Self.quota)
     #expect(store.driver.state.settings.hash != hash)
-    try store.configure(.memoryQuota, 0)
+    try store.configure(.storageQuota, 0)
     try store.driver.reload()
     #expect(store.driver.state.storageQuota == 99_999)
   }
 
   // Invariants: S8.
   @Test func adminCanOnlyLowerQuota() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     try store.report(quota: 30_000)
-    #expect(try store.rejection() == "memory-quota is 20000 bytes (set by an admin)")
-    let reason = "memory-quota can't exceed the 30000 bytes that node 3 has room for"
-    let raised = try store.driver.applyOneShot(.configure(.memoryQuota, 30_001), as: .admin)
+    #expect(try store.rejection() == "storage-quota is 20000 bytes (set by an admin)")
+    let reason = "storage-quota can't exceed the 30000 bytes that node 3 has room for"
+    let raised = try store.driver.applyOneShot(.configure(.storageQuota, 30_001), as: .admin)
     #expect(raised == .failure(Failure(.invalidSetting, detail: 30_000, bytes: Array(reason.utf8))))
     #expect(store.driver.state.storageQuota == Self.quota)
-    try store.configure(.memoryQuota, 30_000)
+    try store.configure(.storageQuota, 30_000)
     // A setting that was valid doesn't outrank a member that shrinks later.
     try store.report(quota: 25_000)
     try store.driver.reload()
-    let expected = "memory-quota is 25000 bytes (the most that node 3 has room for)"
+    let expected = "storage-quota is 25000 bytes (the most that node 3 has room for)"
     #expect(try store.rejection() == expected)
   }
 
   @Test func noSpaceAlarmRejectsWritesUntilAdminDisarmsIt() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     let lease = try store.driver.grantLease(as: store.user)
     #expect(try store.error(.operation(write("k0", 10))) == nil)
     let alarms = [Alarm(.noSpace, member: 1), Alarm(.noSpace, member: .max)]
@@ -234,7 +234,7 @@ import TestSupport
   }
 
   @Test func limitsNumberOfAlarms() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     for member in 0...Alarm.maxCount {
       let command = Command.setAlarm(Alarm(.corrupt, member: UInt64(member)), isActive: true)
       let code = try store.driver.applyOneShot(command, as: .admin).code
@@ -259,7 +259,7 @@ import TestSupport
 
   // Invariants: S5.
   @Test func historyUsesQuarterOfQuotaAndGivesWayToLiveData() throws {
-    var store = try Store(.memoryQuota)
+    var store = try Store(.storageQuota)
     for _ in 0..<200 { #expect(try store.error(.operation(write("hot", 100))) == nil) }
     #expect((4700...5000).contains(store.driver.state.keyspace.historyBytes))
     try store.fill()

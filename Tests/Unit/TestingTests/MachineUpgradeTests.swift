@@ -16,7 +16,7 @@ import Testing
 
   /// A correct next version, which doubles amounts once it is active.
   struct Doubling: StateMachine, Codable, Storable {
-    static var version: Int { 2 }
+    static var version: Int { 65_535 }
     var total = 0
     var lastAmount: Int?
 
@@ -67,8 +67,13 @@ import Testing
       try await original.apply(1)
       try await test.upgrade(.follower, to: Doubling.self)
       #expect(try await original.apply(1) == 2)
+      try await test.cluster.admin.holdUpgrade()
+      for id in 1...3 { try await test.upgrade(.number(id), to: Doubling.self) }
+      await test.advance(by: .seconds(1))
+      #expect(try await original.apply(1) == 3)
+      try await test.cluster.admin.finishUpgrade()
       try await test.upgrade(to: Doubling.self)
-      #expect(try await Replicated<Doubling>(on: test.cluster).apply(1) == 4)
+      #expect(try await Replicated<Doubling>(on: test.cluster).apply(1) == 5)
     }
   }
 
@@ -103,7 +108,7 @@ import Testing
         try await $0.upgrade(to: Original.self)
       }
     }
-    #expect(downgrade?.description.contains("cannot downgrade from version 2") == true)
+    #expect(downgrade?.description.contains("cannot downgrade from version 65535") == true)
     let missing = await #expect(throws: RoostError.self) {
       try await TestCluster.with(members: 1) { try await $0.upgrade(to: Original.self) }
     }

@@ -57,7 +57,7 @@ import Testing
       count += 1
       return count
     }
-    func answer(_ query: Int) -> Int { count }
+    func answer(_ query: Int, at context: QueryContext) -> Int { count }
     func save(to parts: inout PartWriter<Int>) {
       parts.write(contentsOf: [0])
     }
@@ -80,7 +80,7 @@ import Testing
       restore(Record(name: name, tags: ["a", "b", name], addedAt: context.time / .seconds(1)))
       return records.count
     }
-    func answer(_ query: Int) -> [String] { Array(records.keys) }
+    func answer(_ query: Int, at context: QueryContext) -> [String] { Array(records.keys) }
     func save(to parts: inout PartWriter<Record>) {
       parts.write(contentsOf: Array(records.values))
     }

@@ -15,7 +15,7 @@ import Testing
       return counts[command] ?? 0
     }
 
-    func answer(_ key: String) -> Int { counts[key] ?? 0 }
+    func answer(_ key: String, at context: QueryContext) -> Int { counts[key] ?? 0 }
   }
 
   @Test func keysSurviveLeaderCrashes() async throws {

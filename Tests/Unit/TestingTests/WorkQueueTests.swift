@@ -316,7 +316,7 @@ import Testing
         try await SharedQueue("q", in: cluster).add(text)
       }
       for job in [1, 2] { try await WorkQueue("q", in: cluster).add(job) }
-      try await cluster.configure(.memoryQuota, to: 1)
+      try await cluster.configure(.storageQuota, to: 1)
       let queue = WorkQueue<Int>("q", maxAttempts: 2, in: cluster)
       let error = await #expect(throws: RoostError.self) { try await queue.add(3) }
       #expect(error?.code == .storageFull)

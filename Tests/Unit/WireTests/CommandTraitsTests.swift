@@ -40,7 +40,9 @@ import Testing
 
   @Test func growthOfEveryKind() {
     let expected: [CommandTraits.Growth: Set<CommandKind>] = [
-      .always: [.put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine],
+      .always: [
+        .put, .enqueue, .grantLease, .grantNamedLease, .bindPrefix, .machine, .machineTransaction,
+      ],
       .dependsOnOperation: [.update, .transaction, .completeTransaction],
     ]
     for (growth, members) in expected { #expect(kinds { $0.growth == growth } == members) }

@@ -41,7 +41,7 @@ import Testing
   @Test(arguments: [
     "bootstrap", "allow-moved-data", "data-dir=d", "cluster-id=c1", "restore-until=t",
     "log-retention=48h", "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
-    "frame-timeout=1m", "max-send-buffer=1MiB", "max-memory=2GiB", "snapshot-threshold=1MiB",
+    "frame-timeout=1m", "max-send-buffer=1MiB", "max-storage-quota=2GiB", "snapshot-threshold=1MiB",
     "segment-size=16MiB", "max-connections=7", "no-busy-poll", "tls-ca=/a",
     "tls-peer-ca=/a", "scrub-interval=2h",
   ])
@@ -67,9 +67,10 @@ import Testing
   }
 
   @Test(arguments: [
-    "max-memory=1,5GiB", "heartbeat-interval=0.1ms", "segment-size=8MiB",
-    "protocols=", "protocols=http,", "protocols=grpc", "max-memory=64", "election-timeout=300",
-    "segment-size=20MB", "max-memory=18446744073709551615MiB", "force-new-cluster", "yes",
+    "max-storage-quota=1,5GiB", "heartbeat-interval=0.1ms", "segment-size=8MiB",
+    "protocols=", "protocols=http,", "protocols=grpc", "max-storage-quota=64",
+    "election-timeout=300",
+    "segment-size=20MB", "max-storage-quota=18446744073709551615MiB", "force-new-cluster", "yes",
     "config=other", "bootstrap\nbootstrap",
   ])
   func rejectsInvalidConfigFile(file: String) {

@@ -32,7 +32,7 @@ struct Ledger: StateMachine, Codable, Storable {
     return true
   }
 
-  func answer(_ name: String) -> Int { balances[name, default: 0] }
+  func answer(_ name: String, at context: QueryContext) -> Int { balances[name, default: 0] }
 }
 
 /// Runs a member of a three-node ledger cluster, or a client that tolerates member failures.

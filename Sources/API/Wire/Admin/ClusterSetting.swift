@@ -7,7 +7,7 @@ package import RoostBase
 package enum ClusterSetting: UInt8, CaseIterable, Hashable, Sendable {
   /// An operator's limit on the stored data in bytes, which applies if it is below
   /// ``supportedQuota``.
-  case memoryQuota = 1
+  case storageQuota = 1
   /// The time to retain history, in milliseconds.
   case historyRetention = 3
   /// The limit on the size of the history, in bytes.
@@ -26,13 +26,13 @@ package enum ClusterSetting: UInt8, CaseIterable, Hashable, Sendable {
 
   /// The settings that an operator can change.
   package static let configurable: [ClusterSetting] = [
-    .memoryQuota, .historyRetention, .historySize,
+    .storageQuota, .historyRetention, .historySize,
   ]
 
   /// The name used by `kvctl`, error messages, and the audit log.
   package var name: String {
     switch self {
-    case .memoryQuota: "memory-quota"
+    case .storageQuota: "storage-quota"
     case .historyRetention: "history-retention"
     case .historySize: "history-size"
     case .supportedQuota: "supported-quota"
@@ -45,7 +45,7 @@ package enum ClusterSetting: UInt8, CaseIterable, Hashable, Sendable {
   /// The status fields that report the effective value of the setting's limit, and its usage.
   package var statusFields: (limit: StatusField, usage: StatusField) {
     switch self {
-    case .memoryQuota, .supportedQuota, .quotaMember, .isQuotaBelowUsage, .nextQuota:
+    case .storageQuota, .supportedQuota, .quotaMember, .isQuotaBelowUsage, .nextQuota:
       (.quotaBytes, .quotaUsedBytes)
     case .historyRetention: (.historyRetentionMilliseconds, .historyWindowMilliseconds)
     case .historySize: (.historyLimitBytes, .historyBytes)

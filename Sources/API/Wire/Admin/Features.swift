@@ -45,7 +45,7 @@ package struct Features: Hashable, Sendable {
 /// The payload of a log entry that changes the feature level.
 ///
 ///     size  field
-///     2     level
+///     3     level
 ///     1     flags   bit 0: the level is pinned so that members can be downgraded
 package struct LevelChange: Hashable, Sendable {
   package let level: FeatureLevel
@@ -59,13 +59,13 @@ package struct LevelChange: Hashable, Sendable {
 
 extension LevelChange: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    level = FeatureLevel(rawValue: try input.read())
+    level = try FeatureLevel(decoding: &input)
     guard level.release > 0 else { throw .invalid("feature level") }
     isHeld = try input.readFlag("feature level hold flag")
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(littleEndian: level.rawValue)
+    level.encode(into: &output)
     output.append(isHeld ? 1 : 0)
   }
 }

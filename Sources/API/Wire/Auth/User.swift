@@ -76,7 +76,8 @@ extension Credential: WireCodable {
 /// Access is denied unless a rule allows it.
 ///
 ///     size  field
-///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit, 8 backup
+///     1     kind     1 read, 2 write, 3 lock, 4 monitor, 5 admin, 6 inherit, 7 limit, 8 backup,
+///                    9 machine
 ///     2+n   text     key prefix (1, 2), lock prefix (3), or user name (6); otherwise empty
 ///     9     limit    kind 7 only: resource (1 byte: 0 sessions, 1 watches, 2 requests, 3 bytes,
 ///                    4 leases, 5 locks, 6 replies) and maximum (8 bytes)
@@ -114,6 +115,8 @@ package enum UserRule: Hashable, Sendable {
   case limit(Limit, UInt64)
   /// Allows downloading backups, which contain all data, and everything that ``monitor`` allows.
   case backup
+  /// Allows commands and queries for the application's state machine.
+  case machine
 }
 
 extension UserRule: WireCodable {
@@ -131,6 +134,7 @@ extension UserRule: WireCodable {
       guard let limit = Limit(rawValue: try input.read()) else { throw .invalid("rule") }
       self = .limit(limit, try input.read())
     case 8 where text.isEmpty: self = .backup
+    case 9 where text.isEmpty: self = .machine
     default: throw .invalid("rule")
     }
   }
@@ -146,6 +150,7 @@ extension UserRule: WireCodable {
       case .inherit(let name): (6, name)
       case .limit: (7, [])
       case .backup: (8, [])
+      case .machine: (9, [])
       }
     output.append(kind)
     output.append(short: text)
@@ -169,6 +174,7 @@ extension UserRule: CustomStringConvertible {
     case "lock": self = .lock(argument)
     case "monitor" where argument.isEmpty: self = .monitor
     case "backup" where argument.isEmpty: self = .backup
+    case "machine" where argument.isEmpty: self = .machine
     case "admin" where argument.isEmpty: self = .admin
     case "inherit" where !argument.isEmpty: self = .inherit(argument)
     case "limit":
@@ -188,6 +194,7 @@ extension UserRule: CustomStringConvertible {
     case .lock(let prefix): Self.format("lock", prefix)
     case .monitor: "monitor"
     case .backup: "backup"
+    case .machine: "machine"
     case .admin: "admin"
     case .inherit(let name): Self.format("inherit", name)
     case .limit(let limit, let maximum): "limit \(limit) \(maximum)"

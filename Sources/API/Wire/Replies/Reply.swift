@@ -168,7 +168,7 @@ package struct Page: Hashable, Sendable {
 package struct TransactionReply: Hashable, Sendable {
   package let revision: Revision
   package let succeeded: Bool
-  package let results: [Reply]
+  package var results: [Reply]
   /// The versions that deferred results need at any level, which only the outermost reply lists.
   package let superseded: [SupersededVersion]
 

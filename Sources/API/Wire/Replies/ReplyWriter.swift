@@ -47,6 +47,20 @@ package enum ReplyWriter {
     output.overwrite(at: start + 12, littleEndian: UInt16(resultCount))
   }
 
+  /// Returns whether a reply is that of a transaction whose comparisons failed.
+  package static func isFailedTransaction(at start: Int, in output: [UInt8]) -> Bool {
+    output[start...].starts(with: [0, 0, 5]) && output[start + 11] & 1 == 0
+  }
+
+  /// Adds a result to a finished transaction whose other results end where `range` does.
+  package static func addResult(_ result: Reply, to range: Range<Int>, in output: inout [UInt8]) {
+    let count = UInt16(output[range.lowerBound + 12]) | UInt16(output[range.lowerBound + 13]) << 8
+    output.overwrite(at: range.lowerBound + 12, littleEndian: count + 1)
+    var bytes: [UInt8] = []
+    result.encodePrefixed(into: &bytes)
+    output.insert(contentsOf: bytes, at: range.upperBound)
+  }
+
   /// Marks a finished transaction as being followed by `count` superseded versions.
   package static func beginSuperseded(_ count: UInt32, at start: Int, in output: inout [UInt8]) {
     output[start + 11] |= 2

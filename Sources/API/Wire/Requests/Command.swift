@@ -55,6 +55,10 @@ package enum Command: Hashable, Sendable {
   case compact(Revision)
   /// Runs a command on the application's state machine (kind 80).
   case machine(MachineCommand)
+  /// Runs a transaction of kind 7 or 10 and, if its comparisons pass, a command (kind 81).
+  ///
+  /// The transaction is rolled back unless the state machine accepts the command.
+  indirect case machineTransaction(MachineCommand, TransactionOperation)
   /// Compacts like `compact`, but fails if a client has already compacted the revision (kind 65).
   ///
   /// This is for etcd clients, which manage compaction themselves. Automatic compaction by the
@@ -71,6 +75,15 @@ package enum Command: Hashable, Sendable {
   case setAlarm(Alarm, isActive: Bool)
   /// Changes users, tokens, or authentication settings (kinds 97 to 101).
   case user(UserChange)
+
+  /// The operation on keys that the command runs, if any.
+  package var keyOperation: Operation? {
+    switch self {
+    case .operation(let operation): operation
+    case .machineTransaction(_, let transaction): .transaction(transaction)
+    default: nil
+    }
+  }
 }
 
 /// A command that opens a session (kind 16).

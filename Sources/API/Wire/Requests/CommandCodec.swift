@@ -36,6 +36,12 @@ extension Command: WireCodable {
     case .setAlarm:
       self = .setAlarm(try Alarm(decoding: &input), isActive: try input.readFlag("alarm flag"))
     case .machine: self = .machine(try MachineCommand(decoding: &input))
+    case .machineTransaction:
+      let command = try MachineCommand(decoding: &input)
+      guard case .transaction(let transaction) = try Operation(decoding: &input) else {
+        throw .invalid("operation kind")
+      }
+      self = .machineTransaction(command, transaction)
     case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword,
       .changeUserRules:
       self = .user(try UserChange(kind: kind, decoding: &input))
@@ -81,6 +87,9 @@ extension Command: WireCodable {
       alarm.encode(into: &output)
       output.append(isActive ? 1 : 0)
     case .machine(let command): command.encode(into: &output)
+    case .machineTransaction(let command, let transaction):
+      command.encode(into: &output)
+      Operation.transaction(transaction).encode(into: &output)
     case .user(let change): change.encode(into: &output)
     }
   }
@@ -109,6 +118,7 @@ extension Command: WireCodable {
     case .configure: .configure
     case .setAlarm: .setAlarm
     case .machine: .machine
+    case .machineTransaction: .machineTransaction
     case .user(let change): change.kind
     }
   }

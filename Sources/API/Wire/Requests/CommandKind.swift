@@ -36,6 +36,7 @@ package enum CommandKind: UInt8, Sendable {
   case setAlarm = 67
 
   case machine = 80
+  case machineTransaction = 81
 
   case setUser = 97
   case removeUser = 98
@@ -44,4 +45,7 @@ package enum CommandKind: UInt8, Sendable {
   case setAuthEnabled = 101
   case setPassword = 102
   case changeUserRules = 103
+
+  /// Whether the command's body starts with a ``MachineCommand``.
+  package var runsMachine: Bool { self == .machine || self == .machineTransaction }
 }

@@ -65,6 +65,7 @@ extension CommandKind {
     case .bindPrefix: CommandTraits(cost: .high, growth: .always, isAdministrative: true)
     case .unbindPrefix, .setAlarm: CommandTraits(cost: .high, isAdministrative: true)
     case .machine: CommandTraits(cost: .machine, growth: .always)
+    case .machineTransaction: CommandTraits(cost: .transaction, growth: .always)
     case .setUser, .removeUser, .addToken, .removeToken, .setAuthEnabled, .setPassword,
       .changeUserRules:
       CommandTraits(cost: .high, isEssential: true, isAdministrative: true, changesUsers: true)

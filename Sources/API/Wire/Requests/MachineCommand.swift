@@ -1,17 +1,15 @@
 package import RoostBase
 
-/// A command for an application-defined state machine (kind 80).
+/// A command for an application-defined state machine (kinds 80 and 81).
 ///
 ///     size  field
-///     1     version   the state machine version that introduced the command, at least 1
+///     2     version   the state machine version that introduced the command, at least 1
 ///     1     flags     bit 0: has a fence; bit 1: rejected by the leader; bit 2: has a writer
-///     3+n   writer    the version and name of the client's state machine
+///     4+n   writer    the version and name of the client's state machine
 ///     ...   fence     a lock grant that must still be held
 ///     4+n   command   an opaque payload that the state machine decodes
 package struct MachineCommand: Hashable, Sendable {
-  package static let kind = CommandKind.machine.rawValue
-
-  package let version: UInt8
+  package let version: UInt16
   package let fence: Fence?
   package let bytes: [UInt8]
   /// Whether the leader rejected the command before proposing it.
@@ -23,9 +21,9 @@ package struct MachineCommand: Hashable, Sendable {
   package var writer: MachineIdentity?
 
   /// The version of the state machine that encoded the command.
-  package var writerVersion: UInt8 { writer?.version ?? version }
+  package var writerVersion: UInt16 { writer?.version ?? version }
 
-  package init(version: UInt8 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {
+  package init(version: UInt16 = 1, fence: Fence? = nil, _ bytes: [UInt8]) {
     self.version = version
     self.fence = fence
     self.bytes = bytes
@@ -36,10 +34,11 @@ extension MachineCommand {
   /// Extracts the command from an encoded request, or returns `nil` if the request is malformed or
   /// holds another kind of command.
   package init?(inRequest request: borrowing Span<UInt8>) {
-    guard let offset = Request.commandOffset(in: request), request[offset] == Self.kind else {
-      return nil
-    }
-    try? self.init(decodingAll: request.extracting(droppingFirst: offset + 1))
+    guard let offset = Request.commandOffset(in: request),
+      CommandKind(rawValue: request[offset])?.runsMachine == true
+    else { return nil }
+    var input = request.extracting(droppingFirst: offset + 1)
+    try? self.init(decoding: &input)
   }
 }
 
@@ -56,7 +55,7 @@ extension MachineCommand: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(version)
+    output.append(littleEndian: version)
     var flags: UInt8 = fence == nil ? 0 : 1
     if isRejected { flags |= 2 }
     if writer != nil { flags |= 4 }
@@ -70,15 +69,15 @@ extension MachineCommand: WireCodable {
 /// The version and name of the state machine that wrote a command or snapshot.
 ///
 ///     size  field
-///     1     version
+///     2     version
 ///     2+n   name     empty if the state machine has none
 package struct MachineIdentity: Hashable, Sendable {
   package static let maxNameByteCount = 64
 
-  package let version: UInt8
+  package let version: UInt16
   package let name: [UInt8]
 
-  package init(version: UInt8, name: [UInt8]) {
+  package init(version: UInt16, name: [UInt8]) {
     self.version = version
     self.name = name
   }
@@ -91,7 +90,7 @@ extension MachineIdentity: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(version)
+    output.append(littleEndian: version)
     output.append(short: name)
   }
 }
@@ -111,6 +110,11 @@ package enum MachineReply: Hashable, Sendable {
   case encodingFailed
   case error([UInt8])
   case errorMessage([UInt8])
+
+  /// Whether the state machine ran the command without throwing.
+  package var isAccepted: Bool {
+    if case .response = self { true } else { self == .encodingFailed }
+  }
 }
 
 extension MachineReply: WireCodable {

@@ -86,15 +86,13 @@ extension Admin {
     _ = try await cluster.send(change, within: timeout ?? cluster.configuration.timeout)
   }
 
-  /// Holds or releases the log's feature level.
+  /// Keeps the current feature level and state machine version, so that members can be rolled back.
   ///
-  /// Hold the level before an upgrade to keep the option of downgrading.
-  ///
-  /// - Parameter isHeld: `true` to hold the current level, or `false` to let it advance.
-  /// - Throws: ``RoostError`` if the request fails.
-  package func setFeatureLevelHeld(_ isHeld: Bool) async throws {
-    _ = try await cluster.send(.admin(.holdLevel(isHeld)))
-  }
+  /// Call this before a rolling upgrade. The hold lasts until ``finishUpgrade()``.
+  public func holdUpgrade() async throws { _ = try await cluster.send(.admin(.holdLevel(true))) }
+
+  /// Moves the cluster to the newest versions that all members support, which prevents rollback.
+  public func finishUpgrade() async throws { _ = try await cluster.send(.admin(.holdLevel(false))) }
 
   /// Transfers leadership to another member.
   ///

@@ -13,6 +13,24 @@ extension ClusterClient {
     return reply
   }
 
+  /// Runs a transaction with a command, and returns their separate replies.
+  ///
+  /// If the command is rejected, the transaction is reported as failed, without any results.
+  func transact(
+    _ transaction: TransactionOperation,
+    applying command: MachineCommand
+  ) async throws -> (TransactionReply, MachineReply?) {
+    switch try await run(.machineTransaction(command, transaction)) {
+    case .machine(let rejection):
+      return (TransactionReply(revision: .zero, succeeded: false, results: []), rejection)
+    case .transaction(var reply):
+      guard case .machine(let response) = reply.results.last else { return (reply, nil) }
+      reply.results.removeLast()
+      return (reply, response)
+    default: throw RoostError.unexpectedReply
+    }
+  }
+
   /// Runs a transaction as a query if it only reads, and as a command otherwise.
   ///
   /// An empty transaction is a command, because it is used to check that the cluster can commit.

@@ -37,6 +37,9 @@ public struct Transaction: Sendable {
   private(set) var grants: [Grant] = []
   /// The first encoding error, which is thrown instead of committing.
   private(set) var encodingError: (any Error)?
+  /// The state machine command, if any, and a function that throws the error in its rejection.
+  private(set) var command:
+    (request: MachineCommand, reject: @Sendable (MachineReply) throws -> Void)?
 
   init(_ cluster: ClusterClient, below prefix: Key, until deadline: ClientClock.Instant) {
     self.deadline = deadline
@@ -173,11 +176,16 @@ public struct Transaction: Sendable {
   ///   - expiration: The key's expiration policy.
   public mutating func put(_ key: Key, _ value: some Storable, expiration: Expiration = .unbounded)
   {
-    do {
-      pendingWrites[key] = PendingWrite(isReplaced: true, value: try value.encoded())
-      request.put(key, value, expiration: expiration)
-    } catch {
+    guard let bytes = encode(value) else { return }
+    pendingWrites[key] = PendingWrite(isReplaced: true, value: bytes)
+    request.put(key, bytes, expiration: expiration)
+  }
+
+  /// Encodes a value, or returns `nil` and makes the commit fail.
+  package mutating func encode(_ value: some Storable) -> [UInt8]? {
+    do { return try value.encoded() } catch {
       encodingError = encodingError ?? RoostError(.invalid, "cannot encode value: \(error)")
+      return nil
     }
   }
 
@@ -199,6 +207,26 @@ public struct Transaction: Sendable {
   public mutating func add(_ amount: Int, to key: Key) {
     pendingWrites[key, default: PendingWrite()].additions.append(amount)
     request.add(amount, to: key)
+  }
+
+  /// Applies a command to the cluster's state machine as the last step of the commit.
+  ///
+  /// The command runs only if the rest of the transaction can commit. If it throws, nothing is
+  /// written, and the transaction throws its error. Any response, even `false`, commits.
+  ///
+  /// - Parameters:
+  ///   - command: The command to apply.
+  ///   - machine: The state machine, which must run on the transaction's cluster.
+  /// - Throws: ``RoostError`` if the command can't be encoded or isn't the transaction's first.
+  public mutating func apply<Machine>(
+    _ command: Machine.Command,
+    to machine: Replicated<Machine>
+  ) throws {
+    guard self.command == nil else {
+      throw RoostError(.invalid, "a transaction can apply only one state machine command")
+    }
+    let request = try Replicated<Machine>.request(for: command, under: nil)
+    self.command = (request, { _ = try Replicated<Machine>.response(from: $0) })
   }
 
   /// Adds operations that run when the transaction commits, and that its reads don't see.
@@ -239,15 +267,22 @@ extension Keyspace {
     timeout: Duration? = nil,
     _ body: (inout Transaction) async throws -> Result
   ) async throws -> Result {
+    try await runTransaction(timeout: timeout, body).result
+  }
+
+  /// Runs a transaction until it commits, and also returns the reply to its command, if any.
+  func runTransaction<Result>(
+    timeout: Duration?,
+    _ body: (inout Transaction) async throws -> Result
+  ) async throws -> (result: Result, reply: MachineReply?) {
     let deadline = timeout.map { clock.now.advanced(by: $0) } ?? cluster.callDeadline
     var attempt = 0
     repeat {
       var transaction = Transaction(cluster, below: prefix, until: deadline)
       let result = try await body(&transaction)
       if let encodingError = transaction.encodingError { throw encodingError }
-      if try await cluster.withDeadline(deadline, { try await commit(transaction) }) {
-        return result
-      }
+      let outcome = try await cluster.withDeadline(deadline) { try await commit(transaction) }
+      if outcome.isCommitted { return (result, outcome.reply) }
       attempt += 1
       // Back off exponentially with jitter so that conflicting transactions don't retry in
       // lockstep.
@@ -260,18 +295,26 @@ extension Keyspace {
     )
   }
 
-  /// Commits a transaction, returning `false` on a conflict.
-  private func commit(_ transaction: Transaction) async throws -> Bool {
+  /// Commits a transaction unless it has a conflict.
+  private func commit(
+    _ transaction: Transaction
+  ) async throws -> (isCommitted: Bool, reply: MachineReply?) {
+    var (request, fences) = (transaction.request, TransactionRequest())
     // A read-only transaction needs no validation because it read a consistent snapshot.
-    guard transaction.request.hasOperations || !transaction.grants.isEmpty else { return true }
-    var request = TransactionRequest()
-    for grant in transaction.grants { request.require(.held(grant)) }
-    request.perform(transaction.request)
-    let result = try await perform(request)
-    guard result.succeeded else { throw RoostError.fenced }
-    guard case .transaction(let inner) = result.steps.first else {
-      throw RoostError.unexpectedReply
+    guard request.hasOperations || !transaction.grants.isEmpty || transaction.command != nil else {
+      return (true, nil)
     }
-    return inner.succeeded
+    for grant in transaction.grants {
+      request.require(.held(grant))
+      fences.require(.held(grant))
+    }
+    // Checking the grants again tells a lost lock from a conflict.
+    if !transaction.grants.isEmpty { request.otherwise { $0.perform(fences) } }
+    let (result, reply) = try await perform(request, applying: transaction.command?.request)
+    if let reply, !reply.isAccepted { try transaction.command?.reject(reply) }
+    if !result.succeeded, case .transaction(let check) = result.steps.first, !check.succeeded {
+      throw RoostError.fenced
+    }
+    return (result.succeeded, reply)
   }
 }

@@ -311,16 +311,18 @@ public struct TransactionRequest: Sendable {
   }
 
   /// Adds an operation that creates a key from a prefix, a generated stamp, and a suffix.
+  ///
+  /// The prefix is a full key, because a queue may be outside the transaction's namespace.
   package mutating func enqueue(
     _ value: some Storable,
     prefix: Key,
     suffix: Key,
     after delay: Duration
   ) {
-    steps.append { context in
+    steps.append { _ in
       .enqueue(
         Enqueue(
-          prefix: context.path(prefix),
+          prefix: prefix.bytes,
           suffix: suffix.bytes,
           value: try value.encoded(),
           delay: delay.wholeMilliseconds
@@ -467,6 +469,14 @@ extension Keyspace {
   ///   result couldn't be fetched, ``RoostError/mayHaveHappened`` is `true`.
   @discardableResult
   public func perform(_ request: TransactionRequest) async throws -> TransactionResult {
+    try await perform(request, applying: nil).result
+  }
+
+  /// Executes a transaction that may end with a command, whose reply is `nil` if it didn't run.
+  func perform(
+    _ request: TransactionRequest,
+    applying command: MachineCommand?
+  ) async throws -> (result: TransactionResult, commandReply: MachineReply?) {
     var session: UInt64 = 0
     let deadline = cluster.callDeadline
     if request.expirations.contains(where: { $0.expiration == .client }) {
@@ -483,10 +493,12 @@ extension Keyspace {
       grantKeys.beginWrite(path(key).bytes, expiration)
     }
     let reply: TransactionReply
+    let commandReply: MachineReply?
     var result: TransactionResult
     do {
-      reply = try await cluster.withDeadline(deadline) {
-        try await cluster.transactOrQuery(transaction)
+      (reply, commandReply) = try await cluster.withDeadline(deadline) {
+        guard let command else { return (try await cluster.transactOrQuery(transaction), nil) }
+        return try await cluster.transact(transaction, applying: command)
       }
       result = try TransactionResult(reply, below: prefix)
     } catch {
@@ -504,7 +516,7 @@ extension Keyspace {
       let complete = try await cluster.readDeferredResults(of: transaction, reply)
       result = try TransactionResult(complete, below: prefix)
     }
-    return request.unwrappingUpdates(in: result)
+    return (request.unwrappingUpdates(in: result), commandReply)
   }
 }
 

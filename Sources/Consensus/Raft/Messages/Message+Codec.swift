@@ -231,7 +231,7 @@ extension AppendAck: WireCodable {
 ///
 ///     size  field
 ///     1     flags             bit 2: backlogged; bit 7: loading a snapshot; others as below
-///     2     feature level
+///     3     feature level
 ///     1     penalty           only if bit 0 is set
 ///     8     min repair index  only if bit 1 is set
 ///     8     attachment        only if bit 5 is set
@@ -240,7 +240,7 @@ extension PeerReport: WireCodable {
     let flags = try input.read(UInt8.self)
     isBacklogged = flags & 4 != 0
     isLoadingSnapshot = flags & 128 != 0
-    featureLevel = try input.read()
+    featureLevel = try FeatureLevel(decoding: &input).rawValue
     if flags & 1 != 0 { leadershipPenalty = try input.read() }
     if flags & 2 != 0 { minRepairIndex = try LogIndex(validating: &input) }
     if flags & 32 != 0 { attachment = try input.read() }
@@ -259,7 +259,7 @@ extension PeerReport: WireCodable {
 
   package func encode(into output: inout [UInt8]) {
     output.append(flags)
-    output.append(littleEndian: featureLevel)
+    FeatureLevel(rawValue: featureLevel).encode(into: &output)
     if leadershipPenalty > 0 { output.append(leadershipPenalty) }
     minRepairIndex?.encode(into: &output)
     if attachment > 0 { output.append(littleEndian: attachment) }

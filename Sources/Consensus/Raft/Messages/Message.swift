@@ -133,7 +133,7 @@ package struct PeerReport: Hashable, Sendable {
   /// committed during the load.
   package var isLoadingSnapshot = false
   /// The highest feature level that the member supports, or 0 if it hasn't reported one.
-  package var featureLevel: UInt16 = 0
+  package var featureLevel: UInt32 = 0
   /// How unsuitable the member is as a leader.
   ///
   /// Transfers go to the member with the lowest penalty. A priority applies only without one.
@@ -146,7 +146,7 @@ package struct PeerReport: Hashable, Sendable {
   package init(
     minRepairIndex: LogIndex? = nil,
     isBacklogged: Bool = false,
-    featureLevel: UInt16 = 0
+    featureLevel: UInt32 = 0
   ) {
     self.minRepairIndex = minRepairIndex
     self.isBacklogged = isBacklogged

@@ -96,9 +96,10 @@ extension Replica {
     guard let offset = header.commandOffset else { return nil }
     let kind = request[offset]
     guard var level = features.level(ofKind: kind) else { return Failure(.unsupported) }
-    if kind == MachineCommand.kind {
+    if header.kind?.runsMachine == true {
       guard features.level.machine > 0 else { return Failure(.unsupported) }
-      level = level.with(machine: request.count > offset + 1 ? request[offset + 1] : 0)
+      var command = request.extracting(droppingFirst: offset + 1)
+      level = level.with(machine: (try? command.read(UInt16.self)) ?? 0)
     }
     guard !state.level.covers(level) else { return nil }
     let outdatedPeer = consensus.reports.first { $0.report.map { !$0.supports(level) } ?? false }

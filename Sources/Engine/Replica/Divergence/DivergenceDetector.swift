@@ -118,7 +118,7 @@ struct DivergenceDetector: Sendable {
     _ check: StateCheck,
     from member: NodeID,
     in consensus: Consensus,
-    machineVersion: UInt8,
+    machineVersion: UInt16,
     now: Instant
   ) -> [Action] {
     switch check.step {
@@ -205,7 +205,7 @@ struct DivergenceDetector: Sendable {
   mutating func compare(
     at committed: LogIndex,
     in consensus: Consensus,
-    machineVersion: UInt8,
+    machineVersion: UInt16,
     now: Instant
   ) -> [Action] {
     if let deadline = comparison?.responseDeadline {
@@ -240,7 +240,7 @@ struct DivergenceDetector: Sendable {
   /// Returns whether all reachable members run one version of the application's state machine.
   ///
   /// Different versions may encode equal states differently, so they are never compared.
-  private static func allRun(_ version: UInt8, in consensus: Consensus, now: Instant) -> Bool {
+  private static func allRun(_ version: UInt16, in consensus: Consensus, now: Instant) -> Bool {
     consensus.reports.allSatisfy { member, report in
       guard let report, consensus.isAlive(member.id, now) else { return true }
       return FeatureLevel(rawValue: report.featureLevel).machine == version

@@ -254,7 +254,7 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     if header.traits.changesUsers { proposals.markAuthChangeInBatch() }
-    guard header.kind == .machine, let offset = header.commandOffset,
+    guard header.kind?.runsMachine == true, let offset = header.commandOffset,
       var command = MachineCommand(inRequest: request)
     else {
       return proposals.add(header, request, of: sender, from: waiter)
@@ -272,7 +272,8 @@ extension Replica {
       return proposals.add(header, request, of: sender, from: waiter)
     }
     command.isRejected = true
-    let rejected = request.extracting(first: offset + 1).copied() + command.encoded()
+    var rejected = request.extracting(first: offset + 1).copied() + command.encoded()
+    rejected.append(contentsOf: request.extracting(droppingFirst: rejected.count))
     proposals.add(header, rejected.span, of: sender, from: waiter)
   }
 

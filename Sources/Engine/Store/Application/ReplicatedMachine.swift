@@ -1,5 +1,5 @@
 package import RoostBase
-import RoostValues
+package import RoostValues
 package import RoostWire
 
 /// A type-erased application state machine that shares the log with the key-value store.
@@ -8,7 +8,7 @@ package import RoostWire
 /// original keeps applying commands. Commands, queries, and snapshot parts are opaque to the store.
 package protocol ReplicatedMachine: Sendable {
   /// The highest version whose data this machine preserves.
-  var version: UInt8 { get }
+  var version: UInt16 { get }
   /// The name that is stored with the machine's data, or an empty array if it has none.
   var name: [UInt8] { get }
   /// The observer that is notified before and after each command, if any.
@@ -18,7 +18,7 @@ package protocol ReplicatedMachine: Sendable {
   /// Applies a command deterministically, based only on the current state and the arguments.
   mutating func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply
   /// Executes a read-only query against the current state.
-  func executeQuery(_ query: [UInt8]) -> MachineReply
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply
   /// Returns an iterator over the snapshot's parts.
   ///
   /// The caller consumes the iterator on another thread.
@@ -34,9 +34,9 @@ package struct MachineContext: Sendable {
   package let index: LogIndex
   package let time: ClusterTime
   /// The state machine version that all members support.
-  package let version: UInt8
+  package let version: UInt16
   /// The version of the state machine that encoded the command.
-  package var writerVersion: UInt8 = 1
+  package var writerVersion: UInt16 = 1
   /// The offset of the command's request in its entry.
   var offset: UInt32 = 0
 
@@ -85,17 +85,6 @@ extension ReplicatedMachine {
     return hash
   }
 
-  /// Applies a command, notifies the observer, and returns the reply and the measured work.
-  mutating func applyObserved(
-    _ command: [UInt8],
-    at context: MachineContext
-  ) -> (reply: MachineReply, work: Int) {
-    let observer = observer
-    observer?.willApply(at: context.position)
-    let reply = apply(command, at: context)
-    return (reply, observer?.didApply(command, at: context, reply: reply) ?? 0)
-  }
-
   /// Throws if data was written by a state machine with another name.
   func checkName(of writer: MachineIdentity?) throws(WireError) {
     guard let other = writer?.name, !other.isEmpty, !name.isEmpty, other != name else { return }
@@ -126,59 +115,6 @@ extension ReplicatedMachine {
         it, or make the command type decode that format
         """
       )
-    }
-  }
-}
-
-extension ReplicatedState {
-  /// Returns the reason why this binary must not apply an entry, or `nil` if it can.
-  ///
-  /// Call this before applying an entry that another process proposed. Rejecting a command that
-  /// other replicas applied would silently lose an acknowledged write.
-  package func incompatibility(with payload: [UInt8], at index: LogIndex) -> String? {
-    guard let machine, !(machine is OpaqueMachine) else { return nil }
-    var offset = 0
-    while let request = Self.nextRequest(in: payload, at: &offset) {
-      guard let command = MachineCommand(inRequest: payload.span.extracting(request)),
-        !command.isRejected
-      else { continue }
-      do { try machine.checkAccepted(command, at: index) } catch { return "\(error)" }
-    }
-    return nil
-  }
-
-  mutating func applyToMachine(
-    _ command: MachineCommand,
-    by caller: Caller,
-    into output: inout AppliedOutput
-  ) throws(Failure) {
-    // An older member might produce a different reply or have no state machine at all.
-    guard machine != nil, command.version <= level.machine else { throw Failure(.unsupported) }
-    if let fence = command.fence, !isFenceValid(fence) {
-      throw Failure(.fenced, bytes: fence.lock)
-    }
-    guard !command.isRejected else { return output.reply(.machine(.decodingFailed)) }
-    try requireStorageSpace(for: caller.principal)
-    var context = MachineContext(index: appliedIndex, time: time, version: level.machine)
-    (context.writerVersion, context.offset) = (command.writerVersion, requestOffset)
-    guard let (reply, work) = machine?.applyObserved(command.bytes, at: context) else { return }
-    commandWork.charge(bytes: work)
-    output.reply(.machine(reply.sizeChecked))
-  }
-
-  func queryMachine(_ query: [UInt8], into output: inout [UInt8]) throws(Failure) {
-    guard let machine, level.machine > 0 else { throw Failure(.unsupported) }
-    Reply.machine(machine.executeQuery(query).sizeChecked).encode(into: &output)
-  }
-}
-
-extension MachineReply {
-  /// This reply, or `encodingFailed` if it exceeds the maximum reply size.
-  fileprivate var sizeChecked: MachineReply {
-    switch self {
-    case .response(let bytes), .error(let bytes), .errorMessage(let bytes):
-      bytes.count > CommandLimits.valueByteCount ? .encodingFailed : self
-    case .decodingFailed, .encodingFailed: self
     }
   }
 }

@@ -10,10 +10,10 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
 
   package init(_: Machine.Type = Machine.self, observer: (any CommandObserver)? = nil) {
     self.observer = observer
-    precondition((1...255).contains(Machine.version), "state machine version must be in 1...255")
+    precondition((1...65535).contains(Machine.version), "machine version must be in 1...65535")
   }
 
-  package var version: UInt8 { UInt8(Machine.version) }
+  package var version: UInt16 { UInt16(Machine.version) }
 
   package func version(of command: [UInt8]) throws(WireError) -> Int {
     do { return Machine.version(of: try Machine.Command(decoding: command)) } catch {
@@ -27,10 +27,15 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
       let response = try machine.apply(command, at: ApplyContext(context))
       return (try? Machine.responseCoding.encode(response)).map { .response($0) } ?? .encodingFailed
     } catch {
-      guard Machine.CommandError.self is any Storable.Type, let value = error as? any Storable
-      else { return .errorMessage(Array(Self.describe(error).utf8)) }
-      return (try? value.encoded()).map { .error($0) } ?? .encodingFailed
+      return Self.reply(throwing: error)
     }
+  }
+
+  private static func reply(throwing error: any Error) -> MachineReply {
+    guard Machine.CommandError.self is any Storable.Type, error is Machine.CommandError,
+      let bytes = try? (error as? any Storable)?.encoded()
+    else { return .errorMessage(Array(describe(error).utf8)) }
+    return .error(bytes)
   }
 
   /// Describes an error in the same way on every member.
@@ -47,13 +52,14 @@ package struct TypedMachine<Machine: StateMachine>: ReplicatedMachine {
     return "\(errorType).\(mirror.children.first?.label ?? "\(error)")"
   }
 
-  package func executeQuery(_ query: [UInt8]) -> MachineReply {
+  package func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply {
     guard let query = try? Machine.Query(decoding: query) else { return .decodingFailed }
-    return Self.reply(machine.answer(query))
-  }
-
-  private static func reply(_ value: some Storable) -> MachineReply {
-    (try? value.encoded()).map { .response($0) } ?? .encodingFailed
+    do {
+      let result = try machine.answer(query, at: context)
+      return (try? result.encoded()).map { .response($0) } ?? .encodingFailed
+    } catch {
+      return Self.reply(throwing: error)
+    }
   }
 
   package func makeParts() -> any SnapshotPartIterator { TypedPartIterator(machine: machine) }

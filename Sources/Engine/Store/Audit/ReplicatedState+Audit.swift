@@ -66,6 +66,7 @@ extension ReplicatedState {
       record.revision = keyspace.revision
     } else {
       guard output.replyBytes[replyStart...].starts(with: [0, 0]),
+        !ReplyWriter.isFailedTransaction(at: replyStart, in: output.replyBytes),
         describe(command, of: audit.kind, in: &record)
       else { return }
     }
@@ -98,7 +99,7 @@ extension ReplicatedState {
     in record: inout AuditRecord
   ) -> Bool {
     switch kind {
-    case .machine, .compact, .compactOnce: return true
+    case .machine, .machineTransaction, .compact, .compactOnce: return true
     case .acquire: break
     default: guard kind.traits.isAdministrative else { return false }
     }
@@ -155,7 +156,7 @@ extension CommandKind {
     case .compact, .compactOnce: "history.compact"
     case .configure: "setting.set"
     case .setAlarm: "alarm.set"
-    case .machine: "stateMachine.apply"
+    case .machine, .machineTransaction: "stateMachine.apply"
     case .setUser: "user.set"
     case .removeUser: "user.remove"
     case .addToken: "token.create"

@@ -110,6 +110,9 @@ extension Access {
     case .machine(let command):
       body(.machine)
       forEach(in: command.fence, body)
+    case .machineTransaction(let command, let transaction):
+      declare(.machine(command), body)
+      forEach(in: Operation.transaction(transaction), body)
     case .user, .configure, .setAlarm: body(.administer)
     }
   }

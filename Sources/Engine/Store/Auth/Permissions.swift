@@ -60,6 +60,7 @@ struct Permissions: Sendable {
   private(set) var isAdmin = false
   private(set) var canMonitor = false
   private(set) var canBackUp = false
+  private(set) var canUseMachine = false
   private(set) var readable = PrefixSet()
   private(set) var writable = PrefixSet()
   private(set) var lockable = PrefixSet()
@@ -76,6 +77,7 @@ struct Permissions: Sendable {
       case .monitor: canMonitor = true
       // A client needs the status to choose a node, and a backup reveals more than that anyway.
       case .backup: (canBackUp, canMonitor) = (true, true)
+      case .machine: canUseMachine = true
       case .admin: isAdmin = true
       case .limit(let kind, let value): limits[kind] = min(limits[kind] ?? value, value)
       case .inherit: break
@@ -91,6 +93,7 @@ struct Permissions: Sendable {
     isAdmin = parts.contains { $0.isAdmin }
     canMonitor = parts.contains { $0.canMonitor }
     canBackUp = parts.contains { $0.canBackUp }
+    canUseMachine = parts.contains { $0.canUseMachine }
     readable = PrefixSet(merging: parts.map(\.readable))
     writable = PrefixSet(merging: parts.map(\.writable))
     lockable = PrefixSet(merging: parts.map(\.lockable))
@@ -103,7 +106,8 @@ extension UserRule {
   /// Returns whether this rule grants everything that `other` grants.
   func allows(_ other: UserRule) -> Bool {
     switch (self, other) {
-    case (.admin, _), (.monitor, .monitor), (.backup, .backup), (.backup, .monitor): true
+    case (.admin, _), (.backup, .monitor): true
+    case (.monitor, _), (.backup, _), (.machine, _): self == other
     case (.read(let prefix), .read(let requested)), (.write(let prefix), .read(let requested)),
       (.write(let prefix), .write(let requested)), (.lock(let prefix), .lock(let requested)):
       requested.starts(with: prefix)

@@ -86,8 +86,7 @@ extension ReplicatedState {
     case .lock(let name): hasRule { $0.lockable.matches(name.span) }
     case .fence(let fence): holdsOrIsStale(fence, userIndex)
     case .inspectLock(let name): hasRule { $0.canMonitor || $0.lockable.matches(name.span) }
-    // Application commands are opaque, so require write permission for all keys.
-    case .machine: hasRule { $0.writable.covers(.all) }
+    case .machine: hasRule { $0.canUseMachine }
     case .user(let name): users.users[userIndex].name == name
     case .monitor: hasRule { $0.canMonitor }
     case .backup: hasRule { $0.canBackUp }

@@ -58,7 +58,7 @@ extension ReplicatedState {
       case .fence(let fence):
         ("admin", "to use another user's fencing token for lock \(Failure.quoted(fence.lock))")
       case .user(let name): ("admin", "to read the permissions of user \(Failure.quoted(name))")
-      case .machine: ("write", "for all keys, which the application's state machine requires")
+      case .machine: ("machine", "to use the application's state machine")
       case .monitor: ("\(UserRule.monitor)", "to \(action ?? "view the cluster's status")")
       case .backup: ("backup", "to create a backup")
       case .administer, .anyone, .authenticated: ("admin", "to \(action ?? "manage the cluster")")

@@ -44,7 +44,7 @@ struct UserTable: Sendable {
         switch rule {
         case .read(let argument), .write(let argument), .lock(let argument), .inherit(let argument):
           count += argument.count
-        case .monitor, .backup, .admin, .limit: break
+        case .monitor, .backup, .machine, .admin, .limit: break
         }
       }
       return count

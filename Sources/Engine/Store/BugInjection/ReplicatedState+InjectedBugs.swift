@@ -60,6 +60,8 @@ package enum StateBug: String, CaseIterable, Sendable {
   case tokenExpiryNotScheduled
   /// Every cluster generates the same session and lease IDs.
   case idsNotRandomized
+  /// The keys and jobs of a transaction are committed although its command is rejected.
+  case rejectedCommandCommitsJobs
 }
 
 #if INJECTED_BUGS
@@ -159,6 +161,7 @@ extension ReplicatedState {
     into output: inout AppliedOutput
   ) throws(Failure) {
     let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
+    let replyStart = output.replyBytes.count
     var suspendedSettings: ClusterSettings?
     defer { settings = suspendedSettings ?? settings }
     if case .operation = command {
@@ -176,6 +179,11 @@ extension ReplicatedState {
     } catch {
       if injectedBug == .rollbackSkipped { redo(command, by: caller) }
       throw error
+    }
+    if injectedBug == .rejectedCommandCommitsJobs,
+      case .machine? = try? Reply(decodingAll: Array(output.replyBytes[replyStart...]))
+    {
+      redo(command, by: caller)
     }
     if case .keepAlive = command, let slot = caller.slot {
       applyInjectedRenewalBug(slot, from: deadline)
@@ -253,7 +261,7 @@ extension ReplicatedState {
 
   /// Reapplies the operations that a transaction completed before it failed.
   private mutating func redo(_ command: Command, by caller: Caller) {
-    guard case .operation(.transaction(let transaction)) = command else { return }
+    guard case .transaction(let transaction) = command.keyOperation else { return }
     var execution = ExecutionContext(caller: caller, maxKeys: limits.transactionKeys)
     let conditionsHold = transaction.compares.allSatisfy {
       (try? self.evaluate($0, &execution)) ?? false

@@ -14,10 +14,12 @@ struct Execution: Sendable {
 
   enum Action: Sendable {
     case operation(Operation)
+    /// A transaction whose last step is a command for the application's state machine.
+    indirect case machineTransaction(Operation, MachineCommand)
     case revokeLease(id: UInt64)
   }
 
-  let action: Action
+  var action: Action
   var context: ExecutionContext
   var phase = Phase.running
   /// The reason that the command is rolled back, if any.
@@ -46,10 +48,12 @@ extension ReplicatedState {
   /// - Returns: The fences whose grants the caller must now release.
   mutating func execute(
     _ operation: Operation,
+    then command: MachineCommand? = nil,
     by caller: Caller,
     into output: inout [UInt8]
   ) throws(Failure) -> [Fence] {
     var execution = begin(operation, by: caller)
+    if let command { execution.action = .machineTransaction(operation, command) }
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
       let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
       let canPause = count >= keysPerStep
@@ -135,7 +139,8 @@ extension ReplicatedState {
     switch execution.phase {
     case .running:
       switch execution.action {
-      case .operation(let operation): runStep(of: operation, &execution, into: &output)
+      case .operation(let operation), .machineTransaction(let operation, _):
+        runStep(of: operation, &execution, into: &output)
       case .revokeLease(let id): continueRevoking(id, &execution, into: &output)
       }
     case .committing(let position):
@@ -195,6 +200,7 @@ extension ReplicatedState {
       if execution.context.results != nil { saveSupersededVersions(&execution.context) }
       guard execution.context.frames.isEmpty, execution.context.cursor == nil else { return }
       if let failure = execution.context.etcd?.readFailure { throw failure }
+      let results = execution.replyStart..<output.count
       execution.context.results?.finishReply(at: execution.replyStart, in: &output)
       try requireOwnership(of: execution.context.unlocks, by: execution.context.caller)
       try requireNoGrowth(by: execution)
@@ -206,6 +212,10 @@ extension ReplicatedState {
         throw Failure(.overloaded)
       }
       execution.phase = .committing(position: execution.firstChange)
+      // The state machine can't be rolled back, so nothing may fail after its command has run.
+      if case .machineTransaction(_, let command) = execution.action {
+        try finish(&execution, with: command, after: results, in: &output)
+      }
     } catch {
       execution.failure = error
       execution.phase = .rollingBack

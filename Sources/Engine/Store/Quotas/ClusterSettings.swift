@@ -16,7 +16,7 @@ struct ClusterSettings: Sendable {
     get { values[Int(setting.rawValue) - 1] }
     set {
       values[Int(setting.rawValue) - 1] = newValue
-      quota = min(value(of: .memoryQuota) ?? .max, value(of: .supportedQuota) ?? .max)
+      quota = min(value(of: .storageQuota) ?? .max, value(of: .supportedQuota) ?? .max)
       updateHash()
     }
   }

@@ -65,7 +65,7 @@ extension ReplicatedState {
     }
     let isEssential = shortage.allowsEssentialCommand && kind?.traits.isEssential == true
     // The application's state machine can't be rolled back if its reply turns out to be large.
-    if isEssential || shortage.allowsSmallReply && kind != .machine {
+    if isEssential || shortage.allowsSmallReply && kind?.runsMachine != true {
       var caller = caller
       caller.needsSmallReply = true
       let start = output.replyBytes.count

@@ -101,7 +101,7 @@ extension ReplicatedState {
   private func quotaFailure(_ usage: UInt64, _ reserve: UInt64) -> Failure {
     let quota = settings.quota
     let message =
-      "memory-quota is \(quota) bytes (\(quotaSource)), and \(usage) are in use"
+      "storage-quota is \(quota) bytes (\(quotaSource)), and \(usage) are in use"
       + (reserve == 0 ? "" : "; the last \(reserve) are reserved for admins")
     return Failure(.storageQuotaExceeded, detail: quota, bytes: Array(message.utf8))
   }
@@ -115,9 +115,9 @@ extension ReplicatedState {
     guard ClusterSetting.configurable.contains(setting) || caller.credential == .owner else {
       throw Failure(.permissionDenied)
     }
-    if setting == .memoryQuota, let limit = settings.value(of: .supportedQuota), value > limit {
+    if setting == .storageQuota, let limit = settings.value(of: .supportedQuota), value > limit {
       let member = settings[.quotaMember]
-      let message = "memory-quota can't exceed the \(limit) bytes that node \(member) has room for"
+      let message = "storage-quota can't exceed the \(limit) bytes that node \(member) has room for"
       throw Failure(.invalidSetting, detail: limit, bytes: Array(message.utf8))
     }
     settings[setting] = value

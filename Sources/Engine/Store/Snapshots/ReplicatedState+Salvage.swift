@@ -41,7 +41,6 @@ package struct SalvageLosses {
       "may have lost cached replies, so cluster time skips the period of their retries"
     case .users: "lost all users and the auth setting, if there were any"
     case .machine: "lost part of the application state machine's data, if there was any"
-    case .deferredCommands: "lost application commands from an earlier recovery, if there were any"
     default: nil
     }
   }

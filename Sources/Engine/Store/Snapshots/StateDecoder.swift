@@ -133,30 +133,15 @@ package struct StateDecoder: Sendable {
     case .timers: state?.timers.insert(try Timer(decoding: &item))
     case .users: state?.users = try UserTable(decoding: &item)
     case .machine: try decodeMachinePart(&item)
-    case .deferredCommands: try decodeDeferredCommand(&item)
     case .marker: _ = try item.read(UInt64.self)
     case .end: break
     }
   }
 
-  private func requireMachine() throws(WireError) {
-    guard machine != nil else {
-      throw .invalid(
-        "snapshot: it requires an application state machine, but none is configured"
-      )
-    }
-  }
-
-  private mutating func decodeDeferredCommand(_ item: inout Span<UInt8>) throws(WireError) {
-    try requireMachine()
-    let command = try DeferredCommand(decoding: &item)
-    let request = MachineCommand(version: command.context.writerVersion, command.bytes)
-    try machine?.checkAccepted(request, at: command.context.index)
-    _ = state?.machine?.applyObserved(command.bytes, at: command.context)
-  }
-
   private mutating func decodeMachinePart(_ item: inout Span<UInt8>) throws(WireError) {
-    try requireMachine()
+    guard machine != nil else {
+      throw .invalid("snapshot: it requires an application state machine, but none is configured")
+    }
     if !item.isEmpty, item[0] == ReplicatedState.machineWriterFlag {
       item = item.extracting(droppingFirst: 1)
       let writer = try MachineIdentity(decoding: &item)

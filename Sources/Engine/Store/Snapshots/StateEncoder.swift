@@ -98,7 +98,6 @@ package struct StateEncoder: Sendable {
         case .timers: writeTimers(into: &chunk)
         case .users: writeUsers(into: &chunk)
         case .machine: writeMachine(into: &chunk)
-        case .deferredCommands: writeDeferredCommands(into: &chunk)
         case .end: writeEnd(into: &chunk)
         case .marker: preconditionFailure("markers don't have a section of their own")
         }
@@ -277,15 +276,6 @@ package struct StateEncoder: Sendable {
     return index >= state.timers.count
   }
 
-  private mutating func writeDeferredCommands(into chunk: inout [UInt8]) -> Bool {
-    guard let commands = (state.machine as? OpaqueMachine)?.deferredCommands else { return true }
-    while index < commands.count, chunk.count < runEnd {
-      Self.appendItem(.deferredCommands, { commands[index].encode(into: &$0) }, to: &chunk)
-      index += 1
-    }
-    return index >= commands.count
-  }
-
   /// Writes the parts of the application's state machine, splitting large parts across items.
   private mutating func writeMachine(into chunk: inout [UInt8]) -> Bool {
     guard let machine = state.machine else { return true }
@@ -344,8 +334,6 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
   /// Each item starts with a flag byte that is 1 if the part continues in the next item. The
   /// first item has a flag of 2 if it holds the writer's `MachineIdentity`.
   case machine
-  /// Commands to apply after the machine's parts are restored, as ``DeferredCommand``.
-  case deferredCommands
   case end
   /// An item that holds the state hash, and can appear between any two others.
   ///
@@ -395,7 +383,7 @@ enum SnapshotSection: UInt8, Comparable, CaseIterable, Sendable {
 ///     80    epoch, time, applied index, transcript, revision, oldest revision, compacted revision,
 ///           first change position, last fencing token, footprint (8 bytes each)
 ///     ...   ``StateLimits`` (8 bytes per limit)
-///     3     feature level, as a `LevelChange`
+///     4     feature level, as a `LevelChange`
 ///     ...   ``ClusterSettings``
 ///     ...   ``HistoryHolds``
 ///     40    ``PeakUsage``

@@ -6,23 +6,23 @@
 ///
 ///     size  field
 ///     1     release   incremented by each release that adds a command
-///     1     machine   version of the application's state machine, or 0 if there is none
+///     2     machine   version of the application's state machine, or 0 if there is none
 @usableFromInline
 package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
   @usableFromInline
-  package let rawValue: UInt16
+  package let rawValue: UInt32
 
   @inlinable
-  package init(rawValue: UInt16) { self.rawValue = rawValue }
+  package init(rawValue: UInt32) { self.rawValue = rawValue }
 
-  package init(release: UInt8, machine: UInt8 = 0) {
-    rawValue = UInt16(release) | UInt16(machine) << 8
+  package init(release: UInt8, machine: UInt16 = 0) {
+    rawValue = UInt32(release) | UInt32(machine) << 8
   }
 
   @inlinable
   package var release: UInt8 { UInt8(truncatingIfNeeded: rawValue) }
   @inlinable
-  package var machine: UInt8 { UInt8(rawValue >> 8) }
+  package var machine: UInt16 { UInt16(truncatingIfNeeded: rawValue >> 8) }
 
   /// The initial level of a new cluster, which every binary supports.
   @inlinable
@@ -40,8 +40,21 @@ package struct FeatureLevel: RawRepresentable, Hashable, Sendable {
   }
 
   /// Returns a copy with the given application state machine version.
-  package func with(machine: UInt8) -> FeatureLevel {
+  package func with(machine: UInt16) -> FeatureLevel {
     FeatureLevel(release: release, machine: machine)
+  }
+}
+
+extension FeatureLevel: WireCodable {
+  @usableFromInline
+  package init(decoding input: inout Span<UInt8>) throws(WireError) {
+    self.init(release: try input.read(), machine: try input.read())
+  }
+
+  @usableFromInline
+  package func encode(into output: inout [UInt8]) {
+    output.append(release)
+    output.append(littleEndian: machine)
   }
 }
 

@@ -98,7 +98,7 @@ final class RoostConnection: BenchConnection {
   /// Sends a key and value as an application state machine command.
   private func sendApply(_ slot: Int) {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
-    let bodySize = 24 + 3 + 4 + keyBytes + valueBytes
+    let bodySize = 24 + 4 + 4 + keyBytes + valueBytes
     var cursor = output.grow(by: FrameHeader.byteCount + bodySize)
     let start = unsafe cursor.position
     writeHeader(.request, bodySize: bodySize, correlationID: localIndex(of: slot), to: &cursor)
@@ -106,7 +106,7 @@ final class RoostConnection: BenchConnection {
     cursor.write(session.rawValue)
     cursor.write(sequence)
     cursor.write(firstIncomplete)
-    for byte in [MachineCommand.kind, 1, 0] { cursor.write(byte) }
+    for byte in [CommandKind.machine.rawValue, 1, 0, 0] { cursor.write(byte) }
     cursor.write(UInt32(keyBytes + valueBytes))
     cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
     // SAFETY: The value is copied before the closure returns.

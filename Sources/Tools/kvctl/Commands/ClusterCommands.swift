@@ -14,7 +14,7 @@ enum ClusterCommands {
         help: """
           Lists the clusters saved by 'kvctl cluster add' or './cluster.sh start', with
           their health. Commands use the current cluster unless overridden by -c or
-          --endpoints, or else by KVCTL_CLUSTER or KVCTL_ENDPOINTS.
+          --endpoints, or else by ROOST_CLUSTER or ROOST_ENDPOINTS.
           """,
         .local(list)
       ),

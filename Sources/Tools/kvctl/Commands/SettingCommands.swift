@@ -15,7 +15,7 @@ enum SettingCommands {
         help: """
           Shows each setting and how much is in use.
 
-          memory-quota       Memory for keys, values, and leases (default and maximum:
+          storage-quota      Memory for keys, values, and leases (default and maximum:
                              what the voter with the least memory or disk has room for)
           history-retention  Time to keep old revisions (default: 5m)
           history-size       Size of old revisions (default: 1/4 of the quota)
@@ -69,7 +69,7 @@ enum SettingCommands {
       let fields = [setting.statusFields.limit, setting.statusFields.usage]
       let amounts = fields.map { field(node[$0], of: setting) }
       var source = node.isConfigured(setting) ? "configured" : "default"
-      if setting == .memoryQuota, node[.quotaMember] > 0 { source = "node \(node[.quotaMember])" }
+      if setting == .storageQuota, node[.quotaMember] > 0 { source = "node \(node[.quotaMember])" }
       rows.add([.text(setting.name)] + amounts + [.text(source)], json)
     }
     return Report(rows)

@@ -44,7 +44,7 @@ enum UpgradeCommands {
   )
 
   private static func setHold(_ isHeld: Bool, _ target: Target) async throws -> Report {
-    try await target.run { try await $0.admin.setFeatureLevelHeld(isHeld) }
+    try await target.run { try await isHeld ? $0.admin.holdUpgrade() : $0.admin.finishUpgrade() }
     var report = Report(
       .members(("held", .bool(isHeld))),
       isHeld
@@ -55,12 +55,16 @@ enum UpgradeCommands {
     return report
   }
 
+  private static func describe(_ level: UInt64) -> String {
+    "\(FeatureLevel(rawValue: UInt32(clamping: level)))"
+  }
+
   private static func list(_: inout Arguments, _ target: Target) async throws -> Report {
     let status = try await target.requireStatus(of: ClusterClient(target.configuration))
     let nodes = Diagnosis(status).nodes
     var rows = Rows("nodes", ["ADDRESS", "NODE", "SUPPORTED LEVEL"])
     for node in nodes {
-      let level = node[.supportedFeatureLevel].map { "\($0)" } ?? node.role
+      let level = node[.supportedFeatureLevel].map(describe) ?? node.role
       rows.add([node.address, "\(node.id)", level].map(Field.text), node.json)
     }
     let latest = status.nodes.max { $0.applied < $1.applied }
@@ -69,14 +73,16 @@ enum UpgradeCommands {
     var report = Report(rows)
     report.notes = [
       isHeld
-        ? "The cluster is held at level \(level), so nodes can still be rolled back."
-        : "The cluster uses level \(level)."
+        ? "The cluster is held at level \(describe(level)), so nodes can still be rolled back."
+        : "The cluster uses level \(describe(level))."
     ]
     let levels = Set(nodes.compactMap { $0[.supportedFeatureLevel] })
     if isHeld, levels.count == 1 {
       report.hint = target.hint("upgrade finish")
     } else if !isHeld, levels.count > 1, let highest = levels.max(), level < highest {
-      report.notes.append("Upgrading the last node enables level \(highest) and prevents rollback.")
+      report.notes.append(
+        "Upgrading the last node enables level \(describe(highest)) and prevents rollback."
+      )
       report.hint = target.hint("upgrade hold")
     }
     return report

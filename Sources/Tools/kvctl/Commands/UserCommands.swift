@@ -22,6 +22,7 @@ enum UserCommands {
           lock [PREFIX]    acquire locks
           monitor          view status, sessions, leases, and locks
           backup           create backups, which reveal all data; includes monitor
+          machine          use an embedding application's state machine
           admin            full access
           inherit USER     inherit another user's permissions
           limit KIND N     limit sessions, leases, locks, or replies (per cluster),

@@ -1,5 +1,6 @@
 import RoostBase
 import RoostStore
+import RoostValues
 import RoostWire
 
 /// Bugs in restores, identities, file maintenance, and the health report.
@@ -33,13 +34,13 @@ extension InjectedBug {
 
 /// A state machine that accepts all data and keeps none, for `restoreDropsMachine`.
 struct DiscardingMachine: ReplicatedMachine {
-  var version: UInt8 { .max }
+  var version: UInt16 { .max }
 
   func version(of command: [UInt8]) -> Int { 0 }
 
   func apply(_ command: [UInt8], at context: MachineContext) -> MachineReply { .response([]) }
 
-  func executeQuery(_ query: [UInt8]) -> MachineReply { .response([]) }
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply { .response([]) }
 
   func makeParts() -> any SnapshotPartIterator { OpaqueMachine().makeParts() }
 

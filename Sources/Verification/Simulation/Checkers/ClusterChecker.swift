@@ -80,7 +80,7 @@ struct ClusterChecker {
   /// The state hash after each entry.
   private var hashes: [UInt64] = []
   private var leaders: [Term: NodeID] = [:]
-  private var allowsOversizedRequests = false
+  private var allowsArbitraryRequests = false
   /// The limits of the state, which excuse some rejections if they are below the defaults.
   var limits = StateLimits()
 
@@ -95,7 +95,7 @@ struct ClusterChecker {
     locks.allowsArbitraryRequests = true
     quotas.allowsArbitraryRequests = true
     record.allowsRecreation = true
-    allowsOversizedRequests = true
+    allowsArbitraryRequests = true
   }
 
   /// The index of the last committed entry.
@@ -203,6 +203,7 @@ struct ClusterChecker {
     locks.beginEntry()
     var offset = 0
     var requestIndex = 0
+    var hasOrders = false
     while payload.count - offset >= 4 {
       let byteCount = (0..<4).reduce(0) { $0 | Int(payload[offset + $1]) << (8 * $1) }
       guard byteCount <= payload.count - offset - 4 else { break }
@@ -210,10 +211,12 @@ struct ClusterChecker {
       offset += 4 + byteCount
       let reply = [UInt8](output.replyBytes[output.replyRange(requestIndex)])
       requestIndex += 1
+      if RequestHeader(bytes.span).kind == .machineTransaction { hasOrders = true }
       if let problem = checkRequest(bytes, reply, of: entry, at: time) { return problem }
     }
     return checkEvents(of: entry, at: time) ?? locks.endEntry() ?? checkChanges(of: entry)
       ?? locks.checkOrphans(at: entry.time)
+      ?? (hasOrders && !allowsArbitraryRequests ? OrderWorkload.check(oracle) : nil)
   }
 
   /// Checks the lock events that the entry produced.
@@ -278,7 +281,7 @@ struct ClusterChecker {
       return "failed to decode a reply: \(reply)"
     }
     guard let (request, credential) = Self.request(in: bytes) else {
-      if allowsOversizedRequests, decoded.code == .tooLarge { return nil }
+      if allowsArbitraryRequests, decoded.code == .tooLarge { return nil }
       return "failed to decode a request: \(bytes), with reply \(reply)"
     }
     let requestKey = RequestKey(request.identity)

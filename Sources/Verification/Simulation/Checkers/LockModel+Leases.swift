@@ -30,7 +30,7 @@ extension LockModel {
 
   /// Records a request's TTLs and deletions for ``observe(_:previous:at:)``.
   mutating func observeLifetimes(_ command: Command, _ reply: Reply) {
-    guard case .operation(let operation) = command else { return }
+    guard let operation = command.keyOperation else { return }
     if allowsArbitraryRequests, reply.code == nil { observeArbitrary(operation, isNested: false) }
     switch (operation, reply) {
     case (.put(let put), .written(let written)):

@@ -160,8 +160,11 @@ struct LockModel {
     case (.operation(.put(let put)), _):
       guard let fence = put.options.fence else { return nil }
       return check(fence, reply, at: now)
-    case (.operation(let operation), _):
-      return unlock(operation.unlockedFences(in: reply), by: caller.session)
+    case (.operation, _), (.machineTransaction, _):
+      return unlock(
+        request.command.keyOperation?.unlockedFences(in: reply) ?? [],
+        by: caller.session
+      )
     default: break
     }
     return nil

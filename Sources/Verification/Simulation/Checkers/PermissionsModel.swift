@@ -56,7 +56,7 @@ struct PermissionsModel {
   static func randomRuleChange(_ random: inout SplitMix64) -> Command {
     let prefixes = ["", "k", "k1", "a", "e", "n0", "d"].map { Array($0.utf8) }
     let locks = ["", "lock ", "lock 1", "pool"].map { Array($0.utf8) }
-    var rules: [UserRule] = random.chance(1, in: 4) ? [.monitor] : []
+    var rules: [UserRule] = random.chance(1, in: 4) ? [.monitor, .machine] : []
     for _ in 0..<random.below(4) {
       let prefix = prefixes[Int(random.below(UInt64(prefixes.count)))]
       rules.append(random.chance(1, in: 2) ? .read(prefix) : .write(prefix))
@@ -134,7 +134,9 @@ extension PermissionsModel.Period {
       acquire.targets.allSatisfy {
         canLock($0.name) && ($0.mode != .claim || canRead(KeyRange(prefix: $0.name)))
       }
-    case .machine, .compact: rules.contains(.write([]))
+    case .machine: rules.contains(.machine)
+    case .machineTransaction: rules.contains(.machine) ? nil : false
+    case .compact: rules.contains(.write([]))
     case .user: false
     default: nil
     }

@@ -41,13 +41,13 @@ struct QuotaModel {
   mutating func observe(_ command: Command, _ reply: Reply, isRestricted: Bool) -> String? {
     let quota = isRestricted && totalQuota < .max ? totalQuota - totalQuota / 8 : totalQuota
     var itemCount = Self.maxItemsPerCommand
-    if case .operation(.transaction(let transaction)) = command {
+    if case .transaction(let transaction) = command.keyOperation {
       itemCount = max(itemCount, UInt64(transaction.then.count))
     }
     upperBound += itemCount * Self.overhead.upperBound
     if case .configure(let setting, let value) = command {
       if reply.code == .unsupported { return "\(setting.name) can't be configured" }
-      let isTooHigh = setting == .memoryQuota && value > limit(.supportedQuota)
+      let isTooHigh = setting == .storageQuota && value > limit(.supportedQuota)
       if reply.code == (isTooHigh ? nil : .invalidSetting) {
         return "\(command) got \(reply), but the supported quota is \(limit(.supportedQuota))"
       }
@@ -82,7 +82,7 @@ struct QuotaModel {
   }
 
   /// The effective quota, or `UInt64.max` if there is none.
-  private var totalQuota: UInt64 { min(limit(.memoryQuota), limit(.supportedQuota)) }
+  private var totalQuota: UInt64 { min(limit(.storageQuota), limit(.supportedQuota)) }
 
   private func limit(_ setting: ClusterSetting) -> UInt64 {
     settings[setting].flatMap { $0 > 0 ? $0 : nil } ?? .max
@@ -92,7 +92,7 @@ struct QuotaModel {
     switch command {
     case .operation(let operation):
       operation.contains { [.put, .update, .enqueue].contains(CommandKind(rawValue: $0)) }
-    case .grantLease, .grantNamedLease, .bindPrefix, .machine: true
+    case .grantLease, .grantNamedLease, .bindPrefix, .machine, .machineTransaction: true
     default: false
     }
   }

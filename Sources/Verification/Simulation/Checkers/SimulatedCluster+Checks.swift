@@ -281,7 +281,8 @@ extension RecordedCall {
     case .command(.operation(.put(let put))): put.isRegister ? put.key : nil
     case .command(.operation(.delete(let delete))): delete.key
     case .command(.operation(.update(let update))): update.key
-    case .command(.machine(let command)): TallyMachine.key(in: command.bytes)
+    case .command(.machine(let command)), .command(.machineTransaction(let command, _)):
+      TallyMachine.key(in: command.bytes)
     case .query(_, .machine(let query)): TallyMachine.key(in: query)
     default: nil
     }
@@ -290,7 +291,8 @@ extension RecordedCall {
   var registerAction: RegisterCall.Action? {
     switch kind {
     case .query(_, .get), .query(_, .machine): return .read
-    case .command(.machine(let command)): return .add(TallyMachine.delta(in: command.bytes))
+    case .command(.machine(let command)), .command(.machineTransaction(let command, _)):
+      return .add(TallyMachine.delta(in: command.bytes))
     case .command(.operation(.put(let put))):
       let value = WorkloadPlan.integerPrefix(in: put.value) ?? 0
       switch put.options.condition {
@@ -354,6 +356,7 @@ extension Reply {
     case .value(_, let entry): .observed(entry.register)
     case .written(let written): .written(version: written.version, number: written.number)
     case .deleted(let deleted): .deleted(deleted.count > 0)
+    case .transaction(let reply): reply.results.last?.registerOutcome
     case .machine(.response(let bytes)): TallyMachine.outcome(in: bytes)
     case .failure(let failure) where failure.code == .conditionFailed: .rejected
     default: nil

@@ -2,6 +2,7 @@ import RoostBase
 import RoostRaft
 import RoostReplica
 import RoostStore
+import RoostValues
 import RoostWire
 
 /// The operator procedures that run after the fault phase.
@@ -129,7 +130,7 @@ extension SimulatedCluster {
 /// The next version of an application's state machine, which behaves like the previous one.
 private struct UpgradedMachine: ReplicatedMachine {
   var base: any ReplicatedMachine
-  let version: UInt8
+  let version: UInt16
 
   func version(of command: [UInt8]) throws(WireError) -> Int { try base.version(of: command) }
 
@@ -137,7 +138,9 @@ private struct UpgradedMachine: ReplicatedMachine {
     base.apply(command, at: context)
   }
 
-  func executeQuery(_ query: [UInt8]) -> MachineReply { base.executeQuery(query) }
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply {
+    base.answer(query, at: context)
+  }
 
   func makeParts() -> any SnapshotPartIterator { base.makeParts() }
 

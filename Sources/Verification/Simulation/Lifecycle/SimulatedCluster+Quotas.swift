@@ -96,7 +96,7 @@ extension SimulatedCluster {
   }
 
   private func configure(quota: UInt64, _ client: OperatorClient) -> Bool {
-    let reply = client.execute(.configure(.memoryQuota, quota))
+    let reply = client.execute(.configure(.storageQuota, quota))
     if reply != .done, report.passed {
       let outcome = reply?.traceDescription ?? "timed out"
       reportViolation("quota", "failed to set the quota: \(outcome)")

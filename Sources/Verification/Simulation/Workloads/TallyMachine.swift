@@ -9,7 +9,7 @@ import RoostWire
 /// Each counter has a version, like a key in the store, so the same linearizability checker handles
 /// both.
 struct TallyMachine: StateMachine {
-  /// Adds `delta` to a counter.
+  /// Adds `delta` to a counter, and is rejected if `delta` is negative.
   struct Command: Storable {
     let counterIndex: UInt8
     let delta: Int8
@@ -27,17 +27,21 @@ struct TallyMachine: StateMachine {
     let value: Value
   }
 
-  static let counterCount: UInt64 = 3
+  struct Rejection: Error {}
+
+  /// The number of counters, of which the last two belong to ``OrderWorkload``.
+  static let counterCount: UInt64 = 5
 
   private var values = SortedMap<UInt64, Value>()
 
-  mutating func apply(_ command: Command, at context: ApplyContext) -> Report {
+  mutating func apply(_ command: Command, at context: ApplyContext) throws -> Report {
+    guard command.delta >= 0 else { throw Rejection() }
     values[UInt64(command.counterIndex), default: Value()].total += Int64(command.delta)
     values[UInt64(command.counterIndex), default: Value()].version += 1
     return Report(isWrite: true, value: values[UInt64(command.counterIndex)] ?? Value())
   }
 
-  func answer(_ query: UInt8) -> Report {
+  func answer(_ query: UInt8, at context: QueryContext) -> Report {
     Report(isWrite: false, value: values[UInt64(query)] ?? Value())
   }
 
@@ -49,11 +53,16 @@ struct TallyMachine: StateMachine {
 
   // MARK: Workload generation and checker support
 
-  static func randomCall(_ random: inout SplitMix64) -> CallKind {
+  static func randomCall(_ random: inout SplitMix64, uniqueID: UInt64, hasSession: Bool) -> CallKind
+  {
     let counterIndex = UInt8(random.below(counterCount))
     if random.chance(1, in: 3) {
       let level: ReadLevel = random.below(3) == 2 ? .serializable : .linearizable
       return .query(level, .machine(Array("\(counterIndex)".utf8)))
+    }
+    guard counterIndex < OrderWorkload.orderCounter else {
+      let claims = hasSession && random.chance(1, in: 3)
+      return .command(claims ? OrderWorkload.claim : OrderWorkload.order(uniqueID, &random))
     }
     let delta = UInt8(random.below(9))
     return .command(.machine(MachineCommand([counterIndex, delta])))

@@ -113,7 +113,12 @@ package struct WorkloadPlan: Equatable, Sendable {
     case 10: return leaseCall(&random, client, value)
     case 11: return pageQuery(&random, client)
     case 12: return rareOperation(&random, client, value)
-    case 13: return TallyMachine.randomCall(&random)
+    case 13:
+      return TallyMachine.randomCall(
+        &random,
+        uniqueID: uniqueID,
+        hasSession: client.plan.hasSession
+      )
     case 14: return queueCall(&random, client, value)
     case 15: return TransactionModel.randomCall(&random, value: value)
     case 16:
@@ -343,7 +348,11 @@ extension SimulatedClient {
       )
     case (.command(.acquire), .lock(.claimed(let token, let key))) where !keepsGrant:
       let steps: [Operation] = [.delete(Delete(key: key)), .unlock(Fence(lock: key, token: token))]
-      followUpCalls[lane] = .command(.operation(.transaction(TransactionOperation(then: steps))))
+      let removal = TransactionOperation(then: steps)
+      followUpCalls[lane] = .command(
+        key.starts(with: OrderWorkload.jobPrefix)
+          ? OrderWorkload.shipment(removal, &random) : .operation(.transaction(removal))
+      )
     case (.command(.operation(.put(let put))), .some):
       guard let fence = put.options.fence, !keepsGrant else { return }
       followUpCalls[lane] = .command(.release(Release(token: fence.token, name: fence.lock)))

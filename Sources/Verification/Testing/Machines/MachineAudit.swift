@@ -2,6 +2,7 @@ import RoostBase
 import RoostClient
 import RoostPlatform
 import RoostStore
+import RoostValues
 import RoostWire
 import Synchronization
 
@@ -85,7 +86,7 @@ final class MachineAudit: Sendable {
 private struct ReferenceMachine: ReplicatedMachine {
   let audit: MachineAudit
 
-  var version: UInt8 { audit.original.version }
+  var version: UInt16 { audit.original.version }
 
   func version(of command: [UInt8]) throws(WireError) -> Int {
     try audit.original.version(of: command)
@@ -95,7 +96,9 @@ private struct ReferenceMachine: ReplicatedMachine {
     audit.apply(command, at: context)
   }
 
-  func executeQuery(_ query: [UInt8]) -> MachineReply { audit.original.executeQuery(query) }
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply {
+    audit.original.answer(query, at: context)
+  }
 
   func makeParts() -> any SnapshotPartIterator { audit.original.makeParts() }
 
@@ -110,7 +113,7 @@ private struct MemberMachine: ReplicatedMachine {
   let type: MachineType
   let audit: MachineAudit
 
-  var version: UInt8 { base.version }
+  var version: UInt16 { base.version }
   var name: [UInt8] { base.name }
 
   func version(of command: [UInt8]) throws(WireError) -> Int { try base.version(of: command) }
@@ -121,9 +124,9 @@ private struct MemberMachine: ReplicatedMachine {
     return reply
   }
 
-  func executeQuery(_ query: [UInt8]) -> MachineReply {
+  func answer(_ query: [UInt8], at context: QueryContext) -> MachineReply {
     audit.check { try $0.observe(query: query) }
-    return base.executeQuery(query)
+    return base.answer(query, at: context)
   }
 
   func makeParts() -> any SnapshotPartIterator { base.makeParts() }

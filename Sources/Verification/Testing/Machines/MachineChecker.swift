@@ -38,6 +38,8 @@ struct MachineChecker {
   /// The first reply to each command, and the type that produced it.
   private var replies: [CommandPosition: (reply: MachineReply, type: MachineType)] = [:]
   private var queries: [[UInt8]] = []
+  /// The context in which to repeat queries, which is that of the latest command.
+  private var queryContext = QueryContext()
   /// Whether queries have had repeatable results, which Roost doesn't require.
   private var comparesQueries = true
   /// The number of commands at which the next checkpoint is due.
@@ -56,6 +58,7 @@ struct MachineChecker {
   /// Applies the next committed command to all instances and returns its reply.
   mutating func apply(_ bytes: [UInt8], at context: MachineContext) throws -> MachineReply {
     log.append(AppliedCommand(bytes: bytes, context: context))
+    queryContext = QueryContext(time: ApplyContext(context).time, version: Int(context.version))
     let reply = original.apply(bytes, at: context)
     try check(reply, to: bytes, at: context, from: type)
     for index in twins.indices {
@@ -114,13 +117,15 @@ struct MachineChecker {
 
   private mutating func compare(query: [UInt8]) throws {
     guard comparesQueries, let restored else { return }
-    let (expected, actual) = (original.executeQuery(query), restored.executeQuery(query))
+    let (expected, actual) = (
+      original.answer(query, at: queryContext), restored.answer(query, at: queryContext)
+    )
     guard expected != actual else { return }
     // A query may list a dictionary in hash order, which isn't the snapshot's fault.
     let parts = try snapshot(of: original)
     for _ in 0..<Self.initialTwinCount {
-      guard try replayLog().executeQuery(query) == expected,
-        try restore(parts).executeQuery(query) == actual
+      guard try replayLog().answer(query, at: queryContext) == expected,
+        try restore(parts).answer(query, at: queryContext) == actual
       else {
         comparesQueries = false
         return

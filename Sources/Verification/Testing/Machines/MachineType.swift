@@ -21,8 +21,8 @@ struct MachineType: Sendable {
   let makeInstance: @Sendable () -> any InspectableMachine
 
   init<Machine: StateMachine>(_: Machine.Type) throws {
-    guard (1...255).contains(Machine.version) else {
-      let message = "invalid version \(Machine.version) of \(Machine.self): expected 1 to 255"
+    guard (1...65535).contains(Machine.version) else {
+      let message = "invalid version \(Machine.version) of \(Machine.self): expected 1 to 65535"
       throw RoostError(.invalid, message)
     }
     id = ObjectIdentifier(Machine.self)

@@ -44,10 +44,12 @@ extension LogRecorder {
     beginSection("users")
     let (ann, role, eve) = (bytes("ann"), bytes("role"), bytes("eve"))
     let limits = UserRule.Limit.allCases.map { UserRule.limit($0, 5) }
-    change(.set(role, [.read([97]), .write([98]), .lock([99]), .monitor, .backup] + limits))
+    change(
+      .set(role, [.read([97]), .write([98]), .lock([99]), .monitor, .backup, .machine] + limits)
+    )
     let token = addUser("ann", [.inherit(role)]).credential
     change(.set(bytes("other"), []))
-    change(.changeRules(user: role, adding: [.limit(.locks, 6)], removing: [.backup]))
+    change(.changeRules(user: role, adding: [.limit(.locks, 6)], removing: [.backup, .machine]))
     change(.setPassword(user: ann, PasswordSalt(Array(1...16)), Credential(token: "password")))
     change(.addToken(user: ann, label: [99], ttl: 0, Credential(commonName: eve.span)))
     enableAuth()
@@ -123,7 +125,7 @@ extension LogRecorder {
 
   private func recordStorageQuota() {
     beginSection("storage")
-    run(.configure(.memoryQuota, 3200))
+    run(.configure(.storageQuota, 3200))
     run(write("a", filler(3000)))
     run(write("b"), failsWith: .storageQuotaExceeded)
     run(.grantLease(ttl: 1000), failsWith: .storageQuotaExceeded)
@@ -138,7 +140,7 @@ extension LogRecorder {
     run(.configure(.quotaMember, 2))
     run(.configure(.supportedQuota, 3000))
     run(write("c"), failsWith: .storageQuotaExceeded)
-    run(.configure(.memoryQuota, 3001), failsWith: .invalidSetting)
+    run(.configure(.storageQuota, 3001), failsWith: .invalidSetting)
     let admin = Sender(Credential(token: "root"))
     run(.configure(.supportedQuota, 0), by: admin, failsWith: .permissionDenied)
     for setting in ClusterSetting.allCases.reversed() { run(.configure(setting, 8 << 20)) }
@@ -159,7 +161,7 @@ extension LogRecorder {
   /// Lets the history's limit follow the data and a deletion, with keys that count twice.
   private func recordDefaultHistorySize() {
     beginSection("history-size", limits: ["minHistoryBytes": 1000, "cleanupSteps": 1])
-    run(.configure(.memoryQuota, 1 << 20))
+    run(.configure(.storageQuota, 1 << 20))
     let keys = (0..<6).map { "\($0)" + String(repeating: "k", count: 99) }
     for key in keys + keys { run(write(key, filler(300))) }
     run(.deleteRange(DeleteRange(.all)))

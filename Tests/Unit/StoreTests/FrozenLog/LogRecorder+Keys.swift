@@ -209,6 +209,17 @@ extension LogRecorder {
     var rejected = command
     (rejected.isRejected, rejected.writer) = (true, MachineIdentity(version: 2, name: [109]))
     run(.machine(rejected))
+    // The order is rejected twice, then commits, and then conflicts with itself.
+    let order = TransactionOperation(
+      compares: [Compare(.exists(key: bytes("order"), false), .equal)],
+      then: [
+        .put(Put(key: bytes("order"), value: [49])),
+        .enqueue(Enqueue(prefix: bytes("q/"), value: [])),
+      ]
+    )
+    for command in [rejected, MachineCommand(bytes("plain")), command, command] {
+      run(.machineTransaction(command, order))
+    }
     let holder = try openSession()
     let fence = try acquire("lock", by: holder)
     run(.machine(MachineCommand(fence: fence, command.bytes)))

@@ -141,10 +141,10 @@ struct FrozenMachine: StateMachine {
   private struct PlainError: Error {}
   private enum EnumError: Error { case bare, payload(Int) }
   private struct StorableError: Error, Codable, Storable { var limit = 3 }
-  private struct DescribedError: Error, CustomStringConvertible { let description = "described" }
+  private struct DescribedError: Error, CustomStringConvertible { var description = "described" }
 
   static let version = 2
-  static let failingCommands = ["plain", "bare", "payload", "storable", "described"]
+  static let failingCommands = ["plain", "bare", "payload", "storable", "described", "large"]
 
   private var text = ""
 
@@ -157,6 +157,7 @@ struct FrozenMachine: StateMachine {
     case "payload": throw EnumError.payload(1)
     case "storable": throw StorableError()
     case "described": throw DescribedError()
+    case "large": throw DescribedError(description: String(repeating: "x", count: 2 << 20))
     default: text += command
     }
     return "\(text) \(context.index) \(context.time.components.seconds) \(context.version)"

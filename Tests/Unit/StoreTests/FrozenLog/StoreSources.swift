@@ -15,7 +15,7 @@ struct StoreSources {
     "Watches", "Query.swift", "ReplicatedState+HistoryReads.swift", "ReplicatedState+Denials.swift",
     // These concern one node's memory, files, or tests.
     "BTree", "ChunkedArray.swift", "ChangeLog.swift", "HeapTrimPolicy.swift", "MemoryBudget.swift",
-    "Snapshots", "MVCCStore+Restore.swift", "Audit", "BugInjection",
+    "Snapshots", "MVCCStore+Restore.swift", "Audit", "BugInjection", "OpaqueMachine.swift",
     // These run in clients.
     "SequenceWindow.swift", "ReadLevel.swift",
   ]

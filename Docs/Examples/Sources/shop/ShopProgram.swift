@@ -3,39 +3,39 @@ import RoostNode
 
 /// An embedded service and its client, which `Tests/Lint/examples.sh` takes through a life cycle.
 ///
-///     bank serve 1 v1 bootstrap &
-///     bank serve 2 v1 join &  bank add 2
-///     bank deposit ann 100
-///     bank backup bank.backup
-@main struct Bank {
+///     shop serve 1 v1 bootstrap &
+///     shop serve 2 v1 join &  shop add 2
+///     shop work &
+///     shop order 1;  shop pay 1;  shop audit
+///     shop backup shop.backup
+@main struct ShopProgram {
   static func main() async {
     let arguments = Array(CommandLine.arguments.dropFirst())
     let word: @Sendable (Int) -> String = { arguments.indices.contains($0) ? arguments[$0] : "" }
     do {
-      switch (word(0), MemberID(word(1)), Int(word(2))) {
+      switch (word(0), MemberID(word(1)), Int(word(1))) {
       case ("serve", let id?, _): try await serve(id, release: word(2), mode: word(3))
       case ("add", let id?, _):
         try await withClient {
           print("added member", try await $0.admin.addMember(at: address(id)))
         }
-      case ("deposit", _, let amount?):
-        try await withClient {
-          try await Replicated<BankV1>(on: $0).apply(.deposit(amount, to: word(1)))
-        }
-      case ("freeze", _, _):
-        try await withClient {
-          try await Replicated<BankV2>(on: $0).apply(.freeze(word(1), ticket: UUID()))
-        }
-      case ("balance", let id?, _):
-        try await withClient(of: [id]) {
-          print(try await Replicated<BankV1>(on: $0).query(word(2)))
-        }
+      case ("order", _, let id?):
+        try await withClient { try await OrderService(cluster: $0).order(id, to: "Elm Street") }
+      case ("pay", _, let id?): try await withClient { try await OrderService(cluster: $0).pay(id) }
+      case ("work", _, _): try await withClient { try await work(for: OrderService(cluster: $0)) }
+      case ("audit", _, _):
+        try await withClient { if try await !OrderService(cluster: $0).audit() { exit(1) } }
+      case ("close", _, _):
+        try await withClient { try await Replicated<ShopV2>(on: $0).apply(.close) }
+      case ("hold", _, _): try await withClient { try await $0.admin.holdUpgrade() }
+      case ("finish", _, _): try await withClient { try await $0.admin.finishUpgrade() }
       case ("backup", _, _): try await withClient { try await backUp($0, to: word(1)) }
       default:
         print(
           """
-          usage: bank serve ID v1|v2 bootstrap|join|BACKUP
-                 bank add ID | deposit NAME AMOUNT | freeze NAME | balance ID NAME | backup FILE
+          usage: shop serve ID v1|v2 bootstrap|join|BACKUP
+                 shop order ID | pay ID | work | audit | close
+                 shop add ID | hold | finish | backup FILE
           """
         )
         exit(2)
@@ -49,18 +49,18 @@ import RoostNode
   /// A Unix socket in the working directory.
   ///
   /// Across machines, use addresses like `10.0.0.1:7401`.
-  static func address(_ id: MemberID) -> String { "unix:bank\(id).sock" }
+  static func address(_ id: MemberID) -> String { "unix:shop\(id).sock" }
 
   static func serve(_ id: MemberID, release: String, mode: String) async throws {
     var configuration = NodeConfiguration(
       id: id,
       cluster: 1,
       peers: [id: address(id)],
-      dataDirectory: "bank\(id)"
+      dataDirectory: "shop\(id)"
     )
     let modes: [String: StartMode] = ["bootstrap": .bootstrap, "join": .join]
     configuration.startMode = modes[mode] ?? .restore(from: mode)
-    configuration.stateMachine = release == "v1" ? BankV1.self : BankV2.self
+    configuration.stateMachine = release == "v1" ? Shop.self : ShopV2.self
     configuration.log = { FileHandle.standardError.write(Data("\($0): \($1)\n".utf8)) }
     let node = try await ClusterNode(configuration)
 
@@ -82,11 +82,19 @@ import RoostNode
     try await node.run()
   }
 
-  static func withClient(
-    of members: [MemberID] = [1, 2, 3],
-    _ body: @Sendable (ClusterClient) async throws -> Void
-  ) async throws {
-    var configuration = ClientConfiguration(endpoints: members.map(address))
+  static func work(for service: OrderService) async throws {
+    try await withThrowingDiscardingTaskGroup { group in
+      group.addTask { try await service.runTimers() }
+      group.addTask {
+        try await service.runShipments { _ in try await Task.sleep(for: .milliseconds(300)) }
+      }
+    }
+  }
+
+  static func withClient(_ body: @Sendable (ClusterClient) async throws -> Void) async throws {
+    var configuration = ClientConfiguration(endpoints: [1, 2, 3].map(address))
+    // The jobs of a crashed worker are redelivered after this time.
+    configuration.sessionLifetime = .seconds(3)
     // Allow enough time for restarts and elections.
     configuration.timeout = .seconds(30)
     try await ClusterClient.with(configuration, body)
