@@ -140,7 +140,7 @@ public struct Replicated<Machine: StateMachine>: Sendable {
         "invalid request for the cluster's state machine; check that \(Machine.self) matches it"
       throw RoostError(.incompatible, message)
     case .encodingFailed:
-      let message = "encoding failed or the size exceeds \(CommandLimits.valueByteCount) bytes"
+      let message = "encoding failed or the response is too large for the reply"
       throw RoostError.unreadableResponse(of: Machine.self, because: message)
     }
   }

@@ -288,7 +288,7 @@ extension RoostError {
     var description = failure.message
     switch failure.code {
     case .fenced, .fencingTokenRequired, .lockBusy, .lockNotHeld, .lockAlreadyHeld,
-      .lockModeMismatch, .invalidSetting,
+      .lockModeMismatch, .invalidSetting, .memberUpgradeRequired,
       .invalidMembership, .invalidAuthConfiguration, .notAuthenticated, .quotaExceeded,
       .tooManySessions, .limitReached, .overloaded, .storageQuotaExceeded, .outOfMemory:
       if !serverMessage.isEmpty { description += " (\(serverMessage))" }

@@ -155,8 +155,8 @@ public struct CircuitBreaker: Sendable {
     guard let callTimeout else {
       do { return .success(try await call()) } catch { return .failure(error) }
     }
-    let (closure, clock) = (GuardedClosure(on: []), core.clock)
-    let (result, interruption) = await closure.run(call, monitoredOn: core.space.supervisor) {
+    let (closure, clock) = (GuardedClosure(on: [], supervisor: core.space.supervisor), core.clock)
+    let (result, interruption) = await closure.run(call) {
       (try? await clock.sleep(for: callTimeout)).map { TimedOut() }
     }
     return interruption.map { .failure($0) } ?? result

@@ -79,8 +79,8 @@ public struct ErrorGroup: Sendable {
       if let failure = await firstFailure(in: state) { throw failure }
       try Task.checkCancellation()
       try await space.withoutCancellation { try await start(id, under: grant) }
-      let closure = GuardedClosure(on: [])
-      let (result, interruption) = await closure.run(body, monitoredOn: space.supervisor) {
+      let closure = GuardedClosure(on: [], supervisor: space.supervisor)
+      let (result, interruption) = await closure.run(body) {
         await waitForInterruption()
       }
       var failure: Failure?

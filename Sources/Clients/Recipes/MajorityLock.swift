@@ -71,7 +71,10 @@ public struct MajorityLock: Sendable {
     try await validate()
     let driver = MajorityLockDriver(acceptors, ttl, cache.promise.withLock { $0.take() })
     for cluster in acceptors.clusters { cluster.beginCleanup() }
-    let closure = GuardedClosure(on: acceptors.clusters)
+    let closure = GuardedClosure(
+      on: acceptors.clusters,
+      supervisor: acceptors.clusters[0].supervisor
+    )
     let token: FencingToken
     do { token = FencingToken(try await driver.acquire(for: closure, timeout: timeout)) } catch {
       await release(driver)

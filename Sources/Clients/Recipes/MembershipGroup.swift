@@ -61,8 +61,8 @@ public struct MembershipGroup<Member: Storable>: Sendable {
       try await space.put(name, member, expiration: .grant(grant))
     }
     let membership = Membership(Registration(grant: grant, revision: revision))
-    let closure = GuardedClosure(on: [space.cluster])
-    let (result, interruption) = await closure.run(body, monitoredOn: space.supervisor) {
+    let closure = GuardedClosure(on: [space.cluster], supervisor: space.supervisor)
+    let (result, interruption) = await closure.run(body) {
       await maintain(membership, of: member, as: name)
     }
     // The name stays reserved until the closure has returned.

@@ -100,6 +100,7 @@ final class TestScheduler: Supervisor, LoopDriver {
   }
 
   var actorExecutor: any SerialExecutor { VirtualEventLoop(on: self) }
+  func cancel(_ task: Task<Void, Never>) { task.cancel() }
   var isCurrent: Bool { loop.isOnLoop }
 
   // MARK: Jobs

@@ -72,7 +72,8 @@ public struct Leases: Sendable {
 
   /// Keeps renewing a lease from the client's thread, and ends only by throwing.
   ///
-  /// Failed renewals are retried. If the cluster rejects them, ``ClientHooks/event`` says why.
+  /// Failed renewals are retried. If the cluster rejects them, ``ClientHooks/event`` says why. A
+  /// lease can outlast an outage, so its loss is reported only once the cluster is reachable.
   ///
   /// - Parameter lease: The lease to keep alive.
   /// - Throws: ``RoostError`` with the code `leaseNotFound` once the lease has expired or been

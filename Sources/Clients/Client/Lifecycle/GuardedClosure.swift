@@ -1,5 +1,5 @@
 import RoostValues
-import RoostWire
+package import RoostWire
 import Synchronization
 
 /// An application's closure that may run only while a lock or a similar right is held.
@@ -19,6 +19,7 @@ package final class GuardedClosure: Sendable {
   let drainTimeout: Duration
   let didReturn = OneTimeEvent()
   private let holding: (grant: Grant, targets: [Acquire.Target])?
+  private let supervisor: any Supervisor
   private let parent: GuardedClosure?
   /// Whether the parent's own task waits for this closure, rather than one of its child tasks.
   private let continuesParent: Bool
@@ -31,14 +32,14 @@ package final class GuardedClosure: Sendable {
   private let task = Mutex<Int?>(nil)
 
   /// Prepares for a closure that the current task is about to run and wait for.
-  package convenience init(on clients: [ClusterClient]) { self.init(on: clients, holding: nil) }
-
-  init(
+  package init(
     on clients: [ClusterClient],
-    holding: (grant: Grant, targets: [Acquire.Target])?,
+    supervisor: any Supervisor,
+    holding: (grant: Grant, targets: [Acquire.Target])? = nil,
     drainTimeout: Duration = .zero
   ) {
     (self.clients, self.holding, self.drainTimeout) = (clients, holding, drainTimeout)
+    self.supervisor = supervisor
     parent = Self.enclosing.first
     continuesParent = parent?.isOwner ?? false
   }
@@ -51,8 +52,7 @@ package final class GuardedClosure: Sendable {
   /// canceled along with the caller.
   package func run<Value>(
     _ body: () async throws -> Value,
-    monitoredOn supervisor: any Supervisor,
-    by monitor: @escaping @Sendable () async -> (any Error)?
+    monitor: @escaping @Sendable () async -> (any Error)?
   ) async -> Outcome<Value> {
     let monitorTask = supervisor.start {
       if let error = await monitor() { self.interrupt(with: error) }
@@ -109,21 +109,28 @@ package final class GuardedClosure: Sendable {
   }
 
   private func start(isolation: isolated (any Actor)?, _ body: @escaping () async -> Void) async {
-    // Capturing `isolation` makes the task run on the caller's actor.
-    let bodyTask = Task { await enter(isolation: isolation, body) }
-    // Draining must not extend the closure beyond an enclosing lock.
-    let events = ([self] + (drainTimeout > .zero ? Self.enclosing : [])).map(\.didInterrupt)
-    let handlers = events.map { $0.addHandler { bodyTask.cancel() } }
+    let didCancel = OneTimeEvent()
+    // The body may never yield its actor, so the handler must be installed before the task starts.
     await withTaskCancellationHandler {
+      // Capturing `isolation` makes the task run on the caller's actor.
+      let bodyTask = Task { await enter(isolation: isolation, body) }
+      didCancel.addHandler { [self] in drain(bodyTask) }
+      // Draining must not extend the closure beyond an enclosing lock.
+      let events = ([self] + (drainTimeout > .zero ? Self.enclosing : [])).map(\.didInterrupt)
+      let handlers = events.map { $0.addHandler { [supervisor] in supervisor.cancel(bodyTask) } }
       await bodyTask.value
+      for (event, handler) in zip(events, handlers) { event.removeHandler(handler) }
     } onCancel: {
-      guard drainTimeout > .zero else { return bodyTask.cancel() }
-      clients[0].supervisor.start { [self, clock = clients[0].clock] in
-        await didReturn.wait(until: clock.now.advanced(by: drainTimeout), on: clock)
-        bodyTask.cancel()
-      }
+      didCancel.signal()
     }
-    for (event, handler) in zip(events, handlers) { event.removeHandler(handler) }
+  }
+
+  private func drain(_ bodyTask: Task<Void, Never>) {
+    guard drainTimeout > .zero else { return bodyTask.cancel() }
+    supervisor.start { [self, clock = clients[0].clock] in
+      await didReturn.wait(until: clock.now.advanced(by: drainTimeout), on: clock)
+      supervisor.cancel(bodyTask)
+    }
   }
 
   private func enter(isolation: isolated (any Actor)?, _ body: () async -> Void) async {

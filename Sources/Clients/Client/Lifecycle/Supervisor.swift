@@ -10,6 +10,8 @@ package protocol Supervisor: TaskExecutor, TimeSource {
   var actorExecutor: any SerialExecutor { get }
   /// Whether the caller is running on the supervisor's thread.
   var isCurrent: Bool { get }
+  /// Cancels an application's task without waiting for its cancellation handlers, which may block.
+  func cancel(_ task: Task<Void, Never>)
 }
 
 extension Supervisor {
@@ -51,6 +53,11 @@ final class SystemSupervisor: Supervisor, LoopDriver {
   var actorExecutor: any SerialExecutor { loop }
   var isCurrent: Bool { loop.isOnLoop }
   var now: UInt64 { SystemClock.monotonicNanoseconds() }
+
+  func cancel(_ task: Task<Void, Never>) {
+    // If the process is out of threads, stopping this holder matters more than delaying others.
+    do { try Thread.start(named: "roost-cancel") { task.cancel() } } catch { task.cancel() }
+  }
 
   func enqueue(_ job: UnownedJob) {
     jobs.withLock { $0.append(job) }

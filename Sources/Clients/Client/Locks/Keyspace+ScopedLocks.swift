@@ -181,7 +181,7 @@ extension Keyspace {
         continue
       }
       guard let grant else { return nil }
-      let closure = GuardedClosure(on: [cluster], holding: (grant, missing))
+      let closure = GuardedClosure(on: [cluster], supervisor: supervisor, holding: (grant, missing))
       // A client that was suspended while it waited can receive a grant that has already expired.
       guard let loss = await cluster.engine.interrupt(closure, onLossOf: grant) else {
         return .acquired(grant, closure)
@@ -220,7 +220,12 @@ extension Keyspace {
     drainTimeout: Duration = .zero,
     _ body: () async throws -> Value
   ) async -> GuardedClosure.Outcome<Value> {
-    let closure = GuardedClosure(on: [cluster], holding: (grant, []), drainTimeout: drainTimeout)
+    let closure = GuardedClosure(
+      on: [cluster],
+      supervisor: supervisor,
+      holding: (grant, []),
+      drainTimeout: drainTimeout
+    )
     if let loss = await cluster.engine.interrupt(closure, onLossOf: grant) {
       return (.failure(CancellationError()), RoostError.lockLost(LockLoss(loss)))
     }

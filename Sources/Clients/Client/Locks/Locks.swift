@@ -277,7 +277,7 @@ extension Keyspace {
     await cluster.engine.validityDeadline(grant.token.rawValue)
   }
 
-  /// Waits until a grant is lost.
+  /// Waits until a grant is lost, after which you must still release it.
   ///
   /// - Parameter grant: A grant acquired by this client.
   /// - Returns: The reason for the loss, or `nil` if the grant is released, the task is

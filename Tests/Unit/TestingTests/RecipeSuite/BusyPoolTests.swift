@@ -45,6 +45,7 @@ final class BusyRun: Sendable {
   private let didStartAll = OneTimeEvent()
   private let didFinish = OneTimeEvent()
   private let didReturn = OneTimeEvent()
+  private let blocksHandlers = OneTimeEvent()
   private let calls = CallCounter()
 
   private static func recipes(for disruption: Disruption, ttl: Duration) -> [String: Recipe] {
@@ -139,6 +140,7 @@ final class BusyRun: Sendable {
       // Of the renewals, only those of the majority lock count as calls.
       if calls.count < callCount + 2 || !canceled.withLock({ $0.isEmpty }) { isValid = false }
       if try await other.leases.get(lease.id) == nil { isValid = false }
+      if isValid { blocksHandlers.signal() }
       services[1].cancel()
     case .clientShutdown: services[0].cancel()
     case .nodeShutdown: services[1].cancel()
@@ -181,6 +183,8 @@ final class BusyRun: Sendable {
       if didStartAll.hasHappened { compute() }
     } onCancel: {
       canceled.withLock { _ = $0.insert(name) }
+      // A handler that blocks must not keep the other holders running.
+      if blocksHandlers.hasHappened { Self.block { didFinish.hasHappened } }
     }
   }
 
