@@ -44,7 +44,7 @@ enum KeyEndpoint {
   ) throws(HTTPError) -> any HTTPExchange {
     let get = Get(key: key, revision: Revision(try call.target.takeNumber("revision") ?? 0))
     let level = try call.target.takeReadLevel()
-    let cachedETag = call.head.ifNoneMatch
+    let (cachedETag, requiredETag) = (call.head.ifNoneMatch, call.head.ifMatch)
     return UnaryExchange { turn in
       turn.submit(.get(get), level)
     } makeResponse: { (reply) throws(HTTPError) in
@@ -52,6 +52,11 @@ enum KeyEndpoint {
       guard let entry else {
         var error = HTTPError(.keyNotFound, "key not found")
         error.details = [.init("revision", .number(revision.rawValue))]
+        throw error
+      }
+      if let requiredETag, requiredETag != "*", requiredETag != entry.entityTag {
+        var error = HTTPError(sharing: .conditionFailed, "key does not match If-Match")
+        error.details = [.init("revision", .number(entry.modified.rawValue))]
         throw error
       }
       var response = cachedETag == entry.entityTag ? HTTPResponse(.notModified) : render(entry)
@@ -137,7 +142,8 @@ enum KeyEndpoint {
         hint: "send the ETag exactly as received, including the quotes"
       )
     }
-    return .modified(Revision(revision))
+    // Revision 0 would match a missing key, which has no ETag.
+    return .modified(Revision(revision == 0 ? .max : revision))
   }
 
   /// Parses the `lock` and `fence` parameters of a fenced write.
