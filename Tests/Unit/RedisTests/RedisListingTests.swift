@@ -81,6 +81,8 @@ import Testing
 
   @Test(arguments: [
     ("KEYS z*\nSET x 1", "z"), ("DBSIZE\nSET x 1", "z"),
+    ("EVAL \"return #redis.call('keys', 'z*')\" 0\nSET x 1", "z"),
+    ("MULTI\nDBSIZE\nEXEC\nSET x 1", "z"),
     ("MULTI\nKEYS k100*\nSET x 1\nEXEC", "k2"), ("MULTI\nSCAN 0\nSET x 1\nEXEC", "z"),
   ])
   mutating func unrelatedWritesCauseNoConflict(commands: String, prefix: String) {
@@ -93,6 +95,47 @@ import Testing
     write((0..<400).map { "k\($0)" } + ["z"])
     let reply = run("MULTI\nKEYS *z\nSET x 1\nEXEC") { $0.write([], deleting: ["k\($1)"]) }
     #expect(reply.hasSuffix("*1 $1 z +OK") && cluster.commitCount == 1)
+  }
+
+  /// Another protocol keeps changing the range, so a listing that writes never commits.
+  @Test(
+    .slow,
+    arguments: [
+      ("return {redis.call('hget', KEYS[1], 'f'), redis.call('dbsize')}", "HINCRBY h f 1"),
+      ("return redis.call('hset', KEYS[1], 'n', #redis.call('keys', 'k*'))", "HINCRBY h f 1"),
+      ("return redis.call('set', KEYS[1], redis.call('dbsize'))", "SET x 1"),
+    ]
+  )
+  mutating func losingListingDoesNotHoldUpOthers(script: String, command: String) {
+    let (lister, writers) = (cluster.connect(), (0..<4).map { _ in cluster.connect() })
+    var lateCount = 0
+    for tick in 0..<200 {
+      if tick == 30 { cluster.send("EVAL \"\(script)\" 1 h\nSET y 1", on: lister) }
+      for writer in writers where !cluster.isBusy(writer) {
+        cluster.send(command, on: writer)
+        if tick >= 120 { lateCount += 1 }
+      }
+      write(["k\(tick)"], deleting: ["k\(tick - 1)"])
+      cluster.tick()
+    }
+    #expect(lateCount >= 48)
+    #expect(!cluster.replies(of: writers + [lister]).joined().contains("-"))
+    #expect(cluster.value(of: "redis/0/y") == "1")
+  }
+
+  @Test mutating func timeoutOfListingSparesLaterCommands() {
+    let reply = run("MULTI\nDBSIZE\nSET x 1\nEXEC\nSET y 1") { test, tick in
+      test.write(["a\(tick)"])
+      test.cluster.tick(after: 5000)
+      test.write(["b\(tick)"])
+    }
+    #expect(reply.contains(" -") && reply.hasSuffix("+OK"))
+  }
+
+  @Test(.slow) mutating func patternsShareOneScanOfTheirRange() {
+    write((0..<4000).map { "k\($0)" })
+    let listings = (0..<110).map { "KEYS *:\($0)\n" }.joined()
+    #expect(run("MULTI\n\(listings)SET x 1\nEXEC").hasSuffix("*0 +OK"))
   }
 
   @Test(.slow, arguments: counts) mutating func newKeysDoNotStarveListing(count: String) {

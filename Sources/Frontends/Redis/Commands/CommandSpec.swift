@@ -106,3 +106,9 @@ struct CommandSpec: Sendable {
     )
   }
 }
+
+extension RedisCommand {
+  var mayWrite: Bool {
+    CommandSpec.all[name]?.isReadOnly == false && name != "WATCH" && !name.hasSuffix("_RO")
+  }
+}

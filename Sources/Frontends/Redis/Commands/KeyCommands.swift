@@ -115,28 +115,19 @@ enum KeyCommands {
     )
   }
 
-  private static func readRange(
-    _ query: RedisQuery,
-    for command: RedisCommand,
-    _ turn: inout RedisTurn
-  ) throws(CommandInterruption) -> RangeRead {
-    // End the batch, so that a pipeline's later writes don't conflict with changes to the range.
-    if command.origin == .client, !turn.isInScript { turn.isComplete = true }
-    return try turn.transaction.readRange(query)
-  }
-
   @Sendable private static func listKeys(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    try readRange(.names(try listing(matching: command[1], &turn)), for: command, &turn).names
+    let listing = try listing(matching: command[1], &turn)
+    return try turn.transaction.readRange(.names(listing)).names
   }
 
   @Sendable private static func databaseSize(
     _ command: RedisCommand,
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> RedisReply {
-    .integer(Int64(try readRange(.count(turn.databaseRange), for: command, &turn).count))
+    .integer(Int64(try turn.transaction.readRange(.count(turn.databaseRange)).count))
   }
 
   @Sendable private static func flush(
@@ -198,7 +189,7 @@ enum KeyCommands {
     listing.type = options.type
     try turn.transaction.prefetch(.user(turn.session.credential))
     if cursor != 0 { listing.range = try remainingRange(of: listing.range, after: cursor, &turn) }
-    let read = try readRange(.names(listing), for: command, &turn)
+    let read = try turn.transaction.readRange(.names(listing))
     var newCursor: UInt64 = 0
     if let next = read.next {
       guard !turn.isInReadOnlyScript else {

@@ -66,7 +66,7 @@ struct BatchAttempt: Sendable {
       turn.commandCount += 1
       // A client that blocks on its last command doesn't hold up the clients after it.
       if sessionOfNextClient(in: clients) != nil { turn.isComplete = false }
-      if turn.isComplete || turn.session.hasQuit { return }
+      if turn.isComplete || turn.session.hasQuit || turn.transaction.isListing { return }
     }
   }
 

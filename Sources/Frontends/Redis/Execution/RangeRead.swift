@@ -19,17 +19,21 @@ struct RangeRead: Sendable {
   /// A range has the same keys if it has as many as before and none of them is new. Changes to
   /// their values matter only to a filter by type. If at most `maxNameCount` short names matched,
   /// they are checked instead of the count, so that the other keys may expire.
-  func compares(maxNameCount: Int) -> [Compare] {
-    let sameCount = Compare(.count(range, count))
-    guard case .names(let listing) = query, count > 0 else { return [sameCount] }
-    let attribute: Compare.Attribute =
-      listing.type == nil ? .created(revision.rawValue) : .modified(revision.rawValue)
-    let nothingNew = Compare(.allKeys(range, attribute), .lessOrEqual)
+  ///
+  /// `scans` records the comparisons of whole ranges, which aren't repeated. The oldest read must
+  /// come first, because its check for new keys implies those of the later ones.
+  func compares(maxNameCount: Int, skipping scans: inout Set<Compare.Subject>) -> [Compare] {
+    func sameCount() -> [Compare] {
+      scans.insert(.count(range, count)).inserted ? [Compare(.count(range, count))] : []
+    }
+    guard case .names(let listing) = query, count > 0 else { return sameCount() }
+    let attribute = listing.type == nil ? Compare.Attribute.created : Compare.Attribute.modified
+    let nothingNew = Compare(.allKeys(range, attribute(revision.rawValue)), .lessOrEqual)
+    var compares = scans.insert(.allKeys(range, attribute(0))).inserted ? [nothingNew] : []
     guard case .aggregate(_, let matches, _) = names, matches.count < count,
       matches.count <= maxNameCount, names.byteCount <= 128 * maxNameCount
-    else { return [sameCount, nothingNew] }
+    else { return sameCount() + compares }
     let prefix = Array(range.start[..<listing.prefixByteCount])
-    var compares = [nothingNew]
     for case .bytes(let name) in matches {
       compares.append(Compare(.exists(key: prefix + name, true)))
     }

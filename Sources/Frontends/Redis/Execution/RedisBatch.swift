@@ -55,6 +55,8 @@ struct RedisBatch: Sendable {
     case delegated(worker: UInt64)
     /// This shared batch is waiting until other workers have released their reservations.
     case waitingForTurn
+    /// This shared batch has ended without effect, because its first client may not list keys.
+    case declined
     case committing(Commit)
     case completed(Outcome)
   }
@@ -78,6 +80,10 @@ struct RedisBatch: Sendable {
   /// The keys of a shared batch's last attempt.
   private var sharedKeys: [RedisKey] = []
   private var hasWaitedForTurn = false
+  /// Whether commands may list keys, which the worker decides for a shared batch.
+  var allowsListing = true
+  /// The time until which the commands stay out of workers, if one has declined them.
+  private var declinedUntil: Instant?
   /// The time after which the commands fail instead of being retried.
   ///
   /// The time for which the first run is suspended doesn't count, because it depends on the load.
@@ -133,7 +139,7 @@ struct RedisBatch: Sendable {
     case .ready, .completed: true
     case .reading: queries.hasPageToFilter
     case .suspended: queries.hasPageToFilter || queries.isIdle
-    case .backingOff, .delegated, .waitingForTurn, .committing: false
+    case .backingOff, .delegated, .waitingForTurn, .declined, .committing: false
     }
   }
 
@@ -199,6 +205,13 @@ struct RedisBatch: Sendable {
     commandCount = attempt.replies.count + (attempt.turn.isSuspended ? 1 : 0)
     attemptByteCount = attempt.heldByteCount
     if attempt.wasCutShort { wasCutShort = true }
+    if attempt.turn.transaction.isListing {
+      // A range may never stop changing, so other clients and later commands don't share its fate.
+      let client = attempt.turn.earlierSessions.count
+      guard client == 0 else { return keepCommands(clients[client].start) }
+      guard allowsListing else { return phase = .declined }
+      if commandCount < commands.count { keepCommands(commandCount) }
+    }
     if attemptCount == 1, queries.results.isEmpty, canSpeculate(attempt.turn, context.node) {
       queries.isSpeculative = true
     }
@@ -505,6 +518,7 @@ extension RedisBatch {
       attemptByteCount = outcome.replies.reduce(0) { $0 + $1.0.heldByteCount }
       attemptByteCount += MemoryLayout<Reply>.stride * outcome.results.count
       phase = .completed(outcome)
+    case .declined(let time): (declinedUntil, delegation, phase) = (time, nil, .ready)
     case .stopped(let isOutcomeUnknown): restart(isOutcomeUnknown ? .unknownOutcome : nil)
     }
   }
@@ -517,8 +531,16 @@ extension RedisBatch {
     _ output: inout CodecOutput
   ) -> Bool {
     let credential = session.credential ?? context.gate.connection.credential
+    let wildcard = turn.transaction.firstWildcard
+    if turn.transaction.isListing || declinedUntil != nil {
+      // A listing needs a turn only if it writes, or if conflicts keep it from getting that far.
+      let isStarved = wildcard != nil && conflictCount >= Self.maxConflictCount
+      guard turn.transaction.isReadyToCommit || isStarved else { return false }
+      if let declinedUntil, context.now < declinedUntil { return false }
+    }
     guard let key = hotKey(of: turn, credential, &context) else { return false }
-    return delegate(to: .init(credential: credential, key: key), session, &context, &output)
+    let queue = WorkerDirectory.Queue(credential: credential, key: wildcard ?? key)
+    return delegate(to: queue, session, &context, &output)
   }
 
   /// Hands a single command to the worker that ran the client's last one, if it names the same key.
@@ -586,8 +608,7 @@ extension RedisBatch {
       let changed = zip(reads, committedReads).first {
         $0.key == $1.key && $0.modified != $1.modified
       }
-      let wildcard = transaction.firstKeys.first(where: \.isWildcard)
-      if let key = changed?.0.key ?? wildcard ?? reads.first?.key { return key }
+      if let key = changed?.0.key ?? reads.first?.key ?? transaction.firstWildcard { return key }
     }
     guard !context.mirroredKeys.isEmpty else { return nil }
     return KeyReservation.firstReserved(of: transaction.firstKeys, aheadOf: nil, &context)
@@ -611,6 +632,7 @@ extension RedisBatch {
     }
   }
 
+  var isDeclined: Bool { if case .declined = phase { true } else { false } }
   var isWaitingForTurn: Bool { if case .waitingForTurn = phase { true } else { false } }
 
   /// The keys that the worker should reserve, or `nil` if the batch has had no competition.
@@ -659,23 +681,5 @@ extension RedisBatch {
     hasWaitedForTurn = true
     phase = .waitingForTurn
     return true
-  }
-}
-
-extension RedisCommand {
-  fileprivate var mayWrite: Bool {
-    CommandSpec.all[name]?.isReadOnly == false && name != "WATCH" && !name.hasSuffix("_RO")
-  }
-}
-
-extension ErrorCode {
-  /// Whether the error is caused by the cluster's state rather than by a particular command.
-  fileprivate var isClusterError: Bool {
-    switch self {
-    case .notLeader, .noQuorum, .shuttingDown, .busy, .overloaded, .notMember,
-      .diverged, .halted, .windowExceeded:
-      true
-    default: false
-    }
   }
 }

@@ -62,6 +62,8 @@ struct TransactionBuffer: Sendable {
   private(set) var needsDeferredValue = false
   /// Whether a command depends on something that must not be read speculatively.
   private(set) var needsCurrentState = false
+  /// Whether a command has asked for a range, which makes it the last one in its batch.
+  private(set) var isListing = false
   private(set) var pendingQueries: [RedisQuery] = []
   private var pendingQuerySet: Set<RedisQuery> = []
   /// The keys that were read, in order of first access.
@@ -253,6 +255,7 @@ struct TransactionBuffer: Sendable {
   /// Lists or counts keys, and adds their range to the read set.
   mutating func readRange(_ query: RedisQuery) throws(CommandInterruption) -> RangeRead {
     try requireNoWrites()
+    isListing = failure == nil
     guard case .range(let read) = try result(of: query) else { throw .failure(.unexpectedReply) }
     try meter.charge(keys: 4, bytes: 16 * query.byteCount)
     if ranges[query] == nil {
@@ -445,7 +448,10 @@ struct TransactionBuffer: Sendable {
         ?? Compare(.modified(key: read.key.bytes, read.modified.rawValue))
     }
     let spareCount = min(CommandLimits.maxTransactionSize - compareCount, Self.maxComparedNames)
-    for read in rangeReads { compares += read.compares(maxNameCount: spareCount / ranges.count) }
+    var scans: Set<Compare.Subject> = []
+    for read in rangeReads.sorted(by: { $0.revision < $1.revision }) {
+      compares += read.compares(maxNameCount: spareCount / ranges.count, skipping: &scans)
+    }
     var transaction = TransactionOperation(compares: compares, then: operations)
     // Only this mode can compare or delete a range of any size.
     if !ranges.isEmpty { transaction.mode = .complete }
@@ -454,6 +460,7 @@ struct TransactionBuffer: Sendable {
 
   var isReadyToCommit: Bool { pendingQueries.isEmpty && !operations.isEmpty }
 
+  var firstWildcard: RedisKey? { rangeReads.first?.wildcard }
   var firstReads: [Read] { Array(readSet.prefix(KeyReservation.maxKeyCount)) }
 
   /// The first few distinct keys that were read, requested, or written, after any wildcards.

@@ -7,6 +7,9 @@ import RoostWire
 /// The clients' commands form a single pipeline: each runs on the result of the one before, they
 /// commit in one transaction that is conditional on everything they read, and each succeeds or
 /// fails independently. A client gets its replies only after the commit.
+///
+/// Commands that list keys are slow to retry and may never win. Only the worker for a wildcard runs
+/// them, and for one turn at a time.
 struct RedisWorker: ConnectionCodec {
   /// The commands that a client has handed over.
   ///
@@ -27,6 +30,8 @@ struct RedisWorker: ConnectionCodec {
   enum Response: Sendable {
     /// The outcome of at least one of the job's commands.
     case completed(RedisBatch.Outcome)
+    /// The job lists keys and had no effect. The client must retry by itself until the given time.
+    case declined(until: Instant)
     /// The worker has stopped, and the client must retry unless the outcome is unknown.
     case stopped(isOutcomeUnknown: Bool)
   }
@@ -49,6 +54,8 @@ struct RedisWorker: ConnectionCodec {
   ///
   /// A batch that keeps losing to clients of other protocols must not block the keys' other users.
   private static let maxConflictsPerTurn = 4
+  /// The time until a declined job may return, as a multiple of the time that it took.
+  private static let declinedTimeFactor = 16
 
   private let queue: WorkerDirectory.Queue
   private var reservation: KeyReservation
@@ -63,6 +70,7 @@ struct RedisWorker: ConnectionCodec {
   /// The size of the running jobs whose clients have disconnected.
   private var orphanedByteCount = 0
   private var batch: RedisBatch?
+  private var batchStart = Instant.distantFuture
   /// The number of commands for the next batch, which shrinks when a batch is cut short.
   private var batchSize = maxBatchCommands
   private var nextCorrelationID: UInt64 = 1
@@ -95,11 +103,22 @@ struct RedisWorker: ConnectionCodec {
         batch = RedisBatch(sharedUntil: first.deadline, firstCorrelationID: nextCorrelationID)
         timer = .distantFuture
         earlierConflictCount = 0
+        batchStart = context.now
       }
       if batch?.acceptsClients == true { addWaitingJobs(&context.budget) }
       guard let session = runningJobs.first?.session else { preconditionFailure("empty batch") }
+      let hasLostTurn = batch?.conflictCount ?? 0 >= Self.maxConflictsPerTurn
+      batch?.allowsListing = queue.key.isWildcard && !hasLostTurn
       if let outcome = batch?.advance(from: session, &context, &output, reservation: reservation) {
         finishBatch(outcome, &context, &output)
+      } else if batch?.isDeclined == true {
+        let elapsed = Duration.nanoseconds(context.now.nanoseconds(since: batchStart))
+        let time = context.now.advanced(by: elapsed * Self.declinedTimeFactor)
+        let address = runningJobs[0].address
+        output.messages.append(
+          CodecMessage(Response.declined(until: time), to: .connection(address))
+        )
+        endBatch(answeredCount: 1, &context, &output)
       }
     }
     if unchargedCount > 0,
@@ -149,15 +168,13 @@ struct RedisWorker: ConnectionCodec {
     }
   }
 
-  /// Sends each client its part of the outcome, and requeues the jobs that didn't run.
+  /// Sends each client its part of the outcome.
   private mutating func finishBatch(
     _ outcome: RedisBatch.Outcome,
     _ context: inout CodecContext,
     _ output: inout CodecOutput
   ) {
-    guard let finished = batch.take() else { return }
-    reservation.release(&output)
-    nextCorrelationID = finished.nextCorrelationID
+    guard let finished = batch else { return }
     let sessions = outcome.earlierSessions + [outcome.session]
     var replies = outcome.replies[...]
     for (job, session) in zip(runningJobs, sessions) {
@@ -171,14 +188,26 @@ struct RedisWorker: ConnectionCodec {
       output.messages.append(CodecMessage(Response.completed(part), to: .connection(job.address)))
     }
     if !finished.hasFailed { unchargedCount += sessions.count }
-    let unfinishedJobs = runningJobs.dropFirst(sessions.count)
+    batchSize =
+      finished.wasCutShort ? outcome.replies.count : min(2 * batchSize, Self.maxBatchCommands)
+    endBatch(answeredCount: sessions.count, &context, &output)
+  }
+
+  /// Releases the batch and its reservation, and requeues the jobs that didn't run.
+  private mutating func endBatch(
+    answeredCount: Int,
+    _ context: inout CodecContext,
+    _ output: inout CodecOutput
+  ) {
+    guard let finished = batch.take() else { return }
+    reservation.release(&output)
+    nextCorrelationID = finished.nextCorrelationID
+    let unfinishedJobs = runningJobs.dropFirst(answeredCount)
     waitingJobs.insert(
       contentsOf: unfinishedJobs.filter { !cancelledAddresses.contains($0.address) },
       at: 0
     )
     (runningJobs, cancelledAddresses, orphanedByteCount) = ([], [], 0)
-    batchSize =
-      finished.wasCutShort ? outcome.replies.count : min(2 * batchSize, Self.maxBatchCommands)
     context.budget.charge(bytes: finished.heldByteCount / 2 + 16 * waitingJobs.count)
   }
 

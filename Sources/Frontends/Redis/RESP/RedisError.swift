@@ -139,3 +139,15 @@ enum CommandInterruption: Error, Hashable, Sendable {
 
   static func failure(_ message: String) -> CommandInterruption { .failure(RedisError(message)) }
 }
+
+extension ErrorCode {
+  /// Whether the error is caused by the cluster's state rather than by a particular command.
+  var isClusterError: Bool {
+    switch self {
+    case .notLeader, .noQuorum, .shuttingDown, .busy, .overloaded, .notMember,
+      .diverged, .halted, .windowExceeded:
+      true
+    default: false
+    }
+  }
+}
