@@ -10,8 +10,10 @@ struct NodeCertificates {
   /// The remaining certificate lifetime below which warnings are logged.
   private static let expiryWarningSeconds: Int64 = 14 * 86_400
 
-  let acceptsPlaintext: Bool
   private var certificates: TLSCertificates
+  private let tls: NodeTLS
+  /// The host that peers expect the certificate to name, or `nil` if none is configured.
+  private let host: String?
   private let log: (@Sendable (RoostLogLevel, String) -> Void)?
   private var nextPollAt: UInt64 = 0
   private var nextWarningAt: UInt64 = 0
@@ -23,26 +25,37 @@ struct NodeCertificates {
     for host: String?,
     log: (@Sendable (RoostLogLevel, String) -> Void)?
   ) throws(NodeError) {
-    acceptsPlaintext = tls.acceptsPlaintext
-    self.log = log
+    (self.tls, self.host, self.log) = (tls, host, log)
+    certificates = try Self.load(tls, for: host, replacing: nil).certificates
+  }
+
+  /// Loads the files unless they are those of `current`, and checks that peers would accept them.
+  private static func load(
+    _ tls: NodeTLS,
+    for host: String?,
+    replacing current: TLSCertificates?
+  ) throws(NodeError) -> (certificates: TLSCertificates, didChange: Bool) {
+    var certificates: TLSCertificates
     do throws(TLSError) {
-      certificates = try TLSCertificates(
-        TLSFiles.Paths(
+      if let current {
+        certificates = current
+        guard try certificates.refresh() else { return (current, false) }
+      } else {
+        let paths = TLSFiles.Paths(
           authority: tls.authority,
           memberAuthority: tls.memberAuthority,
           identity: (tls.certificate, tls.key)
-        ),
-        accepting: .accepting
-      )
+        )
+        certificates = try TLSCertificates(paths, accepting: .accepting)
+      }
     } catch {
       throw .configuration("\(error)")
     }
-    guard let host, let certificate = certificates.serverContext?.localCertificate else { return }
-    guard
-      PeerCertificate(commonName: "", canBeMember: true, hosts: certificate.hosts).isValid(
+    if let host, let certificate = certificates.serverContext?.localCertificate,
+      !PeerCertificate(commonName: "", canBeMember: true, hosts: certificate.hosts).isValid(
         for: host
       )
-    else {
+    {
       throw .configuration(
         """
         peers would reject \(tls.certificate): it is valid for \(certificate.hostsDescription), \
@@ -50,8 +63,10 @@ struct NodeCertificates {
         """
       )
     }
+    return (certificates, true)
   }
 
+  var acceptsPlaintext: Bool { tls.acceptsPlaintext }
   var clientContext: TLSContext { certificates.clientContext }
   var serverContext: TLSContext? { certificates.serverContext }
   /// The earliest certificate expiry time, in seconds since the Unix epoch.
@@ -61,8 +76,9 @@ struct NodeCertificates {
   mutating func poll(now: UInt64, force: Bool = false) {
     guard force || now >= nextPollAt else { return }
     nextPollAt = now + Self.pollInterval
-    do throws(TLSError) {
-      if try certificates.refresh() {
+    do throws(NodeError) {
+      if case (let new, true) = try Self.load(tls, for: host, replacing: certificates) {
+        certificates = new
         log?(
           .info,
           "reloaded TLS certificates, valid until \(CalendarTime(second: UInt64(max(0, expiry))))"
@@ -71,10 +87,10 @@ struct NodeCertificates {
       }
       reloadError = nil
     } catch {
-      if reloadError != "\(error)" {
-        log?(.error, "cannot reload TLS certificates; keeping the current ones: \(error)")
+      if reloadError != error.message {
+        log?(.error, "cannot reload TLS certificates; keeping the current ones: \(error.message)")
       }
-      reloadError = "\(error)"
+      reloadError = error.message
     }
     guard now >= nextWarningAt,
       expiry - Int64(SystemClock.wallClock().seconds) < Self.expiryWarningSeconds

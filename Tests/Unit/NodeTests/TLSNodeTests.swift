@@ -272,6 +272,10 @@ struct TLSNodeTests {
       #expect(lines.contains("info: reloaded TLS certificates, valid until 20"))
       #expect(lines.contains("warning: this node's certificate expires on 20"))
       try await put(clientConfiguration(for: node))
+      _ = try authority.issueCertificate("node 2", hosts: ["IP:10.0.4.12"], file: "node")
+      await node.refreshCertificates()
+      #expect(lines.contains("keeping the current ones: peers would reject"))
+      try await put(clientConfiguration(for: node))
       try await existingClient.put("greeting", "still here")
       await existingClient.close()
     }

@@ -28,14 +28,8 @@ package struct TLSCertificates: Sendable {
   ///
   /// If the new files are invalid, this throws an error and keeps the current contexts.
   package mutating func refresh() throws(TLSError) -> Bool {
-    let newFiles = try TLSFiles(paths)
-    guard newFiles != files else { return false }
-    let clientContext = try Self.makeContext(newFiles, for: .dialing)
-    serverContext = try serverContext.map { (old) throws(TLSError) in
-      try Self.makeContext(newFiles, for: old.side)
-    }
-    self.clientContext = clientContext
-    files = newFiles
+    guard try TLSFiles(paths) != files else { return false }
+    self = try TLSCertificates(paths, accepting: serverContext?.side)
     return true
   }
 
