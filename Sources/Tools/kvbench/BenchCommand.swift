@@ -23,8 +23,8 @@ enum BenchCommand {
       fill            Write every key once
       probe           Wait until a write succeeds
 
-    'state' measures the store without a cluster. Its parts are get, put, rights,
-    lock, lease, watch, copy, and snapshot.
+    'state' measures the store without a cluster. Its parts are get, put, lock,
+    and lease.
     """
 
   /// Runs a subcommand and returns its exit code.

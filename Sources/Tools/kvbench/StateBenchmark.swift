@@ -11,9 +11,6 @@ final class StateBenchmark {
   private var random = SplitMix64(seed: 1)
   private var sequence: UInt64 = 0
   private var session = SessionID.zero
-  /// The credential attached to requests.
-  private var credential = Credential.none
-  private var scratchPayload: [UInt8] = []
 
   /// The number of requests per entry, typical of a busy leader.
   private static let batchSize = 64
@@ -42,12 +39,8 @@ final class StateBenchmark {
       }
       measure("add", 300_000) { _ in .operation(.update(Update(key: [99], .add(1)))) }
     }
-    runPart("rights") { measurePermissions(value) }
     runPart("lock") { measureLocks() }
     runPart("lease") { measureLeases(1_000_000) }
-    runPart("watch") { measureWatches(value) }
-    runPart("copy") { measureCopy(value) }
-    runPart("snapshot") { measureSnapshot() }
   }
 
   private func runPart(_ name: String, _ body: () -> Void) {
@@ -75,55 +68,20 @@ final class StateBenchmark {
     )
   }
 
-  private func openSession(of credential: Credential = .none) {
+  private func openSession() {
     var payload: [UInt8] = []
     let identity = RequestIdentity.oneShot(
       OneShotID(high: 1, low: sequence),
       expiry: ClusterTime(time + 1_000_000_000)
     )
     let open = Request(identity, .openSession(OpenSession(ttl: 86_400_000)))
-    RequestBatch.append(open.encoded().span, of: credential, to: &payload)
+    RequestBatch.append(open.encoded().span, of: .none, to: &payload)
     apply(payload)
     let reply = try? Reply(decodingAll: output.replyBytes)
     if case .sessionOpened(let opened) = reply { session = opened.session }
   }
 
-  /// Measures puts and gets with permission checks alternately disabled and enabled.
-  private func measurePermissions(_ value: [UInt8]) {
-    let user = Credential(token: "a user")
-    func change(_ change: UserChange) {
-      append(.user(change), of: .owner, to: &scratchPayload)
-      apply(scratchPayload)
-      scratchPayload = []
-    }
-    let rules = ["read shared/", "write orders/", "write tenant/", "lock"].compactMap {
-      UserRule($0)
-    }
-    change(.set([97], rules))
-    change(.addToken(user: [97], label: [1], ttl: 0, user))
-    // The session must belong to the user.
-    openSession(of: user)
-    sequence = 0
-    for round in 1...5 {
-      for isAuthEnabled in [false, true] {
-        change(.setAuthEnabled(isAuthEnabled, initialAdmin: Credential(token: "\(round)")))
-        credential = isAuthEnabled ? user : .none
-        let name = isAuthEnabled ? "auth enabled" : "auth disabled"
-        measure("put, \(name)", 200_000) { _ in
-          .operation(.put(Put(key: randomKey(), value: value)))
-        }
-        measureRead("get, \(name)", 200_000) { .get(Get(key: self.randomKey())) }
-      }
-    }
-    change(.setAuthEnabled(false, initialAdmin: .none))
-    credential = .none
-  }
-
   private func append(_ command: Command, to payload: inout [UInt8]) {
-    append(command, of: credential, to: &payload)
-  }
-
-  private func append(_ command: Command, of credential: Credential, to payload: inout [UInt8]) {
     sequence += 1
     let acked = sequence > 256 ? sequence - 256 : 1
     let identity = RequestIdentity.session(
@@ -131,7 +89,7 @@ final class StateBenchmark {
       SequenceNumber(sequence),
       firstIncomplete: SequenceNumber(acked)
     )
-    RequestBatch.append(Request(identity, command).encoded().span, of: credential, to: &payload)
+    RequestBatch.append(Request(identity, command).encoded().span, of: .none, to: &payload)
   }
 
   private static func key(_ index: UInt64) -> [UInt8] {
@@ -192,7 +150,7 @@ final class StateBenchmark {
       let stopwatch = Stopwatch()
       for query in queries {
         bytes.removeAll(keepingCapacity: true)
-        state.read(query.span, by: credential, into: &bytes)
+        state.read(query.span, by: .none, into: &bytes)
       }
       elapsed += stopwatch.nanoseconds
     }
@@ -248,77 +206,6 @@ final class StateBenchmark {
     } while state.nextDeadline.map { $0 <= ClusterTime(time) } ?? false
     report("mass lease expiry, per lease", stopwatch.nanoseconds, count)
     print("entries: \(entries), longest: \(longest / 1000) us; leases left: \(status().leases)")
-  }
-
-  /// Measures watch processing after writes to unwatched and watched keys.
-  private func measureWatches(_ value: [UInt8]) {
-    var table = WatchTable(state: state, byteBudget: .max)
-    for index in 0..<100_000 {
-      let key = Self.key(UInt64(index))
-      let request = WatchRequest(watch: UInt64(index), range: KeyRange(from: key, to: key + [0]))
-      let id = WatcherID(connection: 1, watch: UInt64(index))
-      do { try table.start(request, as: id, by: .none, on: state) } catch { print(error) }
-    }
-    var output = WatchOutput()
-    for (name, first) in [("an unwatched key", 500_000), ("one of 100,000 watched keys", 0)] {
-      var elapsed: UInt64 = 0
-      for index in 0..<20_000 {
-        let key = Self.key(UInt64(first + index))
-        var payload: [UInt8] = []
-        append(.operation(.put(Put(key: key, value: value))), to: &payload)
-        apply(payload)
-        let stopwatch = Stopwatch()
-        output.removeAll()
-        table.advance(on: state, into: &output)
-        elapsed += stopwatch.nanoseconds
-      }
-      report("watch processing after a put to \(name)", elapsed, 20_000)
-    }
-  }
-
-  /// Measures the copy-on-write cost of puts while a copy of the state is alive.
-  private func measureCopy(_ value: [UInt8]) {
-    let copy = state
-    var longest: UInt64 = 0
-    var total: UInt64 = 0
-    for count in [1, 63, 1000, 10_000, 50_000] {
-      var elapsed: UInt64 = 0
-      for _ in 0..<count {
-        var payload: [UInt8] = []
-        append(.operation(.put(Put(key: randomKey(), value: value))), to: &payload)
-        let stopwatch = Stopwatch()
-        apply(payload)
-        let nanoseconds = stopwatch.nanoseconds
-        longest = max(longest, nanoseconds)
-        elapsed += nanoseconds
-      }
-      total += elapsed
-      report("put while a copy is held, next \(count) puts", elapsed, count)
-    }
-    print("longest: \(longest / 1000) us; the copy is at revision \(copy.revision)")
-  }
-
-  private func measureSnapshot() {
-    var encoder = StateEncoder(of: state)
-    var decoder = StateDecoder()
-    var byteCount = 0
-    var (encodeTime, decodeTime): (UInt64, UInt64) = (0, 0)
-    var longest: UInt64 = 0
-    while true {
-      let stopwatch = Stopwatch()
-      guard let chunk = encoder.nextChunk() else { break }
-      encodeTime += stopwatch.nanoseconds
-      longest = max(longest, stopwatch.nanoseconds)
-      byteCount += chunk.count
-      let decodeStopwatch = Stopwatch()
-      do { try decoder.add(chunk) } catch { print("failed to decode snapshot chunk: \(error)") }
-      decodeTime += decodeStopwatch.nanoseconds
-    }
-    print("snapshot: \(byteCount >> 20) MiB, longest chunk \(longest / 1000) us")
-    report("snapshot encoding, per MiB", encodeTime, byteCount >> 20)
-    report("snapshot decoding, per MiB", decodeTime, byteCount >> 20)
-    guard let restored = try? decoder.finish() else { return print("failed to restore snapshot") }
-    print("restored state hash matches: \(restored.stateHash == state.stateHash)")
   }
 
   private func status() -> StateStatus {
