@@ -22,7 +22,7 @@ import Testing
     load.slots[0].work = work
     load.slots[0].key = 42
     try connection.send(0)
-    return try connection.output.withBytes { bytes throws(LoadError) in bytes.copiedBytes() }
+    return try connection.output.withBytes { bytes throws(LoadError) in bytes.copied() }
   }
 
   @Test func putMatchesWireEncoding() throws {

@@ -135,9 +135,7 @@ class BenchConnection {
 
   /// Reads available data into the input buffer, returning `false` at EOF.
   private func receive() throws(SystemError) -> Bool {
-    guard let channel else {
-      return try input.receive(from: descriptor, atMost: Self.receiveSize) != nil
-    }
+    guard let channel else { return try input.receive(from: descriptor, atMost: Self.receiveSize) }
     switch try channel.receive(into: &load.buffer) {
     case .bytes(let count): input.append(load.buffer[..<count])
     case .wouldBlock: break

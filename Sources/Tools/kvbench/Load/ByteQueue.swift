@@ -38,13 +38,10 @@ import Glibc
   func append(_ bytes: [UInt8]) { append(bytes[...]) }
 
   func append(_ bytes: ArraySlice<UInt8>) {
-    if capacity - end < bytes.count { reserveCapacity(for: bytes.count) }
-    // SAFETY: Capacity for `bytes.count` bytes after `end` was reserved above.
-    unsafe bytes.withUnsafeBytes { source in
-      guard let first = source.baseAddress else { return }
-      unsafe (base + end).copyMemory(from: first, byteCount: source.count)
-    }
-    end += bytes.count
+    var cursor = grow(by: bytes.count)
+    // SAFETY: Capacity for `bytes.count` bytes was reserved above.
+    unsafe bytes.withUnsafeBytes { unsafe cursor.write($0) }
+    commit(cursor)
   }
 
   /// A copy of the buffered bytes.
@@ -77,10 +74,7 @@ import Glibc
   func remove(_ byteCount: Int) {
     precondition(byteCount >= 0 && byteCount <= count, "byte count to remove is out of range")
     start += byteCount
-    if start == end {
-      start = 0
-      end = 0
-    }
+    if isEmpty { removeAll() }
   }
 
   /// Calls `body` with a span of the buffered bytes.
@@ -97,18 +91,14 @@ import Glibc
     return try unsafe body(buffer.span)
   }
 
-  /// Reads from a socket and returns whether `byteCount` bytes were read, or `nil` at EOF.
-  func receive(from descriptor: Int32, atMost byteCount: Int) throws(SystemError) -> Bool? {
+  /// Reads from a socket and returns `false` at EOF.
+  func receive(from descriptor: Int32, atMost byteCount: Int) throws(SystemError) -> Bool {
     if capacity - end < byteCount { reserveCapacity(for: byteCount) }
     // SAFETY: `recv` writes at most `byteCount` bytes after `end`, which were reserved above.
     let count = unsafe recv(descriptor, base + end, byteCount, 0)
-    if count > 0 {
-      end += count
-      return count == byteCount
-    }
-    if count == 0 { return nil }
-    if errno == EAGAIN || errno == EINTR { return false }
-    throw SystemError("receive", errno: errno)
+    guard count >= 0 || SystemError.isTransient(errno) else { throw SystemError("receive") }
+    end += max(count, 0)
+    return count != 0
   }
 
   /// Sends buffered bytes until the queue is empty or the socket would block.

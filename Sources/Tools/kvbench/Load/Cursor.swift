@@ -53,6 +53,12 @@
   }
 }
 
+extension [UInt8] {
+  init(bigEndian number: UInt32) {
+    self = (0..<4).map { UInt8(truncatingIfNeeded: number >> UInt32(24 - 8 * $0)) }
+  }
+}
+
 extension Cursor {
   /// Writes a key in the format used for all systems: `k` followed by a zero-padded number.
   @inline(__always)

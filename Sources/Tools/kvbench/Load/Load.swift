@@ -45,7 +45,7 @@ final class Load {
   /// The time at which the contended lock was last released.
   fileprivate var releasedAt: UInt64?
   /// A lock name prefix that is unique to this run.
-  let lockName: String
+  private let lockPrefix: String
   /// Whether the keys being written may not exist yet.
   var isFilling = false
   /// Whether disconnects are expected, such as when servers are killed deliberately.
@@ -68,7 +68,7 @@ final class Load {
     random = SplitMix64(seed: SystemRandom.next())
     values = ValueSource(byteCount: options.valueBytes, seed: random.next())
     now = SystemClock.monotonicNanoseconds()
-    lockName = "bench/" + String(random.next(), radix: 36)
+    lockPrefix = "bench/" + String(random.next(), radix: 36)
   }
 
   func readClock() { now = SystemClock.monotonicNanoseconds() }
@@ -77,11 +77,11 @@ final class Load {
 
   /// Adds `count` connections, distributed round-robin across `endpoints`.
   func addConnections(_ count: Int, to endpoints: [SocketAddress], areWatchers: Bool = false) {
-    for index in 0..<count {
-      let address = endpoints[index % endpoints.count]
-      let connection = options.system.makeConnection(
-        self,
-        index: connections.count,
+    for offset in 0..<count {
+      let (index, address) = (connections.count, endpoints[offset % endpoints.count])
+      let connection = options.system.connectionType.init(
+        load: self,
+        index: index,
         address: address
       )
       connection.isWatcher = areWatchers
@@ -183,6 +183,18 @@ final class Load {
   // MARK: Requests
 
   func connection(of slot: Int) -> BenchConnection { connections[slot % workConnectionCount] }
+
+  /// Returns the key that ``Cursor/writeKey(_:byteCount:)`` writes.
+  func keyBytes(_ key: UInt64) -> [UInt8] {
+    let digits = String(key)
+    let zeros = max(0, options.keyBytes - 1 - digits.utf8.count)
+    return Array(("k" + String(repeating: "0", count: zeros) + digits).utf8)
+  }
+
+  /// Returns the name of a slot's lock or lease, which all slots share if the lock is contended.
+  func lockName(_ slot: Int) -> String {
+    slots[slot].work == .contendedLock ? lockPrefix : "\(lockPrefix)/\(slot)"
+  }
 
   /// Starts issuing requests on all slots.
   func start(_ mode: Mode) throws(LoadError) {

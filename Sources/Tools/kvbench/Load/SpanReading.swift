@@ -1,3 +1,5 @@
+import RoostBase
+
 /// Bounds-checked helpers for parsing responses.
 extension Span<UInt8> {
   @inline(__always)
@@ -42,15 +44,8 @@ extension Span<UInt8> {
     return isNegative ? -number : number
   }
 
-  /// Decodes up to `limit` bytes as UTF-8.
-  func text(limit: Int = 120) -> String {
-    String(decoding: extracting(first: Swift.min(count, limit)).copiedBytes(), as: UTF8.self)
-  }
-
-  func copiedBytes() -> [UInt8] {
-    var bytes: [UInt8] = []
-    bytes.reserveCapacity(count)
-    for index in 0..<count { bytes.append(self[index]) }
-    return bytes
+  /// Decodes up to 120 bytes as UTF-8.
+  func text() -> String {
+    String(decoding: extracting(first: 120).copied(), as: UTF8.self)
   }
 }

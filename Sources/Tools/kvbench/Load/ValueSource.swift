@@ -5,6 +5,7 @@ final class ValueSource {
   let byteCount: Int
   private var bytes: [UInt8]
   private var randomState: UInt64
+  private var isStamped = false
 
   init(byteCount: Int, seed: UInt64) {
     self.byteCount = byteCount
@@ -15,10 +16,7 @@ final class ValueSource {
       state = state &* 6_364_136_223_846_793_005 &+ 1_442_695_040_888_963_407
       return alphabet[Int(state >> 58)]
     }
-    isStamped = false
   }
-
-  private var isStamped: Bool
 
   /// Prefixes subsequent values with `timestamp` as 16 hexadecimal digits, for measuring watch
   /// latency.

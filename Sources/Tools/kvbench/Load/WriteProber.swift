@@ -3,7 +3,7 @@ import RoostPlatform
 /// Repeatedly attempts writes on every endpoint until one succeeds, ignoring failures.
 struct WriteProber {
   private let load: Load
-  private let interval: UInt64
+  private let interval: UInt64 = 5_000_000
   private var nextProbeTime: UInt64
 
   /// The completion time of the first successful write that started at or after `since`.
@@ -14,7 +14,7 @@ struct WriteProber {
 
   private let firstSuccess = FirstSuccess()
 
-  init(_ options: LoadOptions, interval: Duration) throws(LoadError) {
+  init(_ options: LoadOptions) throws(LoadError) {
     var options = options
     // Allocate enough slots per connection for a few seconds of outstanding attempts.
     options.connections = options.endpoints.count
@@ -22,7 +22,6 @@ struct WriteProber {
     load = try Load(options)
     load.toleratesDisconnects = true
     load.addConnections(options.connections, to: options.endpoints)
-    self.interval = UInt64(interval.components.attoseconds / 1_000_000_000)
     nextProbeTime = load.now
     let (firstSuccess, load) = (firstSuccess, load)
     load.observer = { slot, succeeded in
@@ -74,7 +73,7 @@ struct ProbeRun {
   let options: LoadOptions
 
   func run() throws(LoadError) -> JSONLine {
-    var prober = try WriteProber(options, interval: .milliseconds(5))
+    var prober = try WriteProber(options)
     defer { prober.close() }
     let start = SystemClock.monotonicNanoseconds()
     let deadline = start + UInt64(max(options.seconds, 60) * 1e9)

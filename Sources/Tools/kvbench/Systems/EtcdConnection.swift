@@ -90,7 +90,7 @@ final class EtcdConnection: BenchConnection {
     case .put: sendPut(slot, key)
     case .get, .staleGet:
       var message: [UInt8] = []
-      message.append(field: 1, keyBytes(key))
+      message.append(field: 1, load.keyBytes(key))
       if load.slots[slot].work == .staleGet { message.append(field: 7, 1) }
       call(Self.rangePath, message, slot: slot)
     case .lock, .contendedLock:
@@ -99,12 +99,6 @@ final class EtcdConnection: BenchConnection {
     case .grantLease: sendGrant(slot, seconds: 600)
     case .renewLease: sendRenewal(slot)
     }
-  }
-
-  private func keyBytes(_ key: UInt64) -> [UInt8] {
-    let digits = String(key)
-    let zeros = max(0, load.options.keyBytes - 1 - digits.utf8.count)
-    return Array(("k" + String(repeating: "0", count: zeros) + digits).utf8)
   }
 
   /// Encodes a put directly into the output buffer, since this is the hot path.
@@ -147,19 +141,14 @@ final class EtcdConnection: BenchConnection {
     isStreaming: Bool = false
   ) -> UInt32 {
     let stream = openStream(Call(slot: slot))
-    let block = headers.block(path: path)
-    var cursor = output.grow(by: 9 + block.count)
-    cursor.writeFrame(.headers, 4, stream: stream, byteCount: block.count)
-    cursor.write(block)
-    output.commit(cursor)
+    sendFrame(.headers, flags: 4, stream: stream, headers.block(path: path))
     sendMessage(message, on: stream, endsStream: !isStreaming)
     return stream
   }
 
   private func sendMessage(_ message: [UInt8], on stream: UInt32, endsStream: Bool) {
     guard 5 + message.count <= Self.maxFrameSize else {
-      var prefix: [UInt8] = [0]
-      prefix.append(littleEndian: UInt32(message.count).byteSwapped)
+      let prefix: [UInt8] = [0] + [UInt8](bigEndian: UInt32(message.count))
       uploads.append(Upload(stream: stream, remaining: (prefix + message)[...]))
       return continueUploads()
     }
@@ -175,7 +164,7 @@ final class EtcdConnection: BenchConnection {
 
   private func sendLargePut(_ slot: Int, _ key: UInt64) {
     var message: [UInt8] = []
-    message.append(field: 1, keyBytes(key))
+    message.append(field: 1, load.keyBytes(key))
     // SAFETY: The value is copied before the closure returns.
     unsafe load.values.withNext { message.append(field: 2, unsafe [UInt8]($0)) }
     call(Self.putPath, message, slot: slot)
@@ -188,11 +177,8 @@ final class EtcdConnection: BenchConnection {
         case let window = min(sendWindow, initialStreamWindow - upload.usedWindow),
         case let count = min(window, Self.maxFrameSize, upload.remaining.count), count > 0
       {
-        var cursor = output.grow(by: 9 + count)
-        let isLast = count == upload.remaining.count
-        cursor.writeFrame(.data, isLast ? 1 : 0, stream: upload.stream, byteCount: count)
-        cursor.write(Array(upload.remaining.prefix(count)))
-        output.commit(cursor)
+        let flags: UInt8 = count == upload.remaining.count ? 1 : 0
+        sendFrame(.data, flags: flags, stream: upload.stream, Array(upload.remaining.prefix(count)))
         uploads[index].remaining = upload.remaining.dropFirst(count)
         uploads[index].usedWindow += count
         sendWindow -= count
@@ -207,7 +193,7 @@ final class EtcdConnection: BenchConnection {
     {
       initialStreamWindow = Int(payload.bigEndian32(at: offset + 2))
     }
-    reply(.settings, flags: 1, [])
+    sendFrame(.settings, flags: 1, [])
     continueUploads()
   }
 
@@ -220,9 +206,8 @@ final class EtcdConnection: BenchConnection {
 
   private func sendLock(_ slot: Int) {
     load.slots[slot].step = 1
-    let isUncontended = load.slots[slot].work == .lock
     var message: [UInt8] = []
-    message.append(field: 1, Array((load.lockName + (isUncontended ? "/\(slot)" : "")).utf8))
+    message.append(field: 1, Array(load.lockName(slot).utf8))
     message.append(field: 2, load.slots[slot].leaseOrToken)
     call("/v3lockpb.Lock/Lock", message, slot: slot)
   }
@@ -239,7 +224,7 @@ final class EtcdConnection: BenchConnection {
   override func subscribe(_ count: Int) throws(LoadError) {
     for _ in 0..<count {
       var (createRequest, message): ([UInt8], [UInt8]) = ([], [])
-      createRequest.append(field: 1, keyBytes(0))
+      createRequest.append(field: 1, load.keyBytes(0))
       message.append(field: 1, createRequest)
       if let watchStream {
         sendMessage(message, on: watchStream, endsStream: false)
@@ -279,7 +264,7 @@ final class EtcdConnection: BenchConnection {
       if flags & 1 != 0 { try endStream(stream, error: nil) }
     case .reset: try endStream(stream, error: "the server reset the stream")
     case .settings where flags & 1 == 0: handleSettings(payload)
-    case .ping where flags & 1 == 0: reply(.ping, flags: 1, payload.copiedBytes())
+    case .ping where flags & 1 == 0: sendFrame(.ping, flags: 1, payload.copied())
     case .goAway:
       throw LoadError("\(address) sent GOAWAY: \(payload.text())")
     case .windowUpdate where stream == 0 && payload.count == 4:
@@ -294,9 +279,9 @@ final class EtcdConnection: BenchConnection {
     }
   }
 
-  private func reply(_ frame: HTTP2Frame, flags: UInt8, stream: UInt32 = 0, _ payload: [UInt8]) {
+  private func sendFrame(_ kind: HTTP2Frame, flags: UInt8, stream: UInt32 = 0, _ payload: [UInt8]) {
     var cursor = output.grow(by: 9 + payload.count)
-    cursor.writeFrame(frame, flags, stream: stream, byteCount: payload.count)
+    cursor.writeFrame(kind, flags, stream: stream, byteCount: payload.count)
     cursor.write(payload)
     output.commit(cursor)
   }
@@ -308,13 +293,11 @@ final class EtcdConnection: BenchConnection {
   ) throws(LoadError) {
     unacknowledgedBytes += payload.count
     if unacknowledgedBytes > Self.window / 4 {
-      let increment = (0..<4).map {
-        UInt8(truncatingIfNeeded: unacknowledgedBytes >> (24 - 8 * $0))
-      }
-      reply(.windowUpdate, flags: 0, increment)
+      let increment = [UInt8](bigEndian: UInt32(unacknowledgedBytes))
+      sendFrame(.windowUpdate, flags: 0, increment)
       // Long-lived streams receive most of the data, so replenish their windows too.
       for streamID in [renewalStream, watchStream].compactMap({ $0 }) {
-        reply(.windowUpdate, flags: 0, stream: streamID, increment)
+        sendFrame(.windowUpdate, flags: 0, stream: streamID, increment)
       }
       unacknowledgedBytes = 0
     }
@@ -324,14 +307,13 @@ final class EtcdConnection: BenchConnection {
     }
     guard var call = calls[stream] else { return }
     call.hasMessage = true
-    if call.slot != nil {
+    if let slot = call.slot {
       // Put responses aren't used, so avoid copying them.
-      let needsMessage = call.slot.map { load.slots[$0].work != .put } ?? true
-      if needsMessage { call.message += data.copiedBytes() }
+      if load.slots[slot].work != .put { call.message += data.copied() }
       calls[stream] = call
       return
     }
-    call.message += data.copiedBytes()
+    call.message += data.copied()
     let bytesConsumed = try handleMessages(call.message.span, stream)
     call.message.removeFirst(bytesConsumed)
     calls[stream] = call
@@ -408,7 +390,7 @@ final class EtcdConnection: BenchConnection {
       load.didAcquire(slot)
       load.slots[slot].step = 2
       var release: [UInt8] = []
-      release.append(field: 1, message.extracting(key.bytes).copiedBytes())
+      release.append(field: 1, message.extracting(key.bytes).copied())
       call("/v3lockpb.Lock/Unlock", release, slot: slot)
       load.didRelease(slot)
     default: try load.finish(slot, true, on: self)

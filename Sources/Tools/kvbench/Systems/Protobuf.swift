@@ -22,8 +22,9 @@ struct ProtobufField {
 
   /// Decodes the field at `offset`, or returns `nil` at the end of the message or on invalid input.
   static func next(in message: Span<UInt8>, at offset: inout Int) -> ProtobufField? {
-    guard offset < message.count, let tag = varint(in: message, at: &offset) else { return nil }
-    guard let value = varint(in: message, at: &offset) else { return nil }
+    var input = message.extracting(droppingFirst: offset)
+    guard let tag = try? input.readVarint(), let value = try? input.readVarint() else { return nil }
+    offset = message.count - input.count
     var field = ProtobufField(number: Int(tag >> 3), value: value, bytes: offset..<offset)
     switch tag & 7 {
     case 0: return field
@@ -41,19 +42,6 @@ struct ProtobufField {
     var offset = 0
     while let field = next(in: message, at: &offset) {
       if field.number == number { return field }
-    }
-    return nil
-  }
-
-  private static func varint(in message: Span<UInt8>, at offset: inout Int) -> UInt64? {
-    var number: UInt64 = 0
-    var shift: UInt64 = 0
-    while offset < message.count, shift < 64 {
-      let byte = message[offset]
-      offset += 1
-      number |= UInt64(byte & 127) << shift
-      if byte < 128 { return number }
-      shift += 7
     }
     return nil
   }

@@ -32,18 +32,18 @@ final class RedisConnection: BenchConnection {
     case .get, .staleGet: sendGet(key)
     case .lock:
       load.slots[slot].step = 1
-      let name = "\(load.lockName)/\(slot)"
+      let name = load.lockName(slot)
       output.append(Self.command(["SET", name, name, "NX", "PX", "30000"]) + waitCommand)
     case .grantLease:
-      output.append(Self.command(["SET", leaseName(slot), "lease", "PX", "600000"]) + waitCommand)
+      output.append(
+        Self.command(["SET", load.lockName(slot), "lease", "PX", "600000"]) + waitCommand
+      )
     case .renewLease:
-      output.append(Self.command(["PEXPIRE", leaseName(slot), "600000"]) + waitCommand)
+      output.append(Self.command(["PEXPIRE", load.lockName(slot), "600000"]) + waitCommand)
     case .contendedLock: throw LoadError("redis does not support blocking locks")
     }
     queue.append(slot)
   }
-
-  private func leaseName(_ slot: Int) -> String { "\(load.lockName)/\(slot)" }
 
   private func sendPut(_ key: UInt64) {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
@@ -119,13 +119,7 @@ final class RedisConnection: BenchConnection {
     guard let lineEnd = bytes.firstIndex(of: UInt8(ascii: "\n"), from: start) else { return nil }
     let number = bytes.decimal(from: start + 1)
     let text = (start + 1)..<max(start + 1, lineEnd - 1)
-    var reply = ParsedReply(
-      kind: bytes[start],
-      number: number,
-      bytes: text,
-      end: lineEnd + 1,
-      thirdElement: nil
-    )
+    var reply = ParsedReply(kind: bytes[start], number: number, bytes: text, end: lineEnd + 1)
     switch reply.kind {
     case UInt8(ascii: "$") where number >= 0:
       guard bytes.count - reply.end >= number + 2 else { return nil }
@@ -178,8 +172,7 @@ final class RedisConnection: BenchConnection {
     _ = queue.popFirst()
     if work == .lock, succeeded, load.slots[slot].step == 1 {
       load.slots[slot].step = 2
-      load.didAcquire(slot)
-      let name = "\(load.lockName)/\(slot)"
+      let name = load.lockName(slot)
       output.append(Self.command(["EVAL", Self.unlockScript, "1", name, name]) + waitCommand)
       return queue.append(slot)
     }

@@ -46,7 +46,6 @@ final class RoostConnection: BenchConnection {
 
   override func send(_ slot: Int) throws(LoadError) {
     switch load.slots[slot].work {
-    case .put where load.options.workload == .apply: sendApply(slot)
     case .put: sendPut(slot)
     case .get: sendGet(slot, level: .linearizable)
     case .staleGet: sendGet(slot, level: .serializable)
@@ -74,10 +73,11 @@ final class RoostConnection: BenchConnection {
     }
   }
 
-  /// Encodes a put directly into the output buffer, since this is the hot path.
+  /// Encodes a put or its state machine command in place, since this is the hot path.
   private func sendPut(_ slot: Int) {
     let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
-    let bodySize = 24 + 1 + 1 + 2 + keyBytes + 4 + valueBytes
+    // Both commands have eight bytes of tags and lengths.
+    let bodySize = 24 + 8 + keyBytes + valueBytes
     var cursor = output.grow(by: FrameHeader.byteCount + bodySize)
     let start = unsafe cursor.position
     writeHeader(.request, bodySize: bodySize, correlationID: localIndex(of: slot), to: &cursor)
@@ -85,30 +85,16 @@ final class RoostConnection: BenchConnection {
     cursor.write(session.rawValue)
     cursor.write(sequence)
     cursor.write(firstIncomplete)
-    cursor.write(UInt16(1))
-    cursor.write(UInt16(keyBytes))
-    cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
-    cursor.write(UInt32(valueBytes))
-    // SAFETY: The value is copied before the closure returns.
-    unsafe load.values.withNext { unsafe cursor.write($0) }
-    unsafe Self.writeChecksum(start, byteCount: FrameHeader.byteCount + bodySize)
-    output.commit(cursor)
-  }
-
-  /// Sends a key and value as an application state machine command.
-  private func sendApply(_ slot: Int) {
-    let (keyBytes, valueBytes) = (load.options.keyBytes, load.options.valueBytes)
-    let bodySize = 24 + 4 + 4 + keyBytes + valueBytes
-    var cursor = output.grow(by: FrameHeader.byteCount + bodySize)
-    let start = unsafe cursor.position
-    writeHeader(.request, bodySize: bodySize, correlationID: localIndex(of: slot), to: &cursor)
-    let sequence = allocateSequence(for: slot)
-    cursor.write(session.rawValue)
-    cursor.write(sequence)
-    cursor.write(firstIncomplete)
-    for byte in [CommandKind.machine.rawValue, 1, 0, 0] { cursor.write(byte) }
-    cursor.write(UInt32(keyBytes + valueBytes))
-    cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
+    if load.options.workload == .apply {
+      for byte in [CommandKind.machine.rawValue, 1, 0, 0] { cursor.write(byte) }
+      cursor.write(UInt32(keyBytes + valueBytes))
+      cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
+    } else {
+      cursor.write(UInt16(1))
+      cursor.write(UInt16(keyBytes))
+      cursor.writeKey(load.slots[slot].key, byteCount: keyBytes)
+      cursor.write(UInt32(valueBytes))
+    }
     // SAFETY: The value is copied before the closure returns.
     unsafe load.values.withNext { unsafe cursor.write($0) }
     unsafe Self.writeChecksum(start, byteCount: FrameHeader.byteCount + bodySize)
@@ -166,10 +152,7 @@ final class RoostConnection: BenchConnection {
     sendCommand(slot, .release(Release(token: token, name: lockName(slot))))
   }
 
-  private func lockName(_ slot: Int) -> [UInt8] {
-    let isUncontended = load.slots[slot].work == .lock
-    return Array((load.lockName + (isUncontended ? "/\(slot)" : "")).utf8)
-  }
+  private func lockName(_ slot: Int) -> [UInt8] { Array(load.lockName(slot).utf8) }
 
   /// Sends a less frequent command using the regular encoder.
   private func sendCommand(_ slot: Int, _ command: Command) {
@@ -214,7 +197,8 @@ final class RoostConnection: BenchConnection {
         if isProbe || isWatcher { isReady = true } else { openSession(reply) }
       }
     } catch {
-      return try reject("handshake failed: \(error)")
+      try fail("handshake failed: \(error)")
+      return 0
     }
     while true {
       let header: FrameHeader
@@ -231,11 +215,6 @@ final class RoostConnection: BenchConnection {
       remaining = remaining.extracting(droppingFirst: header.bodyByteCount)
     }
     return bytes.count - remaining.count
-  }
-
-  private func reject(_ reason: String) throws(LoadError) -> Int {
-    try fail(reason)
-    return 0
   }
 
   private func openSession(_ hello: HelloReply) {
@@ -360,8 +339,7 @@ final class RoostConnection: BenchConnection {
   }
 
   override func subscribe(_ count: Int) throws(LoadError) {
-    var key: [UInt8] = Array("k".utf8)
-    key += [UInt8](repeating: UInt8(ascii: "0"), count: load.options.keyBytes - 1)
+    let key = load.keyBytes(0)
     var bytes: [UInt8] = []
     eventCounts = [UInt64](repeating: 0, count: count)
     for watch in 1...UInt64(count) {
@@ -396,8 +374,7 @@ final class RoostConnection: BenchConnection {
   }
 
   private static func readUInt64(in body: Span<UInt8>, at offset: Int) -> UInt64 {
-    guard body.count >= offset + 8 else { return 0 }
-    return (0..<8).reduce(0) { $0 | UInt64(body[offset + $1]) << UInt64(8 * $1) }
+    body.count >= offset + 8 ? body.littleEndian64(at: offset) : 0
   }
 
   private static func errorName(_ body: Span<UInt8>) -> String {

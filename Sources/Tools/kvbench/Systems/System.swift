@@ -1,18 +1,16 @@
-import RoostPlatform
-
 /// A system that `kvbench` can benchmark.
 enum System: String, CaseIterable, Sendable, CustomStringConvertible {
   case roost, skeleton, redis, etcd, zookeeper
 
   var description: String { rawValue }
 
-  func makeConnection(_ load: Load, index: Int, address: SocketAddress) -> BenchConnection {
+  var connectionType: BenchConnection.Type {
     switch self {
-    case .roost: RoostConnection(load: load, index: index, address: address)
-    case .skeleton: SkeletonConnection(load: load, index: index, address: address)
-    case .redis: RedisConnection(load: load, index: index, address: address)
-    case .etcd: EtcdConnection(load: load, index: index, address: address)
-    case .zookeeper: ZooKeeperConnection(load: load, index: index, address: address)
+    case .roost: RoostConnection.self
+    case .skeleton: SkeletonConnection.self
+    case .redis: RedisConnection.self
+    case .etcd: EtcdConnection.self
+    case .zookeeper: ZooKeeperConnection.self
     }
   }
 

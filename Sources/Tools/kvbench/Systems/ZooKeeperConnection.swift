@@ -1,8 +1,12 @@
+import RoostBase
+
 /// A pipelined client for ZooKeeper's Jute protocol.
 ///
 /// As the ZooKeeper manual recommends, a linearizable read is a `sync` followed by a read. Locks
 /// use the standard recipe of creating a sequential ephemeral node and watching its predecessor.
 final class ZooKeeperConnection: BenchConnection {
+  private typealias Bytes = [UInt8]
+
   private enum Expectation {
     case ignored
     case completion
@@ -24,8 +28,7 @@ final class ZooKeeperConnection: BenchConnection {
     case addWatch = 106
   }
 
-  private var expectations: [(expectation: Expectation, slot: Int)] = []
-  private var firstExpectation = 0
+  private var expectations = FIFOQueue<(expectation: Expectation, slot: Int)>()
   private var nextXID: UInt32 = 1
   private var isHandshakeComplete = false
   /// The path of the lock node that each slot created.
@@ -33,8 +36,7 @@ final class ZooKeeperConnection: BenchConnection {
   private var slotByWatchedPath: [[UInt8]: Int] = [:]
 
   override func reset() {
-    expectations = []
-    firstExpectation = 0
+    expectations.removeAll()
     isHandshakeComplete = false
     lockNodes = [:]
     slotByWatchedPath = [:]
@@ -71,27 +73,19 @@ final class ZooKeeperConnection: BenchConnection {
     load.scheduleFlush(self)
   }
 
-  private static func buffer(_ bytes: [UInt8]) -> [UInt8] { bigEndian(UInt32(bytes.count)) + bytes }
-
-  private static func bigEndian(_ number: UInt32) -> [UInt8] {
-    (0..<4).map { UInt8(truncatingIfNeeded: number >> UInt32(24 - 8 * $0)) }
+  private static func buffer(_ bytes: [UInt8]) -> [UInt8] {
+    Bytes(bigEndian: UInt32(bytes.count)) + bytes
   }
 
   private static func path(_ text: String) -> [UInt8] { buffer(Array(text.utf8)) }
 
-  private func keyPath(_ key: UInt64) -> [UInt8] {
-    let digits = String(key)
-    let zeros = max(0, load.options.keyBytes - 1 - digits.utf8.count)
-    return Array(("/b/k" + String(repeating: "0", count: zeros) + digits).utf8)
-  }
+  private func keyPath(_ key: UInt64) -> [UInt8] { Array("/b/".utf8) + load.keyBytes(key) }
 
   /// Returns the lock's parent path, which all slots share if the lock is contended.
   ///
   /// Slashes in the lock name are replaced so that the path has a single component.
   private func lockDirectory(_ slot: Int) -> [UInt8] {
-    let name = load.lockName.split(separator: "/").joined(separator: "-")
-    let isUncontended = load.slots[slot].work == .lock
-    return Array(("/" + name + (isUncontended ? "-\(slot)" : "")).utf8)
+    Array(("/" + load.lockName(slot).split(separator: "/").joined(separator: "-")).utf8)
   }
 
   /// Creates a znode with an open ACL.
@@ -105,8 +99,8 @@ final class ZooKeeperConnection: BenchConnection {
     _ slot: Int
   ) {
     let acl =
-      Self.bigEndian(1) + Self.bigEndian(31) + Self.path("world") + Self.path("anyone")
-    let body = Self.buffer(path) + Self.buffer(data) + acl + Self.bigEndian(flags)
+      Bytes(bigEndian: 1) + Bytes(bigEndian: 31) + Self.path("world") + Self.path("anyone")
+    let body = Self.buffer(path) + Self.buffer(data) + acl + Bytes(bigEndian: flags)
     sendRequest(.create, expectation, slot, body: body)
   }
 
@@ -120,7 +114,7 @@ final class ZooKeeperConnection: BenchConnection {
     switch load.slots[slot].work {
     case .put where load.isFilling: create(path, nextValue(), flags: 0, .completion, slot)
     case .put:
-      let body = Self.buffer(path) + Self.buffer(nextValue()) + Self.bigEndian(.max)
+      let body = Self.buffer(path) + Self.buffer(nextValue()) + Bytes(bigEndian: .max)
       sendRequest(.setData, .completion, slot, body: body)
     case .get:
       sendRequest(.sync, .ignored, body: Self.buffer(path))
@@ -141,7 +135,7 @@ final class ZooKeeperConnection: BenchConnection {
   override func subscribe(_ count: Int) throws(LoadError) {
     guard count == 1 else { throw LoadError("zookeeper supports only one watcher per session") }
     // Watch events don't include the value, so it is fetched after each event.
-    sendRequest(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Self.bigEndian(0))
+    sendRequest(.addWatch, .watch, body: Self.buffer(keyPath(0)) + Bytes(bigEndian: 0))
   }
 
   // MARK: Responses
@@ -170,14 +164,8 @@ final class ZooKeeperConnection: BenchConnection {
     let errorCode = Int32(bitPattern: message.bigEndian32(at: 12))
     if xid == -2 { return }
     if xid == -1 { return try handleEvent(message) }
-    guard firstExpectation < expectations.count else {
+    guard let (expectation, slot) = expectations.popFirst() else {
       throw LoadError("\(address) sent an unexpected reply")
-    }
-    let (expectation, slot) = expectations[firstExpectation]
-    firstExpectation += 1
-    if firstExpectation > 4096 {
-      expectations.removeFirst(firstExpectation)
-      firstExpectation = 0
     }
     // Ignore `NODEEXISTS` (-110), since an earlier fill may have created the key.
     if errorCode == -110, load.isFilling, expectation == .completion {
@@ -212,7 +200,7 @@ final class ZooKeeperConnection: BenchConnection {
     guard message.count >= offset + 4 else { return [] }
     let length = Int(message.bigEndian32(at: offset))
     guard message.count >= offset + 4 + length else { return [] }
-    return message.extracting((offset + 4)..<(offset + 4 + length)).copiedBytes()
+    return message.extracting((offset + 4)..<(offset + 4 + length)).copied()
   }
 
   private func requestChildren(_ slot: Int) {
@@ -258,7 +246,7 @@ final class ZooKeeperConnection: BenchConnection {
       .delete,
       .completion,
       slot,
-      body: Self.buffer(directory + ownName) + Self.bigEndian(.max)
+      body: Self.buffer(directory + ownName) + Bytes(bigEndian: .max)
     )
     load.didRelease(slot)
   }
