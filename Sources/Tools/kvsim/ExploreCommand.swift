@@ -21,7 +21,6 @@ enum ExploreCommand: Subcommand {
       help: "Memory limit; a model that needs more is left unfinished"
     ),
     .bug,
-    Option("outcomes", help: "Check only cluster-wide invariants, which gives longer traces"),
     Option("list", help: "List the models and bugs, and exit"),
   ]
 
@@ -46,9 +45,6 @@ enum ExploreCommand: Subcommand {
     }
     if let bug = try injectedBug(&options) {
       for index in models.indices { models[index].bug = bug }
-    }
-    if options.has("outcomes") {
-      for index in models.indices { models[index].checksDurability = false }
     }
     let deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     var total = 0
@@ -103,15 +99,12 @@ struct ExploreRun {
     print("\(explorer.model.name): \(explorer.model.summary)")
     let startTime = HostEnvironment.elapsedSeconds
     var stopReason: String?
-    while explorer.explore(atMost: Self.statesPerBatch) {
+    while stopReason == nil, explorer.explore(atMost: Self.statesPerBatch) {
       if HostEnvironment.elapsedSeconds - startTime > seconds {
         stopReason = "time limit reached"
       } else if explorer.byteCount > byteLimit {
         stopReason = "memory limit reached"
-      } else {
-        continue
       }
-      break
     }
     let outcome = foundViolation ? "invariant violated" : "all states visited"
     report(seconds: HostEnvironment.elapsedSeconds - startTime, stopReason ?? outcome)

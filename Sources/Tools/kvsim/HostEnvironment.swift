@@ -17,12 +17,6 @@ enum HostEnvironment {
   /// Flushes all output streams.
   static func flush() { fflush(nil) }
 
-  static func printError(_ line: String) {
-    var bytes = Array((line + "\n").utf8)
-    // SAFETY: `bytes` outlives the call, and the length passed is its count.
-    unsafe _ = RoostLibc.write(2, &bytes, bytes.count)
-  }
-
   /// Reads up to 1 MiB of a file, or returns `nil` if it can't be opened or isn't valid UTF-8.
   static func read(_ file: String) -> String? {
     guard let stream = unsafe fopen(file, "r") else { return nil }

@@ -71,7 +71,7 @@ enum InjectCommand: Subcommand {
     }
     for _ in 1..<jobs {
       do { try Thread.start(named: "inject", work) } catch {
-        HostEnvironment.printError("kvsim: continuing with fewer jobs: \(error)")
+        Process.printError("kvsim: continuing with fewer jobs: \(error)")
       }
     }
     work()
@@ -119,7 +119,7 @@ private struct BugSearch {
         switch fields[0] {
         case "seed": (seed, isExhausted) = ((UInt64(fields[2]) ?? seed) + 1, false)
         case "found": result.finding = String(fields[2])
-        default: HostEnvironment.printError("kvsim: \(fields[2])")
+        default: Process.printError("kvsim: \(fields[2])")
         }
       }
       // The kernel enforces the CPU time limit with SIGKILL.

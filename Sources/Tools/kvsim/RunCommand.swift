@@ -1,5 +1,6 @@
 import RoostCLI
 import RoostLibc
+import RoostPlatform
 import RoostSimulation
 
 /// Runs a single simulation.
@@ -41,7 +42,7 @@ enum RunCommand: Subcommand {
       protocolTraceHandler: isJSONTrace ? { print($0) } : nil
     )
     let report = cluster.run()
-    if isJSONTrace { HostEnvironment.printError("\(report)") } else { print(report) }
+    if isJSONTrace { Process.printError("\(report)") } else { print(report) }
     return report.passed ? 0 : 1
   }
 }

@@ -1,4 +1,5 @@
 import RoostCLI
+import RoostPlatform
 import RoostSimulation
 
 /// Minimizes a failing run and saves it as a recipe file.
@@ -35,7 +36,7 @@ enum ShrinkCommand: Subcommand {
     shrinker.shrink(
       shouldStop: { HostEnvironment.elapsedSeconds > deadline },
       onProgress: { step in
-        HostEnvironment.printError("run \(step.runCount): \(step.recipe.faultCount) faults")
+        Process.printError("run \(step.runCount): \(step.recipe.faultCount) faults")
       }
     )
     let file = try options.value(of: "out") ?? "run-\(seed).txt"

@@ -1,4 +1,5 @@
 import RoostCLI
+import RoostPlatform
 
 /// The subcommand table and dispatcher.
 enum Subcommands {
@@ -45,7 +46,7 @@ enum Subcommands {
   }
 
   private static func reportUsageError(_ error: UsageError) -> Int32 {
-    HostEnvironment.printError("kvsim: \(error.message)\nRun 'kvsim --help' for usage.")
+    Process.printError("kvsim: \(error.message)\nRun 'kvsim --help' for usage.")
     return 2
   }
 }

@@ -13,7 +13,6 @@ enum SwarmCommand: Subcommand {
     .firstSeed,
     .seconds(default: 60),
     .bug,
-    Option("machine", help: "Run only seeds that use an application state machine"),
     Option("keep-going", help: "Continue after a seed fails"),
     Option("coverage", help: "Also track crossed limits, and fail if a mark is never reached"),
     // The index of a worker process, passed by its parent.
@@ -43,7 +42,6 @@ enum SwarmCommand: Subcommand {
     job.continuesAfterFailure = options.has("keep-going")
     job.requiresCoverage = options.has("coverage")
     job.bug = try options.bug
-    job.requiresStateMachine = options.has("machine")
     job.deadline = HostEnvironment.elapsedSeconds + Double(minutes) * 60
     guard let workerIndex = try options.number(of: "part") else {
       var coordinator = SwarmCoordinator(job, jobs: jobs)
@@ -67,8 +65,6 @@ struct SwarmJob {
   /// Whether to find out which limits the runs cross, and to require every coverage mark.
   var requiresCoverage = false
   var bug: String?
-  /// Whether to skip seeds that don't use an application state machine.
-  var requiresStateMachine = false
   var deadline = 0.0
 
   func plan(_ seed: UInt64) -> SimulationPlan {
@@ -86,7 +82,7 @@ struct SwarmJob {
     while HostEnvironment.elapsedSeconds < deadline, count < seedLimit {
       // Every other run must have a chance of crossing one of the remaining limits.
       let candidate = plan(seed)
-      guard !requiresStateMachine || candidate.workload.applicationCalls > 0,
+      guard
         limits.isEmpty || count.isMultiple(of: 2)
           || limits.contains(where: { $0.isLowered(candidate) })
       else {

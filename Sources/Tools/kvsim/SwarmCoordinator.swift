@@ -41,7 +41,7 @@ struct SwarmCoordinator {
     while lacksCoverage, failureCount == 0, job.seedLimit == .max, seedCount > 0,
       HostEnvironment.elapsedSeconds < coverageDeadline
     {
-      HostEnvironment.printError("not covered yet: " + missedMarks.joined(separator: ", "))
+      Process.printError("not covered yet: " + missedMarks.joined(separator: ", "))
       job.deadline = HostEnvironment.elapsedSeconds + 60
       superviseWorkers(since: startTime)
     }
@@ -89,7 +89,6 @@ struct SwarmCoordinator {
     if job.continuesAfterFailure { command += " --keep-going" }
     let limits = SimulatedLimit.all.filter { missedMarks.contains($0.mark) }.map(\.name)
     if !limits.isEmpty { command += " --limits '\(limits.joined(separator: ","))'" }
-    if job.requiresStateMachine { command += " --machine" }
     if let bug = job.bug { command += " --bug \(bug)" }
     return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
   }
@@ -156,7 +155,7 @@ struct SwarmCoordinator {
     nextReportTime += 30
     let seconds = max(HostEnvironment.elapsedSeconds - startTime, 0.001)
     let faultCount = faults.values.reduce(0, +)
-    HostEnvironment.printError(
+    Process.printError(
       "\(seedCount) seeds, \(formatDecimal(Double(seedCount) / seconds)) seeds/s, "
         + "\(virtualHours) virtual hours, \(faultCount) faults of \(faults.count) kinds, "
         + "coverage \(marks.count)/\(allMarks.count), \(failureCount) failures"
