@@ -35,8 +35,8 @@ enum Security {
       attributes: [.posixPermissions: 0o600]
     )
     precondition(didCreateFile, "failed to create token file \(file)")
-    Process.setEnvironment("ROOST_TLS_CA", Array(authority.certificate.utf8))
-    Process.setEnvironment("ROOST_TOKEN_FILE", Array(file.utf8))
+    Process.setEnvironment("ROOST_TLS_CA", authority.certificate)
+    Process.setEnvironment("ROOST_TOKEN_FILE", file)
     return authority
   }()
 

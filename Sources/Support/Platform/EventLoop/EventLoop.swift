@@ -12,6 +12,14 @@ package struct Readiness: Sendable {
   package let isBroken: Bool
   /// Whether the connection was reset or timed out, so nothing more can be sent.
   package let hasFailed: Bool
+
+  init(_ event: roost_ready) {
+    token = event.token
+    canRead = Int(event.flags) & ROOST_CAN_READ != 0
+    canWrite = Int(event.flags) & ROOST_CAN_WRITE != 0
+    isBroken = Int(event.flags) & ROOST_IS_BROKEN != 0
+    hasFailed = Int(event.flags) & ROOST_HAS_FAILED != 0
+  }
 }
 
 /// A handler that an event loop calls on every iteration.
@@ -60,9 +68,7 @@ package final class EventLoop: SerialExecutor {
   /// Creates an event loop that, under load, busy-polls for up to `spinLimit` before blocking.
   package init(spinLimit: Duration = .zero) throws(SystemError) {
     self.spinLimit = spinLimit
-    let poller = roost_poller_create()
-    guard poller >= 0 else { throw SystemError("create poller") }
-    self.poller = Descriptor(adopting: poller)
+    poller = try .makePoller()
     wakeupSignal = try Signal()
     try register(wakeupSignal.descriptor, token: Self.mailboxToken)
   }
@@ -190,13 +196,14 @@ package final class EventLoop: SerialExecutor {
     if maySpin, busyPoll.shouldPoll(at: start) {
       count = spin(from: start, until: deadline, busyPoll: &busyPoll, in: &events)
     }
-    if count == 0 { count = poll(milliseconds, in: &events) }
+    if count == 0 { count = poller.poll(milliseconds, in: &events) }
     busyPoll.didWait(SystemClock.monotonicNanoseconds() - start)
     precondition(count >= 0 || errno == EINTR, "poll failed with errno \(errno)")
     // Collect every event, or the kernel's order would decide whose socket is served first.
     while count > 0 {
       collect(events.prefix(Int(count)), into: &ready)
-      count = count == events.count && ready.count < Self.maxReadyCount ? poll(0, in: &events) : 0
+      count =
+        count == events.count && ready.count < Self.maxReadyCount ? poller.poll(0, in: &events) : 0
     }
   }
 
@@ -206,15 +213,7 @@ package final class EventLoop: SerialExecutor {
         wakeupSignal.clear()
         continue
       }
-      ready.append(
-        Readiness(
-          token: event.token,
-          canRead: Int(event.flags) & ROOST_CAN_READ != 0,
-          canWrite: Int(event.flags) & ROOST_CAN_WRITE != 0,
-          isBroken: Int(event.flags) & ROOST_IS_BROKEN != 0,
-          hasFailed: Int(event.flags) & ROOST_HAS_FAILED != 0
-        )
-      )
+      ready.append(Readiness(event))
     }
   }
 
@@ -228,25 +227,13 @@ package final class EventLoop: SerialExecutor {
     let end = min(deadline, start + busyPoll.limit)
     var now = start
     while true {
-      let count = poll(0, in: &events)
+      let count = poller.poll(0, in: &events)
       guard count == 0, now < end else { return count }
       // Yield, because the thread that produces the next event may be waiting for this CPU.
       sched_yield()
       let before = now
       now = SystemClock.monotonicNanoseconds()
       guard busyPoll.didYield(now - before, at: now) else { return 0 }
-    }
-  }
-
-  private func poll(_ milliseconds: Int32, in events: inout [roost_ready]) -> Int32 {
-    // SAFETY: the call writes at most `buffer.count` events.
-    unsafe events.withUnsafeMutableBufferPointer { buffer in
-      unsafe roost_poller_wait(
-        poller.rawValue,
-        buffer.baseAddress,
-        Int32(buffer.count),
-        milliseconds
-      )
     }
   }
 
@@ -265,6 +252,7 @@ package final class EventLoop: SerialExecutor {
         return mailbox.jobs
       }
       if jobs.isEmpty { return }
+      // SAFETY: The loop outlives its jobs, and each one leaves the mailbox before it runs.
       for job in jobs { unsafe job.runSynchronously(on: asUnownedSerialExecutor()) }
     }
   }

@@ -9,11 +9,7 @@ package final class Poller {
   private let poller: Descriptor
   private var events = [roost_ready](repeating: roost_ready(), count: 256)
 
-  package init() throws(SystemError) {
-    let fd = roost_poller_create()
-    guard fd >= 0 else { throw SystemError("create poller") }
-    poller = Descriptor(adopting: fd)
-  }
+  package init() throws(SystemError) { poller = try .makePoller() }
 
   /// Registers a descriptor for read events and, optionally, write events.
   ///
@@ -23,7 +19,8 @@ package final class Poller {
     token: UInt64,
     forWriting: Bool = false
   ) throws(SystemError) {
-    try control(ROOST_WATCH_ADD, descriptor, token: token, writing: forWriting)
+    let flags = ROOST_CAN_READ | (forWriting ? ROOST_CAN_WRITE : 0)
+    try poller.watch(ROOST_WATCH_ADD, descriptor, flags: flags, token: token)
   }
 
   /// Enables or disables write events for a registered descriptor.
@@ -32,17 +29,8 @@ package final class Poller {
     token: UInt64,
     forWriting: Bool
   ) throws(SystemError) {
-    try control(ROOST_WATCH_CHANGE, descriptor, token: token, writing: forWriting)
-  }
-
-  private func control(
-    _ operation: Int,
-    _ descriptor: Int32,
-    token: UInt64,
-    writing: Bool
-  ) throws(SystemError) {
-    let flags = ROOST_CAN_READ | (writing ? ROOST_CAN_WRITE : 0)
-    try poller.watch(operation, descriptor, flags: flags, token: token)
+    let flags = ROOST_CAN_READ | (forWriting ? ROOST_CAN_WRITE : 0)
+    try poller.watch(ROOST_WATCH_CHANGE, descriptor, flags: flags, token: token)
   }
 
   /// Waits up to `nanoseconds` and returns the number of events available through the subscript.
@@ -55,33 +43,30 @@ package final class Poller {
       // about 100 microseconds.
       guard roost_wait_readable(poller.rawValue, nanoseconds) > 0 else { return 0 }
     }
-    // SAFETY: the call writes at most `buffer.count` events.
-    let count = unsafe events.withUnsafeMutableBufferPointer { buffer in
-      unsafe roost_poller_wait(
-        poller.rawValue,
-        buffer.baseAddress,
-        Int32(buffer.count),
-        milliseconds
-      )
-    }
+    let count = poller.poll(milliseconds, in: &events)
     precondition(count >= 0 || errno == EINTR, "poll failed with errno \(errno)")
     return Int(max(count, 0))
   }
 
   /// Accesses an event from the most recent wait.
-  package subscript(_ index: Int) -> Readiness {
-    let ready = events[index]
-    return Readiness(
-      token: ready.token,
-      canRead: Int(ready.flags) & ROOST_CAN_READ != 0,
-      canWrite: Int(ready.flags) & ROOST_CAN_WRITE != 0,
-      isBroken: Int(ready.flags) & ROOST_IS_BROKEN != 0,
-      hasFailed: Int(ready.flags) & ROOST_HAS_FAILED != 0
-    )
-  }
+  package subscript(_ index: Int) -> Readiness { Readiness(events[index]) }
 }
 
 extension Descriptor {
+  static func makePoller() throws(SystemError) -> Descriptor {
+    let fd = roost_poller_create()
+    guard fd >= 0 else { throw SystemError("create poller") }
+    return Descriptor(adopting: fd)
+  }
+
+  /// Waits on this poller, and returns the number of events or -1.
+  func poll(_ milliseconds: Int32, in events: inout [roost_ready]) -> Int32 {
+    // SAFETY: the call writes at most `buffer.count` events.
+    unsafe events.withUnsafeMutableBufferPointer { buffer in
+      unsafe roost_poller_wait(rawValue, buffer.baseAddress, Int32(buffer.count), milliseconds)
+    }
+  }
+
   /// Adds or changes a registration with the poller that this descriptor refers to.
   func watch(_ operation: Int, _ descriptor: Int32, flags: Int, token: UInt64) throws(SystemError) {
     let result = roost_poller_watch(rawValue, Int32(operation), descriptor, UInt32(flags), token)

@@ -138,37 +138,26 @@ package struct File: ~Copyable, Sendable {
 
   /// Writes all of `bytes` at `offset`.
   package func write(_ bytes: [UInt8], at offset: Int) throws(SystemError) {
-    var code: Int32 = 0
     // SAFETY: the pointer doesn't escape the closure.
-    unsafe bytes.withUnsafeBytes { buffer in
-      code = unsafe Self.write(buffer, to: fd, at: offset)
+    try unsafe bytes.withUnsafeBufferPointer { buffer throws(SystemError) in
+      try unsafe write(UnsafeRawBufferPointer(buffer), at: offset)
     }
-    guard code == 0 else { throw SystemError("write \(name)", errno: code) }
   }
 
-  /// Writes all of `bytes` at `offset`.
+  /// Writes all of `bytes` at `offset`, retrying short and interrupted writes.
   ///
   /// The buffer must remain valid during the call.
   package func write(_ bytes: UnsafeRawBufferPointer, at offset: Int) throws(SystemError) {
-    let code = unsafe Self.write(bytes, to: fd, at: offset)
-    guard code == 0 else { throw SystemError("write \(name)", errno: code) }
-  }
-
-  /// Writes all of `bytes`, retrying short and interrupted writes, and returns 0 or an `errno`
-  /// value.
-  static func write(_ bytes: UnsafeRawBufferPointer, to descriptor: Int32, at offset: Int) -> Int32
-  {
     var progress = WriteProgress(byteCount: bytes.count)
     do throws(SystemError) {
       while !progress.isComplete {
         let remaining = unsafe UnsafeRawBufferPointer(rebasing: bytes[progress.bytesWritten...])
         let fileOffset = off_t(offset + progress.bytesWritten)
-        let count = unsafe pwrite(descriptor, remaining.baseAddress, remaining.count, fileOffset)
+        let count = unsafe pwrite(fd, remaining.baseAddress, remaining.count, fileOffset)
         try progress.record(count < 0 ? -Int(errno) : count)
       }
-      return 0
     } catch {
-      return error.errno
+      throw SystemError("write \(name)", errno: error.errno)
     }
   }
 

@@ -10,8 +10,9 @@ package enum WholeFile {
 
   /// Opens a file for reading.
   package static func open(_ path: [UInt8]) throws(SystemError) -> Descriptor {
+    let terminated = path.map { CChar(truncatingIfNeeded: $0) } + [0]
     // SAFETY: the path is null-terminated and outlives the call.
-    let fd = unsafe withPath(path) { unsafe RoostLibc.open($0, O_RDONLY | O_CLOEXEC) }
+    let fd = unsafe RoostLibc.open(terminated, O_RDONLY | O_CLOEXEC)
     guard fd >= 0 else { throw SystemError(String(decoding: path, as: UTF8.self)) }
     return Descriptor(adopting: fd)
   }
@@ -98,15 +99,6 @@ package enum WholeFile {
       currentPath += (currentPath.isEmpty && !path.hasPrefix("/") ? "" : "/") + component
       // SAFETY: `mkdir` doesn't retain the string.
       if unsafe mkdir(currentPath, 0o700) != 0, errno != EEXIST { throw SystemError(currentPath) }
-    }
-  }
-
-  private static func withPath(_ path: [UInt8], _ body: (UnsafePointer<CChar>) -> Int32) -> Int32 {
-    unsafe (path + [0]).withUnsafeBytes { bytes in
-      guard let start = unsafe bytes.assumingMemoryBound(to: CChar.self).baseAddress else {
-        return -1
-      }
-      return unsafe body(start)
     }
   }
 }

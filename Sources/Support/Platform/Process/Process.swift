@@ -40,12 +40,9 @@ package enum Process {
   /// Sets an environment variable for child processes to inherit.
   ///
   /// Call this only while the process is single-threaded.
-  package static func setEnvironment(_ name: String, _ value: [UInt8]) {
+  package static func setEnvironment(_ name: String, _ value: String) {
     // SAFETY: `setenv` copies the strings, and no other thread is reading the environment.
-    unsafe (value + [0]).withUnsafeBytes { bytes in
-      guard let start = unsafe bytes.assumingMemoryBound(to: CChar.self).baseAddress else { return }
-      _ = unsafe setenv(name, start, 1)
-    }
+    _ = unsafe setenv(name, value, 1)
   }
 
   /// A path that can be used to re-execute the running binary, or an empty array on failure.
@@ -78,11 +75,7 @@ package enum Process {
   package static var hostName: String {
     var bytes = [UInt8](repeating: 0, count: 256)
     // SAFETY: `gethostname` stays within the buffer and leaves the final null byte intact.
-    let result = unsafe bytes.withUnsafeMutableBytes { buffer in
-      guard let start = buffer.baseAddress else { return Int32(-1) }
-      return unsafe gethostname(start.assumingMemoryBound(to: CChar.self), buffer.count - 1)
-    }
-    guard result == 0 else { return "unknown" }
+    guard unsafe gethostname(&bytes, bytes.count - 1) == 0 else { return "unknown" }
     return String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
   }
 

@@ -11,13 +11,7 @@ package struct HostName: Hashable, Sendable, CustomStringConvertible {
     else { return nil }
     let host = text[..<colon]
     let hasValidCharacters = host.utf8.allSatisfy { byte in
-      switch byte {
-      case UInt8(ascii: "a")...UInt8(ascii: "z"), UInt8(ascii: "A")...UInt8(ascii: "Z"),
-        UInt8(ascii: "0")...UInt8(ascii: "9"), UInt8(ascii: "-"), UInt8(ascii: "."),
-        UInt8(ascii: "_"):
-        true
-      default: false
-      }
+      byte < 128 && Character(Unicode.Scalar(byte)).isLetter || "0123456789-._".utf8.contains(byte)
     }
     // DNS names are limited to 253 bytes.
     guard hasValidCharacters, (1...253).contains(host.utf8.count), !host.hasPrefix("-") else {
@@ -66,21 +60,11 @@ package struct HostName: Hashable, Sendable, CustomStringConvertible {
   }
 
   private func address(of info: addrinfo) -> SocketAddress? {
+    var bytes = [UInt8](repeating: 0, count: 64)
     // SAFETY: `ai_addr` points to `ai_addrlen` bytes, and `getnameinfo` writes at most 64 bytes.
-    let text = unsafe withUnsafeTemporaryAllocation(of: CChar.self, capacity: 64) { buffer in
-      let result = unsafe getnameinfo(
-        info.ai_addr,
-        info.ai_addrlen,
-        buffer.baseAddress,
-        socklen_t(buffer.count),
-        nil,
-        0,
-        NI_NUMERICHOST
-      )
-      guard result == 0, let start = buffer.baseAddress else { return String?.none }
-      return unsafe String(cString: start)
-    }
-    guard let text else { return nil }
+    guard unsafe getnameinfo(info.ai_addr, info.ai_addrlen, &bytes, 64, nil, 0, NI_NUMERICHOST) == 0
+    else { return nil }
+    let text = String(decoding: bytes.prefix { $0 != 0 }, as: UTF8.self)
     return SocketAddress(text.contains(":") ? "[\(text)]:\(port)" : "\(text):\(port)")
   }
 }

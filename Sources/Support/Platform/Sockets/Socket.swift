@@ -23,13 +23,11 @@ package struct Socket: ~Copyable, Sendable {
   ///
   /// - Parameters:
   ///   - address: The address to bind to.
-  ///   - backlog: The maximum number of pending connections.
   ///   - isPrivate: Whether to restrict a Unix domain socket to its owner.
   /// - Returns: The listening socket.
   /// - Throws: `SystemError` if the address is in use or a system call fails.
   package static func listening(
     at address: SocketAddress,
-    backlog: Int32 = 4096,
     isPrivate: Bool = false
   ) throws(SystemError) -> Socket {
     let socket = try open(for: address)
@@ -43,7 +41,7 @@ package struct Socket: ~Copyable, Sendable {
     if isPrivate, case .unix(let path) = address.kind, unsafe chmod(path, 0o600) != 0 {
       throw SystemError("listen on \(address)")
     }
-    guard listen(fd, backlog) == 0 else { throw SystemError("listen on \(address)") }
+    guard listen(fd, 4096) == 0 else { throw SystemError("listen on \(address)") }
     return socket
   }
 

@@ -27,11 +27,11 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
     var host = String(text[..<colon])
     if host.hasPrefix("["), host.hasSuffix("]") {
       host = String(host.dropFirst().dropLast())
-      guard Self.isNumeric(host, family: AF_INET6) else { return nil }
+      guard Self.canonical(host, family: AF_INET6) != nil else { return nil }
       kind = .ipv6(host, port)
     } else {
       if host == "localhost" { host = "127.0.0.1" }
-      guard Self.isNumeric(host, family: AF_INET) else { return nil }
+      guard Self.canonical(host, family: AF_INET) != nil else { return nil }
       kind = .ipv4(host, port)
     }
   }
@@ -41,39 +41,25 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
 
   private init(kind: Kind) { self.kind = kind }
 
-  private static func isNumeric(_ host: String, family: Int32) -> Bool {
-    var storage = in6_addr()
-    // SAFETY: an in6_addr is large enough for either family.
-    return unsafe inet_pton(family, host, &storage) == 1
-  }
-
-  /// Returns the canonical form of an IP address, suitable for comparison.
-  private static func canonical(_ host: String, family: Int32) -> String {
-    var storage = in6_addr()
-    // SAFETY: an in6_addr is large enough for either family.
-    guard unsafe inet_pton(family, host, &storage) == 1 else { return host }
-    return unsafe withUnsafeBytes(of: &storage) { unsafe text(of: $0, family: family) } ?? host
-  }
-
-  /// Formats a network-order IP address from the first 4 (IPv4) or 16 (IPv6) bytes of `bytes`.
-  private static func text(of bytes: UnsafeRawBufferPointer, family: Int32) -> String? {
-    // SAFETY: the buffer fits the longest address (45 characters) and its null terminator.
-    unsafe withUnsafeTemporaryAllocation(of: CChar.self, capacity: Int(INET6_ADDRSTRLEN)) { text in
-      guard let source = bytes.baseAddress, let start = text.baseAddress,
-        unsafe inet_ntop(family, source, start, socklen_t(text.count)) != nil
-      else { return nil }
-      return unsafe String(cString: start)
-    }
+  /// Returns the canonical form of an IP address, or `nil` if it is invalid.
+  private static func canonical(_ host: String, family: Int32) -> String? {
+    var bytes = [UInt8](repeating: 0, count: family == AF_INET ? 4 : 16)
+    // SAFETY: the buffer has the size of the family's addresses.
+    return unsafe inet_pton(family, host, &bytes) == 1 ? Self.host(of: bytes) : nil
   }
 
   /// Formats a 4-byte or 16-byte IP address, or returns `nil` for any other length.
   static func host(of bytes: some Collection<UInt8>) -> String? {
     guard bytes.count == 4 || bytes.count == 16 else { return nil }
-    // SAFETY: the address family matches the buffer's length.
-    return unsafe [UInt8](bytes).withUnsafeBytes {
-      unsafe text(of: $0, family: bytes.count == 4 ? AF_INET : AF_INET6)
+    let family = bytes.count == 4 ? AF_INET : AF_INET6
+    var text = [UInt8](repeating: 0, count: Int(INET6_ADDRSTRLEN))
+    // SAFETY: the family matches the length, and the text fits any address and a null terminator.
+    guard unsafe inet_ntop(family, [UInt8](bytes), &text, socklen_t(text.count)) != nil else {
+      return nil
     }
+    return String(decoding: text.prefix { $0 != 0 }, as: UTF8.self)
   }
+
   /// Whether the address is reachable only from the local machine.
   package var isLoopback: Bool {
     switch kind {
@@ -85,8 +71,8 @@ package struct SocketAddress: Equatable, Hashable, Sendable, CustomStringConvert
   /// The canonical IP address without the port, or the full description of a Unix domain socket.
   package var host: String {
     switch kind {
-    case .ipv4(let host, _): Self.canonical(host, family: AF_INET)
-    case .ipv6(let host, _): Self.canonical(host, family: AF_INET6)
+    case .ipv4(let host, _): Self.canonical(host, family: AF_INET) ?? host
+    case .ipv6(let host, _): Self.canonical(host, family: AF_INET6) ?? host
     case .unix: description
     }
   }

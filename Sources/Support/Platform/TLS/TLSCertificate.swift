@@ -91,11 +91,7 @@ package struct TLSCertificate: Equatable, Sendable {
 
   /// Formats a Unix timestamp as `YYYY-MM-DD`.
   static func formatDate(_ seconds: Int64) -> String {
-    var (time, parts) = (time_t(seconds), unsafe tm())
-    // SAFETY: `gmtime_r` doesn't retain either pointer.
-    unsafe gmtime_r(&time, &parts)
-    func padded(_ number: Int32) -> String { number < 10 ? "0\(number)" : "\(number)" }
-    return unsafe "\(parts.tm_year + 1900)-\(padded(parts.tm_mon + 1))-\(padded(parts.tm_mday))"
+    String(CalendarTime(second: UInt64(clamping: seconds)).description.prefix { $0 != "T" })
   }
 
   /// A comma-separated list of the hosts, for use in messages.
