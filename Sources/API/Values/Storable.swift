@@ -55,7 +55,9 @@ extension Storable where Self: Codable {
   }
 
   /// Decodes a value from JSON, ignoring unknown fields.
-  public init(decoding bytes: [UInt8]) throws {
+  public init(decoding bytes: [UInt8]) throws { try self.init(json: bytes) }
+
+  fileprivate init(json bytes: [UInt8]) throws {
     do {
       self = try TreeDecoder(JSON(decoding: bytes), at: []).decode(Self.self)
     } catch let error as JSONError {
@@ -158,18 +160,9 @@ extension Array: Storable where Element: Codable & Storable {
     if Element.self == UInt8.self || bytes.isEmpty, let rawBytes = bytes as? [Element] {
       self = rawBytes
     } else {
-      self = try StoredList(decoding: bytes).elements
+      try self.init(json: bytes)
     }
   }
-}
-
-/// A wrapper that lets an array use the default JSON decoding for `Codable` types.
-private struct StoredList<Element: Codable & Storable>: Codable, Storable {
-  let elements: [Element]
-
-  init(from decoder: any Decoder) throws { elements = try [Element](from: decoder) }
-
-  func encode(to encoder: any Encoder) throws { try elements.encode(to: encoder) }
 }
 
 extension Dictionary: Storable where Key == String, Value: Codable & Storable {}

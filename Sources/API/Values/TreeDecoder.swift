@@ -77,7 +77,7 @@ struct TreeDecoder: Decoder {
     var isAtEnd: Bool { currentIndex == elements.count }
 
     private mutating func next(_ type: Any.Type) throws -> TreeDecoder {
-      let path = codingPath + [AnyCodingKey(currentIndex)]
+      let path = codingPath + [currentIndex.codingKey]
       guard !isAtEnd else {
         let message = "unexpected end of array after \(elements.count) elements"
         throw DecodingError.valueNotFound(type, .init(codingPath: path, debugDescription: message))
@@ -150,7 +150,7 @@ struct TreeDecoder: Decoder {
       try decoder(key).unkeyedContainer()
     }
 
-    func superDecoder() throws -> any Decoder { try decoder(AnyCodingKey("super")) }
+    func superDecoder() throws -> any Decoder { try decoder("super".codingKey) }
     func superDecoder(forKey key: Key) throws -> any Decoder { try decoder(key) }
   }
 }

@@ -85,7 +85,7 @@ extension JSON {
 }
 
 /// An encoder that writes `Encodable` values to a ``TreeSlot``.
-struct TreeEncoder: Encoder {
+struct TreeEncoder: Encoder, SingleValueEncodingContainer {
   let slot: TreeSlot
   let codingPath: [any CodingKey]
   var userInfo: [CodingUserInfoKey: Any] { [:] }
@@ -99,24 +99,15 @@ struct TreeEncoder: Encoder {
     return UnkeyedContainer(slot: slot, codingPath: codingPath)
   }
 
-  func singleValueContainer() -> any SingleValueEncodingContainer {
-    SingleValueContainer(slot: slot, codingPath: codingPath)
-  }
+  func singleValueContainer() -> any SingleValueEncodingContainer { self }
 
   // Each container's generic `encode` method also satisfies the overloads for primitive types,
   // except for 128-bit integers, whose default implementations throw.
 
-  private struct SingleValueContainer: SingleValueEncodingContainer {
-    let slot: TreeSlot
-    let codingPath: [any CodingKey]
-
-    mutating func encodeNil() { slot.write(.null) }
-    mutating func encode(_ value: Int128) { slot.write(value.tree) }
-    mutating func encode(_ value: UInt128) { slot.write(value.tree) }
-    mutating func encode<Value: Encodable>(_ value: Value) throws {
-      try slot.write(value, at: codingPath)
-    }
-  }
+  func encodeNil() { slot.write(.null) }
+  func encode(_ value: Int128) { slot.write(value.tree) }
+  func encode(_ value: UInt128) { slot.write(value.tree) }
+  func encode<Value: Encodable>(_ value: Value) throws { try slot.write(value, at: codingPath) }
 
   private struct UnkeyedContainer: UnkeyedEncodingContainer {
     let slot: TreeSlot
@@ -128,7 +119,7 @@ struct TreeEncoder: Encoder {
     mutating func encode(_ value: UInt128) { slot.append().write(value.tree) }
 
     mutating func encode<Value: Encodable>(_ value: Value) throws {
-      let path = codingPath + [AnyCodingKey(count)]
+      let path = codingPath + [count.codingKey]
       try slot.append().write(value, at: path)
     }
 
@@ -172,26 +163,7 @@ struct TreeEncoder: Encoder {
       encoder(key).unkeyedContainer()
     }
 
-    mutating func superEncoder() -> any Encoder { encoder(AnyCodingKey("super")) }
+    mutating func superEncoder() -> any Encoder { encoder("super".codingKey) }
     mutating func superEncoder(forKey key: Key) -> any Encoder { encoder(key) }
   }
-}
-
-/// A coding key for array indices and the `super` key.
-struct AnyCodingKey: CodingKey {
-  let stringValue: String
-  let intValue: Int?
-
-  init(_ name: String) {
-    stringValue = name
-    intValue = nil
-  }
-
-  init(_ index: Int) {
-    stringValue = "\(index)"
-    intValue = index
-  }
-
-  init?(stringValue: String) { self.init(stringValue) }
-  init?(intValue: Int) { self.init(intValue) }
 }
