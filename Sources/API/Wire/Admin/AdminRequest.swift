@@ -159,10 +159,7 @@ extension MemberUpdate: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     id = try NodeID(decoding: &input)
     guard id > .zero else { throw .invalid("member id") }
-    guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
-      throw .invalid("member target role")
-    }
-    self.targetRole = targetRole
+    targetRole = try input.readCase("member target role")
     priority = try input.read()
     incarnation = try input.read()
     address = try input.readShortBytes("address", limit: Self.maxAddressLength)
@@ -197,7 +194,6 @@ extension MembershipChange: WireCodable {
   package func encode(into output: inout [UInt8]) {
     output.append(repliesImmediately ? 1 : 0)
     output.append(littleEndian: version)
-    output.append(shortCount: updates.count)
-    for update in updates { update.encode(into: &output) }
+    output.append(shortList: updates)
   }
 }

@@ -32,8 +32,7 @@ package struct Alarm: Hashable, Sendable {
 
 extension Alarm: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    guard let kind = Kind(rawValue: try input.read()) else { throw .invalid("alarm kind") }
-    self.init(kind, member: try input.read())
+    self.init(try input.readCase("alarm kind"), member: try input.read())
   }
 
   package func encode(into output: inout [UInt8]) {

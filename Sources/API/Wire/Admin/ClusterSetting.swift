@@ -60,8 +60,7 @@ package enum ClusterSetting: UInt8, CaseIterable, Hashable, Sendable {
 
 extension ClusterSetting: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    guard let setting = Self(rawValue: try input.read()) else { throw .invalid("cluster setting") }
-    self = setting
+    self = try input.readCase("cluster setting")
   }
 
   package func encode(into output: inout [UInt8]) { output.append(rawValue) }

@@ -131,8 +131,7 @@ extension UserRule: WireCodable {
     case 5 where text.isEmpty: self = .admin
     case 6 where !text.isEmpty: self = .inherit(text)
     case 7 where text.isEmpty:
-      guard let limit = Limit(rawValue: try input.read()) else { throw .invalid("rule") }
-      self = .limit(limit, try input.read())
+      self = .limit(try input.readCase("rule"), try input.read())
     case 8 where text.isEmpty: self = .backup
     case 9 where text.isEmpty: self = .machine
     default: throw .invalid("rule")
@@ -289,25 +288,18 @@ extension UserChange {
     guard count <= CommandLimits.maxRulesPerUser else {
       throw .tooLarge(field: "user", byteCount: UInt64(count), limit: CommandLimits.maxRulesPerUser)
     }
-    var rules: [UserRule] = []
-    for _ in 0..<count { rules.append(try UserRule(decoding: &input)) }
-    return rules
-  }
-
-  private static func append(_ rules: [UserRule], to output: inout [UInt8]) {
-    output.append(shortCount: rules.count)
-    for rule in rules { rule.encode(into: &output) }
+    return try input.readList(count: UInt32(count))
   }
 
   func encode(into output: inout [UInt8]) {
     switch self {
     case .set(let name, let rules):
       output.append(short: name)
-      Self.append(rules, to: &output)
+      output.append(shortList: rules)
     case .changeRules(let name, let added, let removed):
       output.append(short: name)
-      Self.append(added, to: &output)
-      Self.append(removed, to: &output)
+      output.append(shortList: added)
+      output.append(shortList: removed)
     case .remove(let name): output.append(short: name)
     case .addToken(let name, let label, let ttl, let credential):
       output.append(short: name)
@@ -392,10 +384,8 @@ extension UserInfo: WireCodable {
 
   package func encode(into output: inout [UInt8]) {
     output.append(short: name)
-    output.append(littleEndian: UInt16(rules.count))
-    for rule in rules { rule.encode(into: &output) }
-    output.append(littleEndian: UInt16(tokens.count))
-    for token in tokens { token.encode(into: &output) }
+    output.append(shortList: rules)
+    output.append(shortList: tokens)
   }
 }
 

@@ -76,7 +76,6 @@ package struct FrameHeader: Equatable, Sendable {
   /// The maximum body size in bytes, enough for the largest log entry plus message overhead.
   package static let bodyLimit = 5 << 20
 
-  package let checksum: UInt32
   package let bodyByteCount: Int
   package let kind: FrameKind
   package let correlationID: UInt64
@@ -104,12 +103,7 @@ package struct FrameHeader: Equatable, Sendable {
     }
     let correlationID = try cursor.read(UInt64.self)
     input = cursor
-    return FrameHeader(
-      checksum: checksum,
-      bodyByteCount: Int(length),
-      kind: kind,
-      correlationID: correlationID
-    )
+    return FrameHeader(bodyByteCount: Int(length), kind: kind, correlationID: correlationID)
   }
 
   /// Returns the size of the next frame including its header, or `nil` if the length field hasn't

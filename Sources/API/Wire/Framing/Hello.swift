@@ -164,10 +164,7 @@ extension HelloReply: WireCodable {
     let checksummedBytes = input.extracting(first: Self.byteCount - 4)
     guard try input.read(UInt64.self) == Hello.magic else { throw .invalid("magic") }
     version = try input.read()
-    guard let result = HandshakeResult(rawValue: try input.read()) else {
-      throw .invalid("handshake result")
-    }
-    self.result = result
+    result = try input.readCase("handshake result")
     (cluster, identity) = try input.readCluster(afterReservedBytes: 4)
     node = try NodeID(decoding: &input)
     leader = try NodeID(decoding: &input)

@@ -74,24 +74,12 @@ package struct DeferredReader: Sendable {
     case .page(let page):
       let (count, listed) = (UInt64(entries.count), countsOnly ? [] : entries)
       return .page(Page(revision: page.revision, count: count, next: nextKey, entries: listed))
-    case .written(let write):
-      return .written(
-        WriteReply(
-          revision: write.revision,
-          version: write.version,
-          number: write.number,
-          previous: entries.first
-        )
-      )
-    case .deleted(let deletion):
-      return .deleted(
-        DeleteReply(
-          revision: deletion.revision,
-          count: deletion.count,
-          hasMore: deletion.hasMore,
-          previous: entries
-        )
-      )
+    case .written(var write):
+      write.previous = entries.first
+      return .written(write)
+    case .deleted(var deletion):
+      deletion.previous = entries
+      return .deleted(deletion)
     default: return summary
     }
   }

@@ -199,16 +199,14 @@ extension Failure: Error {
   package static func quoted(_ name: [UInt8]) -> String {
     let maxByteCount = 256
     let shown = name.prefix(maxByteCount)
-    func escaped(_ byte: UInt8) -> String { "\\x" + String(Int(byte) + 256, radix: 16).dropFirst() }
     var text = ""
     if let valid = String(validating: shown, as: UTF8.self) {
       for scalar in valid.unicodeScalars {
         let isControl = scalar.value < 32 || (127..<160).contains(scalar.value)
-        text += isControl ? scalar.utf8.map(escaped).joined() : String(scalar)
+        text += isControl ? scalar.utf8.map(Escaping.escape).joined() : String(scalar)
       }
     } else {
-      text = shown.map { (32..<127).contains($0) ? String(Unicode.Scalar($0)) : escaped($0) }
-        .joined()
+      text = Escaping.printable(Array(shown))
     }
     return "'\(text)\(name.count > maxByteCount ? "..." : "")'"
   }

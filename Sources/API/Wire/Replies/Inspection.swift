@@ -259,6 +259,11 @@ extension Span<UInt8> {
 }
 
 extension [UInt8] {
+  mutating func append(shortList elements: [some WireCodable]) {
+    append(shortCount: elements.count)
+    for element in elements { element.encode(into: &self) }
+  }
+
   mutating func append(list elements: [some WireCodable]) {
     append(littleEndian: UInt32(elements.count))
     for element in elements { element.encode(into: &self) }

@@ -91,7 +91,7 @@ package struct WriteReply: Hashable, Sendable {
   package let revision: Revision
   package let version: UInt64
   package let number: Int64?
-  package let previous: KeyValue?
+  package var previous: KeyValue?
 
   package init(
     revision: Revision,
@@ -118,7 +118,7 @@ package struct DeleteReply: Hashable, Sendable {
   package let revision: Revision
   package let count: UInt64
   package let hasMore: Bool
-  package let previous: [KeyValue]
+  package var previous: [KeyValue]
 
   package init(
     revision: Revision,

@@ -24,20 +24,6 @@ extension Reply: WireCodable {
       self = .value(revision: revision, isPresent ? try KeyValue(decoding: &input) : nil)
     case 4: self = .page(try Page(decoding: &input))
     case 5: self = .transaction(try TransactionReply(decoding: &input, depth: depth - 1))
-    case 6...13: try self.init(otherKind: kind, decoding: &input, depth: depth)
-    case 14: self = .machine(try MachineReply(decoding: &input))
-    case 15: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
-    case 32...: self = .inspection(try Inspection(kind: kind, decoding: &input))
-    default: throw .invalid("reply kind")
-    }
-  }
-
-  private init(
-    otherKind kind: UInt8,
-    decoding input: inout Span<UInt8>,
-    depth: Int
-  ) throws(WireError) {
-    switch kind {
     case 6: self = .sessionOpened(try OpenSessionReply(decoding: &input))
     case 7: self = .leaseGranted(id: try input.read(), ttl: try input.read())
     case 8:
@@ -48,8 +34,12 @@ extension Reply: WireCodable {
     case 10: self = .released
     case 11: self = .outcome(try OutcomeReply(decoding: &input, depth: depth - 1))
     case 12: self = .watching(from: try Revision(decoding: &input))
-    default:
+    case 13:
       self = .boundedRead(age: try input.read(), try Reply(decoding: &input, depth: depth - 1))
+    case 14: self = .machine(try MachineReply(decoding: &input))
+    case 15: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
+    case 32...: self = .inspection(try Inspection(kind: kind, decoding: &input))
+    default: throw .invalid("reply kind")
     }
   }
 
@@ -201,13 +191,6 @@ extension Span<UInt8> {
     guard hasMore || next.isEmpty else { throw .invalid("next key") }
     return hasMore ? next : nil
   }
-
-  /// Reads a list of key-value pairs prefixed with a 32-bit count.
-  mutating func readKeyValues() throws(WireError) -> [KeyValue] {
-    var entries: [KeyValue] = []
-    for _ in 0..<(try read(UInt32.self)) { entries.append(try KeyValue(decoding: &self)) }
-    return entries
-  }
 }
 
 extension DeleteReply: WireCodable {
@@ -215,15 +198,14 @@ extension DeleteReply: WireCodable {
     revision = try Revision(decoding: &input)
     count = try input.read()
     hasMore = try input.readFlag("more")
-    previous = try input.readKeyValues()
+    previous = try input.readList()
   }
 
   package func encode(into output: inout [UInt8]) {
     revision.encode(into: &output)
     output.append(littleEndian: count)
     output.append(hasMore ? 1 : 0)
-    output.append(littleEndian: UInt32(previous.count))
-    for entry in previous { entry.encode(into: &output) }
+    output.append(list: previous)
   }
 }
 
@@ -232,7 +214,7 @@ extension Page: WireCodable {
     revision = try Revision(decoding: &input)
     count = try input.read()
     next = try input.readPageCursor()
-    entries = try input.readKeyValues()
+    entries = try input.readList()
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -240,16 +222,11 @@ extension Page: WireCodable {
     output.append(littleEndian: count)
     output.append(next == nil ? 0 : 1)
     output.append(short: next ?? [])
-    output.append(littleEndian: UInt32(entries.count))
-    for entry in entries { entry.encode(into: &output) }
+    output.append(list: entries)
   }
 }
 
-extension TransactionReply: WireCodable {
-  package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    try self.init(decoding: &input, depth: CommandLimits.nestingDepth)
-  }
-
+extension TransactionReply {
   init(decoding input: inout Span<UInt8>, depth: Int) throws(WireError) {
     revision = try Revision(decoding: &input)
     let flags = try input.read(UInt8.self)
@@ -257,24 +234,11 @@ extension TransactionReply: WireCodable {
     succeeded = flags & 1 != 0
     var results: [Reply] = []
     for _ in 0..<(try input.read(UInt16.self)) {
-      let byteCount = Int(try input.read(UInt32.self))
-      guard byteCount <= input.count else {
-        throw .truncated(needed: byteCount, available: input.count)
-      }
-      var result = input.extracting(first: byteCount)
-      results.append(try Reply(decoding: &result, depth: depth))
-      try result.expectEnd()
-      input = input.extracting(droppingFirst: byteCount)
+      results.append(try Reply(decodingPrefixed: &input, depth: depth))
     }
     self.results = results
-    var superseded: [SupersededVersion] = []
-    if flags & 2 != 0 {
-      for _ in 0..<(try input.read(UInt32.self)) {
-        superseded.append(try SupersededVersion(decoding: &input))
-      }
-      guard !superseded.isEmpty else { throw .invalid("superseded version count") }
-    }
-    self.superseded = superseded
+    superseded = flags & 2 == 0 ? [] : try input.readList()
+    guard flags & 2 == 0 || !superseded.isEmpty else { throw .invalid("superseded version count") }
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -282,13 +246,21 @@ extension TransactionReply: WireCodable {
     output.append((succeeded ? 1 : 0) | (superseded.isEmpty ? 0 : 2))
     output.append(littleEndian: UInt16(results.count))
     for result in results { result.encodePrefixed(into: &output) }
-    guard !superseded.isEmpty else { return }
-    output.append(littleEndian: UInt32(superseded.count))
-    for version in superseded { version.encode(into: &output) }
+    if !superseded.isEmpty { output.append(list: superseded) }
   }
 }
 
 extension Reply {
+  /// Decodes a reply that has a 32-bit length prefix.
+  init(decodingPrefixed input: inout Span<UInt8>, depth: Int) throws(WireError) {
+    let count = Int(try input.read(UInt32.self))
+    guard count <= input.count else { throw .truncated(needed: count, available: input.count) }
+    var body = input.extracting(first: count)
+    try self.init(decoding: &body, depth: depth)
+    try body.expectEnd()
+    input = input.extracting(droppingFirst: count)
+  }
+
   /// Appends the reply with a 32-bit length prefix.
   func encodePrefixed(into output: inout [UInt8]) {
     let start = output.count
@@ -338,22 +310,10 @@ extension LockState: WireCodable {
   }
 }
 
-extension OutcomeReply: WireCodable {
-  package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    try self.init(decoding: &input, depth: CommandLimits.nestingDepth)
-  }
-
+extension OutcomeReply {
   init(decoding input: inout Span<UInt8>, depth: Int) throws(WireError) {
     switch try input.read(UInt8.self) {
-    case 0:
-      let byteCount = Int(try input.read(UInt32.self))
-      guard byteCount <= input.count else {
-        throw .truncated(needed: byteCount, available: input.count)
-      }
-      var reply = input.extracting(first: byteCount)
-      self = .executed(try Reply(decoding: &reply, depth: depth))
-      try reply.expectEnd()
-      input = input.extracting(droppingFirst: byteCount)
+    case 0: self = .executed(try Reply(decodingPrefixed: &input, depth: depth))
     case 1: self = .aborted
     case 2: self = .discarded
     case 3: self = .waiting

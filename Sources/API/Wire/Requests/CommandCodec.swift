@@ -162,9 +162,7 @@ extension Acquire: WireCodable {
     guard count >= 1, count <= CommandLimits.maxLocksPerAcquire else {
       throw .invalid("number of locks")
     }
-    var targets: [Target] = []
-    for _ in 0..<count { targets.append(try Target(decoding: &input)) }
-    self.targets = targets
+    targets = try input.readList(count: UInt32(count))
     guard !isClaim || (count == 1 && targets[0].name.last == UInt8(ascii: "/")) else {
       throw .invalid("claim")
     }
@@ -176,8 +174,7 @@ extension Acquire: WireCodable {
     if parent != 0 { output.append(littleEndian: parent) }
     output.append(littleEndian: wait)
     output.append(littleEndian: delay)
-    output.append(shortCount: targets.count)
-    for target in targets { target.encode(into: &output) }
+    output.append(shortList: targets)
   }
 }
 

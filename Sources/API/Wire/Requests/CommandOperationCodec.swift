@@ -176,15 +176,9 @@ extension Update: WireCodable {
     output.append(options.flags)
     output.append(short: key)
     switch change {
-    case .add(let operand):
-      output.append(0)
-      output.append(littleEndian: operand)
-    case .min(let operand):
-      output.append(1)
-      output.append(littleEndian: operand)
-    case .max(let operand):
-      output.append(2)
-      output.append(littleEndian: operand)
+    case .add(let operand): output.append(0, littleEndian: operand)
+    case .min(let operand): output.append(1, littleEndian: operand)
+    case .max(let operand): output.append(2, littleEndian: operand)
     case .append(let bytes):
       output.append(3)
       output.append(prefixed: bytes)
@@ -282,12 +276,7 @@ extension WireError {
   }
 }
 
-extension TransactionOperation: WireCodable {
-  package init(decoding input: inout Span<UInt8>) throws(WireError) {
-    var budget = TransactionDecodingBudget()
-    try self.init(decoding: &input, within: &budget)
-  }
-
+extension TransactionOperation {
   init(
     decoding input: inout Span<UInt8>,
     within budget: inout TransactionDecodingBudget
@@ -323,12 +312,9 @@ extension TransactionOperation: WireCodable {
   }
 
   package func encode(into output: inout [UInt8]) {
-    output.append(shortCount: compares.count)
-    for compare in compares { compare.encode(into: &output) }
-    output.append(shortCount: then.count)
-    for operation in then { operation.encode(into: &output) }
-    output.append(shortCount: otherwise.count)
-    for operation in otherwise { operation.encode(into: &output) }
+    output.append(shortList: compares)
+    output.append(shortList: then)
+    output.append(shortList: otherwise)
   }
 }
 
@@ -411,7 +397,7 @@ extension Compare.Attribute: WireCodable {
 }
 
 extension [UInt8] {
-  fileprivate mutating func append(_ kind: UInt8, littleEndian operand: UInt64) {
+  fileprivate mutating func append(_ kind: UInt8, littleEndian operand: some FixedWidthInteger) {
     append(kind)
     append(littleEndian: operand)
   }

@@ -49,19 +49,12 @@ extension NodeHistoryEvent {
   /// Consumes the next event, returning `nil` if its kind is unknown to this version.
   static func next(in input: inout Span<UInt8>) throws(WireError) -> NodeHistoryEvent? {
     let kind = Kind(rawValue: try input.read())
-    let age = try input.read(UInt64.self)
-    let subject = try NodeID(decoding: &input)
-    let value = try input.read(UInt64.self)
-    let duration = try input.read(UInt64.self)
-    guard let kind else { return nil }
-    var event = NodeHistoryEvent(
-      kind,
-      subject: subject,
-      value: value,
-      durationNanoseconds: duration
-    )
-    event.ageNanoseconds = age
-    return event
+    var event = NodeHistoryEvent(kind ?? .started, subject: .zero)
+    event.ageNanoseconds = try input.read()
+    event.subject = try NodeID(decoding: &input)
+    event.value = try input.read()
+    event.durationNanoseconds = try input.read()
+    return kind == nil ? nil : event
   }
 
   func encode(into output: inout [UInt8]) {

@@ -299,8 +299,7 @@ extension NodeStatus: WireCodable {
     self.init()
     node = try NodeID(decoding: &input)
     cluster = try ClusterID(decoding: &input)
-    guard let role = NodeRole(rawValue: try input.read()) else { throw .invalid("role") }
-    self.role = role
+    role = try input.readCase("role")
     term = try Term(decoding: &input)
     leader = try NodeID(decoding: &input)
     firstIndex = try LogIndex(decoding: &input)
@@ -426,10 +425,7 @@ extension NodeStatus: WireCodable {
 
   private mutating func decodeMemberDetails(_ input: inout Span<UInt8>) throws(WireError) {
     for index in members.indices {
-      guard let targetRole = MemberTargetRole(rawValue: try input.read()) else {
-        throw .invalid("member target role")
-      }
-      members[index].targetRole = targetRole
+      members[index].targetRole = try input.readCase("member target role")
       members[index].priority = try input.read()
       members[index].incarnation = try input.read()
     }

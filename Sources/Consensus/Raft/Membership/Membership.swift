@@ -212,8 +212,7 @@ extension Member: WireCodable {
     incarnation = try Incarnation(decoding: &input)
     priority = try input.read()
     isCurrentVoter = try input.readFlag("votes")
-    guard let targetRole = TargetRole(rawValue: try input.read()) else { throw .invalid("goal") }
-    self.targetRole = targetRole
+    targetRole = try input.readCase("goal")
     contact = try input.readPrefixedBytes("contact", limit: Self.contactLimit)
     guard id > .zero else { throw .invalid("member id") }
   }
@@ -231,8 +230,7 @@ extension Member: WireCodable {
 extension Membership: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     version = try input.read()
-    guard let phase = MembershipPhase(rawValue: try input.read()) else { throw .invalid("phase") }
-    self.phase = phase
+    phase = try input.readCase("phase")
     let count = Int(try input.read(UInt16.self))
     guard count <= Self.memberLimit else {
       throw .tooLarge(field: "members", byteCount: UInt64(count), limit: Self.memberLimit)

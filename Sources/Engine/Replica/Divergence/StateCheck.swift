@@ -40,8 +40,7 @@ struct StateCheck: Hashable, Sendable {
 ///     8     hash    0 for `request`
 extension StateCheck: WireCodable {
   init(decoding input: inout Span<UInt8>) throws(WireError) {
-    guard let step = Step(rawValue: try input.read()) else { throw .invalid("state check") }
-    self.step = step
+    step = try input.readCase("state check")
     index = try LogIndex(decoding: &input)
     hash = try input.read()
     guard index.isInSafeRange, step != .request || hash == 0 else { throw .invalid("state check") }

@@ -42,14 +42,10 @@ package struct BootstrapNotice: Equatable, Sendable {
 extension BootstrapNotice: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     incarnation = try Incarnation(decoding: &input)
-    guard let condition = Condition(rawValue: try input.read()) else { throw .invalid("condition") }
-    self.condition = condition
+    condition = try input.readCase("condition")
     identity = try ClusterIdentity(decoding: &input)
     receiverIncarnation = try Incarnation(decoding: &input)
-    guard let mode = ServerSettings.CreationMode(rawValue: try input.read()) else {
-      throw .invalid("creation mode")
-    }
-    creationMode = mode
+    creationMode = try input.readCase("creation mode")
     admitsAnonymousClients = try input.readFlag("anonymous clients flag")
     let count = Int(try input.read(UInt16.self))
     guard count <= Membership.memberLimit else { throw .invalid("initial member count") }

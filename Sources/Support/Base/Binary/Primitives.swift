@@ -48,6 +48,14 @@ extension Span<UInt8> {
     }
   }
 
+  /// Consumes a one-byte enum case, using `field` to identify an unknown one in the error.
+  package mutating func readCase<Value: RawRepresentable<UInt8>>(
+    _ field: String
+  ) throws(WireError) -> Value {
+    guard let value = Value(rawValue: try read()) else { throw .invalid(field) }
+    return value
+  }
+
   /// Throws an error if any unread bytes remain.
   @inlinable
   package func expectEnd() throws(WireError) {
