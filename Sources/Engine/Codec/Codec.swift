@@ -98,9 +98,9 @@ package struct CodecRequest: Equatable, Sendable {
   /// If the codec converted the request from another protocol (`isTranslated`), the range refers to
   /// ``CodecOutput/requestBodies``. Otherwise, it refers to the connection's input.
   package var body: Range<Int>
-  package var isTranslated: Bool
+  package var isTranslated = false
   /// The timeout for server-side retries, or zero if the client handles retries.
-  package var retryTimeout: Duration
+  package var retryTimeout = Duration.zero
   /// The request's credential, or `nil` to use the connection's.
   package var credential: Credential?
   /// Whether a write or a status request needs a user, but none of its permissions.
@@ -112,20 +112,6 @@ package struct CodecRequest: Equatable, Sendable {
   /// The number of client requests that this one combines, each of which counts toward the user's
   /// rate limit.
   package var combinedCount = 1
-
-  package init(
-    _ kind: FrameKind,
-    correlationID: UInt64,
-    body: Range<Int>,
-    isTranslated: Bool = false,
-    retryTimeout: Duration = .zero
-  ) {
-    self.kind = kind
-    self.correlationID = correlationID
-    self.body = body
-    self.isTranslated = isTranslated
-    self.retryTimeout = retryTimeout
-  }
 }
 
 /// The requests and connection state changes that a codec produces from one input.
@@ -168,7 +154,7 @@ package struct CodecOutput: Sendable {
     let start = requestBodies.count
     encode(&requestBodies)
     var request = CodecRequest(
-      kind,
+      kind: kind,
       correlationID: correlationID,
       body: start..<requestBodies.count,
       isTranslated: true,

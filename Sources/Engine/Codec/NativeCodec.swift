@@ -51,7 +51,7 @@ package struct NativeCodec: Sendable {
         remaining = remaining.extracting(droppingFirst: header.bodyByteCount)
         output.requests.append(
           CodecRequest(
-            header.kind,
+            kind: header.kind,
             correlationID: header.correlationID,
             body: start..<(start + header.bodyByteCount)
           )

@@ -61,12 +61,6 @@ struct PendingOperation: Sendable {
   var shortageFailure: Failure?
   /// The audit to finish when the operation completes.
   var audit: PendingAudit?
-
-  init(_ execution: Execution, range: KeyRange?, canPause: Bool) {
-    self.execution = execution
-    self.range = range
-    self.canPause = canPause
-  }
 }
 
 /// Incremental application of log entries.

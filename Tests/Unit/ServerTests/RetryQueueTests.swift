@@ -1,5 +1,5 @@
 import RoostBase
-import RoostCodec
+@testable import RoostCodec
 import RoostReplica
 import RoostWire
 @testable import RoostServer
@@ -13,7 +13,7 @@ import Testing
   private mutating func track(_ body: [UInt8], on id: ConnectionID, timeout: Duration = .seconds(1))
   {
     let request = CodecRequest(
-      .request,
+      kind: .request,
       correlationID: 7,
       body: body.indices,
       retryTimeout: timeout

@@ -110,19 +110,7 @@ package struct AppendAck: Hashable, Sendable {
   package let received: LogIndex
   /// The latest heartbeat round that the follower has seen in this term.
   package let round: UInt64
-  package let report: PeerReport
-
-  package init(
-    match: LogIndex,
-    received: LogIndex,
-    round: UInt64,
-    report: PeerReport = PeerReport()
-  ) {
-    self.match = match
-    self.received = received
-    self.round = round
-    self.report = report
-  }
+  package var report = PeerReport()
 }
 
 /// The status that a member sends to the leader with every acknowledgment.

@@ -93,7 +93,7 @@ extension Server {
     guard isWaitingFounder else { return }
     let identity = ClusterIdentity(random: &context.random)
     let stage: CreationAttempt.Stage = settings.creationMode == .restore ? .loading("") : .empty
-    bootstrap?.attempt = CreationAttempt(identity, members: settings.peers, stage: stage)
+    bootstrap?.attempt = CreationAttempt(identity: identity, members: settings.peers, stage: stage)
   }
 
   /// Sends this node's periodic notices, and creates the cluster if that needs no request.

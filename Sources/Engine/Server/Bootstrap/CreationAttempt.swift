@@ -42,12 +42,6 @@ struct CreationAttempt: Sendable {
   /// The time of the last `InitRequest`, or `nil` if the attempt follows from the configuration.
   var lastRequestAt: Instant?
 
-  init(_ identity: ClusterIdentity, members: [ServerSettings.Peer], stage: Stage) {
-    self.identity = identity
-    self.members = members
-    self.stage = stage
-  }
-
   var isSaving: Bool { if case .saving = stage { true } else { false } }
 
   /// Returns whether the client has been silent for `timeout`, and nothing is being written.

@@ -148,7 +148,7 @@ extension Server {
       return InitReply(.refused, reason)
     }
     var attempt = CreationAttempt(
-      ClusterIdentity(random: &context.random),
+      identity: ClusterIdentity(random: &context.random),
       members: members.sorted { $0.id < $1.id },
       stage: isRestore ? .receiving(offset: 0) : .empty
     )

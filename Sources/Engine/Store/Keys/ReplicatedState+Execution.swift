@@ -57,11 +57,15 @@ extension ReplicatedState {
     if case .deleteRange(let delete) = operation, isUnbounded(delete) {
       let count = keyspace.tree.liveCount(from: delete.range.start.span, to: delete.range.end)
       let canPause = count >= keysPerStep
-      pendingOperation = PendingOperation(execution, range: delete.range, canPause: canPause)
+      pendingOperation = PendingOperation(
+        execution: execution,
+        range: delete.range,
+        canPause: canPause
+      )
       return []
     }
     guard estimatedSteps(of: operation) <= limits.pageKeys else {
-      pendingOperation = PendingOperation(execution, range: nil, canPause: true)
+      pendingOperation = PendingOperation(execution: execution, range: nil, canPause: true)
       return []
     }
     execution.replyStart = output.count

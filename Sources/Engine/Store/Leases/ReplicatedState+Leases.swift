@@ -135,7 +135,7 @@ extension ReplicatedState {
     let context = ExecutionContext(caller: caller, maxKeys: 0)
     var execution = makeExecution(of: .revokeLease(id: id), in: context)
     guard keyCount(of: id) < keysPerStep else {
-      return pendingOperation = PendingOperation(execution, range: nil, canPause: true)
+      return pendingOperation = PendingOperation(execution: execution, range: nil, canPause: true)
     }
     while !advance(&execution, into: &output.replyBytes) {}
     commandWork.charge(bytes: execution.context.work.spent)
