@@ -59,11 +59,7 @@ struct AuthenticateCall: EtcdCall {
       turn.context.gate.rejectedCredentials.append(Credential(token: token.span))
       throw .authenticationFailed
     }
-    let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
-      output.append(field: 2, token)
-    }
+    turn.respondWithHeader { $0.append(field: 2, token) }
   }
 }
 
@@ -75,10 +71,6 @@ extension ClusterCalls {
     guard case .inspection(.users(let isAuthEnabled, _)) = try Reply(reply) else {
       throw .unexpectedReply
     }
-    let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
-      output.append(field: 2, isAuthEnabled)
-    }
+    turn.respondWithHeader { $0.append(field: 2, isAuthEnabled) }
   }
 }

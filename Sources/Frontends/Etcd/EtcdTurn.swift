@@ -194,10 +194,16 @@ import RoostWire
   /// Ends the response stream.
   mutating func end() { isFinished = true }
 
-  /// Sends a unary response that contains only a `ResponseHeader`.
-  mutating func respondWithHeader(at revision: Revision? = nil) {
+  /// Sends a unary response that starts with a `ResponseHeader`.
+  mutating func respondWithHeader(
+    at revision: Revision? = nil,
+    _ body: (inout [UInt8]) -> Void = { _ in }
+  ) {
     let header = header(revision)
-    respond { header.encode(into: &$0) }
+    respond { output in
+      header.encode(into: &output)
+      body(&output)
+    }
   }
 
   /// Returns a response header for `revision` and records that revision as reported.

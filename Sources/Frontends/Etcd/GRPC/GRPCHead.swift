@@ -1,3 +1,5 @@
+import RoostBase
+
 /// The parsed headers of a gRPC request.
 package struct GRPCHead: Equatable, Sendable {
   package private(set) var path = ""
@@ -49,12 +51,9 @@ package struct GRPCHead: Equatable, Sendable {
 
   /// Parses a `grpc-timeout` value, which is up to eight digits and a unit, such as `4997359u`.
   private static func parseTimeout(_ text: [UInt8]) -> Duration? {
-    guard let unit = text.last, (2...9).contains(text.count) else { return nil }
-    var value: Int64 = 0
-    for digit in text.dropLast() {
-      guard (48...57).contains(digit) else { return nil }
-      value = 10 * value + Int64(digit - 48)
-    }
+    guard let unit = text.last, (2...9).contains(text.count),
+      let value = UInt64(digits: text.dropLast())
+    else { return nil }
     return switch unit {
     case UInt8(ascii: "H"): .seconds(3600 * value)
     case UInt8(ascii: "M"): .seconds(60 * value)

@@ -140,11 +140,6 @@ extension [UInt8] {
   private mutating func append(stringLength length: Int) {
     guard length >= 127 else { return append(UInt8(length)) }
     append(127)
-    var remaining = length - 127
-    while remaining >= 128 {
-      append(UInt8(remaining & 0x7F) | 0x80)
-      remaining >>= 7
-    }
-    append(UInt8(remaining))
+    append(varint: UInt64(length - 127))
   }
 }

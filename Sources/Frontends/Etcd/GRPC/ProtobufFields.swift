@@ -10,9 +10,7 @@ struct ProtobufFields: Sendable {
   private(set) var bytes = InlineArray<5, [UInt8]>(repeating: [])
 
   init(_ message: borrowing Span<UInt8>) throws(EtcdError) {
-    self = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try Self(decoding: &input)
-    }
+    self = try EtcdError.decoding(message, Self.init(decoding:))
   }
 
   init(decoding input: inout Span<UInt8>) throws(WireError) {

@@ -19,9 +19,7 @@ struct RangeCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try RangeRequest(decoding: &input)
-    }
+    request = try EtcdError.decoding(message, RangeRequest.init(decoding:))
     try resume(&turn)
   }
 

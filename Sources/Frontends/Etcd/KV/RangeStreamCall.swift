@@ -20,9 +20,7 @@ struct RangeStreamCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    var request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try RangeRequest(decoding: &input)
-    }
+    var request = try EtcdError.decoding(message, RangeRequest.init(decoding:))
     let scan = try RangeScan(request)
     guard request.sortTarget == .key, !request.isDescending else {
       throw EtcdError(.unimplemented, "RangeStream does not support custom sort orders")

@@ -40,11 +40,7 @@ indirect enum EtcdOperation: Sendable {
       try steps.increment()
       switch fieldNumber {
       case 1:
-        operation = .range(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            try RangeRequest(decoding: &nested)
-          }
-        )
+        operation = .range(try input.readMessage(wireType, RangeRequest.init(decoding:)))
       case 2:
         operation = .put(
           try input.readMessage(wireType) { (nested) throws(WireError) in
@@ -53,11 +49,7 @@ indirect enum EtcdOperation: Sendable {
           }
         )
       case 3:
-        operation = .delete(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            try DeleteRangeRequest(decoding: &nested)
-          }
-        )
+        operation = .delete(try input.readMessage(wireType, DeleteRangeRequest.init(decoding:)))
       case 4:
         guard depth < CommandLimits.nestingDepth else {
           throw .tooLarge(field: "nesting", byteCount: UInt64(depth), limit: depth)
@@ -90,11 +82,7 @@ struct TxnRequest: Sendable {
       switch fieldNumber {
       case 1:
         try steps.increment()
-        compares.append(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            try EtcdCompare(decoding: &nested)
-          }
-        )
+        compares.append(try input.readMessage(wireType, EtcdCompare.init(decoding:)))
       case 2, 3:
         let operation = try input.readMessage(wireType) { (nested) throws(WireError) in
           try EtcdOperation.decode(&nested, depth: depth, &steps)

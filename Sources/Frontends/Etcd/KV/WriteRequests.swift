@@ -115,9 +115,7 @@ struct DeleteRangeRequest: Sendable {
 /// The `Put` and `Compact` RPCs.
 enum WriteCalls {
   static let put = UnaryCall { (message, turn) throws(EtcdError) in
-    let fields = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try PutFields(decoding: &input)
-    }
+    let fields = try EtcdError.decoding(message, PutFields.init(decoding:))
     let options = try fields.options
     guard !fields.wantsPrevious || turn.acquire(.write) else { return }
     guard !fields.ignoresValue else {
@@ -160,9 +158,7 @@ struct DeleteRangeCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try DeleteRangeRequest(decoding: &input)
-    }
+    let request = try EtcdError.decoding(message, DeleteRangeRequest.init(decoding:))
     let operation = try request.operation
     guard request.wantsPrevious else { return turn.submit(.operation(operation)) }
     guard turn.acquire(.write) else { return }
@@ -187,11 +183,7 @@ struct DeleteRangeCall: EtcdCall {
       return try resume(&turn)
     }
     guard case .deleted(let deleted) = reply else { throw .unexpectedReply }
-    let header = turn.header(deleted.revision)
-    turn.respond { output in
-      header.encode(into: &output)
-      DeleteRangeRequest.encode(reply, into: &output)
-    }
+    turn.respondWithHeader(at: deleted.revision) { DeleteRangeRequest.encode(reply, into: &$0) }
   }
 
   mutating func resume(_ turn: inout EtcdTurn) throws(EtcdError) { try response?.resume(&turn) }

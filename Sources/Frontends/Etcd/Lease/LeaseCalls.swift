@@ -23,9 +23,7 @@ enum LeaseCalls {
     turn.submit(id == 0 ? .grantLease(ttl: ttl) : .grantNamedLease(id: id, ttl: ttl))
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .leaseGranted(let id, let ttl) = try Reply(reply) else { throw .unexpectedReply }
-    let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
+    turn.respondWithHeader { output in
       output.append(field: 2, id)
       output.append(field: 3, ttl / 1000)
     }

@@ -49,9 +49,7 @@ struct AlarmCall: EtcdCall {
   }
 
   private func respond(_ alarms: [Alarm], _ turn: inout EtcdTurn) {
-    let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
+    turn.respondWithHeader { output in
       for alarm in alarms {
         output.append(message: 2) { nested in
           nested.append(field: 1, alarm.member)

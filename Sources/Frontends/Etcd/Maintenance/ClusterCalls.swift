@@ -30,9 +30,7 @@ enum ClusterCalls {
     turn.submit(.status, isDelegated: true)
   } onReply: { (reply, turn) throws(EtcdError) in
     let status = try NodeStatus(decodingStatus: reply)
-    let header = turn.header(status.revision)
-    turn.respond { output in
-      header.encode(into: &output)
+    turn.respondWithHeader(at: status.revision) { output in
       output.append(field: 2, EtcdMethod.serverVersion)
       output.append(field: 3, status.etcdDatabaseSize)
       output.append(field: 4, status.leader.rawValue)
@@ -102,9 +100,7 @@ struct HashCall: EtcdCall {
     turn.context.budget.charge(keys: 2 * page.entries.count)
     for entry in page.entries { checksum.update(with: entry.encoded().span) }
     if let next = page.next { return requestPage(KeyRange(from: next, to: nil), &turn) }
-    let header = turn.header()
-    turn.respond { output in
-      header.encode(into: &output)
+    turn.respondWithHeader { output in
       output.append(field: 2, UInt64(checksum.value))
       guard isHashKV else { return }
       output.append(field: 4, revision.rawValue)

@@ -133,9 +133,7 @@ struct WatchCall: EtcdCall {
     message: borrowing Span<UInt8>,
     _ turn: inout EtcdTurn
   ) throws(EtcdError) {
-    let request = try EtcdError.decoding(message) { (input) throws(WireError) in
-      try Self.decodeRequest(&input)
-    }
+    let request = try EtcdError.decoding(message, Self.decodeRequest)
     switch request {
     case .create(let createRequest)?: create(createRequest, &turn)
     case .cancel(let id)?:
@@ -155,11 +153,7 @@ struct WatchCall: EtcdCall {
     while let (fieldNumber, wireType) = try input.readTag() {
       switch fieldNumber {
       case 1:
-        request = .create(
-          try input.readMessage(wireType) { (nested) throws(WireError) in
-            try decodeCreateRequest(&nested)
-          }
-        )
+        request = .create(try input.readMessage(wireType, decodeCreateRequest))
       case 2:
         request = .cancel(
           try input.readMessage(wireType) { (nested) throws(WireError) in
