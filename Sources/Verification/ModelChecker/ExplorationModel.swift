@@ -42,9 +42,8 @@ package struct ExplorationModel: Sendable {
   package var corruptionLimit = 0
   /// Whether a node with a corrupted log knows where the log originally ended.
   package var detectsCorruption = true
-  /// The membership changes that can be requested.
+  /// The membership changes that can be requested, of which each execution has at most one.
   package var changes: [Change] = []
-  package var changeLimit = 1
   /// Whether writes can be delayed arbitrarily and lost in a crash.
   ///
   /// If `false`, each write becomes durable before the next event.
@@ -74,21 +73,13 @@ package struct ExplorationModel: Sendable {
 
   package struct Change: Sendable {
     package var voters: [UInt64]
-    package var learners: [UInt64] = []
     /// The nodes that rejoin with a new incarnation after losing their journals.
     package var rejoining: Set<UInt64> = []
 
     var members: [Member] {
-      let all = voters.map { member($0, .voter) } + learners.map { member($0, .learner) }
-      return all.sorted { $0.id < $1.id }
-    }
-
-    private func member(_ id: UInt64, _ targetRole: TargetRole) -> Member {
-      Member(
-        NodeID(id),
-        targetRole: targetRole,
-        incarnation: Incarnation(rejoining.contains(id) ? 1 : 0)
-      )
+      voters.sorted().map {
+        Member(NodeID($0), incarnation: Incarnation(rejoining.contains($0) ? 1 : 0))
+      }
     }
   }
 
@@ -153,7 +144,7 @@ extension ExplorationModel {
       Set(1...UInt64(voterCount)), Set(ids.filter { isBootstrapMember(NodeID($0)) }),
     ]
     for change in changes {
-      groups += [Set(change.voters), Set(change.learners), change.rejoining]
+      groups += [Set(change.voters), change.rejoining]
     }
     return Self.permutations(of: ids).filter { permutation in
       groups.allSatisfy { group in Set(group.map { permutation[Int($0) - 1] }) == group }

@@ -36,7 +36,7 @@ struct ExploredHistory: Hashable {
     case .crash: return Self.increment(&crashes, upTo: model.crashLimit)
     case .duplicate: return Self.increment(&duplicates, upTo: model.duplicateLimit)
     case .stepDown: return Self.increment(&stepDowns, upTo: model.stepDownLimit)
-    case .change: return Self.increment(&changes, upTo: model.changeLimit)
+    case .change: return Self.increment(&changes, upTo: 1)
     case .transfer: return Self.increment(&transfers, upTo: model.transferLimit)
     case .snapshot: return Self.increment(&snapshots, upTo: model.snapshotLimit)
     case .journalLoss: return Self.increment(&journalLosses, upTo: model.journalLossLimit)

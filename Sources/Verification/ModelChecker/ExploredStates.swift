@@ -43,15 +43,10 @@ struct ExploredTable {
 
 /// The set of visited state hashes, with each state's parent and the action that produced it.
 struct ExploredStates {
-  private var keys: [UInt64]
-  private var mask: Int
+  private var keys = [UInt64](repeating: 0, count: 1 << 16)
+  private var mask: Int { keys.count - 1 }
   private var parents: [UInt32] = []
   private var actions: [UInt32] = []
-
-  init(capacity: Int = 1 << 16) {
-    keys = Array(repeating: 0, count: capacity)
-    mask = capacity - 1
-  }
 
   var count: Int { parents.count }
 
@@ -88,7 +83,6 @@ struct ExploredStates {
   private mutating func grow() {
     let old = keys
     keys = Array(repeating: 0, count: old.count * 2)
-    mask = keys.count - 1
     for key in old where key != 0 {
       var bucket = Int(truncatingIfNeeded: key) & mask
       while keys[bucket] != 0 { bucket = (bucket + 1) & mask }

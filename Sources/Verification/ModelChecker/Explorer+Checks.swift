@@ -48,11 +48,8 @@ extension Explorer {
     let committed = histories[Int(next.history)].committed
     guard committed != 0 else { return nil }
     let length = cache.logs.length(of: committed)
-    var copies = 0
-    for slot in 0..<model.voterCount {
-      if cache.logs.prefix(of: nodeSummary(slot).diskLog, length: length) == committed {
-        copies += 1
-      }
+    let copies = (0..<model.voterCount).count {
+      cache.logs.prefix(of: nodeSummary($0).diskLog, length: length) == committed
     }
     guard copies * 2 > model.voterCount else {
       return "committed entries are durable on only \(copies) of \(model.voterCount) voters"
@@ -66,10 +63,8 @@ extension Explorer {
   private func canWinElection(_ slot: Int, without committed: UInt32, _ length: UInt64) -> Bool {
     let log = nodeSummary(slot).memoryLog
     guard cache.logs.prefix(of: log, length: length) != committed else { return false }
-    var votes = 0
-    for other in 0..<model.voterCount
-    where cache.logs.isAtLeastAsUpToDate(log, as: nodeSummary(other).memoryLog) {
-      votes += 1
+    let votes = (0..<model.voterCount).count {
+      cache.logs.isAtLeastAsUpToDate(log, as: nodeSummary($0).memoryLog)
     }
     return votes * 2 > model.voterCount
   }

@@ -70,10 +70,6 @@ extension Explorer {
 extension ExploredHistory {
   /// A copy that keeps the commit and election history but resets all event budgets.
   fileprivate var withBudgetsReset: ExploredHistory {
-    var history = ExploredHistory()
-    history.committed = committed
-    history.commitTerms = commitTerms
-    history.termsWithLeader = termsWithLeader
-    return history
+    Self(committed: committed, commitTerms: commitTerms, termsWithLeader: termsWithLeader)
   }
 }

@@ -91,8 +91,7 @@ enum TraceFormatter {
     case .read(let read): "node \(id) receives read \(read)"
     case .retryReads: "node \(id) retries its read index request"
     case .change(let index):
-      "node \(id) starts a membership change to voters \(model.changes[index].voters), "
-        + "learners \(model.changes[index].learners)"
+      "node \(id) starts a membership change to voters \(model.changes[index].voters)"
     case .transfer(let transferee): "node \(id) starts a leadership transfer to \(transferee)"
     case .snapshot: "node \(id) saves a snapshot"
     case .snapshotChecked: "node \(id) verifies the received snapshot"

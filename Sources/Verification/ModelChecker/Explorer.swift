@@ -31,7 +31,7 @@ package struct Explorer {
   package private(set) var prunedCount = 0
   package private(set) var depth = 0
   private var remainingAtDepth = 0
-  private var abstractStates = ExploredTable()
+  private var abstractStates: Set<UInt64> = []
   package internal(set) var violation: Violation?
 
   /// A violated property and its counterexample.
@@ -135,11 +135,8 @@ package struct Explorer {
 
   private mutating func recordAbstractState(_ cluster: ExploredCluster) {
     guard model.countsAbstractStates else { return }
-    var abstractState = ExploredCluster()
-    abstractState.history = cluster.history
-    abstractState.nodes = cluster.nodes
-    let key = hash(of: abstractState, symmetryCount: cache.symmetries.count)
-    if abstractStates[key] == nil { abstractStates.add(key, 0) }
+    let abstractState = ExploredCluster(history: cluster.history, nodes: cluster.nodes)
+    abstractStates.insert(hash(of: abstractState, symmetryCount: cache.symmetries.count))
   }
 
   private mutating func push(_ cluster: ExploredCluster) {

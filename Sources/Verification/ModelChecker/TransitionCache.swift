@@ -11,7 +11,6 @@ struct NodeSummary {
   let memoryLog: ExploredLogs.ID
   let diskLog: ExploredLogs.ID
   let committedLog: ExploredLogs.ID
-  let isVoter: Bool
 
   init(_ node: ExploredNode, _ logs: inout ExploredLogs) {
     let core = node.core
@@ -23,7 +22,6 @@ struct NodeSummary {
     memoryLog = logs.memoryLog(of: node)
     diskLog = logs.diskLog(of: node)
     committedLog = logs.prefix(of: memoryLog, length: core.commitIndex.rawValue)
-    isVoter = core.membership.isVoter(core.id)
   }
 }
 
