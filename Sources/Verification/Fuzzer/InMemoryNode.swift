@@ -14,8 +14,6 @@ package struct InMemoryNode: Sendable {
     /// The bytes that the server hasn't read yet.
     package var unsent: ArraySlice<UInt8> = []
     package var received: [UInt8] = []
-    /// The number of bytes that arrive per turn, or more if the backlog is long.
-    package var fragmentSize = Int.max
     /// The size of ``received`` at which the server's sends block.
     package var readLimit = Int.max
     package var isOpen = true
@@ -99,8 +97,7 @@ package struct InMemoryNode: Sendable {
   private mutating func perform(_ step: Step) {
     switch step {
     case .receive(let id, let byteLimit):
-      let fragmentSize = max(self[id].fragmentSize, self[id].unsent.count / 8)
-      let bytes = self[id].unsent.prefix(min(byteLimit, fragmentSize))
+      let bytes = self[id].unsent.prefix(byteLimit)
       guard !bytes.isEmpty else { return }
       self[id].unsent = self[id].unsent.dropFirst(bytes.count)
       server.didReceive(bytes.span, on: id)

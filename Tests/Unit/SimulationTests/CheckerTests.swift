@@ -314,18 +314,23 @@ import TestSupport
     #expect(checker.checkAssumedValidity(in: session, until: nil, at: now) == nil)
   }
 
+  private func timedEntry(_ index: UInt64, term: UInt64, _ time: ClusterTime) -> LogEntry {
+    LogEntry(term: Term(term), index: LogIndex(index), time: time, kind: .requests, payload: [])
+  }
+
   @Test func detectsClusterTimeAdvancingTooFast() {
     func check(_ timestamp: UInt64) -> String? {
       var checker = TimeChecker()
       for (index, time) in [(1, 1000), (2, 2000)] as [(UInt64, UInt64)] {
-        checker.willWrite(LogIndex(index), term: 1, at: time * Self.millisecond)
+        checker.willWrite(
+          LogPosition(term: Term(1), index: LogIndex(index)),
+          at: time * Self.millisecond
+        )
       }
       let first = ClusterTime(500 * Self.millisecond)
-      _ = checker.didApply(LogIndex(1), term: 1, timestamp: first, at: 1001 * Self.millisecond)
+      _ = checker.didApply(timedEntry(1, term: 1, first), at: 1001 * Self.millisecond)
       return checker.didApply(
-        LogIndex(2),
-        term: 1,
-        timestamp: ClusterTime(timestamp * Self.millisecond),
+        timedEntry(2, term: 1, ClusterTime(timestamp * Self.millisecond)),
         at: 2001 * Self.millisecond
       )
     }
@@ -340,13 +345,13 @@ import TestSupport
   @Test func tracksFirstWriteTimePerIndexAndTerm() {
     var checker = TimeChecker()
     let second = 1000 * Self.millisecond
-    checker.willWrite(LogIndex(1), term: 2, at: second)
-    checker.willWrite(LogIndex(1), term: 1, at: 3 * second)
-    checker.willWrite(LogIndex(1), term: 2, at: 4 * second)
-    checker.willWrite(LogIndex(2), term: 2, at: 4 * second)
+    checker.willWrite(LogPosition(term: Term(2), index: LogIndex(1)), at: second)
+    checker.willWrite(LogPosition(term: Term(1), index: LogIndex(1)), at: 3 * second)
+    checker.willWrite(LogPosition(term: Term(2), index: LogIndex(1)), at: 4 * second)
+    checker.willWrite(LogPosition(term: Term(2), index: LogIndex(2)), at: 4 * second)
     let first = ClusterTime(500 * Self.millisecond)
     let later = ClusterTime(3400 * Self.millisecond)
-    #expect(checker.didApply(LogIndex(1), term: 2, timestamp: first, at: 4 * second) == nil)
-    #expect(checker.didApply(LogIndex(2), term: 2, timestamp: later, at: 4 * second) == nil)
+    #expect(checker.didApply(timedEntry(1, term: 2, first), at: 4 * second) == nil)
+    #expect(checker.didApply(timedEntry(2, term: 2, later), at: 4 * second) == nil)
   }
 }

@@ -117,22 +117,11 @@ struct ChangeRecord {
     var result = entries(in: range, at: point.revision)
     guard point.changeCount > 0 else { return result }
     let next = Revision(point.revision.rawValue + 1)
-    for change in changes(in: .all, from: next, through: next).prefix(Int(point.changeCount)) {
+    for change in changes.filter({ $0.entry.modified == next }).prefix(Int(point.changeCount)) {
       result.removeAll { $0.key == change.entry.key }
       if !change.isRemoval, range.contains(change.entry.key) { result.append(change.entry) }
     }
     return result.sorted { $0.key.lexicographicallyPrecedes($1.key) }
-  }
-
-  /// Returns the changes to `range` with revisions in `first...last`.
-  func changes(
-    in range: KeyRange,
-    from first: Revision,
-    through last: Revision
-  ) -> [WatchEvent.Change] {
-    changes.filter {
-      range.contains($0.entry.key) && $0.entry.modified >= first && $0.entry.modified <= last
-    }
   }
 }
 

@@ -12,27 +12,20 @@ struct ClusterChecker {
   /// The result of applying a request.
   struct Execution {
     let appliedAt: UInt64
-    let reply: [UInt8]
+    var reply: [UInt8]
     /// The time at which a queued acquire was resolved.
     var resolvedAt: UInt64?
   }
 
   /// Identifies a request across retries.
-  struct RequestKey: Hashable {
-    let session: UInt64
-    let first: UInt64
-    let second: UInt64
+  enum RequestKey: Hashable {
+    case session(SessionID, SequenceNumber)
+    case oneShot(high: UInt64, low: UInt64)
 
     init(_ identity: RequestIdentity) {
       switch identity {
-      case .session(let session, let sequence, _):
-        self.session = session.rawValue
-        first = sequence.rawValue
-        second = 0
-      case .oneShot(let id, _):
-        session = 0
-        first = id.high
-        second = id.low
+      case .session(let session, let sequence, _): self = .session(session, sequence)
+      case .oneShot(let id, _): self = .oneShot(high: id.high, low: id.low)
       }
     }
   }
@@ -124,7 +117,7 @@ struct ClusterChecker {
   mutating func willWrite(_ newEntries: [LogEntry], after term: Term?, at time: UInt64) -> String? {
     if checksTime {
       for entry in newEntries where entry.index > commitIndex {
-        timeChecker.willWrite(entry.index, term: entry.term.rawValue, at: time)
+        timeChecker.willWrite(entry.position, at: time)
       }
     }
     return logChecker.willWrite(newEntries, after: term)
@@ -150,14 +143,7 @@ struct ClusterChecker {
     }
     entries.append(entry)
     logChecker.didCommit(in: term)
-    if checksTime,
-      let problem = timeChecker.didApply(
-        entry.index,
-        term: entry.term.rawValue,
-        timestamp: entry.time,
-        at: time
-      )
-    {
+    if checksTime, let problem = timeChecker.didApply(entry, at: time) {
       return Finding(kind: "cluster time too fast", text: problem)
     }
     return applyToOracle(entry, at: time).map { Finding(kind: "invariant violated", text: $0) }
@@ -201,14 +187,10 @@ struct ClusterChecker {
     quotas.beginEntry(byteCount: payload.count, before: statusBefore, after: oracle.status)
     hashes.append(oracle.stateHash)
     locks.beginEntry()
-    var offset = 0
+    var input = payload.span
     var requestIndex = 0
     var hasOrders = false
-    while payload.count - offset >= 4 {
-      let byteCount = (0..<4).reduce(0) { $0 | Int(payload[offset + $1]) << (8 * $1) }
-      guard byteCount <= payload.count - offset - 4 else { break }
-      let bytes = [UInt8](payload[(offset + 4)..<(offset + 4 + byteCount)])
-      offset += 4 + byteCount
+    while let bytes = try? input.readPrefixedBytes("request", limit: .max) {
       let reply = [UInt8](output.replyBytes[output.replyRange(requestIndex)])
       requestIndex += 1
       if RequestHeader(bytes.span).kind == .machineTransaction { hasOrders = true }
@@ -228,16 +210,9 @@ struct ClusterChecker {
       }
       if case .lockLost(let token, _) = event { locks.revoke(token) }
       guard case .lockResolved(let sequence, let reply) = event else { continue }
-      let requestKey = RequestKey(
-        .session(sessionEvent.session, sequence, firstIncomplete: sequence)
-      )
-      if let execution = executions[requestKey] {
-        executions[requestKey] = Execution(
-          appliedAt: execution.appliedAt,
-          reply: reply.encoded(),
-          resolvedAt: time
-        )
-      }
+      let requestKey = RequestKey.session(sessionEvent.session, sequence)
+      executions[requestKey]?.reply = reply.encoded()
+      executions[requestKey]?.resolvedAt = time
       if let problem = locks.observe(sessionEvent.session, sequence, reply, at: entry.time) {
         return problem
       }
@@ -399,9 +374,7 @@ struct ClusterChecker {
 
   /// Checks that the reported outcome of a request matches the log.
   private mutating func check(_ outcome: Outcome, _ reply: Reply) -> String? {
-    let requestKey = RequestKey(
-      .session(outcome.session, outcome.sequence, firstIncomplete: outcome.sequence)
-    )
+    let requestKey = RequestKey.session(outcome.session, outcome.sequence)
     switch reply {
     case .outcome(.executed(let reportedReply)):
       guard let execution = executions[requestKey],

@@ -152,7 +152,7 @@ struct LockModel {
       explicitlyEnded[caller.session] = now
       grants = grants.filter { $0.value.session != caller.session }
     case (.acquire(let acquire), _): return check(acquire, reply, of: caller, at: now)
-    case (.release(let release), _): return check(release, reply, of: caller.session, at: now)
+    case (.release(let release), _): return check(release, reply, of: caller.session)
     case (.cancelAcquire(let sequence), .done):
       waiters[WaiterID(session: caller.session, sequence: sequence.rawValue)] = nil
     case (.forceRelease(let name), .done):
@@ -224,8 +224,7 @@ struct LockModel {
 
   private func checkExpiry(of session: UInt64, _ reply: Reply, at now: UInt64) -> String? {
     guard let expiry = sessions[session] else { return nil }
-    var isRejected = false
-    if case .failure(let failure) = reply { isRejected = failure.code == .sessionExpired }
+    let isRejected = reply.code == .sessionExpired
     if isRejected, expiry.deadline > now {
       return "session \(session) expired at \(now), \((expiry.deadline - now) / 1000) us early"
     }
@@ -253,14 +252,8 @@ struct LockModel {
       return grant(token, on: key, acquire, to: caller.session, at: now)
     case .lock(.waiting):
       totalWaiters += 1
-      let (deadline, overflow) = now.addingReportingOverflow(
-        acquire.wait.saturatingMultiply(1_000_000)
-      )
-      waiters[caller] = QueuedAcquire(
-        acquire: acquire,
-        order: totalWaiters,
-        deadline: overflow ? .max : deadline
-      )
+      let deadline = UInt64(clamping: UInt128(now) + UInt128(acquire.wait) * 1_000_000)
+      waiters[caller] = QueuedAcquire(acquire: acquire, order: totalWaiters, deadline: deadline)
       return nil
     default: return nil
     }
@@ -356,12 +349,7 @@ struct LockModel {
     if grants[token]?.targets.isEmpty == true { grants[token] = nil }
   }
 
-  private mutating func check(
-    _ release: Release,
-    _ reply: Reply,
-    of caller: UInt64,
-    at now: UInt64
-  ) -> String? {
+  private mutating func check(_ release: Release, _ reply: Reply, of caller: UInt64) -> String? {
     let grant = grants[release.token]
     let names = grant?.targets.map(\.name) ?? []
     let isHeld =
@@ -403,12 +391,5 @@ extension Acquire.Mode {
     case (.permits(let count, let total), .permits): usedPermits + UInt64(count) <= UInt64(total)
     default: false
     }
-  }
-}
-
-extension UInt64 {
-  fileprivate func saturatingMultiply(_ factor: UInt64) -> UInt64 {
-    let (product, overflow) = multipliedReportingOverflow(by: factor)
-    return overflow ? .max : product
   }
 }

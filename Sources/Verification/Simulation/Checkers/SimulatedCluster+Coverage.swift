@@ -67,7 +67,7 @@ extension SimulatedCluster {
     if process.pendingWrites.count > 1 { hit(.concurrentWrites, on: node) }
   }
 
-  func recordCoverage(_ message: Message, isLost: Bool) {
+  func recordCoverage(_ message: Message) {
     switch message.body {
     case .preVoteReply(_, let granted) where !granted: hit(.preVoteRejected)
     case .voteReply(let granted) where !granted: hit(.voteRejected)

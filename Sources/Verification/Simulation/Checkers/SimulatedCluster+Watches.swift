@@ -69,6 +69,15 @@ struct RecordedWatch {
 }
 
 extension SimulatedCluster {
+  /// Records a watch that a client is about to request, and returns its index in ``watches``.
+  func addWatch(_ request: WatchRequest, of client: Int, generation: Int = 0) -> Int {
+    let known = highestObservedRevision
+    watches.append(
+      RecordedWatch(client: client, generation: generation, request: request, knownRevision: known)
+    )
+    return watches.count - 1
+  }
+
   /// Returns whether a live client's watch hasn't started yet or has undelivered changes.
   func isLagging(_ watch: RecordedWatch) -> Bool {
     let isAlive =

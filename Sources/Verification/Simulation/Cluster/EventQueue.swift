@@ -33,10 +33,9 @@ struct EventQueue<Event> {
     items.insert(Item(time: time, sequence: lastSequence, slot: slot))
   }
 
-  mutating func removeFirst() -> (time: UInt64, event: Event)? {
+  mutating func removeFirst() -> Event? {
     guard let first = items.popFirst() else { return nil }
     freeSlots.append(first.slot)
-    guard let event = events[first.slot].take() else { return nil }
-    return (first.time, event)
+    return events[first.slot].take()
   }
 }

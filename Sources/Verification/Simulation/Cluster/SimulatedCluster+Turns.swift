@@ -291,7 +291,7 @@ extension SimulatedCluster {
     trace("node \(node.id)", "to \(recipient): \(message.traceDescription)")
     record("send", node, "\"to\":\(recipient),\(message.jsonFields)")
     if case .voteReply(granted: true) = message.body { hit(.voteGranted, on: node) }
-    if !plan.usesDatagrams { recordCoverage(message, isLost: false) }
+    if !plan.usesDatagrams { recordCoverage(message) }
   }
 
   private func checkResponse(

@@ -236,7 +236,7 @@ package final class SimulatedCluster {
     while report.violations.isEmpty {
       if isDone() { return true }
       guard let time = queue.nextTime, time <= end else { break }
-      guard let (_, event) = queue.removeFirst() else { break }
+      guard let event = queue.removeFirst() else { break }
       now = max(now, time)
       report.eventCount += 1
       dispatch(event)

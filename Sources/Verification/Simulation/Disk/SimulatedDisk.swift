@@ -13,16 +13,8 @@ package import RoostJournal
 package final class SimulatedDisk: Disk {
   /// Operation latencies, in nanoseconds.
   package struct Latency: Equatable, Sendable {
-    package var write: ClosedRange<UInt64>
-    package var background: ClosedRange<UInt64>
-
-    package init(
-      write: ClosedRange<UInt64> = 50_000...150_000,
-      background: ClosedRange<UInt64> = 100_000...5_000_000
-    ) {
-      self.write = write
-      self.background = background
-    }
+    package var write: ClosedRange<UInt64> = 50_000...150_000
+    package var background: ClosedRange<UInt64> = 100_000...5_000_000
   }
 
   /// Submitted work that hasn't completed.

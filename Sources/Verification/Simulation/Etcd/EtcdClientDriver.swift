@@ -305,9 +305,7 @@ final class EtcdClientDriver: TextClientDriver {
     report("found that \(problem)")
   }
 
-  private func report(_ problem: String) {
-    cluster.reportViolation("etcd", "client \(client.index + 1) \(problem)")
-  }
+  private func report(_ problem: String) { report("etcd", problem) }
 
   // MARK: Watches
 

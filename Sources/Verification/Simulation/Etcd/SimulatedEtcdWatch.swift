@@ -16,16 +16,8 @@ struct SimulatedEtcdWatch {
     var request = WatchRequest(watch: 0, range: KeyRange(prefix: Array(prefix.utf8)), start: start)
     request.wantsPrevious = client.random.chance(1, in: 2)
     request.excludesPuts = client.random.chance(1, in: 8)
-    index = cluster.watches.count
+    index = cluster.addWatch(request, of: client.index)
     nextRevision = start
-    cluster.watches.append(
-      RecordedWatch(
-        client: client.index,
-        generation: 0,
-        request: request,
-        knownRevision: cluster.highestObservedRevision
-      )
-    )
   }
 
   /// Returns the `WatchRequest` that starts or resumes the watch on a new stream.

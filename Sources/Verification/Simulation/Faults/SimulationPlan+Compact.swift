@@ -122,7 +122,7 @@ extension SimulationPlan {
 }
 
 extension SplitMix64 {
-  fileprivate mutating func choose<Element>(from elements: [Element]) -> Element {
+  mutating func choose<Element>(from elements: [Element]) -> Element {
     elements[Int(below(UInt64(elements.count)))]
   }
 }

@@ -156,7 +156,7 @@ extension SimulatedCluster {
       return flow.write(chunk)
     }
     let delivery = network.send(from: flow.from, to: flow.to, at: now)
-    recordCoverage(message, isLost: delivery.arrivalTimes.isEmpty)
+    recordCoverage(message)
     if delivery.arrivalTimes.count > 1 { hit(.packetDuplicated) }
     if delivery.isCorrupted {
       network.flipBit(in: &chunk.bytes)

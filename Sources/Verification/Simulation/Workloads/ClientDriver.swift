@@ -34,6 +34,11 @@ protocol TextClientDriver: ClientDriver {
 extension TextClientDriver {
   var adminToken: String { String(decoding: PermissionsModel.adminToken, as: UTF8.self) }
 
+  /// Reports a violation that this client has observed.
+  func report(_ kind: String, _ problem: String) {
+    cluster.reportViolation(kind, "client \(client.index + 1) \(problem)")
+  }
+
   // MARK: Timers
 
   func schedule(_ timer: TextClientTimer, after delay: UInt64) {

@@ -51,9 +51,7 @@ final class HTTPClientDriver: TextClientDriver {
     if client.plan.behavior == .requests { return makeCall() }
     expectsRejection = true
     let isUnterminated = !cluster.faults.isHealed && client.random.chance(1, in: 12)
-    let text = HTTPText.malformedRequests[
-      Int(client.random.below(UInt64(HTTPText.malformedRequests.count)))
-    ]
+    let text = client.random.choose(from: HTTPText.malformedRequests)
     send(Array((isUnterminated ? HTTPText.unterminatedRequest : text).utf8))
     // A timeout is needed because a host that loses power doesn't close its connections.
     schedule(.timeout, after: Self.responseTimeout)
@@ -109,10 +107,7 @@ final class HTTPClientDriver: TextClientDriver {
       return scheduleNextOperation()
     }
     guard let call = currentCall else {
-      return cluster.reportViolation(
-        "unexpected response",
-        "client \(client.index + 1) received an HTTP response with no request pending"
-      )
+      return report("unexpected response", "received an HTTP response with no request pending")
     }
     if let reply = response.reply(to: cluster.history[call.historyIndex].kind) {
       if call.mayHaveExecuted, cluster.history[call.historyIndex].isCommand {
@@ -180,15 +175,7 @@ final class HTTPClientDriver: TextClientDriver {
       let prefix = ["", "k", "n", "e"][Int(client.random.below(4))]
       let range = prefix.isEmpty ? KeyRange.all : KeyRange(prefix: Array(prefix.utf8))
       let request = WatchRequest(watch: 0, range: range, start: lastEventID ?? .zero)
-      watchIndex = cluster.watches.count
-      cluster.watches.append(
-        RecordedWatch(
-          client: client.index,
-          generation: 0,
-          request: request,
-          knownRevision: cluster.highestObservedRevision
-        )
-      )
+      watchIndex = cluster.addWatch(request, of: client.index)
       lastEventID = nil
     } else if lastEventID != nil {
       cluster.hit(.httpWatchResumed)
@@ -235,10 +222,7 @@ final class HTTPClientDriver: TextClientDriver {
     }
     if let data {
       guard let change = decodeChange(data) else {
-        return cluster.reportViolation(
-          "watch",
-          "client \(client.index + 1) received a change that was never committed: \(data)"
-        )
+        return report("watch", "received a change that was never committed: \(data)")
       }
       pendingChanges.append(change)
     }

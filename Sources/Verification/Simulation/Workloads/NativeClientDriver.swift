@@ -275,7 +275,7 @@ final class NativeClientDriver: ClientDriver {
   private func startWatches(of client: SimulatedClient) {
     for _ in 0..<client.plan.watchCount {
       var random = client.random.split()
-      let request = randomWatchRequest(client, from: nil, &random)
+      let request = randomWatchRequest(from: nil, &random)
       // Start duplicate watches to exercise event sharing on a connection.
       let watchCount =
         random.chance(1, in: 2) ? 1 + random.below(UInt64(Self.maxDuplicateWatches)) : 1
@@ -292,15 +292,12 @@ final class NativeClientDriver: ClientDriver {
 
   private func startWatch(_ client: SimulatedClient, from start: Revision) {
     var random = client.random.split()
-    startWatch(randomWatchRequest(client, from: start, &random), client)
+    startWatch(randomWatchRequest(from: start, &random), client)
   }
 
   /// Returns a watch request for a random prefix, starting at the current or an earlier revision.
-  private func randomWatchRequest(
-    _ client: SimulatedClient,
-    from start: Revision?,
-    _ random: inout SplitMix64
-  ) -> WatchRequest {
+  private func randomWatchRequest(from start: Revision?, _ random: inout SplitMix64) -> WatchRequest
+  {
     let prefix = ["", "k", "n", "e", "a"][Int(random.below(5))]
     var startRevision = start ?? .zero
     let latestRevision = cluster.checker.oracle.revision.rawValue
@@ -321,15 +318,7 @@ final class NativeClientDriver: ClientDriver {
 
   private func startWatch(_ request: WatchRequest, _ client: SimulatedClient) {
     let id = client.machine.watch(request, now: client.now(now), into: &client.effects)
-    client.watches[id] = cluster.watches.count
-    cluster.watches.append(
-      RecordedWatch(
-        client: client.index,
-        generation: client.generation,
-        request: request,
-        knownRevision: cluster.highestObservedRevision
-      )
-    )
+    client.watches[id] = cluster.addWatch(request, of: client.index, generation: client.generation)
     let prefix = String(decoding: request.range.start, as: UTF8.self)
     cluster.trace(
       "client \(client.index + 1)",

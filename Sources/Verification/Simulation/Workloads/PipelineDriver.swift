@@ -139,7 +139,7 @@ final class PipelineDriver: TextClientDriver {
   }
 
   private func fail(_ problem: String) -> Burst? {
-    cluster.reportViolation("pipeline", "client \(client.index + 1) received \(problem)")
+    report("pipeline", "received \(problem)")
     return nil
   }
 

@@ -88,10 +88,7 @@ final class RedisClientDriver: TextClientDriver {
     case (.acquiring, "+OK"): hold(attempt)
     case (.releasing, ":0"):
       if cluster.now < attempt.validUntil, cluster.checker.checksTime {
-        cluster.reportViolation(
-          "lost lock",
-          "client \(client.index + 1) lost lock \(attempt.lock) before its TTL expired"
-        )
+        report("lost lock", "lost lock \(attempt.lock) before its TTL expired")
       }
       fallthrough
     case (.acquiring, "$-1"), (.releasing, ":1"):
@@ -106,10 +103,7 @@ final class RedisClientDriver: TextClientDriver {
         attempt.phase == .acquiring && reply.hasPrefix("-OOM")
         && cluster.checker.quotas.rejectionCount > 0
       guard reply.hasPrefix("-"), !cluster.hasSettled || isOverloaded || isOverQuota else {
-        return cluster.reportViolation(
-          "redis",
-          "client \(client.index + 1) received unexpected reply \(reply)"
-        )
+        return report("redis", "received unexpected reply \(reply)")
       }
       finishAttempt()
     }
