@@ -8,7 +8,8 @@ script_dir=$(cd -- "${BASH_SOURCE[0]%/*}" && pwd)
 mkdir -p "$INSTALL_DIR"
 
 if [ ! -x "$INSTALL_DIR/skeleton" ] || [ "$script_dir/skeleton.c" -nt "$INSTALL_DIR/skeleton" ]; then
-  cc -O2 -msse4.2 "$script_dir/skeleton.c" -o "$INSTALL_DIR/skeleton"
+  case $(uname -m) in aarch64) crc_flag=-march=armv8-a+crc ;; *) crc_flag=-msse4.2 ;; esac
+  cc -O2 "$crc_flag" "$script_dir/skeleton.c" -o "$INSTALL_DIR/skeleton"
 fi
 [ "${1:-all}" != skeleton ] || exit 0
 

@@ -7,7 +7,7 @@
 // no elections, recovery, sessions, or ordered keys, so this is only a lower bound on the cost of a
 // real store.
 //
-//   cc -O2 -msse4.2 skeleton.c -o skeleton
+//   cc -O2 -msse4.2 skeleton.c -o skeleton    (on arm64, -march=armv8-a+crc)
 //   skeleton NODE DIRECTORY PORT1 PORT2 PORT3        (node 1 is the leader)
 //
 // See Sources/Tools/kvbench/Systems/SkeletonConnection.swift for the client protocol. The peer
@@ -20,7 +20,6 @@
 #include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
-#include <nmmintrin.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -28,6 +27,16 @@
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
+
+#ifdef __aarch64__
+#include <arm_acle.h>
+#define crc_word __crc32cd
+#define crc_byte __crc32cb
+#else
+#include <nmmintrin.h>
+#define crc_word _mm_crc32_u64
+#define crc_byte _mm_crc32_u8
+#endif
 
 enum { LOG_BYTES = 256 << 20, RING_BYTES = 128 << 20, BATCH_HEADER_BYTES = 16 };
 enum { MAX_PENDING = 1 << 20, TABLE_SLOTS = 1 << 21, RECORD_HEADER_BYTES = 16 };
@@ -73,9 +82,9 @@ static uint32_t checksum(const char *p, size_t count) {
   for (; count >= 8; p += 8, count -= 8) {
     uint64_t word;
     memcpy(&word, p, 8);
-    sum = _mm_crc32_u64(sum, word);
+    sum = crc_word(sum, word);
   }
-  for (; count; count--) sum = _mm_crc32_u8((uint32_t)sum, (unsigned char)*p++);
+  for (; count; count--) sum = crc_byte((uint32_t)sum, (unsigned char)*p++);
   return ~(uint32_t)sum;
 }
 

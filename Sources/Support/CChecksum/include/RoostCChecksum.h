@@ -70,25 +70,35 @@ static inline roost_stream_hash roost_stream_hash_update(roost_stream_hash state
   return state;
 }
 
-#if defined(__x86_64__)
+/// Returns whether the CPU has the CRC-32C instructions that the functions below require.
+int roost_crc32c_available(void);
 
-/// Returns whether the CPU supports the CRC32 instruction.
-static inline int roost_crc32c_available(void) { return __builtin_cpu_supports("sse4.2"); }
+#if defined(__x86_64__)
+#define ROOST_CRC_FEATURE "sse4.2"
+#define ROOST_CRC_WORD(crc, word) __builtin_ia32_crc32di(crc, word)
+#define ROOST_CRC_BYTE(crc, byte) __builtin_ia32_crc32qi(crc, byte)
+#elif defined(__aarch64__)
+#define ROOST_CRC_FEATURE "crc"
+#define ROOST_CRC_WORD(crc, word) __builtin_arm_crc32cd((uint32_t)(crc), word)
+#define ROOST_CRC_BYTE(crc, byte) __builtin_arm_crc32cb(crc, byte)
+#endif
+
+#ifdef ROOST_CRC_FEATURE
 
 /// Updates `crc` with `count` bytes, without the initial or final inversion.
-__attribute__((target("sse4.2"))) static inline uint32_t roost_crc32c_update(
+__attribute__((target(ROOST_CRC_FEATURE))) static inline uint32_t roost_crc32c_update(
     uint32_t crc, const uint8_t *bytes, size_t count) {
   uint64_t state = crc;
 #pragma clang loop unroll_count(8)
   while (count >= 8) {
     uint64_t word;
     memcpy(&word, bytes, 8);
-    state = __builtin_ia32_crc32di(state, word);
+    state = ROOST_CRC_WORD(state, word);
     bytes += 8;
     count -= 8;
   }
   while (count > 0) {
-    state = __builtin_ia32_crc32qi((uint32_t)state, *bytes);
+    state = ROOST_CRC_BYTE((uint32_t)state, *bytes);
     bytes += 1;
     count -= 1;
   }
@@ -97,9 +107,9 @@ __attribute__((target("sse4.2"))) static inline uint32_t roost_crc32c_update(
 
 /// Updates four CRCs from blocks of `count` bytes that start `stride` bytes apart.
 ///
-/// The instruction has a three-cycle latency but can issue every cycle, so four interleaved streams
+/// The instruction takes up to three cycles but can issue every cycle, so four interleaved streams
 /// take little longer than one.
-__attribute__((target("sse4.2"))) static inline void roost_crc32c_update_four(
+__attribute__((target(ROOST_CRC_FEATURE))) static inline void roost_crc32c_update_four(
     uint32_t crc[4], const uint8_t *bytes, size_t stride, size_t count) {
   uint64_t first = crc[0], second = crc[1], third = crc[2], fourth = crc[3];
   size_t offset = 0;
@@ -109,10 +119,10 @@ __attribute__((target("sse4.2"))) static inline void roost_crc32c_update_four(
     memcpy(&words[1], bytes + stride + offset, 8);
     memcpy(&words[2], bytes + 2 * stride + offset, 8);
     memcpy(&words[3], bytes + 3 * stride + offset, 8);
-    first = __builtin_ia32_crc32di(first, words[0]);
-    second = __builtin_ia32_crc32di(second, words[1]);
-    third = __builtin_ia32_crc32di(third, words[2]);
-    fourth = __builtin_ia32_crc32di(fourth, words[3]);
+    first = ROOST_CRC_WORD(first, words[0]);
+    second = ROOST_CRC_WORD(second, words[1]);
+    third = ROOST_CRC_WORD(third, words[2]);
+    fourth = ROOST_CRC_WORD(fourth, words[3]);
   }
   crc[0] = roost_crc32c_update((uint32_t)first, bytes + offset, count - offset);
   crc[1] = roost_crc32c_update((uint32_t)second, bytes + stride + offset, count - offset);
@@ -121,8 +131,6 @@ __attribute__((target("sse4.2"))) static inline void roost_crc32c_update_four(
 }
 
 #else
-
-static inline int roost_crc32c_available(void) { return 0; }
 
 static inline uint32_t roost_crc32c_update(uint32_t crc, const uint8_t *bytes, size_t count) {
   (void)bytes;
