@@ -171,7 +171,8 @@ final class Servers {
   func residentBytes(of node: Int) throws -> Int {
     let pid = try processID(of: node)
     let text = try String(contentsOfFile: "/proc/\(pid)/statm", encoding: .utf8)
-    return (text.split(separator: " ").dropFirst().first.flatMap { Int($0) } ?? 0) * 4096
+    let pages = text.split(separator: " ").dropFirst().first.flatMap { Int($0) } ?? 0
+    return pages * sysconf(Int32(_SC_PAGESIZE))
   }
 
   /// Returns the number of file descriptors that a node has open.

@@ -56,7 +56,7 @@ static void grow_heap(void) {
   for (size_t byte_count = huge_page_byte_count; byte_count >= 8 << 20; byte_count /= 2) {
     void *block = malloc(byte_count);
     if (block == NULL) continue;
-    const uintptr_t page = 4095;
+    const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE) - 1;
     uintptr_t start = ((uintptr_t)block + page) & ~page;
     madvise((void *)start, ((uintptr_t)block + byte_count - start) & ~page, MADV_HUGEPAGE);
     free(block);

@@ -49,7 +49,7 @@ import Testing
       try? directory.remove("file")
       _ = unsafe rmdir(path)
     }
-    let pageSize = 4096
+    let pageSize = sysconf(Int32(_SC_PAGESIZE))
     // SAFETY: both pages stay mapped until the test returns, and Swift never reads the second.
     let mapped = unsafe mmap(
       nil,
