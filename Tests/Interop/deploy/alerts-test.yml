@@ -128,3 +128,57 @@ tests:
               summary: "a can't load its TLS files and still uses the previous ones"
               action: "Fix the files before the node restarts. Its log has the reason"
       - { eval_time: 12m, alertname: RoostCertificateReloadFailed, exp_alerts: [] }
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="healthy",instance="a"}', values: "1x60" }
+      - { series: 'roost_has_leader{job="healthy",instance="a"}', values: "1x60" }
+      - { series: 'up{job="healthy",instance="b"}', values: "1x5 0x54" }
+      - { series: 'roost_has_leader{job="healthy",instance="b"}', values: "1x5 stale" }
+      - { series: 'up{job="down",instance="c"}', values: "1x5 0x49 1x4" }
+      - { series: 'roost_has_leader{job="down",instance="c"}', values: "1x5 stale _x49 1x4" }
+      # One job was removed from the configuration, and the other isn't a Roost cluster.
+      - { series: 'up{job="removed",instance="d"}', values: "1x5 stale" }
+      - { series: 'roost_has_leader{job="removed",instance="d"}', values: "1x5 stale" }
+      - { series: 'up{job="other",instance="e"}', values: "0x60" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: RoostNoLeader, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: RoostNoLeader
+        exp_alerts: &cluster-down
+          - exp_labels: { severity: critical, job: down }
+            exp_annotations: &no-leader
+              summary: "The cluster has no leader and can't accept writes"
+              action: "Run kvctl doctor to find the unavailable members"
+      - { eval_time: 55m, alertname: RoostNoLeader, exp_alerts: *cluster-down }
+      - { eval_time: 57m, alertname: RoostNoLeader, exp_alerts: [] }
+  - interval: 1m
+    input_series:
+      # The only cluster is unreachable at first, and fails again later. Each outage is one alert.
+      - { series: 'up{job="down",instance="a"}', values: "0 0 0 1 0x3" }
+      - { series: 'roost_has_leader{job="down",instance="a"}', values: "_ _ _ 1 stale" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RoostNoLeader
+        exp_alerts: [{ exp_labels: { severity: critical }, exp_annotations: *no-leader }]
+      - { eval_time: 6m, alertname: RoostNoLeader, exp_alerts: *cluster-down }
+  - interval: 1m
+    input_series:
+      # These three write for five minutes, and then stop.
+      - { series: 'roost_disk_free_bytes{instance="small"}', values: "4e9-4e7x5 38e8x55" }
+      - { series: 'roost_disk_free_bytes{instance="medium"}', values: "1e10-4e7x5 98e8x55" }
+      - { series: 'roost_disk_free_bytes{instance="large"}', values: "9e11-1e11x5 4e11x55" }
+      - { series: 'roost_disk_free_bytes{instance="filling"}', values: "4e10-6e8x60" }
+      - { series: 'roost_disk_free_bytes{instance="full"}', values: "1e9x60" }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RoostDiskFull
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: full }
+            exp_annotations: &disk-full
+              summary: "The disk is nearly full or will fill within 24 hours"
+              action: "Free up disk space. Run du on the data directory to see how much Roost is using"
+      - eval_time: 50m
+        alertname: RoostDiskFull
+        exp_alerts:
+          - { exp_labels: { severity: critical, instance: full }, exp_annotations: *disk-full }
+          - { exp_labels: { severity: critical, instance: filling }, exp_annotations: *disk-full }
