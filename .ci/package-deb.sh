@@ -47,6 +47,7 @@ write_manual() {
     printf '.TH %s %s "" "Roost %s"\n.SH NAME\n%s \\- %s\n.SH DESCRIPTION\n' \
       "${1^^}" "$2" "$version" "$1" "$3"
     awk -f "$debian_dir/manual.awk"
+    printf '.SH SEE ALSO\n/usr/share/doc/roost/Docs/README.md\n'
   } | gzip -9n | write "usr/share/man/man$2/$1.$2.gz"
 }
 
@@ -57,6 +58,14 @@ print_kvctl_help() {
     echo "## kvctl $name"
     kvctl help "$name"
   done
+}
+
+# Lists the pages and the files that they link to, but not keys or build products.
+list_documentation() {
+  cd "$source_dir"
+  find README.md Docs -name '.*' -prune -o -type f -regextype posix-extended \
+    -regex '.*\.(md|png|svg|swift|py)|Docs/deploy/(Dockerfile|[^/]*\.(conf|json|service|ya?ml))' \
+    -print
 }
 
 kvd --help | write_manual kvd 8 "run a node of a Roost cluster"
@@ -71,6 +80,10 @@ write usr/lib/tmpfiles.d/roost.conf <"$debian_dir/tmpfiles.conf"
 install -D -m 0644 -t usr/share/roost "$deploy_dir"/{alerts.yml,grafana.json,roost.conf}
 write usr/share/doc/roost/copyright <"$source_dir/LICENSE"
 gzip -9n <"$source_dir/CHANGELOG.md" | write usr/share/doc/roost/changelog.gz
+# Messages refer to these pages by their paths, so they stay uncompressed.
+list_documentation | while read -r file; do
+  write "usr/share/doc/roost/$file" <"$source_dir/$file"
+done
 install -d etc/roost
 install -D -t DEBIAN "$debian_dir"/{postinst,prerm,postrm}
 find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums

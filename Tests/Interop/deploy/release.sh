@@ -8,7 +8,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
 work_dir=$(mktemp -d)
 trap 'rm -rf "$work_dir"' EXIT
-cp -R --parents .ci Docs/deploy Sources/Support/Base/Program.swift LICENSE CHANGELOG.md "$work_dir"
+cp -R --parents .ci Docs/{deploy,operations,reference} Sources/Support/Base/Program.swift LICENSE \
+  {CHANGELOG,README}.md "$work_dir"
 cd "$work_dir"
 version=$("$ROOST_BIN_DIR/kvctl" version)
 version=${version##* }
@@ -45,6 +46,9 @@ for program in kvd kvctl; do
   binary=roost-$version-linux-$(uname -m)/bin/$program
   [[ $("$binary" --version) == "$program $version" ]] || fail "$binary has the wrong version"
   [[ $(readelf --sections "$binary") != *.symtab* ]] || fail "$binary isn't stripped"
+  grep -aoE 'Docs/[A-Za-z/]+\.md' "$binary" | while read -r page; do
+    [[ -f ${binary%/bin/*}/share/doc/roost/$page ]] || fail "$page isn't in the binary archive"
+  done
 done
 [[ -f roost-$version/LICENSE ]] || fail "the source archive is incomplete"
 ! grep -r uncommitted --include=alerts.yml . || fail "the release has uncommitted changes"
