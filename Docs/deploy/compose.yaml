@@ -3,10 +3,8 @@
 #   docker compose -f Docs/deploy/compose.yaml exec roost-1 kvctl init
 # Each node derives its ID from its host name. Ports are published only on loopback.
 x-node: &node
-  build:
-    context: ../..
-    dockerfile: Docs/deploy/Dockerfile
   image: roost
+  pull_policy: never
   command: --cluster compose --allow-remote --peers roost-1,roost-2,roost-3
   restart: unless-stopped
   stop_grace_period: 30s
@@ -17,6 +15,10 @@ x-node: &node
 services:
   roost-1:
     <<: *node
+    # Only one service builds the image, because concurrent builds of a tag conflict.
+    build:
+      context: ../..
+      dockerfile: Docs/deploy/Dockerfile
     hostname: roost-1
     ports: ["127.0.0.1:7401:7401"]
     volumes: ["data-1:/data"]

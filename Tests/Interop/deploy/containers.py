@@ -175,6 +175,7 @@ class Walkthrough:
 
 def check_compose(network, image):
     services = yaml.safe_load((ROOT / "Docs/deploy/compose.yaml").read_text())["services"]
+    assert sum("build" in service for service in services.values()) == 1
     network.publish({name: network.addresses[name] for name in services})
     workloads = []
     for name, service in services.items():
