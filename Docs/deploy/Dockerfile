@@ -1,16 +1,27 @@
-# docker build -t roost -f Docs/deploy/Dockerfile .
-FROM swift:6.3-bookworm AS build
+# From a checkout:
+#   docker build -t roost -f Docs/deploy/Dockerfile .
+# From a directory with a release's Debian package:
+#   docker build -t roost -f Docs/deploy/Dockerfile --build-arg SOURCE=release DIRECTORY
+ARG SOURCE
+
+FROM swift:6.3-bookworm AS checkout
+RUN apt-get update && apt-get install -y --no-install-recommends dpkg-dev
 COPY . /src
-WORKDIR /src
-RUN ROOST_ONLY=kvd,kvctl swift build -c release --static-swift-stdlib --experimental-lto-mode full \
- && install -s .build/release/kvd .build/release/kvctl /usr/local/bin/
+RUN /src/.ci/package-deb.sh /packages
+
+FROM debian:bookworm-slim AS release
+COPY . /packages
+
+# Installing the package would set up a service, and the slim image would drop its documentation.
+FROM ${SOURCE:-checkout} AS files
+RUN dpkg-deb --extract /packages/roost_*_"$(dpkg --print-architecture)".deb /roost
 
 FROM debian:bookworm-slim
 RUN apt-get update \
  && apt-get install -y --no-install-recommends libssl3 libstdc++6 \
  && rm -rf /var/lib/apt/lists/* \
  && install -d -o 7401 -g 7401 -m 0700 /data
-COPY --from=build /usr/local/bin/kvd /usr/local/bin/kvctl /usr/local/bin/
+COPY --from=files /roost/usr /usr
 USER 7401:7401
 VOLUME /data
 EXPOSE 7401

@@ -46,7 +46,7 @@ def step(title):
     print(f"{time.strftime('%T')} {title}", flush=True)
 
 
-def isolate():
+def isolate(keeps_network=False):
     """Restarts this script in new namespaces, so that its mounts and processes end with it."""
     if os.geteuid() != 0:
         sys.exit("error: this test needs root to create namespaces")
@@ -56,9 +56,10 @@ def isolate():
             signal.signal(number, signal.default_int_handler)
         return
     os.environ["ROOST_TEST_ISOLATED"] = "1"
+    network = [] if keeps_network else ["--net"]
     # The shell is PID 1, and reaps the processes of stopped containers.
     os.execvp("unshare", [
-        "unshare", "--mount", "--net", "--cgroup", "--pid", "--fork", "--kill-child",
+        "unshare", "--mount", *network, "--cgroup", "--pid", "--fork", "--kill-child",
         "--mount-proc", "bash", "-c", '"$@"; exit', "init", sys.executable, "-B", *sys.argv])
 
 

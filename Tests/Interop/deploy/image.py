@@ -1,0 +1,182 @@
+#!/usr/bin/env python3
+"""Builds the image with Buildah, and runs the `docker run` command of CONTAINERS.md with Podman.
+
+usage: image.py BASE_ARCHIVE BIN_DIR
+
+BASE_ARCHIVE is the minimal Debian system that `.ci/run image` creates. It replaces both base
+images, and BIN_DIR replaces the Swift build. Needs root, crun, slirp4netns, and Chromium.
+"""
+
+import ctypes
+import json
+import os
+import re
+import shlex
+import shutil
+import sys
+import tarfile
+from pathlib import Path
+
+from machines import CGROUPS, ROOT, isolate, run, step, wait_until
+
+sys.path.append(str(ROOT / "Tests/Interop"))
+from chromium import Browser
+
+DOCKERFILE = ROOT / "Docs/deploy/Dockerfile"
+URL = "http://127.0.0.1:7401/"
+CLONE_NEWNET = 0x40000000
+
+# These settings let Podman run inside another container, without systemd or netfilter.
+CONTAINERS_CONF = """
+[containers]
+cgroups = "disabled"
+default_ulimits = []
+log_driver = "k8s-file"
+netns = "slirp4netns"
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+runtime = "crun"
+"""
+
+
+def use_private_storage():
+    """Hides this machine's images and containers, and changes to an empty directory."""
+    for path in ("/run", "/dev/shm", "/var/lib/containers"):
+        run("mount", "--mkdir", "-t", "tmpfs", "tmpfs", path)
+    run("mount", "-t", "cgroup2", "cgroup2", CGROUPS)
+    os.mkdir("/run/test")
+    os.chdir("/run/test")
+    Path("containers.conf").write_text(CONTAINERS_CONF)
+    os.environ.update(CONTAINERS_CONF="/run/test/containers.conf", STORAGE_DRIVER="overlay",
+                      BUILDAH_ISOLATION="chroot")
+
+
+def buildah(*arguments):
+    return run("buildah", *arguments, stderr=None).stdout.strip()
+
+
+def build(context, tag, *options):
+    run("buildah", "build", "--pull-never", "--layers", "--network=host", "-f", DOCKERFILE,
+        "-t", tag, *options, context)
+
+
+def create_base_images(archive, bin_dir):
+    tags = dict(re.findall(r"^FROM (\w+):(\S+)", DOCKERFILE.read_text(), re.M))
+    container = buildah("from", "scratch")
+    buildah("add", container, archive, "/")
+    buildah("commit", "--quiet", container, f"debian:{tags['debian']}")
+    buildah("copy", container, f"{bin_dir}/kvd", f"{bin_dir}/kvctl", "/prebuilt/")
+    buildah("config", "--env", "ROOST_BIN_DIR=/prebuilt", container)
+    buildah("commit", "--quiet", container, f"swift:{tags['swift']}")
+
+
+def mount(image):
+    return Path(buildah("mount", buildah("from", "--pull-never", image)))
+
+
+def build_package():
+    """Runs the first stage on a checkout with private files. Returns the package's directory."""
+    shutil.copytree(ROOT, "checkout", ignore=shutil.ignore_patterns(".*build", ".git", ".roost"))
+    for directory in (".git", ".build", "roost-setup", "other", "Docs/deploy/roost-setup"):
+        Path("checkout", directory).mkdir(exist_ok=True)
+        Path("checkout", directory, "private").touch()
+    build("checkout", "builder", "--target=checkout")
+    root = mount("builder")
+    leaked = list((root / "src").rglob("private"))
+    assert not leaked, leaked
+    return root / "packages"
+
+
+def check_documentation(root):
+    """Checks that the image has every page that a message or a configuration file refers to."""
+    files = [root / "usr/bin/kvd", root / "usr/bin/kvctl", *(root / "usr/share/roost").iterdir()]
+    pages = {page for file in files for page in re.findall(rb"Docs/[\w/]+\.md", file.read_bytes())}
+    assert pages
+    for page in pages:
+        assert (root / "usr/share/doc/roost" / page.decode()).is_file(), page
+
+
+def check_merge():
+    """Merges two copies of the image, which are labeled with different architectures."""
+    architectures = ["amd64", "arm64"]
+    for name in architectures:
+        os.mkdir(name)
+        container = buildah("from", "--pull-never", "roost")
+        buildah("config", "--arch", name, container)
+        archive = f"{name}/roost-1.2.3-image-{name}.tar"
+        buildah("commit", "--quiet", container, f"docker-archive:{archive}:copy")
+        run("gzip", "--fast", archive)
+        run("sh", "-c", "sha256sum roost* >SHA256SUMS", cwd=name)
+    run(ROOT / ".ci/merge-release.sh", "v1.2.3", "merged", *architectures)
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd="merged").stdout.count(": OK") == 3
+    with tarfile.open("merged/roost-1.2.3-image.oci.tar") as archive:
+        def read_blob(descriptor):
+            return json.load(archive.extractfile("blobs/" + descriptor["digest"].replace(":", "/")))
+
+        [index] = json.load(archive.extractfile("index.json"))["manifests"]
+        for name, image in zip(architectures, read_blob(index)["manifests"], strict=True):
+            assert image["platform"]["architecture"] == name, image
+            assert read_blob(read_blob(image)["config"])["architecture"] == name, image
+
+
+def start_node(name, arguments):
+    run("podman", "run", "--detach", "--pull=never", "--name", name, *arguments)
+    wait_until("the node is listening", lambda: "admin.socket" in run(
+        "podman", "exec", name, "ls", "/data").stdout)
+    run("podman", "exec", name, "kvctl", "put", "greeting", "hello", "--timeout", "1m")
+
+
+def check_development_node(bin_dir):
+    # The build needed the real network, but the documented port may be in use there.
+    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
+    run("ip", "link", "set", "lo", "up")
+    page = (ROOT / "Docs/operations/CONTAINERS.md").read_text()
+    [command] = re.findall(r"^docker run (.*)", page, re.M)
+    arguments = shlex.split(command)
+    start_node("documented", arguments)
+    assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"
+    wait_until("the node is ready", lambda: not run(
+        "curl", "--fail", URL + "readyz", check=False).returncode)
+    value = run(f"{bin_dir}/kvctl", "get", "greeting", "--timeout", "1m", env={"HOME": os.getcwd()})
+    assert value.stdout.strip() == "hello", value.stdout
+    with Browser() as browser:
+        browser.open(URL)
+        browser.click("nav a", "Keys")
+        browser.expect("main a", "greeting")
+        assert not browser.console_errors, browser.console_errors
+    run("podman", "stop", "documented")
+
+    step("the image's defaults don't expose a node")
+    refused = run("podman", "run", *(word for word in arguments if word != "--allow-remote"),
+                  check=False)
+    assert refused.returncode and "--allow-remote" in refused.stdout, refused.stdout
+    start_node("default", ["-p", "127.0.0.1:7401:7401", "roost", "--dev"])
+    assert run("curl", URL, check=False).returncode
+    run("podman", "stop", "--time=120", "default")
+    assert run("podman", "wait", "default").stdout.strip() == "0", "SIGTERM didn't stop the node"
+
+
+def main():
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    isolate(keeps_network=True)
+    archive, bin_dir = map(os.path.abspath, sys.argv[1:])
+    use_private_storage()
+    create_base_images(archive, bin_dir)
+    step("build the package from a checkout")
+    packages = build_package()
+    step("build the image from the checkout, and from the package")
+    build("checkout", "from-checkout")
+    check_documentation(mount("from-checkout"))
+    build(packages, "roost", "--build-arg", "SOURCE=release")
+    check_documentation(mount("roost"))
+    step("run a development node")
+    check_development_node(bin_dir)
+    step("merge two architectures")
+    check_merge()
+    step("passed")
+
+
+if __name__ == "__main__":
+    main()
