@@ -23,7 +23,7 @@ import Testing
     }
 
     let change = try await Self.kvctl(servers, "setting", "set", "storage-quota", "64KiB")
-    #expect(change == "Set storage-quota to 64 KB.\nexit 0")
+    #expect(change == "Set storage-quota to 64 KiB.\nexit 0")
     let settings = try await Self.kvctl(servers, "setting", "list")
     #expect(settings.contains("storage-quota\t65536\t78857\tconfigured\n"), "\(settings)")
     for node in 1...3 { servers.crash(node) }
@@ -33,7 +33,7 @@ import Testing
     #expect(error?.code == .storageFull)
     #expect(error?.description.contains("storage-quota is 65536 bytes (set by an admin)") == true)
     let doctor = try await Self.kvctl(servers, "doctor")
-    #expect(doctor.contains("The store uses 120% of its 64 KB quota."), "\(doctor)")
+    #expect(doctor.contains("The store uses 120% of its 64 KiB quota."), "\(doctor)")
 
     #expect(try await Self.kvctl(servers, "rm", "old").hasSuffix("exit 0"))
     try await cluster.put([1], [1])

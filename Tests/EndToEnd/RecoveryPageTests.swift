@@ -127,7 +127,7 @@ struct RecoveryPageTests {
   /// Also collapses repeated progress lines, because the number of log segments depends on timing.
   private static func masked(_ text: String) -> [String] {
     let lines = text.replacing(/before-[0-9a-f]+/, with: "before-#")
-      .replacing(/[0-9][0-9a-f.,:]*( (B|KB|MB|GB|ms|s)\b)?/, with: "#")
+      .replacing(/[0-9][0-9a-f.,:]*( (B|KiB|MiB|GiB|ms|s)\b)?/, with: "#")
       .split(separator: "\n").map(String.init)
     return lines.enumerated().filter { index, line in
       index == 0 || line != "reading #log" || lines[index - 1] != line

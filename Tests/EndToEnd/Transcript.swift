@@ -22,7 +22,7 @@ struct Transcript {
     (#"\t\d+\.\d+"#, "\tTIME"),
     (#"\b\d\d:\d\d:\d\d\b|\b\d+ [A-Z][a-z]{2} \d\d:\d\d\b"#, "CLOCK"),
     (#"\b\d+(\.\d)? (ms|s|min|h|d)\b"#, "TIME"),
-    (#"\b\d+(\.\d)? (MB|GB|TB)\b"#, "SIZE"),
+    (#"\b\d+(\.\d)? (MiB|GiB|TiB)\b"#, "SIZE"),
     (#"\b\d{8,}\b"#, "ID"),
     (#"\+debug\b"#, ""),
   ]

@@ -38,7 +38,7 @@ package enum HumanFormat {
     }
   }
 
-  /// Formats a byte count in powers of 1024, such as `91 B`, `1.1 KB`, or `812 MB`.
+  /// Formats a byte count in powers of 1024, such as `91 B`, `1.1 KiB`, or `812 MiB`.
   package static func bytes(_ count: UInt64) -> String {
     guard count >= 1024 else { return "\(count) B" }
     var unit = 0
@@ -47,7 +47,7 @@ package enum HumanFormat {
       value /= 1024
       unit += 1
     }
-    let name = ["KB", "MB", "GB", "TB"][unit]
+    let name = ["KiB", "MiB", "GiB", "TiB"][unit]
     return value < 10 * 1024
       ? "\(formatTenths(value * 10 / 1024)) \(name)" : "\(value / 1024) \(name)"
   }

@@ -377,7 +377,7 @@ import Testing
     #expect(times.map(HumanFormat.time) == ["0.4 ms", "12 ms", "4.2 s", "41 s", "24 h"])
     #expect(
       [91, 1130, 1 << 20, 851_443_712].map(HumanFormat.bytes) == [
-        "91 B", "1.1 KB", "1.0 MB", "812 MB",
+        "91 B", "1.1 KiB", "1.0 MiB", "812 MiB",
       ]
     )
   }
