@@ -14,6 +14,8 @@ struct InitTests {
     try workspace.expect("kvctl setup \(workspace.addresses([1, 2, 3]))")
     try workspace.start([1, 2])
     try await workspace.waitFor("kvctl init --timeout 1s", code: 5, "cannot reach \(last)")
+    let hint = "pass --endpoints \(first),\(workspace.address(2))\n"
+    try await workspace.waitFor("kvctl init --timeout 1s", code: 5, hint)
     try await workspace.waitFor(
       "kvctl init --timeout 4s --endpoints \(first)",
       code: 5,

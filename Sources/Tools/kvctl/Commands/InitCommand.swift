@@ -121,7 +121,11 @@ private struct ClusterCreation {
         throw refusal("the node at \(report.address) already has data")
       }
       if let report = reports.first(where: { $0.status == nil }) {
-        try await pause(because: "cannot reach \(report.address): \(report.failure ?? "")")
+        let reachable = nodes.map(\.0).joined(separator: ",")
+        try await pause(
+          because: "cannot reach \(report.address): \(report.failure ?? "")",
+          hint: nodes.isEmpty ? nil : "if the other hosts are gone, pass --endpoints \(reachable)"
+        )
         continue
       }
       addresses = reports.map(\.address)
@@ -234,11 +238,17 @@ private struct ClusterCreation {
   }
 
   /// Waits briefly, or throws if there has been no progress for the whole timeout.
-  private func pause(because reason: String, outcome: String? = nil) async throws {
+  private func pause(
+    because reason: String,
+    outcome: String? = nil,
+    hint: String? = nil
+  ) async throws {
     guard ContinuousClock.now >= deadline else {
       return try await Task.sleep(for: Self.pollInterval)
     }
-    guard let outcome else { throw refusal(reason, ExitCode.unreachable) }
+    guard let outcome else {
+      throw Diagnostic(reason, ExitCode.unreachable, details: ["nothing was changed"], hint: hint)
+    }
     throw Diagnostic(reason, ExitCode.unknownOutcome, details: [outcome])
   }
 
