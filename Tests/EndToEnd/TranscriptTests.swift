@@ -67,8 +67,23 @@ import Testing
       status.output.contains("unreachable") && status.standardError.contains("kvctl doctor"),
       "\(status)"
     )
+    let rows = try ShellCommand("kvctl status", endpoints: endpoints).output.split(separator: "\n")
+    #expect(rows.map { $0.components(separatedBy: "\t").count } == [10, 10, 10], "\(rows)")
     let doctor = try ShellCommand("kvctl doctor", endpoints: endpoints)
     #expect(doctor.code == 4 && doctor.output.hasPrefix("✕ No leader"), "\(doctor)")
+  }
+
+  @Test(.slow) func doctorSucceedsDespiteInformationalProblem() async throws {
+    let servers = try Servers(2)
+    defer { servers.shutDown() }
+    let doctor = try await eventually {
+      try ShellCommand("kvctl doctor -o json", endpoints: servers.endpoints)
+    } satisfies: {
+      $0.output.contains("evenVoterCount")
+    }
+    // The machine may have real problems, such as a full disk.
+    let hasWarning = doctor.output.contains(/"severity":"(warning|critical)"/)
+    #expect(doctor.code == (hasWarning ? 4 : 0), "\(doctor)")
   }
 
   /// The read-only commands, with arguments that match the test data.

@@ -11,7 +11,7 @@ enum DoctorCommand {
     summary: "Diagnose cluster problems",
     help: """
       Checks every node, measures read latency, and prints each problem with a
-      suggested fix. Exits with 4 if it finds any.
+      suggested fix. Exits with 4 if any is a warning or critical.
       """,
     .remote(run)
   )
@@ -24,7 +24,7 @@ enum DoctorCommand {
         diagnosis.add(problem)
       }
       var report = Report(diagnosis.json, text(of: diagnosis))
-      if !diagnosis.problems.isEmpty { report.exitCode = ExitCode.checkFailed }
+      if diagnosis.severity != nil { report.exitCode = ExitCode.checkFailed }
       return report
     }
   }

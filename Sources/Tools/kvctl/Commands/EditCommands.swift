@@ -147,7 +147,7 @@ enum EditCommands {
       for change in changes.reversed().prefix(limit) {
         let fields: [Field] =
           change.rawEntry.map { [.text("put"), .size(UInt64($0.value.count)), .bytes($0.value)] }
-          ?? [.text("rm"), .none, .none]
+          ?? [.text("delete"), .none, .none]
         rows.add([.number(change.revision.rawValue)] + fields, change.json)
       }
       return Report(rows, ifEmpty: "\(name) has no changes in the retained history")

@@ -30,7 +30,11 @@ enum LeaseCommands {
         """,
       .remote(grant)
     ),
-    CLICommand("lease renew LEASE...", help: "Renews leases once.", .remote(renew)),
+    CLICommand(
+      "lease renew LEASE...",
+      help: "Renews leases, printing a line for each.",
+      .remote(renew)
+    ),
     CLICommand("lease keep-alive LEASE", help: "Renews a lease until Ctrl-C.", .remote(keepAlive)),
     CLICommand("lease revoke LEASE", help: "Ends a lease and deletes its keys.", .remote(revoke)),
   ]
@@ -137,11 +141,11 @@ enum LeaseCommands {
       let error = expired(missing)
       throw missing.count == ids.count ? error : error.afterChange(["the others were renewed"])
     }
-    let names = ids.map { "\($0)" }
-    return Report(
-      .members(("leases", .strings(names))),
-      "Renewed lease \(HumanFormat.list(names))."
-    )
+    for id in ids {
+      let json = JSON.members(("lease", .string("\(id)")), ("renewed", .bool(true)))
+      Report(json, "Renewed lease \(id).").print()
+    }
+    return Report()
   }
 
   private static func keepAlive(
@@ -163,6 +167,7 @@ enum LeaseCommands {
   {
     let id = try arguments.nextNumber("LEASE")
     try await withLease(id, target) { try await $0.leases.revoke(LeaseID(id)) }
-    return Report(.members(("lease", .string("\(id)"))), "Revoked lease \(id).")
+    let json = JSON.members(("lease", .string("\(id)")), ("revoked", .bool(true)))
+    return Report(json, "Revoked lease \(id).")
   }
 }

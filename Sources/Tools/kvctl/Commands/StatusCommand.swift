@@ -14,8 +14,8 @@ enum StatusCommand {
       replication lag, median fsync latency, memory use, free disk space, and uptime.
 
       When piped, prints these columns without a header: node, address, role,
-      version, lag, fsync, memory, disk free, uptime. A node that is unreachable shows
-      the reason instead, and one that can't replicate has the cause as a last column.
+      version, lag, fsync, memory, disk free, uptime, and the reason that the node is
+      unreachable or can't replicate. Columns that don't apply are empty.
 
       Exits with 0 if a leader is serving, 1 if nodes have diverged or belong to
       separate clusters, 5 if no node responds, 6 if there is no leader or too few
@@ -65,13 +65,14 @@ enum StatusCommand {
           node.syncLatency.map(Field.time) ?? .none, node[.residentBytes].map(Field.size) ?? .none,
           node[.diskFreeBytes].map(Field.size) ?? .none, .time(status.uptimeNanoseconds),
         ]
-        if format == .tsv, let fault = node.fault { row.append(.text(fault.summary)) }
+        if format == .tsv { row.append(.text(node.fault?.summary ?? "")) }
       } else {
         let reason = node.failure ?? (node.fault == nil ? "not among the endpoints" : "no response")
         let duration = node.silence.map { " for \(HumanFormat.time($0))" } ?? ""
         row +=
           format == .table
-          ? [.text("\(node.role)\(duration): \(reason)")] : [.text(node.role), .text(reason)]
+          ? [.text("\(node.role)\(duration): \(reason)")]
+          : [.text(node.role)] + headers.dropFirst(3).map { _ in Field.none } + [.text(reason)]
       }
       rows.add(row, node.json)
     }
