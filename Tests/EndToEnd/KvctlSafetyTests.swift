@@ -4,7 +4,7 @@ import Testing
 
 /// Tests that `kvctl` acts on the intended cluster, at most once, and without losing its quorum.
 @Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct KvctlSafetyTests {
-  @Test(arguments: ["lock l", "watch greeting --from 1 -n 1"])
+  @Test(arguments: ["lock l", "watch greeting -n 1"])
   func childInheritsClusterAndIdentityOverEnvironment(command: String) throws {
     let workspace = try Workspace()
     try workspace.createCluster(of: 1)

@@ -41,6 +41,8 @@ package struct Arguments {
   private var positionals: [[UInt8]] = []
   /// The arguments after `--`.
   private var tail: [[UInt8]]?
+  /// Whether a positional argument was taken from `tail`.
+  private var hasEscapedPositional = false
   /// The option at the end of the command line, if its value is missing.
   package private(set) var incompleteOption: Option?
 
@@ -180,12 +182,11 @@ package struct Arguments {
   }
 
   /// Throws if any positional argument wasn't read.
-  package func rejectExtraArguments() throws(UsageError) {
+  package func rejectExtraArguments(
+    advice: String = "quote values that contain spaces"
+  ) throws(UsageError) {
     guard let argument = positionals.first ?? tail?.first else { return }
-    throw UsageError(
-      "unexpected argument '\(Escaping.field(argument))'; quote values that contain spaces",
-      hint: hint
-    )
+    throw UsageError("unexpected argument '\(Escaping.field(argument))'; \(advice)", hint: hint)
   }
 
   // MARK: Positional arguments
@@ -196,6 +197,7 @@ package struct Arguments {
   package mutating func nextIfAny() -> [UInt8]? {
     if !positionals.isEmpty { return positionals.removeFirst() }
     guard tail?.isEmpty == false else { return nil }
+    hasEscapedPositional = true
     return tail?.removeFirst()
   }
 
@@ -227,7 +229,12 @@ package struct Arguments {
   }
 
   /// Removes and returns the arguments after `--`, or returns `nil` if there is no `--`.
-  package mutating func takeCommand() -> [[UInt8]]? { tail.take() }
+  ///
+  /// If `--` has introduced a positional argument, the command must follow a second one.
+  package mutating func takeCommand() -> [[UInt8]]? {
+    guard hasEscapedPositional else { return tail.take() }
+    return tail?.first == Array("--".utf8) ? tail.take().map { Array($0.dropFirst()) } : nil
+  }
 
   private static func text(_ bytes: [UInt8], _ label: String) throws(UsageError) -> String {
     guard let text = String(validating: bytes, as: UTF8.self) else {

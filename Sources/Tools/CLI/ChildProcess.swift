@@ -50,6 +50,27 @@ package final class ChildProcess: Sendable {
     try self.init(command.map { Array($0.utf8) }, inOwnGroup: inOwnGroup)
   }
 
+  /// Replaces this process's standard input, which children inherit, with a pipe that has `bytes`.
+  package static func setInput(_ bytes: [UInt8]) throws(SystemError) {
+    var ends: [Int32] = [0, 0]
+    // SAFETY: `pipe` writes two descriptors into the two-element array.
+    guard unsafe pipe(&ends) == 0, dup2(ends[0], STDIN_FILENO) >= 0 else {
+      throw SystemError("pipe")
+    }
+    if ends[0] != STDIN_FILENO { close(ends[0]) }
+    _ = fcntl(ends[1], F_SETFD, FD_CLOEXEC)
+    try Thread.start(named: "roost-input") { [writeEnd = ends[1]] in
+      // If no child reads the bytes, the next call ends this write by closing the pipe.
+      var rest = bytes
+      while !rest.isEmpty {
+        // SAFETY: `write` reads at most the array's length.
+        let count = retryOnInterrupt { unsafe write(writeEnd, rest, rest.count) }
+        rest.removeFirst(count < 0 ? rest.count : count)
+      }
+      close(writeEnd)
+    }
+  }
+
   private static func spawn(
     _ command: [[UInt8]],
     _ variables: [[UInt8]],
@@ -84,8 +105,9 @@ package final class ChildProcess: Sendable {
     var status: Int32 = 0
     while true {
       // SAFETY: `waitpid` writes a single `Int32` to `status`.
-      let result = unsafe waitpid(id, &status, WUNTRACED)
-      if result < 0, errno == EINTR { continue }
+      let result = unsafe waitpid(awaitsOrphans ? -1 : id, &status, WUNTRACED)
+      // Adopted orphans are reaped too, or a long-running child would accumulate zombies.
+      if result < 0 ? errno == EINTR : result != id { continue }
       guard result == id, status & 0xFF == 0x7F else { break }
       // Resume a child that was stopped by Ctrl-Z. The child still owns the terminal, so the user
       // would have no way to resume it.

@@ -119,10 +119,13 @@ struct CLICommand: Sendable {
       }
       if parameter.repeats { _ = rest.takeRemaining() }
     }
-    if usage.split(separator: " ").contains(where: { $0.hasSuffix("--") }) {
-      _ = rest.takeCommand()
+    guard usage.contains("-- "), let last = parameters.last?.name else {
+      return try rest.rejectExtraArguments()
     }
-    try rest.rejectExtraArguments()
+    // An unset variable after `--` must not select the form without a command.
+    guard rest.takeCommand() != [] else { throw UsageError("missing command to run after --") }
+    let quoting = last == "VALUE" ? "quote values that contain spaces, or " : ""
+    try rest.rejectExtraArguments(advice: "\(quoting)put -- between \(last) and a command")
   }
 }
 

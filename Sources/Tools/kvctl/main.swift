@@ -9,8 +9,8 @@ import RoostPlatform
 
 Signals.ignoreBrokenPipes()
 let processArguments = Process.arguments
-if processArguments.first == LockWatchdog.flag {
-  Process.exit(LockWatchdog.run(Array(processArguments.dropFirst())))
+if processArguments.first == Watchdog.flag {
+  Process.exit(Watchdog.main(Array(processArguments.dropFirst())))
 }
 let code = await CommandLine.run(processArguments)
 Process.exit(code)

@@ -8,7 +8,7 @@ import RoostWire
 enum KeyCommands {
   static let all = [
     CLICommand(
-      "put KEY VALUE",
+      "put KEY VALUE [-- COMMAND...]",
       summary: "Set a key's value",
       help: """
         Sets KEY and prints the new revision. VALUE may be - for standard input or @FILE
@@ -17,6 +17,15 @@ enum KeyCommands {
 
           kvctl put config/mailer @mailer.json
           kvctl put jobs/7 mine --if-absent --ttl 30s
+
+        Given a COMMAND, sets KEY, runs COMMAND, deletes KEY, and exits with COMMAND's
+        exit code. If this host fails, KEY expires after --ttl (default: 10s). COMMAND
+        keeps running through outages, and KEY is set again whenever it is missing. A
+        value that someone else writes later is neither replaced nor deleted.
+
+          kvctl put services/web/host1 10.0.0.1:80 -- ./web-server
+
+        COMMAND must stay in the foreground: processes that it leaves are stopped.
         """,
       options: WriteFlags.commonOptions + WriteFlags.expirationOptions,
       .remote(put)
@@ -73,9 +82,19 @@ enum KeyCommands {
 
   private static func put(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
     var flags = try WriteFlags(&arguments)
-    flags.options.expiration = try WriteFlags.expiration(&arguments)
     let key = try arguments.nextBytes("KEY")
     let value = try InputValue.read(arguments.nextBytes("VALUE"))
+    if let command = arguments.takeCommand() {
+      let ttl = try arguments.time(of: "ttl") ?? .seconds(10)
+      try arguments.finish()
+      guard ttl >= .seconds(1) else { throw UsageError("--ttl must be at least 1s with a command") }
+      guard !flags.options.wantsPrevious else { throw UsageError("--previous takes no command") }
+      return try await Registration(key: key, value: value, flags: flags, ttl: ttl).run(
+        command,
+        target
+      )
+    }
+    flags.options.expiration = try WriteFlags.expiration(&arguments)
     return Report(
       try await flags.write(key, to: target) { try await $0.put(key, value, flags.options) }
     )

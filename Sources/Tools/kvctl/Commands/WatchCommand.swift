@@ -8,21 +8,23 @@ import RoostReports
 enum WatchCommand {
   static let command = CLICommand(
     "watch KEY [-- COMMAND...]",
-    summary: "Stream changes, or run a command for each",
+    summary: "Stream changes, or run a command after them",
     help: """
       Prints each change exactly once, resuming automatically after node failures.
-      When piped, prints tab-separated columns: revision, put or rm, key, value.
+      When piped, prints tab-separated columns: revision, put or delete, key, value.
+      Exits with 10 if the requested revision has been compacted, or with 1 if it is
+      beyond the next one. Exits with 130 after Ctrl-C or SIGTERM.
 
-      Given a COMMAND, runs it for each change instead, one at a time, and exits with
-      1 if it fails, or 126 if it can't be started. COMMAND inherits the cluster and
-      your identity, and receives ROOST_KEY, ROOST_REVISION, and ROOST_EVENT_TYPE
-      (put or delete).
+      Given a COMMAND, runs it at the start, and then once for all changes since its
+      last run began, even across outages, compaction, and restores. COMMAND inherits
+      the cluster and your identity, and receives ROOST_REVISION. Without -r, its
+      standard input is the key's value, which is empty if the key doesn't exist.
 
-        kvctl watch config/nginx -- systemctl reload nginx
+        kvctl watch config/motd -- sh -c 'cat > /etc/motd'
 
-      Ctrl-C or SIGTERM also reaches COMMAND. Once that has exited, kvctl prints a
-      command for resuming and exits with 130. Exits with 10 if the requested
-      revision has been compacted, or with 1 if it is beyond the next one.
+      A failed COMMAND runs again at the next change, or after a delay that doubles
+      from 1s to 1m. Exits with 126 if the first run can't be started. With --limit,
+      stops after N runs and returns the last exit code.
       """,
     options: [
       .prefix,
@@ -33,35 +35,34 @@ enum WatchCommand {
   )
 
   private static func run(_ arguments: inout Arguments, _ target: Target) async throws -> Report {
-    var command = arguments.takeCommand() ?? []
-    // A single word after `--` is a key that may start with a dash.
-    let key =
-      !arguments.hasPositional && command.count == 1
-      ? command.removeFirst() : try arguments.nextBytes("KEY")
+    let key = try arguments.nextBytes("KEY")
     let isPrefix = arguments.flag("prefix")
-    let startRevision = try arguments.number(of: "from")
+    let keys: Keys = isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key))
     let limit = try arguments.number(of: "limit") ?? .max
-    var options = WatchOptions()
-    options.wantsPrevious = command.isEmpty && arguments.flag("previous")
-    try arguments.finish()
+    if let command = arguments.takeCommand() {
+      try arguments.finish()
+      // If standard input is closed, this keeps the client from getting its descriptor.
+      try ChildProcess.setInput([])
+      return try await withCancellationOnSignal {
+        do {
+          return try await follow(keys, passesValue: !isPrefix, command, limit: limit, target)
+        } catch is CancellationError {
+          return Report(exitCode: 130)
+        }
+      }
+    }
+    let startRevision = try arguments.number(of: "from")
+    let options = WatchOptions(wantsPrevious: arguments.flag("previous"))
     let selection = (isPrefix ? "-r " : "") + Output.shellQuoted(key)
-    let suffix =
-      command.isEmpty ? "" : " -- " + command.map(Output.shellQuoted).joined(separator: " ")
     let cluster = try ClusterClient(target.configuration)
-    try Signals.installHandlers()
     let baseRevision =
       if let startRevision { startRevision - min(startRevision, 1) } else {
         try await cluster.revision()
       }
-    let watch = try await cluster.watch(
-      isPrefix ? .prefix(Key(bytes: key)) : .key(Key(bytes: key)),
-      as: [UInt8].self,
-      after: StoreRevision(baseRevision),
-      options: options
-    )
-    let watchTask = Task { [command] in
+    let start = StoreRevision(baseRevision)
+    let watch = try await cluster.watch(keys, as: [UInt8].self, after: start, options: options)
+    return try await withCancellationOnSignal {
       var next = baseRevision + 1
-      func resumeHint() -> String { target.hint("watch \(selection) --from \(next)") + suffix }
       var changes = watch.makeAsyncIterator()
       var report = Report()
       do {
@@ -70,47 +71,69 @@ enum WatchCommand {
           next = change.revision.rawValue
           // The signal is checked directly, because the task is canceled only a moment later.
           guard Signals.termination == nil else { throw CancellationError() }
-          if command.isEmpty {
-            Self.report(change).print()
-          } else if case let code = try await execute(command, for: change, target), code != 0 {
-            guard Signals.termination == nil else { throw CancellationError() }
-            throw Diagnostic("the command exited with \(code)", hint: resumeHint()).afterChange([])
-          }
+          Self.report(change).print()
           next += 1
         }
       } catch is CancellationError {
-        (report.exitCode, report.hint) = (130, resumeHint())
-      } catch let error as SystemError {
-        throw Diagnostic("\(error)", ExitCode.notStarted, hint: resumeHint())
+        (report.exitCode, report.hint) = (130, target.hint("watch \(selection) --from \(next)"))
       }
       return report
     }
-    let signalTask = Task {
-      _ = await Signals.waitForTermination()
-      watchTask.cancel()
-    }
-    defer { signalTask.cancel() }
-    return try await watchTask.value
   }
 
-  /// Runs the command for one change and returns its exit code.
-  private static func execute(
+  /// Runs the command for the current state, and again whenever that state is out of date.
+  private static func follow(
+    _ keys: Keys,
+    passesValue: Bool,
     _ command: [[UInt8]],
-    for change: Change<[UInt8]>,
+    limit: UInt64,
     _ target: Target
-  ) async throws -> Int32 {
+  ) async throws -> Report {
+    let cluster = try ClusterClient(target.configuration)
     var environment = try target.childEnvironment()
-    environment["ROOST_REVISION"] = Array("\(change.revision)".utf8)
-    environment["ROOST_EVENT_TYPE"] = Array((change.rawEntry == nil ? "delete" : "put").utf8)
-    // A variable can't contain NUL, and a truncated key would name another one.
-    let key = change.key.bytes
-    environment["ROOST_KEY"] = key.contains(0) ? Array(Escaping.field(key).utf8) : key
-    let process = try ChildProcess(command, inOwnGroup: false, environment: environment)
-    return await withTaskCancellationHandler {
-      await process.waitForExit()
-    } onCancel: {
-      // The terminal has already sent Ctrl-C to the command, which is in this process group.
-      if Signals.termination == 15 { process.terminate() }
+    var query = PageQuery()
+    (query.limit, query.keysOnly) = (1, !passesValue)
+    var page = try await cluster.page(keys, query)
+    var delay = Duration.zero
+    for run in 0..<limit {
+      let revision = page.revision
+      let change = Task { try await retrying { try await wait(for: keys, revision, cluster) } }
+      environment["ROOST_REVISION"] = Array("\(revision)".utf8)
+      try ChildProcess.setInput(page.values.first?.value ?? [])
+      let code = try await Watchdog.run(command, as: .handler, environment)
+      guard Signals.termination == nil else { throw CancellationError() }
+      if run == limit - 1 || run == 0 && code == ExitCode.notStarted {
+        return Report(exitCode: code)
+      }
+      // Without a retry, a command that failed during an outage would miss the last change.
+      delay = code == 0 ? .zero : min(max(delay * 2, .seconds(1)), .seconds(60))
+      let timer = Task { [delay] in
+        guard code != 0 else { return }
+        Output.note("warning: the command exited with \(code); retrying in \(delay.displayText)")
+        try await Task.sleep(for: delay)
+        change.cancel()
+      }
+      _ = await withTaskCancellationHandler {
+        await change.result
+      } onCancel: {
+        change.cancel()
+      }
+      timer.cancel()
+      page = try await retrying { try await cluster.page(keys, query) }
+    }
+    return Report()
+  }
+
+  /// Waits for a change after `revision`, or until the history can no longer rule one out.
+  private static func wait(
+    for keys: Keys,
+    _ revision: StoreRevision,
+    _ cluster: ClusterClient
+  ) async throws {
+    do {
+      for try await _ in try await cluster.watch(keys, as: [UInt8].self, after: revision) { return }
+    } catch let error as RoostError where error.isHistoryUnavailable {
+      return
     }
   }
 
@@ -125,9 +148,9 @@ enum WatchCommand {
     let isRemoval = change.rawEntry == nil
     if Output.format == .table {
       let time = LocalTime.text(nanosecondsAgo: 0)
-      report.lines = [([time, isRemoval ? "rm " : "put"] + fields).joined(separator: "  ")]
+      report.lines = [([time, isRemoval ? "delete" : "put   "] + fields).joined(separator: "  ")]
     }
-    report.piped = (["\(change.revision)", isRemoval ? "rm" : "put"] + fields).joined(
+    report.piped = (["\(change.revision)", isRemoval ? "delete" : "put"] + fields).joined(
       separator: "\t"
     )
     report.name = fields[0]

@@ -4,7 +4,7 @@ import RoostPlatform
 
 /// Implements `kvctl lock`.
 ///
-/// It acquires and renews the lock, and sends each new validity deadline to a ``LockWatchdog``.
+/// It acquires and renews the lock, and sends each new validity deadline to a ``Watchdog``.
 actor LockHolder {
   static let command = CLICommand(
     "lock LOCK -- COMMAND...",
@@ -179,9 +179,8 @@ actor LockHolder {
     // A write is guarded by a single lock, as with a `Grant` in the client library.
     environment["ROOST_LOCK"] = grant.locks[0].bytes
     environment["ROOST_FENCE"] = Array("\(grant.token)".utf8)
-    let settings = [Output.format.rawValue, "\(deadline)", "\(gracePeriod.milliseconds)", "--"]
     let process = try ChildProcess(
-      [Process.executablePath, LockWatchdog.flag] + settings.map { Array($0.utf8) } + command,
+      Watchdog.invocation(.lockHolder, deadline: deadline, grace: gracePeriod) + command,
       inOwnGroup: false,
       environment: environment,
       passing: pipe.readingDescriptor

@@ -1,9 +1,9 @@
 import RoostCLI
 import RoostPlatform
 
-/// A supervisor for the command passed to `kvctl lock`.
+/// A supervisor for the command passed to `kvctl lock`, `put`, or `watch`.
 ///
-/// If the lock can't be renewed, the watchdog terminates the command before the lock expires.
+/// If a lock can't be renewed, the watchdog terminates the command before the lock expires.
 ///
 /// The watchdog is a separate process, so it keeps working if kvctl is suspended or killed. It
 /// receives integers from kvctl through a pipe:
@@ -13,31 +13,73 @@ import RoostPlatform
 /// - Any other value is the monotonic time, in nanoseconds, until which the lock is guaranteed to
 ///   be held.
 ///
-/// EOF means that the lock is no longer being renewed.
-///
-/// The lock is held until the command and all its descendants have exited, since any of them may
-/// still be using the protected resource.
-struct LockWatchdog {
+/// EOF means that kvctl has exited, so the command must stop.
+struct Watchdog {
+  /// The purpose of a command, which determines what happens to descendants that outlive it.
+  enum Role: String {
+    /// The lock is held until they exit, since they may still be using the protected resource.
+    case lockHolder
+    /// They are stopped, since the service is about to be deregistered.
+    case service
+    /// They keep running unless the command was interrupted, since it may have started a daemon.
+    case handler
+  }
+
+  /// The time in which a command that holds no lock must stop.
+  static let defaultGracePeriod = Duration.seconds(5)
+  /// The path of kvctl, which is saved because an upgrade may replace the file between commands.
+  private static let executable = Process.executablePath
   /// The internal flag that starts kvctl as a watchdog.
   static let flag = Array("--guard".utf8)
   /// The delay, in nanoseconds, before reporting that orphaned processes still hold the lock.
   private static let noticeDelay: UInt64 = 1_000_000_000
 
   private let command: ChildProcess
+  private let role: Role
   private let gracePeriod: UInt64
   private var deadline: UInt64
-  private var didSendSIGTERM = false
-  private var isLost = false
+  private var isStopping = false
+  private var didForwardSignal = false
   private var isPipeOpen = true
   /// The time at which orphans were first detected, or `.max` once they have been reported.
   private var orphansSince: UInt64?
 
+  /// Returns the command line that starts a watchdog, up to the command to supervise.
+  static func invocation(_ role: Role, deadline: UInt64 = .max, grace: Duration) -> [[UInt8]] {
+    let settings = [Output.format.rawValue, "\(deadline)", "\(grace.milliseconds)", role.rawValue]
+    return [executable, flag] + settings.map { Array($0.utf8) }
+  }
+
+  /// Runs a command that holds no lock under a watchdog, and returns its exit code.
+  ///
+  /// Canceling the task forwards the signal that kvctl received.
+  static func run(
+    _ command: [[UInt8]],
+    as role: Role,
+    _ environment: [String: [UInt8]?],
+    grace: Duration = defaultGracePeriod
+  ) async throws -> Int32 {
+    let pipe = try NumberPipe()
+    let process = try ChildProcess(
+      invocation(role, grace: grace) + command,
+      inOwnGroup: false,
+      environment: environment,
+      passing: pipe.readingDescriptor
+    )
+    return await withTaskCancellationHandler {
+      await process.waitForExit()
+    } onCancel: {
+      pipe.send(UInt64(Signals.termination ?? 15))
+    }
+  }
+
   /// Runs the watchdog and returns its exit code.
   ///
   /// The arguments are the output format, the lock's validity deadline, the grace period in
-  /// milliseconds, `--`, and the command.
-  static func run(_ arguments: [[UInt8]]) -> Int32 {
-    guard arguments.count > 4, arguments[3] == Array("--".utf8),
+  /// milliseconds, the role, and the command.
+  static func main(_ arguments: [[UInt8]]) -> Int32 {
+    guard arguments.count > 4,
+      let role = Role(rawValue: String(decoding: arguments[3], as: UTF8.self)),
       let format = Format(rawValue: String(decoding: arguments[0], as: UTF8.self)),
       var deadline = parseInteger(arguments[1]), let graceMilliseconds = parseInteger(arguments[2])
     else {
@@ -62,18 +104,20 @@ struct LockWatchdog {
     }
     do throws(SystemError) {
       guard SystemClock.monotonicNanoseconds() + graceMilliseconds * 1_000_000 < deadline else {
-        Diagnostic("the lock was lost before the command was started", ExitCode.lockLost).print()
+        let cause = role == .lockHolder ? "the lock was lost" : "kvctl exited"
+        Diagnostic("\(cause) before the command was started", ExitCode.lockLost).print()
         return ExitCode.lockLost
       }
       let command = try ChildProcess(
         Array(arguments[4...]),
         inOwnGroup: true,
-        awaitingOrphans: true
+        awaitingOrphans: role != .handler
       )
       let ownsTerminal = command.moveToForeground()
       defer { if ownsTerminal { command.reclaimTerminal() } }
-      var watchdog = LockWatchdog(
+      var watchdog = Watchdog(
         command: command,
+        role: role,
         gracePeriod: graceMilliseconds * 1_000_000,
         deadline: deadline
       )
@@ -88,8 +132,9 @@ struct LockWatchdog {
     UInt64(String(decoding: argument, as: UTF8.self))
   }
 
-  private init(command: ChildProcess, gracePeriod: UInt64, deadline: UInt64) {
+  private init(command: ChildProcess, role: Role, gracePeriod: UInt64, deadline: UInt64) {
     self.command = command
+    self.role = role
     self.gracePeriod = gracePeriod
     self.deadline = deadline
   }
@@ -98,7 +143,7 @@ struct LockWatchdog {
     while true {
       // Wake up for SIGTERM first and SIGKILL later, giving the command time to exit cleanly.
       let nextSignalTime =
-        didSendSIGTERM
+        isStopping
         ? deadline - min(gracePeriod / 4, deadline) : deadline - min(gracePeriod, deadline)
       var descriptors = [command.descriptor]
       if isPipeOpen { descriptors.append(ChildProcess.passedDescriptor) }
@@ -106,16 +151,18 @@ struct LockWatchdog {
       // to detect that case.
       let nextPollTime = SystemClock.monotonicNanoseconds() + Self.noticeDelay / 2
       let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
-      if let code = command.exitCode { return isLost ? ExitCode.lockLost : code }
+      if let code = command.exitCode {
+        if role == .handler, isStopping || didForwardSignal { command.kill() }
+        return isStopping && role == .lockHolder ? ExitCode.lockLost : code
+      }
       if isPipeOpen, ready[1] { handlePipeMessage() }
       let now = SystemClock.monotonicNanoseconds()
-      reportOrphans(now)
+      handleOrphans(now)
       if now >= deadline - min(gracePeriod / 4, deadline) {
-        isLost = true
+        isStopping = true
         killAll()
-        return ExitCode.lockLost
       } else if now >= deadline - min(gracePeriod, deadline) {
-        handleLockLoss()
+        stop()
       }
     }
   }
@@ -133,8 +180,9 @@ struct LockWatchdog {
     }
   }
 
-  private mutating func reportOrphans(_ now: UInt64) {
+  private mutating func handleOrphans(_ now: UInt64) {
     guard command.hasRunningOrphans else { return }
+    guard role == .lockHolder else { return stopWithinGracePeriod() }
     let since = orphansSince ?? now
     orphansSince = since
     guard since < now, now - since > Self.noticeDelay else { return }
@@ -146,24 +194,30 @@ struct LockWatchdog {
     switch NumberPipeReader.receive(from: ChildProcess.passedDescriptor) {
     case .number(0):
       // Another client may already hold the lock.
-      deadline = min(deadline, SystemClock.monotonicNanoseconds() + gracePeriod)
-      handleLockLoss()
-    case .number(let signal) where signal < 64: command.signal(Int32(signal))
+      stopWithinGracePeriod()
+    case .number(let signal) where signal < 64:
+      didForwardSignal = true
+      command.signal(Int32(signal))
     case .number(let newDeadline):
       // Ignore renewals after a loss, because the command has already been sent SIGTERM.
-      if !isLost { deadline = max(deadline, newDeadline) }
+      if !isStopping { deadline = max(deadline, newDeadline) }
     case .end:
       isPipeOpen = false
+      guard role == .lockHolder else { return stopWithinGracePeriod() }
       Diagnostic.lockLost("kvctl exited and is no longer renewing the lock; stopping the command")
         .print()
-      handleLockLoss()
+      stop()
     }
   }
 
-  private mutating func handleLockLoss() {
-    isLost = true
-    guard !didSendSIGTERM else { return }
-    didSendSIGTERM = true
+  private mutating func stopWithinGracePeriod() {
+    deadline = min(deadline, SystemClock.monotonicNanoseconds() + gracePeriod)
+    stop()
+  }
+
+  private mutating func stop() {
+    guard !isStopping else { return }
+    isStopping = true
     command.terminate()
   }
 }

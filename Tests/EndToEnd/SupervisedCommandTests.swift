@@ -1,0 +1,76 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// Tests the commands that `kvctl put` and `kvctl watch` run.
+@Suite(.realTime, .hangTimeout, Security.skipInSecureMode) struct SupervisedCommandTests {
+  /// A script that runs until its workspace is deleted.
+  private static let idle = "while [ -d home ]; do sleep 0.1; done"
+
+  private let workspace: Workspace
+
+  init() throws {
+    workspace = try Workspace()
+    try workspace.createCluster(of: 1)
+  }
+
+  /// Starts kvctl in the background, and saves its process ID in `pid` and its exit code in `code`.
+  private func start(_ arguments: String) async throws {
+    try workspace.expect("(kvctl \(arguments) & echo $! > pid; wait $!; echo $? > code) &> log0 &")
+    try await workspace.waitFor("test -s pid")
+  }
+
+  private func stop() { _ = try? workspace.run("test -e code || kill -KILL $(<pid)") }
+
+  private func restore() throws {
+    try workspace.wipe([1])
+    try workspace.start([1])
+    try workspace.expect("kvctl init --restore backup")
+  }
+
+  @Test(.slow) func watchBatchesChangesAndSurvivesRestore() async throws {
+    try workspace.expect("kvctl put c/a old && kvctl backup create backup && touch hold")
+    let script = "echo $(kvctl get c/a) >> runs; while [ -e hold ]; do sleep 0.1; done"
+    try await start("watch -r c/ -- sh -c '\(script)'")
+    defer { stop() }
+    try await workspace.waitFor("cat runs", "old\n")
+    try workspace.expect("for n in 1 2 3; do kvctl put c/a $n; done; rm hold")
+    try await workspace.waitFor("cat runs", "old\n3\n")
+    try restore()
+    try await workspace.waitFor("cat runs", "old\n3\nold\n")
+  }
+
+  @Test(.slow) func watchRetriesFailedCommandWithLargeValue() throws {
+    try workspace.expect("head -c 900000 /dev/urandom > value && kvctl put k @value")
+    try workspace.expect("kvctl watch k -n 2 -- sh -c '! mkdir once && cmp - value'")
+  }
+
+  @Test(.slow) func putRestoresMissingKeyButYieldsToSuccessor() async throws {
+    try workspace.expect("kvctl user set app 'write web/' && kvctl token create app > token")
+    try workspace.expect("kvctl backup create backup")
+    try await start("put web/1 mine --token-file token -- sh -c '\(Self.idle)'")
+    defer { stop() }
+    try await workspace.waitFor("kvctl get web/1", "mine")
+    try restore()
+    try await workspace.waitFor("kvctl get web/1", "mine")
+    try workspace.expect("kill -STOP $(<pid)")
+    try await workspace.waitFor("kvctl get web/1", code: 3)
+    try workspace.expect("kvctl put web/1 theirs && kill -CONT $(<pid)")
+    try await workspace.waitFor("kvctl lease list | grep .")
+    try workspace.expect("kvctl rm web/1 --if-value theirs")
+    try await workspace.waitFor("kvctl get web/1", "mine")
+    try workspace.expect("kill $(<pid)")
+    try await workspace.waitFor("cat code", "143")
+    try workspace.expect("kvctl get web/1", code: 3)
+  }
+
+  @Test(.slow, arguments: ["put k v", "watch k"], ["TERM", "KILL"])
+  func signalLeavesNoOrphans(command: String, signal: String) async throws {
+    let script = "(trap \"\" TERM; echo $BASHPID > orphan; \(Self.idle)) & wait"
+    try await start("\(command) -- bash -c '\(script)'")
+    defer { stop() }
+    try await workspace.waitFor("test -s orphan && kill -\(signal) $(<pid)")
+    try await workspace.waitFor("test -s code && ! grep -s '^State:.[^Z]' /proc/$(<orphan)/status")
+    try await workspace.waitFor("kvctl get k", code: 3)
+  }
+}
