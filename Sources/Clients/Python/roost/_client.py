@@ -1,0 +1,224 @@
+"""The entry point of the package."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+from collections.abc import Generator, Iterable, Sequence
+
+from ._errors import Error, LockLost
+from ._grants import Lease, Lock, Registration, lifetime
+from ._settings import File, default_timeout, resolve
+from ._transactions import If, Op, TransactionResult, decode_result
+from ._transport import Request, Transport
+from ._values import JSON, Change, Data, Entry, Listing, decode_entry, encode, to_bytes, url
+from ._watches import Mirror, list_keys, revision_request, watch
+
+
+class Client:
+    """A client for one cluster, which threads and forked processes may share.
+
+    It fails over between nodes and retries requests, but applies each write at most once. Omitted
+    settings come from kvctl's environment variables and saved clusters.
+
+    Args:
+        endpoints: `HOST`, `HOST:PORT`, `unix:PATH`, or URLs, in a list or separated by commas.
+        cluster: The name of a saved cluster, instead of `endpoints`.
+        token: The user's token.
+        token_file: A file that contains the token. It may be replaced at any time.
+        ca: The path of the cluster's CA certificate, which enables TLS.
+        certificate: The path of a client certificate. New connections use the latest TLS files.
+        key: The path of that certificate's private key.
+        timeout: The time for which a call retries. The default is `ROOST_TIMEOUT`, or 30.
+        attempt_timeout: The time for which a node may be silent before the next one is tried.
+    """
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        cluster: str | None = None,
+        token: str | None = None,
+        token_file: File | None = None,
+        ca: File | None = None,
+        certificate: File | None = None,
+        key: File | None = None,
+        timeout: float | None = None,
+        attempt_timeout: float = 3,
+    ) -> None:
+        target = resolve(endpoints, cluster, token_file, ca, certificate, key)
+        timeout = default_timeout() if timeout is None else timeout
+        self._transport = Transport(target, token, timeout, attempt_timeout)
+
+    def close(self) -> None:
+        """Closes the idle connections. Locks, leases, registrations, and mirrors continue."""
+        self._transport.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def get(self, key: Data) -> Entry | None:
+        """Returns the key's latest entry, or None if the key doesn't exist."""
+        try:
+            return decode_entry(self._transport.request(Request("GET", url("entries", key))).body)
+        except Error as error:
+            if error.code == "keyNotFound":
+                return None
+            raise
+
+    def list(self, prefix: Data = "") -> Listing:
+        """Returns the keys with a prefix, all read at the same revision."""
+        return list_keys(self._transport, to_bytes(prefix))
+
+    def put(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        lease: Lease | None = None,
+        keep_ttl: bool = False,
+        if_revision: int | None = None,
+        lock: Lock | None = None,
+    ) -> int:
+        """Sets a key and returns the new revision.
+
+        The key expires after `ttl`, with `lease`, as before if `keep_ttl` is true, or else never.
+
+        Raises:
+            ConditionFailed: The key's revision isn't `if_revision`, where 0 stands for no key.
+            LockLost: `lock` is no longer held.
+            LeaseLost: `lease` no longer exists.
+        """
+        options = lifetime(ttl, lease, keep_ttl)
+        return int(self._write("PUT", key, to_bytes(value), if_revision, lock, options)["revision"])
+
+    def delete(
+        self, key: Data, *, if_revision: int | None = None, lock: Lock | None = None
+    ) -> bool:
+        """Deletes a key and returns whether it existed. The options are those of `put`."""
+        return bool(self._write("DELETE", key, None, if_revision, lock, {})["deletedCount"])
+
+    def increment(self, key: Data, amount: int = 1, *, lock: Lock | None = None) -> int:
+        """Adds to a counter, which starts at 0 and keeps its TTL, and returns the sum."""
+        return self.transaction(then=[Op.increment(key, amount)], lock=lock).results[0].number
+
+    def transaction(
+        self,
+        *,
+        conditions: Iterable[JSON] = (),
+        then: Iterable[JSON] = (),
+        otherwise: Iterable[JSON] = (),
+        lock: Lock | None = None,
+    ) -> TransactionResult:
+        """Atomically runs `then` if all conditions hold, and `otherwise` if they don't.
+
+        `If` creates conditions, and `Op` creates operations. With `lock`, it raises `LockLost`
+        if that is no longer held, and `otherwise` may only read.
+        """
+        steps = {"if": [*conditions], "then": [*then], "else": [*otherwise]}
+        if lock:
+            # The fence is a condition, so it can't protect the branch that runs if one fails.
+            if any(step["op"] not in ("get", "list") for step in steps["else"]):
+                raise ValueError("with a lock, 'otherwise' may only read")
+            steps["if"].append(If.held(lock))
+        result = decode_result(self._transport.write(_transaction_request(steps)))
+        if lock and not result and (len(steps["if"]) == 1 or not self._is_held(lock)):
+            lock._lose()
+            raise LockLost("fenced", f"lock {lock.name!r} is no longer held")
+        return result
+
+    def lock(
+        self,
+        name: Data,
+        *,
+        ttl: float = 15,
+        wait: float | None = None,
+        shared: bool = False,
+        permits: tuple[int, int] | None = None,
+        label: str | None = None,
+    ) -> Lock:
+        """Returns a lock to acquire in a `with` statement. It renews itself, and isn't reentrant.
+
+        If a wait is interrupted, its request remains for up to `ttl` and can delay other clients.
+
+        Args:
+            name: The lock's name, which is independent of any key.
+            ttl: The time until the lock passes on if this process fails.
+            wait: The time until `LockBusy` is raised. None waits indefinitely, even through an
+                outage. Otherwise, an outage ends the wait after one last attempt on each node.
+            shared: Whether to allow other shared holders.
+            permits: `(1, 5)` acquires one of the five permits of a semaphore.
+            label: The holder's name in listings. The default is the host and process ID.
+        """
+        options = {
+            "shared": shared,
+            "permits": permits and "{}/{}".format(*permits),
+            "label": label or f"{socket.gethostname()} pid {os.getpid()}",
+        }
+        return Lock(self._transport, name, ttl, wait, options)
+
+    def lease(self, ttl: float = 15) -> Lease:
+        """Grants a lease that renews itself until it is revoked."""
+        return Lease(self._transport, ttl)
+
+    def register(self, key: Data, value: Data, *, ttl: float = 15) -> Registration:
+        """Sets a key that lasts until the result is closed, or for `ttl` after this process fails.
+
+        If the key's lease is lost, for example in an outage, the key is written again.
+        """
+        return Registration(self._transport, key, to_bytes(value), ttl)
+
+    def watch(
+        self, prefix: Data = "", *, start_revision: int | None = None
+    ) -> Generator[Change, None, None]:
+        """Yields each change to the keys with a prefix once, in order.
+
+        The watch starts at `start_revision`, or at this call. It resumes elsewhere if its node
+        fails or is cut off, and waits through an outage. It raises `Compacted` if the changes are
+        unavailable, as after a restore. Use `mirror` if only the latest values matter.
+        """
+        prefix = to_bytes(prefix)
+        if start_revision is None:
+            start_revision = self._transport.request(revision_request(prefix)).body["revision"] + 1
+        return watch(self._transport, prefix, start_revision)
+
+    def mirror(self, prefix: Data = "") -> Mirror:
+        """Reads the keys with a prefix, and keeps that copy current until it is closed."""
+        return Mirror(self._transport, to_bytes(prefix))
+
+    def _write(
+        self,
+        method: str,
+        key: Data,
+        value: bytes | None,
+        revision: int | None,
+        lock: Lock | None,
+        options: JSON,
+    ) -> JSON:
+        if lock:
+            options = {**options, "lock": lock.name, "fence": lock.fence}
+        headers = {}
+        if revision is not None:
+            headers = {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
+        try:
+            return self._transport.write(
+                Request(method, url("keys", key, **options), value, headers)
+            )
+        except LockLost:
+            if lock:
+                lock._lose()
+            raise
+
+    def _is_held(self, lock: Lock) -> bool:
+        request = _transaction_request({"if": [If.held(lock)]})
+        return bool(self._transport.request(request).body["succeeded"])
+
+
+def _transaction_request(steps: JSON) -> Request:
+    body = json.dumps(steps, default=encode, ensure_ascii=False).encode()
+    return Request("POST", url("txn"), body, {"Content-Type": "application/json"})

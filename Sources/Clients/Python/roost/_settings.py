@@ -1,0 +1,170 @@
+"""Selects a cluster and credentials by the same rules as kvctl (see its `Target` type)."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+import urllib.parse
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple, Union
+
+File = Union[str, "os.PathLike[str]"]
+
+_LOCAL_CLUSTER = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"
+_SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
+
+
+class Address(NamedTuple):
+    """A host and a port, or the path of a Unix socket and None."""
+
+    host: str
+    port: int | None
+
+    def __str__(self) -> str:
+        if self.port is None:
+            return f"unix:{self.host}"
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def is_local(self) -> bool:
+        try:
+            return self.port is None or ipaddress.ip_address(self.host).is_loopback
+        except ValueError:
+            return self.host == "localhost"
+
+
+class TLSFiles(NamedTuple):
+    ca: str
+    certificate: str | None
+    key: str | None
+
+
+class Target(NamedTuple):
+    """A cluster and the credentials for it. Paths are absolute, since daemons change directory."""
+
+    addresses: list[Address]
+    tls: TLSFiles | None
+    token_file: str | None
+
+
+def resolve(
+    endpoints: str | Sequence[str] | None,
+    cluster: str | None,
+    token_file: File | None,
+    ca: File | None,
+    certificate: File | None,
+    key: File | None,
+) -> Target:
+    """Completes a client's arguments from the environment and the saved clusters."""
+    if endpoints is not None and cluster is not None:
+        raise ValueError("pass either endpoints or cluster, not both")
+    if endpoints is None and cluster is None:
+        endpoints, cluster = os.getenv("ROOST_ENDPOINTS"), os.getenv("ROOST_CLUSTER")
+    if endpoints is not None and not isinstance(endpoints, str):
+        endpoints = ",".join(endpoints)
+    tls = _tls(*(os.getenv(f"ROOST_TLS_{name}") for name in ("CA", "CERTIFICATE", "KEY")))
+    if endpoints is not None:
+        addresses = _addresses(endpoints)
+        if cluster is not None and set(addresses).isdisjoint(_named(cluster).addresses):
+            raise ValueError(f"ROOST_ENDPOINTS doesn't match ROOST_CLUSTER ({cluster}); unset one")
+        saved = _containing(addresses)
+        tls = tls or (saved.tls if saved else None)
+    else:
+        saved = _saved_clusters().get("*") if cluster is None else _named(cluster)
+        addresses, tls = (
+            (saved.addresses, saved.tls) if saved else (_addresses(_LOCAL_CLUSTER), tls)
+        )
+    if ca or certificate or key:
+        tls = _tls(ca or (tls.ca if tls else None), certificate, key)
+    if not tls and (certificate or key or "https://" in (endpoints or "").lower()):
+        raise ValueError("TLS requires the cluster's CA certificate; pass ca or set ROOST_TLS_CA")
+    if tls and bool(tls.certificate) != bool(tls.key):
+        raise ValueError("a TLS certificate and its key must be specified together")
+
+    token_file = _absolute(token_file or os.getenv("ROOST_TOKEN_FILE"))
+    # A token overrides a certificate, so the saved one would replace another certificate's user.
+    if saved and (not tls or tls.certificate in (None, saved.tls and saved.tls.certificate)):
+        token_file = token_file or saved.token_file
+    return Target(addresses, tls, token_file)
+
+
+def default_timeout() -> float:
+    text = os.getenv("ROOST_TIMEOUT") or "30s"
+    match = re.fullmatch(r"(\d+\.?\d*|\.\d+) *(ms|s|m|min|h|d)?", text)
+    if not match:
+        raise ValueError(f"invalid ROOST_TIMEOUT {text!r}: expected a duration such as 30s")
+    return float(match[1]) * _SECONDS_PER_UNIT[match[2] or "s"]
+
+
+def _absolute(path: File | None) -> str | None:
+    return os.path.abspath(path) if path else None
+
+
+def _tls(ca: File | None, certificate: File | None, key: File | None) -> TLSFiles | None:
+    return TLSFiles(os.path.abspath(ca), _absolute(certificate), _absolute(key)) if ca else None
+
+
+def _addresses(endpoints: str) -> list[Address]:
+    addresses = [_address(text.strip()) for text in endpoints.split(",") if text.strip()]
+    if not addresses:
+        raise ValueError("at least one endpoint is required")
+    return addresses
+
+
+def _address(text: str) -> Address:
+    if text.startswith("unix:"):
+        return Address(os.path.abspath(text.removeprefix("unix:")), None)
+    parts = urllib.parse.urlsplit(text if "://" in text else f"http://{text}")
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.path.strip("/"):
+        raise ValueError(
+            f"invalid endpoint {text!r}: expected HOST:PORT, [IPV6]:PORT, or unix:PATH"
+        )
+    return Address(parts.hostname, parts.port or 7401)
+
+
+def _named(name: str) -> Target:
+    if saved := _saved_clusters().get(name):
+        return saved
+    raise ValueError(f"saved cluster not found: {name}; see 'kvctl cluster list'")
+
+
+def _containing(addresses: list[Address]) -> Target | None:
+    try:
+        clusters = _saved_clusters()
+    except (OSError, ValueError):
+        # Explicit addresses must work even if the saved clusters are unreadable.
+        return None
+    for name in (os.getenv("ROOST_CLUSTER", ""), "*", *clusters):
+        if name in clusters and set(addresses) <= set(clusters[name].addresses):
+            return clusters[name]
+    return None
+
+
+def _saved_clusters() -> dict[str, Target]:
+    """Returns kvctl's saved clusters by name. The current one also has the name `*`."""
+    config = os.getenv("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    home = Path(os.getenv("ROOST_HOME") or Path(config, "roost"))
+    try:
+        lines = (home / "clusters").read_text(encoding="utf-8").splitlines()
+    except FileNotFoundError:
+        return {}
+    clusters = {}
+    for line in lines:
+        if not line.strip() or line.startswith("#"):
+            continue
+        match = re.fullmatch(
+            r" *(\* +)?(\S+) +(\S+)((?: +tls-(?:ca|certificate|key)=\S+)*) *", line
+        )
+        if not match:
+            raise ValueError(f"{home}/clusters: expected NAME ADDRESS[,ADDRESS...], got {line!r}")
+        is_current, name, endpoints, fields = match.groups()
+        files = dict(field.split("=", 1) for field in fields.split())
+        tls = _tls(files.get("tls-ca"), files.get("tls-certificate"), files.get("tls-key"))
+        token = home / "tokens" / name
+        token_file = _absolute(token) if os.path.exists(token) else None
+        clusters[name] = Target(_addresses(endpoints), tls, token_file)
+        if is_current:
+            clusters["*"] = clusters[name]
+    return clusters

@@ -1,0 +1,228 @@
+"""Listings, watches, and mirrors of a prefix."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import threading
+import time
+from collections.abc import Generator, ItemsView, Iterator, Mapping, ValuesView
+
+from ._errors import Error, Unavailable, response_error
+from ._transport import NETWORK_ERRORS, Request, Transport, jitter, logger, now
+from ._values import JSON, Change, Data, Entry, Listing, decode, decode_entries, to_bytes, url
+
+# A node reports its progress every 5 s, so a stream that is silent for this long has failed.
+_IDLE_TIMEOUT = 8
+# The shortest time between two checks that a stream is current.
+_CHECK_INTERVAL = 2
+
+# Some changes, and the revision through which all changes have been delivered.
+Batch = tuple[list[Change], int]
+
+
+def list_keys(transport: Transport, prefix: bytes) -> Listing:
+    entries: dict[bytes, Entry] = {}
+    cursor: JSON = {}
+    while True:
+        path = url("keys", prefix=prefix, values=True, limit=500, **cursor)
+        page = transport.request(Request("GET", path)).body
+        entries.update(decode_entries(page["keys"]))
+        revision = int(cursor.get("revision") or page["revision"])
+        if "next" not in page:
+            return Listing(entries, revision)
+        cursor = {"after": decode(page["next"]), "revision": revision}
+
+
+def revision_request(prefix: bytes) -> Request:
+    """Returns a linearizable read of the revision that any watcher of the prefix may make."""
+    return Request("GET", url("keys", prefix=prefix, limit=1))
+
+
+def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iterator[Batch]:
+    """Yields a node's changes, and raises `Error` once it fails or falls behind."""
+    path = url("watch", prefix=prefix, startRevision=start)
+    try:
+        with contextlib.closing(transport.connect(index, transport.attempt_timeout)) as link:
+            sock = link.sock
+            link.request("GET", path, headers=transport.credentials.headers())
+            with link.getresponse() as response:
+                if response.status != 200:
+                    raise response_error(response.status, json.loads(response.read()))
+                sock.settimeout(_IDLE_TIMEOUT)
+                yield from _while_current(transport, prefix, index, _parse(response))
+        raise ConnectionError("the watch ended")
+    except NETWORK_ERRORS as cause:
+        raise transport.network_error(index, cause) from cause
+    except Error as error:
+        error.may_have_happened = False
+        raise
+
+
+def _while_current(
+    transport: Transport, prefix: bytes, index: int, batches: Iterator[Batch]
+) -> Iterator[Batch]:
+    # A node that is cut off from its peers still reports progress, but fails a linearizable
+    # read. Behind a load balancer, that read can reach another node, so a stream that hasn't
+    # advanced must also have the revision that the previous check returned.
+    checked_at, checked_revision, cluster_revision = now(), 0, 0
+    for changes, revision in batches:
+        yield changes, revision
+        if not changes and now() - checked_at >= _CHECK_INTERVAL:
+            if checked_revision == revision < cluster_revision:
+                raise ConnectionError("the node has fallen behind")
+            body = transport.attempt(index, revision_request(prefix), transport.attempt_timeout)
+            checked_at, checked_revision, cluster_revision = now(), revision, body["revision"]
+
+
+def _parse(response: http.client.HTTPResponse) -> Iterator[Batch]:
+    # A revision that is cut off is sent again in full, so hold it until its ID arrives.
+    changes: list[Change] = []
+    while (line := response.readline()).endswith(b"\n"):
+        if line.startswith(b"id: "):
+            yield changes, int(line[4:])
+            changes = []
+        elif line.startswith(b"data: "):
+            data = json.loads(line[6:])
+            if "error" in data:
+                raise response_error(response.status, data)
+            value = decode(data["value"]) if "value" in data else None
+            changes.append(
+                Change(decode(data["key"]), value, data["revision"], data.get("version", 0))
+            )
+
+
+def watch(transport: Transport, prefix: bytes, start: int) -> Generator[Change, None, None]:
+    index, untrusted = transport.preferred, set[int]()
+    while True:
+        headers = transport.credentials.headers()
+        try:
+            for changes, revision in _stream(transport, prefix, index, start):
+                start = max(start, revision + 1)
+                untrusted.clear()
+                yield from changes
+        except Unavailable as error:
+            logger.info("resuming the watch of %r: %s", prefix, error)
+        except Error as error:
+            if error.code == "certificateRejected":
+                untrusted.add(index)
+                if transport.is_majority(untrusted):
+                    raise
+            # Revoking a token ends its watches, which can continue if it has been replaced.
+            elif headers == transport.credentials.headers():
+                raise
+        index = (index + 1) % len(transport.addresses)
+        time.sleep(jitter.uniform(0, 0.25))
+
+
+class Mirror(Mapping[bytes, Entry]):
+    """A read-only mapping that follows the keys with a prefix, from `Client.mirror`.
+
+    Reads are local, and never see part of a transaction. While the mirror can't follow the cluster,
+    it keeps its contents and retries, and `error` has the reason. Otherwise, `error` is None.
+    """
+
+    def __init__(self, transport: Transport, prefix: bytes) -> None:
+        self.error: Error | None = None
+        self._transport, self._prefix = transport, prefix
+        self._pid = os.getpid()
+        self._closed = threading.Event()
+        self._changed = threading.Condition()
+        self._change_count = 0
+        listing = list_keys(transport, prefix)
+        self._entries, self._revision = listing.entries, listing.revision
+        threading.Thread(target=self._follow, name="roost mirror", daemon=True).start()
+
+    def __getitem__(self, key: Data) -> Entry:
+        with self._guard():
+            return self._entries[to_bytes(key)]
+
+    def __len__(self) -> int:
+        with self._guard():
+            return len(self._entries)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.snapshot().entries)
+
+    def items(self) -> ItemsView[bytes, Entry]:
+        """Returns the keys and entries of a snapshot."""
+        return self.snapshot().entries.items()
+
+    def values(self) -> ValuesView[Entry]:
+        """Returns the entries of a snapshot."""
+        return self.snapshot().entries.values()
+
+    def snapshot(self) -> Listing:
+        """Returns a copy of the contents, for reading several keys at the same revision."""
+        with self._guard():
+            return Listing(dict(sorted(self._entries.items())), self._revision)
+
+    def updates(self) -> Iterator[Listing]:
+        """Yields a snapshot now, and whenever keys have changed since the last, until `close`."""
+        seen = None
+        while True:
+            with self._guard():
+                while seen == self._change_count and not self._closed.is_set():
+                    self._changed.wait()
+                if self._closed.is_set():
+                    return
+                seen, snapshot = self._change_count, self.snapshot()
+            yield snapshot
+
+    def close(self) -> None:
+        """Stops following the cluster. So does leaving a `with` block."""
+        if self._pid == os.getpid():
+            with self._changed:
+                self._closed.set()
+                self._changed.notify_all()
+
+    def __enter__(self) -> Mirror:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _guard(self) -> threading.Condition:
+        if self._pid != os.getpid():
+            raise RuntimeError("a mirror isn't updated after a fork; create one in this process")
+        return self._changed
+
+    def _follow(self) -> None:
+        delay = 0.0
+        while not self._closed.wait(jitter.uniform(0, delay)):
+            try:
+                # Resuming would be cheaper, but only a listing is also right after a compaction, a
+                # restore, or the cluster's replacement by one that reuses its revisions.
+                if self.error:
+                    self._replace(list_keys(self._transport, self._prefix))
+                index, start = self._transport.preferred, self._revision + 1
+                for batch in _stream(self._transport, self._prefix, index, start):
+                    if self._closed.is_set():
+                        return
+                    self._apply(*batch)
+                    self.error, delay = None, 0
+            except Error as error:
+                if self._closed.is_set():
+                    return
+                if not self.error or self.error.code != error.code:
+                    logger.warning("the mirror of %r is reconnecting: %s", self._prefix, error)
+                self.error, delay = error, min(2 * delay + 0.25, 5)
+
+    def _replace(self, listing: Listing) -> None:
+        with self._changed:
+            self._change_count += listing.entries != self._entries
+            self._entries, self._revision = listing.entries, listing.revision
+            self._changed.notify_all()
+
+    def _apply(self, changes: list[Change], revision: int) -> None:
+        with self._changed:
+            for change in changes:
+                if change.value is None:
+                    self._entries.pop(change.key, None)
+                else:
+                    self._entries[change.key] = Entry(change.value, change.revision, change.version)
+            self._revision = max(self._revision, revision)
+            self._change_count += len(changes)
+            self._changed.notify_all()
