@@ -95,13 +95,13 @@ class Client:
             LeaseLost: `lease` no longer exists.
         """
         options = lifetime(ttl, lease, keep_ttl)
-        return int(self._write("PUT", key, to_bytes(value), if_revision, lock, options)["revision"])
+        return int(self._write(key, to_bytes(value), if_revision, lock, options)["revision"])
 
     def delete(
         self, key: Data, *, if_revision: int | None = None, lock: Lock | None = None
     ) -> bool:
         """Deletes a key and returns whether it existed. The options are those of `put`."""
-        return bool(self._write("DELETE", key, None, if_revision, lock, {})["deletedCount"])
+        return bool(self._write(key, None, if_revision, lock, {})["deletedCount"])
 
     def increment(self, key: Data, amount: int = 1, *, lock: Lock | None = None) -> int:
         """Adds to a counter, which starts at 0 and keeps its TTL, and returns the sum."""
@@ -192,23 +192,16 @@ class Client:
         return Mirror(self._transport, to_bytes(prefix))
 
     def _write(
-        self,
-        method: str,
-        key: Data,
-        value: bytes | None,
-        revision: int | None,
-        lock: Lock | None,
-        options: JSON,
+        self, key: Data, value: bytes | None, revision: int | None, lock: Lock | None, options: JSON
     ) -> JSON:
         if lock:
             options = {**options, "lock": lock.name, "fence": lock.fence}
         headers = {}
         if revision is not None:
             headers = {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
+        method, path = "DELETE" if value is None else "PUT", url("keys", key, **options)
         try:
-            return self._transport.write(
-                Request(method, url("keys", key, **options), value, headers)
-            )
+            return self._transport.write(Request(method, path, value, headers))
         except LockLost:
             if lock:
                 lock._lose()

@@ -129,6 +129,7 @@ class Lock(Grant):
         self.name = name
         self._wait, self._options = math.inf if wait is None else wait, options
         self._fence: int | None = None
+        # This is never released, so that two threads can't share one acquisition.
         self._in_use = threading.Lock()
 
     @property
@@ -145,20 +146,17 @@ class Lock(Grant):
 
     def acquire(self) -> None:
         """Waits for the lock, or raises `LockBusy`."""
-        if self._fence is not None or not self._in_use.acquire(blocking=False):
-            raise RuntimeError("a Lock can be acquired only once; call Client.lock again")
+        if not self._in_use.acquire(blocking=False):
+            raise RuntimeError("a Lock can be used only once; call Client.lock again")
         deadline = now() + self._wait
-        try:
-            while True:
-                try:
-                    return self._request(min(max(deadline - now(), 0), _MAX_WAIT))
-                except (LockBusy, LockLost, Unavailable) as error:
-                    # A request can expire during a failover, which deserves another try.
-                    grace = self._transport.timeout if isinstance(error, LockLost) else 0
-                    if now() >= deadline + grace:
-                        raise
-        finally:
-            self._in_use.release()
+        while True:
+            try:
+                return self._request(min(max(deadline - now(), 0), _MAX_WAIT))
+            except (LockBusy, LockLost, Unavailable) as error:
+                # A request can expire during a failover, which deserves another try.
+                grace = self._transport.timeout if isinstance(error, LockLost) else 0
+                if now() >= deadline + grace:
+                    raise
 
     def release(self) -> None:
         """Releases the lock, or lets it expire if the cluster is unavailable."""
@@ -179,11 +177,9 @@ class Lock(Grant):
         )
         # A silent node looks the same as a held lock, so attempts stay short. They share a key, and
         # with it the place in the queue. The extra second lets the cluster's timeout come first.
-        response = self._transport.request(
-            Request("POST", path).with_key(str(uuid.uuid4())),
-            wait + 1,
-            late_attempts=len(self._transport.addresses),
-        )
+        request = Request("POST", path).with_key(str(uuid.uuid4()))
+        node_count = len(self._transport.addresses)
+        response = self._transport.request(request, wait + 1, late_attempts=node_count)
         fence = int(response.body["fence"])
         self._start(url("locks", self.name, fence=fence), response.sent_at)
         self._fence = fence
@@ -265,9 +261,6 @@ class Registration:
 
 def lifetime(ttl: float | None, lease: Lease | None, keep_ttl: bool) -> JSON:
     """Returns the fields of a put that say when its key expires."""
-    fields = {
-        "ttl": None if ttl is None else duration(ttl),
-        "lease": lease and str(lease.id),
-        "keepTtl": keep_ttl,
-    }
+    text = None if ttl is None else duration(ttl)
+    fields = {"ttl": text, "lease": lease and str(lease.id), "keepTtl": keep_ttl}
     return {name: value for name, value in fields.items() if value}

@@ -31,6 +31,7 @@ jitter = random.SystemRandom()
 NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
 # The time for which the cluster recognizes a retry.
 _RETRY_WINDOW = 45
+_KEY_REJECTIONS = ("idempotencyKeyExpired", "idempotencyKeyInFuture")
 
 
 def now() -> float:
@@ -130,7 +131,7 @@ class Transport:
             try:
                 return self.request(request.with_key(_uuid7()), timeout).body
             except Error as error:
-                if not _is_key_rejected(error):
+                if error.code not in _KEY_REJECTIONS:
                     raise
                 if now() - start < _RETRY_WINDOW / 2:
                     logger.warning("this host's clock differs from the cluster's: %s", error)
@@ -177,7 +178,9 @@ class Transport:
                         raise
                 elif not isinstance(error, Unavailable):
                     raise
-                index = self.preferred = (index + 1) % len(self.addresses)
+                index = (index + 1) % len(self.addresses)
+                if not late_attempts:  # A node is also silent while a lock is taken.
+                    self.preferred = index
                 time.sleep(jitter.uniform(0, delay))
                 delay = min(2 * delay, 0.25)
                 if now() >= deadline:
@@ -261,13 +264,9 @@ class Transport:
                 self._idle[index].pop().close()
 
 
-def _is_key_rejected(error: Error) -> bool:
-    return error.code in ("idempotencyKeyExpired", "idempotencyKeyInFuture")
-
-
 def _may_have_happened(error: Error, earlier: bool) -> bool:
     """Combines an attempt's outcome with whether an earlier attempt may have been applied."""
-    if _is_key_rejected(error):
+    if error.code in _KEY_REJECTIONS:
         return earlier
     # These come from applying the write, so the cluster gives every attempt the same answer.
     if error.code in ("conditionFailed", "fenced", "leaseNotFound", "lockBusy", "lockTimedOut"):

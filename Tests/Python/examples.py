@@ -1,0 +1,131 @@
+"""Runs the examples of Docs/guides/JOBS.md through leader failures, as the user that it names."""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+
+import roost
+from support import ENVIRONMENT, ROOT, Nodes, wait_until
+
+PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()
+# The first two run until the test creates a file, or deletes their directory.
+PROGRAMS = {
+    "report.sh": "echo ran >>reports; while [ -e $0 ] && [ ! -e finish ]; do sleep 0.1; done",
+    "server": "while [ -e $0 ] && [ ! -e stop ]; do sleep 0.1; done",
+    "reload.sh": "cp app.conf loaded",
+}
+SKEW = "import time; real = time.time_ns; time.time_ns = lambda: real() + {} * 10**9\n"
+
+
+def blocks(text, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", text, re.S | re.M)
+
+
+class Host(contextlib.ExitStack):
+    """A directory in which one language's examples run."""
+
+    def __init__(self, nodes, options, language):
+        super().__init__()
+        self.language, self.home = language, nodes.home / language
+        self.home.mkdir()
+        for name, text in PROGRAMS.items():
+            (self.home / name).write_text(f"#!/bin/sh\n{text}\n")
+            (self.home / name).chmod(0o755)
+        self.environment = {
+            **ENVIRONMENT,
+            "PATH": f"{nodes.bin_dir}:{os.environ['PATH']}",
+            "ROOST_HOME": self.home,
+            "ROOST_TIMEOUT": "30s",
+            "ROOST_ENDPOINTS": ",".join(nodes.endpoints),
+            "ROOST_TOKEN_FILE": options["token_file"],
+            **{f"ROOST_TLS_{name.upper()}": options[name] for name in ("ca", "certificate", "key")},
+        }
+
+    def start(self, code):
+        command = ["sh" if self.language == "sh" else sys.executable, "-c", code]
+        with open(self.home / "output", "a") as output:
+            process = subprocess.Popen(
+                command,
+                cwd=self.home,
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                start_new_session=True,
+            )
+        self.callback(self.stop, process)
+        return process
+
+    def stop(self, process):
+        if process.poll() is None:
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    def run(self, code):
+        assert self.start(code).wait(120) == 0, code
+
+    def expect(self, name, text):
+        wait_until(
+            lambda: text in (self.home / name).read_text(),
+            f"{text} in {self.language}/{name}",
+            ignoring=[FileNotFoundError],
+        )
+
+
+def check_jobs(host, nodes, client):
+    cron, register, discover, publish, follow = blocks(PAGE, host.language)
+    (host.home / "new.conf").write_text("first")
+    host.run(publish)
+    jobs = [host.start(cron) for _ in range(2)]
+    server, *watchers = map(host.start, (register, discover, follow))
+    host.expect("reports", "ran")
+    host.expect("output", f"{socket.gethostname()}:8080")
+    host.expect("loaded", "first")
+
+    nodes.kill(leader := nodes.leader())
+    (host.home / "new.conf").write_text("second")
+    host.run(publish)
+    host.expect("loaded", "second")
+    client.put("services/web/added", "added:8080")
+    host.expect("output", "added:8080")
+    (host.home / "finish").touch()
+    assert [job.wait(120) for job in jobs] == [0, 0]
+    # This host starts after the others have finished. If midnight has passed, there are two days.
+    host.run(cron)
+    assert (host.home / "reports").read_text() == "ran\n" * len(client.list("cron/").entries)
+
+    instance = f"services/web/{socket.gethostname()}"
+    wait_until(lambda: client.get(instance), "the registration")
+    (host.home / "stop").touch()
+    assert server.wait(120) == 0
+    wait_until(lambda: not client.get(instance), "the registration to end")
+    assert all(watcher.poll() is None for watcher in watchers)
+    nodes.start(leader)
+    nodes.wait_until_ready()
+
+
+def check_readme(host, client):
+    """Runs the package's example on hosts whose clocks are right, ahead, and behind."""
+    (example,) = blocks((ROOT / "Sources/Clients/Python/README.md").read_text(), "python")
+    for count, seconds in enumerate((0, 600, -600), 1):
+        host.run(SKEW.format(seconds) + example)
+        assert int(client.get("config/edits").value) == count
+    host.expect("output", "blue")
+
+
+def run():
+    with Nodes(is_secure=True) as nodes:
+        options = nodes.user_options(*re.findall(r"`((?:lock|write) \w+/)`", PAGE))
+        for language in ("python", "sh"):
+            with (
+                roost.Client(nodes.endpoints, **options) as client,
+                Host(nodes, options, language) as host,
+            ):
+                check_jobs(host, nodes, client)
+                if language == "python":
+                    check_readme(host, client)
+                client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
+    return "examples passed"

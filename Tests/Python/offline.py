@@ -1,0 +1,249 @@
+"""Tests the client without a cluster: its settings, its API, and faults that need exact timing."""
+
+import ast
+import concurrent.futures
+import inspect
+import multiprocessing
+import os
+import pickle
+import socket
+import tempfile
+import threading
+from pathlib import Path
+from unittest import mock
+
+import roost
+from support import ROOT, background, expect_error, free_port
+
+import frozen
+
+
+def client_of(listener):
+    listener.settimeout(120)
+    host, port = listener.getsockname()[:2]
+    return roost.Client(
+        f"[{host}]:{port}" if ":" in host else f"{host}:{port}", attempt_timeout=120, timeout=120
+    )
+
+
+def scripted(attempt, **options):
+    client = roost.Client("a,b,c", **options)
+    client._transport.attempt = attempt
+    return client
+
+
+def describe(name, kind):
+    """Yields a class's public bases, attributes, methods, and parameters."""
+    yield name
+    for base in kind.__mro__:
+        if base is not kind and base.__name__ in (*vars(roost), "Exception", "Mapping"):
+            yield f"{name} is a subclass of {base.__name__}"
+        if not base.__module__.startswith("roost."):
+            continue
+        for field, annotation in vars(base).get("__annotations__", {}).items():
+            yield f"{name}.{field}: {annotation}"
+        for node in ast.walk(ast.parse(inspect.getsource(base))):
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
+                if ast.unparse(node.value) == "self" and not node.attr.startswith("_"):
+                    yield f"{name}.{node.attr}"
+            elif isinstance(node, ast.FunctionDef):
+                # Only a client creates instances of the other classes.
+                if node.name == "__init__" and name not in ("Client", "Error"):
+                    continue
+                if not node.name.startswith("_") or node.name.endswith("__"):
+                    yield from describe_member(f"{name}.{node.name}", getattr(base, node.name))
+
+
+def describe_member(name, member):
+    if isinstance(member, property):
+        yield f"{name}: {inspect.signature(member.fget).return_annotation}"
+        return
+    signature = inspect.signature(member)
+    parameters = [item for item in signature.parameters.values() if item.name not in ("self", "_")]
+    required = ", ".join(item.name for item in parameters if item.default is item.empty)
+    yield f"{name}({required}) -> {signature.return_annotation}"
+    for position, item in enumerate(parameters, 1):
+        place = "keyword" if item.kind is item.KEYWORD_ONLY else f"argument {position}"
+        yield f"{name} {place} {item}"
+
+
+def check_package():
+    package = Path(roost.__file__).parent
+    assert ROOT / "Sources" not in package.parents and (package / "py.typed").exists()
+    version = roost.__version__.replace("rc", "-rc.")
+    assert f'"{version}' in (ROOT / "Sources/Support/Base/Program.swift").read_text()
+    public = [item for item in vars(roost).items() if not item[0].startswith("_")]
+    problems = frozen.compare("python", [line for item in public for line in describe(*item)])
+    assert not problems, "\n".join(problems)
+
+
+def check_settings():
+    def resolve(variables, **options):
+        variables = {f"ROOST_{name}": value for name, value in {"HOME": home, **variables}.items()}
+        with mock.patch.dict(os.environ, variables), mock.patch("roost._client.Transport") as made:
+            roost.Client(**options)
+        (addresses, tls, token_file), _, timeout, _ = made.call_args.args
+        return ",".join(map(str, addresses)), tls and tls.ca, token_file, timeout
+
+    with tempfile.TemporaryDirectory() as home:
+        Path(home, "clusters").write_text("# Saved\n  dev d:1\n* live a:1,b:1 tls-ca=/ca\n")
+        Path(home, "tokens").mkdir()
+        Path(token := f"{home}/tokens/live").touch()
+        for variables, options, expected in [
+            ({"TLS_CA": "/other"}, {}, ("a:1,b:1", "/ca", token, 30)),
+            ({"CLUSTER": "dev", "TIMEOUT": "1.5m"}, {}, ("d:1", None, None, 90)),
+            ({"ENDPOINTS": "http://B:1/"}, {}, ("b:1", "/ca", token, 30)),
+            ({"ENDPOINTS": "b:1,x"}, {}, ("b:1,x:7401", None, None, 30)),
+            ({"ENDPOINTS": "x"}, {"cluster": "dev"}, ("d:1", None, None, 30)),
+            ({"ENDPOINTS": "[::1], unix:/s"}, {}, ("[::1]:7401,unix:/s", None, None, 30)),
+            ({"TLS_CA": "/c", "TOKEN_FILE": "/t"}, {"endpoints": ["a:1"]}, ("a:1", "/c", "/t", 30)),
+            ({}, {"certificate": "/c", "key": "/k"}, ("a:1,b:1", "/ca", None, 30)),
+        ]:
+            assert resolve(variables, **options) == expected, (variables, options)
+        for variables in [
+            {"CLUSTER": "missing"},
+            {"CLUSTER": "dev", "ENDPOINTS": "a:1"},
+            {"ENDPOINTS": ""},
+            {"ENDPOINTS": "https://x"},
+            {"TIMEOUT": "soon"},
+        ]:
+            expect_error(ValueError, lambda: resolve(variables))
+    expect_error(ValueError, lambda: roost.Client("remote", token="secret"))
+
+
+def check_outcomes():
+    """Checks that only the result of a write settles an earlier attempt's unknown outcome."""
+    for code, expected in [
+        ("conditionFailed", False),
+        ("notAuthenticated", True),
+        ("idempotencyKeyExpired", True),
+    ]:
+        attempt = mock.Mock(
+            side_effect=[roost.Unavailable("unreachable", "", True), roost.Error(code, "")]
+        )
+        error = expect_error(code, lambda: scripted(attempt).put("a", "1"))
+        assert pickle.loads(pickle.dumps(error)).may_have_happened == expected, code
+    client = roost.Client(f"127.0.0.1:{free_port()}", timeout=0)
+    assert not expect_error(roost.Unavailable, lambda: client.put("a", "1")).may_have_happened
+
+
+def check_lock_timeouts():
+    """Checks when an acquisition gives up on silent nodes, using a simulated clock."""
+    clock, recovery = 0, float("inf")
+
+    def attempt(index, request, timeout):
+        nonlocal clock
+        if clock >= recovery:
+            return {"fence": "1"}
+        clock += timeout
+        raise roost.Unavailable("unreachable", "timed out", True)
+
+    client = scripted(attempt)
+    with mock.patch("time.clock_gettime", lambda _: clock), mock.patch("time.sleep"):
+        expect_error("unreachable", client.lock("a", wait=1).acquire)
+        assert clock == 9, "expected one attempt per node"
+        for outage in (3, 7500):
+            clock, recovery = 0, outage
+            with client.lock("a"):
+                assert clock == outage
+
+
+def check_hung_renewal():
+    """Checks that the loss is signaled within the TTL, although a renewal never returns."""
+    clock, resume = 0, threading.Event()
+
+    def attempt(index, request, timeout):
+        nonlocal clock
+        if request.method == "PUT":
+            clock = 0.095
+            resume.wait()
+        return {"fence": "1"}
+
+    with mock.patch("time.clock_gettime", lambda _: clock):
+        lock = scripted(attempt).lock("a", ttl=0.1)
+        lock.acquire()
+        assert lock.lost.wait(120)
+        resume.set()
+        expect_error(roost.LockLost, lock.check)
+
+
+def run_forked(function):
+    child = multiprocessing.get_context("fork").Process(target=function, daemon=True)
+    child.start()
+    return child
+
+
+def check_forked_holder():
+    attempt = mock.Mock(return_value={"fence": "1"})
+
+    def release():
+        assert not lock.held
+        lock.release()
+        assert attempt.call_count == 1, "the child released its parent's lock"
+
+    with scripted(attempt).lock("a", ttl=3600) as lock:
+        (child := run_forked(release)).join()
+        assert child.exitcode == 0
+
+
+def check_connections():
+    """Checks that a connection is reused, but not after a fork or an interrupted request."""
+
+    def respond(connection):
+        connection.settimeout(120)
+        assert connection.recv(4096).startswith(b"DELETE")
+        connection.sendall(b'HTTP/1.1 200 OK\r\nContent-Length: 18\r\n\r\n{"deletedCount":1}')
+        return connection
+
+    try:
+        listener = socket.create_server(("::1", 0), family=socket.AF_INET6)
+    except OSError:
+        print("skipping IPv6: the host has no such loopback address")
+        listener = socket.create_server(("127.0.0.1", 0))
+    client = client_of(listener)
+    calls = background(lambda: client.delete("a") and client.delete("a"))
+    with listener, respond(respond(listener.accept()[0])):
+        assert calls.result(120)
+        child = run_forked(lambda: client.delete("a"))
+        with respond(listener.accept()[0]):
+            child.join()
+        with mock.patch("http.client.HTTPConnection.getresponse", side_effect=KeyboardInterrupt):
+            expect_error(KeyboardInterrupt, lambda: client.delete("a"))
+        call = background(client.delete, "a")
+        with respond(listener.accept()[0]):
+            assert call.result(120)
+
+
+@mock.patch("roost._watches._CHECK_INTERVAL", 0)
+def check_stale_node_behind_balancer():
+    transport = scripted(lambda *_: {"revision": 9})._transport
+    batches = roost._watches._while_current(transport, b"", 0, [([], 5)] * 2)
+    expect_error(ConnectionError, lambda: list(batches))
+
+
+@mock.patch.multiple("roost._watches", _CHECK_INTERVAL=3600, _IDLE_TIMEOUT=120)
+def check_watch_resumes_mid_revision():
+    """Checks that a revision is delivered once if the connection ends between its changes."""
+    first, second = (
+        b'data: {"type":"put","key":"%s","value":"","revision":5}\n' % key for key in (b"a", b"b")
+    )
+    bodies = [
+        b"id: 4\n\n" + first + b"\n" + second + b"id: ",
+        first + b"\n" + second + b"id: 5\n\n",
+    ]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(120)
+        watch = client_of(listener).watch(start_revision=1)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            keys = pool.submit(lambda: [next(watch).key, next(watch).key])
+            for body in bodies:
+                with listener.accept()[0] as connection:
+                    request = connection.recv(4096)
+                    connection.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + body)
+            assert keys.result() == [b"a", b"b"] and b"startRevision=5" in request
+
+
+def run():
+    for name, check in list(globals().items()):
+        if name.startswith("check_"):
+            check()
