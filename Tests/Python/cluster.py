@@ -203,7 +203,7 @@ def check_keys_survive_failover(nodes, options):
 
     first = nodes.leader()
     fence = send(first, str(uuid.uuid4()), "POST", "/v1/locks/app/retry?ttl=5m")["fence"]
-    increment = '{"then":[{"op":"increment","key":"app/once","amount":1}]}'
+    increment = b'{"then":[{"op":"increment","key":"app/once","amount":1}]}'
     writes = [
         (str(uuid.uuid4()), "POST", "/v1/txn", increment),
         (str(uuid.uuid4()), "DELETE", f"/v1/locks/app/retry?fence={fence}"),

@@ -207,7 +207,7 @@ def check_connections():
         child = run_forked(lambda: client.delete("a"))
         with respond(listener.accept()[0]):
             child.join()
-        with mock.patch("http.client.HTTPConnection.getresponse", side_effect=KeyboardInterrupt):
+        with mock.patch("http.client.HTTPResponse.begin", side_effect=KeyboardInterrupt):
             expect_error(KeyboardInterrupt, lambda: client.delete("a"))
         call = background(client.delete, "a")
         with respond(listener.accept()[0]):

@@ -198,7 +198,7 @@ class Client:
             options = {**options, "lock": lock.name, "fence": lock.fence}
         headers = {}
         if revision is not None:
-            headers = {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
+            headers = {"If-Match": f'"{revision:d}"'} if revision else {"If-None-Match": "*"}
         method, path = "DELETE" if value is None else "PUT", url("keys", key, **options)
         try:
             return self._transport.write(Request(method, path, value, headers))

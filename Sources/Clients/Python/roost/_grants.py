@@ -39,8 +39,7 @@ class Grant:
         """The time until `lost` is set if no renewal succeeds. It is 0 in a forked child."""
         if self._pid != os.getpid() or self.lost.is_set():
             return 0
-        remaining = self._deadline - now()
-        if remaining <= 0:
+        if (remaining := self._deadline - now()) <= 0:
             # Once anyone has seen the deadline pass, a late renewal must not count.
             self._lose()
         return max(remaining, 0)

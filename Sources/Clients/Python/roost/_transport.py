@@ -114,7 +114,7 @@ class Transport:
         self.timeout, self.attempt_timeout = timeout, attempt_timeout
         # The index of the node that requests try first.
         self.preferred = jitter.randrange(len(self.addresses))
-        self._idle = [collections.deque[http.client.HTTPConnection]() for _ in self.addresses]
+        self._idle = [collections.deque[socket.socket]() for _ in self.addresses]
         self._pid = os.getpid()
         self._trusts_clock = True
 
@@ -196,16 +196,16 @@ class Transport:
 
     def attempt(self, index: int, request: Request, timeout: float) -> JSON:
         """Sends a request to one node. An error's outcome describes only this attempt."""
-        headers = {**request.headers, **self.credentials.headers()}
         connection, is_sent = None, False
         try:
             connection = self._take_idle(index, timeout) or self.connect(index, timeout)
             # A node can reject a request before it has read all of it, so look for the reason.
             with contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLSyscallError):
-                connection.request(request.method, request.path, request.body, headers)
+                connection.sendall(self.encode(index, request))
                 is_sent = True
-            response = connection.getresponse()
-            body: JSON = json.loads(response.read().decode())
+            with http.client.HTTPResponse(connection) as response:
+                response.begin()
+                body: JSON = json.loads(response.read().decode())
         except BaseException as cause:
             # This includes KeyboardInterrupt, or the next request would receive this response.
             if connection:
@@ -215,7 +215,7 @@ class Transport:
             # If the node's host has failed, each idle connection would cost another timeout.
             self._close_idle(index)
             raise self.network_error(index, cause, is_sent) from cause
-        if is_sent and connection.sock:
+        if is_sent and not response.will_close:
             self._idle[index].append(connection)
         else:
             connection.close()
@@ -231,18 +231,22 @@ class Transport:
             return PermissionDenied("certificateRejected", message)
         return Unavailable("unreachable", message, is_sent)
 
-    def connect(self, index: int, timeout: float) -> http.client.HTTPConnection:
+    def connect(self, index: int, timeout: float) -> socket.socket:
         address = self.addresses[index]
         sock = _dial(address, timeout)
         if address.port and (context := self.credentials.context()):
-            sock = context.wrap_socket(sock, server_hostname=address.host)
-        connection = http.client.HTTPConnection(str(address) if address.port else "localhost")
-        # If it reconnected by itself, it wouldn't use TLS.
-        connection.auto_open = False
-        connection.sock = sock
-        return connection
+            return context.wrap_socket(sock, server_hostname=address.host)
+        return sock
 
-    def _take_idle(self, index: int, timeout: float) -> http.client.HTTPConnection | None:
+    def encode(self, index: int, request: Request) -> bytes:
+        """Returns a request in one piece. `http.client` would send its body in another packet."""
+        address, body = self.addresses[index], request.body or b""
+        headers = {"Host": address if address.port else "localhost", "Content-Length": len(body)}
+        headers.update(request.headers, **self.credentials.headers())
+        lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+        return f"{request.method} {request.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
+
+    def _take_idle(self, index: int, timeout: float) -> socket.socket | None:
         if self._pid != os.getpid():
             # A forked process shares its parent's sockets, and would read the parent's responses.
             self.close()
@@ -253,8 +257,8 @@ class Transport:
             except IndexError:
                 return None
             # Writing to a connection that the node has closed would leave the outcome unknown.
-            if not _is_readable(connection.sock):
-                connection.sock.settimeout(timeout)
+            if not _is_readable(connection):
+                connection.settimeout(timeout)
                 return connection
             connection.close()
 

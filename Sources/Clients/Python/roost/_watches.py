@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import http.client
 import json
 import os
@@ -45,10 +44,10 @@ def _stream(transport: Transport, prefix: bytes, index: int, start: int) -> Iter
     """Yields a node's changes, and raises `Error` once it fails or falls behind."""
     path = url("watch", prefix=prefix, startRevision=start)
     try:
-        with contextlib.closing(transport.connect(index, transport.attempt_timeout)) as link:
-            sock = link.sock
-            link.request("GET", path, headers=transport.credentials.headers())
-            with link.getresponse() as response:
+        with transport.connect(index, transport.attempt_timeout) as sock:
+            sock.sendall(transport.encode(index, Request("GET", path)))
+            with http.client.HTTPResponse(sock) as response:
+                response.begin()
                 if response.status != 200:
                     raise response_error(response.status, json.loads(response.read()))
                 sock.settimeout(_IDLE_TIMEOUT)
