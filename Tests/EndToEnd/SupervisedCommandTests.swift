@@ -16,7 +16,9 @@ import Testing
 
   /// Starts kvctl in the background, and saves its process ID in `pid` and its exit code in `code`.
   private func start(_ arguments: String) async throws {
-    try workspace.expect("(kvctl \(arguments) & echo $! > pid; wait $!; echo $? > code) &> log0 &")
+    try workspace.expect(
+      "(set -m; kvctl \(arguments) & echo $! > pid; set +m; wait $!; echo $? > code) &> log0 &"
+    )
     try await workspace.waitFor("test -s pid")
   }
 
@@ -45,6 +47,14 @@ import Testing
     try workspace.expect("kvctl watch k -n 2 -- sh -c '! mkdir once && cmp - value'")
   }
 
+  @Test(.slow) func commandReadsWholeValueWhileWatchIsStopped() async throws {
+    try workspace.expect("head -c 900000 /dev/urandom > value && kvctl put k @value")
+    let script = "until [ -s pid ]; do sleep 0.1; done; kill -STOP $(cat pid); cat > copy"
+    try await start("watch k -- sh -c '\(script)'")
+    defer { stop() }
+    try await workspace.waitFor("cmp value copy")
+  }
+
   @Test(.slow) func putRestoresMissingKeyButYieldsToSuccessor() async throws {
     try workspace.expect("kvctl user set app 'write web/' && kvctl token create app > token")
     try workspace.expect("kvctl backup create backup")
@@ -64,12 +74,18 @@ import Testing
     try workspace.expect("kvctl get web/1", code: 3)
   }
 
-  @Test(.slow, arguments: ["put k v", "watch k"], ["TERM", "KILL"])
-  func signalLeavesNoOrphans(command: String, signal: String) async throws {
+  @Test(
+    .slow,
+    arguments: [
+      ("put k v", "TERM"), ("watch k", "TERM"), ("put k v", "KILL"), ("watch k", "KILL"),
+      ("lock k", "KILL"),
+    ]
+  )
+  func signalToProcessGroupLeavesNoOrphans(command: String, signal: String) async throws {
     let script = "(trap \"\" TERM; echo $BASHPID > orphan; \(Self.idle)) & wait"
     try await start("\(command) -- bash -c '\(script)'")
     defer { stop() }
-    try await workspace.waitFor("test -s orphan && kill -\(signal) $(<pid)")
+    try await workspace.waitFor("test -s orphan && kill -\(signal) -$(<pid)")
     try await workspace.waitFor("test -s code && ! grep -s '^State:.[^Z]' /proc/$(<orphan)/status")
     try await workspace.waitFor("kvctl get k", code: 3)
   }

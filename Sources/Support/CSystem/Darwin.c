@@ -56,6 +56,13 @@ void roost_release_free_memory(void) { malloc_zone_pressure_relief(NULL, 0); }
 // macOS doesn't support subreapers.
 int roost_adopt_orphans(void) { return 0; }
 
+int roost_anonymous_file(void) {
+  char path[] = "/tmp/roost.XXXXXX";
+  int fd = mkstemp(path);
+  if (fd >= 0) unlink(path);
+  return fd;
+}
+
 int roost_program_path(char *path, uint32_t byte_count) {
   return _NSGetExecutablePath(path, &byte_count);
 }

@@ -109,6 +109,8 @@ void roost_free_file(int file) {
 
 int roost_adopt_orphans(void) { return prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); }
 
+int roost_anonymous_file(void) { return memfd_create("roost", 0); }
+
 // This link remains valid even if the executable is replaced on disk.
 int roost_program_path(char *path, uint32_t byte_count) {
   int length = snprintf(path, byte_count, "/proc/%d/exe", getpid());

@@ -50,25 +50,16 @@ package final class ChildProcess: Sendable {
     try self.init(command.map { Array($0.utf8) }, inOwnGroup: inOwnGroup)
   }
 
-  /// Replaces this process's standard input, which children inherit, with a pipe that has `bytes`.
+  /// Replaces this process's standard input, which children inherit, with a file that has `bytes`.
+  ///
+  /// With a pipe, a child would mistake this process's death for the end of the bytes.
   package static func setInput(_ bytes: [UInt8]) throws(SystemError) {
-    var ends: [Int32] = [0, 0]
-    // SAFETY: `pipe` writes two descriptors into the two-element array.
-    guard unsafe pipe(&ends) == 0, dup2(ends[0], STDIN_FILENO) >= 0 else {
-      throw SystemError("pipe")
-    }
-    if ends[0] != STDIN_FILENO { close(ends[0]) }
-    _ = fcntl(ends[1], F_SETFD, FD_CLOEXEC)
-    try Thread.start(named: "roost-input") { [writeEnd = ends[1]] in
-      // If no child reads the bytes, the next call ends this write by closing the pipe.
-      var rest = bytes
-      while !rest.isEmpty {
-        // SAFETY: `write` reads at most the array's length.
-        let count = retryOnInterrupt { unsafe write(writeEnd, rest, rest.count) }
-        rest.removeFirst(count < 0 ? rest.count : count)
-      }
-      close(writeEnd)
-    }
+    let fd = roost_anonymous_file()
+    guard fd >= 0 else { throw SystemError("create the command's input") }
+    defer { if fd != STDIN_FILENO { close(fd) } }
+    // SAFETY: `pwrite` reads at most the array's length.
+    guard unsafe pwrite(fd, bytes, bytes.count, 0) == bytes.count, dup2(fd, STDIN_FILENO) >= 0
+    else { throw SystemError("write the command's input") }
   }
 
   private static func spawn(
@@ -112,6 +103,9 @@ package final class ChildProcess: Sendable {
       // Resume a child that was stopped by Ctrl-Z. The child still owns the terminal, so the user
       // would have no way to resume it.
       if status >> 8 == SIGTSTP { signal(SIGCONT) }
+      if status >> 8 == SIGTTIN || status >> 8 == SIGTTOU {
+        Process.printError("warning: the command is stopped because it tried to use the terminal")
+      }
     }
     if awaitsOrphans { waitForOrphans() }
     self.status.store(1 << 63 | UInt64(UInt32(bitPattern: status)), ordering: .releasing)
@@ -175,9 +169,9 @@ package final class ChildProcess: Sendable {
     RoostLibc.kill(isGroupLeader ? -id : id, signalNumber)
   }
 
-  /// Sends SIGTERM, followed by SIGCONT in case the child is stopped.
-  package func terminate() {
-    signal(SIGTERM)
+  /// Sends SIGTERM or another signal, followed by SIGCONT in case the child is stopped.
+  package func terminate(with signalNumber: Int32? = nil) {
+    signal(signalNumber ?? SIGTERM)
     signal(SIGCONT)
   }
 
@@ -200,17 +194,21 @@ package final class ChildProcess: Sendable {
     }
   }
 
-  /// Makes the child the terminal's foreground process group and returns whether that succeeded.
+  /// Makes the child the terminal's foreground process group and returns the previous one.
   ///
-  /// Does nothing unless this process is in the foreground.
-  package func moveToForeground() -> Bool {
-    guard isGroupLeader, isatty(STDIN_FILENO) == 1, tcgetpgrp(STDIN_FILENO) == getpgrp() else {
-      return false
-    }
+  /// Returns `nil` unless this process's parent is in the foreground.
+  package func moveToForeground() -> Int32? {
+    // This process is in the background, where using the terminal would otherwise stop it.
     RoostLibc.signal(SIGTTOU, SIG_IGN)
-    return tcsetpgrp(STDIN_FILENO, id) == 0
+    let group = tcgetpgrp(STDIN_FILENO)
+    guard isGroupLeader, group == getpgid(getppid()), tcsetpgrp(STDIN_FILENO, id) == 0 else {
+      return nil
+    }
+    // The child may already have tried to read.
+    signal(SIGCONT)
+    return group
   }
 
-  /// Moves this process's group back to the foreground.
-  package func reclaimTerminal() { tcsetpgrp(STDIN_FILENO, getpgrp()) }
+  /// Moves a process group back to the foreground.
+  package func returnTerminal(to group: Int32) { tcsetpgrp(STDIN_FILENO, group) }
 }

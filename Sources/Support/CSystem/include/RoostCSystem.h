@@ -48,6 +48,9 @@ void roost_free_file(int file);
 /// Makes this process a subreaper for its orphaned descendants, where supported.
 int roost_adopt_orphans(void);
 
+/// Creates a file without a name, in memory where supported, and returns its descriptor or -1.
+int roost_anonymous_file(void);
+
 /// Spawns a program, searching for it in PATH. Returns 0 or an error number.
 ///
 /// The child starts with default signal handling and an empty signal mask. It leads a new process

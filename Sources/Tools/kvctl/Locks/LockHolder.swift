@@ -179,11 +179,12 @@ actor LockHolder {
     // A write is guarded by a single lock, as with a `Grant` in the client library.
     environment["ROOST_LOCK"] = grant.locks[0].bytes
     environment["ROOST_FENCE"] = Array("\(grant.token)".utf8)
-    let process = try ChildProcess(
-      Watchdog.invocation(.lockHolder, deadline: deadline, grace: gracePeriod) + command,
-      inOwnGroup: false,
-      environment: environment,
-      passing: pipe.readingDescriptor
+    let process = try Watchdog.start(
+      command,
+      as: .lockHolder,
+      environment,
+      timing: (deadline, gracePeriod),
+      reading: pipe
     )
     let deadlineTask = Task { await sendDeadlines(grant, from: deadline) }
     let lossTask = Task { await reportLoss(of: grant) }

@@ -27,8 +27,6 @@ struct Watchdog {
 
   /// The time in which a command that holds no lock must stop.
   static let defaultGracePeriod = Duration.seconds(5)
-  /// The path of kvctl, which is saved because an upgrade may replace the file between commands.
-  private static let executable = Process.executablePath
   /// The internal flag that starts kvctl as a watchdog.
   static let flag = Array("--guard".utf8)
   /// The delay, in nanoseconds, before reporting that orphaned processes still hold the lock.
@@ -44,10 +42,25 @@ struct Watchdog {
   /// The time at which orphans were first detected, or `.max` once they have been reported.
   private var orphansSince: UInt64?
 
-  /// Returns the command line that starts a watchdog, up to the command to supervise.
-  static func invocation(_ role: Role, deadline: UInt64 = .max, grace: Duration) -> [[UInt8]] {
-    let settings = [Output.format.rawValue, "\(deadline)", "\(grace.milliseconds)", role.rawValue]
-    return [executable, flag] + settings.map { Array($0.utf8) }
+  /// Starts a watchdog for a command.
+  ///
+  /// It gets its own process group, because shells and `timeout` signal kvctl's whole group.
+  static func start(
+    _ command: [[UInt8]],
+    as role: Role,
+    _ environment: [String: [UInt8]?],
+    timing: (deadline: UInt64, grace: Duration),
+    reading pipe: borrowing NumberPipe
+  ) throws -> ChildProcess {
+    let settings = [
+      Output.format.rawValue, "\(timing.deadline)", "\(timing.grace.milliseconds)", role.rawValue,
+    ]
+    return try ChildProcess(
+      [Process.executablePath, flag] + settings.map { Array($0.utf8) } + command,
+      inOwnGroup: true,
+      environment: environment,
+      passing: pipe.readingDescriptor
+    )
   }
 
   /// Runs a command that holds no lock under a watchdog, and returns its exit code.
@@ -60,12 +73,7 @@ struct Watchdog {
     grace: Duration = defaultGracePeriod
   ) async throws -> Int32 {
     let pipe = try NumberPipe()
-    let process = try ChildProcess(
-      invocation(role, grace: grace) + command,
-      inOwnGroup: false,
-      environment: environment,
-      passing: pipe.readingDescriptor
-    )
+    let process = try start(command, as: role, environment, timing: (.max, grace), reading: pipe)
     return await withTaskCancellationHandler {
       await process.waitForExit()
     } onCancel: {
@@ -113,8 +121,8 @@ struct Watchdog {
         inOwnGroup: true,
         awaitingOrphans: role != .handler
       )
-      let ownsTerminal = command.moveToForeground()
-      defer { if ownsTerminal { command.reclaimTerminal() } }
+      let terminalOwner = command.moveToForeground()
+      defer { if let terminalOwner { command.returnTerminal(to: terminalOwner) } }
       var watchdog = Watchdog(
         command: command,
         role: role,
@@ -197,7 +205,7 @@ struct Watchdog {
       stopWithinGracePeriod()
     case .number(let signal) where signal < 64:
       didForwardSignal = true
-      command.signal(Int32(signal))
+      command.terminate(with: Int32(signal))
     case .number(let newDeadline):
       // Ignore renewals after a loss, because the command has already been sent SIGTERM.
       if !isStopping { deadline = max(deadline, newDeadline) }
