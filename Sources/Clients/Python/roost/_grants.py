@@ -239,9 +239,8 @@ class Registration:
         if self._closed.is_set():
             return lease.revoke()
         try:
-            self._transport.write(
-                Request("PUT", url("keys", self._key, lease=lease.id), self._value)
-            )
+            path = url("keys", self._key, lease=lease.id)
+            self._transport.write(Request("PUT", path, self._value))
             threading.Thread(target=self._recover, name="roost registration", daemon=True).start()
         except BaseException:
             lease.revoke()

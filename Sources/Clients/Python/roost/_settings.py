@@ -73,9 +73,7 @@ def resolve(
         tls = tls or (saved.tls if saved else None)
     else:
         saved = _saved_clusters().get("*") if cluster is None else _named(cluster)
-        addresses, tls = (
-            (saved.addresses, saved.tls) if saved else (_addresses(_LOCAL_CLUSTER), tls)
-        )
+        addresses, tls, _ = saved or Target(_addresses(_LOCAL_CLUSTER), tls, None)
     if ca or certificate or key:
         tls = _tls(ca or (tls.ca if tls else None), certificate, key)
     if not tls and (certificate or key or "https://" in (endpoints or "").lower()):
@@ -154,10 +152,8 @@ def _saved_clusters() -> dict[str, Target]:
     for line in lines:
         if not line.strip() or line.startswith("#"):
             continue
-        match = re.fullmatch(
-            r" *(\* +)?(\S+) +(\S+)((?: +tls-(?:ca|certificate|key)=\S+)*) *", line
-        )
-        if not match:
+        pattern = r" *(\* +)?(\S+) +(\S+)((?: +tls-(?:ca|certificate|key)=\S+)*) *"
+        if not (match := re.fullmatch(pattern, line)):
             raise ValueError(f"{home}/clusters: expected NAME ADDRESS[,ADDRESS...], got {line!r}")
         is_current, name, endpoints, fields = match.groups()
         files = dict(field.split("=", 1) for field in fields.split())
