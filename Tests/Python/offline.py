@@ -106,9 +106,11 @@ def check_settings():
             {"ENDPOINTS": ""},
             {"ENDPOINTS": "https://x"},
             {"TIMEOUT": "soon"},
+            {"TOKEN_FILE": ""},
         ]:
             expect_error(ValueError, lambda: resolve(variables))
     expect_error(ValueError, lambda: roost.Client("remote", token="secret"))
+    expect_error(ValueError, lambda: roost.Client("localhost", token=""))
 
 
 def check_outcomes():

@@ -81,11 +81,13 @@ def resolve(
     if tls and bool(tls.certificate) != bool(tls.key):
         raise ValueError("a TLS certificate and its key must be specified together")
 
-    token_file = _absolute(token_file or os.getenv("ROOST_TOKEN_FILE"))
+    token_file = os.getenv("ROOST_TOKEN_FILE") if token_file is None else token_file
+    if token_file == "":
+        raise ValueError("token_file and ROOST_TOKEN_FILE must not be empty")
     # A token overrides a certificate, so the saved one would replace another certificate's user.
     if saved and (not tls or tls.certificate in (None, saved.tls and saved.tls.certificate)):
         token_file = token_file or saved.token_file
-    return Target(addresses, tls, token_file)
+    return Target(addresses, tls, _absolute(token_file))
 
 
 def default_timeout() -> float:

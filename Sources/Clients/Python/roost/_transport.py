@@ -65,7 +65,7 @@ class Credentials:
 
     def __init__(self, target: Target, token: str | None) -> None:
         self._token_file = None if token else target.token_file
-        self._token = _parse_token(token) if token else None
+        self._token = None if token is None else _parse_token(token)
         self._files = target.tls
         self._tls: tuple[object, ssl.SSLContext | None] = (None, None)
 
