@@ -150,6 +150,16 @@ def check_lock_timeouts():
                 assert clock == outage
 
 
+def check_unreachable_lock_warns():
+    """Checks that a wait for the cluster is logged, but not a wait for another holder."""
+    for is_sent in (False, True):
+        failures = [roost.Unavailable("unreachable", "", is_sent)] * 30
+        client = scripted(mock.Mock(side_effect=[*failures, {"fence": "1"}, {}]))
+        with mock.patch("time.sleep"), mock.patch("roost._transport.logger") as logger:
+            with client.lock("a", ttl=3600):
+                assert logger.warning.call_count == (0 if is_sent else 1)
+
+
 def check_hung_renewal():
     """Checks that the loss is signaled within the TTL, although a renewal never returns."""
     clock, resume = 0, threading.Event()

@@ -178,6 +178,9 @@ class Transport:
                         raise
                 elif not isinstance(error, Unavailable):
                     raise
+                # A lock can wait indefinitely, which would hide a wrong address.
+                if late_attempts and not may_have_happened and attempt_count == 10:
+                    logger.warning("waiting for the cluster to accept a lock request: %s", error)
                 index = (index + 1) % len(self.addresses)
                 if not late_attempts:  # A node is also silent while a lock is taken.
                     self.preferred = index
