@@ -187,7 +187,7 @@ class Lock(Grant):
 class Lease(Grant):
     """A TTL that keys can share, from `Client.lease`. Leaving a `with` block revokes it.
 
-    `lost` is set as for a `Lock`, and leaving the block then raises `LeaseLost`.
+    `lost` is set as for a `Lock`, but not by a failed write. Leaving then raises `LeaseLost`.
     """
 
     def __init__(self, transport: Transport, ttl: float) -> None:
