@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 import roost
-from support import ENVIRONMENT, ROOT, Nodes, wait_until
+from support import ENVIRONMENT, ROOT, Nodes, expect_error, wait_until
 
 PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()
 # The first two run until the test creates a file, or deletes their directory.
@@ -107,6 +107,24 @@ def check_jobs(host, nodes, client):
     nodes.wait_until_ready()
 
 
+def check_terminated_job(host):
+    """Checks that the job ends with its script, because the next host would run it concurrently."""
+    (host.home / "report.sh").write_text("#!/bin/sh\necho $$ >pid; exec sleep 600\n")
+    script = host.start(blocks(PAGE, host.language)[0])
+    host.expect("pid", "\n")
+
+    def handles_sigterm():
+        with open(f"/proc/{script.pid}/status") as status:
+            mask = int(re.search(r"SigCgt:\s+(\w+)", status.read())[1], 16)
+        return mask & 1 << (signal.SIGTERM - 1)
+
+    wait_until(handles_sigterm, "the script to handle SIGTERM")
+    script.terminate()
+    assert script.wait(120) != 0
+    pid = int((host.home / "pid").read_text())
+    expect_error(ProcessLookupError, lambda: os.kill(pid, signal.SIGKILL))
+
+
 def check_readme(host, client):
     """Runs the package's example on hosts whose clocks are right, ahead, and behind."""
     (example,) = blocks((ROOT / "Sources/Clients/Python/README.md").read_text(), "python")
@@ -125,7 +143,8 @@ def run():
                 Host(nodes, options, language) as host,
             ):
                 check_jobs(host, nodes, client)
+                client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
                 if language == "python":
                     check_readme(host, client)
-                client.transaction(then=map(roost.Op.delete_prefix, ("cron/", "services/")))
+                    check_terminated_job(host)
     return "examples passed"
