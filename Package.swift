@@ -206,7 +206,7 @@ let package = Package(
       path: "Lint",
       exclude: [
         "MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt",
-        "public-api.py",
+        "public_api.py",
       ]
     ),
   ]

@@ -3,12 +3,13 @@
 
 usage: attacks.py [LOAD ...]
 
-Each load runs against the leader of a new three-node cluster with TLS and authentication. Meanwhile,
+Each load targets the leader of a new three-node cluster with TLS and authentication. Meanwhile,
 another user writes a key and renews a lease of 2 s. A load fails if it causes an election, makes
 one of those requests fail, or takes a node over its memory limit, which is 512 MiB for attacks.
 
 Needs Linux and the programs from `./cluster.sh build`. ROOST_BIN overrides their directory.
 """
+
 import collections
 import contextlib
 import http.client
@@ -25,7 +26,7 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from isolation import GRPC, field
 from node_processes import REQUEST_ERRORS, RoostCluster
@@ -55,10 +56,13 @@ class Target(RoostCluster):
 
     def connect_tls(self, source="127.0.0.1", **options):
         return self.context.wrap_socket(
-            self.connect(source), server_hostname="127.0.0.1", **options)
+            self.connect(source), server_hostname="127.0.0.1", **options
+        )
 
     def peak_mib(self):
-        statuses = [Path(f"/proc/{node.pid}/status").read_text() for node in self.processes.values()]
+        statuses = [
+            Path(f"/proc/{node.pid}/status").read_text() for node in self.processes.values()
+        ]
         return max(int(re.search(r"VmHWM:\s*(\d+)", status)[1]) for status in statuses) >> 10
 
 
@@ -209,7 +213,8 @@ def measure(load, memory_mib):
         state, bystander = target.leader_and_term(), Bystander(target)
         baseline = bystander.p99_ms(for_seconds(4))
         process = multiprocessing.get_context("fork").Process(
-            target=load, args=[target], daemon=True)
+            target=load, args=[target], daemon=True
+        )
         start = time.monotonic()
         process.start()
         latency = bystander.p99_ms(process.is_alive)
@@ -217,8 +222,10 @@ def measure(load, memory_mib):
         assert process.exitcode == 0, "the load failed"
         assert target.leader_and_term() == state, "caused an election"
         assert not memory_mib or peak < memory_mib, f"a node used {peak} MiB"
-        return (f"p99 {latency:.1f} ms, {latency / baseline:.1f} times as long "
-                f"({seconds:.0f} s, {peak} MiB)")
+        return (
+            f"p99 {latency:.1f} ms, {latency / baseline:.1f} times as long "
+            f"({seconds:.0f} s, {peak} MiB)"
+        )
 
 
 def main():

@@ -23,7 +23,7 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from cost_clients import EtcdClient, NativeClient
 from node_processes import BIN, RoostCluster, wait_until
@@ -49,8 +49,14 @@ LEADER, FOLLOWER = 0, 1
 RUN, TICK, INSTRUMENT, DUMP = b"r", b"t", b"i", b"d"
 # Without these features, glibc uses the same string functions on every x86-64 processor.
 CPU_FEATURES = "AVX AVX2 AVX512F AVX_Fast_Unaligned_Load BMI2 ERMS FSRM SSSE3 SSE4_1 SSE4_2".split()
-CALLGRIND = ["valgrind", "--quiet", "--tool=callgrind", "--vgdb=no", "--instr-atstart=no",
-             "--collect-atstart=no"]
+CALLGRIND = [
+    "valgrind",
+    "--quiet",
+    "--tool=callgrind",
+    "--vgdb=no",
+    "--instr-atstart=no",
+    "--collect-atstart=no",
+]
 
 
 class Lockstep:
@@ -59,11 +65,16 @@ class Lockstep:
     def __init__(self, nodes):
         self.nodes, self.controls, self.dump_count = nodes, {}, 0
         library, source = nodes.home / "lockstep.so", Path(__file__).with_name("lockstep.c")
-        subprocess.run(["clang", "-O2", "-Wall", "-shared", "-fPIC", source, "-o", library],
-                       check=True)
+        subprocess.run(
+            ["clang", "-O2", "-Wall", "-shared", "-fPIC", source, "-o", library], check=True
+        )
         features = ",".join(f"-{name}" for name in CPU_FEATURES)
-        wrapper = ["env", f"LD_PRELOAD={library}", "SWIFT_DETERMINISTIC_HASHING=1",
-                   f"GLIBC_TUNABLES=glibc.cpu.hwcaps={features}"]
+        wrapper = [
+            "env",
+            f"LD_PRELOAD={library}",
+            "SWIFT_DETERMINISTIC_HASHING=1",
+            f"GLIBC_TUNABLES=glibc.cpu.hwcaps={features}",
+        ]
         self.start(FOLLOWER, wrapper)
         self.start(LEADER, [*wrapper, *CALLGRIND, f"--callgrind-out-file={nodes.home}/counts"])
         # Node 1 wins the election, because it bootstraps the cluster and no message is late. Allow
@@ -83,6 +94,7 @@ class Lockstep:
         def is_listening():
             self.command(index, RUN)
             return "listening on" in self.nodes.log(index).read_text()
+
         wait_until(is_listening, f"node {index + 1} to listen", TIMEOUT)
 
     def command(self, index, command):
@@ -187,12 +199,18 @@ def compare(counts, budgets):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--profiles", type=Path, metavar="DIR",
-                        help="save each workload's profile for callgrind_annotate")
+    parser.add_argument(
+        "--profiles",
+        type=Path,
+        metavar="DIR",
+        help="save each workload's profile for callgrind_annotate",
+    )
     options = parser.parse_args()
     if b"libswiftCore" in subprocess.check_output(["ldd", BIN / "kvd"]):
-        sys.exit(f"error: {BIN}/kvd links the Swift runtime dynamically, which changes the counts; "
-                 "delete it and run ./cluster.sh build")
+        sys.exit(
+            f"error: {BIN}/kvd links the Swift runtime dynamically, which changes the counts; "
+            "delete it and run ./cluster.sh build"
+        )
     current = current_platform()
     if os.environ.get("ROOST_REWRITE") == "1":
         budget = {"platform": current, "instructions": measure(options.profiles)}
@@ -201,15 +219,19 @@ def main():
         return
     budget = json.loads(BUDGET_FILE.read_text())
     if budget["platform"] != current:
-        problem = (f"the budgets are for {budget['platform']}, but this is {current}; "
-                   "record budgets for this platform with ROOST_REWRITE=1")
+        problem = (
+            f"the budgets are for {budget['platform']}, but this is {current}; "
+            "record budgets for this platform with ROOST_REWRITE=1"
+        )
         # A new image in the workflow must not turn the check off.
         if os.environ.get("GITHUB_ACTIONS"):
             sys.exit(f"error: {problem}")
         print(f"warning: skipped, because {problem}", file=sys.stderr)
     elif exceeded := compare(measure(options.profiles), budget["instructions"]):
-        sys.exit(f"error: over budget: {', '.join(exceeded)}; reduce the cost, or raise the "
-                 "budgets with ROOST_REWRITE=1 and explain why")
+        sys.exit(
+            f"error: over budget: {', '.join(exceeded)}; reduce the cost, or raise the "
+            "budgets with ROOST_REWRITE=1 and explain why"
+        )
 
 
 if __name__ == "__main__":

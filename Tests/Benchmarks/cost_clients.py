@@ -56,9 +56,13 @@ class NativeClient:
     def execute(self, commands):
         first = self.sequence
         self.sequence += len(commands)
-        return self.exchange(self.REQUEST, [
-            self.session + struct.pack("<QQ", sequence, first) + command
-            for sequence, command in enumerate(commands, first)])
+        return self.exchange(
+            self.REQUEST,
+            [
+                self.session + struct.pack("<QQ", sequence, first) + command
+                for sequence, command in enumerate(commands, first)
+            ],
+        )
 
     def put(self, keys):
         value = struct.pack("<I", len(VALUE)) + VALUE
@@ -79,12 +83,19 @@ class NativeClient:
 
     def lock(self, names):
         """Acquires each lock exclusively, and then releases it."""
-        grants = self.execute([
-            struct.pack("<BxQ16xH9x", self.ACQUIRE, owner, 1) + prefix16(name)
-            for owner, name in enumerate(names, 1)])
+        grants = self.execute(
+            [
+                struct.pack("<BxQ16xH9x", self.ACQUIRE, owner, 1) + prefix16(name)
+                for owner, name in enumerate(names, 1)
+            ]
+        )
         assert all(grant[0] == 1 for grant in grants), f"a lock wasn't granted: {grants}"
-        self.execute([bytes([self.RELEASE]) + grant[1:9] + prefix16(name)
-                      for grant, name in zip(grants, names)])
+        self.execute(
+            [
+                bytes([self.RELEASE]) + grant[1:9] + prefix16(name)
+                for grant, name in zip(grants, names)
+            ]
+        )
 
 
 class EtcdClient:
@@ -95,8 +106,11 @@ class EtcdClient:
 
     def __init__(self, link):
         self.link, self.stream, self.indexed_fields = link, -1, []
-        link.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + self.frame(self.SETTINGS, 0, 0, b"")
-                  + self.frame(self.WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30)))
+        link.send(
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+            + self.frame(self.SETTINGS, 0, 0, b"")
+            + self.frame(self.WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 30))
+        )
 
     @staticmethod
     def frame(kind, flags, stream, payload):
@@ -105,8 +119,12 @@ class EtcdClient:
     def header_block(self, method):
         """Encodes each field as a literal once, and afterward as an index, like a gRPC client."""
         block = b"\x83\x86"  # :method POST, :scheme http
-        for field in [(b":path", b"/etcdserverpb.KV/" + method), (b":authority", b"localhost"),
-                      (b"content-type", b"application/grpc"), (b"te", b"trailers")]:
+        for field in [
+            (b":path", b"/etcdserverpb.KV/" + method),
+            (b":authority", b"localhost"),
+            (b"content-type", b"application/grpc"),
+            (b"te", b"trailers"),
+        ]:
             if field in self.indexed_fields:
                 block += bytes([0x80 | 62 + self.indexed_fields.index(field)])
             else:

@@ -10,6 +10,7 @@ Needs Linux, etcd, etcdctl, and release builds of kvd and kvbench (./cluster.sh 
 ROOST_BIN and ETCD_BIN override the directories of Roost and the etcd server. ROOST_SOAK_SECONDS
 sets the duration of each load in `connections` (default: 300).
 """
+
 import contextlib
 import http.client
 import json
@@ -25,7 +26,7 @@ import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from node_processes import BIN, ENVIRONMENT, REQUEST_ERRORS, EtcdCluster, RoostCluster
 
@@ -42,8 +43,9 @@ class Leader:
 
     def etcdctl(self, *arguments, text=None):
         command = ["etcdctl", f"--endpoints=127.0.0.1:{self.port}", "--command-timeout=120s"]
-        return subprocess.run([*command, *arguments], input=text, env=ENVIRONMENT,
-                              capture_output=True, check=True).stdout
+        return subprocess.run(
+            [*command, *arguments], input=text, env=ENVIRONMENT, capture_output=True, check=True
+        ).stdout
 
     def term(self):
         return self.nodes.call(self.index, "maintenance/status", timeout=120)["raftTerm"]

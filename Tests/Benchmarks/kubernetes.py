@@ -8,6 +8,7 @@ loopback and uses mutual TLS with certificates from kubeadm.
 kube-apiserver and kubeadm are in conda-forge's kubernetes-server package. ROOST_BIN and ETCD_BIN
 override the directories of the stores' programs.
 """
+
 import argparse
 import contextlib
 import http.client
@@ -25,10 +26,17 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from node_processes import (
-    REQUEST_ERRORS, EtcdCluster, RoostCluster, TLSFiles, free_port, spawn, wait_until)
+    REQUEST_ERRORS,
+    EtcdCluster,
+    RoostCluster,
+    TLSFiles,
+    free_port,
+    spawn,
+    wait_until,
+)
 
 # These are the settings that kubeadm uses.
 ETCD_FLAGS = ["--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s"]
@@ -47,15 +55,27 @@ def create_certificates(options, directory):
     api = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
     documents = [
         # kubeadm rejects a loopback address here. This one only appears in the certificates.
-        {**api, "kind": "InitConfiguration", "localAPIEndpoint": {"advertiseAddress": "192.0.2.1"},
-         "nodeRegistration": {"name": "control-plane"}},
-        {**api, "kind": "ClusterConfiguration", "kubernetesVersion": version.strip().split("-")[0],
-         "certificatesDir": str(directory / "pki"), "apiServer": {"certSANs": ["127.0.0.1"]}},
+        {
+            **api,
+            "kind": "InitConfiguration",
+            "localAPIEndpoint": {"advertiseAddress": "192.0.2.1"},
+            "nodeRegistration": {"name": "control-plane"},
+        },
+        {
+            **api,
+            "kind": "ClusterConfiguration",
+            "kubernetesVersion": version.strip().split("-")[0],
+            "certificatesDir": str(directory / "pki"),
+            "apiServer": {"certSANs": ["127.0.0.1"]},
+        },
     ]
     config = directory / "kubeadm.yaml"
     config.write_text("\n---\n".join(map(json.dumps, documents)))
-    subprocess.run([kubeadm, "init", "phase", "certs", "all", "--config", config], check=True,
-                   stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [kubeadm, "init", "phase", "certs", "all", "--config", config],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     return directory / "pki"
 
 
@@ -89,14 +109,22 @@ class APIServer:
         tokens = self.nodes.home / "tokens.csv"
         tokens.write_text(f"{self.token},admin,1,system:masters\n")
         command = [
-            self.options.kube_bin / "kube-apiserver", "--etcd-servers=" + ",".join(urls),
-            f"--etcd-cafile={pki}/etcd/ca.crt", f"--etcd-certfile={pki}/apiserver-etcd-client.crt",
-            f"--etcd-keyfile={pki}/apiserver-etcd-client.key", f"--secure-port={self.port}",
-            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
-            "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.96.0.0/16",
-            f"--tls-cert-file={pki}/apiserver.crt", f"--tls-private-key-file={pki}/apiserver.key",
-            f"--token-auth-file={tokens}", "--authorization-mode=RBAC",
-            "--service-account-issuer=https://localhost", f"--service-account-key-file={pki}/sa.pub",
+            self.options.kube_bin / "kube-apiserver",
+            "--etcd-servers=" + ",".join(urls),
+            f"--etcd-cafile={pki}/etcd/ca.crt",
+            f"--etcd-certfile={pki}/apiserver-etcd-client.crt",
+            f"--etcd-keyfile={pki}/apiserver-etcd-client.key",
+            f"--secure-port={self.port}",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            "--service-cluster-ip-range=10.96.0.0/16",
+            f"--tls-cert-file={pki}/apiserver.crt",
+            f"--tls-private-key-file={pki}/apiserver.key",
+            f"--token-auth-file={tokens}",
+            "--authorization-mode=RBAC",
+            "--service-account-issuer=https://localhost",
+            f"--service-account-key-file={pki}/sa.pub",
             f"--service-account-signing-key-file={pki}/sa.key",
         ]
         with open(self.nodes.home / "apiserver.log", "a") as log:
@@ -108,8 +136,16 @@ class APIServer:
 
         wait_for("kube-apiserver", is_ready)
         # The server reports that it is ready before it has filled the cache of every resource.
-        wait_for("the cache", lambda: self.request("GET", f"{CONFIG_MAPS}?watch=1&timeoutSeconds=1"
-                                                   "&fieldSelector=metadata.name=none")[0] == 200)
+        wait_for(
+            "the cache",
+            lambda: (
+                self.request(
+                    "GET",
+                    f"{CONFIG_MAPS}?watch=1&timeoutSeconds=1&fieldSelector=metadata.name=none",
+                )[0]
+                == 200
+            ),
+        )
 
     def close(self):
         if self.process:
@@ -120,9 +156,13 @@ class APIServer:
         """Sends a request on this thread's connection, and returns the status and body."""
         if not hasattr(self.local, "connection"):
             self.local.connection = http.client.HTTPSConnection(
-                "127.0.0.1", self.port, context=self.tls, timeout=120)
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json",
-                   "Accept": accept}
+                "127.0.0.1", self.port, context=self.tls, timeout=120
+            )
+        headers = {
+            "Authorization": f"Bearer {self.token}",
+            "Content-Type": "application/json",
+            "Accept": accept,
+        }
         try:
             self.local.connection.request(method, path, body, headers)
             response = self.local.connection.getresponse()
@@ -133,13 +173,16 @@ class APIServer:
 
     def create(self, name, size):
         body = json.dumps({"metadata": {"name": name}, "data": {"x": secrets.token_hex(size // 2)}})
-        return self.request("POST", CONFIG_MAPS, body.encode(), "application/vnd.kubernetes.protobuf")
+        return self.request(
+            "POST", CONFIG_MAPS, body.encode(), "application/vnd.kubernetes.protobuf"
+        )
 
     def list_names(self):
         names, token = set(), ""
         while True:
             status, body = self.request(
-                "GET", f"{CONFIG_MAPS}?limit=5000&continue={token}", accept=METADATA_ONLY)
+                "GET", f"{CONFIG_MAPS}?limit=5000&continue={token}", accept=METADATA_ONLY
+            )
             assert status == 200, body
             page = json.loads(body)
             names.update(item["metadata"]["name"] for item in page["items"])
@@ -155,7 +198,10 @@ def fill(server, options):
             print(f"  created {number + 1} objects", flush=True)
         return f"object-{number}"
 
-    wait_for("the default namespace", lambda: server.request("GET", "/api/v1/namespaces/default")[0] == 200)
+    wait_for(
+        "the default namespace",
+        lambda: server.request("GET", "/api/v1/namespaces/default")[0] == 200,
+    )
     with ThreadPoolExecutor(32) as pool:
         return set(pool.map(create, range(options.objects)))
 
@@ -202,7 +248,9 @@ def run(system, options, pki):
         restarted = time.monotonic()
         expected |= kill_leaders_during_writes(server, store, options)
         missing = expected - server.list_names()
-        assert not missing, f"{len(missing)} acknowledged objects are missing, such as {min(missing)}"
+        assert not missing, (
+            f"{len(missing)} acknowledged objects are missing, such as {min(missing)}"
+        )
         for index in list(nodes.processes):
             store.kill(index)
     return filled - start, restarted - filled, store.cpu_seconds, store.peak_mebibytes
@@ -211,7 +259,9 @@ def run(system, options, pki):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kube-bin", type=Path, required=True, help="the Kubernetes binaries")
-    parser.add_argument("--systems", nargs="+", choices=["roost", "etcd"], default=["roost", "etcd"])
+    parser.add_argument(
+        "--systems", nargs="+", choices=["roost", "etcd"], default=["roost", "etcd"]
+    )
     parser.add_argument("--objects", type=int, default=100_000)
     parser.add_argument("--size", type=int, default=5000, help="bytes of data in each object")
     options = parser.parse_args()
@@ -221,7 +271,9 @@ def main():
         for system in options.systems:
             print(system, flush=True)
             rows.append((system, *run(system, options, pki)))
-    print("| Store | Create (s) | API server restart (s) | Store CPU time (s) | Peak per node (MiB) |")
+    print(
+        "| Store | Create (s) | API server restart (s) | Store CPU time (s) | Peak per node (MiB) |"
+    )
     print("| --- | --- | --- | --- | --- |")
     for system, *values in rows:
         print(f"| {system} |", " | ".join(f"{value:.0f}" for value in values), "|")

@@ -5,6 +5,7 @@ Requires Debian's python3-grpcio and python3-protobuf packages. Each result is a
 Responses are decoded only where a workload must inspect them, so that the client stays cheap.
 ROOST_BIN and ETCD_BIN override the directories of the servers.
 """
+
 import argparse
 import json
 import multiprocessing
@@ -16,7 +17,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/etcd"))
 
 from differential.api import DESCEND, SORT_FIELDS, TIMEOUT, Client, pb
 from node_processes import EtcdCluster, RoostCluster
@@ -35,9 +37,12 @@ def concurrently(function, items, threads=16):
 
 def fill(client, prefix, count, value_size):
     def write(start):
-        puts = [pb.PutRequest(key=b"%s/%07d" % (prefix, index), value=bytes(value_size))
-                for index in range(start, min(start + 125, count))]
+        puts = [
+            pb.PutRequest(key=b"%s/%07d" % (prefix, index), value=bytes(value_size))
+            for index in range(start, min(start + 125, count))
+        ]
         call(client, "Txn", pb.TxnRequest(success=[pb.RequestOp(put=put) for put in puts]))
+
     concurrently(write, range(0, count, 125), threads=4)
 
 
@@ -46,6 +51,7 @@ def timed(function, rounds=5):
         start = time.monotonic()
         function()
         return time.monotonic() - start
+
     return statistics.median(once() for _ in range(rounds))
 
 
@@ -56,6 +62,7 @@ def listing(prefix, **fields):
 def time_lists(client, request, count=1, rounds=5):
     def read(_):
         return call(client, "Range", request)
+
     return timed(lambda: concurrently(read, range(count)), rounds)
 
 
@@ -82,6 +89,7 @@ def generate_load(port, load, threads, started, stop):
     def repeat(client):
         while not stop.is_set():
             load(client, stop)
+
     started.set()
     concurrently(repeat, [Client(port) for _ in range(threads)])
 
@@ -130,6 +138,7 @@ def time_fan_out(port, writer):
             received = 0
             while received < 4 * 300_000:
                 received += len(next(stream))
+
     seconds = timed(deliver, rounds=3)
     for client in clients:
         client.channel.close()
@@ -140,15 +149,22 @@ def time_returning_watchers(client, divisor):
     def put(key):
         response = call(client, "Put", pb.PutRequest(key=key, value=b"x"))
         return pb.PutResponse.FromString(response).header.revision
+
     revision = put(b"marker")
     fill(client, b"missed", 50_000 // divisor, 64)
     put(b"w5000")
 
     def catch_up():
-        responses = watch(client, [pb.WatchCreateRequest(key=b"w%d" % n, start_revision=revision)
-                                   for n in range(1, 5001)])
+        responses = watch(
+            client,
+            [
+                pb.WatchCreateRequest(key=b"w%d" % n, start_revision=revision)
+                for n in range(1, 5001)
+            ],
+        )
         next(data for data in responses if b"w5000" in data)
         responses.cancel()
+
     return timed(catch_up, rounds=3)
 
 
@@ -161,8 +177,9 @@ def run_workloads(port, divisor):
     yield "500 watchers, 4 puts of 300 KB", time_fan_out(port, client)
     fill(client, b"large", 11_000 // divisor, 4096)
     yield "One list of 45 MB", time_lists(client, listing(b"large"))
-    newest = listing(b"large", limit=10, sort_order=DESCEND,
-                     sort_target=SORT_FIELDS.index("mod_revision"))
+    newest = listing(
+        b"large", limit=10, sort_order=DESCEND, sort_target=SORT_FIELDS.index("mod_revision")
+    )
     yield "Newest 10 keys of a 45 MB range", time_lists(client, newest)
     yield "3 lists of 25 MB on one connection", time_lists(client, listing(b"large", limit=6000), 3)
     medium = listing(b"large", limit=1500)
@@ -181,8 +198,11 @@ def run_workloads(port, divisor):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", action="store_true", help="print one JSON line per result")
-    parser.add_argument("--quick", action="store_true",
-                        help="smoke test with 1%% of the keys, which makes the results invalid")
+    parser.add_argument(
+        "--quick",
+        action="store_true",
+        help="smoke test with 1%% of the keys, which makes the results invalid",
+    )
     options = parser.parse_args()
     results = {}
     for system, cluster in ("roost", RoostCluster), ("etcd", EtcdCluster):

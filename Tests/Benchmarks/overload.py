@@ -6,6 +6,7 @@ processes, and kvbench saturates each with puts. A probe also sends up to 10 put
 result is a JSON object with each cluster's increase in term and its successful and failed probes.
 ROOST_BIN and ETCD_BIN override the directories of the programs.
 """
+
 import argparse
 import base64
 import contextlib
@@ -21,7 +22,7 @@ from pathlib import Path
 from threading import Event
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from node_processes import BIN, REQUEST_ERRORS, EtcdCluster, RoostCluster, spawn
 
@@ -46,8 +47,22 @@ def write(cluster, stop):
 def saturate(cluster, stop):
     """Runs kvbench until `stop` is set, restarting it if an election makes it exit."""
     endpoints = ",".join(cluster.endpoints)
-    command = [f"{BIN}/kvbench", "put", "--system", "etcd", "--endpoints", endpoints, "--quiet",
-               "--clients", "500", "--keys", "10000", "--no-fill", "--seconds", "86400"]
+    command = [
+        f"{BIN}/kvbench",
+        "put",
+        "--system",
+        "etcd",
+        "--endpoints",
+        endpoints,
+        "--quiet",
+        "--clients",
+        "500",
+        "--keys",
+        "10000",
+        "--no-fill",
+        "--seconds",
+        "86400",
+    ]
     while not stop.is_set():
         process = spawn(command, stdout=subprocess.DEVNULL)
         while not stop.wait(1) and process.poll() is None:
@@ -93,15 +108,22 @@ def measure(options, stack):
     for load in loads:
         load.result()
     return {
-        system: {"term_increase": cluster.leader_and_term()[1] - terms[system],
-                 **writers[system].result()}
-        for system, cluster in clusters.items()}
+        system: {
+            "term_increase": cluster.leader_and_term()[1] - terms[system],
+            **writers[system].result(),
+        }
+        for system, cluster in clusters.items()
+    }
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--processes", type=int, default=40,
-                        help="number of CPU-bound processes (default: %(default)s)")
+    parser.add_argument(
+        "--processes",
+        type=int,
+        default=40,
+        help="number of CPU-bound processes (default: %(default)s)",
+    )
     parser.add_argument("--seconds", type=float, default=600, help="default: %(default)s")
     parser.add_argument("--keep-logs", type=Path, metavar="DIR", help="save the members' logs")
     options = parser.parse_args()

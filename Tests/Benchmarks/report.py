@@ -7,6 +7,7 @@ measurement in the report has failed or is missing, even in a section that didn'
 Requires the binaries from `./cluster.sh build kvbench` and the systems from install.sh. ROOST_BIN
 and ETCD_BIN override the directories of Roost's and etcd's binaries.
 """
+
 import argparse
 import contextlib
 import datetime
@@ -44,8 +45,9 @@ def output_of(*command):
 
 def export_binary_directories():
     """Sets ROOST_BIN and ETCD_BIN as systems.sh does, so that all scripts use the same binaries."""
-    paths = output_of("bash", "-c", '. "$0"; echo "$ROOST_BIN"; echo "$ETCD35"',
-                      HERE / "systems.sh")
+    paths = output_of(
+        "bash", "-c", '. "$0"; echo "$ROOST_BIN"; echo "$ETCD35"', HERE / "systems.sh"
+    )
     os.environ["ROOST_BIN"], os.environ["ETCD_BIN"] = map(os.path.abspath, paths.splitlines())
 
 
@@ -58,9 +60,11 @@ def versions(section):
         REDIS: ["redis-server", "--version"],
     }
     try:
-        return {name: re.search(r"\d+\.\d+\.\d+(-rc\.\d+)?(\+debug)?", output_of(*command))[0]
-                for name, command in commands.items()
-                if any(name in row.systems for row in section.rows)}
+        return {
+            name: re.search(r"\d+\.\d+\.\d+(-rc\.\d+)?(\+debug)?", output_of(*command))[0]
+            for name, command in commands.items()
+            if any(name in row.systems for row in section.rows)
+        }
     except (OSError, subprocess.CalledProcessError) as error:
         sys.exit(f"report: {error}; run install.sh, and check ROOST_BIN and ETCD_BIN")
 
@@ -69,8 +73,10 @@ def check_build(build):
     """Exits if kvd is evidently not the build that the report would name."""
     libraries = output_of("ldd", f"{os.environ['ROOST_BIN']}/kvd")
     if build == DEFAULT_BUILD and "libswiftCore" in libraries:
-        sys.exit(f"report: kvd links the Swift runtime dynamically, so it isn't from `{build}`; "
-                 "rebuild it, or name its build command with --build")
+        sys.exit(
+            f"report: kvd links the Swift runtime dynamically, so it isn't from `{build}`; "
+            "rebuild it, or name its build command with --build"
+        )
 
 
 def machine():
@@ -78,16 +84,21 @@ def machine():
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     file_system = output_of("df", "--output=fstype", tempfile.gettempdir()).split()[-1]
     kernel = re.match(r"\d+\.\d+", platform.release())[0]
-    return (f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), "
-            f"{memory:.0f} GiB of RAM, {file_system}, Linux {kernel}")
+    return (
+        f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), "
+        f"{memory:.0f} GiB of RAM, {file_system}, Linux {kernel}"
+    )
 
 
 def run_script(name, *arguments, **environment):
     """Runs a script, kills any processes that it leaves, and returns the JSON lines it printed."""
     with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile("w+") as output:
         process = subprocess.Popen(
-            [HERE / name, *map(str, arguments)], stdout=output, start_new_session=True,
-            env={**os.environ, "TMPDIR": directory, **environment})
+            [HERE / name, *map(str, arguments)],
+            stdout=output,
+            start_new_session=True,
+            env={**os.environ, "TMPDIR": directory, **environment},
+        )
         try:
             if process.wait(SCRIPT_TIMEOUT):
                 log(f"{name} failed with status {process.returncode}")
@@ -105,8 +116,11 @@ class Recorder:
     """Collects the samples of one section. A failed run is recorded as `None`."""
 
     def __init__(self, section):
-        self.cells = {row.key(column): (system, row)
-                      for row in section.rows for column, system in row.systems.items()}
+        self.cells = {
+            row.key(column): (system, row)
+            for row in section.rows
+            for column, system in row.systems.items()
+        }
         self.systems = list(dict.fromkeys(system for system, _ in self.cells.values()))
         self.samples = {key: [] for key in self.cells}
 
@@ -129,8 +143,18 @@ class Recorder:
         for system in (systems or self.systems) * rounds:
             work = dict.fromkeys(row.workload for s, row in self.cells.values() if s == system)
             with tempfile.NamedTemporaryFile("r") as output:
-                run_script("compare.sh", "--systems", system, "--work", " ".join(work),
-                           "--rounds", 1, "--out", output.name, *flags)
+                run_script(
+                    "compare.sh",
+                    "--systems",
+                    system,
+                    "--work",
+                    " ".join(work),
+                    "--rounds",
+                    1,
+                    "--out",
+                    output.name,
+                    *flags,
+                )
                 lines = [json.loads(line) for line in output]
             for line in lines:
                 if sizes := [size for name, size in line.items() if name.startswith("rss_mb_")]:
@@ -167,11 +191,17 @@ def measure(name, options):
     elif name == "redis":
         requests = "2000" if is_quick else "50000"
         for _ in range(rounds):
-            recorder.record(run_script("redis-hot-key.py", "--json", ROOST_REQUESTS=requests))
+            recorder.record(run_script("redis_hot_key.py", "--json", ROOST_REQUESTS=requests))
     elif name == "overload":
         lines = run_script("overload.py", *["--processes", 1, "--seconds", 2] * is_quick)
-        recorder.record([{"tag": f"{system} overload", **counts}
-                         for line in lines for system, counts in line.items() if counts["puts"]])
+        recorder.record(
+            [
+                {"tag": f"{system} overload", **counts}
+                for line in lines
+                for system, counts in line.items()
+                if counts["puts"]
+            ]
+        )
     return recorder.samples
 
 
@@ -190,18 +220,33 @@ def split_page():
 
 def parse_options():
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     group = parser.add_mutually_exclusive_group()
-    group.add_argument("--only", nargs="+", choices=SECTIONS, metavar="SECTION",
-                       help=f"measure only these sections: {', '.join(SECTIONS)}")
+    group.add_argument(
+        "--only",
+        nargs="+",
+        choices=SECTIONS,
+        metavar="SECTION",
+        help=f"measure only these sections: {', '.join(SECTIONS)}",
+    )
     group.add_argument("--render", action="store_true", help="render the saved results only")
     parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
-    parser.add_argument("--build", default=DEFAULT_BUILD, metavar="COMMAND",
-                        help="the command that built kvd, for the report (default: %(default)s)")
-    parser.add_argument("--output", type=Path, metavar="DIR",
-                        help="keep the results, page, and chart in DIR instead of the repository")
-    parser.add_argument("--quick", action="store_true",
-                        help="smoke test with tiny workloads; requires --output")
+    parser.add_argument(
+        "--build",
+        default=DEFAULT_BUILD,
+        metavar="COMMAND",
+        help="the command that built kvd, for the report (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--output",
+        type=Path,
+        metavar="DIR",
+        help="keep the results, page, and chart in DIR instead of the repository",
+    )
+    parser.add_argument(
+        "--quick", action="store_true", help="smoke test with tiny workloads; requires --output"
+    )
     options = parser.parse_args()
     if options.quick and not options.output:
         parser.error("--quick requires --output, so that it can't overwrite real results")
@@ -229,8 +274,13 @@ def main():
         log(f"{name}: starting with {used}")
         start = time.monotonic()
         results[name] = {
-            "date": datetime.date.today().isoformat(), "machine": machine(), "versions": used,
-            "build": options.build, "is_quick": options.quick, "samples": measure(name, options)}
+            "date": datetime.date.today().isoformat(),
+            "machine": machine(),
+            "versions": used,
+            "build": options.build,
+            "is_quick": options.quick,
+            "samples": measure(name, options),
+        }
         save(results, results_path)
         log(f"{name}: finished in {time.monotonic() - start:.0f} s")
     before, after = split_page()

@@ -3,6 +3,7 @@
 
 As a script, prints a table of the JSON lines in the files that compare.sh has written.
 """
+
 import fileinput
 import json
 import math
@@ -17,9 +18,20 @@ from report_sections import ETCD, PEERS, REDIS, ROOST, SECTIONS, ZOOKEEPER
 Comparison = namedtuple("Comparison", "row peer ours theirs ratio is_loss")
 
 # The fields that a table of compare.sh's results shows.
-FIELDS = ("per_second", "p50_us", "p99_us", "handover_p50_us", "events_per_second", "event_p50_us",
-          "server_cpu_s_per_100k", "median_ms", "rss_mb_1", "rss_mb_3", "max_rss_mb",
-          "milliseconds")
+FIELDS = (
+    "per_second",
+    "p50_us",
+    "p99_us",
+    "handover_p50_us",
+    "events_per_second",
+    "event_p50_us",
+    "server_cpu_s_per_100k",
+    "median_ms",
+    "rss_mb_1",
+    "rss_mb_3",
+    "max_rss_mb",
+    "milliseconds",
+)
 
 WIDTH, ROW_HEIGHT, PLOT_LEFT, PLOT_RIGHT, VALUES_RIGHT = 940, 21, 345, 645, 850
 PROTOCOL_RIGHT = 750
@@ -51,9 +63,12 @@ def problems(results):
     missing = [f"{name}: not measured" for name in SECTIONS if name not in results]
     return missing + [
         f"{name}: {row.label} ({row.protocol} protocol): {column} failed"
-        for name, section in SECTIONS.items() if name in results
-        for row in section.rows for column in row.systems
-        if median(results[name], row, column) is None]
+        for name, section in SECTIONS.items()
+        if name in results
+        for row in section.rows
+        for column in row.systems
+        if median(results[name], row, column) is None
+    ]
 
 
 def compare(result, row, peer):
@@ -61,13 +76,18 @@ def compare(result, row, peer):
     if ours is None or theirs is None:
         return Comparison(row, peer, ours, theirs, None, False)
     top, bottom = (ours, theirs) if row.is_higher_better else (theirs, ours)
-    return Comparison(row, peer, ours, theirs, top / bottom if top and bottom else None,
-                      top < bottom)
+    return Comparison(
+        row, peer, ours, theirs, top / bottom if top and bottom else None, top < bottom
+    )
 
 
 def comparisons(results, peer):
-    return [compare(results.get(name, {}), row, peer)
-            for name, section in SECTIONS.items() for row in section.rows if peer in row.systems]
+    return [
+        compare(results.get(name, {}), row, peer)
+        for name, section in SECTIONS.items()
+        for row in section.rows
+        if peer in row.systems
+    ]
 
 
 def losses(results, peer):
@@ -87,17 +107,22 @@ def format_ratio(ratio):
 
 
 def wrap(text, indent=""):
-    return textwrap.fill(text, 100, subsequent_indent=indent, break_on_hyphens=False,
-                         break_long_words=False)
+    return textwrap.fill(
+        text, 100, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False
+    )
 
 
 def table(section, result):
     columns = list(dict.fromkeys(column for row in section.rows for column in row.systems))
-    lines = [["Workload", "Protocol", *columns, "Ratio"],
-             ["---"] * 2 + ["--:"] * (len(columns) + 1)]
+    lines = [
+        ["Workload", "Protocol", *columns, "Ratio"],
+        ["---"] * 2 + ["--:"] * (len(columns) + 1),
+    ]
     for row in section.rows:
-        cells = [format_value(median(result, row, column), row.unit)
-                 if column in row.systems else "" for column in columns]
+        cells = [
+            format_value(median(result, row, column), row.unit) if column in row.systems else ""
+            for column in columns
+        ]
         peer = next(peer for peer in PEERS if peer in row.systems)
         ratio = compare(result, row, peer).ratio
         cells.append(f"{format_ratio(ratio)} {peer}" if ratio else "n/a")
@@ -133,25 +158,29 @@ def comparison_table(results):
 
 def provenance(section, result):
     """Describes a section's date, versions, build, and number of runs."""
-    counts = {column: len(samples(result, row, column))
-              for row in section.rows for column in row.systems}
+    counts = {
+        column: len(samples(result, row, column)) for row in section.rows for column in row.systems
+    }
     versions = ", ".join(f"{name} {version}" for name, version in result["versions"].items())
     if len(set(counts.values())) == 1:
         runs = f"{counts[ROOST]} per system"
     else:
         runs = ", ".join(f"{count} for {column}" for column, count in counts.items())
-    return (f"Measured on {result['date']} ({versions}). Build: `{result['build']}`. "
-            f"Runs: {runs}.")
+    return f"Measured on {result['date']} ({versions}). Build: `{result['build']}`. Runs: {runs}."
 
 
 def loss_list(results):
     blocks = []
     for peer in PEERS:
         items = [
-            wrap(f"- {c.row.label} ({c.row.protocol} protocol): "
-                 f"{format_value(c.ours, c.row.unit)} vs. {format_value(c.theirs, c.row.unit)}"
-                 + (f" ({format_ratio(c.ratio)})" if c.ratio else ""), "  ")
-            for c in losses(results, peer)]
+            wrap(
+                f"- {c.row.label} ({c.row.protocol} protocol): "
+                f"{format_value(c.ours, c.row.unit)} vs. {format_value(c.theirs, c.row.unit)}"
+                + (f" ({format_ratio(c.ratio)})" if c.ratio else ""),
+                "  ",
+            )
+            for c in losses(results, peer)
+        ]
         if items:
             name = {REDIS: "one unreplicated Redis server", "Skeleton": "the skeleton"}
             blocks += [f"Compared with {name.get(peer, peer)}:", "\n".join(items)]
@@ -164,8 +193,10 @@ def markdown(results):
     if any(result["is_quick"] for result in results.values()):
         blocks.append("**These results come from a smoke test and are not valid.**")
     if failures := problems(results):
-        blocks += ["**This report is incomplete:**",
-                   "\n".join(wrap(f"- {failure}", "  ") for failure in failures)]
+        blocks += [
+            "**This report is incomplete:**",
+            "\n".join(wrap(f"- {failure}", "  ") for failure in failures),
+        ]
     if len(machines) == 1:
         blocks.append(wrap(f"Machine: {min(machines)}."))
     for name, section in SECTIONS.items():
@@ -175,9 +206,11 @@ def markdown(results):
             blocks += [table(section, result), wrap(provenance(section, result) + machine)]
         else:
             blocks.append("**Not measured.**")
-    blocks += ["### Where Roost is slower",
-               "This list includes every result in which Roost is behind, however small the gap.",
-               *loss_list(results)]
+    blocks += [
+        "### Where Roost is slower",
+        "This list includes every result in which Roost is behind, however small the gap.",
+        *loss_list(results),
+    ]
     return "\n\n".join(blocks)
 
 
@@ -197,19 +230,26 @@ def chart_groups(results):
 
 def bar(comparison, y, position):
     row, ratio, origin = comparison.row, comparison.ratio, position(1)
-    values = [format_value(value, row.unit) if value is not None else "no result"
-              for value in (comparison.ours, comparison.theirs)]
-    parts = [text(16, y, row.label), text(PROTOCOL_RIGHT, y, row.protocol, "note end"),
-             text(VALUES_RIGHT - 14, y, values[0], "note end"),
-             text(WIDTH - 16, y, values[1], "note end")]
+    values = [
+        format_value(value, row.unit) if value is not None else "no result"
+        for value in (comparison.ours, comparison.theirs)
+    ]
+    parts = [
+        text(16, y, row.label),
+        text(PROTOCOL_RIGHT, y, row.protocol, "note end"),
+        text(VALUES_RIGHT - 14, y, values[0], "note end"),
+        text(WIDTH - 16, y, values[1], "note end"),
+    ]
     if not ratio:
         return parts + [text(origin + 6, y, "n/a", "loss bold")]
     end = position(ratio)
     return parts + [
         f'<rect x="{min(origin, end):.1f}" y="{y - 12}" width="{max(abs(end - origin), 1):.1f}" '
         f'height="15" class="{"loss" if comparison.is_loss else "win"}"/>',
-        text(end - 6, y, format_ratio(ratio), "end") if comparison.is_loss
-        else text(end + 6, y, format_ratio(ratio))]
+        text(end - 6, y, format_ratio(ratio), "end")
+        if comparison.is_loss
+        else text(end + 6, y, format_ratio(ratio)),
+    ]
 
 
 def svg(results):
@@ -221,38 +261,57 @@ def svg(results):
         return PLOT_LEFT + (math.log(ratio) - low) / (high - low) * (PLOT_RIGHT - PLOT_LEFT)
 
     title = "Roost compared with etcd, ZooKeeper, and Redis"
-    versions = {name: version for result in results.values()
-                for name, version in result["versions"].items()}
-    parts = [text(16, 28, title, "bold"),
-             text(16, 47, "Selected workloads, plus Roost's largest losses (up to "
-                  f"{LOSSES_PER_PEER} per system). Ratios are on a log scale.", "note"),
-             text(position(1) - 8, 72, "← Roost is worse", "loss end"),
-             text(position(1) + 8, 72, "Roost is better →", "win")]
+    versions = {
+        name: version for result in results.values() for name, version in result["versions"].items()
+    }
+    parts = [
+        text(16, 28, title, "bold"),
+        text(
+            16,
+            47,
+            "Selected workloads, plus Roost's largest losses (up to "
+            f"{LOSSES_PER_PEER} per system). Ratios are on a log scale.",
+            "note",
+        ),
+        text(position(1) - 8, 72, "← Roost is worse", "loss end"),
+        text(position(1) + 8, 72, "Roost is better →", "win"),
+    ]
     y = 62
     for peer, group in groups.items():
         y += ROW_HEIGHT + 12
         nodes = "1 node, no replication" if peer == REDIS else "3 nodes"
-        parts += [text(16, y, f"{peer} {versions.get(peer, '')} ({nodes})", "bold"),
-                  text(PROTOCOL_RIGHT, y, "Protocol", "note bold end"),
-                  text(VALUES_RIGHT - 14, y, ROOST, "note bold end"),
-                  text(WIDTH - 16, y, peer, "note bold end"),
-                  f'<line x1="{position(1):.1f}" x2="{position(1):.1f}" y1="{y + 5}" '
-                  f'y2="{y + 7 + ROW_HEIGHT * len(group)}"/>']
+        parts += [
+            text(16, y, f"{peer} {versions.get(peer, '')} ({nodes})", "bold"),
+            text(PROTOCOL_RIGHT, y, "Protocol", "note bold end"),
+            text(VALUES_RIGHT - 14, y, ROOST, "note bold end"),
+            text(WIDTH - 16, y, peer, "note bold end"),
+            f'<line x1="{position(1):.1f}" x2="{position(1):.1f}" y1="{y + 5}" '
+            f'y2="{y + 7 + ROW_HEIGHT * len(group)}"/>',
+        ]
         for comparison in group:
             y += ROW_HEIGHT
             parts += bar(comparison, y, position)
-    notes = [f"Roost runs 3 nodes. All nodes and the client share one machine: {machine}."
-             for machine in sorted({result["machine"] for result in results.values()})]
+    notes = [
+        f"Roost runs 3 nodes. All nodes and the client share one machine: {machine}."
+        for machine in sorted({result["machine"] for result in results.values()})
+    ]
     builds = " or ".join(sorted({result["build"] for result in results.values()}))
     notes.append(f"The protocol is the one that Roost is called through. Build: {builds}")
     y += 12
     for note in notes + ["This report is incomplete."] * bool(problems(results)):
         y += 18
         parts.append(text(16, y, note, "note"))
-    return "\n".join([
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + 16}" '
-        f'viewBox="0 0 {WIDTH} {y + 16}" role="img">', f"<title>{title}</title>", STYLE,
-        '<rect width="100%" height="100%" rx="6" class="page"/>', *parts, "</svg>\n"])
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + 16}" '
+            f'viewBox="0 0 {WIDTH} {y + 16}" role="img">',
+            f"<title>{title}</title>",
+            STYLE,
+            '<rect width="100%" height="100%" rx="6" class="page"/>',
+            *parts,
+            "</svg>\n",
+        ]
+    )
 
 
 if __name__ == "__main__":

@@ -1,11 +1,17 @@
 """The sections and rows of the benchmark report. Every cell that a row declares is required."""
+
 from dataclasses import dataclass
 
 ROOST, ETCD, ZOOKEEPER, REDIS, SKELETON = "Roost", "etcd", "ZooKeeper", "Redis", "Skeleton"
 # The columns that Roost is compared with. A row's ratio uses the first one that the row has.
 PEERS = (ETCD, ZOOKEEPER, REDIS, SKELETON)
-SYSTEMS = {ROOST: "roost", ETCD: "etcd35", ZOOKEEPER: "zookeeper", REDIS: "redis1",
-           SKELETON: "skeleton"}
+SYSTEMS = {
+    ROOST: "roost",
+    ETCD: "etcd35",
+    ZOOKEEPER: "zookeeper",
+    REDIS: "redis1",
+    SKELETON: "skeleton",
+}
 PROTOCOLS = {"roost": "native", "roost-etcd": "etcd", "roost-redis": "Redis"}
 
 
@@ -47,8 +53,12 @@ def against(*peers, roost="roost"):
 
 
 def tls_row(label, workload, roost, **options):
-    systems = {ROOST: f"{roost}-tls", ETCD: "etcd35-tls",
-               "Roost without TLS": roost, "etcd without TLS": "etcd35"}
+    systems = {
+        ROOST: f"{roost}-tls",
+        ETCD: "etcd35-tls",
+        "Roost without TLS": roost,
+        "etcd without TLS": "etcd35",
+    }
     return Row(label, workload, systems, **options)
 
 
@@ -93,9 +103,15 @@ SECTIONS = {
             Row("Lock/unlock cycles, 64 clients", "lock:64", STORES, charted=(ETCD,)),
             Row("Lock handoffs, 50 clients on one lock", "lock-contended:50", REPLICATED),
             Row("Renewals of 10,000 leases", "lease", against(ETCD, REDIS)),
-            Row("Watch events, 1,000 watchers", "watch", STORES, "events_per_second",
-                charted=(ETCD,)),
-        ]),
+            Row(
+                "Watch events, 1,000 watchers",
+                "watch",
+                STORES,
+                "events_per_second",
+                charted=(ETCD,),
+            ),
+        ],
+    ),
     "connections": Section(
         "Connections, large values, and single leases",
         "Roost is accessed through the API of the system that it is compared with.",
@@ -105,13 +121,15 @@ SECTIONS = {
             Row("Puts, 5,000 connections", "connections:5000", ETCD_API),
             Row("SET, 3,000 connections", "connections:3000", REDIS_API),
             Row("Puts of 1 MB, 100 on one connection", "large-puts", ETCD_API),
-        ]),
+        ],
+    ),
     "lists": Section(
         "Lists and watches",
         "`Tests/Benchmarks/lists.py` calls each leader through the etcd API, and the times include "
         "its Python client. It starts each system once and reports the median of 3 to 2,000 "
         "repetitions, except that paging and the 128 ranges are timed once.",
-        [Row(name, name, BOTH, "ms", " ms", protocol="etcd") for name in LIST_WORKLOADS]),
+        [Row(name, name, BOTH, "ms", " ms", protocol="etcd") for name in LIST_WORKLOADS],
+    ),
     "redis": Section(
         "Redis commands on one key",
         "`redis-benchmark` calls Roost's leader and a single Redis server. The rate limiter is the "
@@ -121,7 +139,8 @@ SECTIONS = {
             Row("Rate limiter script, 500 clients", "limiter:500", REDIS_API),
             Row("HINCRBY of one field, 50 clients", "hincrby", REDIS_API),
             Row("HSET of one field among 5,000, 50 clients", "hset", REDIS_API),
-        ]),
+        ],
+    ),
     "failover": Section(
         "Failover",
         "Each run kills or freezes the leader of a new cluster, and then attempts a write on each "
@@ -129,11 +148,24 @@ SECTIONS = {
         "`kill -9`, the kernel closes the leader's connections, which alerts Roost's followers. "
         "After `kill -STOP`, they have to wait for a timeout, as they do when a host loses power.",
         [
-            Row("First write after the leader is killed", "failover", REPLICATED, "median_ms",
-                " ms", (ETCD, ZOOKEEPER)),
-            Row("First write after the leader freezes", "freeze", WITH_ETCD, "median_ms", " ms",
-                (ETCD,)),
-        ]),
+            Row(
+                "First write after the leader is killed",
+                "failover",
+                REPLICATED,
+                "median_ms",
+                " ms",
+                (ETCD, ZOOKEEPER),
+            ),
+            Row(
+                "First write after the leader freezes",
+                "freeze",
+                WITH_ETCD,
+                "median_ms",
+                " ms",
+                (ETCD,),
+            ),
+        ],
+    ),
     "tls": Section(
         "TLS",
         "Client connections use TLS, and peer connections use mutual TLS. These runs use 10,000 "
@@ -143,17 +175,25 @@ SECTIONS = {
             tls_row("Gets with TLS, 64 clients", "get:64", "roost"),
             tls_row("Puts with TLS, 64 clients", "put:64", "roost-etcd"),
             tls_row("Gets with TLS, 64 clients", "get:64", "roost-etcd"),
-        ]),
+        ],
+    ),
     "memory": Section(
         "Memory and restarts after a bulk load",
         "Each key is written once, which is the best case for memory. The table shows the resident "
         "memory of the largest node, 3 seconds after the last write. A restart is the time from "
         "starting all nodes, after `kill -9`, until a write succeeds.",
         [
-            Row("Memory per node, 1 million keys", "load", STORES, "max_rss_mb", " MiB",
-                (ETCD, ZOOKEEPER, REDIS)),
+            Row(
+                "Memory per node, 1 million keys",
+                "load",
+                STORES,
+                "max_rss_mb",
+                " MiB",
+                (ETCD, ZOOKEEPER, REDIS),
+            ),
             Row("Restart, 1 million keys", "restart", WITH_ETCD, "milliseconds", " ms"),
-        ]),
+        ],
+    ),
     "overwrites": Section(
         "Memory and restarts under sustained overwrites",
         "1,000 clients overwrite 100,000 keys (27 MB) as fast as they can for 30 seconds, so the "
@@ -164,16 +204,18 @@ SECTIONS = {
             Row("Sustained overwrites, 1,000 clients", "put:1000", WITH_ETCD),
             Row("Peak memory under overwrites", "peak", WITH_ETCD, "max_rss_mb", " MiB", (ETCD,)),
             Row("Restart after overwrites", "restart", WITH_ETCD, "milliseconds", " ms"),
-        ]),
+        ],
+    ),
     "overload": Section(
         "Elections under overload",
         "Both clusters run at the same time for 10 minutes, next to 40 CPU-bound processes, and "
         "500 clients saturate each with puts. Elections are counted as the increase in term. A "
         "probe sends up to 10 more puts per second, with a 5-second timeout.",
         [
-            Row("Elections under overload", "overload", BOTH, "term_increase", "",
-                protocol="etcd"),
-            Row("Failed probes under overload", "overload", BOTH, "failed_puts", "",
-                protocol="etcd"),
-        ]),
+            Row("Elections under overload", "overload", BOTH, "term_increase", "", protocol="etcd"),
+            Row(
+                "Failed probes under overload", "overload", BOTH, "failed_puts", "", protocol="etcd"
+            ),
+        ],
+    ),
 }

@@ -26,10 +26,9 @@ import tarfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
-from native_client import (Connection, Session, acquire, fenced_put, get, prefix16, put,
-                           release)
+from native_client import Connection, Session, acquire, fenced_put, get, prefix16, put, release
 from node_processes import BIN, RoostCluster
 
 RELEASES = Path(__file__).with_name("Releases")
@@ -48,8 +47,10 @@ LISTINGS = {
 
 # For each type of Redis value, the commands that write and read it.
 REDIS_VALUES = {
-    "SET string a": "GET string", "HSET hash a 1 b 2": "HGETALL hash",
-    "RPUSH list a b": "LRANGE list 0 -1", "SADD set a b": "SMEMBERS set",
+    "SET string a": "GET string",
+    "HSET hash a 1 b 2": "HGETALL hash",
+    "RPUSH list a b": "LRANGE list 0 -1",
+    "SADD set a b": "SMEMBERS set",
     "ZADD zset 1.5 a -2 b": "ZRANGE zset 0 -1 WITHSCORES",
 }
 
@@ -71,8 +72,10 @@ class Node(RoostCluster):
         with socket.create_connection((host, int(port)), timeout=60) as connection:
             for command in (f"AUTH cache {PASSWORD}", *commands, "QUIT"):
                 words = command.split()
-                connection.sendall(f"*{len(words)}\r\n".encode() + "".join(
-                    f"${len(word)}\r\n{word}\r\n" for word in words).encode())
+                connection.sendall(
+                    f"*{len(words)}\r\n".encode()
+                    + "".join(f"${len(word)}\r\n{word}\r\n" for word in words).encode()
+                )
             replies = connection.makefile().read().splitlines()
         assert not any(line[0] == "-" and line[1].isalpha() for line in replies), replies
         return replies
@@ -126,17 +129,26 @@ def requests(token, session, fence, retry):
     exists = b"\6\0" + prefix16(b"app/counter") + struct.pack("<Q", 1)
     transaction = b"\7\1\0" + exists + b"\2\0" + put(b"app/a", b"4") + get(b"app/a") + b"\0\0"
     commands = [
-        put(b"app/a", b"3"), transaction, put(b"forbidden", b""),
+        put(b"app/a", b"3"),
+        transaction,
+        put(b"forbidden", b""),
         b"\4\0" + prefix16(b"app/counter") + b"\0" + struct.pack("<q", 5),
-        fenced_put(b"app/b", b"5", b"app/lock", fence), release(b"app/lock", fence),
-        fenced_put(b"app/b", b"6", b"app/lock", fence), b"\2\1" + prefix16(b"app/a"), b"\x12",
+        fenced_put(b"app/b", b"5", b"app/lock", fence),
+        release(b"app/lock", fence),
+        fenced_put(b"app/b", b"6", b"app/lock", fence),
+        b"\2\1" + prefix16(b"app/a"),
+        b"\x12",
     ]
     return [
         (Connection.QUERY, b"\0" + get(b"app/counter")),
         (Connection.AUTHENTICATE, token.encode()),
-        (Connection.REQUEST, retry), (Connection.QUERY, b"\0" + get(b"app/counter")),
+        (Connection.REQUEST, retry),
+        (Connection.QUERY, b"\0" + get(b"app/counter")),
         (Connection.QUERY, b"\0\6\0" + keys + bytes(16)),
-        (Connection.WATCH, struct.pack("<QB", 7, 0) + prefix16(b"app/b") + prefix16(b"app/c") + bytes(8)),
+        (
+            Connection.WATCH,
+            struct.pack("<QB", 7, 0) + prefix16(b"app/b") + prefix16(b"app/c") + bytes(8),
+        ),
         *((Connection.REQUEST, session.request(command)) for command in commands),
     ]
 
@@ -157,10 +169,16 @@ def converse(node, frames):
 
 def record_with_swift(directory):
     """Runs the Swift tests that generate the log and the application's backup."""
-    paths = {"ROOST_RECORD_LOG": directory / "log.txt",
-             "ROOST_RECORD_APPLICATION": directory / "application.roost"}
-    subprocess.run(["swift", "test", "--filter", "FrozenLogTests/generatedLog|FrozenApplication"],
-                   check=True, cwd=Path(__file__).resolve().parents[2], env={**os.environ, **paths})
+    paths = {
+        "ROOST_RECORD_LOG": directory / "log.txt",
+        "ROOST_RECORD_APPLICATION": directory / "application.roost",
+    }
+    subprocess.run(
+        ["swift", "test", "--filter", "FrozenLogTests/generatedLog|FrozenApplication"],
+        check=True,
+        cwd=Path(__file__).resolve().parents[2],
+        env={**os.environ, **paths},
+    )
     for path in paths.values():
         assert path.is_file(), f"no test wrote {path}"
 
@@ -188,8 +206,11 @@ def record(directory):
 def check(directory):
     state = json.loads((directory / "state.json").read_text())
     recorded = (directory / "session.txt").read_text().splitlines()
-    frames = [(int(line.split()[1]), bytes.fromhex(line.split()[2]))
-              for line in recorded if line[0] == ">"]
+    frames = [
+        (int(line.split()[1]), bytes.fromhex(line.split()[2]))
+        for line in recorded
+        if line[0] == ">"
+    ]
     with Node(autostart=False) as node:
         node.start_from(directory / "data.tar.gz")
         node.check_state(state, "data directory")

@@ -16,6 +16,6 @@ def compare(name, lines):
     if os.environ.get("ROOST_REWRITE") == "1":
         listed |= current
         path.write_text("".join(line + "\n" for line in sorted(listed)))
-    return ([f"{name}: breaking change, missing: {line}" for line in sorted(listed - current)]
-            + [f"{name}: new, set ROOST_REWRITE=1 to freeze: {line}"
-               for line in sorted(current - listed)])
+    return [f"{name}: breaking change, missing: {line}" for line in sorted(listed - current)] + [
+        f"{name}: new, set ROOST_REWRITE=1 to freeze: {line}" for line in sorted(current - listed)
+    ]

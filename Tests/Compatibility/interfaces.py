@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 import frozen
 from node_processes import BIN, ROOT, STABLE_LEADER, RoostCluster, wait_until
@@ -74,7 +74,9 @@ def schema_lines(path, schema, is_input, document, parents=()):
     for keyword in ("enum", "x-extensible-enum"):
         yield from (f"{path} = {value}" for value in schema.get(keyword, []))
     children = [(f"{path}.{name}", child) for name, child in schema.get("properties", {}).items()]
-    children += [(path, child) for key in ("allOf", "anyOf", "oneOf") for child in schema.get(key, [])]
+    children += [
+        (path, child) for key in ("allOf", "anyOf", "oneOf") for child in schema.get(key, [])
+    ]
     children += [(path + "[]", schema["items"])] if "items" in schema else []
     for child_path, child in children:
         yield from schema_lines(child_path, child, is_input, document, parents)
@@ -106,10 +108,15 @@ def http_schema(document):
     for path, item in document["paths"].items():
         for method in set(item) & {"get", "put", "post", "delete"}:
             name, operation = f"{method.upper()} {path}", item[method]
-            parameters = [resolve(parameter, document)
-                          for parameter in item.get("parameters", []) + operation.get("parameters", [])]
-            required = sorted(parameter["name"] for parameter in parameters if parameter.get("required"))
-            yield f"{name} is {operation['operationId']}, and requires {' '.join(required) or 'nothing'}"
+            parameters = [
+                resolve(parameter, document)
+                for parameter in item.get("parameters", []) + operation.get("parameters", [])
+            ]
+            required = sorted(
+                parameter["name"] for parameter in parameters if parameter.get("required")
+            )
+            requirements = " ".join(required) or "nothing"
+            yield f"{name} is {operation['operationId']}, and requires {requirements}"
             for parameter in parameters:
                 label = f"{name} {parameter['in']} {parameter['name']}"
                 yield from schema_lines(label, parameter["schema"], True, document)
@@ -132,8 +139,10 @@ def metrics(text):
     yield from re.findall(r"^# TYPE (.*)", text, re.MULTILINE)
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
         for label, value in re.findall(r'(\w+)="(.*?)"', labels):
-            varies = (label in ("le", "member", "grpc_code")
-                      or name in ("roost_info", "etcd_server_version"))
+            varies = label in ("le", "member", "grpc_code") or name in (
+                "roost_info",
+                "etcd_server_version",
+            )
             yield f"{name} {label}" + ("" if varies else f"={value}")
 
 
@@ -154,12 +163,16 @@ def main():
     # Only a leader with TLS, peers, and a snapshot has every metric.
     flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
     with RoostCluster(2, flags, is_secure=True) as cluster:
+
         def page_with_snapshot():
             cluster.kvctl("put", "filler", "x" * 100_000)
             page = fetch(cluster, "/metrics")
             return "roost_last_snapshot" in page and "roost_certificate" in page and page
+
         problems += frozen.compare("metrics", metrics(wait_until(page_with_snapshot, "a snapshot")))
-        problems += frozen.compare("http", http_schema(json.loads(fetch(cluster, "/v1/openapi.json"))))
+        problems += frozen.compare(
+            "http", http_schema(json.loads(fetch(cluster, "/v1/openapi.json")))
+        )
     sys.exit("\n".join(problems) or print("interfaces: passed"))
 
 

@@ -19,7 +19,7 @@ import threading
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from native_client import Session, put
 from node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_until
@@ -27,16 +27,22 @@ from node_processes import BIN, REQUEST_ERRORS, ROOT, RoostCluster, spawn, wait_
 # The edits that a release with a new command makes. Kind 11 is a put that appends "!".
 EDITS = [
     ("Program.swift", 'let release = "', 'let release = "9'),
-    ("Features.swift", "current = Features()",
-     "current = Features(level: FeatureLevel(release: 2), "
-     "additions: [Addition(kind: 11, level: FeatureLevel(release: 2))])"),
+    (
+        "Features.swift",
+        "current = Features()",
+        "current = Features(level: FeatureLevel(release: 2), "
+        "additions: [Addition(kind: 11, level: FeatureLevel(release: 2))])",
+    ),
     ("CommandKind.swift", "case put = 1\n", "case put = 1\n  case exclaim = 11\n"),
     ("CommandTraits.swift", "case .put:", "case .put, .exclaim:"),
     ("CommandCodec.swift", "case .put, .delete,", "case .exclaim, .put, .delete,"),
-    ("CommandOperationCodec.swift", "    case .delete: self =",
-     "    case .exclaim:\n      let put = try Put(decoding: &input)\n"
-     "      self = .put(Put(key: put.key, value: put.value + [33], options: put.options))\n"
-     "    case .delete: self ="),
+    (
+        "CommandOperationCodec.swift",
+        "    case .delete: self =",
+        "    case .exclaim:\n      let put = try Put(decoding: &input)\n"
+        "      self = .put(Put(key: put.key, value: put.value + [33], options: put.options))\n"
+        "    case .delete: self =",
+    ),
     ("ReplicatedState+Audit.swift", "case .put, .update,", "case .exclaim, .put, .update,"),
 ]
 UNSUPPORTED, UPGRADE_REQUIRED = 2, 118
@@ -52,8 +58,11 @@ def build_next_release(directory):
         text = path.read_text()
         assert text.count(old) == 1, f"{name} doesn't contain {old!r} exactly once"
         path.write_text(text.replace(old, new))
-    subprocess.run(["swift", "build", "--quiet", "--package-path", directory], check=True,
-                   env={**os.environ, "ROOST_ONLY": "kvd"})
+    subprocess.run(
+        ["swift", "build", "--quiet", "--package-path", directory],
+        check=True,
+        env={**os.environ, "ROOST_ONLY": "kvd"},
+    )
     return directory / ".build/debug"
 
 
@@ -62,8 +71,18 @@ class MixedCluster(RoostCluster):
 
     def __init__(self):
         # Frequent snapshots make each build load the other's.
-        super().__init__(3, ["--snapshot-threshold", "1MiB", "--segment-size", "16MiB",
-                             "--election-timeout", "1s", "--no-busy-poll"])
+        super().__init__(
+            3,
+            [
+                "--snapshot-threshold",
+                "1MiB",
+                "--segment-size",
+                "16MiB",
+                "--election-timeout",
+                "1s",
+                "--no-busy-poll",
+            ],
+        )
         self.builds = {}
 
     def command(self, index):
@@ -76,10 +95,12 @@ class MixedCluster(RoostCluster):
 
     def status(self):
         """Waits until no node has a problem, and returns the nodes."""
+
         def find():
             self.check_running()
             status = json.loads(self.kvctl("status", "-o", "json"))
             return status["failureTolerance"] == 1 and status["nodes"]
+
         return wait_until(find, "a healthy cluster", ignoring=(AssertionError,))
 
     def lock(self, *command):
@@ -127,11 +148,17 @@ def main():
 
         def expect(level, supported_levels, code):
             """Checks the cluster under load, where `code` is a new node's reply to the command."""
+
             def levels():
-                return [(node.get("featureLevel"), node.get("supportedFeatureLevel"))
-                        for node in cluster.status()]
-            wait_until(lambda: levels() == [(level, each) for each in supported_levels],
-                       f"level {level} on nodes that support {supported_levels}")
+                return [
+                    (node.get("featureLevel"), node.get("supportedFeatureLevel"))
+                    for node in cluster.status()
+                ]
+
+            wait_until(
+                lambda: levels() == [(level, each) for each in supported_levels],
+                f"level {level} on nodes that support {supported_levels}",
+            )
             for writer in writers:
                 writer.wait_for_writes()
             codes = [cluster.exclaim(index) for index in range(3)]
@@ -147,7 +174,9 @@ def main():
                 cluster.start(index)
                 supported = [2 if cluster.builds.get(each) == new else 1 for each in range(3)]
                 expect(1, supported, UPGRADE_REQUIRED)
-            print(f"{name}: {sum(len(writer.keys) for writer in writers)} writes so far", flush=True)
+            print(
+                f"{name}: {sum(len(writer.keys) for writer in writers)} writes so far", flush=True
+            )
 
         cluster.kvctl("upgrade", "hold")
         install(new, "upgraded")
@@ -170,8 +199,9 @@ def main():
             writer.join()
         acknowledged = {key for writer in writers for key in writer.keys}
         for index in range(3):
-            entries = cluster.call(index, "kv/range", key="bG9hZC8=", range_end="bG9hZDA=",
-                                   keys_only=True)["kvs"]
+            entries = cluster.call(
+                index, "kv/range", key="bG9hZC8=", range_end="bG9hZDA=", keys_only=True
+            )["kvs"]
             lost = acknowledged - {entry["key"] for entry in entries}
             assert not lost, f"node {index + 1} lost {len(lost)} acknowledged writes"
         held.unlink()

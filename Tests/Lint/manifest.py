@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Checks the build settings that Package.swift computes, with and without ROOST_STRICT."""
+
 import json
 import os
 import pathlib
@@ -14,7 +15,9 @@ def load_targets(**variables):
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ROOST_")} | variables
     with tempfile.TemporaryDirectory() as scratch:
         command = ["swift", "package", "--scratch-path", scratch, "dump-package"]
-        output = subprocess.run(command, cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE)
+        output = subprocess.run(
+            command, cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE
+        )
     return json.loads(output.stdout)["targets"]
 
 

@@ -3,6 +3,7 @@
 The patterns rely on the layout that `swift format` produces. They don't know about types, so a few
 of the mutants don't compile.
 """
+
 import dataclasses
 import hashlib
 import re
@@ -97,8 +98,9 @@ class Mutant:
     def diff(self):
         before = self.source[self.source.rfind("\n", 0, self.start) + 1 : self.start]
         after = self.source[self.end : self.source.find("\n", self.end)]
-        old, new = (" ".join((before + code + after).split())
-                    for code in (self.original, self.replacement))
+        old, new = (
+            " ".join((before + code + after).split()) for code in (self.original, self.replacement)
+        )
         return f"  - {old}\n  + {new}".rstrip()
 
 
@@ -148,8 +150,12 @@ def token_faults(code):
             start = re.search(r"[\w$.?\[\]]* $", code[max(0, match.start() - 100) : match.start()])
             operand, end = start[0], match.end() + len(" nil")
             if re.match(r"[\w$]", operand):
-                yield (match.start() - len(operand), end,
-                       f"{operand}{OPERATORS[match[0]][0]} nil", "(# != (@))")
+                yield (
+                    match.start() - len(operand),
+                    end,
+                    f"{operand}{OPERATORS[match[0]][0]} nil",
+                    "(# != (@))",
+                )
         elif not (match[0] == "+" and re.search(CONCATENATION, line_at(code, match.start()))):
             yield *match.span(), OPERATORS[match[0]][0]
     for match in re.finditer(r"(?<![\w.])(Swift\.)?(min|max)\(", code):
@@ -221,13 +227,16 @@ def instrument(source, numbers):
     """
     edits, declarations = [], ""
     for mutant, number in numbers.items():
-        prefix, keeps_original, suffix = (
-            mutant.template.replace("#", f"isMutant({number})").partition("@"))
+        prefix, keeps_original, suffix = mutant.template.replace(
+            "#", f"isMutant({number})"
+        ).partition("@")
         if keeps_original:
             # At the same offset, longer ranges open first and close last.
             length = mutant.end - mutant.start
-            edits += [(mutant.start, mutant.start, -length, prefix),
-                      (mutant.end, mutant.end, length, suffix)]
+            edits += [
+                (mutant.start, mutant.start, -length, prefix),
+                (mutant.end, mutant.end, length, suffix),
+            ]
         elif mutant.template:
             edits.append((mutant.start, mutant.end, 0, prefix))
         else:
@@ -237,7 +246,8 @@ def instrument(source, numbers):
             right = "b()" if signature == LOGICAL else "b"
             declarations += (
                 f"infix operator {name}: {precedence}\n@usableFromInline func {name} {signature} "
-                f"{{ isMutant({number}) ? a {new} {right} : a {mutant.original} {right} }}\n")
+                f"{{ isMutant({number}) ? a {new} {right} : a {mutant.original} {right} }}\n"
+            )
             edits.append((mutant.start, mutant.end, 0, name))
     for start, end, _, text in sorted(edits, reverse=True):
         source = source[:start] + text + source[end:]

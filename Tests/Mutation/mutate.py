@@ -5,6 +5,7 @@ The whole sample is compiled once, into a copy of the package in .build/mutation
 variable selects one mutant at a time. Each mutant runs against the suites that reach it, fastest
 first, until a test fails, crashes, or exceeds its CPU time limit.
 """
+
 import argparse
 import collections
 import os
@@ -39,7 +40,8 @@ Suite = collections.namedtuple("Suite", "seconds name reached")
 def files_in(path):
     """Returns the files at or below `path`, other than build products."""
     return [
-        file for file in ([path] if path.is_file() else sorted(path.rglob("*")))
+        file
+        for file in ([path] if path.is_file() else sorted(path.rglob("*")))
         if file.is_file() and ".build" not in file.relative_to(path).parts
     ]
 
@@ -47,7 +49,8 @@ def files_in(path):
 def find_mutants(paths):
     return [
         mutant
-        for path in paths for file in files_in(path.resolve())
+        for path in paths
+        for file in files_in(path.resolve())
         if file.suffix == ".swift" and "BugInjection" not in file.parts
         for mutant in mutants.find(str(file.relative_to(ROOT)), file.read_text())
     ]
@@ -57,7 +60,8 @@ def update_copy(numbers):
     """Copies the package with the given mutants compiled in, writing only the files that differ."""
     contents = {
         str(file.relative_to(ROOT)): file.read_bytes()
-        for name in COPIED for file in files_in(ROOT / name)
+        for name in COPIED
+        for file in files_in(ROOT / name)
     }
     contents["Tests/XCTMain.swift"] = ENTRY_POINT
     for path in sorted({mutant.path for mutant in numbers}):
@@ -85,8 +89,13 @@ def build(sample, targets):
     while True:
         update_copy(numbers)
         result = subprocess.run(
-            command, cwd=COPY, env=ENVIRONMENT | {"ROOST_ONLY": targets}, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+            command,
+            cwd=COPY,
+            env=ENVIRONMENT | {"ROOST_ONLY": targets},
+            text=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         if result.returncode == 0:
             return numbers
         errors = set(re.findall(r"(Sources/\S+\.swift):(\d+):\d+: .*error: ", result.stdout))
@@ -115,9 +124,14 @@ def run_suites(names, number=None, cpu_limit=600):
         environment["ROOST_MUTANT"] = str(number)
     start, output = cpu_seconds(), ""
     with subprocess.Popen(
-        [*TEST_COMMAND, "--no-parallel", "--filter", f"^({'|'.join(names)})/"], cwd=COPY,
-        env=environment, preexec_fn=set_limits, text=True, errors="replace",
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        [*TEST_COMMAND, "--no-parallel", "--filter", f"^({'|'.join(names)})/"],
+        cwd=COPY,
+        env=environment,
+        preexec_fn=set_limits,
+        text=True,
+        errors="replace",
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
     ) as process:
         for line in process.stdout:
             output += line
@@ -182,7 +196,8 @@ def main():
     counts = collections.Counter()
     for mutant in sorted(sample, key=lambda mutant: (mutant.path, mutant.start)):
         outcome, reason = (
-            test(numbers[mutant], suites) if mutant in numbers else ("uncompilable", "skipped"))
+            test(numbers[mutant], suites) if mutant in numbers else ("uncompilable", "skipped")
+        )
         counts[outcome] += 1
         print(f"{mutant.id} {mutant.path}:{mutant.lines[0]}: {outcome} ({reason})", flush=True)
         if outcome == "survived":

@@ -9,6 +9,7 @@ import statistics
 import time
 
 import roost
+
 from support import Nodes
 
 VALUE = b"x" * 100

@@ -16,6 +16,7 @@ from unittest import mock
 import roost
 from roost import If, Op
 from roost._transport import Request
+
 from support import Nodes, background, expect_error, wait_until
 
 

@@ -9,6 +9,7 @@ import subprocess
 import sys
 
 import roost
+
 from support import ENVIRONMENT, ROOT, Nodes, expect_error, wait_until
 
 PAGE = (ROOT / "Docs/guides/JOBS.md").read_text()

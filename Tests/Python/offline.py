@@ -13,9 +13,9 @@ from pathlib import Path
 from unittest import mock
 
 import roost
-from support import ROOT, background, expect_error, free_port
 
 import frozen
+from support import ROOT, background, expect_error, free_port
 
 
 def client_of(listener):

@@ -7,15 +7,18 @@ from pathlib import Path
 
 import roost
 
-sys.path[1:1] = [str(Path(__file__).parents[1] / name) for name in ("Interop", "Compatibility")]
-from node_processes import ENVIRONMENT, ROOT, RoostCluster, free_port, wait_until
+sys.path[1:1] = [
+    str(Path(__file__).parents[1] / name) for name in ("Interop/support", "Compatibility")
+]
+from node_processes import ENVIRONMENT, ROOT, RoostCluster, free_port, wait_until  # noqa: F401
 
 
 def expect_error(expected, action):
     """Returns the exception that `action` raises, given its class or its code."""
+    error_class = roost.Error if isinstance(expected, str) else expected
     try:
         action()
-    except roost.Error if isinstance(expected, str) else expected as error:
+    except error_class as error:
         assert not isinstance(expected, str) or error.code == expected, (expected, error)
         return error
     raise AssertionError(f"expected {expected}")

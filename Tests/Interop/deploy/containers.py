@@ -59,8 +59,12 @@ class Walkthrough:
         (self.home / "Docs").symlink_to(ROOT / "Docs")
         self.setup_dir = self.home / "roost-setup"
         self.environment = {
-            "PATH": f"{image.bin_dir}:{os.environ['PATH']}", "HOME": self.home,
-            "EXEC_DIR": network.directory, "IMAGE": "roost:old", "NEW_IMAGE": "roost:new"}
+            "PATH": f"{image.bin_dir}:{os.environ['PATH']}",
+            "HOME": self.home,
+            "EXEC_DIR": network.directory,
+            "IMAGE": "roost:old",
+            "NEW_IMAGE": "roost:new",
+        }
         self.start_control_plane()
         self.kubelet = Kubelet(network, image, self.kubectl)
         self.writer = self.backup_started = self.backup_blocks = None
@@ -100,8 +104,10 @@ class Walkthrough:
         self.follow(blocks)
         assert path.read_text() != old
         for host in HOSTS:
-            wait_until(f"{host} serves the new certificate",
-                       lambda: ssl.get_server_certificate((host, 7401)) == path.read_text())
+            wait_until(
+                f"{host} serves the new certificate",
+                lambda: ssl.get_server_certificate((host, 7401)) == path.read_text(),
+            )
 
     def upgrade(self, blocks):
         self.follow(blocks)
@@ -132,25 +138,37 @@ class Walkthrough:
         (self.home / "admission.yaml").write_text(ADMISSION)
         self.start_daemon("etcd")
         self.start_daemon(
-            "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certificates",
-            f"--advertise-address={TEST_ADDRESS}", "--service-cluster-ip-range=10.96.0.0/24",
-            "--token-auth-file=tokens", "--admission-control-config-file=admission.yaml",
-            "--service-account-issuer=https://test", "--service-account-key-file=accounts.key",
-            "--service-account-signing-key-file=accounts.key")
-        wait_until("the API server is ready",
-                   lambda: self.kubectl("get", "--raw", "/readyz", check=False) == "ok")
+            "kube-apiserver",
+            "--etcd-servers=http://127.0.0.1:2379",
+            "--cert-dir=certificates",
+            f"--advertise-address={TEST_ADDRESS}",
+            "--service-cluster-ip-range=10.96.0.0/24",
+            "--token-auth-file=tokens",
+            "--admission-control-config-file=admission.yaml",
+            "--service-account-issuer=https://test",
+            "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key",
+        )
+        wait_until(
+            "the API server is ready",
+            lambda: self.kubectl("get", "--raw", "/readyz", check=False) == "ok",
+        )
         self.start_daemon(
-            "kube-controller-manager", "--kubeconfig=.kube/config", "--leader-elect=false",
+            "kube-controller-manager",
+            "--kubeconfig=.kube/config",
+            "--leader-elect=false",
             "--secure-port=0",
-            "--controllers=statefulset,disruption,job,serviceaccount,pvc-protection")
+            "--controllers=statefulset,disruption,job,serviceaccount,pvc-protection",
+        )
 
     def start_daemon(self, *command):
         with open(self.home / f"{command[0]}.log", "w") as log:
             subprocess.Popen(command, cwd=self.home, env=self.environment, stdout=log, stderr=log)
 
     def shell(self, script):
-        return run("bash", "-euo", "pipefail", "-c", KUBECTL + script, cwd=self.home,
-                   env=self.environment)
+        return run(
+            "bash", "-euo", "pipefail", "-c", KUBECTL + script, cwd=self.home, env=self.environment
+        )
 
     def follow(self, blocks):
         run_blocks(blocks, self.shell)
@@ -161,8 +179,9 @@ class Walkthrough:
     def can_evict(self, pod):
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
         path = f"/api/v1/namespaces/roost/pods/{pod}/eviction?dryRun=All"
-        output = self.kubectl("create", "--raw", path, "-f", "-", input=json.dumps(eviction),
-                              check=False)
+        output = self.kubectl(
+            "create", "--raw", path, "-f", "-", input=json.dumps(eviction), check=False
+        )
         assert "Success" in output or "disruption budget" in output, output
         return "Success" in output
 
@@ -178,7 +197,7 @@ def check_compose(network, image):
     assert sum("build" in service for service in services.values()) == 1
     network.publish({name: network.addresses[name] for name in services})
     workloads = []
-    for name, service in services.items():
+    for service in services.values():
         volume, path = service["volumes"][0].split(":")
         directory = network.directory / volume
         directory.mkdir(mode=0o700)
@@ -191,12 +210,23 @@ def check_compose(network, image):
     wait_until(f"{first.name} is listening", (network.directory / "data-1/admin.socket").exists)
     first.execute(*first.launcher, "kvctl", "init", "--timeout", "1m")
     for workload, health_check in workloads:
-        wait_until(f"{workload.name} is healthy", lambda: not workload.execute(
-            *workload.launcher, *health_check, check=False).returncode)
+        wait_until(
+            f"{workload.name} is healthy",
+            lambda: not workload.execute(*workload.launcher, *health_check, check=False).returncode,
+        )
     # Published ports reach the container's address, not its loopback interface.
     endpoints = ",".join(network.addresses[name] for name in services)
-    run(f"{image.bin_dir}/kvctl", "put", "a", "1", "--endpoints", endpoints, "--timeout", "1m",
-        env={"HOME": network.directory})
+    run(
+        f"{image.bin_dir}/kvctl",
+        "put",
+        "a",
+        "1",
+        "--endpoints",
+        endpoints,
+        "--timeout",
+        "1m",
+        env={"HOME": network.directory},
+    )
     for workload, _ in workloads:
         workload.kill()
 

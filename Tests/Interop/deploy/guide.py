@@ -24,8 +24,11 @@ class Block:
     def count_commands(self):
         """Counts commands, including chained and nested ones. A loop's body counts once."""
         lines = [line.strip() for line in self.script.replace("\\\n", " ").splitlines()]
-        return sum(1 + len(re.findall(r"&&|\|\|?|;|\$\(", line)) for line in lines
-                   if not re.fullmatch(r"|#.*|for .*; do|done", line))
+        return sum(
+            1 + len(re.findall(r"&&|\|\|?|;|\$\(", line))
+            for line in lines
+            if not re.fullmatch(r"|#.*|for .*; do|done", line)
+        )
 
 
 def read_sections(page):

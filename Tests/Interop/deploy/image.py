@@ -19,7 +19,7 @@ from pathlib import Path
 
 from machines import CGROUPS, ROOT, isolate, run, step, wait_until
 
-sys.path.append(str(ROOT / "Tests/Interop"))
+sys.path.append(str(ROOT / "Tests/Interop/support"))
 from chromium import Browser
 
 DOCKERFILE = ROOT / "Docs/deploy/Dockerfile"
@@ -48,8 +48,11 @@ def use_private_storage():
     os.mkdir("/run/test")
     os.chdir("/run/test")
     Path("containers.conf").write_text(CONTAINERS_CONF)
-    os.environ.update(CONTAINERS_CONF="/run/test/containers.conf", STORAGE_DRIVER="overlay",
-                      BUILDAH_ISOLATION="chroot")
+    os.environ.update(
+        CONTAINERS_CONF="/run/test/containers.conf",
+        STORAGE_DRIVER="overlay",
+        BUILDAH_ISOLATION="chroot",
+    )
 
 
 def buildah(*arguments):
@@ -57,8 +60,19 @@ def buildah(*arguments):
 
 
 def build(context, tag, *options):
-    run("buildah", "build", "--pull-never", "--layers", "--network=host", "-f", DOCKERFILE,
-        "-t", tag, *options, context)
+    run(
+        "buildah",
+        "build",
+        "--pull-never",
+        "--layers",
+        "--network=host",
+        "-f",
+        DOCKERFILE,
+        "-t",
+        tag,
+        *options,
+        context,
+    )
 
 
 def create_base_images(archive, bin_dir):
@@ -111,6 +125,7 @@ def check_merge():
     run(ROOT / ".ci/merge-release.sh", "v1.2.3", "merged", *architectures)
     assert run("sha256sum", "--check", "SHA256SUMS", cwd="merged").stdout.count(": OK") == 3
     with tarfile.open("merged/roost-1.2.3-image.oci.tar") as archive:
+
         def read_blob(descriptor):
             return json.load(archive.extractfile("blobs/" + descriptor["digest"].replace(":", "/")))
 
@@ -122,8 +137,10 @@ def check_merge():
 
 def start_node(name, arguments):
     run("podman", "run", "--detach", "--pull=never", "--name", name, *arguments)
-    wait_until("the node is listening", lambda: "admin.socket" in run(
-        "podman", "exec", name, "ls", "/data").stdout)
+    wait_until(
+        "the node is listening",
+        lambda: "admin.socket" in run("podman", "exec", name, "ls", "/data").stdout,
+    )
     run("podman", "exec", name, "kvctl", "put", "greeting", "hello", "--timeout", "1m")
 
 
@@ -136,8 +153,10 @@ def check_development_node(bin_dir):
     arguments = shlex.split(command)
     start_node("documented", arguments)
     assert run("podman", "exec", "documented", "id", "-u").stdout.strip() == "7401"
-    wait_until("the node is ready", lambda: not run(
-        "curl", "--fail", URL + "readyz", check=False).returncode)
+    wait_until(
+        "the node is ready",
+        lambda: not run("curl", "--fail", URL + "readyz", check=False).returncode,
+    )
     value = run(f"{bin_dir}/kvctl", "get", "greeting", "--timeout", "1m", env={"HOME": os.getcwd()})
     assert value.stdout.strip() == "hello", value.stdout
     with Browser() as browser:
@@ -148,8 +167,9 @@ def check_development_node(bin_dir):
     run("podman", "stop", "documented")
 
     step("the image's defaults don't expose a node")
-    refused = run("podman", "run", *(word for word in arguments if word != "--allow-remote"),
-                  check=False)
+    refused = run(
+        "podman", "run", *(word for word in arguments if word != "--allow-remote"), check=False
+    )
     assert refused.returncode and "--allow-remote" in refused.stdout, refused.stdout
     start_node("default", ["-p", "127.0.0.1:7401:7401", "roost", "--dev"])
     assert run("curl", URL, check=False).returncode

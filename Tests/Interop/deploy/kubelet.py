@@ -37,8 +37,16 @@ class Workload(Container):
         uid, gid = user or image.user
         variables = {"PATH": "/usr/local/bin:/usr/bin", **image.environment, **(environment or {})}
         self.launcher = [
-            "setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups", "--no-new-privs",
-            "--bounding-set=-all", "env", "-i", *map("=".join, variables.items())]
+            "setpriv",
+            f"--reuid={uid}",
+            f"--regid={gid}",
+            "--clear-groups",
+            "--no-new-privs",
+            "--bounding-set=-all",
+            "env",
+            "-i",
+            *map("=".join, variables.items()),
+        ]
         for program in ("kvd", "kvctl"):
             shutil.copy(Path(image.bin_dir, program), self.path("/usr/local/bin"))
 
@@ -84,7 +92,8 @@ class Kubelet(threading.Thread):
         items = json.loads(self.kubectl("get", "pods,secrets,services,pvc", "-o", "json"))["items"]
         pods, secrets, services, claims = (
             [item for item in items if item["kind"] == kind]
-            for kind in ("Pod", "Secret", "Service", "PersistentVolumeClaim"))
+            for kind in ("Pod", "Secret", "Service", "PersistentVolumeClaim")
+        )
         self.claim_ids = {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in claims}
         self.publish_names(pods, services)
         self.stop_pods_except(pods)
@@ -112,9 +121,12 @@ class Kubelet(threading.Thread):
         for service in services:
             spec, metadata = service["spec"], service["metadata"]
             for pod in pods:
-                if (spec["clusterIP"] == "None" and pod["spec"].get("subdomain") == metadata["name"]
-                        and spec["selector"].items() <= pod["metadata"]["labels"].items()
-                        and (spec.get("publishNotReadyAddresses") or is_ready(pod))):
+                if (
+                    spec["clusterIP"] == "None"
+                    and pod["spec"].get("subdomain") == metadata["name"]
+                    and spec["selector"].items() <= pod["metadata"]["labels"].items()
+                    and (spec.get("publishNotReadyAddresses") or is_ready(pod))
+                ):
                     name = f"{self.host(pod)}.{metadata['name']}.{metadata['namespace']}.svc"
                     names[name] = self.network.addresses[self.host(pod)]
         self.network.publish(names)
@@ -152,6 +164,7 @@ class Kubelet(threading.Thread):
         workload.launch(command, mounts)
         self.workloads[pod["metadata"]["uid"]] = workload
         if pod["spec"]["restartPolicy"] == "Always":
+
             def has_started():
                 assert workload.is_running, workload.log()
                 pid = workload.init_pid()
@@ -187,11 +200,14 @@ class Kubelet(threading.Thread):
         if (phase, ready) != (pod["status"]["phase"], is_ready(pod)):
             now = time.strftime("%FT%TZ", time.gmtime())
             condition = {"type": "Ready", "status": str(ready), "lastTransitionTime": now}
-            patch = {"metadata": {"uid": pod["metadata"]["uid"]},
-                     "status": {"phase": phase, "conditions": [condition]}}
+            patch = {
+                "metadata": {"uid": pod["metadata"]["uid"]},
+                "status": {"phase": phase, "conditions": [condition]},
+            }
             # This fails if the pod was just deleted, which the next round handles.
-            self.kubectl("patch", "pod", name, "--subresource=status", "-p", json.dumps(patch),
-                         check=False)
+            self.kubectl(
+                "patch", "pod", name, "--subresource=status", "-p", json.dumps(patch), check=False
+            )
 
 
 def is_ready(pod):

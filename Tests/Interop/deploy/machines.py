@@ -58,9 +58,26 @@ def isolate(keeps_network=False):
     os.environ["ROOST_TEST_ISOLATED"] = "1"
     network = [] if keeps_network else ["--net"]
     # The shell is PID 1, and reaps the processes of stopped containers.
-    os.execvp("unshare", [
-        "unshare", "--mount", *network, "--cgroup", "--pid", "--fork", "--kill-child",
-        "--mount-proc", "bash", "-c", '"$@"; exit', "init", sys.executable, "-B", *sys.argv])
+    os.execvp(
+        "unshare",
+        [
+            "unshare",
+            "--mount",
+            *network,
+            "--cgroup",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "--mount-proc",
+            "bash",
+            "-c",
+            '"$@"; exit',
+            "init",
+            sys.executable,
+            "-B",
+            *sys.argv,
+        ],
+    )
 
 
 class Network:
@@ -106,8 +123,23 @@ class Network:
         """Creates a host's network namespace."""
         port = f"port{address.split('.')[-1]}"
         run("ip", "netns", "add", name)
-        run("ip", "link", "add", "name", port, "up", "master", "lan", "type", "veth",
-            "peer", "name", "eth0", "netns", name)
+        run(
+            "ip",
+            "link",
+            "add",
+            "name",
+            port,
+            "up",
+            "master",
+            "lan",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "eth0",
+            "netns",
+            name,
+        )
         run("ip", "-n", name, "address", "add", f"{address}/24", "dev", "eth0")
         for device in ("lo", "eth0"):
             run("ip", "-n", name, "link", "set", device, "up")
@@ -130,8 +162,15 @@ class Container:
         self.root, upper, work = (self.directory / part for part in ("root", "upper", "work"))
         for path in (self.root, upper, work, self.cgroup):
             path.mkdir(parents=True)
-        run("mount", "-t", "overlay", "overlay", self.root,
-            "-o", f"lowerdir={network.base},upperdir={upper},workdir={work}")
+        run(
+            "mount",
+            "-t",
+            "overlay",
+            "overlay",
+            self.root,
+            "-o",
+            f"lowerdir={network.base},upperdir={upper},workdir={work}",
+        )
         self.path("/etc/hostname").write_text(name + "\n")
         for file in ("hosts", "resolv.conf"):
             self.path(f"/etc/{file}").write_text("")
@@ -147,17 +186,30 @@ class Container:
         """Starts the container with additional arguments for systemd-nspawn."""
         network = self.network
         command = [
-            "systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe",
-            "--link-journal=no", "--resolv-conf=off", "--timezone=off",
-            f"--directory={self.root}", f"--machine={self.directory.name.replace('_', 'x')}",
-            f"--hostname={self.name}", f"--network-namespace-path=/run/netns/{self.name}",
+            "systemd-nspawn",
+            "--quiet",
+            "--register=no",
+            "--keep-unit",
+            "--console=pipe",
+            "--link-journal=no",
+            "--resolv-conf=off",
+            "--timezone=off",
+            f"--directory={self.root}",
+            f"--machine={self.directory.name.replace('_', 'x')}",
+            f"--hostname={self.name}",
+            f"--network-namespace-path=/run/netns/{self.name}",
             f"--bind-ro={network.hosts_file}:/etc/hosts",
-            *(f"--bind-ro={directory}" for directory in network.swift_runtime), *arguments]
+            *(f"--bind-ro={directory}" for directory in network.swift_runtime),
+            *arguments,
+        ]
         with open(self.directory / "console", "a") as console:
             self.process = subprocess.Popen(
                 ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self.cgroup, *command],
                 env={"PATH": PATH, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
-                stdin=subprocess.DEVNULL, stdout=console, stderr=console)
+                stdin=subprocess.DEVNULL,
+                stdout=console,
+                stderr=console,
+            )
 
     @property
     def is_running(self):
@@ -217,8 +269,17 @@ class Machine(Container):
 
     def shell(self, script, **options):
         """Runs a script as root in its home directory, stopping at the first failure."""
-        return self.execute("env", "--chdir=/root", "bash", "-euo", "pipefail", "-c", script,
-                            env={"PATH": PATH, "HOME": "/root"}, **options)
+        return self.execute(
+            "env",
+            "--chdir=/root",
+            "bash",
+            "-euo",
+            "pipefail",
+            "-c",
+            script,
+            env={"PATH": PATH, "HOME": "/root"},
+            **options,
+        )
 
     def log(self):
         return self.shell("journalctl --unit roost --unit cron --lines 40", check=False).stdout

@@ -16,14 +16,13 @@ import shutil
 import ssl
 import sys
 import time
-from pathlib import Path
 
 from guide import read_sections, run_blocks
 from machines import PATH, ROOT, Machine, Network, isolate, run, step, wait_until
 from writer import Writer, request, tls_context
 
-sys.path.append(str(Path(__file__).parent.parent))
-from chromium import Browser  # noqa: E402
+sys.path.append(str(ROOT / "Tests/Interop/support"))
+from chromium import Browser
 
 INITIAL_HOSTS = ["node1", "node2", "node3"]
 ADDED_HOSTS = ["node4", "node5"]
@@ -49,8 +48,12 @@ class Walkthrough:
 
     def install_the_package(self, blocks):
         # Only the real machine has the checkout and the packaging tools.
-        environment = {"PATH": PATH, "HOME": self.admin.path("/root"),
-                       "ROOST_BIN_DIR": self.bin_dir, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
+        environment = {
+            "PATH": PATH,
+            "HOME": self.admin.path("/root"),
+            "ROOST_BIN_DIR": self.bin_dir,
+            "DPKG_DEB_COMPRESSOR_TYPE": "none",
+        }
         run_blocks(blocks[:1], lambda script: run("bash", "-ec", script, cwd=ROOT, env=environment))
         self.follow(blocks[1:])
         depends = self.output("dpkg-query --show --showformat='${Depends}' roost")
@@ -92,7 +95,8 @@ class Walkthrough:
             shutil.copy(self.admin.path("/root") / path, home)
         environment = {"PATH": f"{self.bin_dir}:{PATH}", "HOME": str(home)}
         outputs = run_blocks(
-            blocks[1:], lambda script: run("bash", "-ec", script, cwd=home, env=environment))
+            blocks[1:], lambda script: run("bash", "-ec", script, cwd=home, env=environment)
+        )
         assert outputs[-1].splitlines()[-1] == value, outputs
         os.environ["HOME"] = str(home)
         with Browser() as browser:
@@ -143,8 +147,10 @@ class Walkthrough:
         for host in self.hosts:
             new = (self.setup_dir / f"hosts/{host}/node.pem").read_text()
             assert new != old_certificates[host]
-            wait_until(f"{host} serves its new certificate",
-                       lambda: ssl.get_server_certificate((host, 7401)) == new)
+            wait_until(
+                f"{host} serves its new certificate",
+                lambda: ssl.get_server_certificate((host, 7401)) == new,
+            )
         assert self.pids() == pids, "a node restarted"
         self.output("""cmp roost-setup/clients/prometheus.pem /etc/prometheus/roost/prometheus.pem
             cmp roost-setup/clients/backup.pem /etc/roost-backup/backup.pem""")
@@ -170,8 +176,11 @@ class Walkthrough:
             dpkg-deb -Znone --build new new.deb""")
         hold, restart, finish = blocks
         # Upgrade, roll back, and upgrade again.
-        for package, steps in (("new", [hold, restart]), ("old", [restart]),
-                               ("new", [restart, finish])):
+        for package, steps in (
+            ("new", [hold, restart]),
+            ("old", [restart]),
+            ("new", [restart, finish]),
+        ):
             self.output(f"cp {package}.deb roost.deb")
             self.follow(steps)
             for server in self.servers.values():
@@ -189,7 +198,7 @@ class Walkthrough:
 
     def recover_from_quorum_loss(self, blocks):
         survivor, others = self.hosts[-1], self.hosts[:-1]
-        lost = self.hosts[:len(self.hosts) // 2 + 1]
+        lost = self.hosts[: len(self.hosts) // 2 + 1]
         recover, add = blocks
         self.output("kvctl member lead 1")
         # A linearizable read shows that all earlier writes have reached the survivor.
@@ -203,7 +212,7 @@ class Walkthrough:
         for host in self.hosts:
             assert request(host, self.writer.context, "PUT", "/v1/keys/orders/x", "x")[0] != 200
         empty = self.sections["Restore a backup"][0]
-        self.follow([empty.replacing("node1 node2 node3", " ".join(others[len(lost):]))])
+        self.follow([empty.replacing("node1 node2 node3", " ".join(others[len(lost) :]))])
         self.follow([recover.replacing("node3", survivor)])
         self.writer.wait_for_progress()
         self.check_backups_are_kept()
@@ -258,6 +267,7 @@ class Walkthrough:
 
     def follow(self, blocks):
         """Runs blocks in a terminal, because the guide shows kvctl's output for terminals."""
+
         def run_in_terminal(script):
             command = shlex.quote(shlex.join(["bash", "-euo", "pipefail", "-c", script]))
             return self.admin.shell(f"TERM=dumb NO_COLOR=1 script -qec {command} /dev/null")
@@ -275,8 +285,14 @@ class Walkthrough:
 
     def query(self, expression):
         """Returns the result of a PromQL query, or None if Prometheus is unavailable."""
-        result = self.admin.execute("curl", "-sf", "--data-urlencode", f"query={expression}",
-                                    "http://localhost:9090/api/v1/query", check=False)
+        result = self.admin.execute(
+            "curl",
+            "-sf",
+            "--data-urlencode",
+            f"query={expression}",
+            "http://localhost:9090/api/v1/query",
+            check=False,
+        )
         return None if result.returncode else json.loads(result.stdout)["data"]["result"]
 
     def wait_for_alert(self, labels):
@@ -284,8 +300,9 @@ class Walkthrough:
 
     def wait_for_scrapes(self):
         expression = f"timestamp(roost_has_leader) > {time.time()} and roost_has_leader == 1"
-        wait_until("all nodes are scraped",
-                   lambda: len(self.query(expression) or []) == len(self.hosts))
+        wait_until(
+            "all nodes are scraped", lambda: len(self.query(expression) or []) == len(self.hosts)
+        )
 
     def last_backup_time(self):
         backups = self.admin.path("/var/backups/roost").glob("*.roost")
@@ -293,6 +310,7 @@ class Walkthrough:
 
     def wait_for_next_backup(self):
         """Lets cron take one more backup, and returns a time before that backup started."""
+
         def is_idle():
             return self.admin.shell("pgrep --euid backup", check=False).returncode != 0
 
@@ -328,7 +346,7 @@ class Walkthrough:
 
     def check_fault_tolerance(self, host):
         """Checks that the cluster survives the loss of a minority that includes `host`."""
-        minority = [host, *(other for other in self.hosts if other != host)][:len(self.hosts) // 2]
+        minority = [host, *(other for other in self.hosts if other != host)][: len(self.hosts) // 2]
         for name in minority:
             self.servers[name].kill()
         self.writer.wait_for_progress()
@@ -363,8 +381,10 @@ def main():
         walkthrough.wait_for_next_backup()
         walkthrough.wait_for_scrapes()
         walkthrough.remove_package()
-        step(f"passed: of {len(walkthrough.writer.writes)} acknowledged writes, "
-             f"the {len(missing)} missing ones were not promised")
+        step(
+            f"passed: of {len(walkthrough.writer.writes)} acknowledged writes, "
+            f"the {len(missing)} missing ones were not promised"
+        )
 
 
 if __name__ == "__main__":

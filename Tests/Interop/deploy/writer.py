@@ -65,8 +65,11 @@ class Writer(threading.Thread):
         writes = list(self.writes)
         stored = dict(line.split("\t")[:2] for line in read_keys().splitlines())
         missing = [write for write in writes if write.key not in stored]
-        lost = [write for write in missing
-                if not any(start <= write.acknowledged <= end for start, end in self.losses)]
+        lost = [
+            write
+            for write in missing
+            if not any(start <= write.acknowledged <= end for start, end in self.losses)
+        ]
         assert not lost, f"lost {len(lost)} of {len(writes)} acknowledged writes: {lost[:10]}"
         wrong = [write for write in writes if stored.get(write.key, write.value) != write.value]
         assert not wrong, f"wrong values: {wrong[:10]}"

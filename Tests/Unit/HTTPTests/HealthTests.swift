@@ -125,7 +125,7 @@ import Testing
     let metrics = server.sendRequest("GET /metrics").body
     #expect(try Self.runPromtool("check", "metrics", input: metrics) == "")
     #expect(try Self.runPromtool("check", "rules", "Docs/deploy/alerts.yml") == "")
-    #expect(try Self.runPromtool("test", "rules", "Tests/Interop/deploy/alerts-test.yml") == "")
+    #expect(try Self.runPromtool("test", "rules", "Tests/Interop/deploy/alerts_test.yml") == "")
   }
 
   // Invariants: K2.

@@ -1,0 +1,263 @@
+#!/usr/bin/env python3
+"""Fills a cluster with real memory and disk limits until it rejects writes, and then recovers it.
+
+usage: limits.py [--bin DIR] [--memory MIB] [--disk MIB] [VALUE_SIZE ...]
+
+Needs root, because each node runs in a memory cgroup with its data on a loop device.
+"""
+
+import argparse
+import concurrent.futures
+import contextlib
+import hashlib
+import itertools
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
+
+from node_processes import BIN, RoostCluster, spawn, wait_until
+
+FLAGS = ["--no-busy-poll", "--heartbeat-interval", "100ms", "--election-timeout", "1s"]
+IS_CGROUP_V1 = os.path.isdir("/sys/fs/cgroup/memory")
+WRITERS = 8
+
+
+class Rejected(Exception):
+    """An error reply."""
+
+
+class Redis:
+    """A minimal Redis client."""
+
+    def __init__(self, port):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
+        self.file = self.socket.makefile("rb")
+
+    def __call__(self, *words):
+        words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+        body = b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+        self.socket.sendall(b"*%d\r\n" % len(words) + body)
+        return self.read()
+
+    def read(self):
+        line = self.file.readline()
+        if not line:
+            raise ConnectionError("connection closed")
+        kind, rest = line[:1], line[1:-2]
+        if kind == b"-":
+            raise Rejected(rest.decode())
+        if kind == b"+":
+            return rest
+        count = int(rest)
+        if kind == b":":
+            return count
+        if count < 0:
+            return None
+        return (
+            [self.read() for _ in range(count)] if kind == b"*" else self.file.read(count + 2)[:-2]
+        )
+
+
+class Machine:
+    """A memory cgroup and a small file system, in which one node runs."""
+
+    def __init__(self, nodes, index, options, cleanup):
+        self.nodes, self.index, self.port = nodes, index, nodes.ports[index]
+        volume, image = nodes.data(index).parent, nodes.home / f"{index}.img"
+        subprocess.run(["truncate", "-s", f"{options.disk}M", image], check=True)
+        subprocess.run(["mkfs.ext4", "-q", "-m", "0", image], check=True)
+        subprocess.run(["mount", "-o", "loop", image, volume], check=True)
+        cleanup.callback(subprocess.run, ["umount", "-l", volume])
+        self.cgroup = Path("/sys/fs/cgroup", "memory" * IS_CGROUP_V1, f"{nodes.home.name}-{index}")
+        self.cgroup.mkdir()
+        cleanup.callback(self.cgroup.rmdir)
+        self.limit_memory(options.memory)
+        cleanup.callback(self.kill)
+
+    def limit_memory(self, mib):
+        limit_file = "memory.limit_in_bytes" if IS_CGROUP_V1 else "memory.max"
+        (self.cgroup / limit_file).write_text(str(mib << 20))
+
+    def snapshot_count(self):
+        return self.nodes.log(self.index).read_text().count("saved a snapshot")
+
+    def confined(self, *command):
+        return ["sh", "-c", f'echo $$ >{self.cgroup}/cgroup.procs && exec "$@"', "sh", *command]
+
+    def start(self, *flags):
+        self.nodes.start(self.index, *flags, wrapper=self.confined())
+
+    def kill(self):
+        if self.index in self.nodes.processes:
+            self.nodes.kill(self.index)
+
+    def peak_mib(self):
+        """Returns the node's peak resident memory, and fails if a node has exited."""
+        self.nodes.check_running()
+        pid = self.nodes.processes[self.index].pid
+        lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+        return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
+
+    def key_count(self):
+        """Waits until the node serves requests, and returns its number of keys."""
+
+        def count():
+            self.nodes.check_running()
+            return [Redis(self.port)("DBSIZE")]
+
+        return wait_until(count, "a reply to DBSIZE", 180, ignoring=[OSError, Rejected])[0]
+
+
+def batch_keys(batch, size):
+    count = max(1, min(250, 500_000 // size))
+    return [f"key{batch * count + index:09}" for index in range(count)]
+
+
+def value_of(key, size):
+    return (hashlib.md5(key.encode()).hexdigest().encode() * (size // 32 + 1))[:size]
+
+
+def write(machines, size, batches):
+    """Writes batches through all nodes, and returns the successful ones and the rejections."""
+
+    def run_writer(number):
+        client, written = Redis(machines[number % len(machines)].port), []
+        for batch in batches:
+            pairs = [word for key in batch_keys(batch, size) for word in (key, value_of(key, size))]
+            try:
+                client("MSET", *pairs)
+            except Rejected as error:
+                return written, str(error)
+            written.append(batch)
+        return written, None
+
+    with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        results = list(pool.map(run_writer, range(WRITERS)))
+    return [batch for written, _ in results for batch in written], [e for _, e in results if e]
+
+
+def verify(machine, size, batches):
+    assert machine.key_count() == len(batches) * len(batch_keys(0, size))
+    client = Redis(machine.port)
+    for batch in batches[:: max(1, len(batches) // 100)]:
+        keys = batch_keys(batch, size)
+        assert client("MGET", *keys) == [value_of(key, size) for key in keys], f"batch {batch}"
+
+
+def create_machines(count, options, cleanup):
+    nodes = cleanup.enter_context(RoostCluster(count, FLAGS, options.bin, autostart=False))
+    return [Machine(nodes, index, options, cleanup) for index in range(count)]
+
+
+def overwrite_during_snapshots(machines, size, batches):
+    """Overwrites every key until each node has saved a snapshot."""
+    counts = [machine.snapshot_count() for machine in machines]
+    while any(machine.snapshot_count() == count for machine, count in zip(machines, counts)):
+        _, errors = write(machines, size, iter(batches))
+        assert not errors, errors
+
+
+def restore(spare, backup, options):
+    """Starts a node from a backup, after checking that it fails cleanly with too little memory."""
+    spare.limit_memory(options.memory // 4)
+    spare.start("--restore", backup)
+    status = spare.nodes.processes.pop(0).wait(120)
+    log = spare.nodes.log(0).read_text()
+    assert status > 0 and "need a node with" in log, (status, log)
+    assert not list(spare.nodes.data(0).glob("*.snapshot*")), "the failed restore left a snapshot"
+    spare.limit_memory(options.memory)
+    spare.start("--restore", backup)
+
+
+def check(options, size, cleanup):
+    machines = create_machines(3, options, cleanup)
+    kvctl = [options.bin / "kvctl", "--endpoints", ",".join(machines[0].nodes.endpoints)]
+    start = time.monotonic()
+
+    def report(step, nodes=machines):
+        peaks = ", ".join(str(machine.peak_mib()) for machine in nodes)
+        print(f"  {time.monotonic() - start:4.0f} s  {step}; peak memory {peaks} MiB", flush=True)
+
+    for machine in machines:
+        machine.start()
+    for machine in machines:
+        machine.key_count()
+    try:
+        batches, errors = write(machines, size, itertools.count())
+    finally:
+        report("filled")
+    assert all(error.startswith("OOM storage quota exceeded") for error in errors), errors
+    key_count = len(batches) * len(batch_keys(0, size))
+    print(f"          {key_count} keys, {key_count * size >> 20} MiB of values: {errors[0]}")
+
+    # A slow backup retains the old values for longer than any snapshot does.
+    slow_backup = spawn(
+        [*kvctl, "backup", "create", machines[0].nodes.home / "slow", "--rate", "1MiB"]
+    )
+    cleanup.callback(slow_backup.kill)
+    overwrite_during_snapshots(machines, size, batches)
+    slow_backup.kill()
+    report("overwrote every key during snapshots and a backup")
+
+    machines[2].kill()
+    for _ in range(2):
+        overwrite_during_snapshots(machines[:2], size, batches)
+    machines[2].start()
+    verify(machines[2], size, batches)
+    report("caught up a member that had a full, outdated state")
+
+    machines[1].kill()
+    shutil.rmtree(machines[1].nodes.data(1))
+    machines[1].start()
+    replace = [*kvctl, "member", "replace", "2", "--yes", "--timeout", "120s"]
+    wait_until(lambda: subprocess.run(replace).returncode == 0, "the replacement", 180)
+    verify(machines[1], size, batches)
+    report("replaced a member")
+
+    for machine in machines:
+        machine.kill()
+    for machine in machines:
+        machine.start()
+    for machine in machines:
+        verify(machine, size, batches)
+    report("restarted")
+
+    [spare] = create_machines(1, options, cleanup)
+    backup = spare.nodes.home / "backup"
+    subprocess.run(
+        spare.confined(*kvctl, "backup", "create", backup, "--rate", "200MiB"), check=True
+    )
+    restore(spare, backup, options)
+    verify(spare, size, batches)
+    report("restored a backup", [spare])
+    spare.kill()
+
+    subprocess.run([*kvctl, "rm", "-r", "redis/", "--yes", "--timeout", "60s"], check=True)
+    _, errors = write(machines, size, iter(batches[: len(batches) // 2]))
+    assert not errors, errors
+    report("deleted every key and wrote half of them again")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("sizes", type=int, nargs="*", default=[100, 9_000, 1_000_000])
+    parser.add_argument("--bin", type=Path, default=BIN)
+    parser.add_argument("--memory", type=int, default=512, help="MiB of memory per node")
+    parser.add_argument("--disk", type=int, default=2048, help="MiB of disk per node")
+    options = parser.parse_args()
+    for size in options.sizes:
+        print(f"values of {size} bytes", flush=True)
+        with contextlib.ExitStack() as cleanup:
+            check(options, size, cleanup)
+    print("passed")
+
+
+if __name__ == "__main__":
+    main()

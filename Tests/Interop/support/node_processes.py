@@ -1,0 +1,318 @@
+"""Runs Roost, etcd, and Redis servers on free loopback ports, for the tests and benchmarks.
+
+ROOST_BIN and ETCD_BIN override the default directories of the programs.
+"""
+
+import contextlib
+import http.client
+import itertools
+import json
+import os
+import re
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parents[3]
+BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
+ETCD = os.path.join(os.environ.get("ETCD_BIN", ""), "etcd")
+# The caller's settings could reconfigure a server, or point a tool at another cluster.
+ENVIRONMENT = {
+    name: value
+    for name, value in os.environ.items()
+    if not re.match("ETCD|KVD_|ROOST_|.*_proxy$", name, re.IGNORECASE)
+}
+# For tests that don't expect a leader change, which a stall of 300 ms would cause by default.
+STABLE_LEADER = ["--election-timeout", "2s", "--no-busy-poll"]
+REQUEST_ERRORS = (OSError, http.client.HTTPException)
+
+_reserved_ports = []
+_cluster_ids = itertools.count(1)
+
+
+def wait_until(condition, description, timeout=120, ignoring=()):
+    """Polls `condition` and returns its first true result. `ignoring` lists exceptions to retry."""
+    deadline = time.monotonic() + timeout
+    while True:
+        with contextlib.suppress(*ignoring):
+            if result := condition():
+                return result
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {description}")
+        time.sleep(0.05)
+
+
+def free_port():
+    """Returns a port that the kernel assigns to no other socket until this script exits."""
+    # A server can bind the port too, because it sets SO_REUSEADDR and this socket never listens.
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    _reserved_ports.append(holder)
+    return holder.getsockname()[1]
+
+
+def spawn(command, stdin=subprocess.DEVNULL, **options):
+    """Starts a process that the kernel kills when the calling thread exits, even on SIGKILL."""
+    command = ["setpriv", "--pdeathsig", "KILL", *map(str, command)]
+    return subprocess.Popen(command, stdin=stdin, env=ENVIRONMENT, **options)
+
+
+class TLSFiles(NamedTuple):
+    """The paths of a CA certificate, and of a certificate and key for both servers and clients."""
+
+    ca: Path
+    certificate: Path
+    key: Path
+
+
+class Servers:
+    """A context manager that runs servers, indexed from 0, and deletes their data on exit.
+
+    Subclasses define `command(index)`. Unless `autostart` is false, entering the context starts all
+    servers and waits until they are ready. An exception prints the end of each log.
+    """
+
+    def __init__(self, size, flags=(), tls=None, autostart=True, endpoints=None):
+        self.flags, self.tls, self.autostart = list(flags), tls, autostart
+        self.endpoints = endpoints or [f"127.0.0.1:{free_port()}" for _ in range(size)]
+        self.ports = [int(endpoint.split(":")[1]) for endpoint in self.endpoints]
+        self.processes, self.token = {}, None
+        self.temporary = tempfile.TemporaryDirectory(prefix="roost-")
+        self.home = Path(self.temporary.name)
+        for index in range(size):
+            self.data(index).parent.mkdir()
+
+    def __enter__(self):
+        if threading.current_thread() is threading.main_thread():
+            # Delete the data if the script is terminated.
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+        with contextlib.ExitStack() as cleanup:
+            cleanup.push(self)
+            if self.autostart:
+                for index in range(len(self.ports)):
+                    self.start(index)
+                self.wait_until_ready()
+            cleanup.pop_all()
+        return self
+
+    def __exit__(self, exc_type, exc_value, traceback):
+        for index in list(self.processes):
+            self.kill(index)
+        for log in sorted(self.home.glob("*.log")) if exc_type else []:
+            print(f"== {type(self).__name__}, {log.name}", file=sys.stderr)
+            print(log.read_text(errors="replace")[-2000:], file=sys.stderr)
+        self.temporary.cleanup()
+
+    def data(self, index):
+        return self.home / f"node{index + 1}" / "data"
+
+    def log(self, index):
+        return self.home / f"node{index + 1}.log"
+
+    def start(self, index, *flags, wrapper=(), **options):
+        """Starts a server with additional flags, as the arguments of the command `wrapper`."""
+        command = [*wrapper, *self.command(index), *self.flags, *flags]
+        with open(self.log(index), "a") as log:
+            self.processes[index] = spawn(command, stdout=log, stderr=log, **options)
+
+    def kill(self, index):
+        process = self.processes.pop(index)
+        process.kill()
+        process.wait()
+
+    def check_running(self):
+        for index, process in self.processes.items():
+            status = process.poll()
+            assert status is None, f"node {index + 1} exited with status {status}"
+
+    def wait_until_ready(self, timeout=120):
+        def is_ready():
+            self.check_running()
+            return all(map(self.is_ready, self.processes))
+
+        wait_until(is_ready, "the servers to be ready", timeout, REQUEST_ERRORS)
+
+
+class Cluster(Servers):
+    """Servers that elect a leader and serve etcd's JSON gateway."""
+
+    def request(self, index, method, timeout=30, **fields):
+        """Calls the gateway, and returns the HTTP status and the first line of the body."""
+        if self.tls:
+            context = ssl.create_default_context(cafile=self.tls.ca)
+            context.load_cert_chain(self.tls.certificate, self.tls.key)
+            connection = http.client.HTTPSConnection(
+                self.endpoints[index], timeout=timeout, context=context
+            )
+        else:
+            connection = http.client.HTTPConnection(self.endpoints[index], timeout=timeout)
+        with contextlib.closing(connection):
+            headers = {"Authorization": self.token} if self.token else {}
+            connection.request("POST", f"/v3/{method}", json.dumps(fields), headers)
+            response = connection.getresponse()
+            return response.status, response.readline().decode()
+
+    def call(self, index, method, **fields):
+        """Returns the gateway's response to a call that must succeed."""
+        status, body = self.request(index, method, **fields)
+        if status != 200:
+            raise http.client.HTTPException(f"{method} returned {status}: {body}")
+        return json.loads(body)
+
+    def is_ready(self, index):
+        """Returns whether a node serves a linearizable read, or asks for credentials."""
+        return self.request(index, "kv/range", key="AA==")[0] in (200, 400, 401)
+
+    def leader_and_term(self):
+        """Waits until all running nodes agree on a leader among them."""
+
+        def find():
+            self.check_running()
+            statuses = {index: self.call(index, "maintenance/status") for index in self.processes}
+            indexes = {status["header"]["member_id"]: index for index, status in statuses.items()}
+            views = {(status.get("leader"), status.get("raftTerm")) for status in statuses.values()}
+            leader, term = views.pop()
+            return not views and leader in indexes and (indexes[leader], int(term))
+
+        return wait_until(find, "a leader", ignoring=REQUEST_ERRORS)
+
+    def leader(self):
+        return self.leader_and_term()[0]
+
+
+class RoostCluster(Cluster):
+    """kvd processes, which bootstrap a cluster unless `init_flags` has options for `kvctl init`.
+
+    With `is_secure`, `kvctl setup` configures them, auth is on, and clients need certificates.
+    """
+
+    def __init__(self, size=3, flags=(), bin_dir=BIN, is_secure=False, init_flags=None, **options):
+        super().__init__(size, flags, **options)
+        self.bootstraps = init_flags is None and not is_secure
+        self.needs_init, self.init_flags = not self.bootstraps, init_flags or []
+        self.bin_dir, self.id, self.setup = Path(bin_dir).resolve(), next(_cluster_ids), None
+        if is_secure:
+            self.kvctl("setup", *self.endpoints, "--san", "roost.example")
+            self.setup = self.home / "roost-setup"
+            names = "ca.pem", "clients/admin.pem", "clients/admin.key"
+            self.tls = TLSFiles(*(self.setup / name for name in names))
+        else:
+            self.kvctl("cluster", "add", "roost", ",".join(self.endpoints))
+
+    def command(self, index):
+        command = [self.bin_dir / "kvd", "--data-dir", self.data(index)]
+        if self.setup:
+            host = self.endpoints[index].replace(":", "_")
+            config = self.setup / "hosts" / host / "roost.conf"
+            return [*command, "--config", config, "--tls-clients", "require"]
+        command += ["--id", index + 1, "--cluster-id", self.id, "--peers", ",".join(self.endpoints)]
+        if self.tls:
+            command += [
+                "--tls-ca",
+                self.tls.ca,
+                "--tls-certificate",
+                self.tls.certificate,
+                "--tls-key",
+                self.tls.key,
+                "--tls-clients",
+                "require",
+            ]
+        return [*command, "--bootstrap"] if self.bootstraps else command
+
+    def wait_until_ready(self, timeout=120):
+        if self.needs_init:
+            self.kvctl("init", *self.init_flags, "--timeout", f"{timeout}s")
+            self.needs_init = False
+        super().wait_until_ready(timeout)
+
+    def kvctl(self, *arguments, stdin=""):
+        """Runs kvctl as the admin and returns its output."""
+        result = subprocess.run(
+            [self.bin_dir / "kvctl", *arguments],
+            cwd=self.home,
+            text=True,
+            capture_output=True,
+            env={**ENVIRONMENT, "ROOST_HOME": self.home / "profile"},
+            input=stdin,
+        )
+        assert result.returncode == 0, f"kvctl {arguments}: {result.returncode} {result.stderr}"
+        return result.stdout
+
+    def add_user(self, name, *rules):
+        """Creates a user and returns a token for it."""
+        self.kvctl("user", "set", name, *rules)
+        return self.kvctl("token", "create", name).strip()
+
+    def enable_auth(self):
+        self.kvctl("auth", "enable")
+        self.token = (self.home / "profile/tokens/roost").read_text().strip()
+
+
+class EtcdCluster(Cluster):
+    def __init__(self, size=3, flags=(), program=ETCD, **options):
+        super().__init__(size, flags, **options)
+        self.program, self.scheme = program, "https" if self.tls else "http"
+        self.peers = [f"{self.scheme}://127.0.0.1:{free_port()}" for _ in range(size)]
+
+    def member_flags(self, index):
+        """Returns the flags that the server shares with `snapshot restore`."""
+        members = ",".join(f"m{other}={url}" for other, url in enumerate(self.peers))
+        return [
+            f"--name=m{index}",
+            f"--data-dir={self.data(index)}",
+            f"--initial-cluster={members}",
+            f"--initial-advertise-peer-urls={self.peers[index]}",
+        ]
+
+    def command(self, index):
+        url = f"{self.scheme}://{self.endpoints[index]}"
+        command = [
+            self.program,
+            *self.member_flags(index),
+            "--listen-peer-urls",
+            self.peers[index],
+            "--listen-client-urls",
+            url,
+            "--advertise-client-urls",
+            url,
+        ]
+        for prefix in ("--", "--peer-") if self.tls else ():
+            command += [
+                f"{prefix}trusted-ca-file={self.tls.ca}",
+                f"{prefix}client-cert-auth",
+                f"{prefix}cert-file={self.tls.certificate}",
+                f"{prefix}key-file={self.tls.key}",
+            ]
+        return command
+
+
+class RedisServer(Servers):
+    def __init__(self, flags=(), program="redis-server"):
+        super().__init__(1, flags)
+        self.program, self.port = program, self.ports[0]
+
+    def command(self, index):
+        return [
+            self.program,
+            "--bind",
+            "127.0.0.1",
+            "--port",
+            self.port,
+            "--dir",
+            self.home,
+            "--save",
+            "",
+        ]
+
+    def is_ready(self, index):
+        with socket.create_connection(("127.0.0.1", self.port), 30) as connection:
+            connection.sendall(b"PING\r\n")
+            return connection.recv(5) == b"+PONG"
