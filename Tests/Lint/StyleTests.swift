@@ -4,6 +4,15 @@ import Testing
 @Suite struct StyleTests {
   private static let maxFunctionLines = 60
   private static let maxFileLines = 700
+  private static let maxDirectoryFiles = 25
+
+  @Test func directoriesStayWithinFileLimit() throws {
+    let directories = try SourceFile.all(in: "Sources").map {
+      ($0.path.split(separator: "/").dropLast().joined(separator: "/"), 1)
+    }
+    let counts = Dictionary(directories, uniquingKeysWith: +)
+    #expect(counts.filter { $0.value > Self.maxDirectoryFiles } == [:])
+  }
 
   @Test(arguments: ["Sources", "Tests"])
   func filesStayWithinLineLimit(directory: String) throws {
