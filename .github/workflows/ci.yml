@@ -54,7 +54,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [nightly, repeat]
+        stage: [nightly, repeat, endurance]
     env:
       ROOST_REQUIRE_ALL: 1
     container:

@@ -30,9 +30,11 @@ def prefix32(data):
 class Connection:
     REQUEST, QUERY, REPLY, WATCH, EVENT, AUTHENTICATE = 1, 2, 3, 5, 7, 12
 
-    def __init__(self, address):
+    def __init__(self, address, tls=None):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=120)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.last_request_id = 0
         # The bodies of the events that arrived during calls.
         self.events = []
@@ -100,8 +102,8 @@ def get(key):
 class Session:
     """A client session, which assigns sequence numbers to commands starting at 1."""
 
-    def __init__(self, address, ttl_seconds=600, token=None):
-        self.connection = Connection(address)
+    def __init__(self, address, ttl_seconds=600, token=None, tls=None):
+        self.connection = Connection(address, tls)
         if token:
             self.connection.call(Connection.AUTHENTICATE, token.encode())
         identity = struct.pack("<Q", 0) + os.urandom(16)

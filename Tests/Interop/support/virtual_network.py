@@ -4,6 +4,7 @@ Every host has a TUN device, and a process relays the packets between them, so t
 netem. The caller must be root in a network namespace of its own, which becomes the clients' host.
 """
 
+import contextlib
 import fcntl
 import heapq
 import itertools
@@ -32,7 +33,7 @@ def open_device(host):
     return device
 
 
-def relay(devices, round_trip, loss):
+def relay(devices, round_trip, loss, isolated):
     """Forwards IPv4 packets until the parent exits. The clients' links have no delay or loss."""
     hosts = {device: host for host, device in devices.items()}
     queue, order, parent = [], itertools.count(), os.getppid()
@@ -45,7 +46,7 @@ def relay(devices, round_trip, loss):
                 continue
             if CLIENT in (source, target):
                 os.write(devices[target], packet)
-            elif random.random() >= loss:
+            elif isolated.value not in (source, target) and random.random() >= loss:
                 arrival = time.monotonic() + round_trip(source, target) / 2
                 heapq.heappush(queue, (arrival, next(order), target, packet))
         while queue and queue[0][0] <= time.monotonic():
@@ -70,7 +71,18 @@ class DistantCluster(RoostCluster):
             self.run(host, f"ip link set wan{host} mtu {mtu} txqueuelen 5000 up")
             self.run(host, "ip link set lo up")
         context = multiprocessing.get_context("fork")
-        context.Process(target=relay, args=(devices, round_trip, loss), daemon=True).start()
+        self.isolated = context.RawValue("i", -1)
+        arguments = devices, round_trip, loss, self.isolated
+        context.Process(target=relay, args=arguments, daemon=True).start()
+
+    @contextlib.contextmanager
+    def isolating(self, index):
+        """Drops the packets between a member and the others. Clients can still reach it."""
+        self.isolated.value = index
+        try:
+            yield
+        finally:
+            self.isolated.value = -1
 
     def enter(self, host):
         return [] if host == CLIENT else ["nsenter", f"--net=/proc/{self.holders[host].pid}/ns/net"]

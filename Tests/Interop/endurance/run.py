@@ -1,0 +1,219 @@
+#!/usr/bin/python3
+"""Runs a secure cluster for two hours, and checks its history and its use of resources.
+
+The run has twelve cycles. Each has three minutes of load with faults, takes a backup, and is then
+idle for longer than every TTL and the history's retention. Only node 3 is ever killed, so that
+leaks accumulate in the others. Needs root, iproute2, /dev/net/tun, and Debian's gRPC for Python.
+"""
+
+import argparse
+import collections
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import sys
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path[1:1] = [
+    str(Path(__file__).resolve().parents[3] / directory)
+    for directory in ("Tests/Interop/support", "Tests/Interop/etcd", "Sources/Clients/Python")
+]
+
+
+from checks import check_growth, test_checks
+from clients import PREFIX, Account
+from node_processes import RoostCluster, TLSFiles, wait_until
+from virtual_network import DistantCluster
+from workload import Workload
+
+CYCLES = 12
+FULL_MINUTES = 120
+# The indexes of the nodes that run from start to finish, and of the one that doesn't.
+LONG_LIVED, RESTARTED = (0, 1), 2
+# With these sizes, the log and the history reach their steady state in the first cycles.
+FLAGS = ["--no-busy-poll", "--segment-size", "16MiB", "--snapshot-threshold", "8MiB"]
+HISTORY_SIZE = "8MiB"
+# The growth in four cycles that counts as noise. The disk's is one log segment.
+TOLERANCES = {"memory KiB": 3 * 1024, "descriptors": 3, "threads": 1, "disk KiB": 17 * 1024}
+
+
+def report(message):
+    print(time.strftime("%H:%M:%S"), message, flush=True)
+
+
+class Endurance:
+    def __init__(self, nodes, cycle_seconds):
+        self.nodes, self.cycle_seconds, self.start = nodes, cycle_seconds, time.monotonic()
+        self.admin("setting", "set", "history-size", HISTORY_SIZE)
+        self.admin("user", "set", "app", f"write {PREFIX}", "write app/", "lock app/")
+        nodes.kvctl("setup", "--client", "app")
+        files = (nodes.setup / f"clients/app.{extension}" for extension in ("pem", "key"))
+        self.account = Account(nodes.endpoints, TLSFiles(nodes.tls.ca, *files))
+        self.workload = Workload(self.account)
+        self.samples = collections.defaultdict(list)
+        self.backup = nodes.home / "backup.roost"
+
+    def admin(self, *arguments):
+        return self.nodes.kvctl(*arguments, "--timeout", "120s")
+
+    def sleep_until(self, cycles):
+        time.sleep(max(self.start + cycles * self.cycle_seconds - time.monotonic(), 0))
+
+    def run_cycle(self, number):
+        faults = [self.kill, self.restart, self.freeze, self.partition]
+        procedures = {2: [self.rotate_certificates], 4: [self.replace_member]}
+        with self.workload.running():
+            for action in random.sample(faults, len(faults)) + procedures.get(number, []):
+                report(f"cycle {number + 1}: {action.__name__}")
+                action()
+                self.nodes.wait_until_ready()
+                self.workload.wait_for_progress()
+            self.admin("backup", "create", self.backup)
+            self.nodes.kvctl("backup", "check", self.backup)
+            self.sleep_until(number + 0.3)
+        self.idle(number)
+        self.measure()
+        self.workload.check()
+
+    def choose_role(self, index):
+        """Makes a node the leader in half of the cases, and returns its index."""
+        leader = random.choice([index, (index + 1) % 3])
+        self.admin("member", "lead", str(leader + 1))
+        return index
+
+    def outage(self):
+        time.sleep(random.uniform(0.5, self.cycle_seconds / 40))
+
+    def kill(self):
+        self.nodes.kill(self.choose_role(RESTARTED))
+        self.outage()
+        self.nodes.start(RESTARTED)
+
+    def restart(self):
+        process = self.nodes.processes[self.choose_role(RESTARTED)]
+        process.terminate()
+        assert process.wait(60) == 0, "the graceful shutdown failed"
+        self.nodes.start(RESTARTED)
+
+    def freeze(self):
+        process = self.nodes.processes[self.choose_role(random.randrange(3))]
+        process.send_signal(signal.SIGSTOP)
+        self.outage()
+        process.send_signal(signal.SIGCONT)
+
+    def partition(self):
+        with self.nodes.isolating(self.choose_role(random.randrange(3))):
+            self.outage()
+
+    def served_certificate(self, endpoint):
+        host, port = endpoint.split(":")
+        connection = socket.create_connection((host, int(port)), timeout=60)
+        with self.account.context().wrap_socket(connection, server_hostname=host) as secured:
+            return secured.getpeercert(binary_form=True)
+
+    def rotate_certificates(self):
+        old = set(map(self.served_certificate, self.nodes.endpoints))
+        self.nodes.kvctl("setup", "--renew")
+        for endpoint in self.nodes.endpoints:
+            wait_until(lambda: self.served_certificate(endpoint) not in old, "a new certificate")
+
+    def replace_member(self):
+        self.nodes.kill(RESTARTED)
+        shutil.rmtree(self.nodes.data(RESTARTED))
+        self.nodes.start(RESTARTED)
+        log = self.nodes.log(RESTARTED)
+        wait_until(lambda: "member replace" in log.read_text(), "the empty member")
+        self.admin("member", "replace", str(RESTARTED + 1), "--yes")
+
+    def idle(self, number):
+        """Sends no requests for the rest of the cycle, and checks what had to happen meanwhile."""
+        client = self.workload.client
+        client.put("app/lasting", "", ttl=self.cycle_seconds + 300)
+        client.put("app/expiring/last", "", ttl=5)
+        time.sleep(20)
+        # The nodes' hourly checks fall at the end of the sixth and the twelfth cycle.
+        if (number + 1) % (CYCLES // 2) == 0:
+            self.await_scrub(LONG_LIVED[number * 2 // CYCLES])
+        self.sleep_until(number + 1)
+        keys = list(client.list("app/").entries)
+        assert keys == [b"app/lasting"], f"wrong keys after an idle period: {keys}"
+
+    def await_scrub(self, index):
+        """Damages a snapshot, which only a scrub reads while the cluster is idle."""
+        snapshot = max(self.nodes.data(index).glob("*.snapshot"))
+        with open(snapshot, "r+b") as file:
+            file.seek(snapshot.stat().st_size // 2)
+            file.write(b"damage")
+        message, log = f"replaced damaged file {snapshot.name}", self.nodes.log(index)
+        wait_until(lambda: message in log.read_text(), "a scrub", self.cycle_seconds + 120)
+        report(f"node {index + 1} repaired {snapshot.name}")
+
+    def measure(self):
+        """Records the kernel's figures for each node."""
+        self.nodes.check_running()
+        for index, process in sorted(self.nodes.processes.items()):
+            directory = Path(f"/proc/{process.pid}")
+            status = dict(re.findall(r"(\w+):\s+(\d+)", (directory / "status").read_text()))
+            files = self.nodes.data(index).rglob("*")
+            usage = {
+                "memory KiB": int(status["RssAnon"]) + int(status["VmSwap"]),
+                "descriptors": len(os.listdir(directory / "fd")),
+                "threads": int(status["Threads"]),
+                "disk KiB": sum(path.stat().st_blocks for path in files) // 2,
+            }
+            report(f"node {index + 1}: {usage}")
+            for name, value in usage.items():
+                # Only the disk keeps anything across a restart.
+                if index in LONG_LIVED or name == "disk KiB":
+                    self.samples[index, name].append(value)
+
+    def check_restore(self):
+        self.admin("backup", "create", self.backup)
+        query = "get", "--prefix", PREFIX, "-o", "jsonl"
+        with RoostCluster(1, FLAGS, init_flags=["--restore", self.backup]) as restored:
+            keys = restored.kvctl(*query, "--endpoints", f"unix:{restored.data(0)}/admin.socket")
+        assert keys and keys == self.admin(*query), "the backup has other keys"
+
+    def check_logs(self):
+        for index in range(3):
+            text = self.nodes.log(index).read_text()
+            assert "diverge" not in text, f"node {index + 1} reported a divergence"
+            damaged = text.count("damaged file:")
+            assert damaged == (index in LONG_LIVED), f"node {index + 1}: {damaged} damaged files"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=FULL_MINUTES,
+        help="a shorter run scrubs more often, and doesn't check for growth",
+    )
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not 0 < options.minutes <= FULL_MINUTES:
+        parser.error(f"--minutes must be positive and at most {FULL_MINUTES}")
+    if not options.isolated:
+        os.execvp("unshare", ["unshare", "--net", *sys.orig_argv, "--isolated"])
+    test_checks()
+    is_full = options.minutes == FULL_MINUTES
+    flags = FLAGS if is_full else [*FLAGS, "--scrub-interval", "30s"]
+    with DistantCluster(3, lambda *_: 0.002, flags=flags, is_secure=True) as nodes:
+        run = Endurance(nodes, options.minutes * 60 / CYCLES)
+        for number in range(CYCLES):
+            run.run_cycle(number)
+        run.check_restore()
+        run.check_logs()
+        for (index, name), samples in run.samples.items() if is_full else ():
+            check_growth(f"node {index + 1}: {name}", samples, TOLERANCES[name])
+    report(f"passed: {run.workload.summary()}")
+
+
+if __name__ == "__main__":
+    main()
