@@ -3,7 +3,7 @@
 # time, and prints medians and ratios as a Markdown table. Starts its own servers
 # on loopback and stops only those.
 #
-# usage: compare.sh [--systems "roost skeleton etcd35 ..."]
+# usage: compare.sh [--systems "roost skeleton etcd ..."]
 #                   [--work "put:1 put:64 ..."] [--rounds 5] [--seconds 3]
 #                   [--warmup 1] [--keys N] [--data DIRECTORY] [--out FILE]
 #
@@ -14,6 +14,7 @@
 # There are also special workloads:
 #   connections:N  puts from N connections
 #   large-puts     100 concurrent 1 MB puts on one connection
+#   overwrites     ten puts of every key; reports the last pass
 #   renew          sequential renewals of one lease
 #   freeze         failover after the leader is stopped with SIGSTOP
 #   peak           the most memory that any node has used so far
@@ -73,6 +74,7 @@ run_workload() {
   case $verb in
     connections) verb=put flags+=(--no-fill --connections "${workload#*:}") ;;
     large-puts) verb=put flags=(--no-fill --outstanding 100 --value-bytes 1000000 --keys 50) ;;
+    overwrites) verb=fill ;;
     renew) verb=lease flags+=(--leases 1) ;;
     freeze) verb=failover flags+=(--freeze) ;;
   esac
@@ -86,6 +88,10 @@ run_workload() {
   "$KVBENCH" "$verb" --system "$KIND" --endpoints "$ENDPOINTS" --pids "$PIDS" --seconds "$seconds" \
     --tag "$system $workload" --quiet "${clients[@]}" "${flags[@]}" "${BENCH_FLAGS[@]}" "$@" ||
     echo "{\"tag\":\"$system $workload\",\"failed\":1}"
+}
+
+fill() {
+  "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${BENCH_FLAGS[@]}" "$@" >/dev/null
 }
 
 measure_peak() {
@@ -126,8 +132,7 @@ measure() {
     case ${workload%%:*} in
       put | get | get-stale | mix | lock | lock-contended)
         if [ -z "$is_filled" ]; then
-          "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet "${BENCH_FLAGS[@]}" \
-            "${key_flags[@]}" $([ "$system" != redis3 ] || echo --connections 500) >/dev/null
+          fill "${key_flags[@]}" $([ "$system" != redis3 ] || echo --connections 500)
           is_filled=1
           # Give the JVM's JIT compiler time to warm up before measuring.
           [ "$system" != zookeeper ] || next_warmup=5
@@ -135,10 +140,13 @@ measure() {
         run_workload "$system" "$workload" --no-fill --warmup $next_warmup
         next_warmup=$warmup
         ;;
+      overwrites)
+        for _ in {1..9}; do fill "${key_flags[@]}"; done
+        run_workload "$system" "$workload"
+        ;;
       failover | freeze)
         # ZooKeeper can only write to keys that exist, and the probe uses fewer than 1,000.
-        "$KVBENCH" fill --system "$KIND" --endpoints "$ENDPOINTS" --quiet --keys 1000 \
-          "${BENCH_FLAGS[@]}" >/dev/null
+        fill --keys 1000
         run_workload "$system" "$workload"
         ;;
       *) run_workload "$system" "$workload" --warmup "$warmup" ;;

@@ -29,8 +29,8 @@ for package in etcd-server etcd-client redis-server redis-tools zookeeper openjd
 done
 
 # Debian 12 has only etcd 3.4, so unpack Debian 13's packages without installing them.
-unpack_etcd35() {
-  local directory=$INSTALL_DIR/etcd35 package
+unpack_etcd() {
+  local directory=$INSTALL_DIR/etcd package
   mkdir -p "$directory/lists/partial"
   echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]" \
     "http://deb.debian.org/debian trixie main" >"$directory/sources.list"
@@ -43,8 +43,8 @@ unpack_etcd35() {
   done
 }
 
-if [ ! -e "$ETCD35/etcd" ]; then
-  unpack_etcd35 >>"$INSTALL_DIR/apt.log" 2>&1 ||
+if [ ! -e "$ETCD_DIR/etcd" ]; then
+  unpack_etcd >>"$INSTALL_DIR/apt.log" 2>&1 ||
     echo "etcd 3.5 could not be installed; see $INSTALL_DIR/apt.log" >&2
 fi
 for system in $SYSTEMS; do

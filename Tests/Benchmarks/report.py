@@ -46,7 +46,7 @@ def output_of(*command):
 def export_binary_directories():
     """Sets ROOST_BIN and ETCD_BIN as systems.sh does, so that all scripts use the same binaries."""
     paths = output_of(
-        "bash", "-c", '. "$0"; echo "$ROOST_BIN"; echo "$ETCD35"', HERE / "systems.sh"
+        "bash", "-c", '. "$0"; echo "$ROOST_BIN"; echo "$ETCD_DIR"', HERE / "systems.sh"
     )
     os.environ["ROOST_BIN"], os.environ["ETCD_BIN"] = map(os.path.abspath, paths.splitlines())
 
@@ -181,11 +181,11 @@ def measure(name, options):
     elif name == "memory":
         compare(1, seconds=1, warmup=0, keys=1_000_000)
     elif name == "overwrites":
-        compare(1, seconds=5 if is_quick else 30, warmup=0, keys=100_000)
+        compare(1, seconds=1, warmup=0, keys=100_000)
     elif name == "failover":
         recorder.compare(rounds)
         if not is_quick:
-            recorder.compare(max(0, 7 - rounds), systems=["roost", "etcd35"])
+            recorder.compare(max(0, 7 - rounds), systems=["roost", "etcd"])
     elif name == "lists":
         recorder.record(run_script("lists.py", "--json", *["--quick"] * is_quick))
     elif name == "redis":

@@ -7,7 +7,7 @@ ROOST, ETCD, ZOOKEEPER, REDIS, SKELETON = "Roost", "etcd", "ZooKeeper", "Redis",
 PEERS = (ETCD, ZOOKEEPER, REDIS, SKELETON)
 SYSTEMS = {
     ROOST: "roost",
-    ETCD: "etcd35",
+    ETCD: "etcd",
     ZOOKEEPER: "zookeeper",
     REDIS: "redis1",
     SKELETON: "skeleton",
@@ -55,9 +55,9 @@ def against(*peers, roost="roost"):
 def tls_row(label, workload, roost, **options):
     systems = {
         ROOST: f"{roost}-tls",
-        ETCD: "etcd35-tls",
+        ETCD: "etcd-tls",
         "Roost without TLS": roost,
-        "etcd without TLS": "etcd35",
+        "etcd without TLS": "etcd",
     }
     return Row(label, workload, systems, **options)
 
@@ -196,12 +196,12 @@ SECTIONS = {
     ),
     "overwrites": Section(
         "Memory and restarts under sustained overwrites",
-        "1,000 clients overwrite 100,000 keys (27 MB) as fast as they can for 30 seconds, so the "
-        "faster system also accumulates history faster. By default, Roost keeps about the last "
-        "million changes, all in memory. etcd keeps every change, on disk, until a client compacts "
-        "it. Memory is the peak resident size of the largest node.",
+        "500 clients write each of 100,000 keys (27 MB) ten times, so both systems make a million "
+        "writes. The rate is that of the last pass. Roost keeps up to 128 MiB of this history, in "
+        "memory. etcd keeps all of it, on disk, until a client compacts it. Memory is the peak "
+        "resident size of the largest node.",
         [
-            Row("Sustained overwrites, 1,000 clients", "put:1000", WITH_ETCD),
+            Row("Sustained overwrites, 500 clients", "overwrites", WITH_ETCD),
             Row("Peak memory under overwrites", "peak", WITH_ETCD, "max_rss_mb", " MiB", (ETCD,)),
             Row("Restart after overwrites", "restart", WITH_ETCD, "milliseconds", " ms"),
         ],

@@ -6,13 +6,13 @@
 #   BENCH_FLAGS  additional kvbench flags
 #   ENDPOINTS    the client endpoints, leader first
 #   PIDS         the server process IDs, in the same order
-# Append -tls to roost, roost-etcd, or etcd35 to encrypt both client and peer connections.
-# ROOST_BIN and ETCD_BIN override the directories of Roost's and etcd35's binaries.
+# Append -tls to roost, roost-etcd, or etcd to encrypt both client and peer connections.
+# ROOST_BIN and ETCD_BIN override the directories of Roost's and etcd's binaries.
 # Docs/reference/BENCHMARKS.md explains each system's configuration.
 
-SYSTEMS="roost roost-etcd skeleton etcd34 etcd35 redis1 redis3 zookeeper"
+SYSTEMS="roost roost-etcd skeleton etcd34 etcd redis1 redis3 zookeeper"
 INSTALL_DIR=${ROOST_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/roost-peers}
-ETCD35=${ETCD_BIN:-$INSTALL_DIR/etcd35/usr/bin}
+ETCD_DIR=${ETCD_BIN:-$INSTALL_DIR/etcd/usr/bin}
 ROOT=$(cd -- "${BASH_SOURCE[0]%/*}/../.." && pwd)
 ROOST_BIN=${ROOST_BIN:-$ROOT/.build/release}
 KVBENCH=$ROOST_BIN/kvbench
@@ -25,7 +25,7 @@ is_installed() {
     roost*) [ -x "$ROOST_BIN/kvd" ] ;;
     skeleton) [ -x "$INSTALL_DIR/skeleton" ] ;;
     etcd34) command -v etcd >/dev/null ;;
-    etcd35) [ -x "$ETCD35/etcd" ] ;;
+    etcd) [ -x "$ETCD_DIR/etcd" ] ;;
     redis*) command -v redis-server >/dev/null ;;
     zookeeper) [ -e /usr/share/java/zookeeper.jar ] && command -v java >/dev/null ;;
     *) return 1 ;;
@@ -114,7 +114,7 @@ start() {
   fi
   case $1 in
     # roost-etcd and roost-redis access Roost through its etcd and Redis APIs.
-    etcd3* | roost-etcd) KIND=etcd ;;
+    etcd* | roost-etcd) KIND=etcd ;;
     roost-redis) KIND=redis ;;
     redis1) KIND=redis NODE_COUNT=1 ;;
     redis3) KIND=redis ;;
@@ -166,12 +166,12 @@ start_skeleton() {
 
 start_etcd() {
   local program=etcd members='' n scheme=http flags=()
-  [ "$1" = etcd34 ] || program=$ETCD35/etcd
+  [ "$1" = etcd34 ] || program=$ETCD_DIR/etcd
   if [ -n "$TLS_DIR" ]; then
     scheme=https
     # kvbench doesn't send ALPN, so gRPC needs a port that isn't shared with HTTP.
     "$program" --help 2>&1 | grep -q listen-client-http-urls ||
-      { echo "etcd35-tls requires etcd 3.5.8 or later; set ETCD_BIN" >&2; return 1; }
+      { echo "etcd-tls requires etcd 3.5.8 or later; set ETCD_BIN" >&2; return 1; }
     flags=(--listen-client-http-urls "https://$(endpoint $((4 + $2)))"
       --cert-file "$TLS_DIR/node.pem" --key-file "$TLS_DIR/node.key"
       --peer-cert-file "$TLS_DIR/node.pem" --peer-key-file "$TLS_DIR/node.key"
@@ -189,7 +189,7 @@ start_etcd() {
 # etcd_leader ENDPOINTS: prints the node number of the leader of an etcd or Roost cluster.
 etcd_leader() {
   local command=(etcdctl) line node=''
-  [ ! -x "$ETCD35/etcdctl" ] || command=("$ETCD35/etcdctl")
+  [ ! -x "$ETCD_DIR/etcdctl" ] || command=("$ETCD_DIR/etcdctl")
   [ -z "$TLS_DIR" ] || command+=(--cacert "$TLS_DIR/ca.pem")
   # etcdctl prints one line per node: endpoint, ID, version, database size, is leader, and so on.
   while read -r line; do
