@@ -11,6 +11,10 @@ Each directory in Releases holds what that release produced:
   session.txt   the frames that a client exchanged with a node after it restarted on that directory
   log.txt       log entries and their state hashes, which FrozenLogTests in `swift test` replays
   application.roost  a backup with a state machine and the recipes' keys, for FrozenApplicationTests
+  application.tar.gz  the data directory of the same embedded node
+  recipes.txt   the keys, values, and locks of every recipe, for FrozenRecipeTests
+  messages.txt  a sample of everything that members exchange, for FrozenTrafficTests
+  leader.txt    what a leader sent to a new follower, and the state that the follower reached
 
 --record adds the directory for this build's version, and never replaces one. ROOST_BIN overrides
 the directory of the programs.
@@ -168,13 +172,18 @@ def converse(node, frames):
 
 
 def record_with_swift(directory):
-    """Runs the Swift tests that generate the log and the application's backup."""
+    """Runs the Swift tests that generate their own fixtures."""
     paths = {
         "ROOST_RECORD_LOG": directory / "log.txt",
         "ROOST_RECORD_APPLICATION": directory / "application.roost",
+        "ROOST_RECORD_APPLICATION_DATA": directory / "application.tar.gz",
+        "ROOST_RECORD_RECIPES": directory / "recipes.txt",
+        "ROOST_RECORD_MESSAGES": directory / "messages.txt",
+        "ROOST_RECORD_LEADER": directory / "leader.txt",
     }
+    tests = "FrozenLogTests/generatedLog|Frozen(Application|Recipe|Traffic)Tests"
     subprocess.run(
-        ["swift", "test", "--filter", "FrozenLogTests/generatedLog|FrozenApplication"],
+        ["swift", "test", "--filter", tests],
         check=True,
         cwd=Path(__file__).resolve().parents[2],
         env={**os.environ, **paths},

@@ -1,12 +1,16 @@
 import Foundation
-import RoostNode
+import RoostBase
 import RoostRecipes
+import RoostStore
 import TestSupport
 import Testing
 
+@testable import RoostNode
+
 /// Checks that this build can use the state machine and the recipes' keys of every release.
 ///
-/// `formats.py --record` sets `ROOST_RECORD_APPLICATION` to save this build's backup as a fixture.
+/// `formats.py --record` sets `ROOST_RECORD_APPLICATION` and `ROOST_RECORD_APPLICATION_DATA` to
+/// save this build's backup and data directory as fixtures.
 @Suite(.realTime, .hangTimeout) struct FrozenApplicationTests {
   /// The state machine in the fixtures, which must never change.
   struct Orders: StateMachine, Codable, Storable {
@@ -23,12 +27,18 @@ import Testing
   private struct Refusal: Error {}
 
   private struct Application {
+    let node: ClusterNode
+    let directory: String
     let cluster: ClusterClient
     var jobs: WorkQueue<String> { WorkQueue("mail/out", maxAttempts: 2, in: cluster) }
     var register: MajorityRegister<String> { .init("register", on: [cluster], timeout: patience) }
 
     /// Leaves a dead letter, a job that has failed once, and the state of the other recipes.
     func populate() async throws {
+      try await Replicated<Orders>(on: cluster).apply("coffee")
+      try await node.saveSnapshot()
+      // The rest is only in the log.
+      try await Replicated<Orders>(on: cluster).apply("coffee")
       for (job, failures) in [("dead", 2), ("queued", 1)] {
         try await Replicated<Orders>(on: cluster).apply("tea") { $0.enqueue(job, in: jobs) }
         for _ in 0..<failures {
@@ -47,6 +57,7 @@ import Testing
     }
 
     func check() async throws {
+      #expect(try await Replicated<Orders>(on: cluster).apply("coffee") == 3)
       #expect(try await Replicated<Orders>(on: cluster).apply("tea") == 3)
       let letters = try await jobs.deadLetters.all()
       #expect(
@@ -69,8 +80,25 @@ import Testing
     }
   }
 
+  /// The `commands` file in the fixtures, as if another executable had crashed in two commands.
+  private let progress = CommandProgress(
+    executable: 1,
+    current: CommandPosition(index: LogIndex(7), offset: 2),
+    suspect: CommandPosition(index: LogIndex(6), offset: 3)
+  )
+
+  private func tar(_ arguments: String...) throws {
+    let result = try TestProcess.run("/usr/bin/tar", arguments)
+    try #require(result.code == 0, "\(result.standardError)")
+  }
+
+  private func commandsFile(in directory: String) -> URL {
+    URL(fileURLWithPath: "\(directory)/\(CommandRecorder.fileName)")
+  }
+
   private func withApplication(
     _ mode: StartMode,
+    from archive: String? = nil,
     _ body: (Application) async throws -> Void
   ) async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
@@ -82,10 +110,17 @@ import Testing
       dataDirectory: directory
     )
     (configuration.startMode, configuration.stateMachine) = (mode, Orders.self)
+    if let archive {
+      try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+      try tar("-xpzof", archive, "-C", directory)
+      let bytes = [UInt8](try Data(contentsOf: commandsFile(in: directory)))
+      #expect(try CommandProgress(decodingAll: bytes) == progress)
+      configuration.allowsMovedData = true
+    }
     let node = try await ClusterNode(configuration)
     var client = ClientConfiguration()
     (client.timeout, client.sessionLifetime) = (patience, patience)
-    try await body(Application(cluster: node.client(client)))
+    try await body(Application(node: node, directory: directory, cluster: node.client(client)))
     await node.stop()
   }
 
@@ -97,11 +132,19 @@ import Testing
         while let chunk = try await backup.next() { data += chunk }
         try data.write(to: URL(fileURLWithPath: path))
       }
+      if let path = ProcessInfo.processInfo.environment["ROOST_RECORD_APPLICATION_DATA"] {
+        await application.node.stop()
+        try Data(progress.encoded()).write(to: commandsFile(in: application.directory))
+        return try tar("-czf", path, "--exclude=audit*", "-C", application.directory, ".")
+      }
       try await application.check()
     }
     let releases = repositoryRoot.appendingPathComponent("Tests/Compatibility/Releases").path
     for release in try FileManager.default.contentsOfDirectory(atPath: releases) {
       try await withApplication(.restore(from: "\(releases)/\(release)/application.roost")) {
+        try await $0.check()
+      }
+      try await withApplication(.join, from: "\(releases)/\(release)/application.tar.gz") {
         try await $0.check()
       }
     }

@@ -14,7 +14,7 @@ import Testing
   private static let formerIdentity = ClusterIdentity(0xA1)
 
   /// Returns the backup of a cluster that has one key, and a member at the address "old".
-  private static func backup(isAuthEnabled: Bool) throws -> [UInt8] {
+  static func backup(isAuthEnabled: Bool) throws -> [UInt8] {
     var state = ReplicatedState()
     try state.execute(.put("k", byteCount: 5000))
     if isAuthEnabled {

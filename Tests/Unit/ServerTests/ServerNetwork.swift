@@ -28,6 +28,8 @@ final class ServerNetwork {
     /// The bytes sent on each connection that a test opened.
     fileprivate var output: [ConnectionID: [UInt8]] = [:]
     fileprivate var backup: [UInt8] = []
+    /// The bytes that other hosts have sent to this one, in order.
+    fileprivate(set) var peerInput: [(id: ConnectionID, bytes: [UInt8])] = []
     fileprivate(set) var dialCount = 0
     fileprivate(set) var logLines: [String] = []
 
@@ -77,6 +79,7 @@ final class ServerNetwork {
     _ id: UInt64,
     at address: String? = nil,
     on disk: SimulatedDisk = SimulatedDisk(),
+    incarnation: Incarnation? = nil,
     configure: (inout ServerSettings) -> Void = { _ in }
   ) throws {
     var settings = ServerSettings(id: NodeID(id), cluster: ClusterID(7)) { $0.isEmpty ? nil : $0 }
@@ -87,7 +90,7 @@ final class ServerNetwork {
     let (journal, recovered, state) = try loader.openJournal(
       on: disk,
       as: JournalIdentity(cluster: settings.cluster, node: settings.id),
-      incarnation: Incarnation(random.next() | 1),
+      incarnation: incarnation ?? Incarnation(random.next() | 1),
       settings: .tiny,
       wasMoved: false
     )
@@ -254,6 +257,7 @@ final class ServerNetwork {
       guard !sent.isEmpty else { return }
       guard let remote = host.remotes[id] else { return host.output[id, default: []] += sent }
       self.host(at: remote.address)?.unread[remote.id, default: []] += sent
+      self.host(at: remote.address)?.peerInput.append((remote.id, sent))
     case .close(let id): hangUp(id, of: host)
     case .inspect(let id): host.server.didInspect(id, unacknowledgedByteCount: 0)
     case .store(let request): host.storage.perform(request)
