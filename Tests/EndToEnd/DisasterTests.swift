@@ -214,6 +214,37 @@ import Testing
     #expect(tooEarly.code == 65 && tooEarly.standardError.contains("begins after"), "\(tooEarly)")
   }
 
+  /// A restart resumes cluster time from the last entry, so later writes reuse the idle time.
+  @Test(.slow) func restoresIdleTimeBeforeRestartAndRefusesUnobservedTimes() async throws {
+    let servers = try Servers(1, ["--log-retention", "7d"])
+    defer { servers.shutDown() }
+    func timestamp(after seconds: Int) async throws -> String {
+      try await Task.sleep(for: .seconds(seconds))
+      return ISO8601DateFormatter().string(from: Date())
+    }
+    try await servers.client().put([1], [1])
+    let idleTime = try await timestamp(after: 5)
+    try await Task.sleep(for: .seconds(1))
+    #expect(servers.stop(1) == 0)
+    let downTime = try await timestamp(after: 2)
+    try servers.start(1)
+    try await servers.client().put([1], [2])
+    #expect(servers.stop(1) == 0)
+    let lateTime = try await timestamp(after: 2)
+
+    let path = servers.directory + "/d1"
+    let restore = ["--restore", path, "--restore-until"]
+    let restored = try Servers(1, restore + [idleTime])
+    defer { restored.shutDown() }
+    let entry = try await restored.client().get([1])
+    try #require(entry?.value == [1], "\(restored.log(1))")
+    let node = ["--cluster-id", "1", "--peers", "1=unix:\(path)-x", "--data-dir", path + "-new"]
+    for (time, reason) in [(downTime, "has a gap"), (lateTime, "does not reach")] {
+      let refusal = try Self.kvd(node + ["--id", "1", "--bootstrap"] + restore + [time])
+      #expect(refusal.code == 65 && refusal.standardError.contains(reason), "\(refusal)")
+    }
+  }
+
   @Test func quorumRecoveryCanChangeClusterID() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }

@@ -52,7 +52,7 @@ final class LogReplayer {
       isIncomplete = true
       state.assumeRenewals(at: min(entry.time, endTime ?? entry.time))
     }
-    hasReachedEndTime = entry.time > endTime ?? entry.time
+    hasReachedEndTime = entry.index > options.maxIndex || entry.time > endTime ?? entry.time
     guard !hasReachedEndTime else { return false }
     guard memory.admit(entry, footprint: state.footprint, quota: state.storageQuota) else {
       last = entry.position

@@ -166,3 +166,7 @@ import Testing
     #expect(try expiredSnapshots(before: 60_001) == [20])
   }
 }
+
+extension ClockSamples {
+  func times(at timestamp: UInt64) -> [ClusterTime] { points(at: timestamp).map(\.time) }
+}

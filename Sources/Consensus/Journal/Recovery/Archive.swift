@@ -119,6 +119,18 @@ extension Journal {
 /// Each line of the file contains decimal numbers: Unix time in milliseconds, cluster time in
 /// nanoseconds, and the member's applied index if it was up to date. The last line may be cut off.
 package struct ClockSamples: Equatable, Sendable {
+  /// The place in the log that corresponds to a wall-clock time.
+  ///
+  /// Cluster time alone is ambiguous, because a restart resumes it from the last entry.
+  package struct Point: Sendable {
+    package var time: ClusterTime
+    /// The applied indexes of the samples before and after the point.
+    package let minIndex: LogIndex
+    package let maxIndex: LogIndex
+    /// The timestamps of those samples, if cluster time stopped at an unknown moment between them.
+    package var gap: ClosedRange<UInt64>?
+  }
+
   /// The nanoseconds by which neighboring samples can disagree although the clock didn't step.
   private static let resolution: UInt64 = 1_500_000_000
 
@@ -159,7 +171,7 @@ package struct ClockSamples: Equatable, Sendable {
   ///
   /// An idle cluster writes no entries, so this can be much later than the time of that entry.
   package func latestTime(coveredBy index: LogIndex) -> ClusterTime? {
-    samples.filter { $0.applied ?? LogIndex(.max) <= index }.map(\.time).max()
+    samples.last { $0.applied ?? LogIndex(.max) <= index }?.time
   }
 
   /// Returns the Unix time in milliseconds at a cluster time, or `nil` if there are no samples.
@@ -170,38 +182,49 @@ package struct ClockSamples: Equatable, Sendable {
     return sample.timestamp + (time.rawValue - sample.time.rawValue) / 1_000_000
   }
 
-  /// Returns the cluster times at which the wall clock showed a Unix time in milliseconds.
+  /// Returns the points at which the wall clock showed a Unix time in milliseconds.
   ///
   /// The result is in ascending order. It has several elements if the wall clock stepped back, and
   /// none if the timestamp precedes all samples.
   ///
   /// The wall clock can pass a timestamp while cluster time stands still, either during an outage
   /// or in a forward step. That counts only if it never showed the timestamp at another time.
-  package func times(at timestamp: UInt64) -> [ClusterTime] {
-    var (shown, skipped) = ([UInt64](), [UInt64]())
+  package func points(at timestamp: UInt64) -> [Point] {
+    var (shown, skipped) = ([Point](), [Point]())
     for (index, sample) in samples.enumerated() where sample.timestamp <= timestamp {
       let elapsed = (timestamp - sample.timestamp).multipliedReportingOverflow(by: 1_000_000)
       let sum = sample.time.rawValue.addingReportingOverflow(elapsed.partialValue)
-      let time = elapsed.overflow || sum.overflow ? .max : sum.partialValue
+      var point = Point(
+        time: ClusterTime(elapsed.overflow || sum.overflow ? .max : sum.partialValue),
+        minIndex: sample.applied ?? .zero,
+        maxIndex: samples[(index + 1)...].first { $0.applied != nil }?.applied ?? LogIndex(.max)
+      )
       guard index + 1 < samples.count else {
-        skipped.append(time)
+        skipped.append(point)
         break
       }
       let next = samples[index + 1]
-      if time <= next.time.rawValue {
-        shown.append(time)
+      let advance = Double(next.time.rawValue) - Double(sample.time.rawValue)
+      if sample.timestamp < timestamp, timestamp < next.timestamp, point.minIndex < point.maxIndex,
+        Double(next.timestamp - sample.timestamp) * 1e6 - advance > Double(Self.resolution)
+      {
+        point.gap = sample.timestamp...next.timestamp
+      }
+      if point.time <= next.time {
+        shown.append(point)
       } else if timestamp < next.timestamp {
-        skipped.append(max(sample.time, next.time).rawValue)
+        point.time = max(sample.time, next.time)
+        skipped.append(point)
       }
     }
-    var times: [ClusterTime] = []
+    var points: [Point] = []
     // A clock that was briefly behind skips timestamps from before the archive on its way back.
     let usesSkipped = shown.isEmpty && timestamp >= samples.first?.timestamp ?? 0
-    for time in (usesSkipped ? skipped : shown).sorted()
-    where times.last.map({ time - $0.rawValue > Self.resolution }) ?? true {
-      times.append(ClusterTime(time))
+    for point in (usesSkipped ? skipped : shown).sorted(by: { $0.time < $1.time })
+    where points.last.map({ point.time.rawValue - $0.time.rawValue > Self.resolution }) ?? true {
+      points.append(point)
     }
-    return times
+    return points
   }
 
   package static func == (lhs: ClockSamples, rhs: ClockSamples) -> Bool {
@@ -218,8 +241,13 @@ extension JournalInspection {
   /// - Parameters:
   ///   - disk: The archived files, optionally combined with the files of their journal.
   ///   - time: The time to restore to. The view may also contain later entries.
+  ///   - maxIndex: The highest index that the log can have had at that time.
   /// - Throws: ``JournalError`` if the archive starts after `time` or can't be read.
-  package init(ofArchive disk: any Disk, at time: ClusterTime) throws(JournalError) {
+  package init(
+    ofArchive disk: any Disk,
+    at time: ClusterTime,
+    maxIndex: LogIndex = LogIndex(.max)
+  ) throws(JournalError) {
     let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
     let headers = names.filter { FileName.segmentNumber($0) != nil }.compactMap { name in
       Archive.header(of: name, in: disk).map { (name, $0) }
@@ -232,7 +260,7 @@ extension JournalInspection {
       guard let index = FileName.snapshotIndex(name) else { continue }
       snapshots.append((index, name))
       guard let header = try? SnapshotReader(name, in: disk, of: nil).header else { continue }
-      if header.metadata.time <= time {
+      if header.metadata.time <= time, index <= maxIndex {
         baseIndex = max(baseIndex ?? index, index)
       } else {
         nextSnapshotIndex = min(nextSnapshotIndex, index)

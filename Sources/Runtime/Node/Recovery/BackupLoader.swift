@@ -139,15 +139,20 @@ extension BackupLoader {
     } catch {
       throw NodeError(error, "cannot read the archive \(path): \(error)")
     }
-    var endTime: ClusterTime?
-    if let text { endTime = try timeline.clusterTime(at: text) }
+    var end: ClockSamples.Point?
+    if let text { end = try timeline.point(at: text) }
+    options.maxIndex = end?.maxIndex ?? LogIndex(.max)
     var content: SurvivingMember
     do throws(JournalError) {
-      let inspection = try JournalInspection(ofArchive: disk, at: endTime ?? ClusterTime(.max))
+      let inspection = try JournalInspection(
+        ofArchive: disk,
+        at: end?.time ?? ClusterTime(.max),
+        maxIndex: options.maxIndex
+      )
       content = try SurvivingMember(
         reading: inspection,
         machine: configuration.machine,
-        until: endTime,
+        until: end?.time,
         options: options
       )
     } catch .identityMissing {
@@ -163,8 +168,10 @@ extension BackupLoader {
       lastEntryTime,
       timeline.clock.latestTime(coveredBy: seed.position.index) ?? .zero
     )
-    if let endTime, endTime > reach { throw timeline.error(for: endTime, reaching: reach) }
-    if endTime == nil, timeline.clock.samples.last?.applied ?? .zero > seed.position.index {
+    if let end, end.time > reach || end.minIndex > seed.position.index {
+      throw timeline.error(for: end.time, reaching: reach)
+    }
+    if end == nil, timeline.clock.samples.last?.applied ?? .zero > seed.position.index {
       note(
         .warning,
         "\(path) ends at \(timeline.text(reach)); later writes are not restored"
@@ -181,10 +188,10 @@ private struct ArchiveTimeline {
   /// The cluster times from which the log can be replayed, in ascending order.
   let startTimes: [ClusterTime]
 
-  /// Converts `--restore-until` to cluster time.
+  /// Converts `--restore-until` to a place in the log.
   ///
   /// If the wall clock showed the timestamp more than once, a suffix such as `/2` selects one.
-  func clusterTime(at text: String) throws(NodeError) -> ClusterTime {
+  func point(at text: String) throws(NodeError) -> ClockSamples.Point {
     let parts = text.split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
     guard let timestamp = CalendarTime(String(parts[0])) else {
       throw .usage("invalid --restore-until '\(text)': expected a time like 2026-12-17T13:59:00Z")
@@ -192,16 +199,24 @@ private struct ArchiveTimeline {
     guard !clock.samples.isEmpty, let start = startTimes.first else {
       throw .storage("\(path) has no archive; --restore-until requires --log-retention")
     }
-    let times = clock.times(at: timestamp.second * 1000)
+    let points = clock.points(at: timestamp.second * 1000)
+    let times = points.map(\.time)
     let choice = parts.count > 1 ? Int(parts[1]) ?? 0 : times.count > 1 ? 0 : 1
     guard times.isEmpty || (1...times.count).contains(choice) else {
       throw ambiguity(of: "\(parts[0])", times)
     }
-    guard !times.isEmpty, case let time = times[choice - 1], time >= start else {
+    guard !times.isEmpty, case let point = points[choice - 1], point.time >= start else {
       let earliest = self.text(start, roundingUp: true)
       throw .storage("archive \(path) begins after \(text) (earliest timestamp: \(earliest))")
     }
-    return time
+    guard let gap = point.gap else { return point }
+    throw .storage(
+      """
+      archive \(path) has a gap from \(CalendarTime(second: gap.lowerBound / 1000)) to \
+      \(CalendarTime(second: gap.upperBound / 1000 + 1)); use one of those times, or another \
+      member's archive
+      """
+    )
   }
 
   private func ambiguity(of timestamp: String, _ times: [ClusterTime]) -> NodeError {
