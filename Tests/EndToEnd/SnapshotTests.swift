@@ -125,6 +125,22 @@ import Testing
     #expect(servers.stop(wipedNode) == 0)
   }
 
+  /// `cp` and `rsync` keep the inode of a file that already exists.
+  @Test func memberRefusesToStartFromCopyThatOverwroteItsFiles() async throws {
+    let servers = try Servers(1)
+    defer { servers.shutDown() }
+    _ = try await servers.leader()
+    #expect(servers.stop(1) == 0)
+    let file = URL(filePath: "\(servers.directory)/d1/identity")
+    let copy = try Data(contentsOf: file)
+    try servers.start(1)
+    try await eventually { try Data(contentsOf: file) != copy }
+    servers.crash(1)
+    try copy.write(to: file)
+    try servers.start(1)
+    #expect(servers.waitForExit(of: 1) == 65 && servers.log(1).contains("is a copy"))
+  }
+
   /// Regression test: a member was allowed to start from a stale copy of its data directory.
   ///
   /// If the leader then failed, the cluster lost writes that were acknowledged after the copy was

@@ -22,6 +22,7 @@ package final class Storage {
   private var results: [StorageCompletion] = []
   private var reportedUsage = DiskUsage()
   private var reportedMeasurement = 0
+  private var nextIdentityRewrite = Instant(nanoseconds: 0)
   /// States to deallocate in the background once the current turn has released them.
   private var statesToFree: [ReplicatedState] = []
   /// Whether ``takeResults()`` may have anything to do.
@@ -69,7 +70,12 @@ package final class Storage {
     case .free(let state): statesToFree.append(state)
     case .retry: journal.retry()
     case .conserveSpace(let isConserving): journal.conserveSpace(isConserving)
-    case .scrub(let now): journal.scrub(now: now)
+    case .scrub(let now):
+      if now >= nextIdentityRewrite {
+        nextIdentityRewrite = now.advanced(by: .seconds(60))
+        journal.rewriteIdentityFile()
+      }
+      journal.scrub(now: now)
     case .hashMachine(let machine): journal.start(HashMachineJob(machine: machine))
     }
     needsPoll = true

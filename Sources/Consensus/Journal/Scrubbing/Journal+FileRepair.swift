@@ -59,13 +59,20 @@ extension Journal {
     discard(FileName.segment(number))
   }
 
+  /// Starts replacing the identity file, so that no earlier copy matches it.
+  ///
+  /// Otherwise, a copy that overwrites the files in place would pass for the original.
+  package func rewriteIdentityFile() {
+    guard failure == nil, isCheckable(.identity) else { return }
+    let contents = IdentityFile(owner: identity, incarnation: scrubber.incarnation)
+    disk.submit(RewriteIdentityJob(contents), id: backgroundJobs.start(.identity))
+  }
+
   /// Starts rewriting the identity file and the segment marker if they are damaged.
   func rewriteDamagedMetadata() {
     for file in scrubber.damagedFiles where isCheckable(file) {
       switch file {
-      case .identity:
-        let contents = IdentityFile(owner: identity, incarnation: scrubber.incarnation)
-        disk.submit(RewriteIdentityJob(contents), id: backgroundJobs.start(.identity))
+      case .identity: rewriteIdentityFile()
       case .marker(let number):
         let name = FileName.marker(number)
         let work = OperationList([
