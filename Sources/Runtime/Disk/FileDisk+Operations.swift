@@ -8,6 +8,8 @@ package final class DataFiles: ReadableFiles, Sendable {
   private let directory: Directory
   /// The lock file, held for this object's lifetime to keep other processes out of the directory.
   private let lock: File?
+  /// A lock on the directory itself, which still holds if the lock file is removed.
+  private let directoryLock: File?
   private let lockPolicy: DirectoryLockPolicy
   /// The size of the log writes since the last chunk of a zero-fill.
   let recentLogByteCount = Atomic(0)
@@ -18,6 +20,7 @@ package final class DataFiles: ReadableFiles, Sendable {
     do throws(SystemError) {
       directory = try Directory(at: path)
       lock = try directory.names().contains("lock") ? directory.lock("lock") : nil
+      directoryLock = nil
     } catch {
       throw DiskError("open", path, error)
     }
@@ -32,6 +35,12 @@ package final class DataFiles: ReadableFiles, Sendable {
           "waiting up to \(lockPolicy.limit) for process \(holder) to unlock \(path)"
         )
       }
+      let file = try directory.open(".", for: .reading)
+      do throws(SystemError) { try file.lock(.exclusive, timeout: lockPolicy.limit) } catch {
+        // Some file systems can't lock a directory.
+        if error.isLocked { throw error }
+      }
+      directoryLock = consume file
     } catch {
       throw DiskError("open", path, error)
     }

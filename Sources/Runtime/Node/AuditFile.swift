@@ -52,6 +52,7 @@ final class AuditFile: Sendable {
         return reportFailure(&state, reason: "records were dropped because the disk is almost full")
       }
       do throws(SystemError) {
+        if !WholeFile.exists("\(directory.path)/\(name)") { state.file = nil }
         // Reopen first, because `byteCount` may describe a file that has already been rotated.
         if state.file == nil { try open(&state) }
         if state.byteCount > byteLimit {

@@ -223,9 +223,11 @@ extension Capability {
   }
 
   // Invariants: D19.
-  @Test(.realTime) func rejectsLockedDirectory() throws {
+  @Test(.realTime, arguments: [false, true])
+  func rejectsLockedDirectory(removesLockFile: Bool) throws {
     let scratch = try ScratchDirectory()
     let disk = try FileDisk(at: scratch.path)
+    if removesLockFile { try FileManager.default.removeItem(atPath: scratch.path + "/lock") }
     let error = #expect(throws: DiskError.self) { try FileDisk(at: scratch.path) }
     #expect(error?.reason == .locked)
     withExtendedLifetime(disk) {}

@@ -37,9 +37,19 @@ import Testing
   @Test func resumesAfterFailedRotationAndNotesLoss() throws {
     let file = AuditFile("audit", 1, in: try Directory(at: path), log: nil)
     file.append(Array("a\n".utf8))
-    try Directory(at: path).rename("audit.jsonl", to: "audit.1.jsonl")
-    for line in ["b\n", "c\n"] { file.append(Array(line.utf8)) }
+    _ = try Directory(at: path + "/audit.1.jsonl", creating: true)
+    file.append(Array("b\n".utf8))
+    try FileManager.default.removeItem(atPath: path + "/audit.1.jsonl")
+    file.append(Array("c\n".utf8))
     #expect(try contents().contains("audit.recordsLost") && contents().hasSuffix("}\nc\n"))
+  }
+
+  @Test func recreatesRemovedFile() throws {
+    let file = AuditFile("audit", 32, in: try Directory(at: path), log: nil)
+    file.append(Array("a\n".utf8))
+    try FileManager.default.removeItem(atPath: path + "/audit.jsonl")
+    file.append(Array("b\n".utf8))
+    #expect(try contents() == "b\n")
   }
 
   @Test func limitsOutputWhileDiskIsFullAndNotesLoss() throws {
