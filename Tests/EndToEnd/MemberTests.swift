@@ -168,6 +168,11 @@ import Testing
         && wrongNodeResult.standardError.contains("found node \(movedNode)"),
       "\(wrongNodeResult)"
     )
+    let replacement = try Kvctl(
+      ["member", "replace", "\(movedNode)", newAddress, "--yes"],
+      endpoints: servers.endpoints
+    )
+    #expect(replacement.code == 4 && replacement.standardError.contains("member move"))
     let moveResult = try Kvctl(
       ["member", "move", "\(movedNode)", newAddress],
       endpoints: servers.endpoints

@@ -186,7 +186,12 @@ struct MemberChange {
           : "Node \(node.id) has replaced node \(id)."
       )
     }
-    guard node.members.isEmpty || node.incarnation == existing.incarnation else {
+    let isSame = node.incarnation == existing.incarnation
+    guard !isSame || address == existing.address else {
+      let fix = "run 'kvctl member move \(id) \(address)' instead"
+      throw RoostError(.membershipRefused, "node \(id) has only changed its address; \(fix)")
+    }
+    guard node.members.isEmpty || isSame else {
       throw RoostError(
         .membershipRefused,
         "the node at \(address) \(MemberFault.replacedData.summary); restart it with an empty one"
@@ -200,7 +205,6 @@ struct MemberChange {
     try await showingProgress(of: existing.id) {
       try await cluster.admin.replaceMember(request, within: timeout)
     }
-    let isSame = node.incarnation == existing.incarnation && address == existing.address
     return Report(replacing: id, changed: !isSame || existing.isJoining)
   }
 
