@@ -22,6 +22,26 @@ import Testing
     #expect(error?.endpoints.first?.failure?.hasPrefix("refusing to send a token") == true)
   }
 
+  @Test func remoteNodeStartsWithoutTLSAfterSalvageLostUsers() async throws {
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    var configuration = NodeConfiguration.singleNode(in: directory)
+    configuration.peers = [1: "192.0.2.1:7401"]
+    configuration.listen = "127.0.0.1:0"
+    // The first recovery moves the log into a snapshot, which the second one lacks.
+    for _ in 0..<2 {
+      let node = try await ClusterNode(configuration)
+      let admin = try WireClient(to: "unix:\(directory)/admin.socket")
+      try await admin.waitForStatus { $0.role == .leader && $0.applied == $0.lastIndex }
+      await node.stop()
+      for name in try FileManager.default.contentsOfDirectory(atPath: directory)
+      where name.hasSuffix(".snapshot") {
+        try FileManager.default.removeItem(atPath: "\(directory)/\(name)")
+      }
+      _ = try QuorumRecovery(of: directory, salvages: true).perform()
+    }
+    try await ClusterNode(configuration).stop()
+  }
+
   /// The node has no snapshot, so only its log shows that auth is enabled.
   @Test(.requires(.tls), arguments: [true, false])
   func remoteNodeStartsWithoutTLSOnlyIfAuthIsDisabled(isAuthEnabled: Bool) async throws {

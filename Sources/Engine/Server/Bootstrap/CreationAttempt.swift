@@ -165,6 +165,7 @@ extension Server {
 
   /// Returns the reason that a backup's authentication setting doesn't suit the members, if any.
   private func exposure(of data: InitialData, in attempt: CreationAttempt) -> String? {
+    if data.state.isAccessDenied, attempt.members.count == 1 { return nil }
     guard !data.state.isAuthEnabled else { return peerTLSObstacle(among: attempt.members) }
     let exposed = attempt.members.first {
       ($0.id == settings.id ? ownNotice : bootstrap?[$0.id])?.admitsAnonymousClients == true

@@ -71,6 +71,8 @@ extension Server {
 
   /// The reason why this node must not start, or `nil` if it can authenticate its peers.
   package var peerConfigurationError: String? {
+    // A salvaged node must start so that auth can be disabled. It rejects all peers until then.
+    if replica.state.isAccessDenied, replica.consensus.membership.members.count == 1 { return nil }
     guard isAuthEnabledForPeers || settings.autoReplaceDelay != nil, settings.encryption == .off,
       let address = peerPolicy.remoteAddress
     else { return nil }

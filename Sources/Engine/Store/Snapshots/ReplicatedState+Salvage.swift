@@ -111,6 +111,9 @@ extension ReplicatedState {
     return ids.count
   }
 
+  /// Whether only the owner has access, as after ``denyAccess()``.
+  package var isAccessDenied: Bool { isAuthEnabled && users.users.allSatisfy { $0.id == 0 } }
+
   /// Removes all users and enables authentication, so that only the owner has access.
   package mutating func denyAccess() {
     // A new user must not get the ID of an old one, or it would own that user's leases.
