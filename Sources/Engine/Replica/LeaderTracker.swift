@@ -18,11 +18,14 @@ struct LeaderTracker: Sendable {
   private(set) var lastContact: Instant
   /// The last time this node received a complete message from a leader.
   private var lastMessageTime: Instant
+  /// The last contact at which this node was up to date, or had applied more since the one before.
+  private(set) var lastProgress: Instant
+  private var appliedAtLastMessage = LogIndex.zero
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
   private var backlog = Backlog.none
 
-  init(now: Instant) { (lastContact, lastMessageTime) = (now, now) }
+  init(now: Instant) { (lastContact, lastMessageTime, lastProgress) = (now, now, now) }
 
   /// Records the current leadership and returns whether it changed.
   mutating func update(_ report: LeaderReport) -> Bool {
@@ -32,7 +35,7 @@ struct LeaderTracker: Sendable {
 
   /// Records that this node is the leader.
   mutating func didLead(now: Instant) {
-    lastContact = now
+    (lastContact, lastProgress) = (now, now)
     // A deposed leader can't tell how long its successor's messages have been queued.
     backlog = .suspected
   }
@@ -41,10 +44,17 @@ struct LeaderTracker: Sendable {
   mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
     if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
     (lastContact, lastMessageTime) = (now, now)
+    if applied > appliedAtLastMessage || commit.map({ $0 <= applied }) == true {
+      lastProgress = now
+    }
+    appliedAtLastMessage = applied
     if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
   }
 
-  mutating func didReceivePart(now: Instant) { lastContact = now }
+  mutating func didReceivePart(now: Instant) {
+    if lastProgress == lastContact { lastProgress = now }
+    lastContact = now
+  }
 
   /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
   var needsProbe: Bool { backlog == .suspected }

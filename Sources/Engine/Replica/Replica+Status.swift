@@ -110,6 +110,11 @@ extension Replica {
     now.nanoseconds(since: leaderTracker.lastContact)
   }
 
+  /// Returns the nanoseconds for which this node has had no leader or has been stuck behind it.
+  package func nanosecondsSinceProgress(now: Instant) -> UInt64 {
+    now.nanoseconds(since: leaderTracker.lastProgress)
+  }
+
   private func describeState(in status: inout NodeStatus) {
     let sizes = state.status
     if let hash = appliedStateHash { status[.stateHash] = hash }

@@ -6,6 +6,11 @@ import RoostWire
 
 /// Periodic maintenance.
 extension Server {
+  /// The nanoseconds without progress after which watches count as stale, and their timeout then.
+  private static let staleWatch: (threshold: UInt64, timeout: Duration) = (
+    2_000_000_000, .seconds(8)
+  )
+
   mutating func runPeriodicTasks() {
     advanceBootstrap()
     announceIfDisplaced()
@@ -43,6 +48,7 @@ extension Server {
         measureTables(of: id)
       }
       if connections[id].flow.sendsProbes { answerDelayedProbe(on: id) }
+      if connections[id].hasWatches { updateStaleWatchDeadline(of: id) }
       connections.dequeueIfEstablished(id)
       if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
@@ -64,6 +70,21 @@ extension Server {
     append(to: id) { $0.appendFrame(.reply, correlationID: 0) { $0 += reply } }
   }
 
+  /// Limits how long a frontend client waits for changes that this node isn't receiving.
+  ///
+  /// Unlike a native client, it sends no probes, so only a closed connection makes it move. The
+  /// timeout is per connection, so that a client that resumes here doesn't reconnect in a loop.
+  private mutating func updateStaleWatchDeadline(of id: ConnectionID) {
+    guard replica.nanosecondsSinceProgress(now: now) > Self.staleWatch.threshold,
+      isTranslated(id), !isWorker(id), replica.watchByteCount(of: id.token) > 0
+    else { return connections[id].staleWatchDeadline = .distantFuture }
+    let deadline = min(
+      connections[id].staleWatchDeadline,
+      now.advanced(by: Self.staleWatch.timeout)
+    )
+    connections[id].staleWatchDeadline = deadline
+  }
+
   private mutating func checkDeadlines(of id: ConnectionID) {
     switch connections[id].phase {
     case .connecting(let deadline):
@@ -74,6 +95,8 @@ extension Server {
       metrics.increment(\.timedOutConnections)
       close(id, because: "handshake timed out")
     case .open where now >= connections[id].flow.abandonAt: close(id)
+    case .open where now >= connections[id].staleWatchDeadline:
+      close(id, because: "this node isn't receiving the changes that the client watches")
     case .open:
       // Don't count the time during which the server isn't reading.
       if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }

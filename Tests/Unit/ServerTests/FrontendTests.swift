@@ -1,5 +1,7 @@
 import RoostBase
 import RoostCodec
+import RoostEtcd
+import RoostHTTP
 import RoostRedis
 import RoostServer
 import Testing
@@ -90,5 +92,30 @@ import Testing
       // The first update can precede the first sample that has a write.
       #expect(rate > 0 || interval == 0)
     }
+  }
+
+  @Test(arguments: [1, 2] as [UInt64])
+  func isolatedNodeClosesOnlyConnectionsThatWatch(node: UInt64) throws {
+    let network = try ServerNetwork { $0.frontends = [.http(routes: [.etcdGateway]), .redis] }
+    try network.createCluster()
+    let (head, body) = ("HTTP/1.1\r\nHost: localhost\r\n", #"{"create_request":{"key":"aw=="}}"#)
+    let requests = [
+      "PING\r\n", "SUBSCRIBE news\r\n", "BLPOP jobs 0\r\n", "GET /v1/watch \(head)\r\n",
+      "POST /v3/watch \(head)Content-Length: \(body.count)\r\n\r\n\(body)",
+    ]
+    var ids: [ConnectionID] = []
+    for request in requests {
+      let accepted = network[node].server.didAccept(from: .loopback)
+      let id = try #require(accepted)
+      network.write(Array(request.utf8), to: node, over: id)
+      ids.append(id)
+    }
+    func openIDs() -> [ConnectionID] { ids.filter { network[node].server.isTranslated($0) } }
+    try network.run(for: .seconds(12))
+    network.frozen = [3 - node, 3]
+    try network.run(for: .seconds(8))
+    #expect(openIDs() == ids)
+    try network.run(for: .seconds(5))
+    #expect(openIDs() == [ids[0]])
   }
 }

@@ -91,7 +91,7 @@ extension Server {
     minimalStatus.cluster = settings.cluster
     minimalStatus.leader = replica.leader
     minimalStatus.clusterTime = context.clusterTime
-    minimalStatus.nanosecondsSinceContact = replica.nanosecondsSinceLeaderContact(now: now)
+    minimalStatus.nanosecondsSinceContact = replica.nanosecondsSinceProgress(now: now)
     return minimalStatus.encoded()
   }
 }

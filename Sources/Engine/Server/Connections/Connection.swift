@@ -103,6 +103,8 @@ package struct Connection: Sendable {
   var lastSessionCredential = Credential.none
   /// Whether the client has ever requested a watch on this connection.
   var hasWatches = false
+  /// The time at which a frontend client is disconnected, unless the node can serve its watches.
+  var staleWatchDeadline = Instant.distantFuture
   /// The name of the worker that this connection hosts, or `nil` if it has a socket.
   var workerName: UInt64?
 
