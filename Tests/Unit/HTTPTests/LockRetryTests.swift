@@ -1,4 +1,5 @@
 import RoostBase
+import RoostCodec
 import RoostWire
 import TestSupport
 import Testing
@@ -84,5 +85,22 @@ import Testing
     let check = server.sendRequest("POST /v1/txn", body: body)
     #expect(check.body.contains(#""succeeded":true"#))
     #expect(server.sendRequest("DELETE /v1/locks/a?fence=\(token)").body.contains(quoted))
+  }
+
+  /// Resending a request restarts the server's retries, which would then multiply and never end.
+  @Test mutating func waiterDoesNotResendWhileServerRetries() {
+    #expect(code("POST /v1/locks/a?ttl=100s") == "ok")
+    #expect(code("POST /v1/locks/a?wait=1h") == "no response")
+    server.dropsRequests = true
+    server.advanceTime(.seconds(3))
+    #expect(server.codec.nextDeadline > server.now.advanced(by: .seconds(5)))
+  }
+
+  @Test mutating func interruptedWaitHasUnknownOutcome() {
+    #expect(code("POST /v1/locks/a?ttl=100s") == "ok")
+    #expect(code("POST /v1/locks/a?wait=1h") == "no response")
+    server.failure = .noQuorum
+    let response = server.wait(.seconds(3))
+    #expect(response.contains(#""code":"noQuorum","outcome":"unknown""#))
   }
 }

@@ -161,7 +161,9 @@ struct LockAcquireExchange: HTTPExchange {
       try? openSession(step: .refreshKey, &turn)
     }
     acquire(in: session, &turn)
-    turn.timerDeadline = turn.context.now.advanced(by: renewalInterval)
+    // The reply schedules the next renewal. Resending sooner would multiply the server's retries.
+    let timeout = turn.configuration.retryTimeout * 2
+    turn.timerDeadline = min(deadline, turn.context.now.advanced(by: timeout))
   }
 
   /// Leaves the queue, or releases a grant whose fencing token the client never received.
@@ -236,10 +238,10 @@ struct LockAcquireExchange: HTTPExchange {
     }
     var error = HTTPError(failure)
     guard !error.isOutcomeUnknown else { throw error }
-    // After a transient error, another attempt may hold or await the lock in the same session.
-    guard !hasIdempotencyKey || Self.finalErrors.contains(failure.code) else {
+    if !Self.finalErrors.contains(failure.code) {
       error.isOutcomeUnknown = didWait
-      throw error
+      // Another attempt may hold or await the lock in the same session.
+      if hasIdempotencyKey { throw error }
     }
     close(session, &turn)
     guard failure.code == .lockBusy || failure.code == .lockTimedOut else { throw error }
