@@ -70,6 +70,24 @@ import Testing
     #expect(response.contains("\"TTL\":\"600\"") == (holder == 0))
   }
 
+  @Test mutating func grantChecksMayOverdrawButLeaveRoomForRenewals() throws {
+    try limit("limit requests 0")
+    func frame(checking subject: Compare.Subject) -> [UInt8] {
+      let check = TransactionOperation(compares: [Compare(subject)], then: [])
+      let query = Query.transaction(TransactionOperation(then: [.transaction(check)]))
+      return .frame(.query, 1, [ReadLevel.linearizable.rawValue] + query.encoded())
+    }
+    let limited = Reply.failure(Failure(.rateLimited)).encoded()
+    let read = try fixture.exchange(frame(checking: .exists(key: [97], true)), on: anna)
+    #expect(read == limited)
+    let check = frame(checking: .lockHeld(Fence(lock: [97], token: 999)))
+    var count = 0
+    while count < 200, try fixture.exchange(check, on: anna) != limited { count += 1 }
+    #expect((60...80).contains(count))
+    let renewal = try send(.keepAlive, in: holdings[0].session, 2, on: anna)
+    #expect(renewal == .done)
+  }
+
   // Invariants: U6.
   @Test(arguments: [("limit requests 10", 1, 130...160), ("limit bytes 1000", 500, 4...6)])
   mutating func overdraftIsBounded(rule: String, idCount: Int, expected: ClosedRange<Int>) throws {
