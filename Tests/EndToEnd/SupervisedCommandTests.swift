@@ -47,6 +47,10 @@ import Testing
     try workspace.expect("kvctl watch k -n 2 -- sh -c '! mkdir once && cmp - value'")
   }
 
+  @Test(.slow) func watchExitsOnceItsOutputIsClosed() throws {
+    try workspace.expect("set -o pipefail; kvctl watch k -n 2 -- yes | true")
+  }
+
   @Test(.slow) func commandReadsWholeValueWhileWatchIsStopped() async throws {
     try workspace.expect("head -c 900000 /dev/urandom > value && kvctl put k @value")
     let script = "until [ -s pid ]; do sleep 0.1; done; kill -STOP $(cat pid); cat > copy"

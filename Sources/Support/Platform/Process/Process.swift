@@ -81,6 +81,14 @@ package enum Process {
 
   package static var outputIsTerminal: Bool { isatty(STDOUT_FILENO) == 1 }
 
+  /// Whether standard output is a pipe that no longer has a reader.
+  package static var outputIsBroken: Bool {
+    var descriptor = pollfd(fd: STDOUT_FILENO, events: Int16(POLLOUT), revents: 0)
+    // SAFETY: `poll` receives exactly one descriptor.
+    _ = unsafe poll(&descriptor, 1, 0)
+    return descriptor.revents & Int16(POLLERR) != 0
+  }
+
   package static var errorIsTerminal: Bool { isatty(STDERR_FILENO) == 1 }
 
   /// Whether the user can be prompted, which requires both stdin and stderr to be terminals.

@@ -105,6 +105,8 @@ enum WatchCommand {
       if run == limit - 1 || run == 0 && code == ExitCode.notStarted {
         return Report(exitCode: code)
       }
+      // A reader such as `head` has left, so no later run could print anything either.
+      if Process.outputIsBroken { break }
       // Without a retry, a command that failed during an outage would miss the last change.
       delay = code == 0 ? .zero : min(max(delay * 2, .seconds(1)), .seconds(60))
       let timer = Task { [delay] in
