@@ -51,6 +51,19 @@ import Testing
     try workspace.expect("set -o pipefail; kvctl watch k -n 2 -- yes | true")
   }
 
+  @Test(.slow, arguments: ["kill -KILL $(<pid)", "kvctl holder release a --yes"])
+  func lockedCommandStopsWhileStandardErrorIsFull(fault: String) async throws {
+    try workspace.expect("mkfifo full")
+    let script = "head -c 65536 /dev/zero >&2; echo $$ > job; \(Self.idle)"
+    try await start("lock a --ttl 1h -- sh -c '\(script)' 2<> full")
+    defer { stop() }
+    try await workspace.waitFor("test -s job")
+    try workspace.expect(fault)
+    try await workspace.waitFor("! kill -0 $(<job)")
+    // Let the blocked processes print their errors and exit.
+    try workspace.expect("head -c 8192 <> full > /dev/null")
+  }
+
   @Test(.slow) func commandReadsWholeValueWhileWatchIsStopped() async throws {
     try workspace.expect("head -c 900000 /dev/urandom > value && kvctl put k @value")
     let script = "until [ -s pid ]; do sleep 0.1; done; kill -STOP $(cat pid); cat > copy"

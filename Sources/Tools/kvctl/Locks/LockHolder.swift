@@ -208,7 +208,8 @@ actor LockHolder {
 
   private func reportLoss(of grant: Grant) async {
     guard let loss = await cluster.loss(of: grant) else { return }
-    Diagnostic.lockLost("the lock was lost: \(loss)").print()
+    // Printing can block, so the watchdog comes first.
     pipe.send(0)
+    Diagnostic.lockLost("the lock was lost: \(loss)").print()
   }
 }

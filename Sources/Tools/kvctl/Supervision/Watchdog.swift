@@ -147,6 +147,7 @@ struct Watchdog {
     self.deadline = deadline
   }
 
+  /// Waits for the command to exit, without printing until then, because standard error can block.
   private mutating func supervise() -> Int32 {
     while true {
       // Wake up for SIGTERM first and SIGKILL later, giving the command time to exit cleanly.
@@ -161,6 +162,11 @@ struct Watchdog {
       let ready = Readable.wait(for: descriptors, until: min(nextSignalTime, nextPollTime))
       if let code = command.exitCode {
         if role == .handler, isStopping || didForwardSignal { command.kill() }
+        if role == .lockHolder, !isPipeOpen {
+          Diagnostic.lockLost(
+            "kvctl exited and is no longer renewing the lock; stopped the command"
+          ).print()
+        }
         return isStopping && role == .lockHolder ? ExitCode.lockLost : code
       }
       if isPipeOpen, ready[1] { handlePipeMessage() }
@@ -195,7 +201,9 @@ struct Watchdog {
     orphansSince = since
     guard since < now, now - since > Self.noticeDelay else { return }
     orphansSince = .max
-    Output.note("the command exited; holding the lock until its child processes exit")
+    try? Thread.start(named: "roost-notice") {
+      Output.note("the command exited; holding the lock until its child processes exit")
+    }
   }
 
   private mutating func handlePipeMessage() {
@@ -212,8 +220,6 @@ struct Watchdog {
     case .end:
       isPipeOpen = false
       guard role == .lockHolder else { return stopWithinGracePeriod() }
-      Diagnostic.lockLost("kvctl exited and is no longer renewing the lock; stopping the command")
-        .print()
       stop()
     }
   }
