@@ -64,6 +64,10 @@ import Testing
     try workspace.expect("head -c 8192 <> full > /dev/null")
   }
 
+  @Test(.slow) func lockReturnsExitCodeIfParentIgnoresSIGCHLD() throws {
+    try workspace.expect("(trap '' CHLD; exec kvctl lock a -- sh -c 'exit 7'); test $? = 7")
+  }
+
   @Test(.slow) func commandReadsWholeValueWhileWatchIsStopped() async throws {
     try workspace.expect("head -c 900000 /dev/urandom > value && kvctl put k @value")
     let script = "until [ -s pid ]; do sleep 0.1; done; kill -STOP $(cat pid); cat > copy"

@@ -40,6 +40,8 @@ package final class ChildProcess: Sendable {
     isGroupLeader = inOwnGroup
     self.awaitsOrphans = awaitsOrphans
     if awaitsOrphans, roost_adopt_orphans() != 0 { throw SystemError("adopt orphans") }
+    // If this process inherited an ignored SIGCHLD, the kernel would discard the exit status.
+    RoostLibc.signal(SIGCHLD, SIG_DFL)
     let variables = Process.environmentEntries(applying: environment)
     id = try Self.spawn(command, variables, inOwnGroup: inOwnGroup, passing: inheritedDescriptor)
     try Thread.start(named: "roost-child") { self.reap() }
