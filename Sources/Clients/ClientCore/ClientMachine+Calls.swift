@@ -179,7 +179,9 @@ extension ClientMachine {
       move(id, to: .none)
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
-    case .diskFull, .overloaded, .outOfMemory, .windowExceeded, .notAuthenticated:
+    // A quota error without a limit rejects the connection, and isn't the request's result.
+    case .quotaExceeded where failure == Failure(.quotaExceeded), .diskFull, .overloaded,
+      .outOfMemory, .windowExceeded, .notAuthenticated:
       guard !mustRetry(call, after: failure) else { return scheduleRetry(id, now: now) }
       finish(id, with: .replied(body), now: now, into: &effects)
       guard call.mayBeInLog, let acquire = call.acquire, let request = call.request else { return }

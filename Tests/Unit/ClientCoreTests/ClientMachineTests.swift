@@ -203,7 +203,9 @@ struct ClientMachineHarness {
 
   /// The rejection applies only to the retry, and the first attempt may already be in the log.
   // Invariants: E1.
-  @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded, .notAuthenticated])
+  @Test(arguments: [
+    ErrorCode.diskFull, .overloaded, .windowExceeded, .notAuthenticated, .quotaExceeded,
+  ])
   func rejectedRetryKeepsCallPending(code: ErrorCode) throws {
     var harness = ClientMachineHarness()
     let id = harness.put()
