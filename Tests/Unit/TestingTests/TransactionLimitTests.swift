@@ -133,4 +133,16 @@ import Testing
       #expect(try await cluster.count() == 0)
     }
   }
+
+  @Test(.slow) func countIsExactAfterManyConcurrentWrites() async throws {
+    try await withFastCluster { test in
+      try await Self.fill(test.cluster, 0..<2000)
+      let counts = try await test.cluster.atomically(timeout: patience) { transaction in
+        let first = try await transaction.count()
+        try await Self.fill(test.cluster, 2000..<12_000)
+        return [first, try await transaction.count()]
+      }
+      #expect(counts == [2000, 2000])
+    }
+  }
 }

@@ -156,7 +156,14 @@ public struct Transaction: Sendable {
   /// - Returns: The number of keys, taking this transaction's writes into account.
   /// - Throws: ``RoostError`` if the request fails.
   public mutating func count(_ keys: Keys = .all) async throws -> Int {
-    var count = try await page(keys.within(prefix), countOnly: true).count
+    var (remainingKeys, count) = (keys.within(prefix), 0)
+    // Counting at a past revision may scan the range, one page at a time.
+    while true {
+      let page = try await page(remainingKeys, countOnly: true)
+      count += page.count
+      guard let next = page.next else { break }
+      remainingKeys = .range(from: next, to: remainingKeys.range.end.map { Key(bytes: $0) })
+    }
     request.require(.count(keys, .equal, count))
     for key in pendingWrites.keys where keys.contains(key) {
       let existed = try await storedValue(key) != nil
