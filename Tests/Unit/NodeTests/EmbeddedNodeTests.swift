@@ -16,6 +16,37 @@ import Testing
     }
   }
 
+  @Test(.slow) func fencedRemovalReportsEarlierBatches() async throws {
+    try await withSingleNode { node in
+      let holder = try node.client(.patient())
+      for numbers in [0..<6000, 6000..<10_001] {
+        try await holder.atomically(timeout: patience) { transaction in
+          for number in numbers { transaction.put("\(number)", "") }
+        }
+      }
+      let grant = try await holder.acquire("lock")
+      var configuration = ClientConfiguration.patient()
+      // Hold the caller after its first batch until the lock has been released.
+      configuration.hooks.call = { call in
+        { end in
+          guard call.operation == "transaction", end.error == nil else { return }
+          let released = DispatchSemaphore(value: 0)
+          Task {
+            defer { released.signal() }
+            try await holder.release(grant)
+          }
+          released.wait()
+        }
+      }
+      let client = try node.client(configuration)
+      let error = await #expect(throws: RoostError.self) {
+        try await client.removeAll(.all, under: grant)
+      }
+      #expect(try await holder.count() == 1)
+      #expect(error?.code == .fenced && error?.mayHaveHappened == true)
+    }
+  }
+
   @Test func clientRetainsItsNode() async throws {
     let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
     defer { try? FileManager.default.removeItem(atPath: directory) }

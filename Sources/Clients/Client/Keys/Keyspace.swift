@@ -190,9 +190,14 @@ extension Keyspace {
     var count = 0
     while true {
       let limit = CommandLimits.maxTransactionSize
-      let result = try await cluster.deleteRange(keys, limit: limit, guardedBy: grant)
-      count += result.count
-      if !result.hasMore { return count }
+      do {
+        let result = try await cluster.deleteRange(keys, limit: limit, guardedBy: grant)
+        count += result.count
+        if !result.hasMore { return count }
+      } catch let error as RoostError where count > 0 {
+        let message = "removed \(count) keys, but removing the rest failed: \(error)"
+        throw RoostError(error.code, message, mayHaveHappened: true, number: error.number)
+      }
     }
   }
 
