@@ -24,9 +24,9 @@ extension JSONScalar where Self: FixedWidthInteger {
   /// Decodes an integer, also accepting forms such as `1.0` that other languages may produce.
   init?(tree: JSON) {
     guard case .number(let digits) = tree else { return nil }
-    guard let value = Self(digits) ?? Double(digits).flatMap({ Self(exactly: $0) }) else {
-      return nil
-    }
+    // A larger `Double` may have been rounded.
+    func exact(_ number: Double) -> Self? { abs(number) < 0x1p53 ? Self(exactly: number) : nil }
+    guard let value = Self(digits) ?? Double(digits).flatMap(exact) else { return nil }
     self = value
   }
 }

@@ -76,14 +76,17 @@ struct TreeDecoder: Decoder {
     var count: Int? { elements.count }
     var isAtEnd: Bool { currentIndex == elements.count }
 
-    private mutating func next(_ type: Any.Type) throws -> TreeDecoder {
+    /// Reads the next element, which stays available for another attempt if that fails.
+    private mutating func next<Value>(_ read: (TreeDecoder) throws -> Value) throws -> Value {
       let path = codingPath + [currentIndex.codingKey]
       guard !isAtEnd else {
         let message = "unexpected end of array after \(elements.count) elements"
-        throw DecodingError.valueNotFound(type, .init(codingPath: path, debugDescription: message))
+        let context = DecodingError.Context(codingPath: path, debugDescription: message)
+        throw DecodingError.valueNotFound(Value.self, context)
       }
-      defer { currentIndex += 1 }
-      return TreeDecoder(elements[currentIndex], at: path)
+      let value = try read(TreeDecoder(elements[currentIndex], at: path))
+      currentIndex += 1
+      return value
     }
 
     mutating func decodeNil() throws -> Bool {
@@ -93,21 +96,23 @@ struct TreeDecoder: Decoder {
     }
 
     mutating func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
-      try next(type).decode(type)
+      try next { try $0.decode(type) }
     }
 
-    mutating func decode(_ type: Int128.Type) throws -> Int128 { try next(type).decode(type) }
-    mutating func decode(_ type: UInt128.Type) throws -> UInt128 { try next(type).decode(type) }
+    mutating func decode(_ type: Int128.Type) throws -> Int128 { try next { try $0.decode(type) } }
+    mutating func decode(_ type: UInt128.Type) throws -> UInt128 {
+      try next { try $0.decode(type) }
+    }
 
     mutating func nestedContainer<Name: CodingKey>(
       keyedBy type: Name.Type
-    ) throws -> KeyedDecodingContainer<Name> { try next(type).container(keyedBy: type) }
+    ) throws -> KeyedDecodingContainer<Name> { try next { try $0.container(keyedBy: type) } }
 
     mutating func nestedUnkeyedContainer() throws -> any UnkeyedDecodingContainer {
-      try next([Any].self).unkeyedContainer()
+      try next { try $0.unkeyedContainer() }
     }
 
-    mutating func superDecoder() throws -> any Decoder { try next(Any.self) }
+    mutating func superDecoder() throws -> any Decoder { try next { $0 } }
   }
 
   private struct KeyedContainer<Key: CodingKey>: KeyedDecodingContainerProtocol {

@@ -66,7 +66,8 @@ final class TreeSlot {
     return slot
   }
 
-  func addField(_ name: String) -> TreeSlot {
+  func addField(_ name: String, reopens: Bool = false) -> TreeSlot {
+    if reopens, let slot = fields[name], slot.leaf == nil { return slot }
     let slot = TreeSlot()
     fields[name] = slot
     return slot
@@ -150,8 +151,10 @@ struct TreeEncoder: Encoder, SingleValueEncodingContainer {
       try slot.addField(key.stringValue).write(value, at: codingPath + [key])
     }
 
+    /// Returns the encoder of a field, which adds to a container that was opened before.
     private func encoder(_ key: any CodingKey) -> TreeEncoder {
-      TreeEncoder(slot: slot.addField(key.stringValue), codingPath: codingPath + [key])
+      let field = slot.addField(key.stringValue, reopens: true)
+      return TreeEncoder(slot: field, codingPath: codingPath + [key])
     }
 
     mutating func nestedContainer<Name: CodingKey>(

@@ -106,4 +106,40 @@ import Testing
     let text = String(repeating: "[", count: 100_000)
     #expect(throws: ValueDecodingError.self) { try Self.read(text, as: [[Int]].self) }
   }
+
+  /// Opens its containers once per element, and tries two types for each element that it decodes.
+  private struct Piecewise: Codable, Storable {
+    enum Name: CodingKey { case body, items }
+    var items: [String] = []
+
+    init(from decoder: any Decoder) throws {
+      var list = try decoder.unkeyedContainer()
+      while !list.isAtEnd {
+        items.append(try (try? list.decode(Int.self))?.description ?? list.decode(String.self))
+      }
+    }
+
+    func encode(to encoder: any Encoder) throws {
+      var root = encoder.container(keyedBy: Name.self)
+      for item in items {
+        var body = root.nestedContainer(keyedBy: Name.self, forKey: .body)
+        var list = body.nestedUnkeyedContainer(forKey: .items)
+        try list.encode(item)
+      }
+    }
+  }
+
+  @Test func reopenedContainerKeepsItsContents() throws {
+    let value = try Self.read("[1,2]", as: Piecewise.self)
+    #expect(try Self.text(value) == #"{"body":{"items":["1","2"]}}"#)
+  }
+
+  @Test func failedDecodingDoesNotSkipElement() throws {
+    #expect(try Self.read(#"[1,"a","b"]"#, as: Piecewise.self).items == ["1", "a", "b"])
+  }
+
+  @Test(arguments: ["-9223372036854775809", "9007199254740993.0"])
+  func rejectsIntegerThatWouldBeRounded(text: String) {
+    #expect(throws: ValueDecodingError.self) { try Self.read(text, as: Int.self) }
+  }
 }
