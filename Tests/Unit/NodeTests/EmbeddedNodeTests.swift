@@ -181,4 +181,14 @@ import Testing
       await #expect(throws: RoostError.self) { try await write.value }
     }
   }
+
+  @Test func droppedClientClosesItsConnection() async throws {
+    try await withSingleNode { node in
+      for _ in 0..<20 { _ = try await node.client(.patient()).count() }
+      try await eventually {
+        let metrics = await node.metrics().filter { $0.name == "roost_connections" }
+        return !metrics.isEmpty && metrics.allSatisfy { $0.value < 10 }
+      }
+    }
+  }
 }

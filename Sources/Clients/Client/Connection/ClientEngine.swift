@@ -92,6 +92,9 @@ actor ClientEngine: LoopDriver {
     self.machine = machine
   }
 
+  // Unlike a socket, a pipe doesn't close by itself, because the node retains it too.
+  deinit { if host == nil { for (pipe, _) in pipes.values { pipe.close(at: .client) } } }
+
   nonisolated func start() throws(SystemError) {
     host?.start(driving: self)
     try loop?.start(named: "roost-client", driving: self)
