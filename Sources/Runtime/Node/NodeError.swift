@@ -61,14 +61,20 @@ extension String {
     "--listen": "NodeConfiguration.listen", "--log-retention": "logRetention",
     "--restore-until": "RestoreOptions(until:)", "set --salvage": "set salvages",
     "--tls-certificate, --tls-key, and --tls-ca": "NodeConfiguration.tls",
-    " and --tls-key": "", "--tls-certificate": "NodeConfiguration.tls",
+    "--tls-certificate and --tls-key": "NodeConfiguration.tls",
+    "--tls-certificate": "NodeConfiguration.tls",
     "--tls-clients require": "requiresClientCertificate", "--tls options": "TLS settings",
     "use --tls require": "turn off acceptsPlaintext", "--tls accept": "acceptsPlaintext",
   ]
 
   /// Rewrites a message for an application that embeds the node, which has no command line.
   func replacingOptionsWithProperties() -> String {
-    contains("--") ? Self.properties.reduce(self) { $0.replacing($1.key, with: $1.value) } : self
+    guard contains("--") else { return self }
+    // Only the start of a word matches, which leaves paths alone.
+    let text = Self.properties.reduce(" " + self) {
+      $0.replacing(" \($1.key)", with: " \($1.value)").replacing("(\($1.key)", with: "(\($1.value)")
+    }
+    return String(text.dropFirst())
   }
 }
 

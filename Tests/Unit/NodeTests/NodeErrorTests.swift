@@ -94,4 +94,9 @@ import Testing
     let message = "about 1073741825 MiB of data and history need a node with 2863311662 MiB"
     #expect("\(error)".contains(message), "\(error)")
   }
+
+  @Test func messagesKeepPathsThatResembleOptions() {
+    let error = NodeError.configuration("--join /a--join /--listen (--tls-certificate)")
+    #expect(error.description == "StartMode.join /a--join /--listen (NodeConfiguration.tls)")
+  }
 }
