@@ -169,4 +169,13 @@ extension CodecTestServer {
     let (status, body) = server.sendRequest("GET /v1/status")
     #expect(status == "200 OK" && !body.contains("certificateExpiry"))
   }
+
+  @Test func repeatedWatchRequestTimesOutWithoutReply() {
+    var server = CodecTestServer()
+    server.nextWatchFailure = .noQuorum
+    #expect(server.sendRequest("GET /v1/watch?startRevision=2").status == "")
+    server.dropsRequests = true
+    #expect(server.wait(.milliseconds(100)).isEmpty)
+    #expect(server.wait(.seconds(11)).contains("504"))
+  }
 }

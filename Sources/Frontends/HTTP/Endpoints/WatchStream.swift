@@ -73,7 +73,9 @@ struct WatchStream: HTTPExchange {
 
   mutating func handleTimer(_ turn: inout HTTPTurn) throws(HTTPError) {
     guard isWaitingForLeader else { throw .responseTimedOut }
-    turn.timerDeadline = .distantFuture
+    isWaitingForLeader = false
+    let timeout = turn.configuration.retryTimeout + .seconds(5)
+    turn.timerDeadline = turn.context.now.advanced(by: timeout)
     begin(&turn)
   }
 
