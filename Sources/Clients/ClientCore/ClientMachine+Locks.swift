@@ -17,6 +17,8 @@ struct HeldGrant: Equatable, Sendable {
   let token: UInt64
   /// The names of the grant's locks that haven't been released.
   var names: [[UInt8]]
+  /// The loss to report if a check fails, which the client's own abandoned unlock can also cause.
+  var loss = ClientNotice.Loss.forced
 }
 
 /// Tracking of queued acquires, abandoned acquires, and held grants.
@@ -135,6 +137,11 @@ extension ClientMachine {
     now: Instant,
     into effects: inout ClientEffects
   ) {
+    if case .failed(let failure) = result, failure.mayHaveExecuted {
+      for index in heldGrants.indices where call.mayRelease(heldGrants[index].token) {
+        heldGrants[index].loss = .unproven
+      }
+    }
     guard case .replied(let body) = result, call.pinnedEndpoint == nil else { return }
     if let revision = Reply.revision(in: body) { newestRevision = max(newestRevision, revision) }
     guard case .command(let command) = call.kind else { return }
@@ -222,7 +229,7 @@ extension ClientMachine {
     switch try? Reply(decodingAll: body) {
     case .transaction(let reply):
       for case (let grant, .transaction(let check)) in zip(grants, reply.results) {
-        if !check.succeeded, isInUse(grant) { dropGrant(grant.token, .forced, into: &effects) }
+        if !check.succeeded, isInUse(grant) { dropGrant(grant.token, grant.loss, into: &effects) }
       }
     case .failure(let failure) where failure.code == .permissionDenied:
       for grant in grants where isInUse(grant) {

@@ -317,4 +317,15 @@ import Testing
     harness.deliverReply(CallID(renewal.correlation), .renewed([true, false, true]), on: link)
     #expect(harness.effects.notices == [.leaseEnded(6)])
   }
+
+  @Test func checkDoesNotBlameOperatorForOwnAbandonedUnlock() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    let unlock = TransactionOperation(then: [.unlock(Fence(lock: [108], token: 41))])
+    let id = harness.call(.command(.operation(.transaction(unlock))))
+    _ = try harness.takeFrames()
+    harness.machine.cancel(id, now: harness.now, into: &harness.effects)
+    let check = try #require(try Self.renew(&harness, on: link).first)
+    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+    #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
+  }
 }
