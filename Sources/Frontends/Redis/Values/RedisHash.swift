@@ -92,7 +92,10 @@ struct RedisHash: Sendable {
     let fields = try locate(names, &meter)
     try meter.charge(keys: 1, steps: fields.count, bytes: (encoded.count + addedByteCount) / 2)
     var (result, position) = ([UInt8](), 0)
-    result.reserveCapacity(encoded.count + addedByteCount)
+    // A transaction keeps the result and is charged only for its length, so reserve no more.
+    var byteCount = fields.values.reduce(encoded.count) { $0 - ($1.end - $1.start) }
+    for case (let name, let value?) in values { byteCount += 8 + name.bytes.count + value.count }
+    result.reserveCapacity(byteCount)
     for (name, field) in fields.sorted(by: { $0.value.start < $1.value.start }) {
       if case let value?? = values[name] {
         result += encoded[position..<field.name.upperBound]

@@ -45,7 +45,10 @@ struct RedisList: Sendable {
       bytes: (encoded.count + addedByteCount) / 2 + 2 * newCount
     )
     var result = RedisList()
-    result.encoded.reserveCapacity(encoded.count + addedByteCount)
+    // A transaction keeps the result and is charged only for its length, so reserve no more.
+    var byteCount = StoredValue.headerByteCount + addedByteCount
+    for range in ranges { byteCount += offsets[range.upperBound] - offsets[range.lowerBound] }
+    result.encoded.reserveCapacity(byteCount)
     result.offsets.reserveCapacity(newCount + 1)
     for element in head { result.append(element) }
     for range in ranges {

@@ -101,6 +101,14 @@ extension LedgerScenario {
       "t[i] = {}", "t[i] = {a = i}", "t['k' .. i] = i", "t[i] = function() return i end",
       "t[i] = string.gmatch('a' .. i, 'a')", "redis.call('GET', 'k' .. i % 700)",
       "redis.call('SET', 'k' .. i % 1500, i)", "redis.call('KEYS', 'k' .. i % 400 .. '*')",
+      """
+      t[i] = {} for _, size in ipairs(i <= 40 and {1, 1, 1e5, 1} or t[i]) do
+      redis.call('HSET', i, 'f', string.rep('v', size)) end
+      """,
+      """
+      t[i] = {} for _, size in ipairs(i <= 40 and {1, 1, 1e5} or t[i]) do
+      redis.call('RPUSH', i, string.rep('v', size)) redis.call('LTRIM', i, 0, 0) end
+      """,
     ]
     return bodies.map { body in
       let script = """
