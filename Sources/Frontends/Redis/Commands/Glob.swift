@@ -29,6 +29,8 @@ struct Glob: Hashable, Sendable {
     }
   }
 
+  var byteCount: Int { text.bytes.count }
+
   /// The literal prefix shared by all matching names.
   var prefix: [UInt8] {
     let literal = text.bytes.prefix { byte in

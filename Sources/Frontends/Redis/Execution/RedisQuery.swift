@@ -49,16 +49,17 @@ enum RedisQuery: Hashable, Sendable {
     }
   }
 
-  /// The size of the query's key, name, or source.
+  /// The size of the query's keys, name, pattern, or source.
   var byteCount: Int {
     switch self {
     case .key(let key), .script(let key), .cursor(let key): key.byteCount
     case .unchanged(let reads): reads.reduce(0) { $0 + $1.key.byteCount + 16 }
-    case .names(let listing): 2 * listing.range.start.count
+    case .names(let listing): 2 * listing.range.start.count + listing.pattern.byteCount
+    case .count(let range): 2 * range.start.count
     case .subscribe(let channel): channel.name.bytes.count
     case .storeScript(let key, let value), .storeCursor(let key, let value):
       key.byteCount + value.bytes.count
-    case .remainingTTL, .count, .quorum, .user: 0
+    case .remainingTTL, .quorum, .user: 0
     }
   }
 }
@@ -72,7 +73,7 @@ enum RedisQueryResult: Sendable {
   case hasQuorum(Bool)
   indirect case range(RangeRead)
   /// Whether auth is enabled, and the credential's user, if any.
-  case user(isAuthEnabled: Bool, UserInfo?)
+  case user(isAuthEnabled: Bool, RedisUser?)
   /// The script's text, or `nil` if it is missing, doesn't match its digest, or couldn't be stored.
   case script([UInt8]?)
   /// The cursor's position, or `nil` if it is missing or couldn't be stored.
@@ -270,7 +271,7 @@ struct PendingRedisQuery: Sendable {
     case (.unchanged, .transaction(let result)?): return .completed(.isUnchanged(result.succeeded))
     case (.subscribe, .watching?): return .completed(.watchID(correlationID))
     case (.user, .inspection(.users(let isAuthEnabled, let users))?):
-      return .completed(.user(isAuthEnabled: isAuthEnabled, users.first))
+      return .completed(.user(isAuthEnabled: isAuthEnabled, users.first.map { RedisUser($0) }))
     case (.count(let range), .page(let page)?):
       // Counting at an earlier revision can take several pages.
       scannedCount += Int(page.count)

@@ -172,7 +172,7 @@ struct RedisTurn: Sendable {
       throw .failure(RedisError(Failure(.notAuthenticated)))
     }
     try meter.charge(keys: 2, bytes: 8 * (user?.name.count ?? 0))
-    return RedisUser(isAuthEnabled ? user : nil)
+    return (isAuthEnabled ? user : nil) ?? RedisUser(nil)
   }
 
   mutating func nextRandomNumber() throws(CommandInterruption) -> UInt64 {

@@ -43,6 +43,7 @@ struct RedisKey: Hashable, Sendable {
 
 /// The owner of scripts and SCAN cursors.
 struct RedisUser: Sendable {
+  let name: [UInt8]
   /// The escaped user name and a slash, or only a slash if auth is disabled.
   ///
   /// Escaping ensures that no user's directory is a prefix of another's.
@@ -53,8 +54,9 @@ struct RedisUser: Sendable {
 
   /// Creates the owner for a user, or for all clients if `user` is `nil` because auth is disabled.
   init(_ user: UserInfo?) {
+    name = user?.name ?? []
     var path: [UInt8] = []
-    for byte in user?.name ?? [] {
+    for byte in name {
       switch byte {
       case UInt8(ascii: "/"): path += "%2F".utf8
       case UInt8(ascii: "%"): path += "%25".utf8

@@ -22,7 +22,15 @@ extension LedgerScenario {
     let key = "redis/channels/k\0" + "12345678"
     let event = [UInt8].event(for: [1], key: key, changeCount: 2000)
     let subscribe: [Action] = [.send(command("SUBSCRIBE", "k")), .read(0)]
+    let (user, role) = (Array("app".utf8), Array("role".utf8))
+    let rules = names(120).map { UserRule.read(Array(($0 + "/".times(1000)).utf8)) }
+    let loop = command("EVAL", "for i = 1, 2e5 do end", "0")
     return [
+      Self("long rules", kilobytes: 1, [.send(command("AUTH", "app")), .send(loop)]).after(
+        .user(.set(role, Array(rules[..<60]))),
+        .user(.set(user, Array(rules[60...]) + [.inherit(role)])),
+        .user(.addToken(user: user, label: user, ttl: 0, Credential(token: "app")))
+      ),
       Self("Redis upload", kilobytes: 580, .sendingPartly(command("SET", "k", "v".times(600_000)))),
       Self("Redis arguments", kilobytes: 400, .sendingPartly(command("MGET", and: names(9000)))),
       Self("Redis waiting reads", kilobytes: 400, [.send(command("MGET", and: names(5000)))])
@@ -101,6 +109,8 @@ extension LedgerScenario {
       "t[i] = {}", "t[i] = {a = i}", "t['k' .. i] = i", "t[i] = function() return i end",
       "t[i] = string.gmatch('a' .. i, 'a')", "redis.call('GET', 'k' .. i % 700)",
       "redis.call('SET', 'k' .. i % 1500, i)", "redis.call('KEYS', 'k' .. i % 400 .. '*')",
+      "if i <= 100 then redis.call('KEYS', string.rep('?', 8000) .. i) end",
+      "if i <= 50 then redis.call('PUBSUB', 'NUMSUB', string.rep('k', 8000) .. i) end",
       """
       t[i] = {} for _, size in ipairs(i <= 40 and {1, 1, 1e5, 1} or t[i]) do
       redis.call('HSET', i, 'f', string.rep('v', size)) end
