@@ -156,7 +156,9 @@ final class NodeProcess: FuzzTarget {
     do {
       return try TLSContext(TLSFiles(paths), for: .dialing)
     } catch {
-      preconditionFailure("failed to issue a client certificate: \(error)")
+      precondition(!padding.isEmpty, "failed to issue a client certificate: \(error)")
+      // OpenSSL can send only the certificates that it can parse.
+      return context(for: .certified(user: user, padding: Array(padding.dropLast())))
     }
   }
 

@@ -369,6 +369,16 @@ struct TLSSessionTests {
         "no private key found in \(identityA.certificate)"
       )
     )
+    let text = try String(contentsOfFile: identityB.certificate, encoding: .utf8)
+    try "\(text)\(text.prefix(100))".write(
+      toFile: identityB.certificate,
+      atomically: true,
+      encoding: .utf8
+    )
+    #expect(
+      loadError(identityB.certificate, identityB.key)
+        == "certificate 2 in \(identityB.certificate) is malformed or incomplete"
+    )
     #expect(loadError("/tmp/no-such", identityA.key) == "/tmp/no-such: No such file or directory")
     let expired = try authority.issueCertificate("old", days: -1)
     #expect(loadError(expired.certificate, expired.key).contains("certificate expired on 20"))

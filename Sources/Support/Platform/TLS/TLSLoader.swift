@@ -45,7 +45,12 @@ struct TLSLoader {
           "no certificate found in \(file.path); expected -----BEGIN CERTIFICATE-----"
         )
       }
-      return results
+      // OpenSSL returns null both at the end of the file and at a certificate that it can't parse.
+      let lines = file.bytes.split(separator: UInt8(ascii: "\n"))
+      let count = lines.count { $0.starts(with: "-----BEGIN CERTIFICATE-----".utf8) }
+      guard results.count < count else { return results }
+      for certificate in results { library.X509_free(certificate) }
+      throw TLSError("certificate \(results.count + 1) in \(file.path) is malformed or incomplete")
     }
   }
 
