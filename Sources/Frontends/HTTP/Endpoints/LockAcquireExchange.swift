@@ -239,6 +239,7 @@ struct LockAcquireExchange: HTTPExchange {
     var error = HTTPError(failure)
     guard !error.isOutcomeUnknown else { throw error }
     if !Self.finalErrors.contains(failure.code) {
+      // A waiter stays queued if closing its session fails for the same reason.
       error.isOutcomeUnknown = didWait
       // Another attempt may hold or await the lock in the same session.
       if hasIdempotencyKey { throw error }
