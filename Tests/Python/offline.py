@@ -129,6 +129,13 @@ def check_outcomes():
     assert not expect_error(roost.Unavailable, lambda: client.put("a", "1")).may_have_happened
 
 
+def check_proxy_errors():
+    """Checks that any JSON from a proxy is retried, and leaves the outcome unknown."""
+    for body in ("Bad Gateway", None, [], {"error": {"status": 502}}):
+        error = roost._errors.response_error(502, body)
+        assert isinstance(error, roost.Unavailable) and error.may_have_happened and str(error), body
+
+
 def check_lock_timeouts():
     """Checks when an acquisition gives up on silent nodes, using a simulated clock."""
     clock, recovery = 0, float("inf")

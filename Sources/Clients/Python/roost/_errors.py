@@ -72,6 +72,7 @@ _CLASSES: dict[str, type[Error]] = {
 
 def response_error(status: int, body: JSON) -> Error:
     """Returns the exception for an error response, which may come from a proxy."""
+    body = body if isinstance(body, dict) and isinstance(body.get("error", ""), str) else {}
     code, message = body.get("code", "unreachable"), body.get("error", f"HTTP status {status}")
     if "code" in body and "detail" in body:
         message += ": " + decode(body["detail"]).decode(errors="replace")

@@ -222,7 +222,7 @@ class Transport:
             self._idle[index].append(connection)
         else:
             connection.close()
-        if response.status != 200:
+        if response.status != 200 or not isinstance(body, dict):
             raise response_error(response.status, body)
         return body
 

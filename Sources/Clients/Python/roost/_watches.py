@@ -88,9 +88,8 @@ def _parse(response: http.client.HTTPResponse) -> Iterator[Batch]:
             if "error" in data:
                 raise response_error(response.status, data)
             value = decode(data["value"]) if "value" in data else None
-            changes.append(
-                Change(decode(data["key"]), value, data["revision"], data.get("version", 0))
-            )
+            version = data.get("version", 0)
+            changes.append(Change(decode(data["key"]), value, data["revision"], version))
 
 
 def watch(transport: Transport, prefix: bytes, start: int) -> Generator[Change, None, None]:
