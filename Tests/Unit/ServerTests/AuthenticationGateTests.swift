@@ -1,4 +1,5 @@
 import RoostBase
+import RoostFuzzer
 import RoostRaft
 import RoostReplica
 import RoostServer
@@ -126,6 +127,19 @@ import Testing
     let id = try node.open(sending: "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
     node.settle()
     #expect(node.takeText(on: id).contains("</html>") && node.driver.closed.isEmpty)
+  }
+
+  @Test mutating func connectionQuotaDoesNotReportPendingWriteAsRejected() throws {
+    for _ in 0..<20 { _ = try node.connect(as: "app") }
+    let head = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nAuthorization: "
+    let id = try node.open(sending: head + "root\r\n\r\n")
+    node.wait(seconds: 1)
+    #expect(node.takeText(on: id).hasPrefix("HTTP/1.1 200"))
+    node.driver.node.isDiskStalled = true
+    node.driver.receive(Array((head + "app\r\n\r\n").utf8), on: id)
+    node.wait(seconds: 2)
+    #expect(node.takeText(on: id) == "")
+    #expect(!node.driver.server.hasConnection(id))
   }
 
   @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {

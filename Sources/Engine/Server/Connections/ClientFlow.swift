@@ -56,6 +56,8 @@ struct ClientFlow: Sendable {
   var deferredQueries = ReleasingQueue<DeferredQuery>()
 
   // Requests in flight.
+  /// Whether a frontend has ever submitted a change, or passed commands to a worker.
+  var mayHaveWritten = false
   private(set) var requestCount = 0
   private(set) var reservedByteCount = 0
   private var expensiveCount = 0

@@ -36,6 +36,8 @@ extension Server {
 
   mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
     connections[id].isClosing = true
+    // The response says that no request was executed, so a client could repeat a pending write.
+    guard !connections[id].flow.mayHaveWritten else { return connections.scheduleFlush(id) }
     let response = connections[id].codec.rejectionResponse(reason)
     append(to: id) { $0 += response }
   }
@@ -79,7 +81,11 @@ extension Server {
     let wasClosing = connections[id].isClosing
     didUseGate(on: id)
     guard wasClosing || !connections[id].isClosing else { return }
+    if !output.messages.isEmpty { connections[id].flow.mayHaveWritten = true }
     for request in output.requests {
+      if request.kind == .request || request.kind == .admin {
+        connections[id].flow.mayHaveWritten = true
+      }
       let body = output.requestBodies.span.extracting(request.body)
       retries.track(request, body, on: id, now: now)
       dispatch(request, body, from: id)
