@@ -81,7 +81,7 @@ struct TransactionBuffer: Sendable {
   private var bufferedWrites: [RedisKey: BufferedWrite] = [:]
   /// The previous `bufferedWrites` entry for each write, used to roll back to a savepoint.
   private var undoLog: [(key: RedisKey, previous: BufferedWrite?)] = []
-  /// The total size of the values in `undoLog`.
+  /// The total size of the values in `undoLog` and of their keys.
   private var undoByteCount = 0
   /// Whether the buffer holds a range deletion, which can't be combined with other operations.
   private var isSealed = false
@@ -129,11 +129,17 @@ struct TransactionBuffer: Sendable {
     if !isSealed { flushedUser = nil }
     while undoLog.count > savepoint.undoLogCount, let (key, previous) = undoLog.popLast() {
       bufferedWrites[key] = previous
-      if case .present(let entry)? = previous { undoByteCount -= entry.value.count }
+      if case .present(let entry)? = previous { undoByteCount -= key.byteCount + entry.value.count }
       if case .present(let entry)? = previous, let index = entry.putIndex, index < operations.count
       {
         replaceValue(ofPutAt: index, with: entry.value)
       }
+    }
+    // The discarded writes are no longer charged, but a later script can keep the buffer alive.
+    operations.releaseSpareCapacity()
+    undoLog.releaseSpareCapacity()
+    if bufferedWrites.capacity > 4 * bufferedWrites.count {
+      bufferedWrites = Dictionary(uniqueKeysWithValues: bufferedWrites.map { ($0.key, $0.value) })
     }
   }
 
@@ -146,7 +152,7 @@ struct TransactionBuffer: Sendable {
     for index in count..<undoLog.count {
       let (key, previous) = undoLog[index]
       if case .present(let entry)? = previous, !loggedKeys.insert(key).inserted {
-        undoByteCount -= entry.value.count
+        undoByteCount -= key.byteCount + entry.value.count
       } else {
         undoLog.swapAt(count, index)
         count += 1
@@ -157,7 +163,7 @@ struct TransactionBuffer: Sendable {
 
   private mutating func bufferWrite(_ key: RedisKey, as write: BufferedWrite) {
     let previous = bufferedWrites.updateValue(write, forKey: key)
-    if case .present(let entry)? = previous { undoByteCount += entry.value.count }
+    if case .present(let entry)? = previous { undoByteCount += key.byteCount + entry.value.count }
     undoLog.append((key, previous))
   }
 

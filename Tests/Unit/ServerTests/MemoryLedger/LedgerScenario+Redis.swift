@@ -16,7 +16,7 @@ extension LedgerScenario {
   /// A value whose reply fills the outbox, so that the replies after it stay queued.
   private static var plug: Command { .put("redis/0/plug", byteCount: 270_000) }
 
-  static var redis: [Self] { sessions + replies + scripts + workers }
+  static var redis: [Self] { sessions + replies + scripts + scriptSequences + workers }
 
   private static var sessions: [Self] {
     let key = "redis/channels/k\0" + "12345678"
@@ -132,6 +132,18 @@ extension LedgerScenario {
         kilobytes: 150,
         [.send(command("MULTI") + command("PING") + command("EVAL", script, "0") + command("EXEC"))]
       )
+    }
+  }
+
+  /// Scripts that leave memory in a transaction, which a later script keeps open.
+  private static var scriptSequences: [Self] {
+    let end = command("EVAL", "for i = 1, 1e5 do end", "0") + command("EXEC")
+    return [
+      ("for i = 1, 2 do redis.call('HSET', string.rep('k', 8000) .. i, 'f', 1) end", 60),
+      ("for i = 1, 3000 do redis.call('SET', i, 1) end error('undo')", 1),
+    ].map { (script: String, count: Int) -> Self in
+      let scripts = command("EVAL", script, "0").times(count)
+      return Self(script, kilobytes: 300, [.stallDisk, .send(command("MULTI") + scripts + end)])
     }
   }
 
