@@ -31,7 +31,7 @@ public struct ClientConfiguration: Sendable {
   /// releases its locks. Disabling sessions saves a round trip for programs that make only a few
   /// requests, but makes locks unavailable.
   public var sessionLifetime: Duration? = .seconds(10)
-  /// A human-readable label that identifies this client in session and lock listings.
+  /// A label whose first 256 bytes identify this client in session and lock listings.
   public var label = ""
   /// The path of a file that contains the user's token, for clusters that require authentication.
   ///

@@ -137,6 +137,13 @@ extension CodecTestServer {
     }
   }
 
+  @Test(arguments: [(256, "200 OK"), (257, "400 Bad Request")])
+  func rejectsLockLabelOverLimit(length: Int, expected: String) {
+    var server = CodecTestServer()
+    let label = String(repeating: "z", count: length)
+    #expect(server.sendRequest("POST /v1/locks/a?label=\(label)").status == expected)
+  }
+
   // Invariants: G6.
   @Test func onlyWatchWithStartRevisionKeepsWaitingForLeader() {
     var server = CodecTestServer()

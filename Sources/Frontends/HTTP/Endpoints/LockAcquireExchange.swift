@@ -50,8 +50,8 @@ struct LockAcquireExchange: HTTPExchange {
     ttl = try call.target.takeMilliseconds("ttl") ?? 15_000
     waitMilliseconds = try call.target.takeMilliseconds("wait") ?? 0
     mode = try Self.parseMode(&call.target)
-    let label = try call.target.take("label") ?? Array((call.head.userAgent ?? "").utf8)
-    self.label = Array(label.prefix(CommandLimits.labelByteCount))
+    let userAgent = Array((call.head.userAgent ?? "").utf8.prefix(CommandLimits.labelByteCount))
+    label = try call.target.takeKey("label", limit: CommandLimits.labelByteCount) ?? userAgent
     hasIdempotencyKey = call.head.idempotencyKey != nil
     guard waitMilliseconds <= 3_600_000 else {
       throw HTTPError(.badRequest, "'wait' must not exceed 1h")
