@@ -142,6 +142,25 @@ import Testing
     #expect(!node.driver.server.hasConnection(id))
   }
 
+  @Test mutating func rejectedConnectionDoesNotBlockHotKey() throws {
+    try node.run(.user(.set(Array("app".utf8), [.write([])])))
+    // Another node's reservation sends writers to a worker.
+    let key = Array("redis/0/hot".utf8)
+    try node.run(.put("redis-turns/2-1/" + String(CRC32C(of: key.span).value, radix: 16)))
+    let others = try (0..<15).map { _ in try node.connect(as: "app") }
+    for expected in ["-ERR max number of clients reached\r\n", "+OK\r\n"] {
+      let accepted = node.driver.server.didAccept(from: .network)
+      let id = try #require(accepted)
+      let certificate = PeerCertificate(commonName: "app", canBeMember: false, hosts: [])
+      node.driver.server.didCompleteTLSHandshake(id, certificate)
+      node.driver.receive(Array("SET hot 1\r\n".utf8), on: id)
+      node.settle()
+      for other in others { node.driver.node.disconnect(other) }
+      node.wait(seconds: 12)
+      #expect(node.takeText(on: id) == expected)
+    }
+  }
+
   @Test mutating func neitherStrangersNorOneUserCanTakeEveryConnection() throws {
     for _ in 0..<30 { _ = try node.connect() }
     let ids = try (0..<30).map { _ in try node.connect(as: "app") }

@@ -51,6 +51,8 @@ extension Server {
     context.gate.connection = connections[id].gate
     context.gate.isMissingCertificate = isMissingCertificate(id)
     context.isEncrypted = connections[id].isEncrypted
+    context.isAdmitted =
+      context.gate.isValid == nil || connections[id].gate.acceptedCredential != nil
     context.address = id.token
     refreshMirroredKeys()
     // A small budget keeps an unauthenticated client from filling its outbox in one call.

@@ -24,7 +24,7 @@ struct WorkerDirectory: Sendable {
 
   /// Sends a job to the queue's worker, starting one if necessary.
   ///
-  /// - Returns: The worker's name, or `nil` if the node has too many workers to start another.
+  /// - Returns: The worker's name, or `nil` if there is none and none can be started.
   static func submit(
     _ job: RedisWorker.Job,
     to queue: Queue,
@@ -37,7 +37,8 @@ struct WorkerDirectory: Sendable {
       output.messages.append(CodecMessage(request, to: .worker(name)))
       return name
     }
-    guard directory.names.count < maxWorkerCount else { return nil }
+    // If the server discarded the message, later jobs would wait for a worker that never started.
+    guard context.isAdmitted, directory.names.count < maxWorkerCount else { return nil }
     let name = directory.nextName
     directory.nextName += 1
     directory.names[queue] = name
