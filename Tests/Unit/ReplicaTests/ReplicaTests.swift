@@ -266,6 +266,19 @@ import Testing
     }
   }
 
+  @Test func restartedNodeRejectsLocalReadsOfEmptyState() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    cluster.write("k", byteCount: 1, at: leader)
+    cluster.isolated = [leader]
+    cluster.restart(leader, from: ReplicatedState())
+    let read = cluster.query("k", .serializable, at: leader, 1)
+    let boundedRead = cluster.boundedRead("k", ReadBound(revision: .zero), at: leader, 2)
+    cluster.settle()
+    #expect(cluster.replies[read]?.code == .noQuorum)
+    #expect(cluster.replies[boundedRead]?.code == .noQuorum)
+  }
+
   // Invariants: A11.
   @Test func isolatedNodeServesSerializableReads() throws {
     var cluster = ReplicaCluster()

@@ -44,9 +44,7 @@ extension Replica {
   ///
   /// Operators still need inspections and local reads of keys to choose the state to keep.
   static func needsAgreedState(query bytes: borrowing Span<UInt8>) -> Bool {
-    var input = bytes.extracting(droppingFirst: 1)
-    if bytes[0] == ReadLevel.bounded.rawValue { _ = try? ReadBound(decoding: &input) }
-    switch try? Query(decoding: &input) {
+    switch decodeQuery(bytes) {
     case .machine: return true
     case .get, .range, .changes, .keyCount, .transaction: return !isLocal(query: bytes)
     default: return false

@@ -192,6 +192,13 @@ extension Replica {
       && (query[0] == ReadLevel.serializable.rawValue || query[0] == ReadLevel.bounded.rawValue)
   }
 
+  /// Decodes a query that starts with its level, or returns `nil` if it is malformed.
+  static func decodeQuery(_ bytes: borrowing Span<UInt8>) -> Query? {
+    var input = bytes.extracting(droppingFirst: 1)
+    if bytes[0] == ReadLevel.bounded.rawValue { _ = try? ReadBound(decoding: &input) }
+    return try? Query(decoding: &input)
+  }
+
   /// Handles a query, whose first byte is its consistency level.
   ///
   /// - Returns: The number of keys visited.
@@ -292,7 +299,10 @@ extension Replica {
     now: Instant,
     into effects: inout ReplicaEffects
   ) -> Int {
-    guard !hasStalePermissions(for: client.credential) else {
+    // Until a restarted node applies its log, all keys appear to be missing. Health checks pass.
+    let lacksState =
+      applied == .zero && consensus.lastIndex > .zero && Self.decodeQuery(bytes) != .status
+    guard !lacksState, !hasStalePermissions(for: client.credential) else {
       effects.reply(Failure(.noQuorum, detail: nanosecondsSinceLeaderContact(now: now)), to: client)
       return 0
     }
