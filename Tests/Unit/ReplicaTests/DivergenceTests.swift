@@ -167,10 +167,20 @@ import Testing
 
   /// The injected bug is in the replica's apply loop instead of the state machine.
   // Invariants: A15.
-  @Test func detectsAndRepairsNodeThatSkipsEntry() throws {
+  @Test(arguments: [false, true])
+  func detectsAndRepairsNodeThatSkipsEntry(followsRepair: Bool) throws {
     var cluster = ReplicaCluster()
     cluster.savesSnapshots = true
     let leader = try cluster.elect()
+    if followsRepair {
+      // The follower's snapshot takes it past the entry that the leader is comparing.
+      let follower = (leader + 1) % 3
+      cluster.membersRejectingSnapshots = [follower]
+      _ = cluster.replicas[follower].repairCorruptState(now: cluster.now)
+      for _ in 0..<5 { cluster.write("k", byteCount: 1, at: leader) }
+      cluster.membersRejectingSnapshots = []
+      cluster.run(for: .seconds(10))
+    }
     cluster.replicas[leader].inject(.entrySkipped)
     for requestID in 1...120 as ClosedRange<UInt64> {
       _ = cluster.request(

@@ -34,7 +34,7 @@ struct DivergenceDetector: Sendable {
     /// The earliest time at which the comparison can finish with responses missing.
     let responseDeadline: Instant
     /// The members that were reachable at the start, and so have probably received the request.
-    let recipients: [NodeID]
+    var recipients: [NodeID]
     /// The hashes received so far, at most one per member.
     var responses: [(member: NodeID, hash: UInt64)] = []
 
@@ -82,7 +82,7 @@ struct DivergenceDetector: Sendable {
 
   /// The index at which this node must record its state hash, or `nil` if none is pending.
   ///
-  /// A node that is already past the index skips the comparison.
+  /// A node that is already past the index responds for a later one, so the leader stops waiting.
   private(set) var pendingHashIndex: LogIndex?
   private var pendingHashIncludesMachine = false
   /// The response that the state machine's hash will complete, or `nil` if none is being computed.
@@ -138,13 +138,13 @@ struct DivergenceDetector: Sendable {
     return []
   }
 
-  /// Records the state hash at ``pendingHashIndex``, and returns whether to hash the machine too.
+  /// Records the hash for ``pendingHashIndex``, and returns whether to hash the machine too.
   ///
   /// The machine can only be hashed between two entries.
-  mutating func recordHash(_ hash: UInt64, isBetweenEntries: Bool) -> Bool {
+  mutating func recordHash(_ hash: UInt64, at applied: LogIndex, isBetweenEntries: Bool) -> Bool {
     guard let index = pendingHashIndex.take() else { return false }
-    let response = StateCheck(.response, at: index, hash: hash)
-    guard pendingHashIncludesMachine else {
+    let response = StateCheck(.response, at: applied, hash: hash)
+    guard pendingHashIncludesMachine, index == applied else {
       (recordedCheck, hasUnreportedHash) = (response, true)
       return false
     }
@@ -192,7 +192,7 @@ struct DivergenceDetector: Sendable {
     comparison = nil
   }
 
-  mutating func didRepair() { (minRepairIndex, pendingHashIndex) = (nil, nil) }
+  mutating func didRepair() { minRepairIndex = nil }
 
   // MARK: Leader
 
@@ -257,6 +257,7 @@ struct DivergenceDetector: Sendable {
     in consensus: Consensus,
     now: Instant
   ) -> [Action] {
+    if response.index > lastIndex { self.comparison?.recipients.removeAll { $0 == member } }
     guard var comparison, comparison.index == response.index,
       comparison.includesMachine == (response.step == .machineResponse),
       !comparison.hasResponse(from: member)

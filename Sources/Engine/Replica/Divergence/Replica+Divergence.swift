@@ -81,8 +81,9 @@ extension Replica {
 
   /// Records the state hash if a comparison is waiting for the last applied entry.
   mutating func recordPendingStateHash(into effects: inout ReplicaEffects) {
-    guard divergenceDetector.pendingHashIndex == applied, let hash = appliedStateHash,
-      divergenceDetector.recordHash(hash, isBetweenEntries: applier.isBetweenEntries),
+    guard let index = divergenceDetector.pendingHashIndex, index <= applied,
+      let hash = appliedStateHash,
+      divergenceDetector.recordHash(hash, at: applied, isBetweenEntries: applier.isBetweenEntries),
       let machine = state.machine
     else { return }
     effects.enqueue(.hashMachine(machine))
