@@ -186,6 +186,20 @@ import Testing
     try await expectContents(contents, configuration(cluster: 3))
   }
 
+  @Test func salvageReportsLostAddress() async throws {
+    _ = try await populate(withSnapshot: false)
+    let path = root + "/original"
+    // After a recovery, only the snapshot's header has the membership.
+    _ = try QuorumRecovery(of: path, running: Notes.self).perform()
+    for name in try FileManager.default.contentsOfDirectory(atPath: path)
+    where name.hasSuffix(".snapshot") {
+      let file = try #require(FileHandle(forWritingAtPath: "\(path)/\(name)"))
+      try file.write(contentsOf: Data(repeating: 120, count: 100))
+    }
+    let finding = try QuorumRecovery(of: path, running: Notes.self, salvages: true).finding
+    #expect(finding.corruptions.contains { $0.contains("kvctl member move 1") })
+  }
+
   @Test func quorumRecoveryFailsWhenMachineCannotDecodeCommand() async throws {
     let contents = try await populate(withSnapshot: true)
     let path = root + "/original"

@@ -88,6 +88,12 @@ public final class QuorumRecovery {
       throw .storage("\(path) does not belong to a cluster member; recover from another node")
     }
     contact = survivor.membership[nodeID]?.contact ?? []
+    var losses = survivor.salvageReport
+    if survivor.membership[nodeID] == nil {
+      losses.append(
+        "lost the node's address; start it and run 'kvctl member move \(nodeID) ADDRESS'"
+      )
+    }
     finding = Finding(
       member: MemberID(nodeID.rawValue),
       cluster: "\(survivor.identity.cluster)",
@@ -95,7 +101,7 @@ public final class QuorumRecovery {
       lastTerm: survivor.last.term.rawValue,
       otherMembers: members.map(\.id).filter { $0 != nodeID }.map { MemberID($0.rawValue) },
       keyCount: Int(clamping: seed.state.status.keys),
-      corruptions: survivor.findings.map { "\($0)" } + survivor.salvageReport,
+      corruptions: survivor.findings.map { "\($0)" } + losses,
       droppedKeys: seed.summary.droppedKeys,
       clockWarning: seed.summary.clockWarning
     )
