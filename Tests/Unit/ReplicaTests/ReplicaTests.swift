@@ -266,6 +266,19 @@ import Testing
     }
   }
 
+  @Test func memoryEstimateIncludesUnappliedEntries() throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let follower = (leader + 1) % 3
+    for number in 0..<40 { cluster.write("k\(number)", byteCount: 100_000, at: leader) }
+    cluster.restart(follower, from: ReplicatedState())
+    cluster.replicas[follower].haltBeforeEntry(at: LogIndex(12))
+    cluster.replicas[follower].memory = MemoryBudget(processByteCount: 1 << 20)
+    cluster.run(for: .milliseconds(300))
+    let reason = try #require(cluster.exitReasons[follower])
+    #expect(reason.contains("about 4 MiB") || reason.contains("about 5 MiB"))
+  }
+
   @Test func restartedNodeRejectsLocalReadsOfEmptyState() throws {
     var cluster = ReplicaCluster()
     let leader = try cluster.elect()

@@ -115,11 +115,17 @@ extension Replica {
     return UInt64(isUnknown ? max(memoryQuota, diskQuota) : min(memoryQuota, diskQuota))
   }
 
+  /// The footprint at the end of the log, if the state keeps growing at its average rate.
+  private var projectedFootprint: UInt64 {
+    let estimate = state.footprint / max(applied.rawValue, 1) * consensus.lastIndex.rawValue
+    return max(min(estimate, state.storageQuota), state.footprint)
+  }
+
   /// Logs changes in the quota's usage and, on a leader, reacts to the voters' reports.
   mutating func reviewQuota(now: Instant, into effects: inout ReplicaEffects) {
     guard !isLoadingState else { return }
     // Exiting with the cause is better than being killed without one.
-    if let reason = memory.shortage(for: state.footprint) {
+    if !memory.fits(state.footprint), let reason = memory.shortage(for: projectedFootprint) {
       effects.exitError = .outOfMemory(reason)
     }
     if let warning = quotaMonitor.warning(about: state, now: now) {
