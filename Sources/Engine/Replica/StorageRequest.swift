@@ -28,8 +28,8 @@ package enum StorageRequest: Sendable {
   case conserveSpace(Bool)
   /// Start the background file checks that are due.
   case scrub(now: Instant)
-  /// Hash a copy of the application's state machine in the background.
-  indirect case hashMachine(any ReplicatedMachine)
+  /// Run a closure in the background, because it encodes the application's state machine.
+  indirect case compute(@Sendable () -> StorageCompletion)
 
   /// The order in which a turn's requests start.
   ///
@@ -41,7 +41,7 @@ package enum StorageRequest: Sendable {
     case .readEntries: 2
     case .read: 3
     case .receive: 4
-    case .load, .retainLog, .free, .retry, .conserveSpace, .scrub, .hashMachine: 5
+    case .load, .retainLog, .free, .retry, .conserveSpace, .scrub, .compute: 5
     }
   }
 }
@@ -67,4 +67,6 @@ package enum StorageCompletion: Sendable {
   /// The scrubber made progress, or a file was found damaged or was repaired.
   indirect case scrubbed(ScrubStatus)
   case hashedMachine(UInt64)
+  /// A chunk of a backup is ready. Only the server knows its type.
+  indirect case encodedBackup(any Sendable)
 }

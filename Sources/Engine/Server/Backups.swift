@@ -27,6 +27,15 @@ struct Backups: Sendable {
   /// The period of inactivity after which a backup is abandoned.
   static let idleTimeout = Duration.seconds(60)
 
+  /// A chunk that was encoded in the background, and the stream after it.
+  struct Chunk: Sendable {
+    let id: UInt64
+    let offset: UInt64
+    let client: ClientTicket
+    let stream: any BackupSource
+    let bytes: [UInt8]
+  }
+
   private struct ActiveBackup: Sendable {
     let id: UInt64
     var stream: any BackupSource
@@ -38,6 +47,8 @@ struct Backups: Sendable {
     var lastChunk: [UInt8] = []
     var lastOffset: UInt64 = 0
     var lastUsedAt: Instant
+    /// Whether a ``Chunk`` is being encoded from a copy of the stream.
+    var isEncoding = false
   }
 
   private var activeBackups: [ActiveBackup] = []
@@ -62,10 +73,20 @@ struct Backups: Sendable {
     )
   }
 
+  /// Returns the stream if the chunk at `offset` is the next one and isn't being encoded yet.
+  mutating func startEncoding(_ id: UInt64, from offset: UInt64) -> (any BackupSource)? {
+    guard let index = activeBackups.firstIndex(where: { $0.id == id && !$0.isEncoding }),
+      offset == UInt64(activeBackups[index].stream.byteCount)
+    else { return nil }
+    activeBackups[index].isEncoding = true
+    return activeBackups[index].stream
+  }
+
   /// Returns the chunk at `offset`, or `nil` if the backup is unknown or the offset is unexpected.
   mutating func part(
     of id: UInt64,
     from offset: UInt64,
+    encoded: Chunk?,
     now: Instant,
     _ budget: inout WorkBudget
   ) -> BackupReply? {
@@ -73,8 +94,15 @@ struct Backups: Sendable {
     activeBackups[index].lastUsedAt = now
     if offset != activeBackups[index].lastOffset || activeBackups[index].lastChunk.isEmpty {
       guard offset == UInt64(activeBackups[index].stream.byteCount) else { return nil }
+      if activeBackups[index].isEncoding {
+        guard let encoded else { return .failure(Failure(.busy)) }
+        activeBackups[index].isEncoding = false
+        activeBackups[index].stream = encoded.stream
+        activeBackups[index].lastChunk = encoded.bytes
+      } else {
+        activeBackups[index].lastChunk = activeBackups[index].stream.next(&budget)
+      }
       activeBackups[index].lastOffset = offset
-      activeBackups[index].lastChunk = activeBackups[index].stream.next(&budget)
       if let reason = activeBackups[index].stream.failure {
         activeBackups.remove(at: index)
         return .failure(Failure(.unsupported, bytes: Array(reason.utf8.prefix(Failure.byteLimit))))
@@ -91,6 +119,7 @@ struct Backups: Sendable {
   mutating func cancel(startedBelow byteCount: Int = .max, because reason: String) {
     for index in activeBackups.indices where activeBackups[index].stateByteCount < byteCount {
       let stream = activeBackups[index].stream
+      activeBackups[index].isEncoding = false
       activeBackups[index].stream = CanceledBackup(
         byteCount: stream.byteCount,
         failure: reason,
@@ -127,20 +156,39 @@ extension Server {
         replica.requestCopy(for: client, into: &effects)
       }
     case .part(let id, let offset):
-      // The backup may have expired or been lost in a restart.
-      var budget = WorkBudget(limit: settings.backupPartWork)
-      let reply = backups.part(of: id, from: offset, now: now, &budget)
-      charge(budget.spent, to: ConnectionID(token: client.connection))
-      if case .failure(let failure)? = reply {
-        let reason = String(decoding: failure.bytes, as: UTF8.self)
-        log(.error, "backup failed: \(reason)")
-        didFailToEncodeState(reason)
+      // An application's encoding can take any time. Other backups must not wait for a disk thread.
+      guard replica.state.machine != nil, let stream = backups.startEncoding(id, from: offset)
+      else { return sendPart(of: id, from: offset, to: client) }
+      let request = StorageRequest.compute { [work = settings.backupPartWork] in
+        var (stream, budget) = (stream, WorkBudget(limit: work))
+        let bytes = stream.next(&budget)
+        return .encodedBackup(
+          Backups.Chunk(id: id, offset: offset, client: client, stream: stream, bytes: bytes)
+        )
       }
-      sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
+      steps.append(.store(request))
     case .end(let id):
       backups.end(id)
       sendReply(BackupReply.ended.encoded().span, to: client)
     }
+  }
+
+  mutating func sendPart(
+    of id: UInt64,
+    from offset: UInt64,
+    to client: ClientTicket,
+    encoded: Backups.Chunk? = nil
+  ) {
+    // The backup may have expired or been lost in a restart.
+    var budget = WorkBudget(limit: settings.backupPartWork)
+    let reply = backups.part(of: id, from: offset, encoded: encoded, now: now, &budget)
+    charge(budget.spent, to: ConnectionID(token: client.connection))
+    if case .failure(let failure)? = reply {
+      let reason = String(decoding: failure.bytes, as: UTF8.self)
+      log(.error, "backup failed: \(reason)")
+      didFailToEncodeState(reason)
+    }
+    sendReply((reply ?? .failure(Failure(.alreadyAcknowledged))).encoded().span, to: client)
   }
 
   mutating func discardAbandonedBackups() {

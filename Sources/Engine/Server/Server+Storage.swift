@@ -28,6 +28,9 @@ extension Server {
   package mutating func handleStorageCompletions(_ results: [StorageCompletion]) {
     for result in results {
       observe(result)
+      if case .encodedBackup(let chunk as Backups.Chunk) = result {
+        sendPart(of: chunk.id, from: chunk.offset, to: chunk.client, encoded: chunk)
+      }
       let applied = replica.applied
       if let request = replica.handle(result, now: now) { steps.append(.store(request)) }
       finishBootstrapIfMember()
@@ -61,7 +64,7 @@ extension Server {
       // Scripts match "is not used" here and "received a snapshot" above.
       log(.warning, "the snapshot at index \(snapshot.metadata.index) is not used: \(reason)")
     case .rejected, .diskSpace, .readEntries, .wrotePart, .read, .loaded,
-      .hashedMachine:
+      .hashedMachine, .encodedBackup:
       break
     }
   }

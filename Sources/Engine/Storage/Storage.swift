@@ -76,7 +76,7 @@ package final class Storage {
         journal.rewriteIdentityFile()
       }
       journal.scrub(now: now)
-    case .hashMachine(let machine): journal.start(HashMachineJob(machine: machine))
+    case .compute(let body): journal.start(ComputeJob(body: body))
     }
     needsPoll = true
   }
@@ -180,7 +180,7 @@ package final class Storage {
       let isPermanent = if case .unusableState = error { true } else { false }
       throw StorageFailure(description: "cannot load the state: \(error)", isPermanent: isPermanent)
     case .finished(let job):
-      if let job = job as? HashMachineJob { results.append(.hashedMachine(job.hash)) }
+      if let result = (job as? ComputeJob)?.result { results.append(result) }
     case .archiveFailed(let reason): results.append(.archiveFailed(reason: reason))
     case .damaged(let corruption): status.newDamage.append("\(corruption)")
     case .repaired(let file): status.newRepairs.append(file)
@@ -188,15 +188,15 @@ package final class Storage {
   }
 }
 
-/// A job that hashes a copy of the application's state machine.
-private struct HashMachineJob: DiskWork {
-  var machine: (any ReplicatedMachine)?
-  var hash: UInt64 = 0
+/// A job that runs a closure and uses no files.
+private struct ComputeJob: DiskWork {
+  var body: (@Sendable () -> StorageCompletion)?
+  var result: StorageCompletion?
 
   var isLongRunning: Bool { true }
 
   mutating func next(reading files: any ReadableFiles) -> DiskOperation? {
-    if let machine = machine.take() { hash = machine.hashOfParts() }
+    if let body = body.take() { result = body() }
     return nil
   }
 }

@@ -2,6 +2,7 @@ import RoostClient
 import RoostNode
 import RoostValues
 import Foundation
+import Synchronization
 import TestSupport
 import Testing
 
@@ -180,6 +181,46 @@ import Testing
       await cluster.close()
       await #expect(throws: RoostError.self) { try await write.value }
     }
+  }
+
+  /// A state machine whose encoding lasts for as long as the test wants.
+  struct SlowEncoder: StateMachine, Codable, Storable {
+    static let isBlocked = Atomic(false)
+    static let didBlock = Atomic(false)
+
+    mutating func apply(_ command: Int, at context: ApplyContext) -> Int { command }
+
+    func encode(to encoder: any Encoder) throws {
+      _ = encoder.container(keyedBy: CodingKeys.self)
+      while Self.isBlocked.load(ordering: .relaxed) {
+        Self.didBlock.store(true, ordering: .relaxed)
+        usleep(1000)
+      }
+    }
+
+    private enum CodingKeys: CodingKey {}
+  }
+
+  @Test func nodeServesWhileBackupEncodesItsMachine() async throws {
+    let directory = "/tmp/roost-\(UUID().uuidString.prefix(8))"
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    var configuration = NodeConfiguration.singleNode(in: directory)
+    configuration.stateMachine = SlowEncoder.self
+    let node = try await ClusterNode(configuration)
+    let cluster = try node.client(.patient())
+    try await Replicated<SlowEncoder>(on: cluster).apply(1)
+    SlowEncoder.isBlocked.store(true, ordering: .relaxed)
+    let backup = Task {
+      var stream = try await cluster.admin.beginBackup()
+      while try await stream.next() != nil {}
+    }
+    await #expect(throws: Never.self) {
+      try await eventually { SlowEncoder.didBlock.load(ordering: .relaxed) }
+      try await cluster.put("key", "value")
+    }
+    SlowEncoder.isBlocked.store(false, ordering: .relaxed)
+    try await backup.value
+    await node.stop()
   }
 
   @Test func droppedClientClosesItsConnection() async throws {

@@ -199,7 +199,7 @@ struct ReplicaCluster {
     case .save:
       failedSnapshots[index] += 1
       return .saveFailed(reason: "disk full")
-    case .hashMachine(let machine): return .hashedMachine(machine.hashOfParts())
+    case .compute(let body): return body()
     // The test disks don't store log entries.
     case .readEntries(let read): return .readEntries(read, found: nil)
     case .read(let read): return .read(read, bytes: [UInt8](repeating: 0, count: read.byteCount))

@@ -86,7 +86,7 @@ extension Replica {
       divergenceDetector.recordHash(hash, at: applied, isBetweenEntries: applier.isBetweenEntries),
       let machine = state.machine
     else { return }
-    effects.enqueue(.hashMachine(machine))
+    effects.enqueue(.compute { .hashedMachine(machine.hashOfParts()) })
   }
 
   mutating func reportStateHash(now: Instant) {
