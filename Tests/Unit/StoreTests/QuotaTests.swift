@@ -136,7 +136,9 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(try driver.apply(requestID(session, 2), acquire("c"), as: anna).code == .quotaExceeded)
     let release = Command.release(Release(token: 1, name: [97]))
     #expect(try driver.apply(requestID(session, 3), release, as: anna).code == nil)
-    #expect(try driver.apply(requestID(session, 4), acquire("c"), as: anna).code == nil)
+    let pair = acquire("c", "d")
+    #expect(try driver.apply(requestID(session, 4), pair, as: anna).code == .quotaExceeded)
+    #expect(try driver.apply(requestID(session, 5), acquire("c"), as: anna).code == nil)
   }
 
   @Test(arguments: [true, false])

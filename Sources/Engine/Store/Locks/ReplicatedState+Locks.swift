@@ -11,7 +11,11 @@ extension ReplicatedState {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     try validateTargets(acquire.targets)
     let user = sessions.withElement(slot) { $0.user }
-    if let failure = shortage(of: .locks, for: caller.principal, user: user) { throw failure }
+    // The last target must fit too.
+    let overdraft = 1 - acquire.targets.count
+    if let failure = shortage(of: .locks, for: caller.principal, user: user, overdraft: overdraft) {
+      throw failure
+    }
     guard locks.locks.hasCapacityForBatch, locks.entries.hasCapacityForBatch else {
       throw Resource.locks.failure(.table, limit: locks.entries.count)
     }
