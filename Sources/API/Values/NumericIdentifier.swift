@@ -48,13 +48,13 @@ public struct StoreRevision: NumericIdentifier {
   public init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
   /// Returns the revision that is `offset` revisions later.
-  public static func + (revision: StoreRevision, offset: UInt64) -> StoreRevision {
-    StoreRevision(revision.rawValue + offset)
+  public static func + (revision: StoreRevision, offset: some BinaryInteger) -> StoreRevision {
+    StoreRevision(UInt64(clamping: Int128(revision.rawValue) + Int128(offset)))
   }
 
   /// Returns the revision that is `offset` revisions earlier, or revision 0 if there is none.
-  public static func - (revision: StoreRevision, offset: UInt64) -> StoreRevision {
-    StoreRevision(revision.rawValue - min(offset, revision.rawValue))
+  public static func - (revision: StoreRevision, offset: some BinaryInteger) -> StoreRevision {
+    revision + -Int128(offset)
   }
 }
 

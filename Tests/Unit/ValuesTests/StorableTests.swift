@@ -142,4 +142,10 @@ import Testing
   func rejectsIntegerThatWouldBeRounded(text: String) {
     #expect(throws: ValueDecodingError.self) { try Self.read(text, as: Int.self) }
   }
+
+  @Test func revisionArithmeticDoesNotMakeIntegersAmbiguous() {
+    let (number, fallback): (UInt64?, UInt64) = (nil, 1)
+    #expect(String(1000 + (number ?? fallback)) == "1001")
+    #expect(StoreRevision(5) + 1 == 6 && StoreRevision(5) - 9 == 0)
+  }
 }
