@@ -1,17 +1,12 @@
+import RoostBase
+
 /// A single-line JSON object that keeps its fields in insertion order.
 struct JSONLine: CustomStringConvertible {
   private var fields: [String] = []
 
   mutating func add(_ name: String, _ text: String) {
-    var quoted = ""
-    for scalar in text.unicodeScalars {
-      switch scalar {
-      case "\"", "\\": quoted += "\\\(scalar)"
-      case _ where scalar.value < 32: quoted += " "
-      default: quoted.unicodeScalars.append(scalar)
-      }
-    }
-    fields.append("\"\(name)\":\"\(quoted)\"")
+    let quoted = String(decoding: JSON.string(text).encoded(), as: UTF8.self)
+    fields.append("\"\(name)\":\(quoted)")
   }
 
   mutating func add(_ name: String, _ number: some BinaryInteger) {
