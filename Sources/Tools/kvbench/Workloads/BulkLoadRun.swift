@@ -16,7 +16,7 @@ struct BulkLoadRun {
     line.add("per_second", Double(statistics.successCount) / seconds, digits: 0)
     line.add("", statistics.latencies)
     // Give followers time to apply committed entries, and garbage collectors time to run.
-    try pause(3)
+    Thread.sleep(for: .seconds(3))
     let resident = options.processes.map { ServerMeter.residentBytes(of: $0) }.sorted()
     for (index, bytes) in resident.enumerated() {
       line.add("rss_mb_\(index + 1)", Double(bytes) / 1_048_576, digits: 1)
@@ -27,17 +27,10 @@ struct BulkLoadRun {
       for node in 1...options.nodes { try cluster.start(node) }
       var probe = options
       probe.seconds = 120
-      let start = SystemClock.monotonicNanoseconds()
+      let meter = Meter()
       _ = try ProbeRun(options: probe).run()
-      let restart = Double(SystemClock.monotonicNanoseconds() - start) / 1e9
-      line.add("restart_seconds", restart, digits: 2)
+      line.add("restart_seconds", meter.wallSeconds, digits: 2)
     }
     return line
-  }
-
-  private func pause(_ seconds: Double) throws(LoadError) {
-    let load = try Load(options)
-    let end = load.now + UInt64(seconds * 1e9)
-    while load.now < end { try load.turn(until: end) }
   }
 }
