@@ -17,14 +17,10 @@ enum HostEnvironment {
   /// Flushes all output streams.
   static func flush() { fflush(nil) }
 
-  /// Reads up to 1 MiB of a file, or returns `nil` if it can't be opened or isn't valid UTF-8.
+  /// Reads a file, or returns `nil` if it's unreadable, exceeds 1 MiB, or isn't valid UTF-8.
   static func read(_ file: String) -> String? {
-    guard let stream = unsafe fopen(file, "r") else { return nil }
-    var bytes = [UInt8](repeating: 0, count: 1 << 20)
-    // SAFETY: `fread` writes at most `bytes.count` bytes, and the stream is closed exactly once.
-    let count = unsafe fread(&bytes, 1, bytes.count, stream)
-    unsafe _ = fclose(stream)
-    return String(validating: bytes.prefix(count), as: UTF8.self)
+    let bytes = try? WholeFile.read(Array(file.utf8), limit: 1 << 20)
+    return bytes.flatMap { String(validating: $0, as: UTF8.self) }
   }
 
   /// Writes `text` to a file and returns whether the write succeeded.
