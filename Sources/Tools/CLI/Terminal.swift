@@ -28,12 +28,6 @@ package enum Terminal {
     return (Int(size.ws_col), Int(size.ws_row))
   }
 
-  /// Whether standard output supports color and `NO_COLOR` doesn't disable it.
-  package static var showsColors: Bool {
-    let isDisabled = Process.environment("NO_COLOR").map { !$0.isEmpty } ?? false
-    return !isDisabled && Process.environment("TERM") != "dumb" && Process.outputIsTerminal
-  }
-
   /// Switches to the alternate screen and enables raw mode.
   package static func enter() {
     // SAFETY: No other thread accesses `savedModes` until `isActive` is set.

@@ -104,7 +104,7 @@ struct Style {
     case dim = "2"
   }
 
-  private let isEnabled: Bool
+  let isEnabled: Bool
 
   private init(isTerminal: Bool) {
     let isDisabled = Process.environment("NO_COLOR").map { !$0.isEmpty } ?? false

@@ -129,7 +129,7 @@ struct TopCommand {
     renderer.showsUnicode = Process.supportsUTF8
     cursorOffset = cursorOffset.map { min($0, renderer.sparklineWidth - 1) }
     renderer.cursorOffset = cursorOffset
-    let hasColors = Terminal.showsColors
+    let hasColors = Style.standardOutput.isEnabled
     return renderer.lines(atMost: rows).map { $0.text(width: columns, hasColors: hasColors) }
   }
 
@@ -141,7 +141,7 @@ struct TopCommand {
     for line in lines { text += line + "\u{1B}[K\r\n" }
     let pauseHint = pausedState == nil ? "space pause" : "space resume"
     let keys = StyledLine("q quit   \(pauseHint)   arrows scroll", .dim)
-    text += keys.text(width: columns - 1, hasColors: Terminal.showsColors) + "\u{1B}[J"
+    text += keys.text(width: columns - 1, hasColors: Style.standardOutput.isEnabled) + "\u{1B}[J"
     return (try? Process.write(Array(text.utf8))) != nil
   }
 }
