@@ -234,9 +234,7 @@ struct Target {
         status.map { Diagnosis($0).mainProblem?.message ?? "no response yet" }
         ?? "cluster unreachable"
       if Task.isCancelled { return }
-      line.show(
-        "waiting for \(HumanFormat.time((ContinuousClock.now - start).wholeNanoseconds)): \(reason)"
-      )
+      line.show("waiting for \((ContinuousClock.now - start).displayText): \(reason)")
       try? await Task.sleep(for: .milliseconds(400))
     }
   }
@@ -335,9 +333,7 @@ struct Target {
 }
 
 extension Duration {
-  var milliseconds: Int64 {
-    components.seconds * 1000 + components.attoseconds / 1_000_000_000_000_000
-  }
+  var milliseconds: UInt64 { wholeNanoseconds / 1_000_000 }
 
   /// The duration in human-readable form, such as `0.4 ms`, `41 s`, or `6 h`.
   var displayText: String { HumanFormat.time(wholeNanoseconds) }

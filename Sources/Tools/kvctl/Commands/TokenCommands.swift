@@ -48,7 +48,7 @@ enum TokenCommands {
     let name = try arguments.nextBytes("USER")
     let token = NewToken()
     let label = Array((try arguments.value(of: "label") ?? String(token.text.suffix(6))).utf8)
-    let ttl = UInt64(try arguments.time(of: "ttl")?.milliseconds ?? 0)
+    let ttl = try arguments.time(of: "ttl")?.milliseconds ?? 0
     let change = UserChange.addToken(user: name, label: label, ttl: ttl, token.credential)
     _ = try await target.run { try await $0.applyUserChange(change) }
     var report = token.report(user: name, label: label)
