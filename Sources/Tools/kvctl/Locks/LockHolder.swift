@@ -128,7 +128,7 @@ actor LockHolder {
   ) async throws -> Int32 {
     let signalTask = Task { handleSignal(named: await Signals.waitForTermination()) }
     defer { signalTask.cancel() }
-    let waiter = LockWaitReporter(cluster, locks.map(\.name))
+    let waiter = LockWaitReporter(cluster: cluster, names: locks.map(\.name))
     let acquireTask = Task { try await waiter.acquire(locks, timeout) }
     self.acquireTask = acquireTask
     let result: Result<Int32, any Error>

@@ -9,13 +9,8 @@ struct LockWaitReporter {
   /// The delay before the first progress message.
   private static let noticeDelay = Duration.milliseconds(600)
 
-  private let cluster: ClusterClient
-  private let names: [Key]
-
-  init(_ cluster: ClusterClient, _ names: [Key]) {
-    self.cluster = cluster
-    self.names = names
-  }
+  let cluster: ClusterClient
+  let names: [Key]
 
   /// Acquires the locks, or returns `nil` if they are still busy after `timeout`.
   ///
