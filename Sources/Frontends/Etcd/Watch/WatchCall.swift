@@ -401,12 +401,8 @@ struct WatchCall: EtcdCall {
   ) {
     guard let id = watches[internalID]?.id else { return }
     removeWatch(internalID)
-    var header = turn.header()
     // Revision 0 in the header tells the client that the server initiated the cancellation.
-    header.revision = 0
-    turn.send { output in
-      header.encode(into: &output)
-      output.append(field: 2, UInt64(bitPattern: id))
+    send(id, at: .zero, &turn) { output in
       output.append(field: 4, true)
       // A compact revision of zero means that the user lost permission to read the range.
       if compactRevision > .zero { output.append(field: 5, compactRevision.rawValue) }
