@@ -329,11 +329,7 @@ package struct EtcdCalls: Sendable {
   }
 
   /// Queues a watch event for each call that owns one of the event's watches.
-  package mutating func handleEvent(
-    _ event: borrowing Span<UInt8>,
-    _ context: inout CodecContext,
-    _ output: inout CodecOutput
-  ) {
+  package mutating func handleEvent(_ event: borrowing Span<UInt8>, _ context: inout CodecContext) {
     lastEventID += 1
     var callCount = 0
     if case .watch(let watchEvent)? = try? Event(decodingAll: event) {

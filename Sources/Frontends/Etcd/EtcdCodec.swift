@@ -335,7 +335,7 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) {
-    calls.handleEvent(event, &context, &output)
+    calls.handleEvent(event, &context)
     runDeferredWork(&context, &outbox, &output)
   }
 

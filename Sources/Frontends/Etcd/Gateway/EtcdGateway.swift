@@ -141,7 +141,7 @@ struct EtcdGateway: HTTPExchange {
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
     guard session == 0 else { return }
-    calls.handleEvent(event, &turn.context, &turn.output)
+    calls.handleEvent(event, &turn.context)
     advance(&turn)
   }
 
