@@ -58,9 +58,7 @@ enum TransactionEndpoint {
     _ name: String,
     in value: JSON
   ) throws(HTTPError) -> [Operation] {
-    var operations: [Operation] = []
-    for step in try steps(name, in: value) { operations.append(try operation(step)) }
-    return operations
+    try steps(name, in: value).map(operation)
   }
 
   private static func compare(_ json: JSON) throws(HTTPError) -> Compare {
