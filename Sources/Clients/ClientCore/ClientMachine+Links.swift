@@ -144,7 +144,7 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     switch event {
-    case .watch(let event): handleWatchEvent(event, now: now, into: &effects)
+    case .watch(let event): handleWatchEvent(event, into: &effects)
     case .lockResolved(let sequence, let reply):
       guard isOpen(SessionID(session)) else { return }
       completeAcquire(sequence, reply, now: now, into: &effects)

@@ -83,7 +83,7 @@ extension ClientMachine {
   private mutating func cleanUp(_ acquire: AbandonedAcquire, with command: Command, now: Instant) {
     guard case .open(let activeSession) = session else { return }
     let deadline = now.advanced(by: activeSession.ttl)
-    _ = add(.command(command), for: .lockCleanup(acquire), deadline: deadline, now: now)
+    _ = add(.command(command), for: .lockCleanup(acquire), deadline: deadline)
   }
 
   /// Continues cleanup by releasing the lock if it was granted, or canceling the request if it may
@@ -201,20 +201,20 @@ extension ClientMachine {
   ///
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
-  mutating func checkGrants(deadline: Instant, now: Instant) {
+  mutating func checkGrants(deadline: Instant) {
     let grants = Array(heldGrants.prefix(Self.maxGrantsPerCheck))
     guard !grants.isEmpty else { return }
     heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
-    check(grants, deadline: deadline, now: now)
+    check(grants, deadline: deadline)
   }
 
-  private mutating func check(_ grants: [HeldGrant], deadline: Instant, now: Instant) {
+  private mutating func check(_ grants: [HeldGrant], deadline: Instant) {
     let checks = grants.map { grant in
       let compares = [Compare(.lockHeld(Fence(lock: grant.names.first ?? [], token: grant.token)))]
       return Operation.transaction(TransactionOperation(compares: compares, then: []))
     }
     let query = Query.transaction(TransactionOperation(then: checks))
-    _ = add(.query(.linearizable, query), for: .grantCheck(grants), deadline: deadline, now: now)
+    _ = add(.query(.linearizable, query), for: .grantCheck(grants), deadline: deadline)
   }
 
   mutating func didCheck(
@@ -235,7 +235,7 @@ extension ClientMachine {
       for grant in grants where isInUse(grant) {
         // The client would never learn of a revocation. The reply doesn't say which lock is denied.
         guard grants.count > 1 else { return dropGrant(grant.token, .unproven, into: &effects) }
-        check([grant], deadline: validityDeadline, now: now)
+        check([grant], deadline: validityDeadline)
       }
     default: break
     }

@@ -201,11 +201,7 @@ extension ClientMachine {
   }
 
   /// Delivers an event to each watch that it addresses.
-  mutating func handleWatchEvent(
-    _ event: WatchEvent,
-    now: Instant,
-    into effects: inout ClientEffects
-  ) {
+  mutating func handleWatchEvent(_ event: WatchEvent, into effects: inout ClientEffects) {
     for wireID in event.watches { handleWatchEvent(event, forWireID: wireID, into: &effects) }
   }
 

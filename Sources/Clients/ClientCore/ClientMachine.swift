@@ -94,17 +94,13 @@ package struct ClientMachine: Sendable {
     now: Instant,
     into effects: inout ClientEffects
   ) -> CallID {
-    let id = add(kind, for: .application, deadline: deadline, now: now)
+    let id = add(kind, for: .application, deadline: deadline)
     advance(now: now, into: &effects)
     return id
   }
 
-  mutating func add(
-    _ kind: CallKind,
-    for purpose: PendingCall.Purpose,
-    deadline: Instant,
-    now: Instant
-  ) -> CallID {
+  mutating func add(_ kind: CallKind, for purpose: PendingCall.Purpose, deadline: Instant) -> CallID
+  {
     let call = PendingCall(
       kind: kind,
       purpose: purpose,

@@ -39,14 +39,14 @@ extension ClientMachine {
       session = .opening
       let request = OpenSession(ttl: ttl.wholeNanoseconds / 1_000_000, label: settings.label)
       let deadline = now.advanced(by: ttl)
-      _ = add(.command(.openSession(request)), for: .openSession, deadline: deadline, now: now)
+      _ = add(.command(.openSession(request)), for: .openSession, deadline: deadline)
     case .open(var state):
       expireUnconfirmedGrants(state, now: now, into: &effects)
       guard now >= state.renewAt, state.renewal == nil else { return }
       // A renewal extends the session from the time it was first sent, so a late reply gains
       // little. Time out a slow renewal and start a new one instead.
       let deadline = now.advanced(by: max(ttl / 3, .milliseconds(100)))
-      state.renewal = add(.command(.keepAlive), for: .renewal, deadline: deadline, now: now)
+      state.renewal = add(.command(.keepAlive), for: .renewal, deadline: deadline)
       session = .open(state)
     }
   }
@@ -166,7 +166,7 @@ extension ClientMachine {
       let sentAt = call.sentAt ?? now
       state.renewAt = sentAt.advanced(by: state.ttl / 3)
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))
-      checkGrants(deadline: now.advanced(by: state.ttl / 3), now: now)
+      checkGrants(deadline: now.advanced(by: state.ttl / 3))
     } else {
       // The renewal was rejected or timed out. Retry soon without extending `validUntil`.
       state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))

@@ -70,7 +70,7 @@ extension ClientMachine {
 
   private mutating func renew(_ ids: [UInt64], timeout: Duration, now: Instant) {
     let deadline = now.advanced(by: timeout)
-    _ = add(.command(.renewLeases(ids)), for: .renewLeases(ids), deadline: deadline, now: now)
+    _ = add(.command(.renewLeases(ids)), for: .renewLeases(ids), deadline: deadline)
   }
 
   private mutating func scheduleNextRenewal() {
