@@ -1,5 +1,5 @@
 /// The actions that a `ClientMachine` requests from its driver.
-package struct ClientEffects: Equatable, Sendable {
+package struct ClientEffects: Sendable {
   /// The connections to open, each with its assigned ID and endpoint index.
   package var connects: [(link: LinkID, endpoint: Int)] = []
   /// The bytes to send, with consecutive writes to the same connection coalesced.
@@ -14,12 +14,6 @@ package struct ClientEffects: Equatable, Sendable {
 
   package var isEmpty: Bool {
     sends.isEmpty && results.isEmpty && notices.isEmpty && closes.isEmpty && connects.isEmpty
-  }
-
-  package static func == (left: ClientEffects, right: ClientEffects) -> Bool {
-    left.connects.elementsEqual(right.connects, by: ==)
-      && left.sends.elementsEqual(right.sends, by: ==) && left.closes == right.closes
-      && left.results.elementsEqual(right.results, by: ==) && left.notices == right.notices
   }
 
   /// Calls `body` to append bytes to a connection's pending output.

@@ -119,7 +119,7 @@ final class NativeClientDriver: ClientDriver {
 
   /// Executes the client state machine's effects, mirroring `ClientEngine`.
   private func performEffects(_ client: SimulatedClient) {
-    while client.effects != ClientEffects() {
+    while !client.effects.isEmpty {
       let effects = client.effects
       client.effects = ClientEffects()
       for link in effects.closes { close(link.rawValue, of: client) }
