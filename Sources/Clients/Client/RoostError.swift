@@ -39,11 +39,6 @@ public struct RoostError: Error, Sendable, Hashable, CustomStringConvertible {
     package let address: String
     /// The most recent error message, or `nil` if the endpoint hasn't failed.
     package let failure: String?
-
-    package init(address: String, failure: String?) {
-      self.address = address
-      self.failure = failure
-    }
   }
 
   /// The categories of client errors.
