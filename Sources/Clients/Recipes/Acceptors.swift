@@ -13,11 +13,6 @@ struct Acceptors: Sendable {
   let name: Key
   let clusters: [ClusterClient]
 
-  init(_ name: Key, on clusters: [ClusterClient]) {
-    self.name = name
-    self.clusters = clusters
-  }
-
   /// Throws an error if there are no clusters, which must be ruled out before any other use.
   func validate() throws(RoostError) {
     guard !clusters.isEmpty else { throw RoostError(.invalid, "clusters must not be empty") }

@@ -44,7 +44,7 @@ public struct MajorityLock: Sendable {
   ///   - ttl: The time after which a crashed holder loses the lock, which must be from 100 ms to a
   ///     day, and much longer than a round trip.
   public init(_ name: Key, on clusters: [ClusterClient], ttl: Duration = .seconds(10)) {
-    acceptors = Acceptors(.recipe("majority-lock", name), on: clusters)
+    acceptors = Acceptors(name: .recipe("majority-lock", name), clusters: clusters)
     self.ttl = ttl
   }
 

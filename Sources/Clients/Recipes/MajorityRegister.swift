@@ -28,7 +28,7 @@ public struct MajorityRegister<Value: Storable>: Sendable {
   ///   - clusters: Three or five clusters in independent failure domains.
   ///   - timeout: The time limit for each operation to reach a majority.
   public init(_ name: Key, on clusters: [ClusterClient], timeout: Duration = .seconds(10)) {
-    acceptors = Acceptors(.recipe("majority-register", name), on: clusters)
+    acceptors = Acceptors(name: .recipe("majority-register", name), clusters: clusters)
     self.timeout = timeout
   }
 
