@@ -58,7 +58,7 @@ enum FoundationForm {
       fields = decimal.tree
     default: break
     }
-    return try Value(from: TreeDecoder(fields, at: decoder.codingPath))
+    return try Value(from: TreeDecoder(tree: fields, codingPath: decoder.codingPath))
   }
 
   private static func collection<Bytes: RangeReplaceableCollection>(

@@ -59,7 +59,7 @@ extension Storable where Self: Codable {
 
   fileprivate init(json bytes: [UInt8]) throws {
     do {
-      self = try TreeDecoder(JSON(decoding: bytes), at: []).decode(Self.self)
+      self = try TreeDecoder(tree: JSON(decoding: bytes), codingPath: []).decode(Self.self)
     } catch let error as JSONError {
       throw ValueDecodingError("invalid JSON at byte \(error.offset): \(error.reason)")
     } catch let error as DecodingError {

@@ -6,11 +6,6 @@ struct TreeDecoder: Decoder {
   let codingPath: [any CodingKey]
   var userInfo: [CodingUserInfoKey: Any] { [:] }
 
-  init(_ tree: JSON, at path: [any CodingKey]) {
-    self.tree = tree
-    codingPath = path
-  }
-
   func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
     guard let scalar = type as? any JSONScalar.Type else {
       guard let form = FoundationForm(of: type) else { return try Value(from: self) }
@@ -84,7 +79,7 @@ struct TreeDecoder: Decoder {
         let context = DecodingError.Context(codingPath: path, debugDescription: message)
         throw DecodingError.valueNotFound(Value.self, context)
       }
-      let value = try read(TreeDecoder(elements[currentIndex], at: path))
+      let value = try read(TreeDecoder(tree: elements[currentIndex], codingPath: path))
       currentIndex += 1
       return value
     }
@@ -128,7 +123,7 @@ struct TreeDecoder: Decoder {
           .init(codingPath: codingPath, debugDescription: message)
         )
       }
-      return TreeDecoder(tree, at: codingPath + [key])
+      return TreeDecoder(tree: tree, codingPath: codingPath + [key])
     }
 
     func contains(_ key: Key) -> Bool { fields[key.stringValue] != nil }
