@@ -175,7 +175,7 @@ import TestSupport
     let limit = 1 << 30 + StateHash.mix(1) >> 34 + 1_000_000
     let slot = table.insert(avoiding: { $0 >> 25 <= limit }, seed: 1) { id in
       attempts += 1
-      return Session(id: id, ttl: 1, label: [], deadline: 1)
+      return Session(id: id, ttl: 1, label: [], user: 0, deadline: 1)
     }
     #expect(table.id(ofSlot: slot) >> 25 > limit && (2..<100).contains(attempts))
   }

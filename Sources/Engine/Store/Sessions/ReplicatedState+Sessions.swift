@@ -48,7 +48,7 @@ extension ReplicatedState {
     let deadline = try ttl.deadline(after: time.rawValue)
     // Keys attach to leases and sessions by ID, so skip IDs that a client assigned to a lease.
     let slot = sessions.insert(avoiding: leases.isCustomID, seed: idSeed) { id in
-      Session(id: id, ttl: ttl.nanoseconds, label: label, deadline: deadline, user: user)
+      Session(id: id, ttl: ttl.nanoseconds, label: label, user: user, deadline: deadline)
     }
     if isNodeOwned { sessions.update(slot) { $0.isNodeOwned = true } }
     quotas.chargeSession(1, to: user, isNodeOwned: isNodeOwned)

@@ -25,14 +25,6 @@ struct Session: SlotElement {
   /// The number of lock requests, which isn't stored in snapshots.
   var lockRequestCount: UInt32 = 0
 
-  init(id: UInt64, ttl: UInt64, label: [UInt8], deadline: UInt64, user: UInt64 = 0) {
-    self.id = id
-    self.ttl = ttl
-    self.label = label
-    self.deadline = deadline
-    self.user = user
-  }
-
   /// The result of checking a request against the session's deduplication state and limits.
   enum Admission: Equatable {
     case execute
