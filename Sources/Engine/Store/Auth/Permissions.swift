@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// A set of key or lock name prefixes that can be matched in logarithmic time.
@@ -40,13 +41,7 @@ struct PrefixSet: Sendable {
 
   /// Returns the number of prefixes that are less than or equal to `name`.
   private func count(through name: borrowing Span<UInt8>) -> Int {
-    var (low, high) = (0, prefixes.count)
-    while low < high {
-      let middle = (low + high) / 2
-      let prefix = prefixes[middle]
-      if KeyRecord.compare(prefix.span, name) <= 0 { low = middle + 1 } else { high = middle }
-    }
-    return low
+    prefixes.partitionPoint { KeyRecord.compare($0.span, name) <= 0 }
   }
 
   private static func starts(_ name: borrowing Span<UInt8>, with prefix: [UInt8]) -> Bool {

@@ -163,24 +163,15 @@ struct UserTable: Sendable {
   }
 
   func isAdmin(_ index: Int) -> Bool {
-    if users[index].permissions.isAdmin { return true }
-    return users[index].inheritedRoles.contains { users[$0].permissions.isAdmin }
+    hasPermission(index) { $0.isAdmin }
   }
 
   func canRead(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if isAdmin(index) || users[index].permissions.readable.matches(key) { return true }
-    for role in users[index].inheritedRoles {
-      if users[role].permissions.readable.matches(key) { return true }
-    }
-    return false
+    isAdmin(index) || hasPermission(index) { $0.readable.matches(key) }
   }
 
   func canWrite(_ index: Int, _ key: borrowing Span<UInt8>) -> Bool {
-    if isAdmin(index) || users[index].permissions.writable.matches(key) { return true }
-    for role in users[index].inheritedRoles {
-      if users[role].permissions.writable.matches(key) { return true }
-    }
-    return false
+    isAdmin(index) || hasPermission(index) { $0.writable.matches(key) }
   }
 
   /// Returns the rule that grants the requested permission and the user that defines it, or `nil`
