@@ -309,8 +309,7 @@ extension SimulatedCluster {
     var survivor = try SurvivingMember(
       reading: inspection,
       machine: restoringMachine,
-      until: plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil,
-      options: RestoreOptions()
+      until: plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil
     )
     try write(try survivor.takeSeed(wallClock: wallClock), to: disk, of: node, in: id)
   }
@@ -396,12 +395,7 @@ extension SimulatedCluster {
     let (file, name) = (
       try SimulatedBackupFile(Array(bytes.dropFirst(8))), SimulatedBackupFile.name
     )
-    return try .load(
-      etcdSnapshot: name,
-      in: file,
-      machine: restoringMachine,
-      options: RestoreOptions()
-    )
+    return try .load(etcdSnapshot: name, in: file, machine: restoringMachine)
   }
 
   /// Compares a restored data directory with the model, and returns the new cluster's checker.
