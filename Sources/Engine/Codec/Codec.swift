@@ -315,6 +315,9 @@ package protocol ConnectionCodec: Sendable {
   /// Whether a client's request is waiting for a message from a worker.
   var isAwaitingWorker: Bool { get }
 
+  /// Whether the client is waiting for a lock, whose key a disconnect would delete.
+  var isAwaitingLock: Bool { get }
+
   /// Stores the payload of a ``CodecMessage``, after which the server resumes the codec.
   mutating func handleMessage(_ payload: any Sendable)
 
@@ -331,6 +334,7 @@ extension ConnectionCodec {
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
   package var isAwaitingWorker: Bool { false }
+  package var isAwaitingLock: Bool { false }
 
   package mutating func handleMessage(_ payload: any Sendable) {}
   package mutating func resume(

@@ -76,7 +76,9 @@ extension Server {
   /// timeout is per connection, so that a client that resumes here doesn't reconnect in a loop.
   private mutating func updateStaleWatchDeadline(of id: ConnectionID) {
     guard replica.nanosecondsSinceProgress(now: now) > Self.staleWatch.threshold,
-      isTranslated(id), !isWorker(id), replica.watchByteCount(of: id.token) > 0
+      isTranslated(id), !isWorker(id), replica.watchByteCount(of: id.token) > 0,
+      // The deletion of a waiter's key could fail, or arrive after a retry has acquired the lock.
+      !connections[id].codec.isAwaitingLock
     else { return connections[id].staleWatchDeadline = .distantFuture }
     let deadline = min(
       connections[id].staleWatchDeadline,

@@ -157,6 +157,7 @@ package struct EtcdCalls: Sendable {
 
   var hasRunnableCall: Bool { hasRoom && !runnableCalls.isEmpty }
   var hasAbandonedWatches: Bool { !abandonedWatches.isEmpty }
+  var isAwaitingLock: Bool { activeCalls.ids.contains { activeCalls[$0]?.call is AcquireCall } }
   /// Whether a call is waiting for an authentication decision.
   var isAwaitingGate: Bool { !callsAwaitingGate.isEmpty }
 

@@ -47,6 +47,7 @@ package struct EtcdCodec: ConnectionCodec {
 
   package var nextDeadline: Instant { calls.nextDeadline }
   package var isPaused: Bool { requestAwaitingGate != nil || calls.isAwaitingGate }
+  package var isAwaitingLock: Bool { calls.isAwaitingLock }
 
   package var heldByteCount: Int {
     connection.heldByteCount + buffers.byteCount + calls.heldByteCount

@@ -99,8 +99,9 @@ import Testing
     let network = try ServerNetwork { $0.frontends = [.http(routes: [.etcdGateway]), .redis] }
     try network.createCluster()
     let (head, body) = ("HTTP/1.1\r\nHost: localhost\r\n", #"{"create_request":{"key":"aw=="}}"#)
+    let lock = "POST /v3/lock/lock \(head)Content-Length: 15\r\n\r\n" + #"{"name":"bA=="}"#
     let requests = [
-      "PING\r\n", "SUBSCRIBE news\r\n", "BLPOP jobs 0\r\n", "GET /v1/watch \(head)\r\n",
+      "PING\r\n", lock, lock, "SUBSCRIBE news\r\n", "BLPOP jobs 0\r\n", "GET /v1/watch \(head)\r\n",
       "POST /v3/watch \(head)Content-Length: \(body.count)\r\n\r\n\(body)",
     ]
     var ids: [ConnectionID] = []
@@ -116,6 +117,6 @@ import Testing
     try network.run(for: .seconds(8))
     #expect(openIDs() == ids)
     try network.run(for: .seconds(5))
-    #expect(openIDs() == [ids[0]])
+    #expect(openIDs() == Array(ids.prefix(3)))
   }
 }

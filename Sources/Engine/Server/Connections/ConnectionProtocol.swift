@@ -69,6 +69,7 @@ enum ConnectionProtocol: Sendable {
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
+  var isAwaitingLock: Bool { codec?.isAwaitingLock ?? false }
 
   /// Returns the error response to send before closing a rejected connection.
   func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {

@@ -50,6 +50,7 @@ struct EtcdGateway: HTTPExchange {
     calls.heldByteCount + calls.retainedByteCount + bufferedByteCount + message.count
       + valueByteCount
   }
+  var isAwaitingLock: Bool { calls.isAwaitingLock }
   var hasPendingWork: Bool {
     request != nil || !responses.isEmpty || calls.hasRunnableCall || canDeliverMessage
   }

@@ -46,6 +46,7 @@ package struct HTTPCodec: ConnectionCodec {
   package var retainedByteCount: Int { 4 * parser.headByteCount }
 
   package var hasPendingWork: Bool { !unsentBody.isEmpty || exchange?.hasPendingWork == true }
+  package var isAwaitingLock: Bool { exchange?.isAwaitingLock == true }
 
   package static var servesProbes: Bool { true }
 

@@ -38,6 +38,7 @@ package protocol HTTPExchange: Sendable {
   mutating func cancel(_ turn: inout HTTPTurn)
 
   var heldByteCount: Int { get }
+  var isAwaitingLock: Bool { get }
 }
 
 extension HTTPExchange {
@@ -58,6 +59,7 @@ extension HTTPExchange {
   package mutating func cancel(_ turn: inout HTTPTurn) {}
 
   package var heldByteCount: Int { 0 }
+  package var isAwaitingLock: Bool { false }
 }
 
 /// The context that an exchange uses during a callback to submit requests and write its response.
