@@ -18,9 +18,10 @@ struct LeaderTracker: Sendable {
   private(set) var lastContact: Instant
   /// The last time this node received a complete message from a leader.
   private var lastMessageTime: Instant
-  /// The last contact at which this node was up to date, or had applied more since the one before.
+  /// The last contact at which this node was up to date, or had applied since the last message.
   private(set) var lastProgress: Instant
   private var appliedAtLastMessage = LogIndex.zero
+  private var leaderCommit = LogIndex.zero
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
   private var backlog = Backlog.none
@@ -43,16 +44,14 @@ struct LeaderTracker: Sendable {
   /// Records a message from the leader, and suspects a backlog if it ends a gap over `maxGap`.
   mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
     if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
-    (lastContact, lastMessageTime) = (now, now)
-    if applied > appliedAtLastMessage || commit.map({ $0 <= applied }) == true {
-      lastProgress = now
-    }
-    appliedAtLastMessage = applied
+    leaderCommit = commit ?? leaderCommit
+    didReceivePart(applied: applied, now: now)
+    (lastMessageTime, appliedAtLastMessage) = (now, applied)
     if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
   }
 
-  mutating func didReceivePart(now: Instant) {
-    if lastProgress == lastContact { lastProgress = now }
+  mutating func didReceivePart(applied: LogIndex, now: Instant) {
+    if applied >= leaderCommit || applied > appliedAtLastMessage { lastProgress = now }
     lastContact = now
   }
 
