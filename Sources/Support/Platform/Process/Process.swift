@@ -86,7 +86,8 @@ package enum Process {
     var descriptor = pollfd(fd: STDOUT_FILENO, events: Int16(POLLOUT), revents: 0)
     // SAFETY: `poll` receives exactly one descriptor.
     _ = unsafe poll(&descriptor, 1, 0)
-    return descriptor.revents & Int16(POLLERR) != 0
+    // A terminal that has hung up reports both events.
+    return descriptor.revents & Int16(POLLERR | POLLHUP) == Int16(POLLERR)
   }
 
   package static var errorIsTerminal: Bool { isatty(STDERR_FILENO) == 1 }
