@@ -32,7 +32,8 @@ struct Backups: Sendable {
     let id: UInt64
     let offset: UInt64
     let client: ClientTicket
-    let stream: any BackupSource
+    /// The stream, or `nil` if the request had nothing new to encode.
+    let stream: (any BackupSource)?
     let bytes: [UInt8]
   }
 
@@ -95,9 +96,9 @@ struct Backups: Sendable {
     if offset != activeBackups[index].lastOffset || activeBackups[index].lastChunk.isEmpty {
       guard offset == UInt64(activeBackups[index].stream.byteCount) else { return nil }
       if activeBackups[index].isEncoding {
-        guard let encoded else { return .failure(Failure(.busy)) }
+        guard let encoded, let stream = encoded.stream else { return .failure(Failure(.busy)) }
         activeBackups[index].isEncoding = false
-        activeBackups[index].stream = encoded.stream
+        activeBackups[index].stream = stream
         activeBackups[index].lastChunk = encoded.bytes
       } else {
         activeBackups[index].lastChunk = activeBackups[index].stream.next(&budget)
@@ -134,7 +135,7 @@ struct Backups: Sendable {
   func abandonedIDs(now: Instant, isOpen: (ConnectionID) -> Bool) -> [UInt64] {
     activeBackups.filter { backup in
       if let owner = backup.owner, !isOpen(owner) { return true }
-      return now >= backup.lastUsedAt.advanced(by: Self.idleTimeout)
+      return !backup.isEncoding && now >= backup.lastUsedAt.advanced(by: Self.idleTimeout)
     }.map(\.id)
   }
 }
@@ -157,11 +158,12 @@ extension Server {
       }
     case .part(let id, let offset):
       // An application's encoding can take any time. Other backups must not wait for a disk thread.
-      guard replica.state.machine != nil, let stream = backups.startEncoding(id, from: offset)
-      else { return sendPart(of: id, from: offset, to: client) }
+      guard replica.state.machine != nil else { return sendPart(of: id, from: offset, to: client) }
+      // Jobs run in order, so a repeated request finds the chunk of the first in the cache.
+      let stream = backups.startEncoding(id, from: offset)
       let request = StorageRequest.compute { [work = settings.backupPartWork] in
         var (stream, budget) = (stream, WorkBudget(limit: work))
-        let bytes = stream.next(&budget)
+        let bytes = stream?.next(&budget) ?? []
         return .encodedBackup(
           Backups.Chunk(id: id, offset: offset, client: client, stream: stream, bytes: bytes)
         )

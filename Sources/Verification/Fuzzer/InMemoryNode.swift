@@ -117,6 +117,7 @@ package struct InMemoryNode: Sendable {
     case .store(.save(let snapshot)):
       let descriptor = SnapshotDescriptor(metadata: snapshot.mark, byteCount: 1, checksum: 0)
       completions.append(.saved(descriptor))
+    case .store(.compute(let body)): completions.append(body())
     case .pollStorage where !isDiskStalled:
       server.handleStorageCompletions(completions)
       completions = []

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostFuzzer
 import RoostJournal
 import RoostReplica
 import RoostRestore
@@ -192,6 +193,34 @@ import Testing
     let failure = Failure(.unsupported, bytes: Array("it is loading a newer snapshot".utf8))
     try Self.expectReply(.part(of: start.id, from: 0), .failure(failure), on: client, of: &node)
     try Self.expectReply(.beginLocal, .failure(Failure(.busy)), on: client, of: &node)
+  }
+
+  /// A client repeats its request after it reconnects.
+  @Test(arguments: [1, 70]) func repeatedRequestWaitsForSlowEncoding(seconds: Int) throws {
+    var state = ReplicatedState()
+    state.machine = OpaqueMachine()
+    var node = ServerDriver(state: state)
+    for _ in 0..<40 { node.turn(after: .milliseconds(50)) }
+    let accepted = node.connectClient()
+    let client = try #require(accepted)
+    let request = BackupRequest.part(of: try Self.begin(on: client, of: &node).id, from: 0)
+    node.node.isDiskStalled = true
+    node.receive(.frame(.backup, 9, request.encoded()), on: client)
+    for _ in 0..<seconds { node.turn(after: .seconds(1)) }
+    node.node.disconnect(client)
+
+    let reconnected = node.connectClient()
+    let retry = try #require(reconnected)
+    _ = node.takeSent(on: retry)
+    node.receive(.frame(.backup, 9, request.encoded()), on: retry)
+    node.turn()
+    node.node.isDiskStalled = false
+    for _ in 0..<5 { node.turn() }
+    let bytes = node.takeSent(on: retry)
+    var input = bytes.span
+    _ = try FrameHeader.next(in: &input, bodyLimit: FrameHeader.bodyLimit)
+    let reply = try BackupReply(decodingAll: input)
+    guard case .part = reply else { throw UnexpectedReply(reply: reply) }
   }
 
   @Test func backupMessagesRoundTrip() {
