@@ -8,6 +8,7 @@ leaks accumulate in the others. Needs root, iproute2, /dev/net/tun, and Debian's
 
 import argparse
 import collections
+import contextlib
 import os
 import random
 import re
@@ -38,12 +39,21 @@ LONG_LIVED, RESTARTED = (0, 1), 2
 # With these sizes, the log and the history reach their steady state in the first cycles.
 FLAGS = ["--no-busy-poll", "--segment-size", "16MiB", "--snapshot-threshold", "8MiB"]
 HISTORY_SIZE = "8MiB"
-# The growth in four cycles that counts as noise. The disk's is one log segment.
-TOLERANCES = {"memory KiB": 3 * 1024, "descriptors": 3, "threads": 1, "disk KiB": 17 * 1024}
+# The growth in four cycles that counts as noise. Disk use swings by up to two log segments.
+TOLERANCES = {"memory KiB": 3 * 1024, "descriptors": 3, "threads": 1, "disk KiB": 33 * 1024}
 
 
 def report(message):
     print(time.strftime("%H:%M:%S"), message, flush=True)
+
+
+def disk_kibibytes(directory):
+    blocks = 0
+    for path in directory.rglob("*"):
+        # Even an idle node replaces files.
+        with contextlib.suppress(FileNotFoundError):
+            blocks += path.stat().st_blocks
+    return blocks // 2
 
 
 class Endurance:
@@ -159,12 +169,11 @@ class Endurance:
         for index, process in sorted(self.nodes.processes.items()):
             directory = Path(f"/proc/{process.pid}")
             status = dict(re.findall(r"(\w+):\s+(\d+)", (directory / "status").read_text()))
-            files = self.nodes.data(index).rglob("*")
             usage = {
                 "memory KiB": int(status["RssAnon"]) + int(status["VmSwap"]),
                 "descriptors": len(os.listdir(directory / "fd")),
                 "threads": int(status["Threads"]),
-                "disk KiB": sum(path.stat().st_blocks for path in files) // 2,
+                "disk KiB": disk_kibibytes(self.nodes.data(index)),
             }
             report(f"node {index + 1}: {usage}")
             for name, value in usage.items():

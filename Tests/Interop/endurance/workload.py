@@ -68,8 +68,9 @@ class Workload:
                 yield
             finally:
                 self.stopping.set()
-            for worker in workers:
-                worker.result()
+                # A worker's failure explains any timeout that it caused.
+                for worker in workers:
+                    worker.result()
 
     def shuffled_account(self):
         endpoints = self.account.endpoints
