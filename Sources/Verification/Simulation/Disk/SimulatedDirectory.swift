@@ -10,7 +10,7 @@ struct SimulatedDirectory: Equatable {
   }
 
   private var files: [Int: SimulatedFile] = [:]
-  private var nextFileID = 1
+  var nextFileID = 1
   private var current: [String: Int] = [:]
   private var durable: [String: Int] = [:]
   private var unsynced: [NameChange] = []

@@ -376,13 +376,14 @@ extension SimulatedDisk {
   /// A copy of the names and contents of all files.
   package struct Backup: Sendable {
     fileprivate let files: [(name: String, bytes: [UInt8])]
+    fileprivate let nextFileID: Int
   }
 
   /// Copies all files, like an offline backup.
   package func backUp() throws(DiskError) -> Backup {
     var files: [(String, [UInt8])] = []
     for name in contents.names { files.append((name, try contents.file(name).current)) }
-    return Backup(files: files)
+    return Backup(files: files, nextFileID: contents.nextFileID)
   }
 
   /// Replaces all files with copies from `backup`, like an offline restore.
@@ -390,6 +391,8 @@ extension SimulatedDisk {
   /// Only ``identity(of:)`` can distinguish the copies from the files that were backed up.
   package func restore(_ backup: Backup) throws(DiskError) {
     for name in contents.names { try tamper(.remove(name)) }
+    // A copy is born after its original, even on another disk.
+    contents.nextFileID = max(contents.nextFileID, backup.nextFileID)
     for file in backup.files {
       try tamper(.write(file.name, offset: 0, bytes: file.bytes))
       try tamper(.sync(file.name))
