@@ -174,6 +174,9 @@ def measure(name, options):
 
     if name == "standard":
         compare(rounds, seconds=1.5, warmup=0.5, keys=100_000)
+    elif name == "distance":
+        for system in recorder.systems * rounds:
+            recorder.record(run_script("distance.py", system), [system])
     elif name == "connections":
         compare(rounds, seconds=3, warmup=2, keys=100_000)
     elif name == "tls":

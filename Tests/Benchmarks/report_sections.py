@@ -112,6 +112,11 @@ SECTIONS = {
             ),
         ],
     ),
+    "distance": Section(
+        "Members 1 ms apart",
+        "A relay process adds 1 ms to each round trip between members.",
+        [Row("Median put latency, members 1 ms apart", "put:1", WITH_ETCD, "p50_us", " µs")],
+    ),
     "connections": Section(
         "Connections, large values, and single leases",
         "Roost is accessed through the API of the system that it is compared with.",

@@ -260,7 +260,8 @@ class EtcdCluster(Cluster):
     def __init__(self, size=3, flags=(), program=ETCD, **options):
         super().__init__(size, flags, **options)
         self.program, self.scheme = program, "https" if self.tls else "http"
-        self.peers = [f"{self.scheme}://127.0.0.1:{free_port()}" for _ in range(size)]
+        hosts = (endpoint.split(":")[0] for endpoint in self.endpoints)
+        self.peers = [f"{self.scheme}://{host}:{free_port()}" for host in hosts]
 
     def member_flags(self, index):
         """Returns the flags that the server shares with `snapshot restore`."""

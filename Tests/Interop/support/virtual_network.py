@@ -54,8 +54,8 @@ def relay(devices, round_trip, loss, isolated):
             os.write(devices[target], packet)
 
 
-class DistantCluster(RoostCluster):
-    """A cluster whose members are `round_trip(index, other)` seconds apart."""
+class DistantMembers:
+    """A mixin for a cluster whose members are `round_trip(index, other)` seconds apart."""
 
     def __init__(self, size, round_trip, loss=0, mtu=1500, **options):
         endpoints = [f"{address(index)}:7400" for index in range(size)]
@@ -91,7 +91,7 @@ class DistantCluster(RoostCluster):
         subprocess.run(self.enter(host) + command.split(), check=True)
 
     def command(self, index):
-        return [*self.enter(index), *super().command(index), "--allow-remote"]
+        return [*self.enter(index), *super().command(index)]
 
     def limit_bandwidth(self, megabits):
         """Limits what each member sends in total."""
@@ -106,3 +106,8 @@ class DistantCluster(RoostCluster):
     def received_bytes(self, index):
         table = Path(f"/proc/{self.holders[index].pid}/net/dev").read_text()
         return int(table.split(f"wan{index}:")[1].split()[0])
+
+
+class DistantCluster(DistantMembers, RoostCluster):
+    def command(self, index):
+        return [*super().command(index), "--allow-remote"]
