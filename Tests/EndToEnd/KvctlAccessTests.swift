@@ -63,15 +63,17 @@ import Testing
     #expect(local.standardError.contains("may lack writes"))
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
 
-    // Without a snapshot, the restarted node has an empty state, which must not replace the file.
+    // The restarted node has no snapshot, and may not know that the last write was committed.
     servers.crash(leader)
     try servers.start(leader)
-    let restarted = try await eventually {
-      try session.run("kvctl backup create --local file --token-file cron")
+    _ = try await eventually {
+      try session.run("kvctl backup create --local restarted --token-file cron")
     } satisfies: {
-      $0.code == 1
+      $0.code == 0
     }
-    #expect(restarted.standardError.contains("copy its data directory"), "\(restarted)")
+    #expect(try session.require("kvctl get --local k").output.hasPrefix("v"))
+    // An older state must not replace the file.
+    _ = try session.run("kvctl backup create --local file --token-file cron")
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
   }
 

@@ -22,6 +22,8 @@ package struct StateLoader: Sendable {
   package var replayEndIndex = LogIndex(.max)
   /// The maximum number of keys in a leaf of the tree, which only tests lower.
   package var leafCapacity = Int.max
+  /// The limits of ``emptyState``, which only tests lower.
+  package var limits = StateLimits()
   /// Whether to verify the values without keeping them, in which case the state can't be used.
   package var omitsValues = false
 
@@ -32,7 +34,7 @@ package struct StateLoader: Sendable {
 
   /// The initial state of a node that has no snapshot.
   package var emptyState: ReplicatedState {
-    var state = ReplicatedState()
+    var state = ReplicatedState(limits: limits)
     state.setLeafCapacity(leafCapacity)
     state.machine = machine
     return state
@@ -40,8 +42,7 @@ package struct StateLoader: Sendable {
 
   /// Opens a journal and rebuilds the state from its newest snapshot and committed entries.
   ///
-  /// The returned state is `nil` if no snapshot was loaded and no entry was applied. The audit
-  /// records of the replayed entries are passed to `record`.
+  /// The audit records of the replayed entries are passed to `record`.
   package func openJournal(
     on disk: any Disk,
     as identity: JournalIdentity,
@@ -49,7 +50,7 @@ package struct StateLoader: Sendable {
     settings: JournalSettings,
     wasMoved: Bool,
     record: @escaping (AuditRecord) -> Void = { _ in }
-  ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState?) {
+  ) throws(JournalError) -> (Journal, RecoveryResult, ReplicatedState) {
     var state: ReplicatedState?
     var memory = ReplayMemory(budget)
     let (journal, recovered) = try Journal.open(
@@ -75,7 +76,7 @@ package struct StateLoader: Sendable {
     )
     if let reason = memory.shortage { throw .unusableState(reason) }
     let hasState = recovered.snapshot != nil || recovered.appliedLog != nil
-    return (journal, recovered, hasState ? state : nil)
+    return (journal, recovered, (hasState ? state : nil) ?? emptyState)
   }
 
   /// Loads the state from a snapshot synchronously, calling `progress` with the bytes read.

@@ -31,7 +31,7 @@ enum NodeStartup {
     let recorder = createStateMachine(in: &configuration, on: disk)?.recorder
     var loader = StateLoader(machine: configuration.machine, budget: budget)
     if let index = recorder?.haltIndex { loader.replayEndIndex = index }
-    let (journal, recovered, snapshotState) = try open(disk, configuration, loader, audit)
+    let (journal, recovered, state) = try open(disk, configuration, loader, audit)
     // Return the large buffers used during log replay to the OS.
     Memory.releaseFreeMemory()
     for finding in recovered.findings { configuration.log?(.warning, "\(finding)") }
@@ -45,7 +45,7 @@ enum NodeStartup {
       id: settings.id,
       settings: raftConfiguration,
       initialState: initialState,
-      state: snapshotState ?? loader.emptyState,
+      state: state,
       random: SplitMix64(seed: SystemRandom.next()),
       now: now,
       snapshotByteCount: configuration.limits.snapshotBytes
@@ -156,7 +156,7 @@ enum NodeStartup {
     _ configuration: NodeConfiguration,
     _ loader: StateLoader,
     _ audit: AuditLog
-  ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState?) {
+  ) throws(NodeError) -> (Journal, RecoveryResult, ReplicatedState) {
     let path = configuration.dataDirectory
     do throws(JournalError) {
       let exists = try Journal.exists(on: disk)
@@ -218,7 +218,7 @@ enum NodeStartup {
     configuration.log?(
       .info,
       """
-      starting member \(configuration.id) in term \(initialState.hardState.term) with snapshot \
+      starting member \(configuration.id) in term \(initialState.hardState.term) with applied \
       index \(initialState.metadata.index) and \(initialState.entries.count) log entries, using \
       \(disk.backend)
       """

@@ -76,12 +76,12 @@ import Testing
     #expect(refused.appliedLog == nil && refused.entries == startup.recovered?.entries)
   }
 
-  @Test func recoveryAppliesNothingWithoutSnapshot() throws {
+  @Test func recoveryAppliesCommittedEntriesWithoutSnapshot() throws {
     let harness = try JournalHarness()
     harness.append([10, 10, 10], committed: LogIndex(2))
     harness.runUntilIdle()
     let startup = try Self.recover(harness.disk)
-    #expect(startup.applied.isEmpty && startup.recovered?.appliedLog == nil)
+    #expect(startup.applied == Array(harness.latest.entries[..<2]))
     #expect(startup.recovered?.entries == harness.latest.entries)
   }
 

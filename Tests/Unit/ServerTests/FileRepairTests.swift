@@ -43,7 +43,7 @@ import Testing
         id: NodeID(1),
         settings: RaftConfiguration(),
         initialState: initialState,
-        state: state ?? loader.emptyState,
+        state: state,
         random: SplitMix64(seed: 1),
         now: now,
         snapshotByteCount: 1000

@@ -166,7 +166,7 @@ import TestSupport
     /// Opens the journal as a starting node would.
     func restart(
       in budget: MemoryBudget = .unlimited
-    ) throws -> (recovered: RecoveryResult, state: ReplicatedState?) {
+    ) throws -> (recovered: RecoveryResult, state: ReplicatedState) {
       let (_, recovered, state) = try StateLoader(budget: budget).openJournal(
         on: disk,
         as: Self.identity,
@@ -207,7 +207,7 @@ import TestSupport
     try Journal.replace(on: disk, with: journal, settings: .tiny)
     let (_, _, state) = try StateLoader()
       .openJournal(on: disk, as: identity, incarnation: .zero, settings: .tiny, wasMoved: false)
-    return try #require(state)
+    return state
   }
 
   private static func entry(_ key: String, in state: ReplicatedState) throws -> KeyValue? {
@@ -264,10 +264,8 @@ import TestSupport
     try fixture.run(.operation(.deleteRange(DeleteRange(.all))))
     try fixture.put(count: 45)
     if hasSnapshot { _ = try fixture.saveSnapshot() }
-    // A short log is left to the running node.
-    fixture.settings.minRetainedLogBytes = 3000
     try Self.expectShortage(reading: fixture) { _ = try fixture.restart(in: $0) }
-    let state = try #require(try fixture.restart(in: budget).state)
+    let state = try fixture.restart(in: budget).state
     #expect(state.isStorageFull && state.revision == fixture.state.revision)
   }
 
@@ -294,7 +292,7 @@ import TestSupport
     fixture.settings.minRetainedLogBytes = 3000
     let (recovered, state) = try fixture.restart()
     #expect(recovered.entries.count < 10 && recovered.findings.isEmpty)
-    #expect(state?.status.keys == 39 && state?.appliedIndex == recovered.appliedLog?.metadata.index)
+    #expect(state.status.keys == 39 && state.appliedIndex == recovered.appliedLog?.metadata.index)
     #expect(InitialState(recovered).metadata.membership.isVoter(NodeID(1)))
   }
 

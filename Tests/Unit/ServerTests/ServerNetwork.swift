@@ -98,7 +98,7 @@ final class ServerNetwork {
       id: settings.id,
       settings: RaftConfiguration(),
       initialState: InitialState(recovered),
-      state: state ?? loader.emptyState,
+      state: state,
       random: SplitMix64(seed: random.next()),
       now: now
     )

@@ -46,7 +46,7 @@ final class SmallDiskCluster {
         id: id,
         settings: raft,
         initialState: initialState,
-        state: state ?? loader.emptyState,
+        state: state,
         random: SplitMix64(seed: id.rawValue),
         now: now
       )

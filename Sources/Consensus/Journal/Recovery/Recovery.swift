@@ -369,10 +369,7 @@ extension Recovery {
 
   /// Applies entries up to the commit hint of the last replayed group.
   private mutating func applyCommitted() {
-    // Without a snapshot, a short log is left to the running node.
-    guard let applyEntry,
-      snapshot != nil || recordByteCounts.values.reduce(0, +) > settings.minRetainedLogBytes
-    else { return }
+    guard let applyEntry else { return }
     let base = snapshot?.header.metadata ?? SnapshotMetadata(bootstrap: .none)
     var appliedLog = appliedLog ?? AppliedLog(after: base)
     guard appliedLog.metadata.index < replay.summary.commitHint,

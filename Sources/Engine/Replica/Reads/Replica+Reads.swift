@@ -270,7 +270,7 @@ extension Replica {
     into effects: inout ReplicaEffects
   ) {
     if let rejection { return effects.reply(Failure(rejection), to: client) }
-    // A node that restarts with a short log and no snapshot applies nothing until it has a leader.
+    // A node whose log records no commit applies nothing until it has a leader.
     guard applied > .zero else {
       let reason = "it has had no leader since it started; stop it and copy its data directory"
       return effects.reply(Failure(.unsupported, bytes: Array(reason.utf8)), to: client)

@@ -33,6 +33,7 @@ extension SimulatedCluster {
     }
     var loader = StateLoader(machine: machine(of: node))
     loader.leafCapacity = plan.tuning(of: node.index).leafCapacity
+    loader.limits = plan.stateLimits
     // The loader would replay the log without the bug, and the node would differ for that reason.
     if case .state? = plan.bug { loader.replayEndIndex = .zero }
     do throws(JournalError) {
@@ -106,7 +107,7 @@ extension SimulatedCluster {
   private func launchProcess(
     _ storage: Storage,
     _ recovery: RecoveryResult,
-    _ state: consuming ReplicatedState?,
+    _ state: consuming ReplicatedState,
     on node: SimulatedNode
   ) {
     node.incarnation = recovery.incarnation
@@ -167,12 +168,9 @@ extension SimulatedCluster {
   /// Returns the loaded state, or an empty one, with any injected bug or divergence applied.
   private func startingState(
     of node: SimulatedNode,
-    loaded: consuming ReplicatedState?
+    loaded: consuming ReplicatedState
   ) -> ReplicatedState {
-    var emptyState = InjectedBug.initialState(plan)
-    emptyState.setLeafCapacity(plan.tuning(of: node.index).leafCapacity)
-    emptyState.machine = machine(of: node)
-    var state = loaded.map { InjectedBug.injected(plan.bug, in: $0) } ?? emptyState
+    var state = InjectedBug.injected(plan.bug, in: loaded)
     state.keysPerStep = plan.keysPerStep
     if node.divergence == .pending {
       // This changes the state hash without changing anything that the workload reads.

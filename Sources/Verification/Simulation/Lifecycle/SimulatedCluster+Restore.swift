@@ -413,7 +413,7 @@ extension SimulatedCluster {
       wasMoved: false
     )
     let position = recovery.snapshot?.header.metadata.position ?? .start
-    guard let state, position.index >= input.minIndex,
+    guard position != .start, position.index >= input.minIndex,
       let model = source.replay(from: input.checkpoint, through: position)
     else {
       let text = "restored \(position.traceDescription), expected at least entry \(input.minIndex)"
