@@ -6,6 +6,7 @@ import RoostRestore
 import RoostServer
 import RoostStorage
 import RoostStore
+import RoostValues
 import RoostWire
 import Foundation
 import TestSupport
@@ -195,10 +196,25 @@ import Testing
     try Self.expectReply(.beginLocal, .failure(Failure(.busy)), on: client, of: &node)
   }
 
+  @Test func backupWithoutApplicationDoesNotWaitForDisk() throws {
+    var node = ServerDriver(state: StateLoader().emptyState)
+    for _ in 0..<40 { node.turn(after: .milliseconds(50)) }
+    let accepted = node.connectClient()
+    let client = try #require(accepted)
+    let request = BackupRequest.part(of: try Self.begin(on: client, of: &node).id, from: 0)
+    node.node.isDiskStalled = true
+    let reply = try Self.send(request, on: client, of: &node)
+    guard case .part = reply else { throw UnexpectedReply(reply: reply) }
+  }
+
+  struct Echo: StateMachine, Codable, Storable {
+    mutating func apply(_ command: Int, at context: ApplyContext) -> Int { command }
+  }
+
   /// A client repeats its request after it reconnects.
   @Test(arguments: [1, 70]) func repeatedRequestWaitsForSlowEncoding(seconds: Int) throws {
     var state = ReplicatedState()
-    state.machine = OpaqueMachine()
+    state.machine = TypedMachine<Echo>()
     var node = ServerDriver(state: state)
     for _ in 0..<40 { node.turn(after: .milliseconds(50)) }
     let accepted = node.connectClient()
