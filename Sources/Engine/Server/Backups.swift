@@ -158,7 +158,9 @@ extension Server {
       }
     case .part(let id, let offset):
       // An application's encoding can take any time. Other backups must not wait for a disk thread.
-      guard replica.state.machine != nil else { return sendPart(of: id, from: offset, to: client) }
+      guard let machine = replica.state.machine, !(machine is OpaqueMachine) else {
+        return sendPart(of: id, from: offset, to: client)
+      }
       // Jobs run in order, so a repeated request finds the chunk of the first in the cache.
       let stream = backups.startEncoding(id, from: offset)
       let request = StorageRequest.compute { [work = settings.backupPartWork] in
