@@ -1,4 +1,5 @@
 import RoostEtcd
+import TestSupport
 import Testing
 
 /// Regression tests for differences that the comparison with a real etcd server found.
@@ -55,6 +56,29 @@ import Testing
     let leader = try #require(client.call(.leader, Self.key).messages.first?[2].first)
     #expect(leader.bytes == [1: [Array("key/-1a".utf8)], 5: [Array("new".utf8)]])
     #expect(leader.integers[2] == 2 && leader.integers[3] == 3)
+  }
+
+  /// The server delivers no watch events here, so the first call misses the unlock.
+  @Test(arguments: [true, false], [true, false])
+  func canceledLockLeavesQueueUnlessRetryHoldsLock(didJoin: Bool, isRetried: Bool) {
+    var client = GRPCClient()
+    let (first, second) = (field(2, integer: 1), field(2, integer: 2))
+    for lease in [first, second] {
+      #expect(client.call(.grantLease, field(1, integer: 60) + lease).status == "0")
+    }
+    #expect(client.call(.lock, Self.key + first).status == "0")
+    client.server.dropsRequests = !didJoin
+    let waiter = client.start(.lock, [Self.key + second])
+    client.run()
+    client.server.dropsRequests = false
+    if isRetried {
+      #expect(client.call(.unlock, field(1, text: "key/1")).status == "0")
+      #expect(client.call(.lock, Self.key + second).status == "0")
+    }
+    #expect(client[waiter].status == nil)
+    client.send(HTTP2Client.frame(3, stream: waiter, HTTP2Client.bigEndianBytes(8)))
+    let keys = client.call(.range, Self.key + field(2, [0])).messages.first?.keys()
+    #expect(keys == [isRetried ? "key/2" : "key/1"])
   }
 
   @Test func comparisonNeedsPermissionForItsKeyOnly() {
