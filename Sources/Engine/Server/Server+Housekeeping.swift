@@ -77,7 +77,7 @@ extension Server {
   private mutating func updateStaleWatchDeadline(of id: ConnectionID) {
     guard replica.nanosecondsSinceProgress(now: now) > Self.staleWatch.threshold,
       isTranslated(id), !isWorker(id), replica.watchByteCount(of: id.token) > 0,
-      // The deletion of a waiter's key could fail, or arrive after a retry has acquired the lock.
+      // The deletion of a waiter's key could fail, and the key would then block the queue.
       !connections[id].codec.isAwaitingLock
     else { return connections[id].staleWatchDeadline = .distantFuture }
     let deadline = min(

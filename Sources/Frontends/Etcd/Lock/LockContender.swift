@@ -166,8 +166,18 @@ struct LockContender: Sendable {
   }
 
   /// Leaves the queue by canceling the watch and deleting the contender's key.
+  ///
+  /// The key stays unless an older one exists. The deletion can be delayed, and by then a retry
+  /// with the same lease, which shares the key, may have acquired the lock.
   func cancel(_ turn: inout EtcdTurn) {
     turn.cancelWatch(currentWatchID, step: Step.cancelWatch.rawValue)
-    turn.submit(.operation(.delete(Delete(key: key))), step: Step.release.rawValue)
+    guard createRevision != .zero else { return }
+    let queue = KeyRange(prefix: Self.prefix(of: name))
+    let leave = TransactionOperation(
+      compares: [Compare(.allKeys(queue, .created(createRevision.rawValue)), .greaterOrEqual)],
+      then: [],
+      otherwise: [.delete(Delete(key: key))]
+    )
+    turn.submit(.operation(.transaction(leave)), step: Step.release.rawValue)
   }
 }
