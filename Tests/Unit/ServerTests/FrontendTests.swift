@@ -94,6 +94,19 @@ import Testing
     }
   }
 
+  @Test(arguments: [true, false])
+  func gatewayCallFailsEarlyIfItNeedsLeader(needsLeader: Bool) throws {
+    var node = ServerDriver(voters: [1, 2, 3])
+    let head = "POST /v3/lock/lock HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n"
+    let id = try connect(
+      to: &node,
+      sending: "\(head)Grpc-Metadata-Hasleader: \(needsLeader)\r\n\r\n"
+    )
+    for _ in 0..<50 { node.turn(after: .milliseconds(100)) }
+    let response = output(of: &node, on: id)
+    #expect(response.contains("etcdserver: no leader") == needsLeader)
+  }
+
   @Test(arguments: [1, 2] as [UInt64])
   func isolatedNodeClosesOnlyConnectionsThatWatch(node: UInt64) throws {
     let network = try ServerNetwork { $0.frontends = [.http(routes: [.etcdGateway]), .redis] }
