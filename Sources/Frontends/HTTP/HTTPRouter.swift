@@ -145,6 +145,8 @@ package struct HTTPCall: Sendable {
 
   /// The method used for routing, which treats HEAD as GET.
   var method: HTTPMethod { head.method == .head ? .get : head.method }
+  /// Whether an etcd client wants the call to fail if the node has no leader.
+  package var needsLeader: Bool { head.needsLeader }
 
   /// Parses the body as JSON, within limits that bound the time that parsing takes.
   func decodeBody(isTransaction: Bool = false) throws(HTTPError) -> JSON {

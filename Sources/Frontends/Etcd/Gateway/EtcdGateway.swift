@@ -26,6 +26,7 @@ struct EtcdGateway: HTTPExchange {
   )
 
   private let method: EtcdMethod
+  private let needsLeader: Bool
   /// The values in the request's body, until they have been converted.
   private var request: [JSON]?
   /// The memory of those values apart from their text.
@@ -83,6 +84,7 @@ struct EtcdGateway: HTTPExchange {
     }
     try call.requireMethod(.post)
     self.method = method
+    needsLeader = call.needsLeader
     transcoder = ResponseTranscoder(method)
     calls.usesJSON = true
     let isTransaction = path.hasSuffix("/kv/txn")
@@ -116,7 +118,8 @@ struct EtcdGateway: HTTPExchange {
       }
     }
     callID = turn.exchangeID
-    calls.begin(callID, method, for: turn.output.credential, now: turn.context.now)
+    let credential = turn.output.credential
+    calls.begin(callID, method, for: credential, needsLeader: needsLeader, now: turn.context.now)
   }
 
   private mutating func deliverMessage(_ turn: inout HTTPTurn) {

@@ -46,6 +46,7 @@ struct HTTPHead: Equatable, Sendable {
   ///
   /// The `Bearer` prefix is optional because etcd clients omit it.
   var token: String?
+  var needsLeader = false
 
   var hasBody: Bool { isChunked || contentLength > 0 }
 
@@ -91,6 +92,7 @@ struct HTTPHead: Equatable, Sendable {
     idempotencyKey = headers["idempotency-key"]
     lastEventID = headers["last-event-id"]
     userAgent = headers["user-agent"]
+    needsLeader = headers["grpc-metadata-hasleader"] == "true"
     let metadata = headers["grpc-metadata-token"] ?? headers["grpc-metadata-authorization"]
     token = try (metadata ?? headers["authorization"]).map(Self.token)
     for option in headers.connectionOptions {
@@ -167,7 +169,7 @@ private struct RequestHeaders {
   private static let recognizedNames: Set<String> = [
     "host", "origin", "content-length", "transfer-encoding", "expect", "if-match",
     "if-none-match", "idempotency-key", "last-event-id", "user-agent", "authorization",
-    "grpc-metadata-token", "grpc-metadata-authorization",
+    "grpc-metadata-token", "grpc-metadata-authorization", "grpc-metadata-hasleader",
   ]
 
   private var values: [String: String] = [:]
