@@ -22,6 +22,14 @@ import Testing
     #expect(throws: JournalError.copiedDirectory) { try harness.reopen() }
   }
 
+  @Test func copyOnNewDiskIsBornAfterItsOriginal() throws {
+    let (old, new) = (SimulatedDisk(), SimulatedDisk())
+    try old.tamper(.write("identity", offset: 0, bytes: [1]))
+    try new.restore(try old.backUp())
+    let (original, copy) = (try old.identity(of: "identity"), try new.identity(of: "identity"))
+    #expect(copy.birthTime > original.birthTime)
+  }
+
   // Invariants: D23.
   @Test func movedDirectoryNeedsOverrideOnlyOnFirstStart() throws {
     let harness = try JournalHarness()
