@@ -1,4 +1,4 @@
-"""Tests that `kvctl top` survives node failures and restores the terminal on exit."""
+"""Tests that `kvctl top` survives failures and restores its terminal, and `watch` outlives one."""
 
 import fcntl
 import os
@@ -89,9 +89,23 @@ def endpoints(cluster):
     return ",".join(f"127.0.0.1:{cluster.port + node}" for node in range(3))
 
 
+def check_watch_outlives_terminal(cluster):
+    """Checks that a watch stops running its command for a closed pipe, but not for a terminal."""
+    for open_output, expected_code in (os.pipe, 0), (os.openpty, 7):
+        reader, writer = open_output()
+        os.close(reader)
+        # A failed command runs again, and only the last run's exit code is passed on.
+        command = [cluster.bin_dir / "kvctl", "watch", "--endpoints", endpoints(cluster)]
+        command += ["greeting", "--limit", "2", "--", "sh", "-c", "exit 7"]
+        result = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, timeout=120)
+        os.close(writer)
+        assert result.returncode == expected_code, result
+
+
 def main():
     with Cluster("terminal", 19601) as cluster:
         cluster.put("greeting", "hello")
+        check_watch_outlives_terminal(cluster)
         healthy = "All three nodes agree. The cluster can lose one of them."
 
         def healthy_output():
