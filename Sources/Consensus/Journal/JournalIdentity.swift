@@ -4,6 +4,8 @@ import RoostRaft
 /// The cluster and node that own a data directory.
 package struct JournalIdentity: Hashable, Sendable {
   /// The directory format version that this binary writes, and the newest that it can read.
+  ///
+  /// Every start writes it, so a higher version must wait for a feature level to allow a rollback.
   package static let version: UInt32 = 1
 
   package let cluster: ClusterID
