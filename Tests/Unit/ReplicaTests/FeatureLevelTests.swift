@@ -178,9 +178,40 @@ import TestSupport
     cluster.run(for: .seconds(1))
     #expect(cluster.replicas.allSatisfy { $0.state.level == Self.newRelease.level })
   }
+
+  @Test(arguments: [true, false])
+  func holdSurvivesLeaderWithApplyBacklog(isHoldInBacklog: Bool) throws {
+    var cluster = ReplicaCluster()
+    let leader = try cluster.elect()
+    let successor = (leader + 1) % 3
+    cluster.administer(.holdLevel(!isHoldInBacklog), at: leader, 1)
+    cluster.backlogged = [successor]
+    cluster.administer(.holdLevel(isHoldInBacklog), at: leader, 2)
+    cluster.administer(.transferLeadership(cluster.replicas[successor].id), at: leader, 3)
+    try #require(cluster.replicas[successor].consensus.isEstablished)
+    for member in 0..<3 { cluster.setFeatures(member, to: Self.newRelease) }
+    cluster.run(for: .seconds(1))
+    let reply = cluster.administer(.holdLevel(true), at: successor, 4)
+    #expect(reply?.code == .busy)
+    cluster.backlogged = []
+    cluster.run(for: .seconds(1))
+    #expect(cluster.replicas.allSatisfy { ($0.state.level == .first) == isHoldInBacklog })
+  }
 }
 
 extension ReplicaCluster {
+  @discardableResult
+  fileprivate mutating func administer(
+    _ request: AdminRequest,
+    at index: Int,
+    _ id: UInt64
+  ) -> Reply? {
+    let (ticket, bytes) = (ticket(at: index, id), request.encoded())
+    replicas[index].handleAdminRequest(bytes.span, from: ticket, now: now, into: &effects[index])
+    run(for: .seconds(2))
+    return replies[ticket]
+  }
+
   /// Sets a member's supported features, which must be compatible with its current state.
   fileprivate mutating func setFeatures(_ index: Int, to features: Features) {
     let incompatibility = replicas[index].setSupportedFeatures(features)

@@ -25,6 +25,8 @@ struct ReplicaCluster {
   var heartbeatOnlyMembers: Set<Int> = []
   /// Members whose disk writes never complete.
   var stalled: Set<Int> = []
+  /// The members that replicate entries but don't apply them.
+  var backlogged: Set<Int> = []
   /// Whether saving a snapshot succeeds instead of failing with a disk-full error.
   var savesSnapshots = false
   /// Members that reject the leader's snapshots with a disk-full error.
@@ -106,10 +108,11 @@ struct ReplicaCluster {
   @discardableResult
   mutating func runTurn(_ index: Int) -> Bool {
     replicas[index].finishTurn(now: now, into: &effects[index])
-    replicas[index].applyAndServe(now: now, into: &effects[index])
+    let applies = !backlogged.contains(index)
+    if applies { replicas[index].applyAndServe(now: now, into: &effects[index]) }
     let hasEffects = !effects[index].isEmpty
     performEffects(index)
-    return hasEffects || replicas[index].hasPendingInput(now: now)
+    return hasEffects || applies && replicas[index].hasPendingInput(now: now)
   }
 
   private mutating func performEffects(_ index: Int) {
