@@ -623,6 +623,7 @@ package struct Replica: Sendable {
     guard leaderTracker.update(report) else { return }
     scheduleMaintenance()
     proposals.markAuthChange(through: consensus.lastIndex)
+    proposals.markLevelChange(at: consensus.lastIndex)
     effects.leaderChanges.append(report)
     if !consensus.isLeader { fail(proposals.abandonProposals(), with: Failure(.leadershipLost)) }
     if forwards.leader != leader { forwards.markAllLost() }

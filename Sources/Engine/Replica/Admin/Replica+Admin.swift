@@ -118,6 +118,7 @@ extension Replica {
         try beginTransfer(to: target, now: now)
         pendingAdminRequests.append(PendingAdminRequest(waiter: waiter, operation: .leader(target)))
       case .holdLevel(let isHeld):
+        guard !proposals.hasLevelChange(after: applied) else { throw Failure(.busy) }
         guard state.isLevelHeld != isHeld else { return replySuccess(waiter, into: &effects) }
         guard hasSpaceToCommit else { throw noSpaceFailure }
         guard holdLevel(isHeld, now: now) else { throw Failure(.busy) }

@@ -34,7 +34,7 @@ package struct ProposalPipeline: Sendable {
   private var unsyncedWrites: [UnsyncedWrite] = []
   /// The total size of the proposals since this node started.
   private var proposedByteCount = 0
-  /// The index of this leader's last feature level change.
+  /// An upper bound on the index of the last feature level change.
   private var lastLevelChangeIndex = LogIndex.zero
   /// An upper bound on the index of the last entry that changes users or permissions.
   private var lastAuthChangeIndex = LogIndex.zero
