@@ -197,6 +197,22 @@ import TestSupport
     cluster.run(for: .seconds(1))
     #expect(cluster.replicas.allSatisfy { ($0.state.level == .first) == isHoldInBacklog })
   }
+
+  @Test func keepsMemberWhoseReplacementRunsOldRelease() throws {
+    var cluster = ReplicaCluster(3, joining: 1)
+    for index in 0..<3 { cluster.setFeatures(index, to: Self.newRelease) }
+    let leader = try cluster.elect()
+    cluster.run(for: .milliseconds(500))
+    let members = cluster.replicas[leader].consensus.membership.members
+    let incarnation = ReplicaCluster.joinerIncarnation.rawValue
+    let change = MembershipChange([
+      MemberUpdate(members[(leader + 1) % 3].id, .removed),
+      MemberUpdate(NodeID(4), .voter, incarnation: incarnation, address: Array("here".utf8)),
+    ])
+    let reply = cluster.administer(.change(change), at: leader, 1)
+    #expect(reply?.code == .memberUpgradeRequired)
+    #expect(cluster.replicas[leader].consensus.membership.members == members)
+  }
 }
 
 extension ReplicaCluster {
