@@ -167,8 +167,11 @@ extension Replica {
     }
     guard let outdatedPeer, let report = outdatedPeer.report else { return }
     let level = FeatureLevel(rawValue: report.featureLevel)
-    let remainingMembers = consensus.membership.members.filter {
-      $0.targetRole != .removed && $0.id != outdatedPeer.member.id
+    var remainingMembers: [Member] = []
+    for var member in consensus.membership.members where member.id != outdatedPeer.member.id {
+      // Keep any voter that the outdated member was going to replace.
+      if member.targetRole == .removed { member.targetRole = .voter }
+      remainingMembers.append(member)
     }
     guard (try? changeMembership(to: remainingMembers, now: now)) != nil else { return }
     let message =
