@@ -129,6 +129,18 @@ import Testing
     }
   }
 
+  @Test mutating func newLeaderRejectsWritesWhileStateMachinesDiffer() throws {
+    try restart(with: [[1], [2], [3]])
+    _ = cluster.replicas[leader].transferLeadership(now: cluster.now)
+    cluster.run(for: .milliseconds(100))
+    let successor = cluster.replicas.firstIndex { $0.consensus.isEstablished }
+    try #require(successor != leader)
+    leader = try #require(successor)
+    let ticket = submit(try Self.request(4))
+    cluster.run(for: .milliseconds(100))
+    #expect(code(of: ticket) == .diverged)
+  }
+
   @Test mutating func doesNotCompareStateMachinesOfDifferentVersions() throws {
     try restart(with: [[1], [1], [2]], versions: [1, 1, 2])
     #expect(cluster.warnings.joined().isEmpty && contents == [[1], [1], [2]])
