@@ -456,7 +456,7 @@ package struct Replica: Sendable {
     guard proposals.hasBatch else { return }
     guard consensus.isLeader else { return failBatch(Failure(.notLeader, detail: leader.rawValue)) }
     guard hasSpaceToCommit else { return failBatch(noSpaceFailure) }
-    guard !divergenceDetector.isSplit else { return failBatch(Failure(.diverged)) }
+    guard !divergenceDetector.knowsOfSplit else { return failBatch(Failure(.diverged)) }
     guard canProposeBatch(now: now) else { return }
     let (chunks, hasAuthChange) = proposals.takeBatch()
     var byteCount = 0

@@ -213,7 +213,7 @@ struct DivergenceDetector: Sendable {
     }
     let members = consensus.membership.members
     // A single-member cluster can't disagree.
-    if members.count == 1 { isSplit = false }
+    if members.count == 1 { (isSplit, splitNoticeExpiry) = (false, nil) }
     guard members.count > 1, now >= nextComparison else { return [] }
     let includesMachine =
       machineVersion > 0 && now >= nextMachineComparison && committed > lastMachineIndex
