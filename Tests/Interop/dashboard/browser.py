@@ -175,12 +175,21 @@ def check_locks(cluster, browser):
     browser.click("dialog button", "Cancel")
     browser.expect(".native .holds", "ci-runner-7")
     browser.expect(".etcd .holds", holder)
+    browser.click(".redis button", "Force release")
+    assert redis(cluster, "SET deploy worker-3 XX PX 3600000") == "+OK"
+    browser.click("dialog button", "Force release")
+    browser.expect("dialog .notice", "holder has changed")
+    browser.click("dialog button", "Cancel")
+    browser.expect(".redis .holds", "worker-3")
     for protocol in ("native", "etcd", "redis"):
         browser.click(f".{protocol} button", "Force release")
         browser.click("dialog button", "Force release")
         browser.expect("dialog", count=0)
     assert holders() == [] and redis(cluster, "EXISTS deploy") == ":0"
     browser.expect(".etcd .holds", waiter)
+    call(cluster, "POST", "/v3/lease/grant", json.dumps({"ID": -5, "TTL": 600}))
+    call(cluster, "PUT", f"/v1/keys/deploy-2/-5?lease={2**64 - 5}", "")
+    browser.expect(".etcd .line", "deploy-2")
 
 
 def check_leases_and_sessions(cluster, browser):
