@@ -10,6 +10,8 @@ import {createTable} from './table.js'
 import {canLock, canMonitor, canWrite, isAdmin, readsLocally} from './user.js'
 
 const MAX_WAITERS_SHOWN = 3
+/** The length up to which a Redis key's text is taken to identify its holder. */
+const MAX_TOKEN_LENGTH = 4096
 
 const holderChip = label => h('span.chip.holds', label)
 
@@ -35,10 +37,11 @@ function releaseButton({name, holders, consequence, release}, onChange) {
   }), '.small.destructive')
 }
 
-/** Deletes a lock's key unless it was created again, even if its holder has since renewed it. */
-async function deleteLockKey({key, createRevision}) {
+/** Deletes a lock's key unless it was created again or has another `token`. Renewals are fine. */
+async function deleteLockKey({key, createRevision, token}) {
   const body = JSON.stringify({
-    if: [{check: 'createRevision', key: toJSON(key), number: createRevision}],
+    if: [{check: 'createRevision', key: toJSON(key), number: createRevision},
+      ...token ? [{check: 'value', key: toJSON(key), value: token}] : []],
     then: [{op: 'delete', key: toJSON(key)}],
   })
   return (await request('POST', url('txn'), {body})).succeeded
@@ -100,7 +103,7 @@ const leaseLabel = entry => 'lease ' + entry.lease
 async function* etcdLocks(signal) {
   const locks = new Map()
   for await (const entry of scanKeys('', {leased: true}, signal)) {
-    const suffix = '/' + BigInt(entry.lease).toString(16)
+    const suffix = '/' + BigInt.asIntN(64, BigInt(entry.lease)).toString(16)
     if (!entry.key.endsWith(suffix)) continue
     const name = entry.key.slice(0, -suffix.length)
     if (!locks.has(name)) locks.set(name, [])
@@ -152,7 +155,9 @@ function redisDetails() {
       const text = toPlainText((await readKey(key, {signal}))?.value ?? '')
       const left = lease && (await readLease(lease, {signal}))?.remainingSeconds
       const holder = text == null ? 'binary value' : display(fromText(text.slice(0, 64)))
-      cache.set(id, {holder: holder || 'empty value', deadline: Date.now() + (left ?? 0) * 1000})
+      const token = text?.length <= MAX_TOKEN_LENGTH && text
+      const deadline = Date.now() + (left ?? 0) * 1000
+      cache.set(id, {holder: holder || 'empty value', token, deadline})
     }
     return cache.get(id)
   }
