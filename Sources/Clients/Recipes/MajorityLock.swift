@@ -12,8 +12,8 @@ import Synchronization
 /// and clock rates differ by less than 1%. Fencing tokens increase with each grant, so a resource
 /// that rejects tokens below the highest it has seen is safe regardless of clocks. The lock is
 /// available while a majority of the clusters is reachable, and is released before `withLock`
-/// returns. Waiters are notified of a release, but aren't served in order. After a restore or
-/// quorum recovery on any of the clusters, these guarantees hold only for a new lock name.
+/// returns. Waiters are notified of a release, but aren't served in order. If any cluster is
+/// restored, recovered, or recreated empty, these guarantees hold only for a new lock name.
 ///
 /// An uncontended `withLock` sends each cluster three requests, or two if the same handle was the
 /// last to hold the lock. Each cluster keeps two small keys per name, so that tokens never repeat.

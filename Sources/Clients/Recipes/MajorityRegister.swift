@@ -11,8 +11,8 @@ import Synchronization
 /// **Guarantee:** Updates are serialized and require a majority of the clusters to be reachable. An
 /// update that returns was applied exactly once. One that throws was applied at most once, and
 /// `mayHaveHappened` reports an unknown outcome. An applied update survives the loss of a minority
-/// of the clusters and is visible to later reads. After a restore or quorum recovery on any of the
-/// clusters, use a new name, because that cluster may have lost its Paxos promises.
+/// of the clusters and is visible to later reads. If any cluster is restored, recovered, or
+/// recreated empty, use a new name, because that cluster may have lost its Paxos promises.
 ///
 /// Each cluster keeps two keys per name, even while the register is empty.
 public struct MajorityRegister<Value: Storable>: Sendable {
