@@ -382,6 +382,16 @@ import Testing
     )
   }
 
+  @Test func warnsAboutEveryInsecureConfiguration() {
+    let fields: [StatusField] = [
+      .acceptsRemoteAnonymous, .acceptsRemotePlaintext, .acceptsPlaintextPeers,
+    ]
+    for field in fields {
+      let diagnosis = Self.diagnose { $0[0][field] = 1 }
+      #expect(diagnosis.severity == .warning, "\(field)")
+    }
+  }
+
   @Test func namesMemberThatMembershipChangeWaitsFor() {
     var member = MemberSummary(id: NodeID(4), isVoter: false, address: "", matchIndex: .zero)
     (member.targetRole, member.fault) = (.voter, .unreachable)
