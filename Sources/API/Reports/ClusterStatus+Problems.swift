@@ -170,7 +170,7 @@ extension ClusterStatus {
       },
       subject(of: .acceptsPlaintextPeers).map { _ in
         let message = "Authentication is enabled, but members can connect without TLS."
-        return Problem(.plaintextPeers, .info, message, advice: peers)
+        return Problem(.plaintextPeers, .warning, message, advice: peers)
       },
     ]
   }
