@@ -51,6 +51,15 @@ import Testing
     #expect(node.logLines.count { $0.contains("\(message) (2 more times") } == 1)
   }
 
+  /// A gRPC client sends a share of its calls to every node that completes the handshake.
+  @Test func emptyNodeClosesGRPCConnectionBeforeHandshake() throws {
+    var node = ServerDriver(voters: [], incarnation: 5)
+    let id = try connect(to: &node, sending: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+    node.turn()
+    #expect(node.closed.last == id)
+    #expect(output(of: &node, on: id) == "")
+  }
+
   /// Any web page can make a browser POST to localhost, so the body must never be parsed as RESP.
   @Test(arguments: 0...4) func redisOnlyNodeRejectsCommandsInHTTPBody(splitAt offset: Int) throws {
     var node = start { $0.frontends = [.redis] }
