@@ -149,6 +149,15 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
+    if context.node.isNonMember {
+      // Clients spread their calls over every node that completes the handshake, and don't retry a
+      // failed write. They do resend the calls that a GOAWAY frame excludes.
+      connection.beginGracefulShutdown(into: &outbox)
+      guard connection.isShuttingDown else {
+        output.shouldClose = true
+        return input.count
+      }
+    }
     var offset = 0
     while !isPaused,
       let event = connection.nextEvent(in: input, from: &offset, context: &context, outbox: &outbox)

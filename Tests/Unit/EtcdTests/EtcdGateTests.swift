@@ -40,6 +40,17 @@ import Testing
     #expect(client.call(.health).status == "0")
   }
 
+  @Test func removedNodeSendsGoAwayInsteadOfStartingCall() {
+    var codec = client.server.codec
+    var context = CodecContext(now: client.server.now, clusterTime: .zero, random: .init(seed: 1))
+    context.node.isNonMember = true
+    var (outbox, output) = (Outbox(), CodecOutput())
+    let request = HTTP2Client.frame(1, flags: 5, stream: 1, [0x83])
+    _ = codec.parse(request.span, context: &context, outbox: &outbox, into: &output)
+    let goAway = HTTP2Client.frame(7, [UInt8](repeating: 0, count: 8))
+    #expect(outbox.pendingByteCount == goAway.count && !output.shouldClose)
+  }
+
   @Test mutating func loginChecksPasswordAndName() {
     func login(_ name: String, _ password: String) -> [UInt8] {
       field(1, text: name) + field(2, text: password)
