@@ -13,10 +13,11 @@ import Testing
 
   @Test mutating func rejectsEveryNonPublicMethodWithoutToken() {
     for method in EtcdMethod.allCases
-    where ![.authenticate, .health, .watchHealth].contains(method) {
+    where ![.authenticate, .health, .watchHealth, .snapshot].contains(method) {
       let trailers = client.call(method, field(1, text: "k")).trailers
       #expect(trailers == ["16", "etcdserver: invalid auth token"], "\(method)")
     }
+    #expect(client.call(.snapshot).trailers == ["7", "etcdserver: permission denied"])
     #expect(client.server.requestCount == 0 && client.server.readLevels.isEmpty)
     #expect(client.call(.health).status == "0")
     client.token = "app"
