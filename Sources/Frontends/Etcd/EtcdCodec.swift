@@ -208,7 +208,11 @@ package struct EtcdCodec: ConnectionCodec {
       case .pending: return requestAwaitingGate = (stream, endStream)
       case .rejected(let failure):
         context.budget.charge(requests: 2)
-        let error = EtcdError(failure)
+        var error = EtcdError(failure)
+        // The Go client would retry forever, although it has no token to renew.
+        if error == .invalidToken, headers.method == .snapshot, headers.credential == nil {
+          error = EtcdError(Failure(.permissionDenied))
+        }
         if let index = headers.method?.statisticsIndex {
           context.callStatistics.recordStart(ofMethodAt: index)
           context.callStatistics.recordEnd(ofMethodAt: index, error.code, nanoseconds: 0)
