@@ -17,6 +17,8 @@ struct LockRecord: SlotElement {
   var multiLockWaiters = 0
   /// The earliest time the lock can be granted again, set when a holder loses its grant.
   var lockDelayDeadline: UInt64 = 0
+  /// The former holder whose quota pays for the lock until the delay's timer fires.
+  var delayUser: UInt64?
   /// The highest fencing token revoked by a forced release.
   ///
   /// Revoked grants stay at the front of `holders` until they are incrementally removed.
@@ -360,7 +362,7 @@ struct LockTable: Sendable {
 
   private mutating func removeIfUnused(_ slot: UInt32, at time: UInt64) {
     guard let lock = locks[slot], lock.holders.count == 0, lock.waiters.count == 0,
-      lock.lockDelayDeadline <= time
+      lock.lockDelayDeadline <= time, lock.delayUser == nil
     else { return }
     names.remove(lock.name.span)
     locks.remove(slot)

@@ -372,7 +372,10 @@ extension ReplicatedState {
       guard let lock = locks.entries[entrySlot]?.lock else { continue }
       releasedLocks.append(lock)
       let isRevoked = locks.locks.withElement(lock) { removed.token <= $0.revokedThrough }
-      if delayDeadline > time.rawValue, !isRevoked { applyLockDelay(lock, until: delayDeadline) }
+      if delayDeadline > time.rawValue, !isRevoked {
+        let user = sessions.withElement(removed.sessionSlot) { $0.user }
+        applyLockDelay(lock, until: delayDeadline, charging: user)
+      }
       _ = locks.remove(entrySlot)
     }
     releaseQuota(releasedLocks.count, of: requestSlot)
@@ -386,7 +389,11 @@ extension ReplicatedState {
     quotas.charge(-entryCount, of: .locks, to: sessions.withElement(slot) { $0.user })
   }
 
-  private mutating func applyLockDelay(_ lock: UInt32, until: UInt64) {
+  private mutating func applyLockDelay(_ lock: UInt32, until: UInt64, charging user: UInt64) {
+    if locks.locks[lock]?.delayUser == nil {
+      locks.locks.update(lock) { $0.delayUser = user }
+      quotas.charge(1, of: .locks, to: user)
+    }
     locks.locks.update(lock) { $0.lockDelayDeadline = max($0.lockDelayDeadline, until) }
     timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: lock)))
   }
@@ -435,6 +442,11 @@ extension ReplicatedState {
   /// Resumes processing a lock after its lock delay ends or an earlier entry ran out of steps.
   mutating func handleLockTimer(_ timer: Timer, into output: inout AppliedOutput) {
     guard let lock = locks.locks.slot(of: timer.id) else { return }
+    let (user, deadline) = locks.locks.withElement(lock) { ($0.delayUser, $0.lockDelayDeadline) }
+    if let user, deadline <= time.rawValue {
+      locks.locks.update(lock) { $0.delayUser = nil }
+      quotas.charge(-1, of: .locks, to: user)
+    }
     // Always allow at least one step to guarantee progress.
     stepsLeft = max(stepsLeft, 1)
     removeRevokedGrants(lock, into: &output)

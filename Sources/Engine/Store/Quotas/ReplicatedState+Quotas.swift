@@ -87,6 +87,9 @@ extension ReplicatedState {
       let user = sessions.withElement(request.sessionSlot) { $0.user }
       ledger.charge(locks.entrySlots(slot).count, of: .locks, to: user)
     }
+    for slot in 0..<UInt32(locks.locks.slotCount) {
+      if let user = locks.locks[slot]?.delayUser { ledger.charge(1, of: .locks, to: user) }
+    }
     replyCache.forEachReply { user, byteCount in
       ledger.chargeOneShot(1, byteCount: byteCount, to: user)
     }

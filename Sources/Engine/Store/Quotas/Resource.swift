@@ -5,7 +5,7 @@ enum Resource: Int, CaseIterable, Sendable {
   case sessions
   /// Leases, including the implicit leases of keys that have a TTL.
   case leases
-  /// Lock holders and waiters. A request counts once for each of its locks.
+  /// Lock holders, waiters, and delays. A request counts once for each of its locks.
   case locks
   /// Cached replies to one-shot requests.
   case oneShots

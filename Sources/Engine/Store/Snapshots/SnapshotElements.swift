@@ -174,7 +174,7 @@ extension LockRecord: SnapshotElement {
     totalPermits = try input.read()
     usedPermits = try input.read()
     let flags = try input.read(UInt8.self)
-    guard flags < 4 else { throw .invalid("lock flags") }
+    guard flags < 8 else { throw .invalid("lock flags") }
     isExclusive = flags & 1 != 0
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
@@ -182,6 +182,7 @@ extension LockRecord: SnapshotElement {
     lockDelayDeadline = try input.read()
     revokedThrough = try input.read()
     claimTimer = flags & 2 == 0 ? 0 : try input.read()
+    delayUser = flags & 4 == 0 ? nil : try input.read(UInt64.self)
   }
 
   func encode(into output: inout [UInt8]) {
@@ -189,13 +190,14 @@ extension LockRecord: SnapshotElement {
     output.append(littleEndian: totalPermits)
     output.append(littleEndian: usedPermits)
     let flags: UInt8 = (isExclusive ? 1 : 0) | (claimTimer == 0 ? 0 : 2)
-    output.append(flags)
+    output.append(delayUser == nil ? flags : flags | 4)
     holders.encode(into: &output)
     waiters.encode(into: &output)
     output.append(littleEndian: UInt32(multiLockWaiters))
     output.append(littleEndian: lockDelayDeadline)
     output.append(littleEndian: revokedThrough)
     if claimTimer != 0 { output.append(littleEndian: claimTimer) }
+    if let delayUser { output.append(littleEndian: delayUser) }
   }
 }
 
