@@ -217,7 +217,7 @@ import TestSupport
 
 extension ReplicaCluster {
   @discardableResult
-  fileprivate mutating func administer(
+  mutating func administer(
     _ request: AdminRequest,
     at index: Int,
     _ id: UInt64

@@ -33,4 +33,23 @@ import Testing
     cluster.run(for: .seconds(1))
     #expect(cluster.replies[removal] == .done)
   }
+
+  @Test func cancelingReplacementKeepsOldMember() throws {
+    var cluster = ReplicaCluster(3, joining: 1)
+    let leader = try cluster.elect()
+    cluster.isolated = [3]
+    cluster.run(for: .milliseconds(500))
+    let members = cluster.replicas[leader].consensus.membership.members
+    let incarnation = ReplicaCluster.joinerIncarnation.rawValue
+    let replacement = MembershipChange([
+      MemberUpdate(members[(leader + 1) % 3].id, .removed),
+      MemberUpdate(NodeID(4), .voter, incarnation: incarnation, address: [4]),
+    ])
+    let earlyReply = cluster.administer(.change(replacement), at: leader, 1)
+    try #require(earlyReply == nil)
+    let removal = MembershipChange([MemberUpdate(NodeID(4), .removed)])
+    let reply = cluster.administer(.change(removal), at: leader, 2)
+    #expect(reply == .done)
+    #expect(cluster.replicas[leader].consensus.membership.members == members)
+  }
 }
