@@ -150,7 +150,15 @@ extension Replica {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
     guard hasSpaceToCommit else { throw noSpaceFailure }
-    var members = membership.members.filter { $0.targetRole != .removed }
+    // Giving up on a joining voter must not remove the voter that it was going to replace.
+    let isCancellation = change.updates.allSatisfy {
+      $0.targetRole != .voter && membership[$0.id]?.targetRole == .voter
+        && !membership.isVoter($0.id)
+    }
+    var members =
+      isCancellation
+      ? membership.membersCancelingRemovals
+      : membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
     let version = change.version == 0 ? membership.version : change.version
     do throws(MembershipChangeError) {
@@ -358,6 +366,15 @@ extension Replica {
 }
 
 extension Membership {
+  /// The members, with each voter whose removal is pending staying a voter.
+  var membersCancelingRemovals: [Member] {
+    var result = members
+    for index in result.indices where result[index].targetRole == .removed {
+      result[index].targetRole = .voter
+    }
+    return result
+  }
+
   /// Returns whether `update` is in effect, even if other members are still catching up.
   fileprivate func hasCompleted(_ update: MemberUpdate) -> Bool {
     isTargeting(update) && isVoter(update.id) == (update.targetRole == .voter)

@@ -167,12 +167,9 @@ extension Replica {
     }
     guard let outdatedPeer, let report = outdatedPeer.report else { return }
     let level = FeatureLevel(rawValue: report.featureLevel)
-    var remainingMembers: [Member] = []
-    for var member in consensus.membership.members where member.id != outdatedPeer.member.id {
-      // Keep any voter that the outdated member was going to replace.
-      if member.targetRole == .removed { member.targetRole = .voter }
-      remainingMembers.append(member)
-    }
+    // Keep any voter that the outdated member was going to replace.
+    let remainingMembers = consensus.membership.membersCancelingRemovals
+      .filter { $0.id != outdatedPeer.member.id }
     guard (try? changeMembership(to: remainingMembers, now: now)) != nil else { return }
     let message =
       "the member supports feature levels up to \(level), but the log is at \(state.level)"
