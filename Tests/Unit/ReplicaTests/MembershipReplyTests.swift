@@ -52,4 +52,14 @@ import Testing
     #expect(reply == .done)
     #expect(cluster.replicas[leader].consensus.membership.members == members)
   }
+
+  /// A client would retry a failure, and each retry would move the leadership again.
+  @Test(arguments: 0..<3) func transferToAnyMemberSucceedsThroughEveryNode(index: Int) throws {
+    var cluster = ReplicaCluster(3)
+    let leader = try cluster.elect()
+    cluster.run(for: .milliseconds(500))
+    let reply = cluster.administer(.transferLeadership(.zero), at: index, 1)
+    #expect(reply == .done)
+    #expect(!cluster.replicas[leader].consensus.isLeader)
+  }
 }
