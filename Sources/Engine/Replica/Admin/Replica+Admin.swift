@@ -9,6 +9,8 @@ struct PendingAdminRequest: Sendable {
     case members([MemberUpdate])
     /// A leadership transfer to the given member, or to any other member if the ID is 0.
     case leader(NodeID)
+    /// A transfer to any other member, which was forwarded to the given leader.
+    case successor(of: NodeID)
     /// A request to hold or release the log's feature level.
     case holdLevel(Bool)
   }
@@ -39,7 +41,14 @@ extension Replica {
     } else if leader != .zero {
       let timeout = forwardTimeout(forAdminRequest: bytes)
       let (deadline, isSlow) = (now.advanced(by: timeout), timeout > forwardTimeout)
-      let ticket = forwards.add(client, to: leader, until: deadline, isSlow: isSlow)
+      let isHandover = bytes.copied() == AdminRequest.transferLeadership(.zero).encoded()
+      let ticket = forwards.add(
+        client,
+        to: leader,
+        until: deadline,
+        isSlow: isSlow,
+        isHandover: isHandover
+      )
       var forward = Forward(
         ticket: ticket,
         isReply: false,
@@ -345,6 +354,9 @@ extension Replica {
       guard leader != .zero else { return nil }
       return target == .zero || leader == target
         ? .done : .failure(Failure(.notLeader, detail: leader.rawValue))
+    case .successor(let previous):
+      guard leader != .zero else { return nil }
+      return leader == previous ? .failure(Failure(.leadershipLost)) : .done
     case .holdLevel(let isHeld):
       if state.isLevelHeld == isHeld { return .done }
       return consensus.isLeader ? nil : .failure(Failure(.leadershipLost))

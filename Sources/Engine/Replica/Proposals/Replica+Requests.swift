@@ -12,13 +12,15 @@ enum Waiter: Hashable, Sendable {
 
 /// The requests forwarded to the leader, indexed by correlation ID.
 struct ForwardTable: Sendable {
-  private struct Item: Sendable {
+  struct Item: Sendable {
     let leader: NodeID
     let client: ClientTicket
     /// The deadline after which the reply is considered lost.
     let expiry: Instant
     /// Whether the request has the long timeout of a membership change.
     let isSlow: Bool
+    /// Whether the request asks the leader to hand over to any other member.
+    let isHandover: Bool
   }
 
   private var items: [UInt64: Item] = [:]
@@ -47,13 +49,20 @@ struct ForwardTable: Sendable {
     _ client: ClientTicket,
     to leader: NodeID,
     until expiry: Instant,
-    isSlow: Bool = false
+    isSlow: Bool = false,
+    isHandover: Bool = false
   ) -> ForwardTicket {
     if leader != self.leader { markAllLost() }
     self.leader = leader
     lastCorrelationID += 1
     if items.isEmpty { oldestCorrelationID = lastCorrelationID }
-    items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry, isSlow: isSlow)
+    items[lastCorrelationID] = Item(
+      leader: leader,
+      client: client,
+      expiry: expiry,
+      isSlow: isSlow,
+      isHandover: isHandover
+    )
     if isSlow { slowIDs.append(lastCorrelationID) }
     nextExpiry = min(nextExpiry, expiry)
     return ForwardTicket(member: leader, correlationID: lastCorrelationID)
@@ -71,8 +80,7 @@ struct ForwardTable: Sendable {
   }
 
   /// Removes and returns a request whose reply is considered lost, if the budget allows.
-  mutating func popLost(now: Instant, grace: Duration, _ budget: inout WorkBudget) -> ClientTicket?
-  {
+  mutating func popLost(now: Instant, grace: Duration, _ budget: inout WorkBudget) -> Item? {
     while now >= nextExpiry, !budget.isExhausted {
       budget.charge(steps: 1)
       if let id = slowIDs.first, items[id] == nil {
@@ -88,7 +96,7 @@ struct ForwardTable: Sendable {
           next = min(next, max(item.expiry.advanced(by: grace), minExpiry))
           guard id <= lastLostCorrelationID || now >= next else { continue }
           budget.charge(requests: 1)
-          return items.removeValue(forKey: id)?.client
+          return items.removeValue(forKey: id)
         }
         nextExpiry = next
       }
@@ -307,8 +315,15 @@ extension Replica {
     // The leader may still be sending the entries to the other members, at 1 Mbit/s in total.
     let bitCount = 8 * consensus.uncommittedByteCount * consensus.membership.members.count
     let grace = min(Duration.microseconds(bitCount), .seconds(30))
-    while let client = forwards.popLost(now: now, grace: grace, &waiterBudget) {
-      effects.reply(Failure(.leadershipLost), to: client)
+    while let lost = forwards.popLost(now: now, grace: grace, &waiterBudget) {
+      if lost.isHandover {
+        // A successful transfer loses its reply, and a retry would depose the new leader too.
+        pendingAdminRequests.append(
+          PendingAdminRequest(waiter: .client(lost.client), operation: .successor(of: lost.leader))
+        )
+      } else {
+        effects.reply(Failure(.leadershipLost), to: lost.client)
+      }
     }
   }
 
