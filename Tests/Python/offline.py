@@ -113,6 +113,17 @@ def check_settings():
     expect_error(ValueError, lambda: roost.Client("localhost", token=""))
 
 
+def check_empty_node():
+    """Checks that a client passes over a node that has no users, and so requires a certificate."""
+    denial = roost.PermissionDenied("clientCertificateRequired", "")
+    assert scripted(mock.Mock(side_effect=[denial, {"revision": 2}])).put("a", "1") == 2
+    client = scripted(mock.Mock(side_effect=[denial] * 3))
+    expect_error(denial.code, lambda: client.put("a", "1"))
+    change = roost.Change(b"a", b"1", 2, 1)
+    with mock.patch("roost._watches._stream", side_effect=[denial, [([change], 2)]]):
+        assert next(client.watch(start_revision=1)) == change
+
+
 def check_outcomes():
     """Checks that only the result of a write settles an earlier attempt's unknown outcome."""
     for code, expected in [
