@@ -29,6 +29,8 @@ jitter = random.SystemRandom()
 
 # A truncated or foreign response raises ValueError.
 NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
+# These can be specific to one node. An empty node has no users, so it requires a certificate.
+CERTIFICATE_ERRORS = ("certificateRejected", "clientCertificateRequired")
 # The time for which the cluster recognizes a retry.
 _RETRY_WINDOW = 45
 _KEY_REJECTIONS = ("idempotencyKeyExpired", "idempotencyKeyInFuture")
@@ -171,7 +173,7 @@ class Transport:
                 error.may_have_happened = may_have_happened
                 if may_have_happened:
                     deadline = min(deadline, sent_at + retry_window)
-                if error.code == "certificateRejected":
+                if error.code in CERTIFICATE_ERRORS:
                     # A minority of misconfigured nodes is no worse than their failure.
                     untrusted.add(index)
                     if attempt_count >= len(self.addresses) and self.is_majority(untrusted):

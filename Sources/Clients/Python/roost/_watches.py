@@ -10,7 +10,7 @@ import time
 from collections.abc import Generator, ItemsView, Iterator, Mapping, ValuesView
 
 from ._errors import Error, Unavailable, response_error
-from ._transport import NETWORK_ERRORS, Request, Transport, jitter, logger, now
+from ._transport import CERTIFICATE_ERRORS, NETWORK_ERRORS, Request, Transport, jitter, logger, now
 from ._values import JSON, Change, Data, Entry, Listing, decode, decode_entries, to_bytes, url
 
 # A node reports its progress every 5 s, so a stream that is silent for this long has failed.
@@ -104,7 +104,7 @@ def watch(transport: Transport, prefix: bytes, start: int) -> Generator[Change, 
         except Unavailable as error:
             logger.info("resuming the watch of %r: %s", prefix, error)
         except Error as error:
-            if error.code == "certificateRejected":
+            if error.code in CERTIFICATE_ERRORS:
                 untrusted.add(index)
                 if transport.is_majority(untrusted):
                     raise
