@@ -108,6 +108,15 @@ import Testing
     #expect(send("AUTH default secret", hasQuorum: false) == "" && driver.output.shouldClose)
   }
 
+  @Test mutating func removedNodeClosesConnectionOnLoginThatItCannotCheck() {
+    driver.context.gate.isValid = { _ in false }
+    driver.context.gate.connection.rejection = Failure(.notMember)
+    driver.parse(Array("AUTH app secret\r\n".utf8))
+    driver.context.gate.connection.endWait()
+    driver.codec.resume(context: &driver.context, outbox: &driver.outbox, into: &driver.output)
+    #expect(driver.readText() == "" && driver.output.shouldClose)
+  }
+
   @Test mutating func commandsFailFastOnlyDuringKnownOutage() throws {
     func failOnNewConnection() throws -> Duration {
       driver.codec = RedisCodec()

@@ -60,6 +60,20 @@ import Testing
     #expect(output(of: &node, on: id) == "")
   }
 
+  @Test func emptyNodeDoesNotAskRedisClientForCertificate() throws {
+    var node = ServerDriver(voters: [], incarnation: 5) {
+      $0.encryption = .required
+      $0.rejectsAnonymousClients = true
+    }
+    let accepted = node.server.didAccept(from: .network)
+    let id = try #require(accepted)
+    node.server.didCompleteTLSHandshake(id, nil)
+    node.receive(Array(Self.setCommand.utf8), on: id)
+    for _ in 0..<2 { node.turn() }
+    #expect(node.closed.last == id)
+    #expect(output(of: &node, on: id) == "")
+  }
+
   /// Any web page can make a browser POST to localhost, so the body must never be parsed as RESP.
   @Test(arguments: 0...4) func redisOnlyNodeRejectsCommandsInHTTPBody(splitAt offset: Int) throws {
     var node = start { $0.frontends = [.redis] }
