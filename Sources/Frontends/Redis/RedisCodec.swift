@@ -194,6 +194,9 @@ package struct RedisCodec: ConnectionCodec {
     case .pending: awaitGate(.command(command))
     case .rejected(let failure) where failure.isUnknownCredential:
       reply(login == nil ? .helloRequiresAuthentication : .wrongPassword)
+    case .rejected(let failure) where RedisError(failure).requiresFailover(hasLeader: false):
+      // Only a lost connection makes every Sentinel client try a node that can check the login.
+      isClosing = true
     case .rejected(let failure): reply(RedisError(failure))
     }
   }

@@ -27,7 +27,10 @@ extension Server {
     } else if isMissingCertificate, !connections[id].codec.servesProbes {
       metrics.increment(\.rejectedHandshakes)
       reportClosure(of: id, because: Self.missingCertificateMessage)
-      reject(id, .clientCertificateRequired)
+      guard replica.isNonMember else { return reject(id, .clientCertificateRequired) }
+      // The members may accept a token, and some Sentinel clients don't try them after an error.
+      connections[id].isClosing = true
+      connections.scheduleFlush(id)
     } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
       reject(id, .tooManyConnections)
