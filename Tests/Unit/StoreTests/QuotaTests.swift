@@ -210,6 +210,25 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(driver.state.hasAccurateQuotas)
   }
 
+  @Test(arguments: [true, false])
+  func cleanupCannotOverdrawSessionRepliesWithoutBound(aborts: Bool) throws {
+    var driver = try Self.makeDriver { $0.totalStoredReplyBytes = 3000 }
+    let anna = try driver.setUser("anna", ["lock"])
+    let session = try driver.openSession(as: anna)
+    #expect(try driver.apply(requestID(session, 1), acquire("a"), as: anna).code == nil)
+    for sequence in UInt64(2)...400 {
+      if aborts {
+        let outcome = Outcome(session: session, sequence: SequenceNumber(sequence))
+        _ = try driver.applyOneShot(.outcome(outcome), as: anna)
+      } else {
+        let cancel = Command.cancelAcquire(SequenceNumber(1))
+        _ = try driver.apply(requestID(session, sequence), cancel, as: anna)
+      }
+    }
+    #expect((6000..<6100).contains(driver.state.storedReplyBytes))
+    #expect(try driver.apply(requestID(session, 401), .closeSession, as: anna) == .done)
+  }
+
   @Test func nodeSessionIsExemptFromSessionQuota() throws {
     var driver = try Driver.withAuthEnabled()
     let anna = try driver.setUser("anna", ["write", "limit sessions 1"])
