@@ -27,14 +27,21 @@ extension ReplicatedState {
     }
     var result = ReplyShortage(failure)
     result.allowsSmallReply = byteCount < StateLimits.guaranteedSessionBytes
+    result.allowsEssentialCommand = mayOverdrawReplies(in: slot)
     return result
+  }
+
+  /// Returns whether a session may store an essential reply or an abort, whatever its quota.
+  func mayOverdrawReplies(in slot: UInt32) -> Bool {
+    let (user, byteCount) = sessions.withElement(slot) { ($0.user, $0.replies.byteCount) }
+    return byteCount < StateLimits.guaranteedSessionBytes
+      || quotas.usage(of: .storedReplyBytes, by: user) / 2 < capacity(of: .storedReplyBytes)
   }
 
   /// Returns the restrictions on the reply to a one-shot request, or `nil` if there are none.
   func oneShotShortage(for caller: Caller, user: UInt64, kind: CommandKind?) -> ReplyShortage? {
     let principal = caller.principal
     if let failure = shortage(of: .oneShots, for: principal, user: user) {
-      // A session's window bounds its essential replies, but one-shots need a limit of their own.
       let overdraft = StateLimits.adminReserve(of: capacity(of: .oneShots))
       var result = ReplyShortage(failure)
       result.allowsEssentialCommand =
@@ -63,7 +70,9 @@ extension ReplicatedState {
       execute(command, by: caller, into: &output)
       return false
     }
-    let isEssential = shortage.allowsEssentialCommand && kind?.traits.isEssential == true
+    // Closing a session stores no reply.
+    let isEssential =
+      kind == .closeSession || shortage.allowsEssentialCommand && kind?.traits.isEssential == true
     // The application's state machine can't be rolled back if its reply turns out to be large.
     if isEssential || shortage.allowsSmallReply && kind?.runsMachine != true {
       var caller = caller
