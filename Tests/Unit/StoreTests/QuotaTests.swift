@@ -229,6 +229,22 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(try driver.apply(requestID(session, 401), .closeSession, as: anna) == .done)
   }
 
+  @Test func smallRepliesOfOneUserLeaveRoomForOthers() throws {
+    var driver = try Self.makeDriver { ($0.totalStoredReplyBytes, $0.replyBytes) = (8000, 2000) }
+    let anna = try driver.setUser("anna", ["write"])
+    let bert = try driver.setUser("bert", ["write"])
+    _ = try driver.applyOneShot(put("large", Self.largeValue), as: bert)
+    for _ in 0..<3 {
+      let session = try driver.openSession(as: anna)
+      for sequence in UInt64(1)...100 {
+        _ = try driver.apply(requestID(session, sequence), put("a", "1"), as: anna)
+      }
+    }
+    #expect(driver.state.storedReplyBytes > 8000)
+    let session = try driver.openSession(as: bert)
+    #expect(try driver.apply(requestID(session, 1), Self.largeRead, as: bert).code == nil)
+  }
+
   @Test func nodeSessionIsExemptFromSessionQuota() throws {
     var driver = try Driver.withAuthEnabled()
     let anna = try driver.setUser("anna", ["write", "limit sessions 1"])
