@@ -45,6 +45,11 @@ struct QuotaLedger: Sendable {
     return position(of: user).map { accounts[$0].usage[resource] } ?? 0
   }
 
+  /// Returns the total amount by which the users that aren't admins each exceed `limit`.
+  func excess(of resource: Resource, over limit: Int) -> Int {
+    accounts.reduce(0) { $1.isAdmin ? $0 : $0 + max($1.usage[resource] - limit, 0) }
+  }
+
   /// Adds `amount` to a user's usage, or releases capacity if it is negative.
   @inline(__always)
   mutating func charge(_ amount: Int, of resource: Resource, to user: UInt64) {

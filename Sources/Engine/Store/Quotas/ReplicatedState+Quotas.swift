@@ -27,12 +27,19 @@ extension ReplicatedState {
       return resource.failure(.user, limit: quota)
     }
     let ordinaryLimit = shared - StateLimits.adminReserve(of: shared)
+    var excess = overdraft
+    if resource == .storedReplyBytes, isFull || quotas.ordinary[resource] >= ordinaryLimit {
+      // The replies that a user may store despite its quota must not take the others' room.
+      let share = StateLimits.defaultQuota(of: capacity) + limits.replyBytes
+      excess += quotas.excess(of: resource, over: share)
+    }
     if mayUseReserves(principal) {
       if usage < StateLimits.adminReserve(of: capacity) { return nil }
-    } else if quotas.ordinary[resource] - overdraft >= ordinaryLimit {
+    } else if quotas.ordinary[resource] - excess >= ordinaryLimit {
       return resource.failure(.ordinaryUsers, limit: ordinaryLimit)
     }
-    return isFull ? resource.failure(.table, limit: capacity) : nil
+    guard quotas.total[resource] - excess >= capacity else { return nil }
+    return resource.failure(.table, limit: capacity)
   }
 
   /// The number of leases that take half of the storage quota, which the users share.
