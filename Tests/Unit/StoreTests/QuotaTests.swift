@@ -245,6 +245,24 @@ func acquire(_ names: String..., wait: UInt64 = .max) -> Command {
     #expect(try driver.apply(requestID(session, 1), Self.largeRead, as: bert).code == nil)
   }
 
+  @Test func writesToAwaitedQueuesDoNotAccumulateTimers() throws {
+    var driver = try Self.makeDriver(isAuthEnabled: false) { $0.cleanupSteps = 4 }
+    let session = try driver.openSession(ttl: 1000)
+    let queues = (0..<10).map { Array("q\($0)/".utf8) }
+    var commands = queues.map { Command.acquire(Acquire([Acquire.Target($0, .claim)], wait: .max)) }
+    // A key that is named after its queue wakes the claims, but can't be claimed.
+    let puts = queues.map { Operation.put(Put(key: $0, value: [])) }
+    let deletes = queues.map { Operation.delete(Delete(key: $0)) }
+    for round in 0..<20 {
+      let transaction = TransactionOperation(then: round % 2 == 0 ? puts : deletes)
+      commands.append(.operation(.transaction(transaction)))
+    }
+    let requests = commands.enumerated().map { Request(requestID(session, UInt64($0 + 1)), $1) }
+    _ = try driver.apply(requests)
+    #expect((2...11).contains(driver.state.timers.count))
+    try driver.reload()
+  }
+
   @Test func nodeSessionIsExemptFromSessionQuota() throws {
     var driver = try Driver.withAuthEnabled()
     let anna = try driver.setUser("anna", ["write", "limit sessions 1"])
