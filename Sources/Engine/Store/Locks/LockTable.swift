@@ -25,6 +25,8 @@ struct LockRecord: SlotElement {
   var revokedThrough: UInt64 = 0
   /// The time of the latest timer that was set for the waiting claims, or 0 if there was none.
   var claimTimer: UInt64 = 0
+  /// Whether a timer that will advance the lock's queue is already due.
+  var isAdvanceDue = false
 }
 
 /// The head and tail of an intrusive doubly linked list of lock queue entries.

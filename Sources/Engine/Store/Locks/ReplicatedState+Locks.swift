@@ -242,6 +242,8 @@ extension ReplicatedState {
   }
 
   mutating func scheduleAdvance(for lock: UInt32) {
+    guard locks.locks[lock]?.isAdvanceDue == false else { return }
+    locks.locks.update(lock) { $0.isAdvanceDue = true }
     let id = locks.locks.id(ofSlot: lock)
     timers.insert(Timer(time: time.rawValue, kind: .lockAdvance, id: id))
   }
@@ -447,6 +449,7 @@ extension ReplicatedState {
       locks.locks.update(lock) { $0.delayUser = nil }
       quotas.charge(-1, of: .locks, to: user)
     }
+    if timer.kind == .lockAdvance { locks.locks.update(lock) { $0.isAdvanceDue = false } }
     // Always allow at least one step to guarantee progress.
     stepsLeft = max(stepsLeft, 1)
     removeRevokedGrants(lock, into: &output)

@@ -174,7 +174,8 @@ extension LockRecord: SnapshotElement {
     totalPermits = try input.read()
     usedPermits = try input.read()
     let flags = try input.read(UInt8.self)
-    guard flags < 8 else { throw .invalid("lock flags") }
+    guard flags < 16 else { throw .invalid("lock flags") }
+    isAdvanceDue = flags & 8 != 0
     isExclusive = flags & 1 != 0
     holders = try LockEntryList(decoding: &input)
     waiters = try LockEntryList(decoding: &input)
@@ -189,7 +190,8 @@ extension LockRecord: SnapshotElement {
     output.append(short: name)
     output.append(littleEndian: totalPermits)
     output.append(littleEndian: usedPermits)
-    let flags: UInt8 = (isExclusive ? 1 : 0) | (claimTimer == 0 ? 0 : 2)
+    var flags: UInt8 = (isExclusive ? 1 : 0) | (claimTimer == 0 ? 0 : 2)
+    if isAdvanceDue { flags |= 8 }
     output.append(delayUser == nil ? flags : flags | 4)
     holders.encode(into: &output)
     waiters.encode(into: &output)
