@@ -395,9 +395,9 @@ extension ReplicatedState {
     if locks.locks[lock]?.delayUser == nil {
       locks.locks.update(lock) { $0.delayUser = user }
       quotas.charge(1, of: .locks, to: user)
+      timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: lock)))
     }
     locks.locks.update(lock) { $0.lockDelayDeadline = max($0.lockDelayDeadline, until) }
-    timers.insert(Timer(time: until, kind: .lockDelay, id: locks.locks.id(ofSlot: lock)))
   }
 
   private mutating func link(_ requestSlot: UInt32, to session: UInt32) {
@@ -445,7 +445,10 @@ extension ReplicatedState {
   mutating func handleLockTimer(_ timer: Timer, into output: inout AppliedOutput) {
     guard let lock = locks.locks.slot(of: timer.id) else { return }
     let (user, deadline) = locks.locks.withElement(lock) { ($0.delayUser, $0.lockDelayDeadline) }
-    if let user, deadline <= time.rawValue {
+    if timer.kind == .lockDelay, deadline > timer.time {
+      return timers.insert(Timer(time: deadline, kind: .lockDelay, id: timer.id))
+    }
+    if let user, timer.kind == .lockDelay {
       locks.locks.update(lock) { $0.delayUser = nil }
       quotas.charge(-1, of: .locks, to: user)
     }

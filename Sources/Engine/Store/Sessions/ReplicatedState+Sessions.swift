@@ -191,9 +191,8 @@ extension ReplicatedState {
       guard let slot = locks.lockRequests.slot(of: timer.id) else { return nil }
       return locks.lockRequests.withElement(slot) { $0.isWaiting ? timer.time : nil }
     case .lockDelay:
-      // Extending a lock delay adds a new timer, which supersedes this one.
       guard let slot = locks.locks.slot(of: timer.id) else { return nil }
-      return locks.locks.withElement(slot) { $0.lockDelayDeadline == timer.time ? timer.time : nil }
+      return locks.locks.withElement(slot) { $0.lockDelayDeadline }
     case .lockAdvance:
       return locks.locks.slot(of: timer.id) == nil ? nil : timer.time
     case .sessionReap, .leaseReap, .leaseSweep: return timer.time
