@@ -347,7 +347,7 @@ extension Model {
 
   private mutating func removeIfUnused(_ name: [UInt8]) {
     guard holders(of: name).isEmpty, waiters(of: name).isEmpty,
-      let index = locks.firstIndex(where: { $0.name == name }), locks[index].delayDeadline <= time
+      let index = locks.firstIndex(where: { $0.name == name }), locks[index].delayDeadline == 0
     else { return }
     lockIDs.release(locks[index].id)
     locks.remove(at: index)
