@@ -163,6 +163,10 @@ struct SetupTests {
     try workspace.expect("\(kvctl) auth enable --token-file billing", code: 11)
     try workspace.expect("\(kvctl) auth enable --token-file other", code: 11)
     try workspace.expect("test ! -e other -a ! -e other.new -a ! -e admin.new")
+    // An attempt whose reply was lost leaves the only admin token in this file.
+    try workspace.expect("cp admin lost.new")
+    try workspace.expect("\(kvctl) auth enable --token-file lost", code: 11, "lost.new")
+    try workspace.expect("\(kvctl) user list --token-file lost.new")
     try workspace.expect("\(kvctl) auth disable --yes --token-file admin")
 
     try workspace.expect(
