@@ -199,9 +199,12 @@ enum AuthCommands {
   ) async throws -> Report {
     let token = NewToken()
     let contents = Array("\(token.text)\n".utf8)
+    var suffix = ".new"
     if let path {
+      // An earlier attempt may have left the only copy of a valid token.
+      while WholeFile.exists(path + suffix) { suffix += ".new" }
       try WholeFile.makeDirectory(Directory.split(path).directory)
-      try WholeFile.write(contents, to: path + ".new")
+      try WholeFile.write(contents, to: path + suffix)
     }
     let reply: Inspection?
     do {
@@ -211,10 +214,13 @@ enum AuthCommands {
     } catch let error as RoostError {
       var diagnostic = target.diagnostic(for: error)
       if error.mayHaveHappened {
-        let location = path.map { "in \($0).new" } ?? token.text
+        let location = path.map { "in \($0)\(suffix)" } ?? token.text
         diagnostic.details.append("If auth was enabled, the admin token is \(location)")
       } else if let path {
-        WholeFile.remove(path + ".new")
+        WholeFile.remove(path + suffix)
+        if suffix != ".new" {
+          diagnostic.details.append("An earlier attempt left its admin token in \(path).new")
+        }
       }
       throw diagnostic
     }
@@ -224,10 +230,10 @@ enum AuthCommands {
       report = token.report(user: admin.name, label: admin.tokens.last?.label ?? [])
       report.notes = [enabledText + (path.map { " Saved the admin token to \($0)." } ?? "")]
       do { if let path { try WholeFile.write(contents, to: path) } } catch {
-        throw Diagnostic("\(error)").afterChange(["The admin token is in \(path ?? "").new"])
+        throw Diagnostic("\(error)").afterChange(["The admin token is in \(path ?? "")\(suffix)"])
       }
     }
-    if let path { WholeFile.remove(path + ".new") }
+    if let path { WholeFile.remove(path + suffix) }
     return report
   }
 
