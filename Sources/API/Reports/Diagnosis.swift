@@ -197,8 +197,8 @@ package struct Diagnosis: Sendable {
     failureTolerance = 0
     let message = "Nodes \(HumanFormat.list(divergent.map { "\($0)" })) have diverged."
     let advice = """
-      Preserve their data directories. If a majority agrees, replace the other nodes. Otherwise, \
-      remove all members but one, or restore a backup.
+      Preserve their data directories. If a majority agrees, it repairs the others. Otherwise, \
+      find and remove the members with incorrect data; see Docs/operations/MEMBERS.md.
       """
     let problem = Problem(.diverged, .critical, message, advice: advice)
     add(problem.with(impact: "At least one of them has incorrect data."))
