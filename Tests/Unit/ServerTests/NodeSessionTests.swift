@@ -1,3 +1,4 @@
+import RoostFuzzer
 import RoostBase
 import RoostReplica
 @testable import RoostServer
@@ -58,5 +59,21 @@ import Testing
     node.driver.server.didDisconnect(id, because: nil)
     node.settle()
     #expect(node.driver.server.replica.state.status.keys == 1)
+  }
+
+  @Test func waitingWritesOfClosedConnectionsAreBounded() throws {
+    var node = try SingleNode()
+    node.driver.server.replica.memory = MemoryBudget(processByteCount: 256 << 20)
+    node.driver.node.isDiskStalled = true
+    let head = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1048576\r\n\r\n"
+    for _ in 0..<20 {
+      let id = try node.open(sending: head + String(repeating: "v", count: 1 << 20))
+      node.settle()
+      node.driver.server.didDisconnect(id, because: nil)
+    }
+    var (sessions, count) = (node.driver.server.nodeSessions, 0)
+    let user = try #require(sessions.waitingUsers.first)
+    while sessions.popWaiting(of: user) != nil { count += 1 }
+    #expect(count == 16)
   }
 }
