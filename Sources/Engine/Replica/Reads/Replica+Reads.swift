@@ -69,6 +69,8 @@ struct ReadTable: Sendable {
   /// The groups that have failed but haven't been answered.
   var failedGroups = ReleasingQueue<(queries: [PendingQuery], code: ErrorCode)>()
   private var lastID: UInt64 = 0
+  /// The size of the queries that were added but haven't been claimed.
+  private var byteCount = 0
   /// The confirmed requests for a copy of the state, which wait for the current entry to finish.
   var pendingCopies = ReleasingQueue<ClientTicket>()
 
@@ -80,6 +82,13 @@ struct ReadTable: Sendable {
 
   var isEmpty: Bool {
     pendingCopies.isEmpty && !hasOpenGroup && groups.isEmpty && failedGroups.isEmpty
+  }
+
+  /// Returns whether a query may wait, which it keeps doing after its connection closes.
+  ///
+  /// Small queries get twice the limit, so that large ones can't crowd them out.
+  func hasRoom(for client: ClientTicket, in memory: MemoryBudget) -> Bool {
+    byteCount / (client.reservedByteCount > 1024 ? 1 : 2) < memory.bufferByteCount
   }
 
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
@@ -100,6 +109,7 @@ struct ReadTable: Sendable {
   }
 
   private mutating func append(_ query: PendingQuery) {
+    byteCount += query.client.reservedByteCount
     openGroup.queries.append(query)
     if openGroup.queries.count == Self.maxGroupSize { fullGroups.append(takeOpenGroup()) }
   }
@@ -150,6 +160,7 @@ struct ReadTable: Sendable {
 
   /// Stops tracking a query that has left its group, and returns `false` if it was canceled.
   mutating func claim(_ query: PendingQuery) -> Bool {
+    byteCount -= query.client.reservedByteCount
     guard case .watch(let request, let serial) = query.content else { return true }
     let (connection, watch) = (query.client.connection, request.watch)
     guard let index = watches[connection]?[watch]?.firstIndex(where: { $0.serial == serial }) else {
@@ -217,6 +228,8 @@ extension Replica {
       effects.reply(Failure(.diverged), to: client)
     } else if Self.isLocal(query: bytes) {
       return serveLocal(bytes, for: client, now: now, into: &effects)
+    } else if !reads.hasRoom(for: client, in: memory) {
+      effects.reply(Failure(.busy), to: client)
     } else {
       reads.add(bytes.extracting(droppingFirst: 1), from: client)
     }
@@ -398,10 +411,11 @@ extension Replica {
       var clients: [ClientTicket] = []
       clients.reserveCapacity(pending.batch.count)
       for query in pending.queries {
+        let isWanted = reads.claim(query)
         switch query.content {
         case .watch(let request, _):
           waiterBudget.charge(requests: 4)
-          if reads.claim(query) { startWatch(request, of: query.client, into: &effects) }
+          if isWanted { startWatch(request, of: query.client, into: &effects) }
         case .copy: reads.pendingCopies.append(query.client)
         case .query: clients.append(query.client)
         }

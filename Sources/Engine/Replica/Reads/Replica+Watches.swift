@@ -22,6 +22,9 @@ extension Replica {
     if request.start == .zero || request.startsTooFarAhead(of: state)
       || hasStalePermissions(for: client.credential)
     {
+      guard reads.hasRoom(for: client, in: memory) else {
+        return effects.reply(Failure(.busy), to: client)
+      }
       reads.add(request, from: client)
     } else {
       startWatch(request, of: client, into: &effects)
