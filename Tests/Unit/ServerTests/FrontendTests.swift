@@ -3,6 +3,7 @@ import RoostCodec
 import RoostEtcd
 import RoostHTTP
 import RoostRedis
+@testable import RoostReplica
 import RoostServer
 import Testing
 
@@ -52,8 +53,10 @@ import Testing
   }
 
   /// A gRPC client sends a share of its calls to every node that completes the handshake.
-  @Test func emptyNodeClosesGRPCConnectionBeforeHandshake() throws {
-    var node = ServerDriver(voters: [], incarnation: 5)
+  @Test(arguments: [true, false])
+  func emptyOrDivergedNodeClosesGRPCConnectionBeforeHandshake(isEmpty: Bool) throws {
+    var node = ServerDriver(voters: isEmpty ? [] : [1, 2, 3], incarnation: 5)
+    if !isEmpty { node.server.replica.divergenceDetector.requireRepair(through: LogIndex(1)) }
     let id = try connect(to: &node, sending: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
     node.turn()
     #expect(node.closed.last == id)
