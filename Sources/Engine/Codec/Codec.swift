@@ -26,8 +26,8 @@ package struct NodeInfo: Equatable, Sendable {
   /// This can exceed ``revision``, because a write completes as soon as the leader applies it.
   package var reportedRevision = Revision.zero
   package var hasLeader = true
-  /// Whether this node is empty, or was removed or replaced.
-  package var isNonMember = false
+  /// Whether this node is empty, has diverged, or was removed or replaced.
+  package var isOutOfService = false
   /// The leader's ID, or zero if this node doesn't know of one.
   package var leader = NodeID.zero
   /// Whether clients have to use TLS.

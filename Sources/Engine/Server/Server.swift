@@ -152,7 +152,7 @@ package struct Server: Sendable {
     context.node.revision = replica.state.revision
     context.node.leader = replica.consensus.leader
     context.node.hasLeader = replica.consensus.leader != .zero
-    context.node.isNonMember = replica.isNonMember
+    context.node.isOutOfService = replica.isNonMember || replica.isDiverged
     refreshGate()
     rebalanceMemory()
     stage = .reading

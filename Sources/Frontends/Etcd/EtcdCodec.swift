@@ -149,7 +149,7 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
-    if context.node.isNonMember {
+    if context.node.isOutOfService {
       // Clients spread their calls over every node that completes the handshake, and don't retry a
       // failed write. They do resend the calls that a GOAWAY frame excludes.
       connection.beginGracefulShutdown(into: &outbox)

@@ -10,7 +10,7 @@ import RoostWire
 /// replaces its state with a snapshot, as a diverged node does.
 extension Replica {
   /// Whether this node's state is known to differ from the majority's.
-  var isDiverged: Bool { divergenceDetector.minRepairIndex != nil }
+  package var isDiverged: Bool { divergenceDetector.minRepairIndex != nil }
 
   /// Makes this node halt when it reaches the entry at `index`, which it must not have started.
   package mutating func haltBeforeEntry(at index: LogIndex) {
