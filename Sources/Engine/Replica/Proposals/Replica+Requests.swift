@@ -316,7 +316,7 @@ extension Replica {
     let bitCount = 8 * consensus.uncommittedByteCount * consensus.membership.members.count
     let grace = min(Duration.microseconds(bitCount), .seconds(30))
     while let lost = forwards.popLost(now: now, grace: grace, &waiterBudget) {
-      if lost.isHandover {
+      if lost.isHandover, pendingAdminRequests.count < Self.maxPendingAdminRequests {
         // A successful transfer loses its reply, and a retry would depose the new leader too.
         pendingAdminRequests.append(
           PendingAdminRequest(waiter: .client(lost.client), operation: .successor(of: lost.leader))
