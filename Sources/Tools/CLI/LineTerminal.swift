@@ -29,23 +29,12 @@ package struct LineTerminal: Sendable {
     unsafe withUnsafeMutableBytes(of: &hidden.c_cc) { unsafe $0[Int(VEOL)] = 3 }
     _ = unsafe tcsetattr(STDIN_FILENO, TCSADRAIN, &hidden)
     Process.prompt(prompt)
-    var line = readKeys()
-    while line.last.map({ $0 != 10 && $0 != 3 }) == true, case let more = readKeys(), !more.isEmpty
-    {
+    var line = Terminal.readKeys() ?? []
+    while line.last.map({ $0 != 10 && $0 != 3 }) == true, let more = Terminal.readKeys() {
       line += more
     }
     restore()
     Process.prompt("\n")
     return line.last == 10 ? line.dropLast() : []
-  }
-
-  /// Blocks until input is available and returns it, or returns an empty array at EOF.
-  private func readKeys() -> [UInt8] {
-    var bytes = [UInt8](repeating: 0, count: 256)
-    // SAFETY: `read` writes at most `buffer.count` bytes.
-    let count = unsafe bytes.withUnsafeMutableBytes { buffer in
-      retryOnInterrupt { unsafe read(STDIN_FILENO, buffer.baseAddress, buffer.count) }
-    }
-    return Array(bytes.prefix(max(0, count)))
   }
 }
