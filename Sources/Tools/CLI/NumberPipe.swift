@@ -30,23 +30,19 @@ package struct NumberPipe: ~Copyable, Sendable {
 
 /// Reads from a ``NumberPipe`` inherited from the parent process.
 package enum NumberPipeReader {
-  package enum ReadResult: Equatable, Sendable {
-    case number(UInt64)
-    /// The writer closed the pipe, or the read failed.
-    case end
-  }
-
   /// Prevents child processes from inheriting the descriptor.
   package static func setCloseOnExec(_ descriptor: Int32) {
     _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
   }
 
   /// Reads the next integer, blocking unless the descriptor is readable.
-  package static func receive(from descriptor: Int32) -> ReadResult {
+  ///
+  /// Returns `nil` if the writer closed the pipe or the read failed.
+  package static func receive(from descriptor: Int32) -> UInt64? {
     var number: UInt64 = 0
     // SAFETY: `read` writes at most 8 bytes, the size of `number`.
     let count = retryOnInterrupt { unsafe read(descriptor, &number, 8) }
-    return count == 8 ? .number(number) : .end
+    return count == 8 ? number : nil
   }
 }
 

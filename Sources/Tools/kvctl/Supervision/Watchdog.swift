@@ -100,9 +100,7 @@ struct Watchdog {
     // Both kvctl and the watchdog may have been suspended since the lock was granted. Read all
     // pending messages to learn whether the lock is still held before starting the command.
     while Readable.wait(for: [ChildProcess.passedDescriptor], until: 0)[0] {
-      guard
-        case .number(let message) = NumberPipeReader.receive(from: ChildProcess.passedDescriptor)
-      else {
+      guard let message = NumberPipeReader.receive(from: ChildProcess.passedDescriptor) else {
         deadline = 0
         break
       }
@@ -208,16 +206,16 @@ struct Watchdog {
 
   private mutating func handlePipeMessage() {
     switch NumberPipeReader.receive(from: ChildProcess.passedDescriptor) {
-    case .number(0):
+    case 0?:
       // Another client may already hold the lock.
       stopWithinGracePeriod()
-    case .number(let signal) where signal < 64:
+    case let signal? where signal < 64:
       didForwardSignal = true
       command.terminate(with: Int32(signal))
-    case .number(let newDeadline):
+    case let newDeadline?:
       // Ignore renewals after a loss, because the command has already been sent SIGTERM.
       if !isStopping { deadline = max(deadline, newDeadline) }
-    case .end:
+    case nil:
       isPipeOpen = false
       guard role == .lockHolder else { return stopWithinGracePeriod() }
       stop()
