@@ -44,7 +44,11 @@ enum WorkloadCommand {
           let connection = try ClusterClient(configuration)
           for index in 0..<workersPerClient {
             let worker = client * workersPerClient + index
-            let transferWorker = TransferWorker(connection, tracker, worker: worker)
+            let transferWorker = TransferWorker(
+              cluster: connection,
+              tracker: tracker,
+              worker: worker
+            )
             group.addTask { try await transferWorker.run() }
           }
         }
@@ -214,15 +218,9 @@ struct TransferWorker: Sendable {
   /// A prefix unique to this process, so that concurrent runs can't affect each other's checks.
   static let prefix = "demo" / Key(String(UInt64.random(in: 0 ... .max), radix: 36))
 
-  private let cluster: ClusterClient
-  private let tracker: WorkloadTracker
-  private let worker: Int
-
-  init(_ cluster: ClusterClient, _ tracker: WorkloadTracker, worker: Int) {
-    self.cluster = cluster
-    self.tracker = tracker
-    self.worker = worker
-  }
+  let cluster: ClusterClient
+  let tracker: WorkloadTracker
+  let worker: Int
 
   static func key(of account: Int) -> Key { prefix / "accounts" / account }
   static func counter(of worker: Int) -> Key { prefix / "transfers" / worker }

@@ -6,12 +6,10 @@ import RoostPlatform
 struct CertificateAuthority {
   private static let lifetimeDays = 3650
 
-  private let directory: String
+  let directory: String
 
   var certificatePath: String { directory + "/ca.pem" }
   var keyPath: String { directory + "/ca.key" }
-
-  init(in directory: String) { self.directory = directory }
 
   /// Creates the CA and returns `true`, or returns `false` if either of its files exists.
   func createIfMissing(name: String) throws -> Bool {

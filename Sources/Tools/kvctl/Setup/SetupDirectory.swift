@@ -18,7 +18,7 @@ final class SetupDirectory {
     self.label = label
     self.days = days
     path = try Process.absolutePath(label)
-    authority = CertificateAuthority(in: path)
+    authority = CertificateAuthority(directory: path)
   }
 
   /// The TLS files of the admin's client profile.

@@ -138,13 +138,6 @@ struct Watchdog {
     UInt64(String(decoding: argument, as: UTF8.self))
   }
 
-  private init(command: ChildProcess, role: Role, gracePeriod: UInt64, deadline: UInt64) {
-    self.command = command
-    self.role = role
-    self.gracePeriod = gracePeriod
-    self.deadline = deadline
-  }
-
   /// Waits for the command to exit, without printing until then, because standard error can block.
   private mutating func supervise() -> Int32 {
     while true {

@@ -42,13 +42,11 @@ struct TopCommand {
     static let escape: UInt8 = 27
   }
 
-  private init(_ shared: SharedTrace) { self.shared = shared }
-
   private static func run(_: inout Arguments, _ target: Target) async throws -> Report {
     try await target.run(reportsDelay: false) { cluster in
       let diagnosis = try await target.diagnose(cluster)
       let shared = SharedTrace(ClusterTrace(diagnosis, at: SystemClock.monotonicNanoseconds()))
-      var top = TopCommand(shared)
+      var top = TopCommand(shared: shared)
       var report = Report(diagnosis.json)
       guard Process.outputIsTerminal, !Output.format.isJSON else {
         report.lines = top.render(columns: 80, rows: .max)
