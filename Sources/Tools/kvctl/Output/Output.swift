@@ -96,10 +96,14 @@ enum Output {
 ///
 /// Output must remain understandable without color.
 struct Style {
+  /// ANSI Select Graphic Rendition (SGR) codes.
   enum Color: String {
+    case plain = "0"
     case green = "32"
     case yellow = "33"
     case red = "31"
+    case blue = "34"
+    case cyan = "36"
     case bold = "1"
     case dim = "2"
   }

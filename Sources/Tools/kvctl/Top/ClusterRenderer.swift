@@ -4,24 +4,12 @@ import RoostWire
 
 /// A line of styled text that can be truncated to the terminal width.
 struct StyledLine {
-  /// ANSI Select Graphic Rendition (SGR) codes.
-  enum Style: String {
-    case plain = "0"
-    case bold = "1"
-    case dim = "2"
-    case red = "31"
-    case green = "32"
-    case yellow = "33"
-    case blue = "34"
-    case cyan = "36"
-  }
-
-  private var parts: [(text: String, style: Style)] = []
+  private var parts: [(text: String, style: Style.Color)] = []
   private(set) var count = 0
 
-  init(_ text: String = "", _ style: Style = .plain) { add(text, style) }
+  init(_ text: String = "", _ style: Style.Color = .plain) { add(text, style) }
 
-  mutating func add(_ text: String, _ style: Style = .plain) {
+  mutating func add(_ text: String, _ style: Style.Color = .plain) {
     guard !text.isEmpty else { return }
     count += text.count
     if let last = parts.last, last.style == style {
@@ -113,7 +101,7 @@ struct ClusterRenderer {
     return line
   }
 
-  private static func style(of problem: Problem) -> StyledLine.Style {
+  private static func style(of problem: Problem) -> Style.Color {
     problem.severity == .critical ? .red : problem.severity == .warning ? .yellow : .dim
   }
 
