@@ -1,4 +1,5 @@
 import RoostLibc
+import RoostPlatform
 
 /// Formats timestamps in the local time zone.
 package enum LocalTime {
@@ -10,7 +11,7 @@ package enum LocalTime {
     let year: Int32
     let month: Int
     let day: Int32
-    let timeFields: [Int32]
+    let timeFields: [String]
   }
 
   /// Formats a past time as `14:02:11` if it was today, or as `12 Dec 14:02` otherwise.
@@ -19,11 +20,20 @@ package enum LocalTime {
     let (today, date) = (
       components(of: now), components(of: now - Int(clamping: age / 1_000_000_000))
     )
-    let timeFields = date.timeFields.map { ($0 < 10 ? "0" : "") + "\($0)" }
     let isToday = (today.year, today.month, today.day) == (date.year, date.month, date.day)
     return isToday
-      ? timeFields.joined(separator: ":")
-      : "\(date.day) \(months[date.month]) \(timeFields[0]):\(timeFields[1])"
+      ? date.timeFields.joined(separator: ":")
+      : "\(date.day) \(months[date.month]) \(date.timeFields[0]):\(date.timeFields[1])"
+  }
+
+  /// Returns the local time of day `nanoseconds` ago, such as `14:02:11`.
+  package static func timeOfDay(ago nanoseconds: UInt64) -> String {
+    let now = SystemClock.wallClock()
+    var timestamp = time_t(now.seconds)
+    let ageMilliseconds = nanoseconds / 1_000_000
+    let (seconds, milliseconds) = (Int(ageMilliseconds / 1000), Int(ageMilliseconds % 1000))
+    timestamp -= seconds + (milliseconds > now.milliseconds ? 1 : 0)
+    return components(of: timestamp).timeFields.joined(separator: ":")
   }
 
   private static func components(of timestamp: time_t) -> Components {
@@ -36,6 +46,7 @@ package enum LocalTime {
       month: Int(components.tm_mon) % 12,
       day: components.tm_mday,
       timeFields: [components.tm_hour, components.tm_min, components.tm_sec]
+        .map { ($0 < 10 ? "0" : "") + "\($0)" }
     )
   }
 }

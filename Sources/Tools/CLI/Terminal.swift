@@ -83,19 +83,3 @@ package enum Terminal {
     _ = unsafe RoostLibc.write(STDOUT_FILENO, text.utf8Start, text.utf8CodeUnitCount)
   }
 }
-
-extension SystemClock {
-  /// Returns the local time of day `nanoseconds` ago, such as `14:02:11`.
-  package static func timeOfDay(ago nanoseconds: UInt64 = 0) -> String {
-    let now = wallClock()
-    var timestamp = time_t(now.seconds)
-    let ageMilliseconds = nanoseconds / 1_000_000
-    let (seconds, milliseconds) = (Int(ageMilliseconds / 1000), Int(ageMilliseconds % 1000))
-    timestamp -= seconds + (milliseconds > now.milliseconds ? 1 : 0)
-    // SAFETY: `localtime_r` writes only to the local `tm`, whose time zone pointer isn't used.
-    var parts = unsafe tm()
-    unsafe localtime_r(&timestamp, &parts)
-    return unsafe [parts.tm_hour, parts.tm_min, parts.tm_sec]
-      .map { ($0 < 10 ? "0" : "") + "\($0)" }.joined(separator: ":")
-  }
-}

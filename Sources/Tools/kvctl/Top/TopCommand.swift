@@ -122,7 +122,7 @@ struct TopCommand {
       trace: pausedState?.trace ?? trace,
       now: frameTime,
       columns: columns,
-      formatTime: { SystemClock.timeOfDay(ago: $0 + now - frameTime) }
+      formatTime: { LocalTime.timeOfDay(ago: $0 + now - frameTime) }
     )
     renderer.showsUnicode = Process.supportsUTF8
     cursorOffset = cursorOffset.map { min($0, renderer.sparklineWidth - 1) }
