@@ -14,16 +14,7 @@ enum QuorumRecoveryCommand {
   }
 
   /// Runs the command and returns its exit code.
-  static func run(_ arguments: Arguments) -> Int32 {
-    do throws(NodeError) {
-      return try recover(arguments)
-    } catch {
-      printMessage("error: \(error.message)")
-      return ServerArguments.exitCode(for: error)
-    }
-  }
-
-  private static func recover(_ arguments: Arguments) throws(NodeError) -> Int32 {
+  static func run(_ arguments: Arguments) throws(NodeError) -> Int32 {
     let options = try ServerArguments.parseRecovery(arguments)
     let (path, cluster) = (options.path, options.cluster)
     do throws(SystemError) {

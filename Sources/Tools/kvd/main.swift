@@ -25,12 +25,12 @@ if CommandLine.arguments.count == 1, !OptionSources.hasOptions(in: environment) 
 let options: Arguments
 do throws(NodeError) {
   options = try OptionSources.merge(commandLine, environment: environment)
+  // Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
+  if options.has("force-new-cluster") { Process.exit(try QuorumRecoveryCommand.run(options)) }
 } catch {
   Process.printError("error: \(error.message)")
   Process.exit(ServerArguments.exitCode(for: error))
 }
-// Run this before installing signal handlers so that Ctrl-C works at the confirmation prompt.
-if options.has("force-new-cluster") { Process.exit(QuorumRecoveryCommand.run(options)) }
 do throws(SystemError) {
   try Signals.installHandlers()
 } catch {
