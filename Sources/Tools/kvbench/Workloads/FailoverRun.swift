@@ -42,7 +42,7 @@ struct FailoverRun {
 
   /// Returns the time from the kill to the first successful write, in milliseconds.
   private func measure(_ options: LoadOptions, leader: Int32) throws(LoadError) -> Double {
-    var prober = try WriteProber(options)
+    let prober = try WriteProber(options)
     defer { prober.close() }
     // Warm up so that connections are established.
     let start = SystemClock.monotonicNanoseconds()

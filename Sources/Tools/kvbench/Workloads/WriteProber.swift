@@ -1,18 +1,14 @@
 import RoostPlatform
 
 /// Repeatedly attempts writes on every endpoint until one succeeds, ignoring failures.
-struct WriteProber {
+final class WriteProber {
   private let load: Load
   private let interval: UInt64 = 5_000_000
   private var nextProbeTime: UInt64
 
   /// The completion time of the first successful write that started at or after `since`.
-  private final class FirstSuccess {
-    var completedAt: UInt64?
-    var since = UInt64.max
-  }
-
-  private let firstSuccess = FirstSuccess()
+  private var completedAt: UInt64?
+  private var since = UInt64.max
 
   init(_ options: LoadOptions) throws(LoadError) {
     var options = options
@@ -23,12 +19,9 @@ struct WriteProber {
     load.toleratesDisconnects = true
     load.addConnections(options.connections, to: options.endpoints)
     nextProbeTime = load.now
-    let (firstSuccess, load) = (firstSuccess, load)
-    load.observer = { slot, succeeded in
-      guard succeeded, firstSuccess.completedAt == nil,
-        load.slots[slot].scheduledAt >= firstSuccess.since
-      else { return }
-      firstSuccess.completedAt = load.now
+    load.observer = { [unowned self] slot, succeeded in
+      guard succeeded, completedAt == nil, load.slots[slot].scheduledAt >= since else { return }
+      completedAt = load.now
     }
   }
 
@@ -37,18 +30,18 @@ struct WriteProber {
 
   /// Returns the completion time of the first successful write that started at or after `since`, or
   /// `nil` on timeout.
-  mutating func run(since: UInt64, until deadline: UInt64) throws(LoadError) -> UInt64? {
-    firstSuccess.since = since
-    firstSuccess.completedAt = nil
+  func run(since: UInt64, until deadline: UInt64) throws(LoadError) -> UInt64? {
+    self.since = since
+    completedAt = nil
     load.readClock()
-    while load.now < deadline, firstSuccess.completedAt == nil {
+    while load.now < deadline, completedAt == nil {
       if load.now >= nextProbeTime {
         nextProbeTime = load.now + interval
         try probeAllEndpoints()
       }
       try load.turn(until: min(nextProbeTime, deadline))
     }
-    return firstSuccess.completedAt
+    return completedAt
   }
 
   private func probeAllEndpoints() throws(LoadError) {
@@ -73,7 +66,7 @@ struct ProbeRun {
   let options: LoadOptions
 
   func run() throws(LoadError) -> JSONLine {
-    var prober = try WriteProber(options)
+    let prober = try WriteProber(options)
     defer { prober.close() }
     let start = SystemClock.monotonicNanoseconds()
     let deadline = start + UInt64(max(options.seconds, 60) * 1e9)
