@@ -16,8 +16,6 @@ struct Histogram: Equatable, Sendable {
     if value > maximum { maximum = value }
   }
 
-  mutating func removeAll() { self = Histogram() }
-
   /// Returns the midpoint of the bucket that contains `quantile`, capped at the maximum recorded
   /// value.
   func percentile(_ quantile: Double) -> UInt64 {

@@ -55,14 +55,12 @@ final class Load {
 
   init(_ options: LoadOptions) throws(LoadError) {
     self.options = options
-    do throws(TLSError) {
+    do {
       certificates = try options.caPath.map { (path) throws(TLSError) in
         try TLSCertificates(TLSFiles.Paths(authority: path))
       }
-    } catch {
-      throw LoadError("\(error)")
-    }
-    do throws(SystemError) { poller = try Poller() } catch { throw LoadError("\(error)") }
+      poller = try Poller()
+    } catch { throw LoadError("\(error)") }
     slotCount = options.clients
     slots = InFlightTable(count: options.clients)
     random = SplitMix64(seed: SystemRandom.next())

@@ -22,9 +22,9 @@ struct LoadStatistics: Sendable {
 
   /// Resets the histograms and starts recording latencies.
   mutating func beginMeasuring() {
-    latencies.removeAll()
-    handovers.removeAll()
-    events.removeAll()
+    latencies = Histogram()
+    handovers = Histogram()
+    events = Histogram()
     isMeasuring = true
   }
 
