@@ -59,12 +59,7 @@ struct SwarmCoordinator {
   private var missedMarks: [String] { allMarks.filter { marks[$0] == nil } }
 
   private mutating func superviseWorkers(since startTime: Double) {
-    var children: [Child] = []
-    for workerIndex in 0..<jobs {
-      if let child = startWorker(workerIndex, from: nextSeed, limit: job.seedLimit) {
-        children.append(child)
-      }
-    }
+    var children = (0..<jobs).compactMap { startWorker($0, from: nextSeed, limit: job.seedLimit) }
     while !children.isEmpty {
       for index in children.indices.reversed() {
         guard let line = children[index].output.readLine() else {
