@@ -16,6 +16,10 @@ extension SimulatedCluster {
     )
   }
 
+  private func isRunningLeader(_ node: SimulatedNode) -> Bool {
+    now >= node.pausedUntil && node.process?.withReplica { $0.consensus.isLeader } == true
+  }
+
   func injectOperatorAction(_ action: FaultAction) {
     switch action {
     case .membershipChange(let voters, let learners):
@@ -28,13 +32,7 @@ extension SimulatedCluster {
       }
       if targetRoles.allSatisfy({ $0 != .voter }) { targetRoles = nodes.map { _ in .voter } }
     default:
-      for node in nodes {
-        guard let process = node.process, now >= node.pausedUntil,
-          process.withReplica({ $0.consensus.isLeader })
-        else { continue }
-        process.pendingEvents.append(.leadershipTransfer)
-        wake(node)
-      }
+      for node in nodes where isRunningLeader(node) { post(.leadershipTransfer, to: node) }
     }
   }
 
@@ -46,16 +44,13 @@ extension SimulatedCluster {
     )
     guard isReconcilingMembership else { return }
     for node in nodes {
-      guard let process = node.process, now >= node.pausedUntil,
-        process.withReplica({ $0.consensus.isLeader })
-      else { continue }
+      guard let process = node.process, isRunningLeader(node) else { continue }
       let (membership, isCommitted) = process.withReplica {
         ($0.consensus.membership, $0.consensus.isMembershipCommitted)
       }
       if let member = memberToReplace(in: membership) {
         guard plan.lifecycle.replacementMode == .manual else { continue }
-        process.pendingEvents.append(.replacement(member))
-        wake(node)
+        post(.replacement(member), to: node)
         continue
       }
       let members = desiredMembers(current: membership)
@@ -63,8 +58,7 @@ extension SimulatedCluster {
         if isCommitted { checkImpairedNodeRecovery(membership) }
         continue
       }
-      process.pendingEvents.append(.membershipChange(members))
-      wake(node)
+      post(.membershipChange(members), to: node)
     }
   }
 

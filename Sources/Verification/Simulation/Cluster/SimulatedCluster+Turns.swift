@@ -16,6 +16,12 @@ extension SimulatedCluster {
     scheduleTurn(node, at: now + node.random.draw(from: node.turnDelay ?? plan.turnDelay))
   }
 
+  /// Queues an event for the next turn of a node, and wakes the node.
+  func post(_ event: NodeProcess.Event, to node: SimulatedNode) {
+    node.process?.pendingEvents.append(event)
+    wake(node)
+  }
+
   func scheduleTurn(_ node: SimulatedNode, at time: UInt64) {
     guard let process = node.process else { return }
     let time = max(time, now + Self.minTurnDuration, node.pausedUntil)

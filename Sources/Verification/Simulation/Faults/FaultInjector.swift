@@ -86,8 +86,7 @@ final class FaultInjector {
       rejectConnections(from: others, isTwoWay: isTwoWay, for: duration)
     case .falseFailureHint(let targets):
       for index in targets {
-        nodes[index].process?.pendingEvents.append(.failureHint)
-        cluster.wake(nodes[index])
+        cluster.post(.failureHint, to: nodes[index])
       }
     case .badNetwork(let conditions, let duration):
       cluster.network.overrides.append(conditions)
@@ -409,7 +408,6 @@ final class FaultInjector {
       .filter { $0.upstream.from == from && $0.upstream.hasSentHandshake }.min { $0.id < $1.id }
     guard let connection else { return }
     connection.upstream.deliver(Flow.Chunk(bytes: bytes))
-    nodes[to].process?.pendingEvents.append(.readable(connection))
-    cluster.wake(nodes[to])
+    cluster.post(.readable(connection), to: nodes[to])
   }
 }

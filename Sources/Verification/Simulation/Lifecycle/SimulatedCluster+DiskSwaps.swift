@@ -63,8 +63,7 @@ extension SimulatedCluster {
   /// Has the leader start a replacement, unless it is expected to do so by itself.
   private func requestReplacement(of node: SimulatedNode) {
     guard plan.lifecycle.replacementMode != .automatic, let leader else { return }
-    nodes[leader].process?.pendingEvents.append(.replacement(node.id))
-    wake(nodes[leader])
+    post(.replacement(node.id), to: nodes[leader])
   }
 
   /// Runs until the entry that replaces a node's old disk is committed.

@@ -352,8 +352,7 @@ extension SimulatedCluster {
     case .write(let bytes, let offset):
       process.receivedBackup = process.receivedBackup.prefix(Int(offset)) + bytes
     case .load:
-      process.pendingEvents.append(.backupLoaded(load(process.receivedBackup), for: identity))
-      wake(node)
+      post(.backupLoaded(load(process.receivedBackup), for: identity), to: node)
     case .discard: process.receivedBackup = []
     }
   }

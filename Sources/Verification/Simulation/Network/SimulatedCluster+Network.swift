@@ -38,11 +38,9 @@ extension SimulatedCluster {
       return notifyClosed(connection, to: from)
     }
     connection.acceptor = SimulatedConnection.End(host: to, generation: process.generation)
-    process.pendingEvents.append(.accepted(connection))
-    wake(node)
+    post(.accepted(connection), to: node)
     if from < plan.nodeCount {
-      nodes[from].process?.pendingEvents.append(.connected(connection))
-      wake(nodes[from])
+      post(.connected(connection), to: nodes[from])
     } else {
       driver(for: connection).didConnect(connection)
     }
@@ -73,9 +71,8 @@ extension SimulatedCluster {
   func handleClosed(_ connection: SimulatedConnection, at host: Int) {
     guard let end = connection.end(at: host), end.isOpen else { return }
     if host >= plan.nodeCount { return driver(for: connection).connectionDidClose(connection) }
-    guard let process = nodes[host].process, process.generation == end.generation else { return }
-    process.pendingEvents.append(.closed(connection))
-    wake(nodes[host])
+    guard nodes[host].process?.generation == end.generation else { return }
+    post(.closed(connection), to: nodes[host])
   }
 
   // MARK: Writing
@@ -185,8 +182,7 @@ extension SimulatedCluster {
       (target, targetFlow) = (newestConnection, newestConnection.upstream)
     }
     targetFlow.deliver(chunk)
-    process.pendingEvents.append(.readable(target))
-    wake(nodes[flow.to])
+    post(.readable(target), to: nodes[flow.to])
   }
 
   // MARK: Transmission
@@ -265,13 +261,11 @@ extension SimulatedCluster {
     if flow.to >= plan.nodeCount {
       return driver(for: connection).receive(on: connection)
     }
-    nodes[flow.to].process?.pendingEvents.append(.readable(connection))
-    wake(nodes[flow.to])
+    post(.readable(connection), to: nodes[flow.to])
   }
 
   private func notifyWriter(_ connection: SimulatedConnection, _ flow: Flow) {
     guard flow.from < plan.nodeCount else { return }
-    nodes[flow.from].process?.pendingEvents.append(.writable(connection))
-    wake(nodes[flow.from])
+    post(.writable(connection), to: nodes[flow.from])
   }
 }
