@@ -29,23 +29,6 @@ struct RestoreInput {
 /// Captured data, along with the checker of its cluster at the end of that cluster's run.
 typealias RestorePoint = (input: RestoreInput, checker: ClusterChecker)
 
-/// A backup file, which is found under any name, like the file that `kvd --restore` opens.
-private struct SimulatedBackupFile: ReadableFiles {
-  static let name = "backup"
-
-  let disk = SimulatedDisk()
-
-  init(_ bytes: [UInt8]) throws(DiskError) {
-    try disk.tamper(.write(Self.name, offset: 0, bytes: bytes))
-  }
-
-  func read(_ name: String, at offset: Int, byteCount: Int) throws(DiskError) -> [UInt8] {
-    try disk.read(Self.name, at: offset, byteCount: byteCount)
-  }
-
-  func status(of name: String) throws(DiskError) -> FileStatus { try disk.status(of: Self.name) }
-}
-
 /// The starting point of a cluster that was restored from another one.
 struct ClusterOrigin {
   let id: ClusterID
@@ -368,8 +351,9 @@ extension SimulatedCluster {
   }
 
   private func seed(fromBackup bytes: [UInt8], at wallClock: UInt64) throws -> ClusterSeed {
-    let (file, name) = (try SimulatedBackupFile(bytes), SimulatedBackupFile.name)
-    var content = try BackupContent(of: name, in: file, machine: restoringMachine)
+    let (disk, name) = (SimulatedDisk(), "backup")
+    try disk.tamper(.write(name, offset: 0, bytes: bytes))
+    var content = try BackupContent(of: name, in: disk, machine: restoringMachine)
     if content.state.status.changes > 0 || content.state.status.historyBytes > 0 {
       reportViolation("backup", "the backup has history from \(content.state.oldestRevision)")
     }
@@ -391,10 +375,9 @@ extension SimulatedCluster {
     )
     var (bytes, budget) = ([UInt8](), WorkBudget.unlimited)
     while !stream.isFinished { bytes += stream.next(&budget) }
-    let (file, name) = (
-      try SimulatedBackupFile(Array(bytes.dropFirst(8))), SimulatedBackupFile.name
-    )
-    return try .load(etcdSnapshot: name, in: file, machine: restoringMachine)
+    let (disk, name) = (SimulatedDisk(), "backup")
+    try disk.tamper(.write(name, offset: 0, bytes: Array(bytes.dropFirst(8))))
+    return try .load(etcdSnapshot: name, in: disk, machine: restoringMachine)
   }
 
   /// Compares a restored data directory with the model, and returns the new cluster's checker.
