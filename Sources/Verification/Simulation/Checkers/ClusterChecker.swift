@@ -244,8 +244,6 @@ struct ClusterChecker {
     return missingKey.map { "\(text($0)) was claimed, but doesn't exist" }
   }
 
-  var lockCoverage: CoverageCounts { locks.coverage }
-
   private mutating func checkRequest(
     _ bytes: [UInt8],
     _ reply: [UInt8],

@@ -162,8 +162,6 @@ struct CoverageCounts {
 
   mutating func hit(_ mark: CoverageMark) { counts[mark, default: 0] += 1 }
 
-  mutating func add(_ other: CoverageCounts) { counts.merge(other.counts, uniquingKeysWith: +) }
-
   /// The counts keyed by each mark's raw value.
   var countsByName: [String: Int] {
     Dictionary(uniqueKeysWithValues: counts.map { ($0.key.rawValue, $0.value) })

@@ -204,15 +204,10 @@ package final class SimulatedCluster {
     checkHistory()
     report.virtualTime = now
     if !plan.lifecycle.restores.isEmpty, report.passed { restore(adding: restoreInputs) }
-    report.marks.merge(allCoverage.countsByName, uniquingKeysWith: +)
+    for counts in [coverage, checker.coverage, checker.locks.coverage] {
+      report.marks.merge(counts.countsByName, uniquingKeysWith: +)
+    }
     return report
-  }
-
-  private var allCoverage: CoverageCounts {
-    var total = coverage
-    total.add(checker.coverage)
-    total.add(checker.lockCoverage)
-    return total
   }
 
   /// The base timeout for calls and queues to drain at the end of a run, in nanoseconds.
