@@ -18,8 +18,8 @@ extension SimulatedCluster {
     let term = leadership.term
     report.highestTerm = max(report.highestTerm, term.rawValue)
     if leadership != process.leadership {
-      process.leadership = leadership
       recordCoverage(leadership, of: node, process)
+      process.leadership = leadership
     }
     if leadership.role == .leader, process.checkedLeaderTerm != term {
       checkLeader(node, process, term)

@@ -28,7 +28,7 @@ extension SimulatedCluster {
   }
 
   func recordCoverage(_ change: LeaderReport, of node: SimulatedNode, _ process: NodeProcess) {
-    switch (process.role, change.role) {
+    switch (process.leadership.role, change.role) {
     case (_, .leader):
       hit(.leaderElected, on: node)
       let next = process.withReplica { $0.consensus.entry(at: $0.consensus.commitIndex.next) }
@@ -41,8 +41,6 @@ extension SimulatedCluster {
     case (.candidate, .candidate), (.candidate, .preCandidate): hit(.splitVote)
     default: break
     }
-    process.role = change.role
-    process.term = change.term
   }
 
   func recordCoverage(_ write: Write, of node: SimulatedNode, _ process: NodeProcess) {

@@ -142,8 +142,7 @@ final class NodeProcess {
   var checkedIndex: LogIndex
   /// The most recently observed leadership status.
   var leadership = LeaderReport()
-  var role = RoostRaft.Role.follower
-  var term = Term.zero
+  var term: Term { leadership.term }
   /// The latest term in which this node's leadership was checked.
   var checkedLeaderTerm = Term.zero
   /// The commit index at the last check of this node's leadership.
