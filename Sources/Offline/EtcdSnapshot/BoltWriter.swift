@@ -39,10 +39,7 @@ package struct BoltWriter: Sendable {
   var outputByteCount: Int { output.count }
 
   /// Removes and returns the pages that have been finished since the last call.
-  package mutating func takeOutput() -> [UInt8] {
-    defer { output = [] }
-    return output
-  }
+  package mutating func takeOutput() -> [UInt8] { exchange(&output, with: []) }
 
   /// Adds an entry to the current bucket.
   ///

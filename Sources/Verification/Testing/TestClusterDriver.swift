@@ -151,10 +151,7 @@ actor TestClusterDriver: LoopDriver {
   private func runSimulation() {
     guard !isStopped else { return }
     simulation.run(until: scheduler.now &- timeOffset)
-    let opened = openedPipes.withLock { opened in
-      defer { opened = [] }
-      return opened
-    }
+    let opened = openedPipes.withLock { exchange(&$0, with: []) }
     for (pipe, member) in opened {
       let client = PipeClient(pipe)
       client.connection = simulation.connect(client, to: member)

@@ -56,10 +56,7 @@ final class VirtualEventLoop: SerialExecutor {
   }
 
   private func runDeferredWork() {
-    let deferredWork = state.withLock { state in
-      defer { state.deferredWork = [] }
-      return state.deferredWork
-    }
+    let deferredWork = state.withLock { exchange(&$0.deferredWork, with: []) }
     for work in deferredWork { perform(work) }
   }
 

@@ -161,10 +161,7 @@ package final class SimulatedDisk: Disk {
   /// Whether the notification descriptor of a real disk would be readable.
   var hasCompletions: Bool { !completions.isEmpty }
 
-  package func takeCompletions() -> [DiskCompletion] {
-    defer { completions.removeAll() }
-    return completions
-  }
+  package func takeCompletions() -> [DiskCompletion] { exchange(&completions, with: []) }
 
   private func start(_ jobID: UInt64, _ work: Work, _ latency: ClosedRange<UInt64>) {
     let deadline = now.advanced(byNanoseconds: random.draw(from: latency))
@@ -215,14 +212,8 @@ extension SimulatedDisk {
 
   /// The index of the earliest job that is due, or `nil` if none is.
   private var nextJobIndex: Int? {
-    var jobIndex: Int?
-    var deadline = now
-    for index in jobs.indices where jobs[index].deadline <= deadline {
-      if jobIndex != nil, jobs[index].deadline == deadline { continue }
-      jobIndex = index
-      deadline = jobs[index].deadline
-    }
-    return jobIndex
+    let next = jobs.indices.min { jobs[$0].deadline < jobs[$1].deadline }
+    return next.flatMap { jobs[$0].deadline <= now ? $0 : nil }
   }
 
   /// Performs the next step of the given job.

@@ -50,10 +50,7 @@ struct SimulatedGRPCChannel {
   }
 
   /// Removes and returns the bytes to send.
-  mutating func takeOutput() -> [UInt8] {
-    defer { output = [] }
-    return output
-  }
+  mutating func takeOutput() -> [UInt8] { exchange(&output, with: []) }
 
   // MARK: Sending
 

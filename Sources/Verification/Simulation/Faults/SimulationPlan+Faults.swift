@@ -33,10 +33,7 @@ extension SimulationPlan {
         time += interval / 4 + kindRandom.below(interval * 3 / 2)
       }
     }
-    faults = faults.enumerated().sorted { left, right in
-      left.element.time != right.element.time
-        ? left.element.time < right.element.time : left.offset < right.offset
-    }.map(\.element)
+    faults.sort { $0.time < $1.time }
   }
 
   /// Replaces each `bitRot` fault with a `missingFile` fault, leaving all other faults unchanged.
