@@ -26,11 +26,8 @@ struct SimulatedFile: Equatable {
   /// Writes bytes and syncs the file.
   mutating func writeThrough(_ bytes: [UInt8], at offset: Int) {
     sync()
-    let end = offset + bytes.count
-    if end > current.count { Self.apply(.resize(end), to: &current) }
-    if end > durable.count { Self.apply(.resize(end), to: &durable) }
-    current.replaceSubrange(offset..<end, with: bytes)
-    durable.replaceSubrange(offset..<end, with: bytes)
+    Self.apply(.sector(offset: offset, bytes: bytes), to: &current)
+    Self.apply(.sector(offset: offset, bytes: bytes), to: &durable)
   }
 
   mutating func resize(to byteCount: Int) {

@@ -107,10 +107,9 @@ extension SimulationPlan {
       lifecycle.restores.append(sources[Int(restoreRandom.below(4))])
     }
     var procedureRandom = random.split()
-    let impairments = LifecyclePlan.Impairment.allCases
     let candidates: [LifecyclePlan.Procedure] = [
       .upgrade, .replaceMember,
-      .probeHealth(impairments[Int(procedureRandom.below(UInt64(impairments.count)))]),
+      .probeHealth(procedureRandom.choose(from: LifecyclePlan.Impairment.allCases)),
       .fillQuota, .damageFiles,
     ]
     for procedure in candidates where procedureRandom.chance(1, in: 6) {
@@ -151,8 +150,8 @@ extension SimulationPlan {
     }
     lifecycle.replacementMode = modes[Int(random.below(UInt64(modes.count)))]
     guard lifecycle.replacementMode != .removeAndAdd, random.chance(1, in: 3) else { return }
-    let scenarios = LifecyclePlan.DiskScenario.allCases
-    lifecycle.procedures.append(.swapDisks(scenarios[Int(random.below(UInt64(scenarios.count)))]))
+    let scenario = random.choose(from: LifecyclePlan.DiskScenario.allCases)
+    lifecycle.procedures.append(.swapDisks(scenario))
   }
 
   /// Makes clients write some values that are just below or just above an internal threshold.

@@ -177,9 +177,7 @@ extension SimulatedCluster {
   /// `inputs` holds the data that was captured from this cluster.
   func restore(adding inputs: [RestoreInput]) {
     let points = (origin?.restorePoints ?? []) + inputs.map { (input: $0, checker: checker) }
-    let point = points[
-      inputs.isEmpty ? Int(operatorRandom.below(UInt64(points.count))) : points.count - 1
-    ]
+    let point = inputs.isEmpty ? operatorRandom.choose(from: points) : points[points.count - 1]
     guard var origin = makeOrigin(from: point) else { return }
     origin.restorePoints = points
     origin.clients = clients.filter { _ in operatorRandom.chance(3, in: 4) }

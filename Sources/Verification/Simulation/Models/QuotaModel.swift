@@ -99,8 +99,7 @@ struct QuotaModel {
 
   /// Returns a command that sets a random setting to a tight limit or resets it.
   static func randomSettingChange(_ random: inout SplitMix64) -> Command {
-    let settings = ClusterSetting.configurable
-    let setting = settings[Int(random.below(UInt64(settings.count)))]
+    let setting = random.choose(from: ClusterSetting.configurable)
     guard random.chance(2, in: 3) else { return .configure(setting, 0) }
     let doublings = random.below(setting == .historyRetention ? 4 : 8)
     return .configure(setting, random.draw(from: 500...1000) << doublings)
