@@ -293,7 +293,6 @@ package struct SimulationPlan: Sendable {
     }
     let usesPriorities = random.chance(1, in: 5)
     priorities = (0..<nodeCount).map { _ in usesPriorities ? UInt8(random.below(4)) : 1 }
-    if !priorities.contains(where: { $0 > 0 }) { priorities[0] = 1 }
     if priorities.prefix(bootstrapMemberCount).allSatisfy({ $0 == 0 }) { priorities[0] = 1 }
     settings.priorityDelay = .seconds(1)
   }

@@ -65,14 +65,12 @@ package struct SimulationRecipe: Equatable, Sendable {
     if let endTime { lines.append("end \(endTime)") }
     if let clientCount { lines.append("clients \(clientCount)") }
     if !omittedSettings.isEmpty {
-      lines.append("without " + spaceSeparated(omittedSettings.map(\.rawValue)))
+      lines.append("without " + omittedSettings.map(\.rawValue).joined(separator: " "))
     }
-    if let faults { lines.append("faults " + spaceSeparated(faults.map { "\($0)" })) }
+    if let faults { lines.append("faults " + faults.map { "\($0)" }.joined(separator: " ")) }
     if let bug { lines.append("bug \(bug)") }
     return lines.map { $0 + "\n" }.joined()
   }
-
-  private func spaceSeparated(_ tokens: [String]) -> String { tokens.joined(separator: " ") }
 
   package var plan: SimulationPlan {
     var plan = SimulationPlan(

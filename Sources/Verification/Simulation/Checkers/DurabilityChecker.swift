@@ -31,8 +31,6 @@ struct DurabilityChecker {
   /// The highest index that the node has acknowledged, and the term in which it did so.
   private var acknowledged = LogPosition.start
 
-  init() {}
-
   /// Records the state recovered at startup, returning any violation.
   mutating func didStart(_ restored: InitialState) -> String? {
     var end = restored.metadata.position

@@ -314,11 +314,7 @@ extension RecordedCall {
   var revision: Revision? {
     if case .query(_, .get(let get)) = kind, get.revision != .zero { return nil }
     if case .query(_, .range(let range)) = kind, !range.readsLatest { return nil }
-    return replyRevision
-  }
-
-  private var replyRevision: Revision? {
-    switch reply {
+    return switch reply {
     case .written(let written): written.revision
     case .deleted(let deleted): deleted.revision
     case .value(let revision, _): revision

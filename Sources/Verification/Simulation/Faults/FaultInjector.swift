@@ -126,9 +126,9 @@ final class FaultInjector {
     case .partialPartition(let node, let other, let duration):
       blockLinks([(node, other), (other, node)], for: duration)
     case .flapping(let node, let times, let period):
-      for cycle in 1..<max(2, times) {
+      for cycle in 1..<max(1, times) {
         let singleFlap = FaultAction.flapping(node: node, times: 1, period: period)
-        if times > 1 { cluster.queue.add(.fault(singleFlap), at: now + 2 * period * UInt64(cycle)) }
+        cluster.queue.add(.fault(singleFlap), at: now + 2 * period * UInt64(cycle))
       }
       let allHosts = 0..<cluster.network.hostCount
       blockLinks(allHosts.filter { $0 != node }.flatMap { [($0, node), (node, $0)] }, for: period)

@@ -123,11 +123,11 @@ extension SimulationPlan {
       if case .membershipChange(let voters, _)? = faults.last?.action { reachableNodes = voters }
       reachableNodes.removeAll { _ in random.chance(1, in: 4) }
       let duration = random.draw(from: 300...2500) * Self.millisecond
-      add(.leaderPartition(with: reachableNodes, duration: duration), &random)
+      add(.leaderPartition(with: reachableNodes, duration: duration))
     case (.reads, .pause):
       // Pause for about as long as it takes to elect a new leader.
       let timeout = settings.electionTimeout.lowerBound.wholeNanoseconds
-      add(.leaderPause(duration: random.draw(from: timeout...2 * timeout)), &random)
+      add(.leaderPause(duration: random.draw(from: timeout...2 * timeout)))
     case (_, .diskLoss), (_, .bitRot):
       // Make a third node lag, then take down a node that has the complete log.
       let laggingNode = (0..<nodeCount).first { $0 != node && $0 != other } ?? other
@@ -139,13 +139,10 @@ extension SimulationPlan {
           action: .partition(side: [laggingNode], duration: time - start + 20_000_000)
         )
       )
-      add(
-        .powerLoss(node: other, downtime: random.draw(from: 200...3000) * Self.millisecond),
-        &random
-      )
+      add(.powerLoss(node: other, downtime: random.draw(from: 200...3000) * Self.millisecond))
     default: break
     }
-    func add(_ action: FaultAction, _ random: inout SplitMix64) {
+    func add(_ action: FaultAction) {
       let delay = random.below(kind == .membershipChange ? 400 : 120) * Self.millisecond
       faults.append(Fault(time: time + delay, action: action))
     }

@@ -75,7 +75,7 @@ struct PermissionsModel {
     after revision: Revision,
     at time: UInt64
   ) -> String? {
-    if case .user(let change) = command, !reply.isFailure {
+    if case .user(let change) = command, reply.code == nil {
       if setupCount < Self.setup.count, change == Self.setup[setupCount] { setupCount += 1 }
       if case .set(Self.guest, let rules) = change {
         if let last = periods.indices.last { periods[last].end = (time, revision) }
@@ -183,8 +183,6 @@ extension KeyRange {
 }
 
 extension Reply {
-  fileprivate var isFailure: Bool { code != nil }
-
   var code: ErrorCode? { if case .failure(let failure) = self { failure.code } else { nil } }
 }
 

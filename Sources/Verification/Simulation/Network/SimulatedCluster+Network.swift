@@ -3,9 +3,6 @@ import RoostWire
 
 /// Connection setup, teardown, and data transfer.
 extension SimulatedCluster {
-  /// The size of each connection's send buffer, in bytes.
-  private var sendBufferSize: Int { plan.sendBufferSize }
-
   // MARK: Opening and closing
 
   /// Starts connecting to `host`.
@@ -92,7 +89,7 @@ extension SimulatedCluster {
     var bytesWritten = 0
     var input = bytes.span.extracting(offset...)
     while !input.isEmpty {
-      guard flow.isUnbounded || flow.pendingByteCount < sendBufferSize else {
+      guard flow.isUnbounded || flow.pendingByteCount < plan.sendBufferSize else {
         flow.isFull = true
         break
       }
@@ -133,7 +130,7 @@ extension SimulatedCluster {
     at host: Int
   ) -> Int {
     let flow = connection.outgoing(at: host)
-    let capacity = flow.isUnbounded ? .max : max(0, sendBufferSize - flow.pendingByteCount)
+    let capacity = flow.isUnbounded ? .max : max(0, plan.sendBufferSize - flow.pendingByteCount)
     let acceptedBytes = bytes.prefix(capacity)
     if acceptedBytes.count < bytes.count { flow.isFull = true }
     if !acceptedBytes.isEmpty { flow.write(Flow.Chunk(bytes: Array(acceptedBytes))) }
@@ -243,7 +240,7 @@ extension SimulatedCluster {
     }
     if flow.pendingChunks.isEmpty, flow.isWriteClosed { flow.hasReceivedEOF = true }
     notifyReader(connection, flow)
-    if flow.isFull, flow.pendingByteCount < sendBufferSize / 2 {
+    if flow.isFull, flow.pendingByteCount < plan.sendBufferSize / 2 {
       flow.isFull = false
       notifyWriter(connection, flow)
     }

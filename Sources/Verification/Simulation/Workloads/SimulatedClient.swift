@@ -58,7 +58,7 @@ final class SimulatedClient {
     _ random: SplitMix64
   ) -> ClientMachine {
     var settings = ClientSettings()
-    if plan.hasSession { settings.identity = .session(ttl: nanoseconds(plan.sessionTTL)) }
+    if plan.hasSession { settings.identity = .session(ttl: .nanoseconds(plan.sessionTTL)) }
     settings.label = Array("client \(index + 1)".utf8)
     return ClientMachine(endpoints: endpoints, settings: settings, random: random)
   }
@@ -106,5 +106,3 @@ final class SimulatedClient {
     machine.didDisconnect(LinkID(link), because: reason, now: now(globalTime), into: &effects)
   }
 }
-
-func nanoseconds(_ count: UInt64) -> Duration { .nanoseconds(Int64(count)) }
