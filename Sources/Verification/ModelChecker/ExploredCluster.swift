@@ -40,8 +40,6 @@ struct ExploredEvent {
   let transition: UInt32
   /// The index of the delivered message in the in-flight list, or `nil` if this isn't a delivery.
   var packetIndex: Int?
-  /// Whether the message stays in flight so that it can be delivered again.
-  var keepsPacket = false
   var cost = ExploredHistory.Cost.free
   let action: ExploredAction
 }

@@ -106,7 +106,6 @@ package struct Explorer {
       slot: slot,
       transition: cache.delivery(of: packet, to: current.nodes[slot]),
       packetIndex: index,
-      keepsPacket: isDuplicate,
       cost: isDuplicate ? .duplicate : .free,
       action: ExploredAction(isDuplicate ? .duplicate(packet) : .delivery(packet))
     )
@@ -167,7 +166,7 @@ package struct Explorer {
     next.copy(current)
     next.nodes[event.slot] = transition.node
     guard updateHistory(event, transition, &failure) else { return false }
-    if let packetIndex = event.packetIndex, !event.keepsPacket {
+    if let packetIndex = event.packetIndex, event.cost != .duplicate {
       next.packets.remove(at: packetIndex)
     }
     for packet in newPackets where !isObsolete(packet) { next.packets.append(packet) }

@@ -119,9 +119,8 @@ struct TransitionCache {
     StepObservation(commits: [], readsReady: [], violation: nil)
   ]
   private var deliveries = ExploredTable(capacity: 1 << 16)
-  /// The offset of each node state's first move in `moves`, or `nil` if not yet computed.
-  private var moveOffsets: [UInt32?] = []
-  private var moveCounts: [Int] = []
+  /// The range of each node state's moves in `moves`, or `nil` if not yet computed.
+  private var moveRanges: [Range<Int>?] = []
   private(set) var moves: [(move: ExploredMove, transition: UInt32)] = []
 
   init(_ model: ExplorationModel) {
@@ -138,8 +137,7 @@ struct TransitionCache {
     nodeIDs.add(hash, id)
     nodes.append(node)
     nodeSummaries.append(NodeSummary(node, &logs))
-    moveOffsets.append(nil)
-    moveCounts.append(0)
+    moveRanges.append(nil)
     for permutation in symmetries {
       nodeHashes.append(
         Self.hash(node.renamed { $0 == .zero ? $0 : Self.permute($0, permutation) })
@@ -197,12 +195,11 @@ struct TransitionCache {
   /// Returns the range of the node's moves in ``moves``, computing them on first use.
   mutating func moves(of node: UInt32) -> Range<Int> {
     let index = Int(node)
-    if let first = moveOffsets[index] { return Int(first)..<(Int(first) + moveCounts[index]) }
+    if let range = moveRanges[index] { return range }
     let enabledMoves = nodes[index].moves(in: model)
     let first = moves.count
     for move in enabledMoves { moves.append((move, outcome(of: move, at: node))) }
-    moveOffsets[index] = UInt32(first)
-    moveCounts[index] = enabledMoves.count
+    moveRanges[index] = first..<moves.count
     return first..<moves.count
   }
 
