@@ -414,6 +414,4 @@ package struct ClientPlan: Equatable, Sendable {
   package var usesSingleEndpoint = false
   /// The number of watches to start.
   package var watchCount = 0
-
-  package init(hasSession: Bool) { self.hasSession = hasSession }
 }

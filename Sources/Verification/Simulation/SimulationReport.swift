@@ -27,8 +27,6 @@ package struct SimulationReport: Equatable, Sendable {
   /// The number of hits for each ``CoverageMark``, by name.
   package var marks: [String: Int] = [:]
 
-  package init() {}
-
   package var passed: Bool { violations.isEmpty }
 
   /// Adds the results of a restored cluster, whose run followed this one.

@@ -254,8 +254,6 @@ package struct NetworkConditions: Equatable, Sendable, CustomStringConvertible {
   /// The bandwidth in each direction, in bytes per second, or `nil` if unlimited.
   package var bandwidth: UInt64?
 
-  package init() {}
-
   package var description: String {
     """
     delay \(delay.lowerBound / 1000)-\(delay.upperBound / 1000) us, \

@@ -47,8 +47,6 @@ package struct WorkloadPlan: Equatable, Sendable {
   static let accountCount: UInt64 = 4
   static let lockCount: UInt64 = 2
 
-  package init() {}
-
   mutating func randomize(_ random: inout SplitMix64) {
     keyCount = random.draw(from: 1...8)
     reads = random.draw(from: 0...6)
