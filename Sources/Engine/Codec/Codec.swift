@@ -171,6 +171,23 @@ package struct CodecOutput: Sendable {
     requests.append(request)
   }
 
+  /// Appends a read at the given consistency level.
+  package mutating func appendQuery(
+    _ query: Query,
+    _ level: ReadLevel,
+    correlationID: UInt64,
+    retryTimeout: Duration
+  ) {
+    appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) { body in
+      body.append(level.rawValue)
+      query.encode(into: &body)
+    }
+  }
+
+  package mutating func appendCancelWatch(_ watch: UInt64, correlationID: UInt64) {
+    appendRequest(.cancelWatch, correlationID: correlationID) { $0.append(littleEndian: watch) }
+  }
+
   /// Appends a write that executes at most once, under a request ID that the server assigns.
   package mutating func appendWrite(
     _ command: Command,

@@ -463,9 +463,7 @@ package struct EtcdCalls: Sendable {
       guard let watch = abandonedWatches.popFirst() else { return }
       budget.charge(requests: 2)
       // No call has ID 0, so the reply is ignored.
-      output.appendRequest(.cancelWatch, correlationID: 0) {
-        $0.append(littleEndian: watch)
-      }
+      output.appendCancelWatch(watch, correlationID: 0)
     }
   }
 

@@ -92,11 +92,7 @@ import RoostWire
   func correlationID(_ step: Int) -> UInt64 { callID << 16 | UInt64(step & 0xFFFF) }
 
   mutating func submit(_ query: Query, _ level: ReadLevel = .linearizable, step: Int = 0) {
-    output.appendRequest(.query, correlationID: correlationID(step), retryTimeout: retryTimeout) {
-      bytes in
-      bytes.append(level.rawValue)
-      query.encode(into: &bytes)
-    }
+    output.appendQuery(query, level, correlationID: correlationID(step), retryTimeout: retryTimeout)
   }
 
   /// Submits a write that takes effect at most once, even if the server retries it.
@@ -139,9 +135,7 @@ import RoostWire
   /// Cancels a watch, tagging the reply with `step`.
   mutating func cancelWatch(_ watchID: UInt32, step: Int = 0) {
     let watch = callID << 32 | UInt64(watchID)
-    output.appendRequest(.cancelWatch, correlationID: correlationID(step)) {
-      $0.append(littleEndian: watch)
-    }
+    output.appendCancelWatch(watch, correlationID: correlationID(step))
   }
 
   // MARK: Responses

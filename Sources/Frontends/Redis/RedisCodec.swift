@@ -288,9 +288,7 @@ package struct RedisCodec: ConnectionCodec {
     lastDelegation = finished.delegation
     for watchID in outcome.unusedWatches {
       context.budget.charge(requests: 1)
-      output.appendRequest(.cancelWatch, correlationID: nextCorrelationID) {
-        $0.append(littleEndian: watchID)
-      }
+      output.appendCancelWatch(watchID, correlationID: nextCorrelationID)
       nextCorrelationID += 1
     }
     // The gate accepted these logins' tokens, but their user names didn't match.

@@ -119,14 +119,8 @@ package struct HTTPTurn: Sendable {
     step: Int = 0,
     retryTimeout: Duration? = nil
   ) {
-    output.appendRequest(
-      .query,
-      correlationID: correlationID(step),
-      retryTimeout: retryTimeout ?? configuration.retryTimeout
-    ) { bytes in
-      bytes.append(level.rawValue)
-      query.encode(into: &bytes)
-    }
+    let timeout = retryTimeout ?? configuration.retryTimeout
+    output.appendQuery(query, level, correlationID: correlationID(step), retryTimeout: timeout)
   }
 
   /// Submits a command, using `identity` to ensure that it applies at most once across retries.

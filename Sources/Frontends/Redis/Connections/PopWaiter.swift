@@ -120,9 +120,7 @@ struct PopWaiter: Sendable {
   private mutating func cancelWatches(_ context: inout CodecContext, _ output: inout CodecOutput) {
     for id in watchIDs {
       context.budget.charge(requests: 1)
-      output.appendRequest(.cancelWatch, correlationID: nextCorrelationID) {
-        $0.append(littleEndian: id)
-      }
+      output.appendCancelWatch(id, correlationID: nextCorrelationID)
       nextCorrelationID += 1
     }
     watchIDs = 0..<0

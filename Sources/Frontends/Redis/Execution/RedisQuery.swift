@@ -194,11 +194,12 @@ struct PendingRedisQuery: Sendable {
       )
     case .quorum:
       // Any linearizable read proves that there is a quorum, and this one needs no permission.
-      return output.appendRequest(
-        .query,
+      return output.appendQuery(
+        .currentUser,
+        .linearizable,
         correlationID: correlationID,
         retryTimeout: Self.quorumTimeout
-      ) { $0 += [ReadLevel.linearizable.rawValue] + Query.currentUser.encoded() }
+      )
     case .subscribe(let channel):
       var watch = WatchRequest(watch: correlationID, range: channel.range)
       watch.excludesDeletes = true
@@ -215,11 +216,7 @@ struct PendingRedisQuery: Sendable {
       case .key, .count, .names: isLocal || revision != .zero ? .serializable : .linearizable
       default: isLocal ? .serializable : .linearizable
       }
-    output.appendRequest(.query, correlationID: correlationID, retryTimeout: retryTimeout) {
-      bytes in
-      bytes.append(level.rawValue)
-      storeQuery.encode(into: &bytes)
-    }
+    output.appendQuery(storeQuery, level, correlationID: correlationID, retryTimeout: retryTimeout)
   }
 
   /// Returns the command that stores a script or cursor unless its user has reached the limit.
