@@ -439,12 +439,7 @@ actor ClientEngine: LoopDriver {
         serverName: HostName(names[endpoint])?.host,
         tls: certificates?.clientContext
       )
-      let stream = try ByteStream(
-        adopting: channel,
-        token: id.rawValue,
-        isConnecting: true,
-        on: loop
-      )
+      let stream = try ByteStream(adopting: channel, token: id.rawValue, on: loop)
       links[id] = Link(stream: stream, address: address, endpoint: endpoint)
     } catch {
       fail(id, endpoint, because: error.reason.lowercasedFirst)
@@ -489,7 +484,7 @@ actor ClientEngine: LoopDriver {
   private func flush(_ id: LinkID) {
     guard let loop, let link = links[id], !link.isConnecting else { return }
     do throws(SystemError) {
-      try link.stream.flush(on: loop, readingUpTo: .max)
+      try link.stream.flush(on: loop)
     } catch {
       disconnect(id, because: error.reason.lowercasedFirst)
     }

@@ -1,31 +1,24 @@
 /// A connected socket with a send buffer.
 ///
-/// Output is batched and flushed once per turn. To apply backpressure, the stream stops reading
-/// while the buffer exceeds the caller's limit, so a peer that doesn't read responses can't send
-/// more requests.
+/// Output is batched and flushed once per turn.
 package final class ByteStream {
   package let token: UInt64
   private let channel: SocketChannel
   private var sendBuffer: [UInt8] = []
   private var sentByteCount = 0
-  private var hasWriteInterest: Bool
-  /// Whether reading is enabled, which is `false` under backpressure.
-  package private(set) var isReading = true
+  private var hasWriteInterest = true
 
-  /// Takes ownership of a channel and registers it with `loop`.
+  /// Takes ownership of a connecting channel and registers it with `loop`.
   ///
-  /// If `isConnecting` is `true`, the loop also reports writability, which signals that the
-  /// connection attempt finished.
+  /// The loop also reports writability, which signals that the connection attempt finished.
   package init(
     adopting channel: SocketChannel,
     token: UInt64,
-    isConnecting: Bool,
     on loop: EventLoop
   ) throws(SystemError) {
     self.token = token
     self.channel = channel
-    hasWriteInterest = isConnecting
-    try loop.register(channel.descriptor, token: token, forWriting: isConnecting)
+    try loop.register(channel.descriptor, token: token, forWriting: true)
   }
 
   /// The number of buffered bytes that haven't been sent.
@@ -45,7 +38,7 @@ package final class ByteStream {
   package func append(_ body: (inout [UInt8]) -> Void) { body(&sendBuffer) }
 
   /// Sends as much buffered data as possible and updates the event loop registration.
-  package func flush(on loop: EventLoop, readingUpTo limit: Int) throws(SystemError) {
+  package func flush(on loop: EventLoop) throws(SystemError) {
     try channel.flush()
     while pendingByteCount > 0 {
       let count = try channel.send(sendBuffer, from: sentByteCount)
@@ -59,18 +52,9 @@ package final class ByteStream {
       sendBuffer.removeFirst(sentByteCount)
       sentByteCount = 0
     }
-    try updateInterest(
-      on: loop,
-      reading: pendingByteCount <= limit,
-      writing: channel.isSendBufferFull
-    )
-  }
-
-  private func updateInterest(on loop: EventLoop, reading: Bool, writing: Bool) throws(SystemError)
-  {
-    guard reading != isReading || writing != hasWriteInterest else { return }
-    try loop.update(channel.descriptor, token: token, reading: reading, writing: writing)
-    isReading = reading
-    hasWriteInterest = writing
+    let isFull = channel.isSendBufferFull
+    guard isFull != hasWriteInterest else { return }
+    try loop.update(channel.descriptor, token: token, reading: true, writing: isFull)
+    hasWriteInterest = isFull
   }
 }
