@@ -8,7 +8,7 @@ package struct TLSFiles: Equatable, Sendable {
   }
 
   /// The paths of the PEM files.
-  package struct Paths: Equatable, Sendable {
+  package struct Paths: Sendable {
     /// The CA bundle used to verify peers.
     package var authority: String
     /// The CA bundle used to verify cluster members, if different from `authority`.
@@ -25,12 +25,6 @@ package struct TLSFiles: Equatable, Sendable {
       self.memberAuthority = memberAuthority
       self.identity = identity
     }
-
-    package static func == (lhs: Paths, rhs: Paths) -> Bool {
-      lhs.authority == rhs.authority && lhs.memberAuthority == rhs.memberAuthority
-        && lhs.identity?.certificate == rhs.identity?.certificate
-        && lhs.identity?.key == rhs.identity?.key
-    }
   }
 
   /// The maximum file size in bytes, which is large enough for a full system CA bundle.
@@ -43,9 +37,7 @@ package struct TLSFiles: Equatable, Sendable {
 
   package init(_ paths: Paths) throws(TLSError) {
     authority = try Self.read(paths.authority)
-    memberAuthority = try paths.memberAuthority.map { (path) throws(TLSError) in
-      try Self.read(path)
-    }
+    memberAuthority = try paths.memberAuthority.map(Self.read)
     certificate = try paths.identity.map { (paths) throws(TLSError) in
       try Self.read(paths.certificate)
     }
