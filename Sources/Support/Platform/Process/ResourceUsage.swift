@@ -24,15 +24,9 @@ package enum ResourceUsage {
   package static var anonymousByteCount: UInt64? { residentMemory.map { $0.total - $0.fileBacked } }
 
   private static var residentMemory: (total: UInt64, fileBacked: UInt64)? {
-    let file = unsafe open("/proc/self/statm", O_RDONLY | O_CLOEXEC)
-    guard file >= 0 else { return nil }
-    defer { close(file) }
-    var bytes = [UInt8](repeating: 0, count: 128)
-    // SAFETY: `read` is bounded by the size of the buffer.
-    let count = unsafe bytes.withUnsafeMutableBytes { unsafe read(file, $0.baseAddress, $0.count) }
-    guard count > 0 else { return nil }
+    guard let statistics = text(of: "/proc/self/statm") else { return nil }
     // The second and third fields are the numbers of resident and file-backed pages.
-    let fields = String(decoding: bytes[..<count], as: UTF8.self).split(separator: " ")
+    let fields = statistics.split(separator: " ")
     guard fields.count > 2, let pages = UInt64(fields[1]), let filePages = UInt64(fields[2]) else {
       return nil
     }
