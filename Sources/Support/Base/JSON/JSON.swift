@@ -94,19 +94,8 @@ extension Int64 {
   package init?(decimal text: [UInt8]) {
     let isNegative = text.first == UInt8(ascii: "-")
     let digits = text.dropFirst(isNegative ? 1 : 0)
-    guard !digits.isEmpty, digits.count <= 19 else { return nil }
-    var number: Int64 = 0
-    for digit in digits {
-      guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(digit) else { return nil }
-      let (product, overflow) = number.multipliedReportingOverflow(by: 10)
-      let value = Int64(digit - UInt8(ascii: "0"))
-      let (sum, sumOverflow) =
-        isNegative
-        ? product.subtractingReportingOverflow(value) : product.addingReportingOverflow(value)
-      guard !overflow, !sumOverflow else { return nil }
-      number = sum
-    }
-    self = number
+    guard digits.count <= 19, let magnitude = UInt64(digits: digits) else { return nil }
+    self.init(exactly: isNegative ? -Int128(magnitude) : Int128(magnitude))
   }
 }
 
