@@ -1,35 +1,14 @@
 import RoostBase
 import RoostClientCore
 public import RoostValues
-import RoostWire
+package import RoostWire
 
 // Byte-level key operations that expose every protocol option, used by `kvctl` and `Keyspace`.
-
-/// A condition that a key must satisfy for a write to succeed.
-package enum WriteCondition: Sendable, Hashable {
-  case absent
-  case present
-  /// The key has the given version, which counts the writes since its creation.
-  case version(UInt64)
-  /// The key was last modified at the given revision.
-  case modified(StoreRevision)
-  case value([UInt8])
-
-  var condition: Condition {
-    switch self {
-    case .absent: .absent
-    case .present: .present
-    case .version(let version): .version(version)
-    case .modified(let revision): .modified(Revision(revision.rawValue))
-    case .value(let value): .value(value)
-    }
-  }
-}
 
 /// Options for writing or deleting a key.
 package struct PutOptions: Sendable, Hashable {
   /// The condition that the key must satisfy, or `nil` to write unconditionally.
-  package var condition: WriteCondition?
+  package var condition: Condition?
   package var expiration = Expiration.unbounded
   /// A grant that must still be held when the write is applied.
   package var guardedBy: Grant?
@@ -37,7 +16,7 @@ package struct PutOptions: Sendable, Hashable {
   package var wantsPrevious = false
 
   package init(
-    if condition: WriteCondition? = nil,
+    if condition: Condition? = nil,
     expiration: Expiration = .unbounded,
     guardedBy grant: Grant? = nil,
     wantsPrevious: Bool = false
@@ -286,7 +265,7 @@ extension PutOptions {
       wantsPrevious: wantsPrevious,
       lifetime: lifetime,
       fence: fence,
-      condition: condition?.condition
+      condition: condition
     )
   }
 }

@@ -110,7 +110,8 @@ extension Keyspace {
     _ entry: Entry<Value>,
     under grant: Grant? = nil
   ) async throws -> Entry<Value>? {
-    let options = PutOptions(if: .modified(entry.modified), expiration: .kept, guardedBy: grant)
+    let revision = Revision(entry.modified.rawValue)
+    let options = PutOptions(if: .modified(revision), expiration: .kept, guardedBy: grant)
     let result = try await conditionalWrite {
       try await cluster.put(entry.path.bytes, encode(entry.value), options)
     }
@@ -148,7 +149,7 @@ extension Keyspace {
   /// - Throws: ``RoostError`` if the request fails.
   @discardableResult
   public func remove<Value>(_ entry: Entry<Value>, under grant: Grant? = nil) async throws -> Bool {
-    let options = PutOptions(if: .modified(entry.modified), guardedBy: grant)
+    let options = PutOptions(if: .modified(Revision(entry.modified.rawValue)), guardedBy: grant)
     let result = try await conditionalWrite { try await cluster.delete(entry.path.bytes, options) }
     return result.map { $0.count > 0 } ?? false
   }

@@ -3,6 +3,7 @@ import RoostBase
 import RoostCLI
 import RoostClient
 import RoostPlatform
+import RoostWire
 
 /// Implements `kvctl edit`, `diff`, and `history`.
 enum EditCommands {
@@ -67,7 +68,7 @@ enum EditCommands {
     var report = Report(.members(("revision", entry.map { .number($0.modified.rawValue) })))
     report.notes = ["nothing was changed"]
     if value != entry?.value {
-      let condition = entry.map { WriteCondition.modified($0.modified) } ?? .absent
+      let condition = entry.map { Condition.modified(Revision($0.modified.rawValue)) } ?? .absent
       let options = PutOptions(if: condition, expiration: entry == nil ? .unbounded : .kept)
       do {
         report = Report(try await cluster.put(key, value, options))

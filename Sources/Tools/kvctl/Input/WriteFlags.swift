@@ -30,12 +30,12 @@ struct WriteFlags {
 
   /// Parses ``commonOptions``.
   init(_ arguments: inout Arguments) throws(UsageError) {
-    var conditions: [WriteCondition] = []
+    var conditions: [Condition] = []
     if arguments.flag("if-absent") { conditions.append(.absent) }
     if arguments.flag("if-present") { conditions.append(.present) }
     if let version = try arguments.number(of: "if-version") { conditions.append(.version(version)) }
     if let revision = try arguments.number(of: "if-revision") {
-      conditions.append(.modified(StoreRevision(revision)))
+      conditions.append(.modified(Revision(revision)))
     }
     if let value = arguments.bytes(of: "if-value") { conditions.append(.value(value)) }
     guard conditions.count < 2 else {

@@ -1,6 +1,7 @@
 import RoostBase
 import RoostCLI
 import RoostClient
+import RoostWire
 
 /// Implements `kvctl put -- COMMAND`, which keeps a key on a lease while the command runs.
 ///
