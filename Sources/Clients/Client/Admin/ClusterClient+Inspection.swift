@@ -66,14 +66,8 @@ extension ClusterClient {
     var failures: [RoostError.EndpointFailure] = []
     for (index, nodeResult, clusterResult) in responses {
       let address = configuration.endpoints[index]
-      if case .failed(let failure) = nodeResult {
-        let reason = failure.endpoints.first { $0.address == address }?.failure
-        failures.append(.init(address: address, failure: reason ?? "timed out"))
-        continue
-      }
-      guard case .replied(let bytes) = nodeResult, let node = try? NodeStatus(decodingAll: bytes)
-      else {
-        failures.append(.init(address: address, failure: nodeResult.failureMessage))
+      guard let node = nodeResult.nodeStatus else {
+        failures.append(.init(address: address, failure: nodeResult.failureMessage(at: address)))
         continue
       }
       merger.add(node, from: address)
@@ -145,8 +139,16 @@ extension Entry where Value == [UInt8] {
 }
 
 extension CallResult {
-  /// The error message for a response that couldn't be decoded as a node status.
-  var failureMessage: String {
+  var nodeStatus: NodeStatus? {
+    guard case .replied(let bytes) = self else { return nil }
+    return try? NodeStatus(decodingAll: bytes)
+  }
+
+  /// Returns the error message for a call to `address` that didn't produce a node status.
+  func failureMessage(at address: String) -> String {
+    if case .failed(let failure) = self {
+      return failure.endpoints.first { $0.address == address }?.failure ?? "timed out"
+    }
     guard case .replied(let bytes) = self, let reply = try? Reply(decodingAll: bytes),
       case .failure(let failure) = reply
     else { return "invalid response; check that the client and server versions match" }

@@ -14,15 +14,9 @@ public struct MemberReport: Sendable, Equatable, Codable {
 
   init(address: String, _ result: CallResult) {
     self.address = address
-    switch result {
-    case .replied(let bytes):
-      let decoded = try? NodeStatus(decodingAll: bytes)
-      status = decoded.map { MemberState($0) }
-      failure = decoded == nil ? result.failureMessage : nil
-    case .failed(let reason):
-      status = nil
-      failure = reason.endpoints.first { $0.address == address }?.failure ?? "timed out"
-    }
+    let state = result.nodeStatus.map { MemberState($0) }
+    status = state
+    failure = state == nil ? result.failureMessage(at: address) : nil
   }
 }
 
