@@ -348,8 +348,7 @@ actor ClientEngine: LoopDriver {
     }
     guard let link = links.removeValue(forKey: id) else { return }
     addressBook.didFail(link.address, of: link.endpoint)
-    onEvent?(.disconnected(names[link.endpoint], reason: reason))
-    machine.didDisconnect(id, because: reason, now: self.now, into: &effects)
+    fail(id, link.endpoint, because: reason)
   }
 
   /// Closes a connection at the state machine's request.

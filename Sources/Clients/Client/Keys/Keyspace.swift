@@ -209,8 +209,7 @@ extension Keyspace {
   }
 
   /// Runs a conditional write, returning `nil` if the condition fails.
-  private func conditionalWrite<Result>(_ write: () async throws -> Result) async throws -> Result?
-  {
+  func conditionalWrite<Result>(_ write: () async throws -> Result) async throws -> Result? {
     do { return try await write() } catch let error as RoostError {
       guard error.code == .conditionFailed else { throw error }
       return nil

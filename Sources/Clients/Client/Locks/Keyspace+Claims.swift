@@ -24,11 +24,9 @@ extension Keyspace {
   /// The result is `nil` if the key doesn't exist.
   package func touch(_ key: Key, under grant: Grant) async throws -> Entry<[UInt8]>? {
     let options = PutOptions(if: .present, expiration: .kept, guardedBy: grant, wantsPrevious: true)
-    do {
-      return try await cluster.update(path(key).bytes, .append([]), options).previous
-    } catch let error as RoostError where error.code == .conditionFailed {
-      return nil
-    }
+    return try await conditionalWrite {
+      try await cluster.update(path(key).bytes, .append([]), options)
+    }?.previous
   }
 
   /// Reserves `cost` on the timeline that `key` stores, staying at most `limit` ahead of now.
