@@ -32,7 +32,7 @@ package struct DeferredReader: Sendable {
     nextQuery = query
     for version in superseded.dropFirst(Int(reply.firstSuperseded)) {
       let entry = version.entry
-      guard version.changeIndex < reply.point.changeCount, query.covers(entry.key),
+      guard version.changeIndex < reply.point.changeCount, query.range.contains(entry.key),
         supersededKeys.insert(entry.key).inserted, entry.version > 0, query.matchesFilter(entry)
       else { continue }
       supersededEntries.append(query.keysOnly ? entry.keyOnly : entry)
@@ -52,7 +52,8 @@ package struct DeferredReader: Sendable {
     var entries = page.entries
     if !supersededKeys.isEmpty {
       entries.removeAll { [supersededKeys] in supersededKeys.contains($0.key) }
-      while let entry = supersededEntries.last, page.next == nil || !query.covers(entry.key) {
+      while let entry = supersededEntries.last, page.next == nil || !query.range.contains(entry.key)
+      {
         entries.append(supersededEntries.removeLast())
       }
       entries.sort { query.orders($0, before: $1) }
@@ -102,11 +103,6 @@ package struct DeferredReader: Sendable {
 }
 
 extension RangeQuery {
-  fileprivate func covers(_ key: [UInt8]) -> Bool {
-    !key.lexicographicallyPrecedes(range.start)
-      && range.end.map { key.lexicographicallyPrecedes($0) } ?? true
-  }
-
   fileprivate func matchesFilter(_ entry: KeyValue) -> Bool {
     guard let filter else { return true }
     return filter.modified.contains(entry.modified) && filter.created.contains(entry.created)

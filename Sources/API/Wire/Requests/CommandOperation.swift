@@ -80,6 +80,11 @@ package struct KeyRange: Hashable, Sendable {
 
   /// The range that covers the entire keyspace.
   package static var all: KeyRange { KeyRange(from: [], to: nil) }
+
+  package func contains(_ key: [UInt8]) -> Bool {
+    if key.lexicographicallyPrecedes(start) { return false }
+    return end.map { key.lexicographicallyPrecedes($0) } ?? true
+  }
 }
 
 /// A lock grant that must still be held for a write to succeed.

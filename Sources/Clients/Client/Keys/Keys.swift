@@ -27,11 +27,7 @@ public enum Keys: Sendable, Hashable {
     }
   }
 
-  func contains(_ key: Key) -> Bool {
-    let range = range
-    guard !key.bytes.lexicographicallyPrecedes(range.start) else { return false }
-    return range.end.map { key.bytes.lexicographicallyPrecedes($0) } ?? true
-  }
+  func contains(_ key: Key) -> Bool { range.contains(key.bytes) }
 
   var range: KeyRange {
     switch self {

@@ -125,13 +125,6 @@ struct ChangeRecord {
   }
 }
 
-extension KeyRange {
-  func contains(_ key: [UInt8]) -> Bool {
-    if key.lexicographicallyPrecedes(start) { return false }
-    return end.map { key.lexicographicallyPrecedes($0) } ?? true
-  }
-}
-
 extension WatchEvent.Change {
   var traceDescription: String {
     "\(isRemoval ? "removal" : "change") of \(text(entry.key)) at \(entry.modified)"
