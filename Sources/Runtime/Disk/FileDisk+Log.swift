@@ -20,8 +20,7 @@ private final class OpenLogFile: Sendable {
 
 /// A cache of the most recently written log segment, opened for direct I/O.
 private struct OpenFiles {
-  private static let limit = 1
-  private var entries: [(name: String, file: OpenLogFile)] = []
+  private var cached: (name: String, file: OpenLogFile)?
   /// Whether the files are written through io_uring.
   ///
   /// The kernel can complete io_uring writes after this process exits. Each file therefore gets a
@@ -35,10 +34,9 @@ private struct OpenFiles {
   init(forRing usesIOUring: Bool) { self.usesIOUring = usesIOUring }
 
   mutating func file(_ name: String, in files: DataFiles) throws(SystemError) -> OpenLogFile {
-    if let cached = entries.last(where: { $0.name == name }) { return cached.file }
+    if let cached, cached.name == name { return cached.file }
     let file = OpenLogFile(try openFile(name, in: files))
-    if entries.count == Self.limit { entries.removeFirst() }
-    entries.append((name, file))
+    cached = (name, file)
     return file
   }
 

@@ -69,7 +69,7 @@ package final class FileDisk: Disk {
   }
 
   /// A file descriptor that becomes readable when ``takeCompletions()`` has results.
-  package var notificationDescriptor: Int32 { completions.descriptor }
+  package var notificationDescriptor: Int32 { completions.signal.descriptor }
 
   package func list() throws(DiskError) -> [String] { try files.list() }
 
@@ -170,7 +170,7 @@ package final class FileDisk: Disk {
   /// call. Also, the kernel may signal the descriptor after a write's completion has already been
   /// collected.
   package func clearNotification() {
-    completions.clearSignal()
+    completions.signal.clear()
     while let next = blockedWrites.first {
       guard logWriter.write(next.buffer, to: next.name, at: next.offset, number: next.id) else {
         return scheduleWriteRetry()
@@ -245,14 +245,10 @@ final class DiskCompletionQueue: Sendable {
 
   init() throws(SystemError) { signal = try Signal() }
 
-  var descriptor: Int32 { signal.descriptor }
-
   func add(_ completion: DiskCompletion) {
     list.withLock { $0.append(completion) }
     signal.raise()
   }
-
-  func clearSignal() { signal.clear() }
 
   func take() -> [DiskCompletion] {
     list.withLock { list in
