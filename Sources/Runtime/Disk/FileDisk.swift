@@ -251,9 +251,6 @@ final class DiskCompletionQueue: Sendable {
   }
 
   func take() -> [DiskCompletion] {
-    list.withLock { list in
-      defer { list.removeAll() }
-      return list
-    }
+    list.withLock { exchange(&$0, with: []) }
   }
 }

@@ -48,9 +48,6 @@ final class DNSResolver: Sendable {
   }
 
   func takeResults() -> [(ConnectionID, Resolution)] {
-    state.withLock { state in
-      defer { state.results = [] }
-      return state.results
-    }
+    state.withLock { exchange(&$0.results, with: []) }
   }
 }

@@ -40,10 +40,7 @@ final class InProcessClients: InProcessNodes {
   /// activity on any connection.
   func takeOpened() -> [MemoryPipe]? {
     guard hasEvents.exchange(false, ordering: .acquiringAndReleasing) else { return nil }
-    return acceptQueue.withLock { acceptQueue in
-      defer { acceptQueue.pending = [] }
-      return acceptQueue.pending
-    }
+    return acceptQueue.withLock { exchange(&$0.pending, with: []) }
   }
 
   /// Closes the connections that haven't been accepted and rejects new ones.

@@ -24,10 +24,7 @@ final class BackupReceiver {
 
   /// Removes and returns the progress and results for the server.
   func takeEvents() -> [(RestoreEvent, ClusterIdentity)] {
-    mailbox.events.withLock { events in
-      defer { events = [] }
-      return events
-    }
+    mailbox.events.withLock { exchange(&$0, with: []) }
   }
 
   func perform(_ step: RestoreStep, for identity: ClusterIdentity) {

@@ -121,10 +121,7 @@ package final class EventLoop: SerialExecutor {
   ///
   /// This method is thread-safe.
   package func wakeUp() {
-    let needsWakeup = mailbox.withLock { mailbox in
-      defer { mailbox.isWakeupPending = true }
-      return !mailbox.isWakeupPending
-    }
+    let needsWakeup = mailbox.withLock { !exchange(&$0.isWakeupPending, with: true) }
     if needsWakeup { wakeupSignal.raise() }
   }
 
