@@ -266,7 +266,7 @@ extension NodeConfiguration {
     var members: [(id: UInt64, address: String)] = []
     var seen: Set<String> = []
     for (id, text) in peers.sorted(by: { $0.key < $1.key }) {
-      guard Self.isValidAddress(text) else { throw .invalidAddress(text) }
+      guard Self.host(of: text) != nil else { throw .invalidAddress(text) }
       let address = SocketAddress(text)?.description ?? text
       // Host names are case-insensitive, but socket paths aren't.
       guard seen.insert(SocketAddress(text) == nil ? address.lowercased() : address).inserted else {
@@ -308,9 +308,6 @@ extension NodeConfiguration {
       """
     )
   }
-
-  /// Returns whether `text` is a well-formed socket address or host name with a port.
-  static func isValidAddress(_ text: String) -> Bool { host(of: text) != nil }
 
   /// Returns the host of `address` as it appears in certificates, or `nil` if the address is
   /// invalid.

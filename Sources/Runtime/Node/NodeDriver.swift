@@ -113,10 +113,6 @@ final class NodeDriver {
           log: configuration.log
         )
       }
-    } catch {
-      throw NodeError(error, "\(error)")
-    }
-    do throws(SystemError) {
       adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
       throw NodeError(error, "\(error)")
