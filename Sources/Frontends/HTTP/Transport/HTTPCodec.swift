@@ -335,9 +335,9 @@ package struct HTTPCodec: ConnectionCodec {
     _ output: inout CodecOutput
   ) -> HTTPTurn {
     var turn = HTTPTurn(
-      context,
-      configuration,
-      head,
+      context: context,
+      configuration: configuration,
+      head: head,
       exchangeID: requestCount,
       responseState: responseState
     )

@@ -74,8 +74,8 @@ package struct HTTPTurn: Sendable {
   }
 
   package var context: CodecContext
-  package var output: CodecOutput
-  package var outbox: Outbox
+  package var output = CodecOutput()
+  package var outbox = Outbox()
   var unsentBody = HTTPBodyQueue()
   let configuration: HTTPConfiguration
   let head: HTTPHead
@@ -87,22 +87,6 @@ package struct HTTPTurn: Sendable {
   private(set) var isAborted = false
   /// The time at which the codec calls the exchange's `handleTimer(_:)` method.
   package var timerDeadline = Instant.distantFuture
-
-  init(
-    _ context: CodecContext,
-    _ configuration: HTTPConfiguration,
-    _ head: HTTPHead,
-    exchangeID: UInt64,
-    responseState: ResponseState
-  ) {
-    self.context = context
-    self.configuration = configuration
-    self.head = head
-    self.exchangeID = exchangeID
-    self.responseState = responseState
-    output = CodecOutput()
-    outbox = Outbox()
-  }
 
   // MARK: Submitting requests
 
