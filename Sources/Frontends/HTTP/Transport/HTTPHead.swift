@@ -95,10 +95,7 @@ struct HTTPHead: Equatable, Sendable {
     needsLeader = headers["grpc-metadata-hasleader"] == "true"
     let metadata = headers["grpc-metadata-token"] ?? headers["grpc-metadata-authorization"]
     token = try (metadata ?? headers["authorization"]).map(Self.token)
-    for option in headers.connectionOptions {
-      if option == "close" { isPersistent = false }
-      if option == "keep-alive", isHTTP10 { isPersistent = true }
-    }
+    if headers.connectionOptions.contains("keep-alive") { isPersistent = true }
     if headers.connectionOptions.contains("close") { isPersistent = false }
     if let expectation = headers["expect"] {
       guard expectation.lowercased() == "100-continue" else {

@@ -74,9 +74,7 @@ package struct HTTPResponse: Equatable, Sendable {
     for header in headers { output += "\(header.name): \(header.value)\r\n".utf8 }
     // Stored values are untrusted, so stop browsers from sniffing them as HTML or JavaScript.
     output += "X-Content-Type-Options: nosniff\r\n".utf8
-    if !headers.contains(where: { $0.name == "Cache-Control" }) {
-      output += "Cache-Control: no-store\r\n".utf8
-    }
+    output += "Cache-Control: no-store\r\n".utf8
     if !isPersistent { output += "Connection: close\r\n".utf8 }
   }
 }
