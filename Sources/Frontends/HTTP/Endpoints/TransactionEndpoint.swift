@@ -27,12 +27,10 @@ enum TransactionEndpoint {
     else {
       throw HTTPError(.badRequest, "expected a JSON object with only 'if', 'then', and 'else' keys")
     }
-    var compares: [Compare] = []
-    for step in try steps("if", in: value) { compares.append(try compare(step)) }
     return TransactionOperation(
-      compares: compares,
-      then: try operations("then", in: value),
-      otherwise: try operations("else", in: value)
+      compares: try steps("if", in: value).map(compare),
+      then: try steps("then", in: value).map(operation),
+      otherwise: try steps("else", in: value).map(operation)
     )
   }
 
@@ -52,13 +50,6 @@ enum TransactionEndpoint {
       return steps
     default: throw HTTPError(.badRequest, "'\(name)' must be an array")
     }
-  }
-
-  private static func operations(
-    _ name: String,
-    in value: JSON
-  ) throws(HTTPError) -> [Operation] {
-    try steps(name, in: value).map(operation)
   }
 
   private static func compare(_ json: JSON) throws(HTTPError) -> Compare {
