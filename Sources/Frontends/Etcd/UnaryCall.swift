@@ -2,21 +2,17 @@
 ///
 /// Instances are immutable, so all calls to a method share one.
 final class UnaryCall: EtcdCall {
-  typealias RequestHandler =
-    @Sendable (
-      borrowing Span<UInt8>, inout EtcdTurn
-    ) throws(EtcdError) -> Void
-  typealias ReplyHandler =
+  typealias Handler =
     @Sendable (
       borrowing Span<UInt8>, inout EtcdTurn
     ) throws(EtcdError) -> Void
 
-  private let onRequest: RequestHandler
-  private let onReply: ReplyHandler
+  private let onRequest: Handler
+  private let onReply: Handler
 
   init(
-    onRequest: @escaping RequestHandler,
-    onReply: @escaping ReplyHandler = { (_, _) throws(EtcdError) in }
+    onRequest: @escaping Handler,
+    onReply: @escaping Handler = { (_, _) throws(EtcdError) in }
   ) {
     self.onRequest = onRequest
     self.onReply = onReply
