@@ -332,7 +332,8 @@ package struct HTTP2Connection: Sendable {
     guard id > lastStreamID, !isShuttingDown else { return nil }
     lastStreamID = id
     guard let fields, streams.count < limits.maxConcurrentStreams else {
-      reset(id, fields == nil ? .enhanceYourCalm : .refusedStream, into: &outbox)
+      let error: HTTP2Error = fields == nil ? .enhanceYourCalm : .refusedStream
+      outbox.append { $0.appendFrame(.reset, stream: id, payload: error.rawValue) }
       return nil
     }
     var stream = HTTP2Stream(receiveWindow: limits.streamWindow, sendWindow: initialSendWindow)
@@ -476,15 +477,5 @@ package struct HTTP2Connection: Sendable {
       bytes.append(bigEndian: streamID)
       bytes.append(bigEndian: error.rawValue)
     }
-  }
-
-  /// Closes a stream immediately by sending RST_STREAM.
-  package mutating func reset(
-    _ stream: UInt32,
-    _ error: HTTP2Error,
-    into outbox: inout Outbox
-  ) {
-    removeStream(stream)
-    outbox.append { $0.appendFrame(.reset, stream: stream, payload: error.rawValue) }
   }
 }
