@@ -110,8 +110,7 @@ package struct GRPCHead: Equatable, Sendable {
       if (0x20...0x7E).contains(byte), byte != UInt8(ascii: "%") {
         bytes.append(byte)
       } else {
-        bytes.append(UInt8(ascii: "%"))
-        for digit in [byte >> 4, byte & 15] { bytes.append(digit < 10 ? 48 + digit : 55 + digit) }
+        bytes += "%\(String(hexadecimal: byte).uppercased())".utf8
       }
     }
     return bytes

@@ -129,9 +129,7 @@ enum WriteCalls {
     }
   } onReply: { (reply, turn) throws(EtcdError) in
     guard case .written(let result) = try Reply(reply) else { throw .unexpectedReply }
-    let header = turn.header(result.revision)
-    turn.respond { output in
-      header.encode(into: &output)
+    turn.respondWithHeader(at: result.revision) { output in
       result.previous?.encodeForEtcd(field: 2, into: &output)
     }
   }
