@@ -29,9 +29,10 @@ struct RedisSortedSet: Sendable {
 
   var count: Int { hash.count }
 
-  subscript(rank: Int) -> Entry {
-    let field = fields[rank]
-    return Entry(member: hash.encoded[field.name], score: Self.score(in: hash.encoded[field.value]))
+  subscript(rank: Int) -> Entry { decode(fields[rank]) }
+
+  private func decode(_ field: RedisHash.Field) -> Entry {
+    Entry(member: hash.encoded[field.name], score: Self.score(in: hash.encoded[field.value]))
   }
 
   /// Decodes a field's value.
@@ -49,25 +50,13 @@ struct RedisSortedSet: Sendable {
 
   func rank(of member: [UInt8], _ meter: inout WorkMeter) throws(CommandInterruption) -> Int? {
     guard let value = try hash.values(of: [member], &meter)[0] else { return nil }
-    return firstRank { fields[$0].value.lowerBound >= value.startIndex }
+    return fields.partitionPoint { $0.value.lowerBound < value.startIndex }
   }
 
   /// Returns the ranks of the members whose scores are in `range`.
   func ranks(in range: ScoreRange) -> Range<Int> {
-    let start = firstRank { range.isAboveMin(self[$0].score) }
-    return start..<max(start, firstRank { !range.isBelowMax(self[$0].score) })
-  }
-
-  /// Returns the first rank that satisfies the predicate, or `count` if none does.
-  ///
-  /// All matching ranks must come last.
-  private func firstRank(where isMatch: (Int) -> Bool) -> Int {
-    var (low, high) = (0, count)
-    while low < high {
-      let middle = (low + high) / 2
-      if isMatch(middle) { high = middle } else { low = middle + 1 }
-    }
-    return low
+    let start = fields.partitionPoint { !range.isAboveMin(decode($0).score) }
+    return start..<max(start, fields.partitionPoint { range.isBelowMax(decode($0).score) })
   }
 
   mutating func remove(_ members: [[UInt8]], _ meter: inout WorkMeter) throws(CommandInterruption) {
@@ -101,7 +90,7 @@ struct RedisSortedSet: Sendable {
     var copiedCount = 0
     for entry in entries.sorted(by: Self.precedes) {
       // Another protocol may have stored the fields out of order.
-      let rank = max(firstRank { Self.precedes(entry, self[$0]) }, copiedCount)
+      let rank = max(fields.partitionPoint { !Self.precedes(entry, decode($0)) }, copiedCount)
       result.append(fields[copiedCount..<rank], of: hash)
       copiedCount = rank
       var score: [UInt8] = []
