@@ -21,7 +21,7 @@ enum NumberCommands {
       return .deferredInteger(operations: [operationIndex], base: 0)
     }
     let sum = try sum(of: try turn.string(at: key), delta)
-    try turn.transaction.putCoalescing(StoredValue.string(Array(String(sum).utf8)).encoded, at: key)
+    try turn.transaction.putCoalescing(StoredValue.encode(string: Array(String(sum).utf8)), at: key)
     return .integer(sum)
   }
 

@@ -233,6 +233,6 @@ struct RedisTurn: Sendable {
     at key: RedisKey,
     _ lifetime: RedisEntry.Lifetime? = .unbounded
   ) throws(CommandInterruption) {
-    try transaction.put(StoredValue.string(text).encoded, at: key, lifetime)
+    try transaction.put(StoredValue.encode(string: text), at: key, lifetime)
   }
 }

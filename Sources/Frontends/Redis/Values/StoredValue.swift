@@ -45,13 +45,8 @@ enum StoredValue: Sendable {
     return (.string(bytes), bytes.count)
   }
 
-  var encoded: [UInt8] {
-    switch self {
-    case .string(let text): text.starts(with: Self.magic) ? Self.stringHeader + text : text
-    case .hash(let hash), .set(let hash): hash.encoded
-    case .list(let list): list.encoded
-    case .sortedSet(let set): set.hash.encoded
-    }
+  static func encode(string text: [UInt8]) -> [UInt8] {
+    text.starts(with: magic) ? stringHeader + text : text
   }
 
   var typeName: String {
