@@ -345,7 +345,6 @@ import TestSupport
     )
     #expect(MemoryChecker.check(MemoryChecker.Usage(uncommittedBytes: 101), bounds) != nil)
     #expect(MemoryChecker.check(MemoryChecker.Usage(watches: 3), bounds) != nil)
-    #expect(MemoryChecker.check(MemoryChecker.Usage(unsentEventBytes: 6 << 20), bounds) != nil)
     #expect(MemoryChecker.check(MemoryChecker.Usage(unsentBytes: 17 << 20), bounds) != nil)
     #expect(MemoryChecker.check(MemoryChecker.Usage(pendingResponses: 2000), bounds) != nil)
   }

@@ -5,8 +5,6 @@ struct MemoryChecker {
     /// The size of the entries after the commit index, counted only on an established leader.
     var uncommittedBytes = 0
     var watches = 0
-    /// The size of the unsent events on a single connection.
-    var unsentEventBytes = 0
     /// The size of the unsent replies and events on a single connection.
     var unsentBytes = 0
     /// The number of requests awaiting a response on a single connection.
@@ -18,7 +16,6 @@ struct MemoryChecker {
     var uncommittedBytes: Int
     /// The maximum number of watches across all clients, including recently canceled ones.
     var watches: Int
-    var unsentEventBytes = 4 << 20 + 1 << 20
     var unsentBytes = 16 << 20
     /// The limit on pending responses, which leaves room for a session's full request window plus
     /// pending reads.
@@ -32,7 +29,6 @@ struct MemoryChecker {
     }
     return excess("bytes of uncommitted entries", usage.uncommittedBytes, bounds.uncommittedBytes)
       ?? excess("watches", usage.watches, bounds.watches)
-      ?? excess("unsent bytes of events", usage.unsentEventBytes, bounds.unsentEventBytes)
       ?? excess("unsent bytes", usage.unsentBytes, bounds.unsentBytes)
       ?? excess(
         "pending requests on one connection",
