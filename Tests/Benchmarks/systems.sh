@@ -170,6 +170,7 @@ start_etcd() {
   if [ -n "$TLS_DIR" ]; then
     scheme=https
     # kvbench doesn't send ALPN, so gRPC needs a port that isn't shared with HTTP.
+    local -x GRPC_ENFORCE_ALPN_ENABLED=false
     "$program" --help 2>&1 | grep -q listen-client-http-urls ||
       { echo "etcd-tls requires etcd 3.5.8 or later; set ETCD_BIN" >&2; return 1; }
     flags=(--listen-client-http-urls "https://$(endpoint $((4 + $2)))"
