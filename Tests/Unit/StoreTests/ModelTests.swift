@@ -38,7 +38,8 @@ import Testing
     var limits = Self.limits
     limits.historyBytes = 1200
     let state = ReplicatedState(limits: limits)
-    #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
+    let difference = try Self.firstDifference(seed: seed, steps: Self.steps, state)
+    #expect(difference == nil)
   }
 
   /// Regression seeds for which `nextDeadline` differed from the model's.
@@ -61,7 +62,8 @@ import Testing
     state.keyspace = MVCCStore(revision: revision, oldestRevision: revision, firstChange: 1 << 40)
     state.time = ClusterTime(1 << 63)
     state.appliedIndex = LogIndex(.max - 1_000_000)
-    #expect(try Self.firstDifference(seed: seed, steps: Self.steps, state) == nil)
+    let difference = try Self.firstDifference(seed: seed, steps: Self.steps, state)
+    #expect(difference == nil)
   }
 
   #if INJECTED_BUGS
@@ -108,7 +110,7 @@ import Testing
         return "step \(step): \(batch[index])\n  got \(pair.0)\n  expected \(pair.1)"
       }
       if let difference = try stateDifference(driver, model) {
-        return "step \(step): \(difference)"
+        return "step \(step): \(difference)\n  after \(batch)"
       }
       for reply in replies { workload.observe(reply) }
       let query = workload.query()
@@ -132,7 +134,7 @@ import Testing
     }
     if state.revision.rawValue != model.revision { return "revision \(state.revision)" }
     if state.oldestRevision.rawValue != model.oldestRevision {
-      return "oldest \(state.oldestRevision)"
+      return "oldest revision \(state.oldestRevision), expected \(model.oldestRevision)"
     }
     if state.nextDeadline?.rawValue != model.nextDeadline {
       let (actual, expected) = (state.nextDeadline?.rawValue ?? 0, model.nextDeadline ?? 0)

@@ -496,7 +496,9 @@ extension Model {
 
   private var historyBytes: UInt64 {
     log[discardedCount...].reduce(0) { sum, change in
-      sum + 128 + UInt64(change.old.map { $0.key.count + $0.value.count } ?? 0)
+      let replaced = change.old.map { $0.key.count + $0.value.count } ?? 0
+      let tombstone = change.new == nil ? max(change.key.count - 32, 0) : 0
+      return sum + UInt64(128 + replaced + tombstone)
     }
   }
 
