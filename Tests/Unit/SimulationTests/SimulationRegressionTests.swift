@@ -130,7 +130,7 @@ import Testing
   /// busy disks.
   // Invariants: D28.
   @Test(.slow) func membersStaggerSnapshots() {
-    var plan = SimulationPlan(faultFreeSeed: 4, duration: scaled(9, full: 12) * Self.second)
+    var plan = SimulationPlan(faultFreeSeed: 4, duration: scaled(9, full: 18) * Self.second)
     // With a lower threshold, the first requests make snapshots overdue, and those don't wait.
     plan.snapshotByteCount = scaled(1200, full: 12_000)
     if !isFullTestRun {
