@@ -25,7 +25,7 @@ struct KeySearch: HTTPExchange {
   private var scannedCount = 0
   private var responseByteCount = 0
 
-  var heldByteCount: Int { responseByteCount + 256 * matches.count }
+  var heldByteCount: Int { matcher.byteCount + responseByteCount + 256 * matches.count }
 
   init(_ call: inout HTTPCall) throws(HTTPError) {
     let prefix = try call.target.takeKey("prefix") ?? []
@@ -100,6 +100,8 @@ private struct SubstringMatcher: Sendable {
   private let pattern: [UInt8]
   /// For each prefix of the pattern, the length of its longest proper prefix that is also a suffix.
   private var borders = [0]
+
+  var byteCount: Int { pattern.count + MemoryLayout<Int>.stride * borders.count }
 
   init(_ text: [UInt8]) {
     pattern = text.map(Self.lowercased)
