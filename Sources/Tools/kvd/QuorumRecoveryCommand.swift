@@ -24,22 +24,22 @@ enum QuorumRecoveryCommand {
       throw .system("\(error)")
     }
     if try QuorumRecovery.resume(at: path) {
-      printMessage("Completed the interrupted quorum recovery.")
+      Process.printError("Completed the interrupted quorum recovery.")
       printNextSteps()
       return 0
     }
     let recovery = try QuorumRecovery(
       of: path,
       salvages: options.salvages,
-      progress: printMessage
+      progress: Process.printError
     )
     printSummary(recovery.finding)
     if !options.isConfirmed, !confirm() {
-      printMessage("Nothing was changed.")
+      Process.printError("Nothing was changed.")
       return NodeExitCode.usage
     }
     let oldFilesPath = try recovery.perform(as: cluster.map { RoostClusterID($0) })
-    printMessage(
+    Process.printError(
       "Member \(recovery.finding.member) now forms a cluster. Old files: \(oldFilesPath)"
     )
     printNextSteps()
@@ -47,20 +47,20 @@ enum QuorumRecoveryCommand {
   }
 
   private static func printSummary(_ finding: QuorumRecovery.Finding) {
-    printMessage(
+    Process.printError(
       """
       Member \(finding.member) of cluster \(finding.cluster) has \(finding.keyCount) keys. Its log \
       ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )
-    for line in finding.corruptions + finding.droppedKeys { printMessage("warning: \(line)") }
-    if let line = finding.clockWarning { printMessage("warning: \(line)") }
+    for line in finding.corruptions + finding.droppedKeys { Process.printError("warning: \(line)") }
+    if let line = finding.clockWarning { Process.printError("warning: \(line)") }
     guard !finding.otherMembers.isEmpty else { return }
     let others = finding.otherMembers.map { "\($0)" }.joined(
       separator: finding.otherMembers.count == 2 ? " and " : ", "
     )
     let isSingular = finding.otherMembers.count == 1
-    printMessage(
+    Process.printError(
       """
       \(isSingular ? "Member" : "Members") \(others) will be removed permanently, and any writes
       missing from this log will be lost. If another member survived, compare the logs
@@ -72,7 +72,7 @@ enum QuorumRecoveryCommand {
 
   private static func confirm() -> Bool {
     guard Process.isInteractive else {
-      printMessage("error: cannot ask for confirmation without a terminal; pass --yes")
+      Process.printError("error: cannot ask for confirmation without a terminal; pass --yes")
       return false
     }
     Process.prompt("Create a single-node cluster? [y/N] ")
@@ -80,7 +80,7 @@ enum QuorumRecoveryCommand {
   }
 
   private static func printNextSteps() {
-    printMessage(
+    Process.printError(
       """
       Start the node. A single-node cluster has no fault tolerance, so also start the other nodes
       with empty data directories, and add them:
@@ -88,6 +88,4 @@ enum QuorumRecoveryCommand {
       """
     )
   }
-
-  private static func printMessage(_ text: String) { Process.printError(text) }
 }
