@@ -77,8 +77,22 @@ import Testing
     #expect(try session.require("kvctl backup check file").output.contains("valid: 2 keys"))
   }
 
-  @Test(.slow, arguments: [false, true])
-  func restartedNodeServesNoDataBeforeApplyingAuthChange(removesUser: Bool) async throws {
+  private func corruptMarker(in directory: String, _ session: KvctlSession) throws {
+    try session.require(
+      """
+      LC_ALL=C grep -abo MARKER -r \(directory) |
+        while IFS=: read -r file offset _; do
+          printf X | dd of="$file" bs=1 seek="$offset" conv=notrunc
+        done
+      """
+    )
+  }
+
+  @Test(.slow, arguments: [false, true], [false, true])
+  func restartedNodeServesNoDataBeforeApplyingAuthChange(
+    removesUser: Bool,
+    corruptsLog: Bool
+  ) async throws {
     let source = try Servers(1)
     defer { source.shutDown() }
     let sourceSession = KvctlSession(servers: source)
@@ -89,6 +103,7 @@ import Testing
     defer { servers.shutDown() }
     let node = try await servers.leader()
     let session = KvctlSession(servers: servers)
+    try session.require("kvctl put marker MARKER")
     if removesUser {
       try session.enableAuth(addingUser: "app", rules: "backup 'read k'")
       try session.require("kvctl user remove app --yes")
@@ -99,6 +114,8 @@ import Testing
     let socket = ["unix:\(servers.directory)/d\(node)/admin.socket"]
     try session.require("kvctl get k", through: socket)
     for member in 1...3 { servers.crash(member) }
+    // Recovery truncates the log at the marker, which precedes every auth change.
+    if corruptsLog { try corruptMarker(in: "\(servers.directory)/d\(node)", session) }
     try servers.start(node, ["--bootstrap"])
     #expect(
       try session.require("kvctl get k --local", through: socket).output == "secret"
@@ -106,16 +123,20 @@ import Testing
     try session.require("kvctl backup create --local owner", through: socket)
 
     let kvctl = removesUser ? "kvctl --token-file app" : "kvctl"
-    let cases: [(String, Int32)] = [
-      ("get k --local", 6), ("backup create --local file", 11), ("status", 11),
-    ]
+    var cases: [(String, Int32)] = [("get k --local", 6), ("backup create --local file", 11)]
+    if corruptsLog {
+      let doctor = try session.run("\(kvctl) doctor", through: [servers.endpoint(node)])
+      #expect(doctor.output.contains("has an incomplete log"), "\(doctor)")
+    } else {
+      cases.append(("status", 11))
+    }
     for (command, code) in cases {
       let result = try session.run("\(kvctl) \(command)", through: [servers.endpoint(node)])
       #expect(result.code == code && result.output.isEmpty, "\(command): \(result)")
       #expect(code != 11 || result.standardError.contains("admin socket"), "\(command): \(result)")
     }
 
-    try servers.start(node % 3 + 1, ["--bootstrap"])
+    for member in 1...3 where member != node { try servers.start(member, ["--bootstrap"]) }
     let admin = removesUser ? "kvctl" : "kvctl --token-file admin"
     let read = "\(admin) get k --local"
     _ = try await eventually({ try session.run(read, through: [servers.endpoint(node)]) }) {

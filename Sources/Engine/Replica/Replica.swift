@@ -102,7 +102,9 @@ package struct Replica: Sendable {
   var quotaMonitor = QuotaMonitor()
   var leaderTracker: LeaderTracker
   /// The last entry that could change permissions and was still unapplied at startup, if any.
-  var lastRecoveredAuthChange: LogPosition?
+  var lastRecoveredAuthChange = LogPosition.start
+  /// The last entry that was missing at startup because of corruption, if any.
+  let lastLostEntry: LogPosition
   /// The newest membership that was known to be committed but was still unapplied at startup.
   package let recoveredMembership: Membership
   #if INJECTED_BUGS
@@ -141,6 +143,7 @@ package struct Replica: Sendable {
         && $0.index <= initialState.commitHint
     }
     recoveredMembership = entry?.membership ?? .none
+    lastLostEntry = initialState.lastPositionBeforeCorruption
     noteAuthChanges(in: initialState.entries)
   }
 

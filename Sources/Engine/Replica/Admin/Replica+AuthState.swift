@@ -29,10 +29,12 @@ extension Replica {
   ///
   /// The commit index on disk lags behind the log, so a restart can undo an auth change that this
   /// node had already applied. Only a leader can tell whether the change was committed.
-  func hasStalePermissions(for credential: Credential) -> Bool {
-    guard let change = lastRecoveredAuthChange, applied < change.index, credential != .owner else {
-      return false
-    }
+  ///
+  /// Any entry lost to corruption may have been an auth change. That doesn't restrict the status,
+  /// which operators need to diagnose the corruption.
+  func hasStalePermissions(for credential: Credential, isStatus: Bool = false) -> Bool {
+    let change = isStatus || lastLostEntry == .start ? lastRecoveredAuthChange : lastLostEntry
+    guard applied < change.index, credential != .owner else { return false }
     // If an earlier index was committed in a later term, the change was overwritten.
     return consensus.snapshotMetadata(at: applied).map { $0.term <= change.term } ?? true
   }
@@ -40,11 +42,13 @@ extension Replica {
   /// Returns the error for a status request or local backup that can't be authorized yet, if any.
   ///
   /// A node that has applied nothing has no data to protect, so it can report its status.
-  package func stalePermissionsError(for credential: Credential) -> Failure? {
-    guard applied > .zero, hasStalePermissions(for: credential) else { return nil }
+  package func stalePermissionsError(for credential: Credential, isStatus: Bool) -> Failure? {
+    guard applied > .zero, hasStalePermissions(for: credential, isStatus: isStatus) else {
+      return nil
+    }
     return .permissionDenied(
       """
-      the node restarted with an auth change that it can't apply without a leader; retry later, \
+      the node restarted and needs a leader to confirm who may read its data; retry later, \
       or use the admin socket in its data directory
       """
     )

@@ -288,7 +288,7 @@ extension Replica {
       let reason = "it has had no leader since it started; stop it and copy its data directory"
       return effects.reply(Failure(.unsupported, bytes: Array(reason.utf8)), to: client)
     }
-    if let failure = stalePermissionsError(for: client.credential) {
+    if let failure = stalePermissionsError(for: client.credential, isStatus: false) {
       return effects.reply(failure, to: client)
     }
     guard applier.isBetweenEntries else { return reads.pendingCopies.append(client) }

@@ -81,7 +81,7 @@ extension Server {
     if let failure = replica.state.authorizationError(of: access, by: credential) { return failure }
     // The replica authorizes a backup again when it copies the state, which may be more recent.
     if case .backup = access { return nil }
-    return replica.stalePermissionsError(for: credential)
+    return replica.stalePermissionsError(for: credential, isStatus: true)
   }
 
   /// The reply to a liveness probe, which has only the information that needs no permission.
