@@ -51,7 +51,8 @@ enum HTTPServerFuzzer {
   ) {
     node[id].received = []
     node[id].unsent += "GET \(path) HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8
-    node.turn(observe: rejectExit)
+    // The scheduler may defer the request to a later turn.
+    for _ in 0..<4 where node[id].received.isEmpty { node.turn(observe: rejectExit) }
     precondition(node[id].received.starts(with: "HTTP/1.1 200 OK".utf8), "no response for \(path)")
   }
 

@@ -37,6 +37,8 @@ fuzz() {
   local options=(-max_len=9000)
   if [[ $1 == all ]]; then unset ROOST_FUZZ; else export ROOST_FUZZ=$1; fi
   [[ $1 != http ]] || options=(-max_len=4096 -dict=Tests/Fuzzing/http.dict)
+  # Swift's backtracer is so slow that libFuzzer would report a crash as a timeout.
+  export SWIFT_BACKTRACE=enable=no
   exec .build/fuzz/release/kvfuzz "${options[@]}" -timeout=20 -rss_limit_mb=2048 \
     -max_total_time="$seconds" -artifact_prefix=".build/fuzz/found/$1-" ".build/fuzz/corpus/$1"
 }
