@@ -42,6 +42,11 @@ enum HTTPRouter {
     do throws(HTTPError) {
       let exchange = try route(&call, routes)
       try call.target.rejectUnknownParameters()
+      // Ignoring a precondition would turn a conditional write into an unconditional one.
+      let isConditional = (call.head.ifMatch ?? call.head.ifNoneMatch) != nil
+      if isConditional, call.method != .get, call.target.path(after: "/v1/keys/") == nil {
+        throw HTTPError(.badRequest, "If-Match and If-None-Match apply only to /v1/keys/KEY")
+      }
       return exchange
     } catch {
       // No endpoint accepts OPTIONS, so each one rejects it with the list of its methods.
@@ -58,10 +63,6 @@ enum HTTPRouter {
   ) throws(HTTPError) -> any HTTPExchange {
     if let key = call.target.path(after: "/v1/keys/") {
       return try KeyEndpoint.exchange(for: &call, key: key)
-    }
-    // Ignoring a precondition would turn a conditional write into an unconditional one.
-    guard call.method == .get || (call.head.ifMatch ?? call.head.ifNoneMatch) == nil else {
-      throw HTTPError(.badRequest, "If-Match and If-None-Match apply only to /v1/keys/KEY")
     }
     if let key = call.target.path(after: "/v1/entries/") {
       return try KeyEndpoint.readEntry(&call, key: key)

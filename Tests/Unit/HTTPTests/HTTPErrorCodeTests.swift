@@ -17,6 +17,8 @@ import Testing
     ("pathNotFound", 404, "GET /v2" + host), ("keyNotFound", 404, "GET /v1/keys/a" + host),
     ("leaseNotFound", 404, "GET /v1/leases/x" + host),
     ("methodNotAllowed", 405, "PATCH /v1/keys/a" + host),
+    ("methodNotAllowed", 405, "PUT /v1/entries/a" + host + "If-None-Match: *\n"),
+    ("pathNotFound", 404, "PUT /v2" + host + "If-None-Match: *\n"),
     ("requestTimeout", 408, "PUT /v1/keys/a" + host + "Content-Length: 1\n"),
     ("tooLarge", 413, "PUT /v1/keys/a" + host + "Content-Length: 99999999\n"),
     ("expectationFailed", 417, "GET /" + host + "Expect: more\n"),
