@@ -1,6 +1,6 @@
-import RoostHTTP
 import RoostWire
 import Testing
+@testable import RoostHTTP
 
 @Suite struct ErrorsPageTests {
   @Test func errorTableMatchesErrorCodes() throws {
@@ -12,7 +12,7 @@ import Testing
     for code in ErrorCode.allCases {
       let mayHaveTakenEffect = code.execution == .unknown ? "**yes**" : "no"
       table += "| \(code.rawValue) | `\(code.name)` | \(mayHaveTakenEffect) | \(code.message) |"
-      table += " \(code.httpStatusCode) |\n"
+      table += " \(code.httpStatus.rawValue) |\n"
     }
     table += """
 

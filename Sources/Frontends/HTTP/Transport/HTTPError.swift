@@ -154,7 +154,4 @@ extension ErrorCode {
       .badRequest
     }
   }
-
-  /// The numeric HTTP status code for this error.
-  package var httpStatusCode: Int { httpStatus.rawValue }
 }
