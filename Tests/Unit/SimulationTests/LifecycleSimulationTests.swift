@@ -110,6 +110,14 @@ import Testing
     )
   }
 
+  /// A reused ID made two orders share a key, which looked like a partly applied transaction.
+  @Test func restoredClusterDoesNotReuseValueIDs() throws {
+    let cluster = SimulatedCluster(Self.makeSmallPlan(), frontends: allFrontends)
+    cluster.run(for: 2 * SimulationPlan.second)
+    let restored = try #require(cluster.restoredCopy())
+    #expect(restored.nextValueID - UInt64(restored.history.count) > cluster.nextValueID)
+  }
+
   @Test func restoresBackupThroughInit() {
     var plan = Self.makePlan()
     (plan.lifecycle.usesInit, plan.lifecycle.restores) = (true, [.backup])

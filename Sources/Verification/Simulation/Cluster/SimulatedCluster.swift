@@ -54,6 +54,8 @@ package final class SimulatedCluster {
   var lockChecker = ExpiringLockChecker()
   var counterChecker = CounterChecker()
   var history: [RecordedCall] = []
+  /// The ID of the next call's value, which is unique even among restored values.
+  var nextValueID: UInt64 { (origin?.startTime ?? 0) + UInt64(history.count + 1) }
   var watches: [RecordedWatch] = []
   /// The highest revision returned to any client.
   var highestObservedRevision = Revision.zero

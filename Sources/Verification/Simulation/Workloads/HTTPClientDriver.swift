@@ -60,7 +60,7 @@ final class HTTPClientDriver: TextClientDriver {
   // MARK: Calls
 
   private func makeCall() {
-    let kind = client.randomCall(cluster.plan.workload, uniqueID: UInt64(cluster.history.count + 1))
+    let kind = client.randomCall(cluster.plan.workload, uniqueID: cluster.nextValueID)
     var call = RecordedCall(client: client.index, kind: kind, startedAt: cluster.now)
     var hasIdempotencyKey = call.isCommand
     // Puts can omit the idempotency key, because checkers can identify them by their unique values.

@@ -94,7 +94,7 @@ final class NativeClientDriver: ClientDriver {
       cluster.operatorCall(client) ?? client.takeFollowUpCall(lane: lane)
       ?? plan.workload.randomCall(
         &workloadRandom,
-        uniqueID: UInt64(cluster.history.count + 1),
+        uniqueID: cluster.nextValueID,
         for: client
       )
     var call = RecordedCall(client: client.index, kind: kind, startedAt: now)
