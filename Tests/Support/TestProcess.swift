@@ -82,6 +82,8 @@ package final class TestProcess: Sendable {
     }
     guard code == 0 else { throw POSIXError(POSIXErrorCode(rawValue: code) ?? .EINVAL) }
     self.id = id
+    // Swift Testing waits for any child, so an unreaped one would hang every later exit test.
+    Thread { self.waitForExit() }.start()
   }
 
   package var isRunning: Bool {
