@@ -222,6 +222,8 @@ package struct SimulationPlan: Sendable {
       for action in actions { faults.append(Fault(time: time, action: action)) }
       time += faultDuration + random.draw(from: 3 * Self.second...5 * Self.second)
     }
+    // The default timeout almost never causes an outage of more than a second.
+    if random.chance(1, in: 4) { settings.electionTimeout = .seconds(1) ... .seconds(2) }
   }
 
   private mutating func randomizeCluster(_ random: inout SplitMix64) {
