@@ -29,6 +29,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "Interop/support"))
 
 from node_processes import (
+    ETCD,
     REQUEST_ERRORS,
     EtcdCluster,
     RoostCluster,
@@ -38,11 +39,16 @@ from node_processes import (
     wait_until,
 )
 
-# These are the settings that kubeadm uses.
-ETCD_FLAGS = ["--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s"]
 TIMEOUT = 600
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+
+
+def etcd_flags():
+    """Returns the settings that kubeadm uses. etcd 3.6 renamed one of them."""
+    usage = subprocess.run([ETCD, "--help"], capture_output=True, text=True).stdout
+    prefix = "" if "--watch-progress-notify-interval" in usage else "experimental-"
+    return ["--snapshot-count=10000", f"--{prefix}watch-progress-notify-interval=5s"]
 
 
 def wait_for(description, condition):
@@ -236,7 +242,7 @@ def kill_leaders_during_writes(server, store, options):
 def run(system, options, pki):
     """Runs the workload on one system and returns its measurements."""
     tls = TLSFiles(*(pki / "etcd" / name for name in ("ca.crt", "peer.crt", "peer.key")))
-    nodes = RoostCluster(tls=tls) if system == "roost" else EtcdCluster(3, ETCD_FLAGS, tls=tls)
+    nodes = RoostCluster(tls=tls) if system == "roost" else EtcdCluster(3, etcd_flags(), tls=tls)
     store, server = Store(nodes), APIServer(nodes, options, pki)
     with nodes, contextlib.closing(server):
         server.start()
