@@ -98,7 +98,10 @@ package final class TestProcess: Sendable {
   }
 
   /// Sends a signal if the process is still running.
-  package func signal(_ signalNumber: Int32) { if isRunning { kill(id, signalNumber) } }
+  package func signal(_ signalNumber: Int32) {
+    // The lock keeps the process from being reaped, after which its ID could be reused.
+    status.withLock { if $0 == nil { _ = kill(id, signalNumber) } }
+  }
 
   /// Waits for the process and returns its exit code, or 128 plus the signal number if it was
   /// killed.
