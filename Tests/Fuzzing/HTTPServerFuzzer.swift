@@ -51,8 +51,8 @@ enum HTTPServerFuzzer {
   ) {
     node[id].received = []
     node[id].unsent += "GET \(path) HTTP/1.1\r\nHost: localhost\r\n\r\n".utf8
-    // The scheduler may defer the request to a later turn.
-    for _ in 0..<4 where node[id].received.isEmpty { node.turn(observe: rejectExit) }
+    // A status round ends after the server has read its input, so that reply takes a second turn.
+    for _ in 0..<2 where node[id].received.isEmpty { node.turn(observe: rejectExit) }
     precondition(node[id].received.starts(with: "HTTP/1.1 200 OK".utf8), "no response for \(path)")
   }
 
