@@ -208,7 +208,7 @@ def markdown(results):
             blocks.append("**Not measured.**")
     blocks += [
         "### Where Roost is slower",
-        "This list includes every result in which Roost is behind, however small the gap.",
+        "This list includes every result above in which Roost is behind, however slightly.",
         *loss_list(results),
     ]
     return "\n\n".join(blocks)
