@@ -56,7 +56,10 @@ unpack_package() {
   echo "unpacking $1"
   update_package_lists
   (cd "$scratch" && apt-get -qq -o APT::Sandbox::User=root download "$1")
-  dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1"
+  # An interrupted run must not leave a truncated program that later runs would use.
+  rm -rf "${tools:?}/$1" "$tools/$1.new"
+  dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1.new"
+  mv "$tools/$1.new" "$tools/$1"
 }
 
 update_package_lists() {
