@@ -200,7 +200,6 @@ import Testing
     _ = try await servers.leader()
     let client = try WireClient(to: servers.endpoint(1))
     let session = try client.openSession()
-    let pid = try servers.processID(of: 1)
     let value = [UInt8](repeating: 1, count: 4000)
     var firstReply: WireClient.Frame?
     for sequence in UInt64(1)...500 {
@@ -210,7 +209,7 @@ import Testing
       guard sequence == 300 else { continue }
       // Wait for the first reply so that requests are in flight when SIGTERM arrives.
       firstReply = try client.next()
-      kill(pid, SIGTERM)
+      servers.beginShutdown(1)
     }
     var (written, rejected) = (0, 0)
     while let frame = try firstReply.take() ?? client.next() {

@@ -290,6 +290,9 @@ final class Servers {
     return process.waitForExit()
   }
 
+  /// Sends SIGTERM to a node without waiting for it to exit.
+  func beginShutdown(_ node: Int) { signal(SIGTERM, to: node) }
+
   /// Returns the CPU time that a node has used, in 10 ms ticks.
   func cpuTicks(of node: Int) throws -> Int {
     let pid = try processID(of: node)
