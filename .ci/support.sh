@@ -51,19 +51,39 @@ install_packages() {
   apt_get install --no-install-recommends "$@"
 }
 
-# unpack_package PACKAGE: extracts a Debian package into $tools/PACKAGE without running its scripts.
+# install_once DIRECTORY COMMAND...: runs a command that fills the directory, unless it has
+# already succeeded. What an interrupted or failed attempt left behind is deleted first.
+install_once() {
+  # Another run in this checkout may need the same tool.
+  flock 9
+  [[ ! -e $1/.installed ]] || return 0
+  echo "installing ${1##*/}"
+  rm -rf --one-file-system "$1"
+  mkdir "$1"
+  "${@:2}" 9>&- || die "cannot install ${1##*/}"
+  touch "$1/.installed"
+} 9>"$1.lock"
+
+# need_from_pypi DIRECTORY PIP_ARGUMENT...
+need_from_pypi() {
+  need python3 pip3:python3-pip
+  install_once "$1" pip3 install --quiet --target "$@"
+}
+
+# need_from_conda DIRECTORY PACKAGE...
+need_from_conda() { install_once "$1" micromamba create -qy -c conda-forge -p "$@"; }
+
+# need_unpacked PACKAGE: extracts a Debian package into $tools/PACKAGE without running its scripts.
+need_unpacked() { install_once "$tools/$1" unpack_package "$1"; }
+
 unpack_package() {
-  echo "unpacking $1"
-  update_package_lists
-  (cd "$scratch" && apt-get -qq -o APT::Sandbox::User=root download "$1")
-  # An interrupted run must not leave a truncated program that later runs would use.
-  rm -rf "${tools:?}/$1" "$tools/$1.new"
-  dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1.new"
-  mv "$tools/$1.new" "$tools/$1"
+  update_package_lists &&
+    (cd "$scratch" && apt-get -qq -o APT::Sandbox::User=root download "$1") &&
+    dpkg-deb --extract "$scratch/$1"_*.deb "$tools/$1"
 }
 
 update_package_lists() {
-  [[ -e $scratch/apt-updated ]] || apt_get update
+  [[ -e $scratch/apt-updated ]] || apt_get update || return
   touch "$scratch/apt-updated"
 }
 
