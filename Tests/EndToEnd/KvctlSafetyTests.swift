@@ -58,6 +58,30 @@ import Testing
     }
   }
 
+  @Test func backupNeverChoosesBetweenClusters() async throws {
+    let (current, stray) = (try Servers(1), try Servers(2))
+    defer { for servers in [current, stray] { servers.shutDown() } }
+    for servers in [current, stray] { _ = try await servers.leader() }
+    let session = KvctlSession(servers: current)
+    let endpoints = current.endpoints + stray.endpoints
+    func expectRefusal(_ command: String) async throws {
+      try await eventually({ try session.run(command, through: endpoints) }) {
+        $0.code == 2 && $0.standardError.contains("different clusters")
+      }
+    }
+    // The longer log would make the stray cluster the preferred source.
+    try session.require("kvctl put k v")
+    try session.require("kvctl put a 1 && kvctl put b 2 && kvctl put c 3", through: stray.endpoints)
+    try await expectRefusal("kvctl backup create refused")
+
+    stray.crash(2)
+    try await eventually {
+      try session.run("kvctl backup create file", through: endpoints).code == 0
+    }
+    #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
+    try await expectRefusal("kvctl backup create --local refused")
+  }
+
   @Test func replacementNeedsExistingMemberAndKeepsItsRole() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }

@@ -12,7 +12,7 @@ import RoostWire
 /// before it began. The file is complete and valid once ``next()`` returns `nil`.
 public struct BackupStream: Sendable {
   /// The address of the node that serves the backup.
-  package let address: String
+  package var address: String { cluster.configuration.endpoints[endpoint] }
   /// The store revision that the backup captures.
   public let revision: StoreRevision
   /// The total size of the keys and values in bytes, which is slightly less than the file size.
@@ -28,7 +28,6 @@ public struct BackupStream: Sendable {
 
   init(_ start: BackupStart, of cluster: ClusterClient, at endpoint: Int, source: MemberState?) {
     self.source = source
-    address = cluster.configuration.endpoints[endpoint]
     revision = StoreRevision(start.revision.rawValue)
     contentBytes = Int(clamping: start.contentByteCount)
     id = start.id
@@ -62,11 +61,9 @@ extension Admin {
   /// The backup is taken from a follower if possible.
   ///
   /// - Returns: A stream of the backup file's contents.
-  /// - Throws: ``RoostError`` if no member can serve a backup.
+  /// - Throws: ``RoostError`` if no member can serve a backup, or if several clusters could.
   public func beginBackup() async throws -> BackupStream {
-    try await cluster.withDeadline {
-      try await beginBackup(.begin) { $0.role == .leader ? 0 : $0.applied + 1 }
-    }
+    try await cluster.withDeadline { try await beginBackup(.begin) }
   }
 
   /// Starts a backup of one node's state, which works without a quorum.
@@ -75,27 +72,30 @@ extension Admin {
   /// acknowledged writes.
   ///
   /// - Returns: A stream of the backup file's contents.
-  /// - Throws: ``RoostError`` if no member can serve a backup.
+  /// - Throws: ``RoostError`` if no member can serve a backup, or if several clusters could.
   public func beginLocalBackup() async throws -> BackupStream {
-    try await cluster.withDeadline { try await beginBackup(.beginLocal) { $0.applied } }
+    try await cluster.withDeadline { try await beginBackup(.beginLocal) }
   }
 
-  /// Sends the request to each member in descending order of `rank` until one starts a backup.
-  private func beginBackup(
-    _ request: BackupRequest,
-    rank: (MemberState) -> UInt64
-  ) async throws -> BackupStream {
+  /// Sends the request to each member in order of preference until one starts a backup.
+  private func beginBackup(_ request: BackupRequest) async throws -> BackupStream {
+    func rank(_ report: MemberReport) -> UInt64 {
+      guard let node = report.status else { return 0 }
+      return request == .begin && node.role == .leader ? 0 : node.applied + 1
+    }
     let reports = await status()
     // A node that withholds its status is tried too, so that its error names the right permission.
     let candidates = reports.enumerated().filter { _, report in
       report.status.map { $0.role != .nonMember }
         ?? report.failure?.hasPrefix(ErrorCode.permissionDenied.message) ?? false
     }
-    var firstError: (any Error)?
-    let ordered = candidates.sorted {
-      ($0.element.status.map(rank) ?? 0) > ($1.element.status.map(rank) ?? 0)
+    // A node without a leader serves only local backups, so it must not prevent the other kind.
+    let nodes = candidates.compactMap(\.element.status)
+    if Set(nodes.filter { request == .beginLocal || $0.leader != nil }.map(\.identity)).count > 1 {
+      throw RoostError(.invalid, "the endpoints belong to different clusters; list only one")
     }
-    for (endpoint, report) in ordered {
+    var firstError: (any Error)?
+    for (endpoint, report) in candidates.sorted(by: { rank($0.element) > rank($1.element) }) {
       do {
         guard case .started(let start) = try await cluster.send(request, at: endpoint) else {
           throw RoostError.unexpectedReply

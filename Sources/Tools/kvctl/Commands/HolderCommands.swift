@@ -131,7 +131,7 @@ enum HolderCommands {
       \(Field.milliseconds(holder.age).displayText)), which may still be working?
       """
     )
-    // The protocol has no conditional release, so this only narrows the race to one round trip.
+    // The protocol has no conditional release, so the lock can still change hands after this.
     let current = try await target.run { try await fetchLock(name, $0) }
     guard current.holderCount > 0 else { throw notHeld(name) }
     guard current.holders.map(\.token) == lock.holders.map(\.token) else {
