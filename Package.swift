@@ -231,7 +231,7 @@ if Context.environment["ROOST_FUZZER"] != nil {
       name: "kvfuzz",
       dependencies: dependencies(["Etcd", "Fuzzer", "Libc", "Redis", "Simulation"]),
       path: "Tests/Fuzzing",
-      exclude: ["fuzz.sh", "http.dict", "leak-sanitizer.txt", "thread-sanitizer.txt"],
+      exclude: ["fuzz.sh", "http.dict", "leak-sanitizer.txt", "thread-sanitizer.c"],
       swiftSettings: settings + [.unsafeFlags(["-parse-as-library"])]
     )
   )
