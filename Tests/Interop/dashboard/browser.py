@@ -336,6 +336,8 @@ def check_failover(cluster, browser, node):
     """Kills the page's node, and follows the link to the same key on another one."""
     browser.go("key/billing/mailer")
     browser.expect(".key pre", "edited")
+    # The page offers links only if the node had a leader when it last responded.
+    browser.expect("#banner .notice", count=0)
     os.kill(cluster.pid(node), signal.SIGKILL)
     browser.expect("#banner", f"Node {node} is not responding.")
     links = browser.evaluate(browser.select("#banner a") + ".map(link => link.href)")
@@ -368,7 +370,8 @@ def check_authentication(cluster, browser):
     check_failover(cluster, browser, follower)
     sign_in(browser, token)
     browser.expect(".key pre", "edited")
-    browser.click("#account button", "Sign out")
+    with browser.loading():
+        browser.click("#account button", "Sign out")
     browser.expect("h1", "Sign in")
     assert browser.evaluate("sessionStorage.length") == 0
     # Revoking a token signs its user out.

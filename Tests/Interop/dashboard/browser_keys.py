@@ -224,10 +224,10 @@ def check_binary_and_large_values(cluster, browser):
     largest = bytes(range(256)) * (MAX_VALUE_BYTES // 256)
     upload = Path(cluster.home) / "upload"
     upload.write_bytes(largest + b"!")
-    browser.choose_file("[type=file]", upload)
+    browser.choose_file("dialog[open] [type=file]", upload)
     browser.expect("dialog .notice", "too large")
     upload.write_bytes(largest)
-    browser.choose_file("[type=file]", upload)
+    browser.choose_file("dialog[open] [type=file]", upload)
     browser.expect("textarea:disabled")
     save(browser)
     assert read(cluster, "blob") == largest

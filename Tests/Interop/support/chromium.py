@@ -1,6 +1,7 @@
 """Controls headless Chromium with the DevTools protocol: NUL-terminated JSON over a pipe."""
 
 import base64
+import contextlib
 import json
 import os
 import shutil
@@ -60,6 +61,8 @@ class Browser:
         self.last_id, self.responses, self.console_errors = 0, {}, []
         self.condition = threading.Condition(threading.RLock())
         self.session = None
+        # The loader ID of the document that finished loading last.
+        self.loaded_document = None
         threading.Thread(target=self.read, daemon=True).start()
         target = self.send("Target.createTarget", url="about:blank")["targetId"]
         self.session = self.send("Target.attachToTarget", targetId=target, flatten=True)[
@@ -67,6 +70,7 @@ class Browser:
         ]
         for domain in ("Runtime", "Log", "Page"):
             self.send(domain + ".enable")
+        self.send("Page.setLifecycleEventsEnabled", enabled=True)
         return self
 
     def __exit__(self, exc_type, exc_value, traceback):
@@ -105,6 +109,8 @@ class Browser:
                     responseHeaders=headers,
                     body=base64.b64encode((self.assets / name).read_bytes()).decode(),
                 )
+            case "Page.lifecycleEvent" if params["name"] == "load":
+                self.loaded_document = params["loaderId"]
             case "Runtime.exceptionThrown":
                 self.console_errors.append(json.dumps(params["exceptionDetails"])[:600])
             case "Runtime.consoleAPICalled" if params["type"] in ("error", "warning", "assert"):
@@ -166,10 +172,26 @@ class Browser:
             ],
         )
 
+    @contextlib.contextmanager
+    def loading(self):
+        """Wraps an action that replaces the document, and waits until the new one has loaded.
+
+        Polling can't detect that: a script may still see the old document, or fail when it goes.
+        """
+        previous = self.send("Page.getFrameTree")["frameTree"]["frame"]["loaderId"]
+        self.loaded_document = None
+        yield
+        with self.condition:
+            if not self.condition.wait_for(
+                lambda: self.loaded_document not in (None, previous), 120
+            ):
+                raise TimeoutError("the page didn't load")
+
     def open(self, url):
         """Loads a page, even if only the fragment differs from the current one."""
-        self.send("Page.navigate", url="about:blank")
-        self.send("Page.navigate", url=url)
+        for destination in ("about:blank", url):
+            with self.loading():
+                self.send("Page.navigate", url=destination)
         self.wait("!!document.querySelector('main h1')")
 
     def go(self, fragment):
