@@ -298,6 +298,30 @@ def sign_in(browser, token):
     browser.click(".sign-in button")
 
 
+def check_sign_in_is_retried(cluster, browser, node, token):
+    os.kill(cluster.pid(node), signal.SIGSTOP)
+    try:
+        sign_in(browser, token)
+        browser.expect("#banner", "isn’t available")
+    finally:
+        os.kill(cluster.pid(node), signal.SIGCONT)
+    browser.expect("#account button", "Sign out")
+
+
+def check_sign_in_form_is_kept(browser, token):
+    """Overlaps requests that lack a token, as a slow link does, and then signs in again."""
+    browser.evaluate("""
+      window.forms = new Set()
+      new MutationObserver(() => document.querySelectorAll('.sign-in').forEach(forms.add, forms))
+        .observe(document.querySelector('main'), {childList: true})
+      sessionStorage.clear()
+      for (let count = 0; count < 3; count++) document.dispatchEvent(new Event('visibilitychange'))
+    """)
+    sign_in(browser, token)
+    browser.expect("#account button", "Sign out")
+    assert browser.evaluate("forms.size") == 1, "a late response replaced the form"
+
+
 def check_ordinary_user(browser):
     """Checks the page of a user who can't monitor the cluster, and inherits its write access."""
     assert browser.texts("nav a") == ["Keys", "Locks", "Leases"]
@@ -364,7 +388,8 @@ def check_authentication(cluster, browser):
     sign_in(browser, "wrong")
     browser.expect(".sign-in .notice", "token is invalid")
     browser.check_layout("sign-in")
-    sign_in(browser, token)
+    check_sign_in_is_retried(cluster, browser, follower, token)
+    check_sign_in_form_is_kept(browser, token)
     browser.expect("#account", "billing")
     check_ordinary_user(browser)
     check_failover(cluster, browser, follower)

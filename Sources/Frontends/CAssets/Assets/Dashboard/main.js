@@ -66,7 +66,12 @@ function signOut() {
   location.reload()
 }
 
+/** Returns whether the sign-in form is shown and hasn't been submitted. */
+const isAwaitingToken = () => needsToken && !token.get()
+
 function showSignIn(error) {
+  // A late response must not erase what the user is typing.
+  if (isAwaitingToken()) return
   const wasRejected = Boolean(token.get())
   token.clear()
   needsToken = true
@@ -161,6 +166,6 @@ updates.addEventListener('report', () => {
   if ($('name').textContent !== name) $('name').textContent = name
 })
 // Browsers allow six connections per host, so hidden tabs must not keep their streams open.
-document.addEventListener('visibilitychange', () => needsToken || checkIdentity())
+document.addEventListener('visibilitychange', () => isAwaitingToken() || checkIdentity())
 checkIdentity()
-setInterval(() => needsToken || document.hidden || checkIdentity(), CHECK_INTERVAL_MS)
+setInterval(() => isAwaitingToken() || document.hidden || checkIdentity(), CHECK_INTERVAL_MS)
