@@ -255,22 +255,28 @@ check_node() {
   [ -d "$state/n$1" ] || die "node $1 not found" "valid nodes: $(nodes | xargs)" 2
 }
 
-# Prints the node ID for $1, which is either an ID or "leader".
+# Prints the node ID for $1, which is either an ID or "leader". Waits up to 10 s for an election.
 resolve_node() {
-  local id role output
+  local id role output code deadline=$((SECONDS + 10))
   if [ "$1" != leader ]; then
     check_node "$1"
     printf '%s' "$1"
     return
   fi
-  output=$(kvctl status 2>/dev/null)
-  exit_if_denied $?
-  while read -r id _ role _; do
-    if [ "$role" = leader ]; then
-      printf '%s' "$id"
-      return
-    fi
-  done <<<"$output"
+  while ((SECONDS < deadline)); do
+    output=$(kvctl status 2>/dev/null)
+    code=$?
+    exit_if_denied "$code"
+    # No node responded, so the cluster is stopped.
+    ((code != 5)) || break
+    while read -r id _ role _; do
+      if [ "$role" = leader ]; then
+        printf '%s' "$id"
+        return
+      fi
+    done <<<"$output"
+    sleep 0.1
+  done
   die "the cluster has no leader" "$program status$(cluster_flags)"
 }
 

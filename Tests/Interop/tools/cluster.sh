@@ -84,9 +84,10 @@ expect 0 "already running" cluster start
 expect 1 "exists with 3 nodes" cluster start 5
 eval "$(cluster env)"
 expect 0 "e2e" kvctl cluster list
-expect 0 "leader" cluster status
+shows_leader() { local output && output=$("$@") && [[ $output == *leader* ]]; }
+eventually shows_leader cluster status
 # The script manages the cluster that `env` selected, and its hints name any other one.
-expect 0 "leader" "$root/cluster.sh" status
+eventually shows_leader "$root/cluster.sh" status
 expect 1 "start --name main" "$root/cluster.sh" status --name main
 kvctl cluster add remote 127.0.0.1:1 >/dev/null
 for command in start clean; do
@@ -95,6 +96,11 @@ done
 ROOST_CLUSTER=remote expect 2 "ROOST_ENDPOINTS doesn't match" kvctl get greeting
 expect 0 "Removed" kvctl cluster remove remote
 ROOST_BIN_DIR=$ROOST_HOME expect 1 "kvd not found in" cluster build
+# A command that names the leader waits for an election.
+lacks_leader() { ! choose_follower; }
+for node in 2 3; do expect 0 "paused" cluster pause "$node"; done
+eventually lacks_leader
+(sleep 3 && cut -d ' ' -f 1 "$ROOST_HOME"/e2e/n[23]/pid | xargs kill -CONT) &
 expect 0 "started" cluster restart leader
 eventually cluster status
 expect 0 "stopped" cluster stop leader
