@@ -211,6 +211,13 @@ def check_leases_and_sessions(cluster, browser):
     browser.check_layout("sessions")
 
 
+def expect_new_event(browser, text, old_events):
+    browser.wait(
+        f"{browser.select('.event', text)}"
+        f".some(event => !{json.dumps(old_events)}.includes(event.textContent))"
+    )
+
+
 def kill_leader(cluster, browser):
     """Kills the leader and returns its ID and the seconds until a follower's dashboard updates."""
     leader = cluster.leader()
@@ -223,13 +230,14 @@ def kill_leader(cluster, browser):
       new MutationObserver(check).observe(
         document.querySelector('main'), {subtree: true, childList: true, characterData: true})
     }); 0""")
+    old_events = browser.texts(".event")
     killed_at = time.time()
     os.kill(cluster.pid(leader), signal.SIGKILL)
     delay = browser.evaluate("window.failureDetected") / 1000 - killed_at
     browser.expect("h1", f"Node {leader} is unreachable. If another node fails, writes stop.")
     browser.expect(".tag.leader", count=1)
     browser.expect(".tag.unreachable", count=1)
-    browser.expect(".event", "became leader in term")
+    expect_new_event(browser, "became leader in term", old_events)
     return leader, delay
 
 

@@ -52,7 +52,7 @@ watcher_pid=$!
 for ((n = 1; n <= 60; n++)); do
   if ((n == 20)); then
     eventually has_events 19
-    eventually cluster kill leader
+    kill_leader
   fi
   expect OK ctl put counter "$n"
 done

@@ -62,11 +62,11 @@ def check_stream(command, expected):
 
 
 def check_examples(cluster):
-    # The documented output comes from a follower.
-    port = cluster.port + cluster.leader() % 3
     count = 0
     for commands, expected in examples():
         for command in commands:
+            # The documented output comes from a follower, and the leader may change under load.
+            port = cluster.port + cluster.leader() % 3
             line = command.replace("localhost:7401", f"localhost:{port}")
             line = line.replace("curl ", "curl -sS --max-time 120 ", 1)
             check = check_stream if " -N " in command else check_response

@@ -45,8 +45,8 @@ benchmark=$(redis-benchmark -p "$port" -t ping,set,get,incr,mset -n 2000 -c 10 -
 # holds, and no command may fail.
 eventually choose_follower
 run_worker() {
-  local token=$1 increments=0 count
-  while ((increments < 10)); do
+  local token=$1 increments=0 count deadline=$((SECONDS + 300))
+  while ((increments < 10 && SECONDS < deadline)); do
     if [ "$(redis set ledger "$token" nx px 3600000)" = OK ]; then
       # This read-modify-write loses updates unless the lock is exclusive.
       count=$(redis get count)
@@ -65,7 +65,7 @@ for name in a b c; do
   workers+=($!)
 done
 eventually replies '[1-9][0-9]*' get count
-eventually cluster kill leader
+kill_leader
 wait "${workers[@]}"
 expect 30 redis get count
 # With authentication enabled, clients send a user token as the Redis password.

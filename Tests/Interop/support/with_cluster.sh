@@ -57,3 +57,11 @@ choose_follower() {
   node=$(cluster status | awk '$3 == "leader" { print $1 % 3 + 1; exit }')
   [ -n "$node" ]
 }
+
+# Kills the leader that choose_follower saw. It is reinstated first, because `node` may have won an
+# election since then.
+kill_leader() {
+  local leader=$(((node + 1) % 3 + 1))
+  (eval "$(cluster env)" && eventually kvctl member lead "$leader") || exit
+  expect_code 0 '*killed*' cluster kill "$leader"
+}
