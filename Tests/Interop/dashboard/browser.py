@@ -306,6 +306,18 @@ def sign_in(browser, token):
     browser.click(".sign-in button")
 
 
+def check_wrong_token(browser):
+    """Submits a wrong token, in a request that fails only after its retry has been rejected."""
+    browser.evaluate("""{
+      const original = fetch
+      fetch = () => new Promise((_, reject) => { fetch = original; window.failRequest = reject })
+    }""")
+    sign_in(browser, "wrong")
+    browser.expect(".sign-in .notice", "token is invalid")
+    browser.evaluate("failRequest(); new Promise(resolve => setTimeout(resolve))")
+    assert browser.texts("#banner .notice") == [], "a working node is shown as unavailable"
+
+
 def check_sign_in_is_retried(cluster, browser, node, token):
     os.kill(cluster.pid(node), signal.SIGSTOP)
     try:
@@ -393,8 +405,7 @@ def check_authentication(cluster, browser):
     admin_file = Path(cluster.home) / "admin"
     admin_file.write_text(admin_token)
     browser.open(address(cluster, follower) + "#key/users/margaret")
-    sign_in(browser, "wrong")
-    browser.expect(".sign-in .notice", "token is invalid")
+    check_wrong_token(browser)
     browser.check_layout("sign-in")
     check_sign_in_is_retried(cluster, browser, follower, token)
     check_sign_in_form_is_kept(browser, token)

@@ -70,7 +70,7 @@ function signOut() {
 const isAwaitingToken = () => needsToken && !token.get()
 
 function showSignIn(error) {
-  // A late response must not erase what the user is typing.
+  // Overlapping requests can each ask for a token. Replacing the form would erase the input.
   if (isAwaitingToken()) return
   const wasRejected = Boolean(token.get())
   token.clear()
@@ -111,8 +111,10 @@ async function checkIdentity() {
     needsToken = false
     isReachable = true
   } catch (error) {
+    // A newer request or response has superseded this one.
+    if (sentToken !== token.get()) return
     isReachable = error.status > 0 && error.status < 500
-    if (error.status === 401 && sentToken === token.get()) showSignIn(error)
+    if (error.status === 401) showSignIn(error)
     else if (!identity && !needsToken) setChildren($('main'), errorNotice(error))
   }
   if (isReachable) lastContact = Date.now()
