@@ -257,7 +257,7 @@ check_node() {
 
 # Prints the node ID for $1, which is either an ID or "leader". Waits up to 10 s for an election.
 resolve_node() {
-  local id role output code deadline=$((SECONDS + 10))
+  local id role output deadline=$((SECONDS + 10))
   if [ "$1" != leader ]; then
     check_node "$1"
     printf '%s' "$1"
@@ -265,16 +265,15 @@ resolve_node() {
   fi
   while ((SECONDS < deadline)); do
     output=$(kvctl status 2>/dev/null)
-    code=$?
-    exit_if_denied "$code"
-    # No node responded, so the cluster is stopped.
-    ((code != 5)) || break
+    exit_if_denied $?
     while read -r id _ role _; do
       if [ "$role" = leader ]; then
         printf '%s' "$id"
         return
       fi
     done <<<"$output"
+    # A stopped cluster won't elect anyone.
+    [ -n "$(for id in $(nodes); do pid_of "$id"; done)" ] || break
     sleep 0.1
   done
   die "the cluster has no leader" "$program status$(cluster_flags)"

@@ -96,11 +96,9 @@ done
 ROOST_CLUSTER=remote expect 2 "ROOST_ENDPOINTS doesn't match" kvctl get greeting
 expect 0 "Removed" kvctl cluster remove remote
 ROOST_BIN_DIR=$ROOST_HOME expect 1 "kvd not found in" cluster build
-# A command that names the leader waits for an election.
-lacks_leader() { ! choose_follower; }
-for node in 2 3; do expect 0 "paused" cluster pause "$node"; done
-eventually lacks_leader
-(sleep 3 && cut -d ' ' -f 1 "$ROOST_HOME"/e2e/n[23]/pid | xargs kill -CONT) &
+# A command that names the leader waits until there is one.
+for node in 1 2 3; do expect 0 "paused" cluster pause "$node"; done
+(sleep 3 && cut -d ' ' -f 1 "$ROOST_HOME"/e2e/n[123]/pid | xargs kill -CONT) &
 expect 0 "started" cluster restart leader
 eventually cluster status
 expect 0 "stopped" cluster stop leader
