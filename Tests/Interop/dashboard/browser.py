@@ -29,7 +29,7 @@ import browser_keys
 from browser_keys import MALICIOUS_KEYS, call, check_no_injection
 from chromium import Browser
 from local_cluster import ROOT, Cluster
-from node_processes import RoostCluster
+from node_processes import RoostCluster, wait_until
 
 HEALTHY = "All three nodes agree. The cluster can lose one of them."
 
@@ -220,9 +220,14 @@ def expect_new_event(browser, text, old_events):
 
 def kill_leader(cluster, browser):
     """Kills the leader and returns its ID and the seconds until a follower's dashboard updates."""
-    leader = cluster.leader()
-    browser.open(address(cluster, leader % 3 + 1))
-    check_cluster_view(browser)
+
+    def open_follower():
+        leader = cluster.leader()
+        browser.open(address(cluster, leader % 3 + 1))
+        check_cluster_view(browser)
+        return leader if cluster.leader() == leader else None
+
+    leader = wait_until(open_follower, "a leader that lasts until the page has loaded")
     # Date.now() and time.time() both read the wall clock, so their values are comparable.
     browser.evaluate("""window.failureDetected = new Promise(resolve => {
       const check = () =>
