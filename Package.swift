@@ -2,6 +2,12 @@
 
 import PackageDescription
 
+#if canImport(Darwin)
+import Darwin
+#else
+import Glibc
+#endif
+
 /// The compiler settings that CI adds by setting `ROOST_STRICT`.
 ///
 /// They aren't the default because a newer compiler may add warnings.
@@ -43,7 +49,10 @@ let settings: [SwiftSetting] =
 ///
 /// The prefix prevents collisions with the modules of an app that embeds Roost.
 func dependencies(_ names: [String]) -> [Target.Dependency] {
-  names.map { .target(name: $0.first?.isUppercase == true ? "Roost" + $0 : $0) }
+  names.map { name in
+    let isLibrary = name.first?.isUppercase == true && !name.hasSuffix("Support")
+    return .target(name: isLibrary ? "Roost" + name : name)
+  }
 }
 
 /// Declares a library at `Sources/<layer>/<module>`.
@@ -69,10 +78,11 @@ func program(_ path: String, _ uses: String...) -> Target {
   )
 }
 
-func tests(_ name: String, _ uses: [String], path: String, exclude: [String]) -> Target {
+/// Declares a test target at `Tests/<path>`.
+func tests(_ name: String, _ uses: [String], path: String, exclude: [String] = []) -> Target {
   .testTarget(
-    name: name + "Tests",
-    dependencies: dependencies(uses) + [.target(name: "TestSupport")],
+    name: name,
+    dependencies: dependencies(uses),
     path: "Tests/" + path,
     exclude: exclude,
     swiftSettings: settings
@@ -81,7 +91,14 @@ func tests(_ name: String, _ uses: [String], path: String, exclude: [String]) ->
 
 /// Declares the unit tests of `module`, which may also import the modules in `uses`.
 func unitTests(_ module: String, _ uses: String..., exclude: [String] = []) -> Target {
-  tests(module, [module] + uses, path: "Unit/\(module)Tests", exclude: exclude)
+  let name = module + "Tests"
+  return tests(name, [module, "TestSupport"] + uses, path: "Unit/" + name, exclude: exclude)
+}
+
+/// Declares tests that `swift test` builds only on request.
+func extendedTests(_ subject: String, _ uses: String...) -> Target {
+  let name = subject + "Tests"
+  return tests(name, ["TestSupport"] + uses, path: "Extended/" + name)
 }
 
 let package = Package(
@@ -156,18 +173,15 @@ let package = Package(
     program("Tools/kvsim", "Simulation", "ModelChecker", "Fuzzer", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvbench", "Node", "CLI"),
 
-    .testTarget(
-      name: "TestSupport",
-      dependencies: dependencies(["HTTP", "Platform", "Store"]),
-      path: "Tests/Support",
-      swiftSettings: settings
+    // The helpers that both tiers of tests use.
+    tests("TestSupport", ["HTTP", "Platform", "Store"], path: "Support"),
+    tests(
+      "ClusterSupport",
+      ["TestSupport", "Client", "Etcd", "Redis", "Simulation"],
+      path: "ClusterSupport"
     ),
-    .executableTarget(
-      name: "trapnode",
-      dependencies: dependencies(["Node"]),
-      path: "Tests/TrapNode",
-      swiftSettings: settings
-    ),
+
+    // The quick tier.
     unitTests("Base"),
     unitTests("Platform", "CLI"),
     unitTests("Raft", exclude: ["Scenarios"]),
@@ -178,36 +192,38 @@ let package = Package(
     unitTests("Store", exclude: ["Scenarios"]),
     unitTests("Replica"),
     unitTests("Codec"),
-    unitTests("Server", "Etcd", "Fuzzer", "Redis", "Simulation"),
+    unitTests("Server"),
     unitTests("HTTP", exclude: ["Transcripts"]),
     unitTests("Etcd", exclude: ["Transcripts"]),
     unitTests("Redis", exclude: ["Transcripts"]),
     unitTests("Disk"),
-    unitTests("Node", "Etcd", "Redis", "kvctl", "trapnode"),
     unitTests("ClientCore"),
     unitTests("Recipes", "Store"),
-    unitTests("Simulation", "Etcd", "Redis"),
-    unitTests("ModelChecker"),
-    unitTests("Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),
-    unitTests("Testing", "Node", "Recipes"),
     unitTests("CLI"),
     unitTests("kvd"),
     unitTests("kvctl"),
-    unitTests("kvbench"),
     tests(
-      "EndToEnd",
-      ["Recipes", "Simulation", "kvctl", "kvd"],
-      path: "EndToEnd",
+      "SmokeTests",
+      ["ClusterSupport", "Recipes", "Testing", "kvctl", "kvd"],
+      path: "Smoke",
       exclude: ["Transcripts"]
     ),
-    tests(
-      "Lint",
-      ["Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"],
-      path: "Lint",
-      exclude: [
-        "MacOS", "docc.sh", "examples.sh", "macos.sh", "manifest.py", "invariants.txt",
-        "public_api.py",
-      ]
+
+    // The extended tier.
+    extendedTests("ServerIntegration", "Etcd", "Fuzzer", "Redis", "Simulation"),
+    extendedTests("Node", "Node", "Etcd", "Redis", "kvctl", "trapnode"),
+    extendedTests("Testing", "Testing", "Node", "Recipes"),
+    extendedTests("Simulation", "ClusterSupport"),
+    extendedTests("EndToEnd", "ClusterSupport", "Recipes", "kvctl", "kvd"),
+    extendedTests("ModelChecker", "ModelChecker"),
+    extendedTests("Fuzzer", "Fuzzer", "Etcd", "Redis", "kvd", "kvsim"),
+    extendedTests("kvbench", "kvbench"),
+    extendedTests("Lint", "Node", "Etcd", "Redis", "Recipes", "Testing", "Foundation"),
+    .executableTarget(
+      name: "trapnode",
+      dependencies: dependencies(["Node"]),
+      path: "Tests/Extended/TrapNode",
+      swiftSettings: settings
     ),
   ]
 )
@@ -255,13 +271,23 @@ for target in package.targets {
   target.dependencies = transitiveDependencies(of: target).sorted().map { .target(name: $0) }
 }
 
-// ROOST_ONLY limits the build to the listed targets and their dependencies. For example:
-// ROOST_ONLY=RaftTests,JournalTests swift test
-if let only = Context.environment["ROOST_ONLY"] {
+// ROOST_ONLY limits the build to the listed targets, of either tier, and their dependencies. For
+// example: ROOST_ONLY=RaftTests,JournalTests swift test
+if let only = Context.environment["ROOST_ONLY"], !only.isEmpty {
   var selected = Set(only.split(separator: ",").map(String.init))
+  let names = package.targets.map(\.name).sorted()
+  if let unknown = selected.subtracting(names).min() {
+    print("error: unknown target '\(unknown)' in ROOST_ONLY")
+    print("valid targets: \(names.joined(separator: ", "))")
+    // `fatalError` would bury the message under a crash report.
+    exit(1)
+  }
   for target in package.targets where selected.contains(target.name) {
     selected.formUnion(transitiveDependencies(of: target))
   }
   package.targets.removeAll { !selected.contains($0.name) }
   package.products = []
+} else if Context.environment["ROOST_EXTENDED_TESTS"] != "1" {
+  // The variable must not affect any compiler flag, or setting it would rebuild the quick tier.
+  package.targets.removeAll { $0.path?.hasPrefix("Tests/Extended/") == true }
 }

@@ -186,7 +186,7 @@ def record_with_swift(directory):
         ["swift", "test", "--filter", tests],
         check=True,
         cwd=Path(__file__).resolve().parents[2],
-        env={**os.environ, **paths},
+        env={**os.environ, **paths, "ROOST_EXTENDED_TESTS": "1"},
     )
     for path in paths.values():
         assert path.is_file(), f"no test wrote {path}"

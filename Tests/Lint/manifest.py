@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the build settings that Package.swift computes, with and without ROOST_STRICT."""
+"""Checks the targets and build settings that Package.swift computes from its variables."""
 
 import json
 import os
@@ -11,14 +11,17 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
 
-def load_targets(**variables):
+def dump_package(**variables):
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ROOST_")} | variables
     with tempfile.TemporaryDirectory() as scratch:
         command = ["swift", "package", "--scratch-path", scratch, "dump-package"]
-        output = subprocess.run(
-            command, cwd=ROOT, env=environment, check=True, stdout=subprocess.PIPE
-        )
-    return json.loads(output.stdout)["targets"]
+        return subprocess.run(command, cwd=ROOT, env=environment, text=True, capture_output=True)
+
+
+def load_targets(**variables):
+    result = dump_package(**variables)
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)["targets"]
 
 
 def undeclared_dependencies(targets):
@@ -42,7 +45,28 @@ def wrong_settings(targets, is_strict):
             yield f"{target['name']} must use -wmo, or its debug build can be stale"
 
 
-default, strict = load_targets(), load_targets(ROOST_STRICT="1", ROOST_FUZZER="1")
-problems = [*undeclared_dependencies(default), *undeclared_dependencies(strict)]
-problems += [*wrong_settings(default, False), *wrong_settings(strict, True)]
+def wrong_tiers(default, extended):
+    if default != [t for t in extended if not t["path"].startswith("Tests/Extended/")]:
+        yield "ROOST_EXTENDED_TESTS must add the targets in Tests/Extended, and change no other"
+    paths = {ROOT / target["path"] for target in extended}
+    for directory in [*ROOT.glob("Tests/Unit/*"), *ROOT.glob("Tests/Extended/*")]:
+        if any(directory.rglob("*.swift")) and directory not in paths:
+            yield f"{directory} belongs to no target"
+
+
+def wrong_selection():
+    names = [target["name"] for target in load_targets(ROOST_ONLY="RaftTests,NodeTests")]
+    if {name for name in names if name.endswith("Tests")} != {"RaftTests", "NodeTests"}:
+        yield f"ROOST_ONLY must select from both tiers, but selected {names}"
+    result = dump_package(ROOST_ONLY="RaftTests,RaftTest")
+    if result.returncode == 0 or "unknown target 'RaftTest'" not in result.stderr:
+        yield f"ROOST_ONLY must reject unknown names: {result.stderr}"
+
+
+default = load_targets()
+extended = load_targets(ROOST_EXTENDED_TESTS="1")
+strict = load_targets(ROOST_EXTENDED_TESTS="1", ROOST_STRICT="1", ROOST_FUZZER="1")
+problems = [*undeclared_dependencies(extended), *undeclared_dependencies(strict)]
+problems += [*wrong_settings(extended, False), *wrong_settings(strict, True)]
+problems += [*wrong_tiers(default, extended), *wrong_selection()]
 sys.exit("\n".join(problems) or None)

@@ -26,7 +26,7 @@ TEST_BINARY = COPY / ".build/debug/roostPackageTests.xctest"
 TEST_COMMAND = [TEST_BINARY, "--testing-library", "swift-testing"]
 # ROOST_REWRITE would make every scenario pass, and ROOST_STRICT would reject the generated code.
 ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith("ROOST_")}
-ENVIRONMENT["ROOST_SLOW_TESTS"] = "1"
+ENVIRONMENT["ROOST_EXTENDED_TESTS"] = "1"
 MEMORY_LIMIT = 4 << 30
 # Without an entry point, SwiftPM needs an index of the sources to look for XCTest cases.
 ENTRY_POINT = b"""\
@@ -174,7 +174,7 @@ def test(number, suites):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tests", help="the test targets to run, such as RaftTests,ReplicaTests")
+    parser.add_argument("tests", help="test targets of either tier, such as RaftTests,ReplicaTests")
     parser.add_argument("paths", nargs="+", type=pathlib.Path, help="the sources to mutate")
     parser.add_argument("--count", type=int, default=30, help="the sample size (default: 30)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="default: random")

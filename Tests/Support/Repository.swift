@@ -4,7 +4,7 @@ package import Foundation
 package let repositoryRoot = URL(fileURLWithPath: #filePath)
   .deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
 
-/// The directory that contains this build's executables and modules.
+/// The directory that contains this build's executables.
 package let buildDirectory: String = {
   let arguments = CommandLine.arguments
   if let index = arguments.firstIndex(of: "--test-bundle-path"), index + 1 < arguments.count {

@@ -24,8 +24,8 @@ extension Trait where Self == ConditionTrait {
   /// CI finds these tests in the source, so this must be the first argument of `@Test`.
   package static var slow: Self {
     .enabled(
-      if: isFullTestRun || environment["ROOST_SLOW_TESTS"] == "1",
-      "slow; run '.ci/run slow' or set ROOST_SLOW_TESTS=1"
+      if: environment["ROOST_EXTENDED_TESTS"] == "1",
+      "slow; set ROOST_EXTENDED_TESTS=1"
     )
   }
 

@@ -1,0 +1,147 @@
+import RoostBase
+@testable import RoostSimulation
+import RoostStore
+import RoostWire
+import ClusterSupport
+import TestSupport
+import Testing
+
+/// Runs simulated etcd clients, and tests that their checkers reject wrong responses.
+@Suite struct EtcdSimulationTests {
+  private static let second: UInt64 = 1_000_000_000
+
+  /// Returns a short plan with two quiet native clients and two etcd clients.
+  private static func makePlan(seed: UInt64 = 1, nodeCount: Int) -> SimulationPlan {
+    var plan = SimulationPlan(faultFreeSeed: seed, nodeCount: nodeCount, duration: 2 * second)
+    plan.settlingTime = second / 2
+    plan.probeTime = second / 2
+    plan.clients.removeLast()
+    for index in plan.clients.indices { plan.clients[index].thinkTime = 1_000_000...400_000_000 }
+    var client = HTTPClientPlan(.etcd)
+    client.thinkTime = 1_000_000...60_000_000
+    plan.httpClients = [client, client]
+    return plan
+  }
+
+  /// Returns the calls and changes of a run that passed.
+  private static func history() -> (calls: [RecordedEtcdCall], record: ChangeRecord) {
+    let cluster = SimulatedCluster(makePlan(nodeCount: 1), frontends: allFrontends)
+    let report = cluster.run()
+    #expect(report.passed, "\(report)")
+    return (cluster.etcdCalls, cluster.checker.record)
+  }
+
+  private static func makeFailoverPlan(seed: UInt64) -> SimulationPlan {
+    var plan = Self.makePlan(seed: seed, nodeCount: 3)
+    plan.duration = 3 * Self.second
+    plan.hasUsers = true
+    plan.stateLimits.pageKeys = 5
+    plan.snapshotByteCount = 4000
+    plan.faults = (0..<3).map { node in
+      let time = Self.second + UInt64(node) * Self.second / 2
+      return Fault(time: time, action: .kill(node: node, downtime: Self.second / 10))
+    }
+    return plan
+  }
+
+  @Test(.slow) func survivesFailoverWithAuthAndSmallPages() {
+    var unreached: [CoverageMark] = [
+      .etcdTransactionCompleted, .etcdLeaseRenewed, .etcdWatchResumed, .etcdWatchProgressed,
+    ]
+    for seed in UInt64(1)...8 where !unreached.isEmpty {
+      let plan = Self.makeFailoverPlan(seed: seed)
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      #expect(report.passed, "\(report)")
+      unreached.removeAll { report.marks[$0.rawValue] != nil }
+    }
+    #expect(unreached == [])
+  }
+
+  /// Regression test: a read of a past revision reported the revision at the start of the node's
+  /// turn, which is stale if a follower catches up and responds in one turn.
+  @Test(.slow) func historicalReadOnSlowFollowerReportsLatestRevision() {
+    var plan = Self.makePlan(nodeCount: 3)
+    plan.turnDelay = 1_000...20_000_000
+    plan.httpClients += plan.httpClients
+    let report = SimulatedCluster(plan, frontends: allFrontends).run()
+    #expect(report.passed, "\(report)")
+  }
+
+  @Test func someSeedsHaveEtcdClients() {
+    let count = (UInt64(1)...30).count { seed in
+      SimulationPlan(seed: seed, duration: Self.second).httpClients.contains {
+        $0.behavior == .etcd
+      }
+    }
+    #expect((3...20).contains(count))
+  }
+
+  @Test func modelRejectsEveryAlteredResult() {
+    let (calls, record) = Self.history()
+    var count = 0
+    for var call in calls {
+      guard case .replied(let result, let revision) = call.outcome else { continue }
+      call.outcome = .replied(Self.altered(result), at: revision)
+      #expect(EtcdModel.check([call], against: record) != nil, "\(call)")
+      count += 1
+    }
+    #expect(count > 50)
+  }
+
+  @Test func modelRejectsStaleReadsAndMisreportedWrites() {
+    let (calls, record) = Self.history()
+    var (readCount, writeCount) = (0, 0)
+    for call in calls {
+      guard case .replied(let result, let revision) = call.outcome else { continue }
+      let next = Revision(revision.rawValue + 1)
+      var forgeries: [(known: Revision, outcome: RecordedEtcdCall.Outcome)] = []
+      if case .range(let read) = call.request, !read.isSerializable {
+        forgeries = [(next, call.outcome)]
+        readCount += 1
+      } else if case .put = call.request {
+        forgeries = [
+          (revision, call.outcome), (revision, .unknown), (.zero, .rejected("too many requests")),
+          (.zero, .replied(result, at: next)),
+        ]
+        writeCount += 1
+      }
+      for (known, outcome) in forgeries {
+        let forged = RecordedEtcdCall(
+          client: 0,
+          request: call.request,
+          value: call.value,
+          knownRevision: known,
+          outcome: outcome
+        )
+        #expect(EtcdModel.check([forged], against: record) != nil, "\(forged)")
+      }
+    }
+    #expect(readCount > 5 && writeCount > 5)
+  }
+
+  @Test func leaseMustNotEndEarlyOrReturn() {
+    var lease = SimulatedEtcdLease(id: 1, ttl: 2, requestedAt: 0)
+    var copy = lease
+    #expect(copy.observe(exists: false, at: Self.second, checksTime: true) != nil)
+    #expect(lease.observe(exists: false, at: 2 * Self.second, checksTime: true) == nil)
+    #expect(lease.observe(exists: true, at: 3 * Self.second, checksTime: true) != nil)
+  }
+
+  /// Returns `result` with one field changed, choosing the most deeply nested one.
+  private static func altered(_ result: EtcdKVResult) -> EtcdKVResult {
+    switch result {
+    case .range(let entries, let hasMore, let count):
+      guard entries.isEmpty else {
+        return .range(entries.dropLast(), hasMore: hasMore, count: count)
+      }
+      return .range([], hasMore: !hasMore, count: count)
+    case .put(let previous):
+      let entry = KeyValue(key: [1], value: [], revisions: (.zero, .zero), version: 1)
+      return .put(previous: previous == nil ? entry : nil)
+    case .delete(let previous, let count): return .delete(previous: previous, count: count + 1)
+    case .transaction(let succeeded, let results):
+      guard let last = results.last else { return .transaction(succeeded: succeeded, [result]) }
+      return .transaction(succeeded: succeeded, results.dropLast() + [altered(last)])
+    }
+  }
+}

@@ -1,7 +1,0 @@
-import RoostCodec
-import RoostEtcd
-import RoostHTTP
-import RoostRedis
-
-/// The frontends that `kvd` serves by default.
-let allFrontends: [Frontend] = [.http(routes: [.etcdGateway]), .etcd, .redis]
