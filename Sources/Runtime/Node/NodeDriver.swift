@@ -140,6 +140,10 @@ final class NodeDriver {
     recordStaticMetrics()
   }
 
+  /// Returns the admin socket, or logs a warning and returns `nil` if it can't be created.
+  ///
+  /// The node can serve without it, and some file systems can't hold a private socket. For example,
+  /// `chmod` fails on one in a folder that a Mac shares with a container.
   private static func openAdminSocket(
     _ configuration: NodeConfiguration,
     _ loop: EventLoop
@@ -149,7 +153,13 @@ final class NodeDriver {
       configuration.log?(.warning, "admin socket disabled because its path is too long: \(path)")
       return nil
     }
-    let adminSocket = try Socket.listening(at: address, isPrivate: true)
+    let adminSocket: Socket
+    do {
+      adminSocket = try Socket.listening(at: address, isPrivate: true)
+    } catch {
+      configuration.log?(.warning, "admin socket disabled: \(error)")
+      return nil
+    }
     try loop.register(adminSocket.descriptor.rawValue, token: Token.adminSocket)
     return adminSocket
   }

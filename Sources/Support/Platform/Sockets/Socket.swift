@@ -37,11 +37,16 @@ package struct Socket: ~Copyable, Sendable {
     // SAFETY: the pointer doesn't escape the closure.
     let bindResult = unsafe address.withSockAddr { unsafe bind(fd, $0, $1) }
     guard bindResult == 0 else { throw SystemError("bind \(address)") }
-    // Setting the mode after `bind` is safe because clients can't connect before `listen`.
-    if isPrivate, case .unix(let path) = address.kind, unsafe chmod(path, 0o600) != 0 {
-      throw SystemError("listen on \(address)")
+    do throws(SystemError) {
+      // Setting the mode after `bind` is safe because clients can't connect before `listen`.
+      if isPrivate, case .unix(let path) = address.kind, unsafe chmod(path, 0o600) != 0 {
+        throw SystemError("chmod \(path)")
+      }
+      guard listen(fd, 4096) == 0 else { throw SystemError("listen on \(address)") }
+    } catch {
+      if case .unix(let path) = address.kind { WholeFile.remove(path) }
+      throw error
     }
-    guard listen(fd, 4096) == 0 else { throw SystemError("listen on \(address)") }
     return socket
   }
 
