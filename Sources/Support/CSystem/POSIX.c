@@ -14,9 +14,16 @@
 #include <sys/resource.h>
 
 int roost_start_thread(void *(*body)(void *), void *argument) {
+  pthread_attr_t attributes;
+  int code = pthread_attr_init(&attributes);
+  if (code != 0) return code;
+  // The default is only 512 KiB on macOS, and depends on `ulimit -s` on Linux. Deeply nested
+  // requests need more, and so may an application's state machine.
+  code = pthread_attr_setstacksize(&attributes, 8 << 20);
   pthread_t thread;
-  int code = pthread_create(&thread, NULL, body, argument);
+  if (code == 0) code = pthread_create(&thread, &attributes, body, argument);
   if (code == 0) pthread_detach(thread);
+  pthread_attr_destroy(&attributes);
   return code;
 }
 

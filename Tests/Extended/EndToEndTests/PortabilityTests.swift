@@ -26,4 +26,21 @@ import Testing
     try await workspace.waitFor("kvctl put k v --endpoints unix:n1")
     try workspace.expect("test ! -e d1/admin.socket")
   }
+
+  @Test func nodeServesNestedRequestDespiteSmallDefaultStack() async throws {
+    let workspace = try Workspace()
+    let address = workspace.address(1)
+    try workspace.startNode("--dev --listen \(address) 2> log1", prefix: "ulimit -s 512;")
+    try await workspace.waitFor("kvctl put k v --endpoints \(address)")
+    let nested =
+      String(repeating: "tostring(", count: 110) + "7" + String(repeating: ")", count: 110)
+    try workspace.expect(
+      """
+      exec 3<>/dev/tcp/\(address.replacing(":", with: "/"))
+      printf 'EVAL "return \(nested)" 0\\r\\n' >&3
+      head -n 2 <&3
+      """,
+      "$1\r\n7\r\n"
+    )
+  }
 }

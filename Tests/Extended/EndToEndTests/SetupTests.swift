@@ -142,7 +142,7 @@ struct SetupTests {
     try await workspace.waitFor("\(kvctl) put greeting hello")
     node.signal(SIGTERM)
     #expect(node.waitForExit() == 0)
-    try workspace.startNode("", variables: "KVD_DEV=true KVD_LISTEN=unix:socket")
+    try workspace.startNode("", prefix: "KVD_DEV=true KVD_LISTEN=unix:socket")
     try await workspace.waitFor("\(kvctl) get greeting | grep -x hello")
   }
 

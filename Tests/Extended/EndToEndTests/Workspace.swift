@@ -77,10 +77,11 @@ final class Workspace {
 
   // MARK: Nodes
 
+  /// Starts `kvd` from a shell, after any variable assignments or commands in `prefix`.
   @discardableResult
-  func startNode(_ options: String, variables: String = "") throws -> TestProcess {
+  func startNode(_ options: String, prefix: String = "") throws -> TestProcess {
     let kvd = "'\(Servers.binaryDirectory)/kvd' --no-busy-poll --segment-size 16MiB"
-    let line = "cd \(directory); \(variables) exec \(kvd) \(options)"
+    let line = "cd \(directory); \(prefix) exec \(kvd) \(options)"
     let process = try TestProcess("/bin/bash", ["-c", line])
     processes.append(process)
     return process

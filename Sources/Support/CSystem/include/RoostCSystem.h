@@ -23,7 +23,7 @@ int roost_accept(int listener);
 /// Fills `bytes` from the kernel's RNG. Reads of up to 256 bytes are never short.
 long roost_random(void *bytes, size_t count);
 
-/// Starts a detached thread. Returns 0 or an error number.
+/// Starts a detached thread with a stack of 8 MiB. Returns 0 or an error number.
 int roost_start_thread(void *(*body)(void *), void *argument);
 
 /// Names the calling thread for `ps`, `top`, and debuggers. Linux truncates the name to 15 bytes.
