@@ -86,12 +86,15 @@ def check_settings():
         return ",".join(map(str, addresses)), tls and tls.ca, token_file, timeout
 
     with tempfile.TemporaryDirectory() as home:
-        Path(home, "clusters").write_text("# Saved\n  dev d:1\n* live a:1,b:1 tls-ca=/ca\n")
+        Path(home, "clusters").write_text(
+            "# Saved\n  dev d:1\n* live a:1,b:1 tls-ca=/ca\n  spaced s:1 tls-ca=/my%20ca%2520\n"
+        )
         Path(home, "tokens").mkdir()
         Path(token := f"{home}/tokens/live").touch()
         for variables, options, expected in [
             ({"TLS_CA": "/other"}, {}, ("a:1,b:1", "/ca", token, 30)),
             ({"CLUSTER": "dev", "TIMEOUT": "1.5m"}, {}, ("d:1", None, None, 90)),
+            ({"CLUSTER": "spaced"}, {}, ("s:1", "/my ca%20", None, 30)),
             ({"ENDPOINTS": "http://B:1/"}, {}, ("b:1", "/ca", token, 30)),
             ({"ENDPOINTS": "b:1,x"}, {}, ("b:1,x:7401", None, None, 30)),
             ({"ENDPOINTS": "x"}, {"cluster": "dev"}, ("d:1", None, None, 30)),

@@ -5,7 +5,8 @@ import RoostPlatform
 /// The user's saved clusters.
 ///
 /// Each line of the file has the form `NAME ADDRESS,ADDRESS...`, optionally followed by
-/// `tls-ca=FILE tls-certificate=FILE tls-key=FILE`. A leading `*` marks the current cluster.
+/// `tls-ca=FILE tls-certificate=FILE tls-key=FILE`. A leading `*` marks the current cluster. In a
+/// file's path, a space is written as `%20`, and a percent sign as `%25`.
 ///
 /// The file is named `clusters` and is stored in `$ROOST_HOME`, `$XDG_CONFIG_HOME/roost`, or
 /// `~/.config/roost`, in order of preference. `./cluster.sh start` adds its cluster to the list.
@@ -134,7 +135,7 @@ struct ClusterList {
       guard pair.count == 2, ["tls-ca", "tls-certificate", "tls-key"].contains(pair[0]) else {
         return nil
       }
-      files[pair[0]] = String(pair[1])
+      files[pair[0]] = unescaped(String(pair[1]))
     }
     guard let authority = files["tls-ca"] else { return files.isEmpty ? .some(nil) : nil }
     return ClientTLS(
@@ -146,9 +147,26 @@ struct ClusterList {
 
   private static func tlsFields(for tls: ClientTLS?) -> String {
     guard let tls else { return "" }
-    return " tls-ca=\(tls.authority)"
-      + (tls.certificate.map { " tls-certificate=\($0)" } ?? "")
-      + (tls.key.map { " tls-key=\($0)" } ?? "")
+    return " tls-ca=\(escaped(tls.authority))"
+      + (tls.certificate.map { " tls-certificate=\(escaped($0))" } ?? "")
+      + (tls.key.map { " tls-key=\(escaped($0))" } ?? "")
+  }
+
+  private static func escaped(_ path: String) -> String {
+    path.replacing("%", with: "%25").replacing(" ", with: "%20")
+  }
+
+  private static func unescaped(_ field: String) -> String {
+    field.replacing("%20", with: " ").replacing("%25", with: "%")
+  }
+
+  /// Throws if the path of a TLS file can't be saved in the list.
+  static func validate(tlsFile path: String) throws(UsageError) {
+    guard path.hasPrefix("/"), !escaped(path).contains(where: \.isWhitespace) else {
+      throw UsageError(
+        "invalid TLS file '\(path)': expected an absolute path with no whitespace other than spaces"
+      )
+    }
   }
 
   private func write() throws(UsageError) {
@@ -180,9 +198,7 @@ struct ClusterList {
     _ tls: ClientTLS?
   ) throws(UsageError) {
     for file in [tls?.authority, tls?.certificate, tls?.key].compactMap(\.self) {
-      guard file.hasPrefix("/"), !file.contains(where: \.isWhitespace) else {
-        throw UsageError("invalid TLS file '\(file)': expected an absolute path without spaces")
-      }
+      try Self.validate(tlsFile: file)
     }
     if let index = items.firstIndex(where: { $0.name == name }) {
       items[index].endpoints = endpoints

@@ -43,4 +43,17 @@ import Testing
       "$1\r\n7\r\n"
     )
   }
+
+  @Test(.requires(.tls)) func savedClusterUsesTLSFilesInPathWithSpaces() throws {
+    let workspace = try Workspace()
+    try workspace.expect("kvctl setup --dir 'my files%20' \(workspace.address(1))")
+    try workspace.expect("ln -s 'my files%20' roost-setup")
+    try workspace.start([1])
+    try workspace.expect("kvctl init && kvctl auth status", "as admin")
+    try workspace.expect(
+      "kvctl cluster add other a:1 --tls-ca $'/line\\nbreak'",
+      code: 2,
+      "whitespace"
+    )
+  }
 }

@@ -142,6 +142,10 @@ def _containing(addresses: list[Address]) -> Target | None:
     return None
 
 
+def _unescaped(field: str) -> str:
+    return field.replace("%20", " ").replace("%25", "%")
+
+
 def _saved_clusters() -> dict[str, Target]:
     """Returns kvctl's saved clusters by name. The current one also has the name `*`."""
     config = os.getenv("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
@@ -158,7 +162,7 @@ def _saved_clusters() -> dict[str, Target]:
         if not (match := re.fullmatch(pattern, line)):
             raise ValueError(f"{home}/clusters: expected NAME ADDRESS[,ADDRESS...], got {line!r}")
         is_current, name, endpoints, fields = match.groups()
-        files = dict(field.split("=", 1) for field in fields.split())
+        files = dict(_unescaped(field).split("=", 1) for field in fields.split())
         tls = _tls(files.get("tls-ca"), files.get("tls-certificate"), files.get("tls-key"))
         token = home / "tokens" / name
         token_file = _absolute(token) if os.path.exists(token) else None

@@ -108,9 +108,7 @@ enum SetupCommand {
   /// Throws if the profile can't be saved, or would replace that of another cluster.
   private static func checkProfile(_ name: String, _ directory: SetupDirectory) throws {
     let authority = directory.authority.certificatePath
-    guard !authority.contains(where: \.isWhitespace) else {
-      throw UsageError("cannot save a path with spaces (\(authority)); use another --dir")
-    }
+    try ClusterList.validate(tlsFile: authority)
     guard ClusterList.configDirectory != nil else {
       throw UsageError("cannot save the cluster: set HOME or ROOST_HOME, or pass --no-save")
     }
