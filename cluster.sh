@@ -64,6 +64,7 @@ die() {
 
 source "$root/Sources/Tools/cluster/build.sh" || exit
 source "$root/Sources/Tools/cluster/security.sh" || exit
+source "$root/Sources/Tools/cluster/saved.sh" || exit
 source "$root/Sources/Tools/cluster/faults.sh" || exit
 source "$root/Sources/Tools/cluster/demo.sh" || exit
 source "$root/Sources/Tools/cluster/chaos.sh" || exit
@@ -76,32 +77,14 @@ load_cluster() {
   read -r size base_port cluster <"$state/cluster"
 }
 
-require_cluster() {
+require_cluster_files() {
   load_cluster || die "cluster '$name' not found" "$program start$(cluster_flags)"
 }
 
-# Prints kvctl's saved clusters that have this name if $1 is 1, or all others if it is 0.
-saved_clusters() {
-  awk -v name="$name" -v wanted="$1" '(($1 == "*" ? $2 : $1) == name "") == wanted' \
-    "$(config_directory)/clusters" 2>/dev/null
-}
-
-# Exits if kvctl has a cluster of this name. The name may come from a shell that works with a real
-# cluster, whose settings and token must survive.
-refuse_foreign_cluster() {
-  [ -n "$(saved_clusters 1)" ] || return 0
-  rm -f -- "$state.lock"
-  die "kvctl has a saved cluster '$name' that this script didn't create" \
-    "pass another --name, or run kvctl cluster remove $name" 2
-}
-
-# Deletes the saved cluster and its token. This doesn't use kvctl, which may not have been built.
-forget_cluster() {
-  local list
-  list=$(config_directory)/clusters
-  rm -f -- "$(token_path)"
-  [ -n "$(saved_clusters 1)" ] || return 0
-  (umask 077 && saved_clusters 0 >"$list.$$") && mv -- "$list.$$" "$list"
+# Exits unless the cluster exists, and kvctl doesn't know another one by its name.
+require_cluster() {
+  require_cluster_files
+  ! is_name_taken || die "kvctl now uses the name '$name' for another cluster" "$program start$(cluster_flags)" 2
 }
 
 # Prints the IDs of the current nodes, reflecting any additions and removals.
@@ -299,6 +282,16 @@ choose_ports() {
   done
 }
 
+# Exits if a port of this stopped cluster is in use. Otherwise, `start` could mistake the replies of
+# another cluster for its own.
+require_free_ports() {
+  local n
+  for n in $(nodes); do
+    ! port_in_use $((base_port + n - 1)) ||
+      die "port $((base_port + n - 1)) is already in use" "stop the process that is using it"
+  done
+}
+
 start() {
   local requested_size=${1:-} n pid running=0 count
   lock_cluster
@@ -306,10 +299,14 @@ start() {
     size=${requested_size:-3}
     case $size in *[!0-9]* | '') die "invalid node count '$size'" "$program start 3" 2 ;; esac
     ((size >= 1 && size <= 9)) || die "invalid node count $size" "use 1 to 9 nodes, typically 3 or 5" 2
-    refuse_foreign_cluster
   fi
+  refuse_foreign_cluster
   mkdir -p "$state" || die "can't create $state"
   build
+  # Another checkout may have taken the name during the build.
+  refuse_foreign_cluster
+  # kvctl would keep the TLS settings of an entry that it updates.
+  is_name_taken && forget_cluster
   if load_cluster; then
     count=$(($(nodes | wc -l))) # macOS pads the count with spaces.
     if [ -n "$requested_size" ] && [ "$requested_size" != "$count" ]; then
@@ -318,12 +315,16 @@ start() {
     for n in $(nodes); do pid_of "$n" >/dev/null && running=$((running + 1)); done
     [ -n "$tls" ] && [ ! -d "$state/tls" ] && die "cluster '$name' already exists without TLS" "$program start --tls --name other"
     ((running == count)) && printf 'cluster %s is already running\n' "'$name'"
+    ((running > 0)) || require_free_ports
+    save_cluster
   else
     choose_ports "${port:-7401}"
     if [ -n "$tls" ]; then create_certificates; else rm -rf -- "$state/tls"; tls_flags=(); fi
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
+    # If the empty nodes remained, `restore` couldn't be repeated.
+    (save_cluster) || { rm -rf -- "$state"; exit 1; }
     [ -z "$backup" ] || load_backup
   fi
   for n in $(nodes); do
@@ -333,7 +334,6 @@ start() {
       launch "$n"
     fi
   done
-  "$bin/kvctl" cluster add "$name" "$(endpoints)" "${tls_flags[@]}" >/dev/null
   wait_until_ready
   honor_release_option
   printf 'Dashboard: %s\n' "$(dashboard_url)"
@@ -418,7 +418,7 @@ status() {
 }
 
 stop() {
-  require_cluster
+  require_cluster_files
   lock_cluster
   local n
   if [ -n "${1:-}" ]; then
@@ -449,7 +449,7 @@ restart() {
 }
 
 logs() {
-  require_cluster
+  require_cluster_files
   local n selected_node='' follow='' argument line
   for argument in "$@"; do
     if [ "$argument" = -f ]; then follow=1; else check_node "$argument"; selected_node=$argument; fi
@@ -484,7 +484,7 @@ clean() {
   if load_cluster; then
     local n
     for n in $(nodes); do stop_node "$n"; done
-    forget_cluster
+    is_name_taken || forget_cluster
   else
     refuse_foreign_cluster
   fi
@@ -514,7 +514,7 @@ add() {
     sleep 0.1
   done
   "$bin/kvctl" member add "$(address "$n")" --endpoints "$(existing_endpoints)" "${tls_flags[@]}" -o table || exit
-  "$bin/kvctl" cluster add "$name" "$(endpoints)" >/dev/null
+  save_cluster
   print_summary
 }
 
@@ -529,7 +529,7 @@ remove() {
   kvctl member remove "$1" --yes >/dev/null || exit
   stop_node "$1"
   rm -rf -- "$state/n$1"
-  "$bin/kvctl" cluster add "$name" "$(endpoints)" >/dev/null
+  save_cluster
   printf 'removed node %s and deleted its data\n' "$1"
   print_summary
 }
@@ -596,7 +596,7 @@ wait_until_healthy() {
 # --- Argument parsing ---
 
 default_name=${ROOST_CLUSTER:-main}
-name=$default_name port='' wants_release='' duration=60s seed='' backup='' tls=''
+name=$default_name cluster='' port='' wants_release='' duration=60s seed='' backup='' tls=''
 lock_client_pids=()
 tls_flags=()
 args=()

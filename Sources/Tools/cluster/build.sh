@@ -44,7 +44,7 @@ is_built() {
 # Builds kvd, kvctl, and any other named programs, unless they are up to date or prebuilt.
 build() {
   set -- kvd kvctl "$@"
-  local flags=(--package-path "$root") build_pid line started=$SECONDS percent=0 now target log
+  local flags=(--package-path "$root") build_pid target log
   for target in "$@"; do
     case $target in
       kvd | kvctl | kvsim | kvbench) ;;
@@ -72,21 +72,7 @@ build() {
   # --product accepts only one name. ROOST_ONLY lets the programs compile in parallel.
   ROOST_ONLY=$(IFS=,; echo "$*") swift build "${flags[@]}" >"$log" 2>&1 &
   build_pid=$!
-  while kill -0 "$build_pid" 2>/dev/null; do
-    if [ -t 1 ]; then
-      line=$(<"$log")
-      line=${line##*$'\n['}
-      # The total grows during the build, so keep the progress bar from moving backward.
-      if [[ $line =~ ^([0-9]+)/([1-9][0-9]*)\] ]]; then
-        now=$((BASH_REMATCH[1] * 100 / BASH_REMATCH[2]))
-        # Build planning has its own counter, which reaches 100% before compilation starts.
-        ((now > percent && now < 100)) && percent=$now
-      fi
-      progress_bar "$percent" "building Roost" "$(format_elapsed $((SECONDS - started)))"
-    fi
-    sleep 0.5
-  done
-  [ -t 1 ] && printf '\r\033[K'
+  show_build_progress "$build_pid" "$log"
   if ! wait "$build_pid"; then
     cat "$log" >&2
     # Some programs may have been linked, so mark them all as out of date.
@@ -97,6 +83,30 @@ build() {
   # The programs may lack any change that was saved after the build started.
   for target in "$@"; do touch -r "$start_marker" "$(stamp_of "$target")"; done
   rm -f "$log" "$start_marker"
+}
+
+# show_build_progress PID LOG: reports progress until the build exits, as a bar on a terminal, and
+# otherwise as a line every 15 s.
+show_build_progress() {
+  local started=$SECONDS next_report=15 percent=0 elapsed line now
+  while kill -0 "$1" 2>/dev/null; do
+    elapsed=$((SECONDS - started))
+    line=$(grep '^\[[0-9]' "$2" | tail -n 1)
+    # The total grows during the build, so keep the percentage from moving backward.
+    if [[ $line =~ ^\[([0-9]+)/([1-9][0-9]*)\] ]]; then
+      now=$((BASH_REMATCH[1] * 100 / BASH_REMATCH[2]))
+      # Build planning has its own counter, which reaches 100% before compilation starts.
+      ((now > percent && now < 100)) && percent=$now
+    fi
+    if [ -t 1 ]; then
+      progress_bar "$percent" "building Roost" "$(format_elapsed "$elapsed")"
+    elif ((elapsed >= next_report)); then
+      printf 'building Roost: %s%% after %s\n' "$percent" "$(format_elapsed "$elapsed")"
+      next_report=$((elapsed + 15))
+    fi
+    sleep 0.5
+  done
+  [ ! -t 1 ] || printf '\r\033[K'
 }
 
 # progress_bar PERCENT PREFIX SUFFIX: redraws the progress bar on the current line.

@@ -3,7 +3,8 @@
 # Starts a background bank-transfer workload that checks each response and writes progress to files.
 # $1 is the minimum number of nodes.
 start_workload() {
-  load_cluster || { (start) || exit; load_cluster; load_tls_flags; }
+  load_cluster || { (start) || exit; load_tls_flags; }
+  require_cluster
   (($(nodes | wc -l) >= $1)) ||
     die "this command requires at least $1 nodes, but cluster '$name' has $(nodes | wc -l)" "$program add$(cluster_flags)"
   lock_cluster

@@ -34,6 +34,10 @@ permission_denied=11
 # Exits with an explanation if $1, an exit code of kvctl, means that permission was denied.
 exit_if_denied() {
   (($1 == permission_denied)) || return 0
+  # A node that restarts right after a change to users denies `status` to everyone until there is a
+  # leader. This request waits for one instead.
+  kvctl user list --timeout 2s >/dev/null 2>&1
+  (($? == permission_denied)) || return 0
   local n socket='' command
   for n in $(nodes); do pid_of "$n" >/dev/null && socket=$state/n$n/data/admin.socket; done
   printf -v command '%q --endpoints %q auth enable --token-file %q' "$bin/kvctl" "unix:$socket" "$(token_path)"

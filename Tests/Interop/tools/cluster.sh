@@ -8,7 +8,25 @@ for argument in "$@"; do
     *) printf 'usage: bash Tests/Interop/tools/cluster.sh [--tls]\n' >&2 && exit 2 ;;
   esac
 done
-source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh" e2e 17401 $tls
+source "${BASH_SOURCE[0]%/*}/../support/assertions.sh"
+root=$(cd -- "${BASH_SOURCE[0]%/*}/../../.." && pwd)
+ROOST_HOME=$(mktemp -d)
+export ROOST_HOME
+cd / || exit 1
+
+port=17401
+# The cluster runs the release build, or the programs in ROOST_BIN_DIR.
+cluster() { "$root/cluster.sh" "$@" --release $tls --name e2e --port "$port"; }
+
+cleanup() {
+  local code=$?
+  if ((code != 0)); then cluster logs | tail -n 40; fi
+  cluster clean >/dev/null 2>&1
+  rm -rf -- "$ROOST_HOME"
+  exit "$code"
+}
+trap cleanup EXIT
+
 # expect CODE TEXT COMMAND...: asserts that COMMAND exits with CODE and its output contains TEXT.
 expect() { expect_code "$1" "*$2*" "${@:3}"; }
 
@@ -35,6 +53,8 @@ cd "${0%/*}/.."
 [ "$1" != --version ] || exec echo "Swift version ${FAKE_VERSION:-6.3.1} (swift-RELEASE)"
 case $* in *'-c release'*) output=.build/release ;; *) output=.build/debug ;; esac
 [ -e Sources/Edited.swift ] || { sleep 1 && touch Sources/Edited.swift; }
+echo '[1/4] Compiling'
+[ -z "${FAKE_WAIT:-}" ] || timeout 120 sh -c 'until grep -q % "$FAKE_WAIT"; do sleep 0.1; done'
 mkdir -p $output
 for name in kvd kvctl; do cp /bin/false $output/$name; done
 SCRIPT
@@ -44,6 +64,10 @@ in_checkout() { ROOST_BIN_DIR='' PATH=$checkout/toolchain:$PATH "$checkout/clust
 expect 0 "building Roost" in_checkout build
 expect 0 "building Roost" in_checkout build
 expect_code 0 "" in_checkout build
+# Without a terminal, a long build prints lines of progress. This one lasts until the first line.
+rm -r "$checkout/.build"
+FAKE_WAIT=$checkout/output in_checkout build >"$checkout/output"
+expect_code 0 $'building Roost\nbuilding Roost: 25% after *' cat "$checkout/output"
 # With --tls, `start` stops right after the build, because the fake kvctl creates no certificates.
 start_and_list_builds() { in_checkout start --tls "$@" >/dev/null 2>&1; cd "$checkout/.build" && echo *; }
 expect_code 0 release start_and_list_builds
@@ -76,10 +100,11 @@ expect 1 "build failed" in_checkout build
 expect 0 "deleted cluster" in_checkout clean
 rm -r "$checkout"
 
+expect 0 "" cluster build
 expect 1 "cluster 'e2e' not found" cluster status
 expect 2 "unknown command" cluster bogus
 expect 2 "invalid node count 99" cluster start 99
-expect 0 "puts kvctl on your PATH" cluster start 3
+expect_code 0 "Dashboard: http${tls:+s}://127.0.0.1:1740[123]"$'\n'"*puts kvctl on your PATH*" cluster start 3
 expect 0 "already running" cluster start
 expect 1 "exists with 3 nodes" cluster start 5
 eval "$(cluster env)"
@@ -89,7 +114,7 @@ eventually shows_leader cluster status
 # The script manages the cluster that `env` selected, and its hints name any other one.
 eventually shows_leader "$root/cluster.sh" status
 expect 1 "start --name main" "$root/cluster.sh" status --name main
-kvctl cluster add remote 127.0.0.1:1 >/dev/null
+kvctl cluster add remote kv.invalid:1 >/dev/null
 for command in start clean; do
   ROOST_CLUSTER=remote expect 2 "that this script didn't create" "$root/cluster.sh" $command
 done
