@@ -5,7 +5,7 @@ usage: python3 Tests/Interop/dashboard/browser.py [--pictures DIRECTORY] [--edit
 
   --pictures DIRECTORY  save screenshots of each view (1440 and 390 pixels wide, light and dark)
   --edited              load the dashboard's source files instead of the copies embedded in kvd
-  --timed               require that failures appear within 0.5 s, which needs an idle machine
+  --timed               check only that failures appear within 0.5 s, which needs an idle machine
 """
 
 import base64
@@ -15,7 +15,6 @@ import os
 import signal
 import socket
 import statistics
-import subprocess
 import sys
 import threading
 import time
@@ -28,8 +27,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 import browser_keys
 from browser_keys import MALICIOUS_KEYS, call, check_no_injection
 from chromium import Browser
-from local_cluster import ROOT, Cluster
-from node_processes import RoostCluster, wait_until
+from local_cluster import Cluster
+from node_processes import ROOT, STABLE_LEADER, RoostCluster, wait_until
 
 HEALTHY = "All three nodes agree. The cluster can lose one of them."
 
@@ -62,14 +61,12 @@ class TrafficGenerator(threading.Thread):
 
 
 def kvctl(cluster, *args):
-    command = [cluster.bin_dir / "kvctl", "--endpoints", f"127.0.0.1:{cluster.port}", *args]
-    environment = {**os.environ, "ROOST_HOME": cluster.home}
-    return subprocess.check_output(command, env=environment, text=True).strip()
+    return cluster.nodes.kvctl(*args).strip()
 
 
 def redis(cluster, command):
     """Sends an inline Redis command and returns the first line of the reply."""
-    with socket.create_connection(("127.0.0.1", cluster.port), timeout=120) as connection:
+    with socket.create_connection(("127.0.0.1", cluster.port(1)), timeout=120) as connection:
         connection.sendall(command.encode() + b"\r\n")
         return connection.makefile().readline().strip()
 
@@ -87,7 +84,7 @@ def in_background(cluster, path, body=None):
 
 
 def address(cluster, node):
-    return f"http://127.0.0.1:{cluster.port + node - 1}/"
+    return f"http://127.0.0.1:{cluster.port(node)}/"
 
 
 def total(label):
@@ -252,10 +249,10 @@ def check_node_failures(cluster, browser):
     for _ in range(3):
         leader, delay = kill_leader(cluster, browser)
         delays.append(delay)
-        cluster.run("restart", str(leader))
+        cluster.restart(leader)
         check_cluster_view(browser)
     # A frozen node keeps its connections open, so the page must notice the silence.
-    node = int(browser.evaluate("location.port")) - cluster.port + 1
+    node = cluster.nodes.ports.index(int(browser.evaluate("location.port"))) + 1
     os.kill(cluster.pid(node), signal.SIGSTOP)
     try:
         browser.expect("#banner", f"Node {node} is not responding.")
@@ -302,7 +299,7 @@ def check_outage(cluster, browser):
     finally:
         os.kill(cluster.pid(survivor), signal.SIGCONT)
     for node in (leader, follower):
-        cluster.run("restart", str(node))
+        cluster.restart(node)
     check_cluster_view(browser)
 
 
@@ -448,37 +445,49 @@ def check_authentication(cluster, browser):
     browser.expect(".key pre", "edited")
 
 
+def check_all(cluster, browser, screenshot_dir):
+    check_cluster_name(browser, cluster.bin_dir)
+    browser.open(address(cluster, cluster.leader() % 3 + 1) + "#keys")
+    browser_keys.check_all(cluster, browser)
+    check_locks(cluster, browser)
+    check_leases_and_sessions(cluster, browser)
+    traffic = TrafficGenerator(cluster)
+    # Fill the timeline for the screenshots.
+    time.sleep(60 if screenshot_dir else 0)
+    check_cluster_view(browser)
+    browser.check_layout("cluster")
+    check_raft_view(browser)
+    check_node_failures(cluster, browser)
+    check_outage(cluster, browser)
+    traffic.should_stop = True
+    check_authentication(cluster, browser)
+
+
+def check_detection_time(cluster, browser):
+    traffic = TrafficGenerator(cluster)
+    delays = check_node_failures(cluster, browser)
+    traffic.should_stop = True
+    print("leader failures detected in " + ", ".join(f"{delay * 1000:.0f} ms" for delay in delays))
+    assert statistics.median(delays) < 0.5, f"median detection time exceeds 0.5 s: {delays}"
+
+
 def main():
     args = sys.argv[1:]
     screenshot_dir = args[args.index("--pictures") + 1] if "--pictures" in args else None
-    with Cluster("browser", 19501) as cluster, Browser(screenshot_dir) as browser:
+    # The time limit applies to the default election timeout.
+    flags = [] if "--timed" in args else STABLE_LEADER
+    with Cluster(flags) as cluster, Browser(screenshot_dir) as browser:
         browser.set_viewport(1440)
         if "--edited" in args:
             browser.serve_assets_from(ROOT / "Sources/Frontends/CAssets/Assets/Dashboard")
-        check_cluster_name(browser, cluster.bin_dir)
-        browser.open(address(cluster, cluster.leader() % 3 + 1) + "#keys")
-        browser_keys.check_all(cluster, browser)
-        check_locks(cluster, browser)
-        check_leases_and_sessions(cluster, browser)
-        traffic = TrafficGenerator(cluster)
-        # Fill the timeline for the screenshots.
-        time.sleep(60 if screenshot_dir else 0)
-        check_cluster_view(browser)
-        browser.check_layout("cluster")
-        check_raft_view(browser)
-        delays = check_node_failures(cluster, browser)
-        check_outage(cluster, browser)
-        traffic.should_stop = True
-        check_authentication(cluster, browser)
+        if "--timed" in args:
+            check_detection_time(cluster, browser)
+        else:
+            check_all(cluster, browser, screenshot_dir)
         assert not browser.console_errors, "unexpected console errors:\n" + "\n".join(
             browser.console_errors
         )
-    if "--timed" in args:
-        assert statistics.median(delays) < 0.5, f"median detection time exceeds 0.5 s: {delays}"
-    print(
-        "browser: passed; leader failures detected in "
-        + ", ".join(f"{delay * 1000:.0f} ms" for delay in delays)
-    )
+    print("browser: passed")
 
 
 if __name__ == "__main__":

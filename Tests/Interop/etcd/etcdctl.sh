@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Tests a cluster with etcdctl, including leader failover. Requires Debian's etcd-client package.
 export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
-source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh" etcd 17451
+source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh"
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
-ctl() { timeout 120 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" "$@"; }
+ctl() { timeout 120 etcdctl --endpoints "127.0.0.1:$(port_of "$node")" "$@"; }
 # expect PATTERN COMMAND...: asserts that COMMAND succeeds and its output matches PATTERN.
 expect() { expect_code 0 "$@"; }
 
@@ -18,7 +18,6 @@ fill() {
   done
 }
 
-cluster start 3 >/dev/null || fail "cluster failed to start"
 node=1
 expect OK ctl put greeting hello
 node=2
@@ -46,7 +45,7 @@ eventually choose_follower
 has_events() { (($(grep -c PUT "$ROOST_HOME/events") >= $1)); }
 # With a start revision, the watch misses nothing if it connects after the first write.
 revision=$(ctl get counter -w fields | awk '$1 == "\"Revision\"" { print $3 }')
-timeout 600 etcdctl --endpoints "127.0.0.1:$((port + node - 1))" watch counter \
+timeout 600 etcdctl --endpoints "127.0.0.1:$(port_of "$node")" watch counter \
   --rev $((revision + 1)) >"$ROOST_HOME/events" 2>&1 &
 watcher_pid=$!
 for ((n = 1; n <= 60; n++)); do

@@ -13,7 +13,8 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 
-from local_cluster import ROOT, Cluster
+from local_cluster import Cluster
+from node_processes import ROOT
 
 
 def examples():
@@ -65,8 +66,8 @@ def check_examples(cluster):
     count = 0
     for commands, expected in examples():
         for command in commands:
-            # The documented output comes from a follower, and the leader may change under load.
-            port = cluster.port + cluster.leader() % 3
+            # The documented output comes from a follower.
+            port = cluster.port(cluster.leader() % 3 + 1)
             line = command.replace("localhost:7401", f"localhost:{port}")
             line = line.replace("curl ", "curl -sS --max-time 120 ", 1)
             check = check_stream if " -N " in command else check_response
@@ -109,11 +110,7 @@ def check_metrics(cluster):
 
 
 if __name__ == "__main__":
-    with Cluster("curl", 19401) as cluster:
-        lines = cluster.start_output.splitlines()
-        assert any(
-            re.fullmatch(r"Dashboard: http://127.0.0.1:1940[123]", line) for line in lines[:3]
-        ), cluster.start_output
+    with Cluster() as cluster:
         command_count = check_examples(cluster)
         family_count = check_metrics(cluster)
     print(f"curl: {command_count} examples and {family_count} metric families passed")

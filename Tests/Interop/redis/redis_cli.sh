@@ -1,16 +1,15 @@
 #!/usr/bin/env bash
 # Tests a cluster with redis-cli and redis-benchmark, including leader failover. Requires Debian's
 # redis-tools package.
-source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh" redis "${PORT:-17461}"
+source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh"
 
 # Connect to a single node, whose clients must not be affected when other nodes fail.
-redis() { timeout 120 redis-cli -p "$((port + node - 1))" "$@"; }
+redis() { timeout 120 redis-cli -p "$(port_of "$node")" "$@"; }
 # replies PATTERN ARGUMENT...: succeeds if the reply to a command matches the regular expression.
 replies() { [[ $(redis "${@:2}") =~ ^($1)$ ]]; }
 
 release='if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end'
 
-cluster start 3 >/dev/null || fail "cluster failed to start"
 node=1
 expect OK redis set greeting hello
 node=2
@@ -29,7 +28,7 @@ expect 'ERR unknown command*' redis xadd stream x
 printf 'multi\nincr visits\nexpire visits 600\nttl visits\nexec\n' | redis >"$ROOST_HOME/replies"
 expect $'OK\nQUEUED\nQUEUED\nQUEUED\n1\n1\n600' cat "$ROOST_HOME/replies"
 expect '[456][0-9][0-9]' redis ttl visits
-timeout 600 redis-cli -p "$((port + node - 1))" subscribe news >"$ROOST_HOME/messages" 2>&1 &
+timeout 600 redis-cli -p "$(port_of "$node")" subscribe news >"$ROOST_HOME/messages" 2>&1 &
 subscriber_pid=$!
 eventually grep -q subscribe "$ROOST_HOME/messages"
 node=1
@@ -38,7 +37,7 @@ expect 0 redis publish news hello
 eventually grep -q hello "$ROOST_HOME/messages"
 kill "$subscriber_pid" 2>/dev/null
 expect '*message*news*hello*' cat "$ROOST_HOME/messages"
-benchmark=$(redis-benchmark -p "$port" -t ping,set,get,incr,mset -n 2000 -c 10 -P 4 -q 2>&1 </dev/null)
+benchmark=$(redis-benchmark -p "$(port_of 1)" -t ping,set,get,incr,mset -n 2000 -c 10 -P 4 -q 2>&1 </dev/null)
 [ "$(grep -c 'requests per second' <<<"${benchmark//$'\r'/$'\n'}")" -ge 5 ] || fail "redis-benchmark: $benchmark"
 
 # Kill the leader while workers increment a counter under a lock. No worker may lose a lock that it
@@ -69,7 +68,6 @@ kill_leader
 wait "${workers[@]}"
 expect 30 redis get count
 # With authentication enabled, clients send a user token as the Redis password.
-eval "$(cluster env)"
 expect '*' kvctl user set worker 'write redis/0/jobs/'
 token=$(kvctl token create worker --label test) || fail "could not create a token"
 expect '*' kvctl auth enable

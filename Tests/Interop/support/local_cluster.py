@@ -1,61 +1,43 @@
-"""Runs an isolated local cluster for the Python tests, using cluster.sh."""
+"""Runs an isolated cluster for the tests that use the HTTP API."""
 
 import http.client
 import json
-import os
-import shutil
-import subprocess
-import tempfile
 import urllib.parse
-from pathlib import Path
 
-from node_processes import ROOT, wait_until
+from node_processes import STABLE_LEADER, RoostCluster, wait_until
 
 
 class Cluster:
-    """A context manager that starts a three-node cluster and deletes it on exit.
+    """A context manager that runs three nodes, which it identifies by their member IDs."""
 
-    The cluster runs the release build, or the programs in ROOST_BIN_DIR.
-    """
-
-    def __init__(self, name, port):
-        self.flags = ["--name", name, "--port", str(port), "--release"]
-        self.bin_dir = Path(os.environ.get("ROOST_BIN_DIR") or ROOT / ".build/release").resolve()
-        self.port = port
+    def __init__(self, flags=STABLE_LEADER):
+        self.nodes = RoostCluster(3, flags)
+        self.bin_dir = self.nodes.bin_dir
+        self.home = self.nodes.home
 
     def __enter__(self):
-        self.home = tempfile.mkdtemp()
-        self.start_output = self.run("start", "3")
+        self.nodes.__enter__()
         return self
 
-    def __exit__(self, exc_type, exc_value, traceback):
-        if exc_type:
-            print(self.run("logs")[-4000:])
-        self.run("clean")
-        shutil.rmtree(self.home, ignore_errors=True)
+    def __exit__(self, *exception):
+        self.nodes.__exit__(*exception)
 
-    def run(self, *args):
-        """Runs cluster.sh and returns its combined stdout and stderr."""
-        environment = {**os.environ, "ROOST_HOME": self.home}
-        result = subprocess.run(
-            [ROOT / "cluster.sh", *args, *self.flags],
-            env=environment,
-            text=True,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-        )
-        if result.returncode:
-            raise RuntimeError(f"cluster.sh {' '.join(args)}: {result.stdout}")
-        return result.stdout
+    def port(self, node):
+        return self.nodes.ports[node - 1]
 
     def pid(self, node):
-        """Returns the process ID that cluster.sh recorded for a node."""
-        name = self.flags[1]
-        return int((Path(self.home) / name / f"n{node}" / "pid").read_text().split()[0])
+        return self.nodes.processes[node - 1].pid
+
+    def restart(self, node):
+        """Restarts a node, and waits until it accepts connections."""
+        self.nodes.kill(node - 1)
+        self.nodes.start(node - 1)
+        wait_until(
+            lambda: self.request("GET", "/livez", node=node), f"node {node}", ignoring=[OSError]
+        )
 
     def connect(self, node=1, timeout=120):
-        return http.client.HTTPConnection("127.0.0.1", self.port + node - 1, timeout=timeout)
+        return http.client.HTTPConnection("127.0.0.1", self.port(node), timeout=timeout)
 
     def request(self, method, path, body=None, node=1, timeout=120):
         """Sends a request on a new connection and returns the status code and body."""

@@ -1,6 +1,6 @@
 """Runs Roost, etcd, and Redis servers on free loopback ports, for the tests and benchmarks.
 
-ROOST_BIN and ETCD_BIN override the default directories of the programs.
+ROOST_BIN (or ROOST_BIN_DIR) and ETCD_BIN override the default directories of the programs.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[3]
-BIN = Path(os.environ.get("ROOST_BIN", ROOT / ".build/release"))
+BIN = Path(os.getenv("ROOST_BIN") or os.getenv("ROOST_BIN_DIR") or ROOT / ".build/release")
 ETCD = os.path.join(os.environ.get("ETCD_BIN", ""), "etcd")
 # The caller's settings could reconfigure a server, or point a tool at another cluster.
 ENVIRONMENT = {
@@ -199,6 +199,8 @@ class RoostCluster(Cluster):
         self.bootstraps = init_flags is None and not is_secure
         self.needs_init, self.init_flags = not self.bootstraps, init_flags or []
         self.bin_dir, self.id, self.setup = Path(bin_dir).resolve(), next(_cluster_ids), None
+        # The options that determine what a node with TLS requires of its clients.
+        self.client_flags = ["--tls-clients", "require"]
         if is_secure:
             self.kvctl("setup", *self.endpoints, "--san", "roost.example")
             self.setup = self.home / "roost-setup"
@@ -212,7 +214,7 @@ class RoostCluster(Cluster):
         if self.setup:
             host = self.endpoints[index].replace(":", "_")
             config = self.setup / "hosts" / host / "roost.conf"
-            return [*command, "--config", config, "--tls-clients", "require"]
+            return [*command, "--config", config, *self.client_flags]
         command += ["--id", index + 1, "--cluster-id", self.id, "--peers", ",".join(self.endpoints)]
         if self.tls:
             command += [
@@ -222,8 +224,7 @@ class RoostCluster(Cluster):
                 self.tls.certificate,
                 "--tls-key",
                 self.tls.key,
-                "--tls-clients",
-                "require",
+                *self.client_flags,
             ]
         return [*command, "--bootstrap"] if self.bootstraps else command
 

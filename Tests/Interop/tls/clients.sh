@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Tests TLS with curl, openssl, etcdctl, and redis-cli. Reports and skips any missing client.
 export ETCDCTL_API=3 ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
-source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh" tls 17171 --tls
+source "${BASH_SOURCE[0]%/*}/../support/with_cluster.sh" --tls
 
 # is_installed PROGRAM: succeeds if PROGRAM is on the PATH, and prints a skip notice otherwise.
 is_installed() { command -v "$1" >/dev/null || { echo "skipping $1: not installed"; return 1; }; }
 
-cluster start 3 >/dev/null || fail "cluster failed to start"
-ca=$ROOST_HOME/tls/tls/ca.pem
+port=$(port_of 1)
+ca=$ROOST_HOME/tls/ca.pem
 endpoint=127.0.0.1:$port
 if is_installed curl; then
   expect '*"revision":*' curl -sS --cacert "$ca" -X PUT --data hello "https://$endpoint/v1/keys/greeting"
@@ -41,7 +41,7 @@ fi
 if is_installed curl && is_installed python3; then
   id=$(curl -sS --cacert "$ca" "https://$endpoint/v1/status" | grep -o '"clusterId":"[0-9a-f]*"' | cut -d '"' -f 4)
   member=${ca%/*}/hosts/all/node
-  hello() { python3 "$root/Tests/Interop/tls/member_hello.py" "$port" "$id" "$ca" "$member.pem" "$member.key" "$1"; }
+  hello() { python3 "${BASH_SOURCE[0]%/*}/member_hello.py" "$port" "$id" "$ca" "$member.pem" "$member.key" "$1"; }
   expect accepted hello TLSv1_3
   expect 'wrong certificate' hello TLSv1_2
 fi

@@ -86,7 +86,7 @@ class TopProcess:
 
 
 def endpoints(cluster):
-    return ",".join(f"127.0.0.1:{cluster.port + node}" for node in range(3))
+    return ",".join(cluster.nodes.endpoints)
 
 
 def check_watch_outlives_terminal(cluster):
@@ -103,7 +103,7 @@ def check_watch_outlives_terminal(cluster):
 
 
 def main():
-    with Cluster("terminal", 19601) as cluster:
+    with Cluster() as cluster:
         cluster.put("greeting", "hello")
         check_watch_outlives_terminal(cluster)
         healthy = "All three nodes agree. The cluster can lose one of them."
@@ -136,7 +136,7 @@ def main():
         top.wait(lambda frame: "No response from any node for" in frame)
         assert not re.search(r"\x1b\[[\d;]+m", top.output), "output is colored despite NO_COLOR"
         for node in (1, 2, 3):
-            cluster.run("restart", str(node))
+            cluster.restart(node)
         top.wait(lambda frame: healthy in frame)
         top.stop(b"\x03")
 
