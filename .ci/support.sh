@@ -2,8 +2,6 @@
 
 logs=$PWD/.build/ci
 tools=$PWD/.build/ci-tools
-summary=()
-failures=0
 declare -A job_pids
 
 step() { printf '\n== %s (at %s s)\n' "$1" "$SECONDS"; }
@@ -24,11 +22,11 @@ set_up() {
 tear_down() {
   local pid
   for pid in $(jobs -pr); do kill_tree "$pid"; done
-  rm -rf "$scratch"
-  if ((${#summary[@]} > 0)); then
+  if [[ -s $scratch/summary ]]; then
     step "summary"
-    printf '%s\n' "${summary[@]}"
+    cat "$scratch/summary"
   fi
+  rm -rf "$scratch"
 }
 
 kill_tree() {
@@ -132,36 +130,34 @@ run_tests() {
   grep -a 'Test run with [1-9]' "$log" || die "no tests ran; see $log"
 }
 
-# start_job NAME COMMAND...: runs a command in the background at the lowest priority.
-start_job() {
-  (
-    renice -n 19 -p "$BASHPID" >/dev/null
-    "${@:2}"
-  ) >"$logs/$1.log" 2>&1 &
-  job_pids[$1]=$!
-}
-
-# await_job NAME: waits for a job, prints its output, and returns its status.
-await_job() {
-  step "waiting for $1"
-  local status=0
-  wait "${job_pids[$1]}" || status=$?
-  tail -n 100 "$logs/$1.log"
-  return "$status"
-}
-
-# record NAME STATUS DETAIL: adds a result to the summary.
-record() {
-  local result=passed
-  (($2 == 0)) || result=FAILED failures=$((failures + 1))
-  summary+=("$(printf '%-12s %s  %s' "$1" "$result" "$3")")
-}
-
-# attempt NAME COMMAND...: runs a command and records the result instead of exiting on failure.
+# attempt NAME COMMAND...: runs a command, and adds its result and time to the summary instead of
+# exiting on failure. The command may make attempts of its own, and fails if any of them does.
 attempt() {
-  local started=$SECONDS status=0
+  local started=$SECONDS status=0 result=passed
+  local attempt_path=${attempt_path:+$attempt_path: }$1
   # `COMMAND || ...` would disable `set -e` inside the command.
   "${@:2}" &
   wait $! || status=$?
-  record "$1" "$status" "$((SECONDS - started)) s"
+  if ((status != 0)) || has_failures "$attempt_path: "; then result=FAILED; fi
+  # The summary is a file, because attempts run in subshells.
+  printf '%s %5d s  %s\n' "$result" $((SECONDS - started)) "$attempt_path" >>"$scratch/summary"
+}
+
+# has_failures [PREFIX]: succeeds if an attempt whose name has the prefix has failed.
+has_failures() { grep -qs "^FAILED *[0-9]* s  ${1:-}" "$scratch/summary"; }
+
+# start_job NAME COMMAND...: makes an attempt in the background at the lowest priority.
+start_job() {
+  (
+    renice -n 19 -p "$BASHPID" >/dev/null
+    attempt "$@"
+  ) >"$logs/$1-job.log" 2>&1 &
+  job_pids[$1]=$!
+}
+
+# await_job NAME: waits for a job and prints its output.
+await_job() {
+  step "waiting for $1"
+  wait "${job_pids[$1]}"
+  tail -n 100 "$logs/$1-job.log"
 }

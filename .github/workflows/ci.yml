@@ -35,7 +35,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages in each job share a build.
-        stages: [lint docs, unit e2e slow timed, readme interop cost sim]
+        stages: [lint docs examples, quick extended slow timed, readme interop cost sim]
     steps:
       - uses: actions/checkout@v5
       - run: .ci/run ${{ matrix.stages }}
@@ -45,6 +45,39 @@ jobs:
           name: ${{ matrix.stages }}
           path: .build/ci
           include-hidden-files: true
+
+  # The README's commands with the next toolchain, which has a different build system.
+  swift-6-4:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: swift:6.4-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+      - run: ./cluster.sh start
+      - run: swift test
+
+  # The tests need Linux, so this job checks only that a cluster survives the loss of its leader.
+  macos:
+    if: github.event_name != 'schedule'
+    runs-on: macos-26
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      - uses: maxim-lobanov/setup-xcode@v1
+        with:
+          xcode-version: latest-stable
+      - run: |
+          ./cluster.sh start
+          eval "$(./cluster.sh env)"
+          kvctl put greeting hello
+          ./cluster.sh kill leader
+          until ./cluster.sh status; do sleep 1; done
+          test "$(kvctl get greeting)" = hello
+      - if: failure()
+        run: ./cluster.sh logs
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -59,8 +92,8 @@ jobs:
       ROOST_REQUIRE_ALL: 1
     container:
       image: swift:6.3-bookworm
-      # The deploy stage runs containers of its own.
-      options: --init --privileged
+      # The deploy stage runs containers of its own, and limits needs cgroups and loop devices.
+      options: --init --privileged --cgroupns=host --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2

@@ -25,7 +25,7 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev git
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run unit e2e slow sim
+      - run: .ci/run quick extended slow sim
       - run: .ci/release.sh "$GITHUB_REF_NAME" artifacts
       - uses: actions/upload-artifact@v4
         with:
