@@ -43,6 +43,7 @@ import Testing
   /// The options are `keys_only`, `count_only`, ascending order, a past revision, an empty range,
   /// and an inverted one.
   @Test(
+    .slow,
     arguments: [[], [64, 1], [72, 1], [40, 1], [32, 8], [18, 2, 107, 48], [18, 1, 107]] as [[UInt8]]
   )
   mutating func rangeStreamEndsWithLastEntries(options: [UInt8]) throws {
@@ -108,7 +109,7 @@ import Testing
     #expect(client.server.codec.heldByteCount == 0)
   }
 
-  @Test(arguments: [0, 3]) mutating func sortsRangeWithLargeValues(limit: Int) throws {
+  @Test(.slow, arguments: [0, 3]) mutating func sortsRangeWithLargeValues(limit: Int) throws {
     let keys = fill(60, valueByteCount: 100_000)
     let request = Self.range + field(3, integer: limit) + field(6, integer: 3)
     let response = try #require(client.call(.range, request).messages.first)

@@ -40,7 +40,7 @@ import Testing
       .staleWriteMarkedDurable, .readBeforeNoOpCommit, .ignoreIncarnation,
     ] + scaled([], full: [.countLeaderBeforeSync, .countLearner, .skipPreviousTermCheck])
 
-  @Test(arguments: bugs)
+  @Test(.slow, arguments: bugs)
   func randomSchedulesDetectInjectedBug(_ bug: ConsensusBug) {
     // Start at a seed known to find the bug. The search continues if the schedules change.
     let knownSeeds: [ConsensusBug: UInt64] = [

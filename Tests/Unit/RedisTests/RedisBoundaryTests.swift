@@ -118,7 +118,7 @@ import Testing
     #expect(client.call("EVAL", "return " + expression, "0").contains(reply))
   }
 
-  @Test(arguments: ["+1", " or 1", ".a", "[1]", "()", ":a()", "''"])
+  @Test(.slow, arguments: ["+1", " or 1", ".a", "[1]", "()", ":a()", "''"])
   func compilesLongChainsWithoutRecursion(link: String) {
     var client = RedisTestClient()
     let reply = client.call("EVAL", "return a" + Self.repeated(link, 5000), "0")

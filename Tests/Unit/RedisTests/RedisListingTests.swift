@@ -44,15 +44,18 @@ import Testing
   }
 
   /// Starts a second transaction at each point of the first, and compares with both serial orders.
-  @Test(arguments: [
-    ("KEYS k*\nSET x 1", "RENAME k1 k2"), ("KEYS k*\nSET x 1", "DEL k1"),
-    ("KEYS *1\nSET x 1", "DEL k1"), ("KEYS *1\nSET x 1", "RENAME h h1"),
-    ("SCAN 0 TYPE hash\nSET x 1", "SET h 1"), ("DBSIZE\nFLUSHDB", "SET k2 1"),
-    ("KEYS k*\nGET k1\nDBSIZE", "DEL k1"), ("DBSIZE\nKEYS k*\nKEYS *", "DEL k1"),
-    ("DBSIZE\nSCRIPT FLUSH", "DEL k1"), ("PERSIST k1\nTTL h\nSET x 1", "EXPIRE h 9000"),
-    ("EVAL_RO \"return redis.call('get', redis.call('keys', 'k*')[1])\" 0", "RENAME k1 k2"),
-    ("EVAL_RO \"return {redis.call('get', 'k1'), redis.call('dbsize')}\" 0", "DEL k1"),
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      ("KEYS k*\nSET x 1", "RENAME k1 k2"), ("KEYS k*\nSET x 1", "DEL k1"),
+      ("KEYS *1\nSET x 1", "DEL k1"), ("KEYS *1\nSET x 1", "RENAME h h1"),
+      ("SCAN 0 TYPE hash\nSET x 1", "SET h 1"), ("DBSIZE\nFLUSHDB", "SET k2 1"),
+      ("KEYS k*\nGET k1\nDBSIZE", "DEL k1"), ("DBSIZE\nKEYS k*\nKEYS *", "DEL k1"),
+      ("DBSIZE\nSCRIPT FLUSH", "DEL k1"), ("PERSIST k1\nTTL h\nSET x 1", "EXPIRE h 9000"),
+      ("EVAL_RO \"return redis.call('get', redis.call('keys', 'k*')[1])\" 0", "RENAME k1 k2"),
+      ("EVAL_RO \"return {redis.call('get', 'k1'), redis.call('dbsize')}\" 0", "DEL k1"),
+    ]
+  )
   mutating func racingTransactionsAreSerializable(first: String, second: String) {
     _ = run("SET k1 1\nHSET h f 1")
     let (slow, fast) = (cluster.connect(to: 2), cluster.connect())

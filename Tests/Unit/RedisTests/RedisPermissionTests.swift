@@ -119,7 +119,7 @@ import Testing
     #expect(client.server.state.status.keys == 0)
   }
 
-  @Test(arguments: ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
+  @Test(.slow, arguments: ["redis.call(", "redis.pcall(", "pcall(redis.call, "])
   mutating func oversizedScriptDiscardsTransaction(call: String) {
     let script = "for i = 1, 2 do \(call)'set', 'app:' .. i, 1) end"
     #expect(client.send("MULTI") == "+OK")

@@ -58,7 +58,7 @@ import Testing
     #expect(client.send("EXISTS permits") == ":0")
   }
 
-  @Test mutating func dependentReadsRunOnceAndOnlyFirstNeedsQuorum() {
+  @Test(.slow) mutating func dependentReadsRunOnceAndOnlyFirstNeedsQuorum() {
     _ = client.server.exchange(
       RedisTestClient.encode(["MSET"] + (1...2000).flatMap { ["\($0)", "1"] })
     )

@@ -34,13 +34,13 @@ import Testing
     #expect(call(["MGET"] + keys).hasPrefix("*\(keys.count) $-1"))
   }
 
-  @Test mutating func transactionAcceptsThousandsOfReads() {
+  @Test(.slow) mutating func transactionAcceptsThousandsOfReads() {
     let reads = (0..<8000).map { "GET key:\($0)\n" }.joined()
     #expect(client.send("MULTI\n" + reads).hasSuffix("+QUEUED"))
     #expect(call(["EXEC"]).hasPrefix("*8000 $-1"))
   }
 
-  @Test mutating func msetAcceptsTransactionLimit() {
+  @Test(.slow) mutating func msetAcceptsTransactionLimit() {
     let pairs = (0...CommandLimits.maxTransactionSize).flatMap { ["key:\($0)", "value"] }
     let reply = client.server.exchange(RedisTestClient.encode(["MSET"] + pairs))
     #expect(reply.starts(with: "-\(RedisError.tooManyKeys.message)".utf8))
@@ -144,12 +144,15 @@ import Testing
     #expect(client.send("GET n") == "$1 1")
   }
 
-  @Test(arguments: [
-    ("local n = 0 for i = 1, 9900 do n = n + i end return n", ":49009950"),
-    ("local t = {} for i = 1, 7000 do table.insert(t, i) end return #t", ":7000"),
-    ("for i = 1, 500 do redis.call('set', 'k' .. i, i) end return 1", ":1"),
-    ("local n = 0 " + String(repeating: "n = n + 1 -- one\n", count: 3800) + "return n", ":3800"),
-  ])
+  @Test(
+    .slow,
+    arguments: [
+      ("local n = 0 for i = 1, 9900 do n = n + i end return n", ":49009950"),
+      ("local t = {} for i = 1, 7000 do table.insert(t, i) end return #t", ":7000"),
+      ("for i = 1, 500 do redis.call('set', 'k' .. i, i) end return 1", ":1"),
+      ("local n = 0 " + String(repeating: "n = n + 1 -- one\n", count: 3800) + "return n", ":3800"),
+    ]
+  )
   mutating func longOrLargeScriptSucceeds(script: String, reply: String) {
     #expect(call(["EVAL", script, "0"]).hasPrefix(reply + " "))
   }

@@ -167,7 +167,7 @@ import Testing
 
   /// The injected bug is in the replica's apply loop instead of the state machine.
   // Invariants: A15.
-  @Test(arguments: [false, true])
+  @Test(.slow, arguments: [false, true])
   func detectsAndRepairsNodeThatSkipsEntry(followsRepair: Bool) throws {
     var cluster = ReplicaCluster()
     cluster.savesSnapshots = true

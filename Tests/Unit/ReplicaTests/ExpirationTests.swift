@@ -31,7 +31,8 @@ import Testing
   }
 
   /// The last rate needs more than the usual limit of empty entries in each log write.
-  @Test(arguments: [0, 10, 150]) func keysExpireOnTimeWithSlowDisk(keysPerWrite: Int) throws {
+  @Test(.slow, arguments: [0, 10, 150]) func keysExpireOnTimeWithSlowDisk(keysPerWrite: Int) throws
+  {
     var limits = StateLimits()
     limits.cleanupSteps = 4
     var cluster = ReplicaCluster(1, states: [0: ReplicatedState(limits: limits)])

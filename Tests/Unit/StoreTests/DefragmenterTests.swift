@@ -132,7 +132,7 @@ import Testing
 
   /// Runs passes continually, in steps that are interleaved with writes, compaction, and copies.
   // Invariants: E4, A13, S7.
-  @Test(arguments: UInt64(1)...scaled(2, full: 12))
+  @Test(.slow, arguments: UInt64(1)...scaled(2, full: 12))
   mutating func passesDoNotChangeBehavior(seed: UInt64) throws {
     var (workload, random) = (RandomWorkload(seed: seed), SplitMix64(seed: seed))
     let limits = seed.isMultiple(of: 2) ? StateLimits.tiny : StateLimits()

@@ -263,7 +263,7 @@ import TestSupport
   }
 
   /// Changes update the table in place, so it must stay equal to one rebuilt from a snapshot.
-  @Test func userTableMatchesSnapshotAfterRandomChanges() throws {
+  @Test(.slow) func userTableMatchesSnapshotAfterRandomChanges() throws {
     var driver = try Driver.withAuthEnabled()
     var random = SplitMix64(seed: 1)
     let names = (0..<6).map { bytes("user \($0)") }

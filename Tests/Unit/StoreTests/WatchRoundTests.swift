@@ -1,6 +1,7 @@
 import RoostBase
 @testable import RoostStore
 import RoostWire
+import TestSupport
 import Testing
 
 /// Tests that no events are lost or duplicated when delivery takes several calls.
@@ -63,7 +64,7 @@ import Testing
     .put(Put(key: [key], value: value))
   }
 
-  @Test func userWithManyWatchesDoesNotHoldUpAnotherUsersEvents() throws {
+  @Test(.slow) func userWithManyWatchesDoesNotHoldUpAnotherUsersEvents() throws {
     var fixture = try Fixture()
     fixture.driver = try Driver.withAuthEnabled()
     fixture.credential = try fixture.driver.setUser("anna", ["admin"])
