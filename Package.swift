@@ -78,6 +78,18 @@ func program(_ path: String, _ uses: String...) -> Target {
   )
 }
 
+/// Declares helpers for both tiers of tests at `Tests/<path>`.
+///
+/// They form a regular target, because Swift Build rejects dependencies on a test target.
+func testSupport(_ name: String, at path: String, _ uses: String...) -> Target {
+  .target(
+    name: name,
+    dependencies: dependencies(uses),
+    path: "Tests/" + path,
+    swiftSettings: settings
+  )
+}
+
 /// Declares a test target at `Tests/<path>`.
 func tests(_ name: String, _ uses: [String], path: String, exclude: [String] = []) -> Target {
   .testTarget(
@@ -173,12 +185,15 @@ let package = Package(
     program("Tools/kvsim", "Simulation", "ModelChecker", "Fuzzer", "HTTP", "Etcd", "Redis", "CLI"),
     program("Tools/kvbench", "Node", "CLI"),
 
-    // The helpers that both tiers of tests use.
-    tests("TestSupport", ["HTTP", "Platform", "Store"], path: "Support"),
-    tests(
+    testSupport("TestSupport", at: "Support", "HTTP", "Platform", "Store"),
+    testSupport(
       "ClusterSupport",
-      ["TestSupport", "Client", "Etcd", "Redis", "Simulation"],
-      path: "ClusterSupport"
+      at: "ClusterSupport",
+      "TestSupport",
+      "Client",
+      "Etcd",
+      "Redis",
+      "Simulation"
     ),
 
     // The quick tier.
@@ -234,10 +249,10 @@ for target in package.targets where target.name == "kvctl" {
   target.swiftSettings?.append(.unsafeFlags(["-Osize"], .when(configuration: .release)))
 }
 
-// kvbench relies on Linux process statistics to measure servers.
+// kvbench relies on Linux process statistics to measure servers, and the tests need Linux too.
 #if os(macOS)
 package.products.removeAll { $0.name == "kvbench" }
-package.targets.removeAll { $0.name.hasPrefix("kvbench") }
+package.targets.removeAll { $0.name == "kvbench" || $0.path?.hasPrefix("Tests/") == true }
 #endif
 
 // The fuzzer is opt-in because libFuzzer provides its own `main`. See Docs/CONTRIBUTING.md.

@@ -1,4 +1,4 @@
-@testable package import RoostSimulation
+package import RoostSimulation
 package import Testing
 
 /// Builds and runs simulations that last a few seconds of virtual time.

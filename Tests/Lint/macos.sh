@@ -68,15 +68,15 @@ for module in CAssets CChecksum CJobHook CSystem; do
   printf 'module Roost%s { header "%s" export * }\n' "$module" "$(ls "$PWD/Sources"/*/"$module/include/"*.h)"
 done >"$out/modules/module.modulemap"
 
-# List the modules and their paths in dependency order. Skip kvbench, which is Linux-only, and
-# RoostFoundation, which needs the SDK.
+# List the modules and their paths in dependency order. Skip the tests and kvbench, which are
+# Linux-only, and RoostFoundation, which needs the SDK.
 swift package describe --type json | python3 -c '
 import json, sys
 targets = {target["name"]: target for target in json.load(sys.stdin)["targets"]}
 visited = set()
 def visit(name):
     target = targets[name]
-    if name in visited or target["type"] == "test" or name in ("kvbench", "RoostFoundation"): return
+    if name in visited or target["path"].startswith("Tests/") or name in ("kvbench", "RoostFoundation"): return
     visited.add(name)
     for dependency in target.get("target_dependencies", []): visit(dependency)
     if target["module_type"] == "SwiftTarget": print(name, target["path"])

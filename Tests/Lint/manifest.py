@@ -33,6 +33,13 @@ def undeclared_dependencies(targets):
             yield f"{name} doesn't declare its indirect dependencies {sorted(missing)}"
 
 
+def dependencies_on_tests(targets):
+    tests = {target["name"] for target in targets if target["type"] == "test"}
+    for target in targets:
+        for name in tests & {d["target"][0] for d in target["dependencies"]}:
+            yield f"{target['name']} depends on the test target {name}, which Swift Build rejects"
+
+
 def wrong_settings(targets, is_strict):
     for target in targets:
         settings = json.dumps(target["settings"])
@@ -68,5 +75,5 @@ extended = load_targets(ROOST_EXTENDED_TESTS="1")
 strict = load_targets(ROOST_EXTENDED_TESTS="1", ROOST_STRICT="1", ROOST_FUZZER="1")
 problems = [*undeclared_dependencies(extended), *undeclared_dependencies(strict)]
 problems += [*wrong_settings(extended, False), *wrong_settings(strict, True)]
-problems += [*wrong_tiers(default, extended), *wrong_selection()]
+problems += [*wrong_tiers(default, extended), *wrong_selection(), *dependencies_on_tests(extended)]
 sys.exit("\n".join(problems) or None)

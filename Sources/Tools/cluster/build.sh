@@ -80,6 +80,12 @@ build() {
     rm -f "$log" "$start_marker"
     die "build failed; see the compiler output above"
   fi
+  # Swift Build doesn't link .build/release to its products, as the earlier build system does.
+  local products
+  products=$(swift build "${flags[@]}" --show-bin-path)
+  if [ -d "$products" ] && [ ! "$products" -ef "$bin" ]; then
+    ln -sfn -- "${products##*/.build/}" "$bin" || die "can't link $bin to $products"
+  fi
   # The programs may lack any change that was saved after the build started.
   for target in "$@"; do touch -r "$start_marker" "$(stamp_of "$target")"; done
   rm -f "$log" "$start_marker"

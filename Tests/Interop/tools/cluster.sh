@@ -52,6 +52,8 @@ cat >"$checkout/toolchain/swift" <<'SCRIPT'
 cd "${0%/*}/.."
 [ "$1" != --version ] || exec echo "Swift version ${FAKE_VERSION:-6.3.1} (swift-RELEASE)"
 case $* in *'-c release'*) output=.build/release ;; *) output=.build/debug ;; esac
+output=${FAKE_OUTPUT:-$output}
+case $* in *--show-bin-path*) exec echo "$PWD/$output" ;; esac
 [ -e Sources/Edited.swift ] || { sleep 1 && touch Sources/Edited.swift; }
 echo '[1/4] Compiling'
 [ -z "${FAKE_WAIT:-}" ] || timeout 120 sh -c 'until grep -q % "$FAKE_WAIT"; do sleep 0.1; done'
@@ -90,6 +92,13 @@ expect 0 ".build/release" in_checkout env
 for version in 6.4 6.30 7.0; do
   rm -r "$checkout/.build"
   FAKE_VERSION=$version expect_code 0 release start_and_list_builds
+done
+# They also put the programs in another directory.
+rm -r "$checkout/.build"
+for products in .build/native/release .build/out/Products/Release-linux; do
+  touch "$checkout/Package.swift"
+  FAKE_OUTPUT=$products expect 0 "building Roost" in_checkout build
+  expect 0 "" test "$checkout/.build/release/kvd" -ef "$checkout/$products/kvd"
 done
 # A build that fails after linking doesn't count either.
 rm "$checkout/Sources/Edited.swift"

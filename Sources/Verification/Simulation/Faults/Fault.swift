@@ -3,6 +3,11 @@ package struct Fault: Equatable, Sendable {
   /// The injection time, in nanoseconds of global simulation time.
   package let time: UInt64
   package let action: FaultAction
+
+  package init(time: UInt64, action: FaultAction) {
+    self.time = time
+    self.action = action
+  }
 }
 
 /// A fault that the simulator can inject.
