@@ -29,8 +29,8 @@ package final class Servers {
 
   /// The directory that contains `kvd` and `kvctl`, which `ROOST_BIN_DIR` overrides.
   package static let binaryDirectory =
-    ProcessInfo.processInfo.environment["ROOST_BIN_DIR"].map { URL(filePath: $0).path }
-    ?? buildDirectory
+    ProcessInfo.processInfo.environment["ROOST_BIN_DIR"]
+    .flatMap { $0.isEmpty ? nil : URL(filePath: $0).path } ?? buildDirectory
 
   /// Starts `count` nodes.
   ///
@@ -258,6 +258,7 @@ package final class Servers {
     return try TestProcess(
       Self.binaryDirectory + "/kvd",
       arguments + options(of: node),
+      environment: Kvctl.environment,
       standardError: .file("\(directory)/twin\(node).log")
     )
   }
@@ -277,6 +278,7 @@ package final class Servers {
     processes[node] = try TestProcess(
       program,
       arguments,
+      environment: Kvctl.environment,
       standardError: .file("\(directory)/n\(node).log")
     )
   }
@@ -394,8 +396,15 @@ package final class Servers {
 /// The exit code and output of a completed `kvctl` invocation.
 package struct Kvctl {
   /// The environment in which `kvctl` waits for a slow machine.
+  ///
+  /// It omits the user's settings for `kvctl` and `kvd`, which are meant for another cluster.
   package static var environment: [String: String] {
-    ProcessInfo.processInfo.environment.merging(["ROOST_TIMEOUT": "50s"]) { $1 }
+    let kept = Security.isEnabled ? ["ROOST_TLS_CA", "ROOST_TOKEN_FILE"] : []
+    var variables = ProcessInfo.processInfo.environment.filter { name, _ in
+      kept.contains(name) || !["ROOST_", "KVD_"].contains(where: name.hasPrefix)
+    }
+    variables["ROOST_TIMEOUT"] = "50s"
+    return variables
   }
 
   /// The variables that restore the default timeout, for commands that expect no response.

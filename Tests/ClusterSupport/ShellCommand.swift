@@ -8,9 +8,8 @@ package struct ShellCommand {
   package let standardError: String
 
   package init(_ line: String, endpoints: [String], environment: [String: String] = [:]) throws {
-    var variables = Kvctl.environment.filter {
-      !["ROOST_ENDPOINTS", "ROOST_CLUSTER", "ROOST_TLS_"].contains(where: $0.key.hasPrefix)
-    }
+    var variables = Kvctl.environment
+    variables["ROOST_TLS_CA"] = nil
     variables["PATH"] = Servers.binaryDirectory + ":" + (variables["PATH"] ?? "/usr/bin:/bin")
     if !endpoints.isEmpty { variables["ROOST_ENDPOINTS"] = endpoints.joined(separator: ",") }
     let result = try TestProcess.run(
