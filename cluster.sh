@@ -81,10 +81,11 @@ require_cluster_files() {
   load_cluster || die "cluster '$name' not found" "$program start$(cluster_flags)"
 }
 
-# Exits unless the cluster exists, and kvctl doesn't know another one by its name.
+# Exits unless the cluster exists, and no other one has taken its name or its ports.
 require_cluster() {
   require_cluster_files
   ! is_name_taken || die "kvctl now uses the name '$name' for another cluster" "$program start$(cluster_flags)" 2
+  require_own_ports
 }
 
 # Prints the IDs of the current nodes, reflecting any additions and removals.
@@ -92,6 +93,9 @@ nodes() {
   local directory
   for directory in "$state"/n[1-9]*; do [ -d "$directory" ] && printf '%s\n' "${directory##*/n}"; done | sort -n
 }
+
+# Prints the highest ID that any node has had, including the removed ones.
+highest_node() { cat "$state/highest" 2>/dev/null || printf '%s' "$size"; }
 
 address() { printf '127.0.0.1:%s' $((base_port + $1 - 1)); }
 
@@ -246,6 +250,7 @@ resolve_node() {
     printf '%s' "$1"
     return
   fi
+  require_own_ports
   while ((SECONDS < deadline)); do
     output=$(kvctl status 2>/dev/null)
     exit_if_denied $?
@@ -282,10 +287,11 @@ choose_ports() {
   done
 }
 
-# Exits if a port of this stopped cluster is in use. Otherwise, `start` could mistake the replies of
-# another cluster for its own.
-require_free_ports() {
+# Exits if the cluster is stopped and one of its ports is in use. Otherwise, a command could act on
+# another cluster that listens there.
+require_own_ports() {
   local n
+  for n in $(nodes); do pid_of "$n" >/dev/null && return 0; done
   for n in $(nodes); do
     ! port_in_use $((base_port + n - 1)) ||
       die "port $((base_port + n - 1)) is already in use" "stop the process that is using it"
@@ -305,8 +311,6 @@ start() {
   build
   # Another checkout may have taken the name during the build.
   refuse_foreign_cluster
-  # kvctl would keep the TLS settings of an entry that it updates.
-  is_name_taken && forget_cluster
   if load_cluster; then
     count=$(($(nodes | wc -l))) # macOS pads the count with spaces.
     if [ -n "$requested_size" ] && [ "$requested_size" != "$count" ]; then
@@ -315,11 +319,13 @@ start() {
     for n in $(nodes); do pid_of "$n" >/dev/null && running=$((running + 1)); done
     [ -n "$tls" ] && [ ! -d "$state/tls" ] && die "cluster '$name' already exists without TLS" "$program start --tls --name other"
     ((running == count)) && printf 'cluster %s is already running\n' "'$name'"
-    ((running > 0)) || require_free_ports
+    require_own_ports
+    take_over_name
     save_cluster
   else
     choose_ports "${port:-7401}"
     if [ -n "$tls" ]; then create_certificates; else rm -rf -- "$state/tls"; tls_flags=(); fi
+    take_over_name
     cluster=$(printf '%04x%04x%04x%04x' $((RANDOM * 2 + 1)) $RANDOM $RANDOM $(($(date +%s) % 65536)))
     printf '%s %s %s\n' "$size" "$base_port" "$cluster" >"$state/cluster"
     for ((n = 1; n <= size; n++)); do mkdir -p "$state/n$n"; done
@@ -499,13 +505,11 @@ clean() {
 add() {
   require_cluster
   lock_cluster
-  local n=0 attempts=100
+  local n attempts=100
   [ -z "$wants_release" ] || build
   kvctl status >/dev/null 2>&1 || exit_if_denied $?
   # Never reuse a node ID, because the removed node's votes could still be counted.
-  [ -f "$state/highest" ] && read -r n <"$state/highest"
-  ((n >= size)) || n=$size
-  n=$((n + 1))
+  n=$(($(highest_node) + 1))
   port_in_use $((base_port + n - 1)) && die "port $((base_port + n - 1)) is already in use" "stop the process that is using it"
   printf '%s\n' "$n" >"$state/highest"
   launch "$n"

@@ -84,7 +84,8 @@ build() {
   local products
   products=$(swift build "${flags[@]}" --show-bin-path)
   if [ -d "$products" ] && [ ! "$products" -ef "$bin" ]; then
-    ln -sfn -- "${products##*/.build/}" "$bin" || die "can't link $bin to $products"
+    ln -sfn -- "${products##*/.build/}" "$bin" && [ "$products" -ef "$bin" ] ||
+      die "can't link $bin to $products" "delete $bin"
   fi
   # The programs may lack any change that was saved after the build started.
   for target in "$@"; do touch -r "$start_marker" "$(stamp_of "$target")"; done

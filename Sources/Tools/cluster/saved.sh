@@ -26,7 +26,8 @@ is_name_taken() {
   [ -n "$(saved_clusters 1)" ] || return 1
   [ -n "$cluster" ] || return 0
   [ -f "$(owner_path)" ] && [ "$(<"$(owner_path)")" != "$cluster" ] && return 0
-  saved_addresses | grep -qvxF "$(endpoints | tr , '\n')"
+  local n
+  saved_addresses | grep -qvxF "$(for n in $(seq "$(highest_node)"); do address "$n" && echo; done)"
 }
 
 # Prints a saved loopback address at which something listens, or fails if there is none. Waits up to
@@ -43,8 +44,8 @@ find_running_address() {
   return 1
 }
 
-# Exits if another cluster has the name, unless replacing its entry would lose nothing. That is so
-# for a stopped local cluster without credentials, which its own `start` would save again.
+# Exits if another cluster has the name, unless that is a stopped local cluster without credentials,
+# which its own `start` would save again.
 refuse_foreign_cluster() {
   is_name_taken || return 0
   local address remedy
@@ -68,6 +69,14 @@ forget_cluster() {
   rm -f -- "$(token_path)" "$(owner_path)"
   [ -n "$(saved_clusters 1)" ] || return 0
   (umask 077 && saved_clusters 0 >"$list.$$") && mv -- "$list.$$" "$list"
+}
+
+# Deletes an entry that `refuse_foreign_cluster` has allowed to be replaced. If kvctl updated the
+# entry instead, it would keep the TLS settings.
+take_over_name() {
+  is_name_taken || return 0
+  printf "replacing a saved cluster that isn't running: %s\n" "$(saved_clusters 1 | sed 's/^[* ]*//')"
+  forget_cluster
 }
 
 # Saves the cluster's current addresses under its name.

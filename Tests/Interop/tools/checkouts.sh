@@ -32,7 +32,7 @@ expect_code 0 first kvctl get owner
 
 # A stopped one gives it up, and the new cluster doesn't inherit its TLS settings.
 expect_code 0 '*stopped*' first stop
-expect_code 0 '*http://*' second start 1
+expect_code 0 'replacing *http://*' second start 1
 expect_code 0 'revision 2' kvctl put owner second
 
 # The first checkout must not mistake the cluster on its ports for its own.
@@ -44,13 +44,17 @@ expect_code 0 second kvctl get owner
 
 # It gets its name and its data back once its ports are free.
 expect_code 0 '*stopped*' second stop
+expect_code 1 '*already exists*' first start 5
+expect_code 0 '* main 127.0.0.1:17701' cat "$list"
 expect_code 0 '*https://*' first start
 expect_code 0 first kvctl get owner
 
 # A cluster with another name may have taken its ports.
 expect_code 0 '*stopped*' first stop
 expect_code 0 '*' second start 1 --name other
-expect_code 1 '*port 17701 is already in use*' first start
+for command in start status 'remove 1' 'stop leader' "backup $work/backup"; do
+  expect_code 1 '*port 17701 is already in use*' first $command
+done
 expect_code 0 '*deleted*' second clean --name other
 expect_code 0 '*' first start
 
@@ -70,6 +74,11 @@ expect_code 0 '*Saved the admin token*' kvctl auth enable
 for command in 'kill 1' 'kill 2' 'restart 1'; do expect_code 0 '*' first $command; done
 expect '*node 2 is not running*' first status
 expect_code 0 '*' first start
+
+# An interrupted `remove` leaves the node's address in the list, which is still this cluster's.
+expect_code 0 '*' first stop 2
+rm -r "$work/first clone/.roost/main/n2"
+expect_code 0 '*ROOST_ENDPOINTS=127.0.0.1:17701 *' first env
 expect_code 0 '*deleted*' first clean
 
 # Both commands work after `git clean` has deleted a cluster, whose nodes then exit by themselves.
