@@ -107,12 +107,16 @@ logged() {
 # build_tests NAME [FLAG...]
 build_tests() { logged "$1-build" swift build --build-tests "${@:2}"; }
 
-# run_tests NAME [FLAG...]: runs `swift test` with a time limit, and lists failed and hung tests.
-run_tests() {
+# run_tests NAME [FLAG...]
+run_tests() { run_test_command "$1" swift test "${@:2}"; }
+
+# run_test_command NAME COMMAND...: runs Swift tests with a time limit, and lists failed and hung
+# tests.
+run_test_command() {
   step "$1-tests"
   # Log to a file, because a process leaked by a crashed test would keep a pipe open.
   local log=$logs/$1-tests.log status=0
-  timeout --kill-after=10 "${ROOST_TEST_TIMEOUT:-1500}" swift test "${@:2}" \
+  timeout --kill-after=10 "${ROOST_TEST_TIMEOUT:-1500}" "${@:2}" \
     >"$log" 2>&1 </dev/null &
   # Unlike a foreground `timeout`, `wait` can be interrupted with Ctrl-C.
   wait $! || status=$?
@@ -125,7 +129,7 @@ run_tests() {
       END { for (name in running) print name }' "$log"
     echo "-- end of the log:"
     tail -n 60 "$log"
-    die "swift test exited with status $status; see $log"
+    die "the tests exited with status $status; see $log"
   fi
   grep -a 'Test run with [1-9]' "$log" || die "no tests ran; see $log"
 }
