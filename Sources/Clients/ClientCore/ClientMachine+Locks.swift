@@ -195,14 +195,12 @@ extension ClientMachine {
 
   // MARK: Lost grants
 
-  private static let maxGrantsPerCheck = 64
-
   /// Asks the cluster, in one query, whether the next few grants still hold their locks.
   ///
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
   mutating func checkGrants(deadline: Instant) {
-    let grants = Array(heldGrants.prefix(Self.maxGrantsPerCheck))
+    let grants = Array(heldGrants.prefix(settings.grantsPerRenewal))
     guard !grants.isEmpty else { return }
     heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
     check(grants, deadline: deadline)

@@ -152,7 +152,7 @@ extension ClientMachine {
       OpenClientSession(
         id: reply.session,
         ttl: ttl,
-        window: SequenceWindow(from: nextSequence),
+        window: SequenceWindow(from: nextSequence, size: settings.requestWindow),
         renewAt: sentAt.advanced(by: ttl / 3),
         validUntil: Self.conservativeExpiry(ttl, from: sentAt)
       )

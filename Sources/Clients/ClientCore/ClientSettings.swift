@@ -1,3 +1,5 @@
+import RoostWire
+
 /// The timeouts, retry policy, and limits of a `ClientMachine`.
 package struct ClientSettings: Hashable, Sendable {
   /// The way mutating requests are identified for deduplication.
@@ -35,6 +37,11 @@ package struct ClientSettings: Hashable, Sendable {
   ///
   /// A watch that exceeds this limit is suspended and later resumes from history.
   package var watchByteBudget = 4 << 20
+  /// The maximum span of a session's unacknowledged sequence numbers.
+  package var requestWindow = SequenceWindow.maxSize
+  /// The maximum number of grants that are checked with each renewal of the session.
+  package var grantsPerRenewal = 64
+  package var leasesPerRenewal = CommandLimits.maxLeasesPerRenewal
   /// A human-readable label that identifies the session to operators.
   package var label: [UInt8] = []
 

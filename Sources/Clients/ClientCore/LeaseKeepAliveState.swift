@@ -59,7 +59,7 @@ extension ClientMachine {
       leases[index].isBeingRenewed = true
       timeout = min(timeout, max(lease.ttl / 3, .milliseconds(100)))
       dueIDs.append(lease.id)
-      if dueIDs.count == CommandLimits.maxLeasesPerRenewal {
+      if dueIDs.count == settings.leasesPerRenewal {
         renew(dueIDs, timeout: timeout, now: now)
         dueIDs = []
       }

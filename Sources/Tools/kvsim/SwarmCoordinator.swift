@@ -84,6 +84,7 @@ struct SwarmCoordinator {
     if job.continuesAfterFailure { command += " --keep-going" }
     let limits = SimulatedLimit.all.filter { missedMarks.contains($0.mark) }.map(\.name)
     if !limits.isEmpty { command += " --limits '\(limits.joined(separator: ","))'" }
+    if let kinds = job.knownFailures { command += " --known-failures '\(kinds)'" }
     if let bug = job.bug { command += " --bug \(bug)" }
     return ShellOutput(of: command).map { Child(output: $0, workerIndex: workerIndex) }
   }
@@ -153,7 +154,7 @@ struct SwarmCoordinator {
     Process.printError(
       "\(seedCount) seeds, \(formatDecimal(Double(seedCount) / seconds)) seeds/s, "
         + "\(virtualHours) virtual hours, \(faultCount) faults of \(faults.count) kinds, "
-        + "coverage \(marks.count)/\(allMarks.count), \(failureCount) failures"
+        + "coverage \(allMarks.count - missedMarks.count)/\(allMarks.count), \(failureCount) failures"
     )
   }
 

@@ -1,9 +1,10 @@
 import RoostBase
+import RoostClientCore
 import RoostReplica
 import RoostServer
 import RoostStore
 
-/// A limit or threshold of the store, the replica, or the server that a seed can make small.
+/// A limit or threshold of the client, the store, the replica, or the server that a seed can lower.
 ///
 /// Runs are deterministic, so a run has crossed a limit if restoring the default changes the run.
 /// That test needs no instrumentation in the production code.
@@ -31,7 +32,29 @@ package struct SimulatedLimit {
     lower = { $0[keyPath: path] = Value($1.draw(from: range)) }
   }
 
-  package static var all: [SimulatedLimit] { thresholds + capacities }
+  private init(
+    _ name: String,
+    _ path: WritableKeyPath<SimulationPlan, Duration>,
+    milliseconds range: ClosedRange<UInt64>
+  ) {
+    self.init(name, path)
+    lower = { $0[keyPath: path] = .milliseconds($1.draw(from: range)) }
+  }
+
+  package static var all: [SimulatedLimit] { thresholds + capacities + windows }
+
+  /// The limits at which something is dropped, skipped, or postponed without an error.
+  fileprivate static var windows: [SimulatedLimit] {
+    [
+      Self("client request window", \.clientSettings.requestWindow, 2...8),
+      Self("grants per renewal", \.clientSettings.grantsPerRenewal, 1...2),
+      Self("leases per renewal", \.clientSettings.leasesPerRenewal, 1...2),
+      Self("unread watch bytes", \.clientSettings.watchByteBudget, 50...500),
+      Self("one-shot lifetime", \.clientSettings.oneShotLifetime, milliseconds: 500...3000),
+      Self("keys per claim", \.stateLimits.claimKeys, 1...3),
+      Self("spare timers", \.stateLimits.spareTimers, 0...2),
+    ]
+  }
 
   /// The limits that affect only how work is divided and scheduled.
   fileprivate static var thresholds: [SimulatedLimit] {
@@ -138,7 +161,16 @@ extension SimulationPlan {
     // Only the native workload tolerates rejections; the operator and the other clients don't.
     guard isCompact, !hasUsers, lifecycle.restores.isEmpty, random.chance(2, in: 3) else { return }
     lifecycle.procedures = []
+    hasLowCapacities = true
     for limit in SimulatedLimit.capacities where random.chance(1, in: 2) {
+      limit.lower?(&self, &random)
+    }
+  }
+
+  /// Shrinks a random subset of the windows, and makes the clients abandon calls inside them.
+  mutating func shrinkWindows(_ random: inout SplitMix64) {
+    workload.hasCarelessClients = true
+    for limit in SimulatedLimit.windows where random.chance(1, in: 2) {
       limit.lower?(&self, &random)
     }
   }

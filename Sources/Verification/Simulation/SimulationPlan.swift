@@ -1,4 +1,5 @@
 import RoostBase
+import RoostClientCore
 package import RoostJournal
 package import RoostRaft
 import RoostReplica
@@ -55,6 +56,10 @@ package struct SimulationPlan: Sendable {
     UInt64(text).flatMap { $0 < 1000 ? text : nil }
   }
   var clientLimits = ReplicaLimits()
+  /// The settings that are the same in all native clients.
+  var clientSettings = ClientSettings()
+  /// Whether limits that reject requests may be so low that only the native workload can run.
+  var hasLowCapacities = false
   /// The other lowered limits of each replica, keyed by the name of their ``SimulatedLimit``.
   var replicaLimits: [String: Int] = [:]
   /// The settings that differ between nodes, or an empty array if all nodes use the defaults.
@@ -81,6 +86,8 @@ package struct SimulationPlan: Sendable {
   package var lifecycle = LifecyclePlan()
   /// The bug to inject, if any.
   package var bug: InjectedBug?
+  /// The kinds of violations that are counted among the marks instead of ending the run.
+  package var knownFailures: Set<String> = []
   /// The faults to inject, sorted by time.
   package var faults: [Fault] = []
 
@@ -166,6 +173,12 @@ package struct SimulationPlan: Sendable {
     if isCompact { httpClients = [] }
     var limitRandom = random.split()
     if limitRandom.chance(1, in: 3) { lowerLimits(&limitRandom) }
+    var windowRandom = random.split()
+    if windowRandom.chance(1, in: 3) { shrinkWindows(&windowRandom) }
+    var incidentRandom = random.split()
+    if includesLifecycle, nodeCount >= 3, !hasLowCapacities, incidentRandom.chance(1, in: 6) {
+      addIncident(incidentRandom.choose(from: LifecyclePlan.Impairment.lasting))
+    }
   }
 
   private mutating func randomizeTunings(_ random: inout SplitMix64) {

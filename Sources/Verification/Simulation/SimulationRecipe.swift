@@ -109,6 +109,7 @@ extension SimulationPlan {
     case .limits:
       (settings, keysPerStep) = (defaults.settings, defaults.keysPerStep)
       clientLimits = defaults.clientLimits
+      clientSettings = defaults.clientSettings
       (stateLimits, server, replicaLimits) = (defaults.stateLimits, defaults.server, [:])
     case .disks: diskLatency = defaults.diskLatency
     case .turns: (turnDelay, turnBudget) = (defaults.turnDelay, nil)

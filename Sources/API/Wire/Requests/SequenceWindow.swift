@@ -8,10 +8,11 @@ import RoostBase
 /// cluster never executes a request below `firstIncomplete`, no matter how late it arrives.
 @usableFromInline
 package struct SequenceWindow: Sendable {
-  /// The maximum number of sequence numbers in the window.
-  @inlinable
-  package static var size: UInt64 { 512 }
+  /// The size of the cluster's window for each session.
+  package static let maxSize: UInt64 = 512
 
+  /// The maximum number of sequence numbers in the window.
+  @usableFromInline let size: UInt64
   @usableFromInline package private(set) var firstIncomplete: UInt64
   @usableFromInline package private(set) var next: UInt64
   /// The sequence numbers whose replies have arrived.
@@ -20,13 +21,15 @@ package struct SequenceWindow: Sendable {
   private var skippable = Bitmap()
 
   /// Creates an empty window that starts at `first`.
-  package init(from first: UInt64) {
+  package init(from first: UInt64, size: UInt64 = maxSize) {
+    precondition((1...Self.maxSize).contains(size), "window size is out of range")
+    self.size = size
     firstIncomplete = first
     next = first
   }
 
   @inlinable
-  package var hasCapacity: Bool { next - firstIncomplete < Self.size }
+  package var hasCapacity: Bool { next - firstIncomplete < size }
 
   /// Allocates the next sequence number.
   ///
@@ -35,7 +38,7 @@ package struct SequenceWindow: Sendable {
     precondition(hasCapacity, "sequence window is full")
     let sequence = next
     next += 1
-    if next - firstIncomplete > Self.size / 2 { slide(pastSkippable: true) }
+    if next - firstIncomplete > size / 2 { slide(pastSkippable: true) }
     return SequenceNumber(sequence)
   }
 
@@ -43,14 +46,14 @@ package struct SequenceWindow: Sendable {
   package mutating func acknowledge(_ sequence: SequenceNumber) {
     guard (firstIncomplete..<next).contains(sequence.rawValue) else { return }
     acknowledged[sequence.rawValue] = true
-    slide(pastSkippable: next - firstIncomplete > Self.size / 2)
+    slide(pastSkippable: next - firstIncomplete > size / 2)
   }
 
   /// Allows the window to slide past `sequence` when it runs low on capacity.
   package mutating func markSkippable(_ sequence: SequenceNumber) {
     guard (firstIncomplete..<next).contains(sequence.rawValue) else { return }
     skippable[sequence.rawValue] = true
-    slide(pastSkippable: next - firstIncomplete > Self.size / 2)
+    slide(pastSkippable: next - firstIncomplete > size / 2)
   }
 
   /// Slides past all leading sequence numbers that are acknowledged or skippable.
@@ -68,7 +71,7 @@ package struct SequenceWindow: Sendable {
   }
 
   private struct Bitmap: Sendable {
-    private var words = [UInt64](repeating: 0, count: Int(SequenceWindow.size / 64))
+    private var words = [UInt64](repeating: 0, count: Int(SequenceWindow.maxSize / 64))
 
     subscript(sequence: UInt64) -> Bool {
       get { words[Self.wordIndex(sequence)] & Self.mask(sequence) != 0 }
@@ -82,7 +85,7 @@ package struct SequenceWindow: Sendable {
     }
 
     private static func wordIndex(_ sequence: UInt64) -> Int {
-      Int(sequence % SequenceWindow.size / 64)
+      Int(sequence % SequenceWindow.maxSize / 64)
     }
     private static func mask(_ sequence: UInt64) -> UInt64 { 1 << (sequence % 64) }
   }

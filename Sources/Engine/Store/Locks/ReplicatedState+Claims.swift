@@ -152,7 +152,7 @@ extension ReplicatedState {
       {
         candidate = key
       }
-      return candidate == nil && liveCount < CommandLimits.maxKeysPerClaim
+      return candidate == nil && liveCount < limits.claimKeys
     }
     stepsLeft -= liveCount / 4
     guard let candidate, let dueTime = KeyStamp.dueTime(of: candidate[prefix.count...]),

@@ -154,9 +154,9 @@ extension ReplicatedState {
   /// proportional to the tables, this samples it for stale timers once they are the majority.
   mutating func schedule(_ timer: Timer) {
     let liveCount = sessions.count + leases.count + locks.lockRequests.count + locks.locks.count
-    if timers.count > 2 * liveCount + 256 {
+    if timers.count > 2 * liveCount + limits.spareTimers {
       var random = SplitMix64(seed: outputHash ^ timer.id ^ timer.time)
-      for _ in 0..<8 {
+      for _ in 0..<min(8, timers.count) {
         let index = Int(random.below(UInt64(timers.count)))
         if currentDeadline(of: timers.element(at: index)) == nil { timers.remove(at: index) }
       }

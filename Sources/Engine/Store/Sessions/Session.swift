@@ -135,6 +135,10 @@ package struct StateLimits: Hashable, Sendable {
   package var pageBytes = 1 << 20
   /// The maximum number of sessions, leases, locks, or keys in one listing.
   package var maxListItems = 250
+  /// The maximum number of keys among which a claim looks for an available one.
+  package var claimKeys = CommandLimits.maxKeysPerClaim
+  /// The number of timers, beyond two for each object, from which stale ones are removed early.
+  package var spareTimers = 256
 
   package init() {}
 

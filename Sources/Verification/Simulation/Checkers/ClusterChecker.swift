@@ -64,6 +64,8 @@ struct ClusterChecker {
   private var abortedRequests: Set<RequestKey> = []
   /// The requests that were rejected because there was no room for their replies.
   private(set) var requestsOverLimit: Set<RequestKey> = []
+  /// The simulated time of the latest such rejection.
+  private(set) var lastOverloadTime: UInt64 = 0
   /// The request IDs of the committed puts, keyed by `[key, value]`.
   ///
   /// Clients write each such pair only once.
@@ -285,6 +287,7 @@ struct ClusterChecker {
     if [.overloaded, .storedReplyLimit, .windowExceeded].contains(decoded.code) {
       coverage.hit(.replyCacheFull)
       requestsOverLimit.insert(requestKey)
+      lastOverloadTime = time
     }
     guard !Self.isNotAdmitted(decoded) else { return nil }
     if let id = Self.generatedID(in: decoded, to: request.command), !issuedIDs.insert(id).inserted {

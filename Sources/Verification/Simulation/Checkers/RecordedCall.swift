@@ -16,6 +16,8 @@ struct RecordedCall {
   var result: CallResult?
   /// Whether the last attempt was rejected because the cluster's deduplication state was full.
   var wasRejectedAtCapacity = false
+  /// Whether the application cancels the call, or gives it too little time to complete.
+  var isAbandoned = false
 
   var isCommand: Bool {
     if case .command = kind { true } else { false }

@@ -31,7 +31,7 @@ extension SimulatedCluster {
   ///
   /// Availability isn't guaranteed if messages are reordered, lost, or delayed, or if nodes have
   /// nondefault election priorities.
-  private var isAvailabilityExpected: Bool {
+  var isAvailabilityExpected: Bool {
     let conditions = plan.conditions
     return !plan.usesDatagrams && conditions.delay.upperBound <= 5 * SimulationPlan.millisecond
       && conditions.slowPermille == 0 && conditions.lossPermille == 0
@@ -124,7 +124,7 @@ extension SimulatedCluster {
   /// Returns the healthy voters that can all reach each other.
   ///
   /// Returns an empty array if they don't form a quorum or a membership change is in progress.
-  private func healthyQuorum() -> [Int] {
+  func healthyQuorum() -> [Int] {
     let healthyNodes = nodes.filter { isHealthy($0) }
     guard
       let membership = healthyNodes.compactMap({

@@ -127,9 +127,7 @@ extension SimulatedCluster {
       )
     }
     for call in history[probes.lowerBound...] {
-      guard case .failed(let failure) = call.result, failure.reason != .sessionEnded,
-        !call.wasRejectedAtCapacity, !checker.exceededSessionLimit(call),
-        !checker.timedOutInQueue(call, failure)
+      guard case .failed(let failure) = call.result, !isExpectedOnHealthyCluster(failure, of: call)
       else { continue }
       let detail = call.identity.flatMap { checker.execution(of: $0) }.map {
         """
@@ -141,6 +139,12 @@ extension SimulatedCluster {
         "call failed on a healthy cluster: \(call)\(detail ?? "")"
       )
     }
+  }
+
+  /// Returns whether a call failed because of its session, a lowered limit, or a busy lock.
+  func isExpectedOnHealthyCluster(_ failure: CallFailure, of call: RecordedCall) -> Bool {
+    failure.reason == .sessionEnded || call.wasRejectedAtCapacity
+      || checker.exceededSessionLimit(call) || checker.timedOutInQueue(call, failure)
   }
 
   // MARK: History

@@ -111,6 +111,18 @@ extension SimulatedCluster {
     if let identity = call.identity, checker.execution(of: identity) != nil {
       hit(.executedWithoutReply)
     }
+    if failure.reason == .cancelled { recordCancellation(of: call) }
+  }
+
+  private func recordCancellation(of call: RecordedCall) {
+    guard call.isCommand else { return }
+    guard let identity = call.identity else { return hit(.cancelledBeforeSending) }
+    guard let execution = checker.execution(of: identity) else { return hit(.cancelledInFlight) }
+    switch try? Reply(decodingAll: execution.reply) {
+    case .lock(.waiting): hit(.cancelledInQueue)
+    case .lock: hit(.cancelledAfterGrant)
+    default: break
+    }
   }
 }
 

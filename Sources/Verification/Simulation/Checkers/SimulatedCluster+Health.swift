@@ -73,7 +73,7 @@ extension SimulatedCluster {
   }
 
   /// Impairs a node, and waits until the cluster has had time to notice.
-  private func impair(
+  func impair(
     _ node: SimulatedNode,
     with impairment: LifecyclePlan.Impairment,
     _ client: OperatorClient
@@ -97,6 +97,7 @@ extension SimulatedCluster {
       node.wasDamagedByProcedure = true
       faults.perform(.bitRot(node: node.index, seed: operatorRandom.next(), downtime: downtime))
     case .partition: network.partition([node.index], from: Array(nodes.indices), by: 1)
+    case .frozen: node.pausedUntil = now + 3600 * SimulationPlan.second
     case .divergence:
       // The leader repairs a diverged member right away, so fetch the report without delay.
       return diverge(node, client)
@@ -121,12 +122,13 @@ extension SimulatedCluster {
     }
   }
 
-  private func repair(_ node: SimulatedNode, from impairment: LifecyclePlan.Impairment) {
+  func repair(_ node: SimulatedNode, from impairment: LifecyclePlan.Impairment) {
     switch impairment {
     case .healthy, .lostData, .corruptLog: break
     case .fullDisk: node.disk.capacity = nil
     case .stalledDisk: node.disk.resume()
     case .partition: network.partition([node.index], from: Array(nodes.indices), by: -1)
+    case .frozen: node.pausedUntil = now
     case .divergence:
       wait(for: "the state of node \(node.id) to be repaired") {
         node.status.map { $0[.hasDiverged] == 0 && $0[.isLevelHeld] == 0 } ?? false

@@ -80,11 +80,18 @@ extension SimulatedCluster {
 
   /// Returns whether a live client's watch hasn't started yet or has undelivered changes.
   func isLagging(_ watch: RecordedWatch) -> Bool {
+    isLagging(watch, amongFirst: checker.record.changes.count)
+  }
+
+  /// Returns whether a watch is lagging if only the oldest `changeCount` changes are considered.
+  func isLagging(_ watch: RecordedWatch, amongFirst changeCount: Int) -> Bool {
     let isAlive =
       watch.client >= clients.count || clients[watch.client].generation == watch.generation
     guard !watch.isFinished, isAlive else { return false }
     return !watch.isStarted
-      || checker.record.changes[watch.nextIndex...].contains { watch.matches($0) }
+      || checker.record.changes[..<changeCount].dropFirst(watch.nextIndex).contains(
+        where: watch.matches
+      )
   }
 }
 

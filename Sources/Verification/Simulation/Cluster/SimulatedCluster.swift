@@ -30,6 +30,7 @@ package final class SimulatedCluster {
     case faultExpired(FaultInjector.Recovery)
     case reconcileMembership
     case checkAvailability
+    case checkRecovery
   }
 
   package let plan: SimulationPlan
@@ -63,6 +64,10 @@ package final class SimulatedCluster {
   private let workloadSeed: SplitMix64
   var coverage = CoverageCounts()
   var availability = AvailabilityChecker()
+  /// The checker of each client, in the order of their indexes.
+  var recovery: [RecoveryChecker] = []
+  /// The healthy voters as of the last check of the clients' recovery, if they were a majority.
+  var healthyMajority: [Int] = []
   var expirations = ExpirationChecker()
   /// Whether clients are still issuing new calls.
   var isWorkloadRunning = true
@@ -134,6 +139,7 @@ package final class SimulatedCluster {
       isReconcilingMembership = false
     }
     for index in 0..<plan.nodeCount { addNode(index, random.split()) }
+    recovery = plan.clients.map { _ in NativeClientDriver.recoveryChecker }
     for index in plan.clients.indices {
       if let client = origin?.clients.first(where: { $0.index == index }) {
         nativeDriver.adopt(client)
@@ -146,6 +152,7 @@ package final class SimulatedCluster {
     targetRoles = nodes.map { _ in TargetRole.voter }
     queue.add(.reconcileMembership, at: SimulationPlan.second)
     queue.add(.checkAvailability, at: SimulationPlan.second)
+    queue.add(.checkRecovery, at: SimulationPlan.second)
   }
 
   private func addNode(_ index: Int, _ random: SplitMix64) {
@@ -179,6 +186,7 @@ package final class SimulatedCluster {
       case .etcd: EtcdClientDriver(client, cluster: self)
       }
     textDrivers.append(driver)
+    recovery.append(plan.behavior.recoveryChecker)
     driver.scheduleNextOperation()
   }
 
@@ -259,6 +267,7 @@ package final class SimulatedCluster {
     case .faultExpired(let recovery): faults.apply(recovery)
     case .reconcileMembership: reconcileMembership()
     case .checkAvailability: checkAvailability()
+    case .checkRecovery: checkRecovery()
     }
   }
 
@@ -306,7 +315,11 @@ package final class SimulatedCluster {
 
   func reportViolation(_ kind: String, _ message: String) {
     trace("checker", "\(kind): \(message)")
-    report.violations.append(Violation(kind: kind, message: message, time: now))
+    if plan.knownFailures.contains(kind) {
+      report.marks[kind, default: 0] += 1
+    } else {
+      report.violations.append(Violation(kind: kind, message: message, time: now))
+    }
   }
 }
 

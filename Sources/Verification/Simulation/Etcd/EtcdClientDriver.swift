@@ -4,7 +4,8 @@ import RoostWire
 
 /// Drives an etcd client that makes one call at a time and runs a watch on the same connection.
 ///
-/// The client never retries a call, because etcd's protocol has no request IDs.
+/// The client never retries a call, because etcd's protocol has no request IDs. After an error that
+/// isn't the call's result, it sends the next call to another endpoint.
 final class EtcdClientDriver: TextClientDriver {
   private enum LeaseMethod: String {
     case grant = "Lease/LeaseGrant"
@@ -32,7 +33,7 @@ final class EtcdClientDriver: TextClientDriver {
   }
 
   /// The response timeout, which exceeds the ten seconds that a node spends retrying a call.
-  private static let responseTimeout = 12 * SimulationPlan.second
+  static let responseTimeout = 12 * SimulationPlan.second
   /// The gRPC codes that don't rule out that a write was executed: `UNKNOWN` and `UNAVAILABLE`.
   private static let indefiniteCodes = [2, 14]
 
@@ -198,6 +199,7 @@ final class EtcdClientDriver: TextClientDriver {
       pendingCall = nil
       scheduleNextOperation()
       guard code == 0 else { return handleRejection(text, of: call) }
+      recordProgress(of: call, isComplete: true)
       switch (call.kind, call.response) {
       case (.snapshot, _): checkSnapshot(call.file)
       case (_, nil): throw .invalid("number of response messages")
@@ -282,11 +284,31 @@ final class EtcdClientDriver: TextClientDriver {
     // History is short in most runs, so it can even be compacted between the pages of a range.
     if isRange, text.hasSuffix("has been compacted") { return }
     // With small limits, the deduplication table can fill up at any time.
-    if text.hasSuffix("too many requests") { return }
+    if text.hasSuffix("too many requests") {
+      recordProgress(of: call, isComplete: cluster.checker.lastOverloadTime > call.startedAt)
+      return failConnection(text)
+    }
     // A disk can be full until the faults end, and the quota model checks the other rejections.
     let mayBeFull = !call.mustSucceed || cluster.checker.quotas.rejectionCount > 0
-    if mayBeFull, text.hasSuffix("space exceeded") { return }
+    if mayBeFull, text.hasSuffix("space exceeded") {
+      recordProgress(of: call, isComplete: cluster.checker.quotas.rejectionCount > 0)
+      return failConnection(text)
+    }
     report("received unexpected error '\(text)'")
+  }
+
+  private func recordProgress(of call: PendingCall, isComplete: Bool) {
+    var callClass = RecoveryChecker.CallClass.write
+    switch call.kind {
+    case .snapshot: return
+    case .lease(let method): if method == .timeToLive { callClass = .read }
+    case .keyValue(let index, _):
+      guard case .range(let read) = calls[index].request else { break }
+      if read.isSerializable { return }
+      callClass = .read
+    }
+    let start = call.startedAt
+    cluster.recordProgress(of: client.index, callClass, startedAt: start, isComplete: isComplete)
   }
 
   private func recordFailure(at historyIndex: Int?, mayHaveExecuted: Bool) {
@@ -355,7 +377,7 @@ final class EtcdClientDriver: TextClientDriver {
     if case .keyValue(_, let historyIndex)? = pendingCall?.kind {
       recordFailure(at: historyIndex, mayHaveExecuted: true)
     }
-    pendingCall = nil
+    if let call = pendingCall.take() { recordProgress(of: call, isComplete: false) }
     selectNextNode()
     scheduleNextOperation()
   }

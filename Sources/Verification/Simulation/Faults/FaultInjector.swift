@@ -48,6 +48,7 @@ final class FaultInjector {
   func perform(_ action: FaultAction) {
     cluster.report.faults[action.kind, default: 0] += 1
     cluster.trace("fault", "\(action)")
+    cluster.interruptRecovery()
     switch action {
     case .powerLoss(let node, let downtime): cluster.losePower(nodes[node], downtime: downtime)
     case .kill(let node, let downtime): cluster.kill(nodes[node], downtime: downtime)

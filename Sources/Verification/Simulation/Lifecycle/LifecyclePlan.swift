@@ -16,6 +16,8 @@ package struct LifecyclePlan: Equatable, Sendable {
     case replaceMember
     /// Impairs a member, and kills each voter if the cluster reports that it can lose one.
     case probeHealth(Impairment)
+    /// Keeps a member impaired while the clients of every protocol must continue to work.
+    case incident(Impairment)
     /// Lowers the quota, fills the store, and deletes keys again.
     case fillQuota
     /// Alternates between filling the store and deleting a range, without a pause.
@@ -59,9 +61,12 @@ package struct LifecyclePlan: Equatable, Sendable {
     case twoDisksLost
   }
 
-  /// A condition that the health report must take into account.
+  /// A condition of one member that clients and the health report must take into account.
   package enum Impairment: CaseIterable, Sendable {
-    case healthy, fullDisk, stalledDisk, lostData, corruptLog, divergence, partition
+    case healthy, fullDisk, stalledDisk, lostData, corruptLog, divergence, partition, frozen
+
+    /// The impairments that the cluster doesn't repair by itself.
+    package static let lasting: [Self] = [.fullDisk, .stalledDisk, .lostData, .partition, .frozen]
   }
 
   /// The data from which a new cluster is created.
@@ -131,6 +136,17 @@ extension SimulationPlan {
     let requiredCount = creationRandom.chance(2, in: 3) ? bootstrapMemberCount : 0
     let indexes = (0..<nodeCount).filter { $0 < requiredCount || creationRandom.chance(1, in: 2) }
     if !indexes.isEmpty { lifecycle.procedures.append(.startOnEmptyDisks(indexes)) }
+  }
+
+  /// Adds an incident, and a client for each protocol that has none.
+  package mutating func addIncident(_ impairment: LifecyclePlan.Impairment) {
+    lifecycle.procedures.append(.incident(impairment))
+    for behavior in [HTTPClientPlan.Behavior.requests, .watches, .locks, .etcd]
+    where !httpClients.contains(where: { $0.behavior == behavior }) {
+      var client = HTTPClientPlan(behavior)
+      client.thinkTime = Self.millisecond...Self.second
+      httpClients.append(client)
+    }
   }
 
   /// Adds the procedure, and makes its entries large compared with the cleanup between them.

@@ -21,6 +21,7 @@ extension SimulatedCluster {
       case .upgrade: upgrade()
       case .replaceMember: replaceMember()
       case .probeHealth(let impairment): probeHealth(with: impairment)
+      case .incident(let impairment): endureIncident(impairment)
       case .fillQuota: fillQuota()
       case .fillAndFlush: fillAndFlush()
       case .idle: stayIdle()

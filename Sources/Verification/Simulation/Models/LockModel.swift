@@ -13,14 +13,16 @@ struct LockModel {
   }
 
   private struct Grant {
-    let session: UInt64
+    let request: RequestID
     var targets: [Acquire.Target]
     let lockDelay: UInt64
     /// Whether none of the grant's locks has been released.
     var isIntact = true
+
+    var session: UInt64 { request.session }
   }
 
-  private struct WaiterID: Hashable {
+  private struct RequestID: Hashable {
     let session: UInt64
     let sequence: UInt64
   }
@@ -38,7 +40,7 @@ struct LockModel {
   /// The grant is a violation if any of those waiters is still queued at the end of the log entry.
   private struct QueueBypass {
     let name: [UInt8]
-    let skippedWaiters: [WaiterID]
+    let skippedWaiters: [RequestID]
   }
 
   var sessions: [UInt64: Expiry] = [:]
@@ -70,7 +72,7 @@ struct LockModel {
   var hasUnknownTTLs = false
   /// The grants, keyed by fencing token.
   private var grants: [UInt64: Grant] = [:]
-  private var waiters: [WaiterID: QueuedAcquire] = [:]
+  private var waiters: [RequestID: QueuedAcquire] = [:]
   private var totalWaiters = 0
   private var bypasses: [QueueBypass] = []
   /// The keys that the current entry granted to claims.
@@ -95,7 +97,7 @@ struct LockModel {
       let remainingDelay = max(session.deadline + grant.lockDelay, oldTime) - oldTime
       // The holder may have renewed its session just before the old cluster stopped.
       let delay = session.deadline > oldTime ? session.ttl + grant.lockDelay : remainingDelay
-      grants[token] = Grant(session: grant.session, targets: grant.targets, lockDelay: delay)
+      grants[token] = Grant(request: grant.request, targets: grant.targets, lockDelay: delay)
     }
     for lease in restore.liveLeases {
       let ttl = lease.ttl * 1_000_000
@@ -115,6 +117,23 @@ struct LockModel {
     grants[token].map { $0.isIntact && isAlive($0.session, at: time) } ?? false
   }
 
+  /// Returns the sequence numbers of a live session's waiters and grants.
+  ///
+  /// A grant is omitted if `isExcluded` returns `true` for its token and each of its locks.
+  func requests(
+    of session: SessionID,
+    at time: ClusterTime,
+    excluding isExcluded: (_ token: UInt64, _ name: [UInt8]) -> Bool
+  ) -> Set<UInt64> {
+    guard isAlive(session.rawValue, at: time.rawValue) else { return [] }
+    var sequences = Set(waiters.keys.filter { $0.session == session.rawValue }.map(\.sequence))
+    for (token, grant) in grants where grant.session == session.rawValue {
+      guard !grant.targets.allSatisfy({ isExcluded(token, $0.name) }) else { continue }
+      sequences.insert(grant.request.sequence)
+    }
+    return sequences
+  }
+
   func isAlive(_ session: UInt64, at time: UInt64) -> Bool {
     (sessions[session]?.deadline ?? 0) > time
   }
@@ -129,9 +148,9 @@ struct LockModel {
     isFirst: Bool
   ) -> String? {
     let now = time.rawValue
-    var caller = WaiterID(session: 0, sequence: 0)
+    var caller = RequestID(session: 0, sequence: 0)
     if case .session(let session, let sequence, _) = request.identity {
-      caller = WaiterID(session: session.rawValue, sequence: sequence.rawValue)
+      caller = RequestID(session: session.rawValue, sequence: sequence.rawValue)
       if let problem = checkExpiry(of: caller.session, reply, at: now) { return problem }
     }
     guard isFirst else { return nil }
@@ -154,7 +173,7 @@ struct LockModel {
     case (.acquire(let acquire), _): return check(acquire, reply, of: caller, at: now)
     case (.release(let release), _): return check(release, reply, of: caller.session)
     case (.cancelAcquire(let sequence), .done):
-      waiters[WaiterID(session: caller.session, sequence: sequence.rawValue)] = nil
+      waiters[RequestID(session: caller.session, sequence: sequence.rawValue)] = nil
     case (.forceRelease(let name), .done):
       grants = grants.filter { !$0.value.targets.contains { $0.name == name } }
     case (.operation(.put(let put)), _):
@@ -177,7 +196,7 @@ struct LockModel {
     _ reply: Reply,
     at time: ClusterTime
   ) -> String? {
-    let waiterID = WaiterID(session: session.rawValue, sequence: sequence.rawValue)
+    let waiterID = RequestID(session: session.rawValue, sequence: sequence.rawValue)
     let waiter = waiters.removeValue(forKey: waiterID)
     guard let token = reply.grantedToken else { return nil }
     guard let waiter else { return "token \(token) was granted to an unknown waiter" }
@@ -185,9 +204,9 @@ struct LockModel {
     let now = time.rawValue
     recordBypass(of: waiter.acquire, before: waiter.order, at: now)
     if case .lock(.claimed(_, let key)) = reply {
-      return grant(token, on: key, waiter.acquire, to: waiterID.session, at: now)
+      return grant(token, on: key, waiter.acquire, to: waiterID, at: now)
     }
-    return grant(token, waiter.acquire, to: waiterID.session, at: now)
+    return grant(token, waiter.acquire, to: waiterID, at: now)
   }
 
   /// Starts a new log entry.
@@ -240,16 +259,16 @@ struct LockModel {
   private mutating func check(
     _ acquire: Acquire,
     _ reply: Reply,
-    of caller: WaiterID,
+    of caller: RequestID,
     at now: UInt64
   ) -> String? {
     switch reply {
     case .lock(.granted(let token)):
       recordBypass(of: acquire, before: totalWaiters + 1, at: now)
-      return grant(token, acquire, to: caller.session, at: now)
+      return grant(token, acquire, to: caller, at: now)
     case .lock(.claimed(let token, let key)):
       recordBypass(of: acquire, before: totalWaiters + 1, at: now)
-      return grant(token, on: key, acquire, to: caller.session, at: now)
+      return grant(token, on: key, acquire, to: caller, at: now)
     case .lock(.waiting):
       totalWaiters += 1
       let deadline = UInt64(clamping: UInt128(now) + UInt128(acquire.wait) * 1_000_000)
@@ -276,7 +295,7 @@ struct LockModel {
   private mutating func grant(
     _ token: UInt64,
     _ acquire: Acquire,
-    to session: UInt64,
+    to request: RequestID,
     at now: UInt64
   ) -> String? {
     guard token > lastTokenBeforeEntry, grants[token] == nil else {
@@ -308,7 +327,7 @@ struct LockModel {
     }
     if acquire.targets.count > 1 { coverage.hit(.multipleLocksGranted) }
     let lockDelay = min(acquire.delay, CommandLimits.maxLockDelay) * 1_000_000
-    grants[token] = Grant(session: session, targets: acquire.targets, lockDelay: lockDelay)
+    grants[token] = Grant(request: request, targets: acquire.targets, lockDelay: lockDelay)
     return nil
   }
 
@@ -317,7 +336,7 @@ struct LockModel {
     _ token: UInt64,
     on key: [UInt8],
     _ claim: Acquire,
-    to session: UInt64,
+    to request: RequestID,
     at now: UInt64
   ) -> String? {
     let prefix = claim.targets[0].name
@@ -329,7 +348,7 @@ struct LockModel {
     }
     coverage.hit(.keyClaimed)
     claimedKeys.append(key)
-    return grant(token, Acquire([Acquire.Target(key)], delay: claim.delay), to: session, at: now)
+    return grant(token, Acquire([Acquire.Target(key)], delay: claim.delay), to: request, at: now)
   }
 
   private mutating func unlock(_ fences: [Fence], by session: UInt64) -> String? {

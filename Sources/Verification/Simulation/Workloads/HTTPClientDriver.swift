@@ -16,11 +16,11 @@ final class HTTPClientDriver: TextClientDriver {
   }
 
   /// The timeout for one attempt, which is longer than the server's own timeout.
-  private static let responseTimeout = 7 * SimulationPlan.second
+  static let responseTimeout = 7 * SimulationPlan.second
   /// The total time allowed for a call, including retries.
   private static let callTimeout = 9 * SimulationPlan.second
   /// The watch idle timeout, which exceeds the server's five-second keepalive interval.
-  private static let idleTimeout = 8 * SimulationPlan.second
+  static let idleTimeout = 8 * SimulationPlan.second
 
   unowned let cluster: SimulatedCluster
   let client: SimulatedHTTPClient
@@ -143,10 +143,12 @@ final class HTTPClientDriver: TextClientDriver {
     retry(mayHaveExecuted: response.mayHaveExecuted)
   }
 
-  /// Retries the current call on the next node, or fails it if it has expired or isn't retryable.
+  /// Moves to the next node, and retries the current call unless it has expired or isn't retryable.
   private func retry(mayHaveExecuted: Bool) {
     guard let call = currentCall else { return }
     if mayHaveExecuted { currentCall?.mayHaveExecuted = true }
+    selectNextNode()
+    disconnect()
     guard call.isRetryable, cluster.now < call.deadline else {
       let failure = CallFailure(
         reason: .timedOut,
@@ -155,8 +157,6 @@ final class HTTPClientDriver: TextClientDriver {
       )
       return finish(.failed(failure))
     }
-    selectNextNode()
-    disconnect()
     client.step += 1
     schedule(.begin, after: client.random.draw(from: 50_000_000...200_000_000))
   }
@@ -165,6 +165,7 @@ final class HTTPClientDriver: TextClientDriver {
     guard let call = currentCall else { return }
     currentCall = nil
     cluster.record(result, at: call.historyIndex)
+    cluster.recordProgress(of: cluster.history[call.historyIndex])
     scheduleNextOperation()
   }
 

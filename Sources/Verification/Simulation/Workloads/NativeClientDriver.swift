@@ -5,6 +5,12 @@ import RoostWire
 
 /// Runs the workload on production client state machines, over the native protocol.
 final class NativeClientDriver: ClientDriver {
+  /// The checker of a native client, which leaves a node after three seconds without a leader.
+  static let recoveryChecker = RecoveryChecker(
+    protocolName: "native",
+    attemptTimeout: 3 * SimulationPlan.second
+  )
+
   private unowned let cluster: SimulatedCluster
   private(set) var clients: [SimulatedClient] = []
   private var workloadRandom: SplitMix64
@@ -22,7 +28,7 @@ final class NativeClientDriver: ClientDriver {
     let clock = VirtualClock(start: random.below(1_000_000_000_000), drift: 0, globalTime: 0)
     let client = SimulatedClient(
       index: index,
-      plan: plan.clients[index],
+      plan: plan,
       endpoints: endpoints(of: index),
       clock: clock,
       random: random
@@ -99,14 +105,18 @@ final class NativeClientDriver: ClientDriver {
       )
     var call = RecordedCall(client: client.index, kind: kind, startedAt: now)
     call.knownRevision = client.highestRevision
+    call.isAbandoned =
+      plan.workload.hasCarelessClients && !cluster.faults.isHealed && client.random.chance(1, in: 5)
     cluster.history.append(call)
     cluster.report.callCount += 1
     cluster.trace("client \(client.index + 1)", "requested \(kind.traceDescription)")
-    let givesUp =
-      plan.workload.hasCarelessClients && !cluster.faults.isHealed && client.random.chance(1, in: 8)
-    let timeout = givesUp ? client.random.draw(from: 1...30_000_000) : client.plan.timeout
+    let timesOut = call.isAbandoned && client.random.chance(1, in: 2)
+    let timeout = timesOut ? client.random.draw(from: 1...30_000_000) : client.plan.timeout
     let historyIndex = cluster.history.count - 1
-    client.call(kind, lane: lane, historyIndex: historyIndex, timeout: timeout, at: now)
+    let id = client.call(kind, lane: lane, historyIndex: historyIndex, timeout: timeout, at: now)
+    if call.isAbandoned, !timesOut {
+      client.cancellations.append((id, client.random.below(1 << client.random.below(5))))
+    }
     performEffects(client)
   }
 
@@ -119,6 +129,7 @@ final class NativeClientDriver: ClientDriver {
 
   /// Executes the client state machine's effects, mirroring `ClientEngine`.
   private func performEffects(_ client: SimulatedClient) {
+    client.cancelDueCalls(at: now)
     while !client.effects.isEmpty {
       let effects = client.effects
       client.effects = ClientEffects()
@@ -142,6 +153,7 @@ final class NativeClientDriver: ClientDriver {
       )
     }
     cluster.record(result, at: call.historyIndex)
+    cluster.recordProgress(of: cluster.history[call.historyIndex])
     client.didComplete(cluster.history[call.historyIndex], lane: call.lane, plan.workload, at: now)
     scheduleLane(client, call.lane)
   }

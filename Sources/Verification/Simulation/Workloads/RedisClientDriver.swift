@@ -30,6 +30,8 @@ final class RedisClientDriver: TextClientDriver {
   private var currentAttempt: RedisLockAttempt?
   /// Whether the next reply is for `AUTH`.
   private var isAwaitingAuth = false
+  /// The time at which the latest command was sent.
+  private var sentAt: UInt64 = 0
 
   init(_ client: SimulatedHTTPClient, cluster: SimulatedCluster) {
     self.client = client
@@ -68,6 +70,7 @@ final class RedisClientDriver: TextClientDriver {
   }
 
   private func sendCommand(_ arguments: [String]) {
+    sentAt = cluster.now
     send(Self.encode(arguments))
     schedule(.timeout, after: Self.responseTimeout)
   }
@@ -84,6 +87,11 @@ final class RedisClientDriver: TextClientDriver {
       isAwaitingAuth = false
       return reply == "+OK" ? processInput() : failConnection("authentication failed")
     }
+    // The replicated state reports a full store or reply cache, so a majority has answered.
+    let isAtCapacity =
+      reply.hasSuffix(ErrorCode.overloaded.message)
+      || reply.hasPrefix("-OOM") && cluster.checker.quotas.rejectionCount > 0
+    recordProgress(isComplete: !reply.hasPrefix("-") || isAtCapacity)
     switch (attempt.phase, reply) {
     case (.acquiring, "+OK"): hold(attempt)
     case (.releasing, ":0"):
@@ -128,6 +136,10 @@ final class RedisClientDriver: TextClientDriver {
     schedule(.begin, after: client.random.below(remainingTime + remainingTime / 4 + 1))
   }
 
+  private func recordProgress(isComplete: Bool) {
+    cluster.recordProgress(of: client.index, .write, startedAt: sentAt, isComplete: isComplete)
+  }
+
   private func finishAttempt() {
     currentAttempt = nil
     scheduleNextOperation()
@@ -141,9 +153,11 @@ final class RedisClientDriver: TextClientDriver {
   }
 
   func didDisconnect() {
-    guard let currentAttempt else { return }
     selectNextNode()
+    guard let currentAttempt else { return }
     // A holder releases its lock over the next connection.
-    if currentAttempt.phase != .holding { finishAttempt() }
+    guard currentAttempt.phase != .holding else { return }
+    recordProgress(isComplete: false)
+    finishAttempt()
   }
 }

@@ -17,6 +17,8 @@ final class SimulatedClient {
   var connections: [UInt64: SimulatedConnection] = [:]
   /// The in-flight calls.
   var calls: [CallID: (historyIndex: Int, lane: Int)] = [:]
+  /// The calls to cancel, each with the number of the machine's inputs that precede that.
+  var cancellations: [(call: CallID, inputCount: UInt64)] = []
   var nextTick: UInt64 = .max
   /// The follow-up call queued for each lane.
   ///
@@ -24,6 +26,8 @@ final class SimulatedClient {
   var followUpCalls: [Int: CallKind] = [:]
   /// The fencing tokens of recent lock grants.
   var knownTokens: [UInt64] = []
+  /// The locks that the application has acquired and hasn't tried to release, by fencing token.
+  var ownedLocks: [UInt64: [[UInt8]]] = [:]
   var knownLeases: [UInt64] = []
   /// The leases being kept alive, oldest first.
   var keepAliveLeases: [UInt64] = []
@@ -39,34 +43,29 @@ final class SimulatedClient {
 
   init(
     index: Int,
-    plan: ClientPlan,
+    plan: SimulationPlan,
     endpoints: [String],
     clock: VirtualClock,
     random: SplitMix64
   ) {
     self.index = index
-    self.plan = plan
+    self.plan = plan.clients[index]
     self.clock = clock
     self.random = random
-    machine = Self.makeMachine(plan, index, endpoints, self.random.split())
-  }
-
-  private static func makeMachine(
-    _ plan: ClientPlan,
-    _ index: Int,
-    _ endpoints: [String],
-    _ random: SplitMix64
-  ) -> ClientMachine {
-    var settings = ClientSettings()
-    if plan.hasSession { settings.identity = .session(ttl: .nanoseconds(plan.sessionTTL)) }
+    var settings = plan.clientSettings
+    if self.plan.hasSession {
+      settings.identity = .session(ttl: .nanoseconds(self.plan.sessionTTL))
+    }
     settings.label = Array("client \(index + 1)".utf8)
-    return ClientMachine(endpoints: endpoints, settings: settings, random: random)
+    machine = ClientMachine(endpoints: endpoints, settings: settings, random: self.random.split())
   }
 
   /// Discards the per-process state to simulate a restart.
   func restart(endpoints: [String]) {
     generation += 1
     calls = [:]
+    cancellations = []
+    ownedLocks = [:]
     watches = [:]
     connections = [:]
     effects = ClientEffects()
@@ -76,17 +75,38 @@ final class SimulatedClient {
     rejectedWatchCount = 0
     knownTokens = []
     keepAliveLeases = []
-    machine = Self.makeMachine(plan, index, endpoints, random.split())
+    machine = ClientMachine(
+      endpoints: endpoints,
+      settings: machine.settings,
+      random: random.split()
+    )
   }
 
   func now(_ globalTime: UInt64) -> Instant { clock.localTime(at: globalTime) }
 
-  func call(_ kind: CallKind, lane: Int, historyIndex: Int, timeout: UInt64, at globalTime: UInt64)
-  {
+  func call(
+    _ kind: CallKind,
+    lane: Int,
+    historyIndex: Int,
+    timeout: UInt64,
+    at globalTime: UInt64
+  ) -> CallID {
+    if case .command(.release(let release)) = kind {
+      ownedLocks[release.token]?.removeAll { $0 == release.name }
+    }
     let now = now(globalTime)
     let deadline = now.advanced(byNanoseconds: timeout)
     let id = machine.call(kind, deadline: deadline, now: now, into: &effects)
     calls[id] = (historyIndex, lane)
+    return id
+  }
+
+  /// Counts an input of the machine, and cancels the calls that were to last until this one.
+  func cancelDueCalls(at globalTime: UInt64) {
+    for (call, inputCount) in cancellations where inputCount == 0 {
+      machine.cancel(call, now: now(globalTime), into: &effects)
+    }
+    cancellations = cancellations.filter { $0.inputCount > 0 }.map { ($0.call, $0.inputCount - 1) }
   }
 
   func tick(at globalTime: UInt64) {

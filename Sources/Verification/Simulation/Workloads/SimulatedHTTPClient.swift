@@ -19,6 +19,19 @@ package struct HTTPClientPlan: Equatable, Sendable {
     case counter
     /// Sends long pipelines of native queries or Redis commands.
     case pipelines
+
+    var recoveryChecker: RecoveryChecker {
+      switch self {
+      case .requests, .malformedRequests:
+        RecoveryChecker(protocolName: "HTTP", attemptTimeout: HTTPClientDriver.responseTimeout)
+      case .watches:
+        RecoveryChecker(protocolName: "HTTP", attemptTimeout: HTTPClientDriver.idleTimeout)
+      case .locks, .counter, .pipelines:
+        RecoveryChecker(protocolName: "Redis", attemptTimeout: RedisClientDriver.responseTimeout)
+      case .etcd:
+        RecoveryChecker(protocolName: "etcd", attemptTimeout: EtcdClientDriver.responseTimeout)
+      }
+    }
   }
 
   package var behavior: Behavior

@@ -37,7 +37,7 @@ package struct WorkloadPlan: Equatable, Sendable {
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
   var unreleasedGrantPercentage: UInt64 = 3
-  /// Whether clients sometimes give up on a call at once, or write with an old fencing token.
+  /// Whether clients sometimes abandon a call, or write with an old fencing token.
   var hasCarelessClients = false
   /// The maximum number of padding bytes in a value.
   package var maxPadding: UInt64 = 40
@@ -216,7 +216,10 @@ package struct WorkloadPlan: Equatable, Sendable {
       targets = (0..<Self.lockCount).map { Acquire.Target(Self.lockName($0), mode) }
     }
     let delay: UInt64 = random.chance(1, in: 4) ? random.below(maxLockDelay) : 0
-    let wait: UInt64 = [0, 0, 300, 2000, .max][Int(random.below(5))]
+    // A long but finite wait leaves a stale timer behind.
+    let wait: UInt64 = [0, 0, 300, 2000, hasCarelessClients ? 3_600_000 : .max][
+      Int(random.below(5))
+    ]
     let parent = wait == 2000 ? client.knownTokens.last ?? 0 : 0
     return .command(.acquire(Acquire(targets, parent: parent, wait: wait, delay: delay)))
   }
@@ -339,12 +342,15 @@ extension SimulatedClient {
     let keepsLease = random.chance(1, in: 2)
     switch (call.kind, call.reply) {
     case (.command(.acquire(let acquire)), .lock(.granted(let token))):
+      ownedLocks[token] = acquire.targets.map(\.name)
       knownTokens.append(token)
       if knownTokens.count > 32 { knownTokens.removeFirst(16) }
       followUpCalls[lane] = WorkloadPlan.fencedPut(
         Fence(lock: acquire.targets[0].name, token: token)
       )
-    case (.command(.acquire), .lock(.claimed(let token, let key))) where !keepsGrant:
+    case (.command(.acquire), .lock(.claimed(let token, let key))):
+      ownedLocks[token] = [key]
+      if keepsGrant { break }
       let steps: [Operation] = [.delete(Delete(key: key)), .unlock(Fence(lock: key, token: token))]
       let removal = TransactionOperation(then: steps)
       followUpCalls[lane] = .command(
