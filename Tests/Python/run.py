@@ -8,6 +8,7 @@ import tempfile
 
 import cluster
 import examples
+import interruptions
 import offline
 
 parser = argparse.ArgumentParser(description=__doc__)
@@ -15,7 +16,7 @@ parser.add_argument("--faults", type=int, default=3)
 arguments = parser.parse_args()
 logging.getLogger("roost").setLevel(logging.ERROR)
 
-with tempfile.TemporaryDirectory() as home, concurrent.futures.ThreadPoolExecutor(4) as pool:
+with tempfile.TemporaryDirectory() as home, concurrent.futures.ThreadPoolExecutor(5) as pool:
     # The caller's settings could give the clients another cluster's credentials.
     for name in list(os.environ):
         if name.startswith("ROOST_") and name != "ROOST_REWRITE":
@@ -24,7 +25,7 @@ with tempfile.TemporaryDirectory() as home, concurrent.futures.ThreadPoolExecuto
     # These tests patch the clock, so they run alone. The others mostly wait.
     offline.run()
     runs = [pool.submit(cluster.run, arguments.faults, is_secure) for is_secure in (False, True)]
-    runs += [pool.submit(cluster.run_recovery), pool.submit(examples.run)]
+    runs += [pool.submit(run) for run in (cluster.run_recovery, examples.run, interruptions.run)]
     for run in concurrent.futures.as_completed(runs):
         print("python:", run.exception() or run.result(), flush=True)
     for run in runs:

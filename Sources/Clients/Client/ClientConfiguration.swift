@@ -1,3 +1,4 @@
+import RoostClientCore
 package import RoostPlatform
 
 /// The endpoints, credentials, and timeouts that a client uses.
@@ -25,6 +26,8 @@ public struct ClientConfiguration: Sendable {
   /// That is the case once every endpoint has failed twice, or after three seconds without a
   /// leader. This is useful for interactive tools.
   public var failsFast = false
+  /// The maximum span of the session's unacknowledged requests, which tests can lower.
+  package var requestWindow = ClientSettings().requestWindow
   /// The session TTL, or `nil` to disable sessions.
   ///
   /// If the client doesn't renew its session within this time, the cluster expires the session and

@@ -55,6 +55,7 @@ public final class ClusterClient: Sendable {
     var settings = ClientSettings()
     settings.failsFast = configuration.failsFast
     settings.prefersFirstEndpoint = configuration.prefersFirstEndpoint
+    settings.requestWindow = configuration.requestWindow
     settings.label = Array(configuration.label.utf8.prefix(CommandLimits.labelByteCount))
     if let lifetime = configuration.sessionLifetime {
       settings.identity = .session(ttl: lifetime)
@@ -264,7 +265,7 @@ extension Command {
       case .unlock: "release"
       }
     case .openSession: "open_session"
-    case .keepAlive, .renewGrant: "keep_alive"
+    case .keepAlive, .keepAliveWithGrants, .renewGrant: "keep_alive"
     case .closeSession: "close_session"
     case .outcome: "outcome"
     case .grantLease, .grantNamedLease, .renewLeases, .revokeLease: "lease"

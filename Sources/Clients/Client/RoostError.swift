@@ -247,7 +247,12 @@ extension RoostError {
   static func error(for failure: CallFailure) -> any Error {
     let (code, description): (Code, String)
     let lacksLeader = [.noQuorum, .notLeader, .replicaTooStale].contains(failure.rejection)
+    let request = failure.request.map {
+      ClientRequestID(session: $0.session.rawValue, sequence: $0.sequence.rawValue)
+    }
     switch failure.reason {
+    case .rejected(let rejection):
+      return RoostError(rejection, mayHaveHappened: failure.mayHaveExecuted, request: request)
     case .cancelled: return CancellationError()
     case .unreachable:
       (code, description) = (.unreachable, "no server responded (\(failure.endpoints.count) tried)")
@@ -267,9 +272,7 @@ extension RoostError {
       code,
       description,
       mayHaveHappened: failure.mayHaveExecuted,
-      request: failure.request.map {
-        ClientRequestID(session: $0.session.rawValue, sequence: $0.sequence.rawValue)
-      },
+      request: request,
       endpoints: (code == .closed ? [] : failure.endpoints).map {
         .init(address: $0.address, failure: $0.failure)
       }
@@ -278,7 +281,8 @@ extension RoostError {
 
   // MARK: Server errors
 
-  init(_ failure: Failure) {
+  init(_ failure: Failure, mayHaveHappened: Bool = false, request: ClientRequestID? = nil) {
+    let failure = failure.reported
     let serverMessage = String(decoding: failure.bytes, as: UTF8.self)
     var description = failure.message
     switch failure.code {
@@ -295,9 +299,10 @@ extension RoostError {
     self.init(
       Code(failure.code),
       description,
-      mayHaveHappened: failure.code.execution == .unknown,
+      mayHaveHappened: mayHaveHappened || failure.code.execution == .unknown,
       number: failure.code.rawValue,
-      detail: failure.detail
+      detail: failure.detail,
+      request: request
     )
   }
 }
@@ -307,7 +312,7 @@ extension RoostError.Code {
     switch code {
     case .tooLarge, .replyTooLarge, .tooManyOperations, .nestedTooDeep: self = .tooLarge
     case .invalidTTL, .sessionRequired, .idempotencyKeyReused, .invalidSetting: self = .invalid
-    case .permissionDenied, .notAuthenticated: self = .permissionDenied
+    case .permissionDenied, .notAuthenticated, .sessionNotOwned: self = .permissionDenied
     case .conditionFailed, .leaseExists: self = .conditionFailed
     case .notANumber: self = .notANumber
     case .numberOverflow: self = .numberOverflow
@@ -325,11 +330,11 @@ extension RoostError.Code {
     case .noQuorum, .notLeader, .leadershipLost, .replicaTooStale, .halted: self = .noQuorum
     case .timedOut, .oneShotExpired, .oneShotTooFarAhead: self = .timedOut
     case .overloaded, .busy, .windowExceeded, .tooManySessions, .limitReached, .storedReplyLimit,
-      .shuttingDown, .quotaExceeded, .rateLimited:
+      .shuttingDown, .quotaExceeded, .connectionQuotaExceeded, .rateLimited:
       self = .overloaded
     case .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum, .memberInUse,
-      .invalidMembership,
-      .noTransferTarget, .invalidAuthConfiguration:
+      .invalidMembership, .noTransferTarget, .invalidAuthConfiguration, .peerTLSRequired,
+      .clusterStateChanged:
       self = .membershipRefused
     case .diverged: self = .diverged
     case .malformed, .unsupported, .wrongCluster, .versionMismatch, .notMember,
@@ -345,7 +350,7 @@ extension LockLoss: CustomStringConvertible {
     switch self {
     case .forced: "an operator force-released it"
     case .sessionEnded: "the client's session expired"
-    case .unproven: "the session could not be renewed in time, or the lock could not be checked"
+    case .unproven: "the session could not be renewed in time, or the user may no longer use it"
     }
   }
 }

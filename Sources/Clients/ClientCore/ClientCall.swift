@@ -37,7 +37,7 @@ package enum CallKind: Hashable, Sendable {
   case initialize(endpoint: Int, InitRequest)
   /// A request for the cluster status as seen by one endpoint.
   case cluster(endpoint: Int)
-  /// An administrative request, which is idempotent because it specifies the desired state.
+  /// An administrative request, which is safe to retry because it names the state that it replaces.
   case admin(AdminRequest)
 }
 
@@ -61,6 +61,8 @@ package struct CallFailure: Error, Equatable, Sendable {
     /// The application canceled the call.
     case cancelled
     case closed
+    /// A node rejected a retry for good, which doesn't reveal the result of an earlier attempt.
+    case rejected(Failure)
   }
 
   package let reason: Reason

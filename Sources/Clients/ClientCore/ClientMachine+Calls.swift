@@ -145,7 +145,8 @@ extension ClientMachine {
     into effects: inout ClientEffects
   ) {
     guard let call = calls[id] else { return }
-    if call.endsWithAnyResponse {
+    // The responses of a particular endpoint aren't encoded as `Reply`.
+    if call.pinnedEndpoint != nil {
       return finish(id, with: .replied(body), now: now, into: &effects)
     }
     guard let failure = Self.failure(in: body) else {
@@ -179,13 +180,6 @@ extension ClientMachine {
       move(id, to: .none)
       handleSessionExpired(for: call, now: now, into: &effects)
       finish(id, .sessionEnded, now: now, into: &effects)
-    // A quota error without a limit rejects the connection, and isn't the request's result.
-    case .quotaExceeded where failure == Failure(.quotaExceeded), .diskFull, .overloaded,
-      .outOfMemory, .windowExceeded, .notAuthenticated:
-      guard !mustRetry(call, after: failure) else { return scheduleRetry(id, now: now) }
-      finish(id, with: .replied(body), now: now, into: &effects)
-      guard call.mayBeInLog, let acquire = call.acquire, let request = call.request else { return }
-      cleanUp(acquire, request, now: now)
     case .rateLimited: scheduleRetry(id, now: now)
     case .storedReplyLimit where call.request != nil:
       refreshAcknowledgment(id)
@@ -194,7 +188,7 @@ extension ClientMachine {
       // The request left the lock's wait queue without acquiring the lock.
       let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
       finish(id, with: .replied(timeoutReply), now: now, into: &effects)
-    default: finish(id, with: .replied(body), now: now, into: &effects)
+    default: handle(failure, of: id, call, now: now, into: &effects)
     }
   }
 
@@ -206,15 +200,28 @@ extension ClientMachine {
     if code == .windowExceeded { refreshAcknowledgment(id) }
   }
 
-  /// Returns whether a call can't end with a rejection that applies only to its latest attempt.
-  private func mustRetry(_ call: PendingCall, after failure: Failure) -> Bool {
-    // Giving up would block the lock's waiters for the rest of the session.
-    if case .lockCleanup = call.purpose { return true }
-    if call.release != nil { return true }
-    // An acquire may have no deadline, so it reports a revoked token and is cleaned up instead.
-    if failure.code == .notAuthenticated, call.acquire != nil { return false }
-    // An earlier attempt may be in the log, so retry to learn its outcome.
-    return call.mayBeInLog
+  /// Ends or retries a call after an error that needs no change to the request or the endpoint.
+  private mutating func handle(
+    _ failure: Failure,
+    of id: CallID,
+    _ call: PendingCall,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
+    if !failure.code.isDefinite(for: call.frameKind) {
+      // Giving up would block the lock's waiters for the rest of the session.
+      if call.purpose == .lockCleanup { return scheduleRetry(id, now: now) }
+      // An earlier attempt may have been executed, and only its result can tell.
+      if call.mayBeInLog {
+        if failure.code.scope == .transientRejection { return scheduleRetry(id, now: now) }
+        if !call.isIdempotent { return finish(id, .rejected(failure), now: now, into: &effects) }
+      }
+      if call.release != nil {
+        if failure.code.scope == .transientRejection { return scheduleRetry(id, now: now) }
+        cleanUp(after: call, now: now)
+      }
+    }
+    finish(id, with: .replied(failure.encoded()), now: now, into: &effects)
   }
 
   /// Decodes an error reply, or returns `nil` if the reply indicates success.
@@ -354,10 +361,14 @@ extension ClientMachine {
     let call = calls[id]
     var isSent = false
     if case .sent = call?.location { isSent = true }
-    // A queued acquire can't hold a lock after its session ends, so its outcome is known.
-    let isExpiredWaiter = reason == .sessionEnded && call?.queuedEndpoint != nil
-    let isUncertain =
-      !isExpiredWaiter && (isSent || call?.hasUnknownOutcome == true || call?.queuedEndpoint != nil)
+    var isUncertain = isSent || call?.hasUnknownOutcome == true
+    if call?.queuedEndpoint != nil {
+      switch reason {
+      // The cluster's error is final for a queued acquire, which is given up if it still exists.
+      case .sessionEnded, .rejected: isUncertain = false
+      case .unreachable, .noQuorum, .timedOut, .cancelled, .closed: isUncertain = true
+      }
+    }
     var failure = CallFailure(
       reason: reason,
       mayHaveExecuted: isUncertain && call?.isMutation == true,
@@ -388,16 +399,16 @@ extension ClientMachine {
     guard let call = calls[id] else { return }
     move(id, to: .none)
     calls.remove(id)
-    releaseSequenceNumber(of: call, result, now: now)
+    releaseSequenceNumber(of: call, result)
+    if case .failed = result { cleanUp(after: call, now: now) }
     switch call.purpose {
     case .application:
       recordResult(call, result, now: now, into: &effects)
       effects.results.append((id, result, call.sendCount, call.lastEndpoint))
     case .openSession: didOpenSession(call, result, now: now, into: &effects)
-    case .renewal: didRenew(call, result, now: now)
+    case .renewal: didRenew(call, result, now: now, into: &effects)
     case .renewLeases(let ids): didRenew(ids, call, result, now: now, into: &effects)
-    case .lockCleanup(let acquire): continueCleanup(acquire, call, result, now: now)
-    case .grantCheck(let grants): didCheck(grants, result, now: now, into: &effects)
+    case .lockCleanup: break
     }
   }
 }

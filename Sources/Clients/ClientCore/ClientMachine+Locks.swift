@@ -1,23 +1,12 @@
 package import RoostBase
 import RoostWire
 
-/// A lock request that the client must clean up in the background.
-///
-/// Cleanup is needed in two cases. An acquire may have failed or been canceled on the client while
-/// the cluster can still execute it. Or a release may have received no reply.
-struct AbandonedAcquire: Equatable, Sendable {
-  /// The acquire's sequence number, or 0 if only a release remains to be done.
-  let sequence: SequenceNumber
-  /// The lock's name, or empty if the request covers several locks.
-  let name: [UInt8]
-}
-
 /// A grant that the application holds.
 struct HeldGrant: Equatable, Sendable {
   let token: UInt64
   /// The names of the grant's locks that haven't been released.
   var names: [[UInt8]]
-  /// The loss to report if a check fails, which the client's own abandoned unlock can also cause.
+  /// The loss to report if the grant is gone, which the client's own abandoned unlock can cause.
   var loss = ClientNotice.Loss.forced
 }
 
@@ -60,54 +49,26 @@ extension ClientMachine {
     finish(id, with: .replied(reply.encoded()), now: now, into: &effects)
   }
 
-  // MARK: Abandoned acquires
+  // MARK: Abandoned calls
 
-  /// Starts cleaning up an abandoned acquire by looking up its outcome.
-  mutating func cleanUp(_ acquire: Acquire, _ request: Outcome, now: Instant) {
-    guard isOpen(request.session) else { return }
-    let name = acquire.targets.count == 1 && !acquire.isClaim ? acquire.targets[0].name : []
-    let acquire = AbandonedAcquire(sequence: request.sequence, name: name)
-    cleanUp(acquire, with: .outcome(request), now: now)
-  }
-
-  /// Retries an unacknowledged release in the background.
+  /// Ensures that a call that ended without a result leaves no lock behind.
   ///
   /// Otherwise, the session would hold the lock for the lifetime of the client.
-  mutating func cleanUp(_ release: Release, sentIn session: SessionID?, now: Instant) {
-    guard session == nil || session == openSession else { return }
-    removeHeldLock(release.token, release.name)
-    let grant = AbandonedAcquire(sequence: .zero, name: release.name)
-    cleanUp(grant, with: .release(release), now: now)
-  }
-
-  private mutating func cleanUp(_ acquire: AbandonedAcquire, with command: Command, now: Instant) {
-    guard case .open(let activeSession) = session else { return }
-    let deadline = now.advanced(by: activeSession.ttl)
-    _ = add(.command(command), for: .lockCleanup(acquire), deadline: deadline)
-  }
-
-  /// Continues cleanup by releasing the lock if it was granted, or canceling the request if it may
-  /// still be queued.
-  mutating func continueCleanup(
-    _ acquire: AbandonedAcquire,
-    _ call: PendingCall,
-    _ result: CallResult,
-    now: Instant
-  ) {
-    guard case .command(let command) = call.kind else { return }
-    guard case .replied(let body) = result else {
-      // The request may hold the lock until the session ends, so keep retrying.
-      return cleanUp(acquire, with: command, now: now)
+  mutating func cleanUp(after call: PendingCall, now: Instant) {
+    guard case .open(let state) = session, call.request?.session ?? state.id == state.id else {
+      return
     }
-    switch try? Reply(decodingAll: body) {
-    case .outcome(.executed(.lock(.granted(let token)))), .lock(.granted(let token)),
-      .outcome(.executed(.lock(.claimed(let token, _)))), .lock(.claimed(let token, _)):
-      let release = Release(token: token, name: acquire.name)
-      cleanUp(acquire, with: .release(release), now: now)
-    case .outcome(.waiting), .outcome(.discarded):
-      cleanUp(acquire, with: .cancelAcquire(acquire.sequence), now: now)
-    default: break
+    var cleanup = call.kind
+    switch call.kind {
+    case .command(.acquire):
+      guard let request = call.request else { return }
+      cleanup = .command(.cancelAcquire(request.sequence))
+    case .command(.release(let release)): removeHeldLock(release.token, release.name)
+    case .command(.cancelAcquire): break
+    default: return
     }
+    // The cleanup starts again after its deadline, so that it can't hold up the window forever.
+    _ = add(cleanup, for: .lockCleanup, deadline: now.advanced(by: state.ttl))
   }
 
   // MARK: Held grants
@@ -195,53 +156,35 @@ extension ClientMachine {
 
   // MARK: Lost grants
 
-  /// Asks the cluster, in one query, whether the next few grants still hold their locks.
+  /// The command that renews the session, and asks whether the next few grants are still held.
   ///
   /// The event that reports a forced release is sent only once. The client misses it if it is
   /// disconnected, if its node catches up from a snapshot, or if the event overtakes the grant.
-  mutating func checkGrants(deadline: Instant) {
-    let grants = Array(heldGrants.prefix(settings.grantsPerRenewal))
-    guard !grants.isEmpty else { return }
-    heldGrants = Array(heldGrants.dropFirst(grants.count)) + grants
-    check(grants, deadline: deadline)
+  var renewalCommand: Command {
+    let tokens = heldGrants.prefix(settings.grantsPerRenewal).map(\.token)
+    return tokens.isEmpty ? .keepAlive : .keepAliveWithGrants(tokens)
   }
 
-  private mutating func check(_ grants: [HeldGrant], deadline: Instant) {
-    let checks = grants.map { grant in
-      let compares = [Compare(.lockHeld(Fence(lock: grant.names.first ?? [], token: grant.token)))]
-      return Operation.transaction(TransactionOperation(compares: compares, then: []))
-    }
-    let query = Query.transaction(TransactionOperation(then: checks))
-    _ = add(.query(.linearizable, query), for: .grantCheck(grants), deadline: deadline)
-  }
-
-  mutating func didCheck(
-    _ grants: [HeldGrant],
-    _ result: CallResult,
-    now: Instant,
+  /// Reports the grants that a renewal has found to be lost, and moves the others to the back.
+  mutating func didCheckGrants(
+    _ tokens: [UInt64],
+    _ statuses: [GrantStatus],
     into effects: inout ClientEffects
   ) {
-    // A check also fails after the session has expired or the client has released the lock.
-    guard let validityDeadline, now < validityDeadline, case .replied(let body) = result
-    else { return }
-    switch try? Reply(decodingAll: body) {
-    case .transaction(let reply):
-      for case (let grant, .transaction(let check)) in zip(grants, reply.results) {
-        if !check.succeeded, isInUse(grant) { dropGrant(grant.token, grant.loss, into: &effects) }
+    // New grants are appended, so those that haven't been released are still at the front.
+    let checked = Array(heldGrants.prefix { tokens.contains($0.token) })
+    heldGrants = heldGrants.dropFirst(checked.count) + checked
+    for (token, status) in zip(tokens, statuses) where status != .held {
+      guard let grant = checked.first(where: { $0.token == token }), isInUse(grant) else {
+        continue
       }
-    case .failure(let failure) where failure.code == .permissionDenied:
-      for grant in grants where isInUse(grant) {
-        // The client would never learn of a revocation. The reply doesn't say which lock is denied.
-        guard grants.count > 1 else { return dropGrant(grant.token, .unproven, into: &effects) }
-        check([grant], deadline: validityDeadline)
-      }
-    default: break
+      dropGrant(token, status == .denied ? .unproven : grant.loss, into: &effects)
     }
   }
 
-  /// Returns whether all of a grant's locks are still held, and no release is pending.
+  /// Returns `false` if a pending call may have released the grant.
   private func isInUse(_ grant: HeldGrant) -> Bool {
-    heldGrants.contains(grant) && !calls.ids.contains { calls[$0]?.mayRelease(grant.token) == true }
+    !calls.ids.contains { calls[$0]?.mayRelease(grant.token) == true }
   }
 
   /// Reports the loss of an entire grant, if it is held.

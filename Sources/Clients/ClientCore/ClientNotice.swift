@@ -9,7 +9,7 @@ package enum ClientNotice: Equatable, Sendable {
     case forced
     /// The owning session ended.
     case sessionEnded
-    /// The session wasn't renewed in time and may expire, or the check of the grant was denied.
+    /// The session wasn't renewed in time and may expire, or the user may no longer use the lock.
     case unproven
   }
 

@@ -46,7 +46,7 @@ extension ClientMachine {
       // A renewal extends the session from the time it was first sent, so a late reply gains
       // little. Time out a slow renewal and start a new one instead.
       let deadline = now.advanced(by: max(ttl / 3, .milliseconds(100)))
-      state.renewal = add(.command(.keepAlive), for: .renewal, deadline: deadline)
+      state.renewal = add(.command(renewalCommand), for: .renewal, deadline: deadline)
       session = .open(state)
     }
   }
@@ -111,21 +111,15 @@ extension ClientMachine {
   }
 
   /// Releases a completed call's sequence number.
-  ///
-  /// If the call was an acquire or release that got no reply, this also starts lock cleanup.
-  mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult, now: Instant) {
-    if case .failed = result, let release = call.release, call.purpose == .application {
-      // A release that never reached a node has no request ID, but must be retried all the same.
-      cleanUp(release, sentIn: call.request?.session, now: now)
-    }
+  mutating func releaseSequenceNumber(of call: PendingCall, _ result: CallResult) {
     guard let request = call.request else { return }
     acquireCalls[request.sequence] = nil
-    if case .replied = result {
-      updateWindow(of: request.session) { $0.acknowledge(request.sequence) }
-      return
+    updateWindow(of: request.session) { window in
+      switch result {
+      case .replied: window.acknowledge(request.sequence)
+      case .failed: window.markSkippable(request.sequence)
+      }
     }
-    updateWindow(of: request.session) { $0.markSkippable(request.sequence) }
-    if let acquire = call.acquire { cleanUp(acquire, request, now: now) }
   }
 
   // MARK: Lifecycle
@@ -159,15 +153,25 @@ extension ClientMachine {
     )
   }
 
-  mutating func didRenew(_ call: PendingCall, _ result: CallResult, now: Instant) {
+  mutating func didRenew(
+    _ call: PendingCall,
+    _ result: CallResult,
+    now: Instant,
+    into effects: inout ClientEffects
+  ) {
     guard case .open(var state) = session else { return }
     state.renewal = nil
-    if case .replied(let body) = result, case .done = try? Reply(decodingAll: body) {
+    var reply: Reply?
+    if case .replied(let body) = result { reply = try? Reply(decodingAll: body) }
+    switch (call.kind, reply) {
+    case (.command(.keepAliveWithGrants(let tokens)), .grants(let statuses)):
+      didCheckGrants(tokens, statuses, into: &effects)
+      fallthrough
+    case (.command(.keepAlive), .done):
       let sentAt = call.sentAt ?? now
       state.renewAt = sentAt.advanced(by: state.ttl / 3)
       state.validUntil = max(state.validUntil, Self.conservativeExpiry(state.ttl, from: sentAt))
-      checkGrants(deadline: now.advanced(by: state.ttl / 3))
-    } else {
+    default:
       // The renewal was rejected or timed out. Retry soon without extending `validUntil`.
       state.renewAt = now.advanced(by: min(state.ttl / 20, .milliseconds(500)))
     }
@@ -192,9 +196,9 @@ extension ClientMachine {
     session = .none
     dropAllGrants(.sessionEnded, into: &effects)
     effects.notices.append(.sessionEnded(state.id))
-    if let renewal = state.renewal {
-      move(renewal, to: .none)
-      calls.remove(renewal)
+    for id in calls.ids where id == state.renewal || calls[id]?.purpose == .lockCleanup {
+      move(id, to: .none)
+      calls.remove(id)
     }
     while let id = calls.first(of: parkedQueue) {
       finish(id, .sessionEnded, now: now, into: &effects)

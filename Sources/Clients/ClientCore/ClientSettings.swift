@@ -40,7 +40,7 @@ package struct ClientSettings: Hashable, Sendable {
   /// The maximum span of a session's unacknowledged sequence numbers.
   package var requestWindow = SequenceWindow.maxSize
   /// The maximum number of grants that are checked with each renewal of the session.
-  package var grantsPerRenewal = 64
+  package var grantsPerRenewal = CommandLimits.maxGrantsPerRenewal
   package var leasesPerRenewal = CommandLimits.maxLeasesPerRenewal
   /// A human-readable label that identifies the session to operators.
   package var label: [UInt8] = []

@@ -9,10 +9,8 @@ struct PendingCall: Sendable {
     case openSession
     case renewal
     case renewLeases([UInt64])
-    /// Cancels or releases an abandoned acquire.
-    case lockCleanup(AbandonedAcquire)
-    /// Checks whether grants have been revoked.
-    case grantCheck([HeldGrant])
+    /// Gives up on an acquire or repeats a release, until it succeeds or the session ends.
+    case lockCleanup
   }
 
   /// The queue that a call is in.
@@ -67,14 +65,6 @@ struct PendingCall: Sendable {
     }
   }
 
-  /// Whether the first response completes the call, even if it is an error.
-  var endsWithAnyResponse: Bool {
-    // A later renewal repeats the check, and retries would use up the application's rate limit.
-    if case .grantCheck = purpose { return true }
-    // The responses of a particular endpoint aren't encoded as `Reply`.
-    return pinnedEndpoint != nil
-  }
-
   var isCommand: Bool {
     if case .command = kind { true } else { false }
   }
@@ -92,7 +82,7 @@ struct PendingCall: Sendable {
   /// Whether the command is safe to execute twice and therefore needs no sequence number.
   var isIdempotent: Bool {
     switch kind {
-    case .command(.keepAlive), .command(.renewLeases): true
+    case .command(.keepAlive), .command(.keepAliveWithGrants), .command(.renewLeases): true
     default: false
     }
   }

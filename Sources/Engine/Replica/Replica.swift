@@ -83,6 +83,8 @@ package struct Replica: Sendable {
   /// The warnings to log at the end of the turn.
   var pendingWarnings: [String] = []
   var pendingAdminRequests: [PendingAdminRequest] = []
+  /// The last entry that held or released the feature level, or the snapshot that may include it.
+  var lastHoldChange: LogIndex
   var replacement = ReplacementTracker()
   /// The watches of this node's clients, which aren't replicated.
   package var watches: WatchTable
@@ -134,6 +136,7 @@ package struct Replica: Sendable {
       now: now
     )
     self.state = state
+    lastHoldChange = initialState.metadata.index
     watches = WatchTable(state: state)
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)

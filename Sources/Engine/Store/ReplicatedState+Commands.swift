@@ -109,7 +109,12 @@ extension ReplicatedState {
       let fences = try execute(operation, by: caller, into: &output.replyBytes)
       unlock(fences, into: &output)
     case .openSession(let open): try self.openSession(open, by: caller, into: &output)
-    case .keepAlive: try keepAlive(caller, into: &output)
+    case .keepAlive:
+      try keepAlive(caller)
+      output.reply(.done)
+    case .keepAliveWithGrants(let tokens):
+      try keepAlive(caller)
+      output.reply(.grants(statuses(ofGrants: tokens, for: caller)))
     case .closeSession: try closeSession(caller, into: &output)
     case .outcome(let outcome): try reportOutcome(outcome, into: &output)
     case .grantLease(let ttl): try grantLease(ttl: ttl, by: caller, into: &output)
@@ -121,9 +126,11 @@ extension ReplicatedState {
     case .release(let release): try self.release(release, by: caller, into: &output)
     case .cancelAcquire(let sequence):
       try cancelAcquire(sequence, by: caller, into: &output)
-    case .renewGrant(let fence): try keepAlive(holder(of: fence, for: caller), into: &output)
+    case .renewGrant(let fence):
+      try keepAlive(holder(of: fence, for: caller))
+      output.reply(.done)
     case .releaseGrant(let fence): try closeSession(holder(of: fence, for: caller), into: &output)
-    case .forceRelease(let name): try forceRelease(name, into: &output)
+    case .forceRelease(let name, let token): try forceRelease(name, through: token, into: &output)
     case .bindPrefix(let bind):
       try requireStorageSpace(for: caller.principal)
       try self.bind(bind, into: &output)

@@ -150,12 +150,13 @@ extension ReplicatedState {
     let slot = locks.lock(named: name)
     let lock = slot.flatMap { locks.locks[$0] } ?? LockRecord(name: name, totalPermits: 0)
     let limit = min(Int(limit), limits.maxListItems)
-    let info = LockInfo(
+    var info = LockInfo(
       counts: (UInt64(lock.holders.count), UInt64(lock.waiters.count)),
       remainingLockDelay: remainingMilliseconds(lock.lockDelayDeadline),
       holders: describe(lock.holders, limit, principal),
       waiters: describe(lock.waiters, limit, principal)
     )
+    info.newestToken = slot.flatMap(locks.newestGrant) ?? 0
     Reply.inspection(.lock(info)).encode(into: &output)
   }
 

@@ -88,6 +88,7 @@ package struct EtcdError: Error, Hashable, Sendable {
       case .diskFull, .storageQuotaExceeded, .outOfMemory:
         .etcd(.resourceExhausted, "mvcc: database space exceeded")
       case .notLeader, .noQuorum, .notMember, .diverged, .halted: .noLeader
+      case .clusterStateChanged: .etcd(.unavailable, "leader changed")
       case .shuttingDown: .etcd(.unavailable, "server stopped")
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .lostLeader

@@ -68,7 +68,7 @@ enum HTTPRouter {
       return try KeyEndpoint.readEntry(&call, key: key)
     }
     if let name = call.target.path(after: "/v1/holders/") {
-      return try LockEndpoint.revokeHolders(call, name: name)
+      return try LockEndpoint.revokeHolders(&call, name: name)
     }
     if let name = call.target.path(after: "/v1/locks/") {
       return try LockEndpoint.exchange(for: &call, name: name)

@@ -154,7 +154,8 @@ struct SwarmCoordinator {
     Process.printError(
       "\(seedCount) seeds, \(formatDecimal(Double(seedCount) / seconds)) seeds/s, "
         + "\(virtualHours) virtual hours, \(faultCount) faults of \(faults.count) kinds, "
-        + "coverage \(allMarks.count - missedMarks.count)/\(allMarks.count), \(failureCount) failures"
+        + "coverage \(allMarks.count - missedMarks.count)/\(allMarks.count), "
+        + "\(failureCount) failures"
     )
   }
 

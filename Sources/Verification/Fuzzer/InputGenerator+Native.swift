@@ -55,7 +55,8 @@ extension InputGenerator {
     var usesSession = oneIn(2)
     switch command {
     case .openSession: usesSession = rarely(16)
-    case .keepAlive, .closeSession, .acquire, .release, .cancelAcquire: usesSession = !rarely(16)
+    case .keepAlive, .keepAliveWithGrants, .closeSession, .acquire, .release, .cancelAcquire:
+      usesSession = !rarely(16)
     default: break
     }
     guard usesSession else {
@@ -79,7 +80,8 @@ extension InputGenerator {
   private func command() -> Command {
     switch below(20) {
     case 0, 1: .openSession(OpenSession(ttl: ttl(), label: Array(value().prefix(257))))
-    case 2: oneIn(4) ? .closeSession : .keepAlive
+    case 2:
+      oneIn(4) ? .closeSession : oneIn(2) ? .keepAlive : .keepAliveWithGrants([number(), number()])
     case 3: .outcome(Outcome(session: SessionID(id(.session)), sequence: SequenceNumber(number())))
     case 4, 5: oneIn(2) ? .grantLease(ttl: ttl()) : .grantNamedLease(id: number(), ttl: ttl())
     case 6, 7: .renewLeases(list { id(.lease) })
@@ -96,7 +98,10 @@ extension InputGenerator {
         )
       )
     case 13, 14: .release(Release(token: id(.fencingToken), name: oneIn(4) ? lockName() : []))
-    case 15: oneIn(2) ? .cancelAcquire(SequenceNumber(number())) : .forceRelease(lockName())
+    case 15:
+      oneIn(2)
+        ? .cancelAcquire(SequenceNumber(number()))
+        : .forceRelease(lockName(), newestToken: number())
     case 16:
       oneIn(2) ? .bindPrefix(BindPrefix(prefix: key(), lock: lockName())) : .unbindPrefix(key())
     case 17: pick([.compact(pastRevision()), .compactOnce(pastRevision())])

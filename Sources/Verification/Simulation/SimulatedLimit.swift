@@ -51,8 +51,6 @@ package struct SimulatedLimit {
       Self("leases per renewal", \.clientSettings.leasesPerRenewal, 1...2),
       Self("unread watch bytes", \.clientSettings.watchByteBudget, 50...500),
       Self("one-shot lifetime", \.clientSettings.oneShotLifetime, milliseconds: 500...3000),
-      Self("keys per claim", \.stateLimits.claimKeys, 1...3),
-      Self("spare timers", \.stateLimits.spareTimers, 0...2),
     ]
   }
 
@@ -170,6 +168,9 @@ extension SimulationPlan {
   /// Shrinks a random subset of the windows, and makes the clients abandon calls inside them.
   mutating func shrinkWindows(_ random: inout SplitMix64) {
     workload.hasCarelessClients = true
+    // Most of these locks are free, so an abandoned request has usually been granted.
+    workload.lockCount = 16
+    workload.locks += 8
     for limit in SimulatedLimit.windows where random.chance(1, in: 2) {
       limit.lower?(&self, &random)
     }

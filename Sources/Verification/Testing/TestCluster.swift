@@ -171,4 +171,15 @@ public final class TestCluster: Sendable {
   public func withFastForward<Result>(_ body: () async throws -> Result) async rethrows -> Result {
     try await driver.scheduler.withFastForward(body)
   }
+
+  /// Calls `action` after a number of steps, in each of which a task, client, or member runs once.
+  package func interrupt(afterSteps stepCount: Int, _ action: @escaping @Sendable () -> Void) async
+  {
+    await withCheckedContinuation { continuation in
+      driver.scheduler.interrupt(afterSteps: stepCount) {
+        action()
+        continuation.resume()
+      }
+    }
+  }
 }

@@ -49,6 +49,8 @@ final class TestScheduler: Supervisor, LoopDriver {
     /// The number of batches of jobs that have run since no job was runnable.
     var busyBatchCount = 0
     var fastForwardCount = 0
+    /// Work to run between two jobs, and the number of jobs and timers that precede it.
+    var interruption: (stepCount: Int, work: Work)?
     /// The number of test clusters that use the scheduler.
     var clusterCount = 1
     /// The system time at which the last cluster shut down, or `nil` if one is still running.
@@ -117,6 +119,20 @@ final class TestScheduler: Supervisor, LoopDriver {
     }
     if isRunning { wakeUp() }
     return isRunning
+  }
+
+  /// Runs `work` after `stepCount` more jobs and timers, ahead of those that are then runnable.
+  func interrupt(afterSteps stepCount: Int, _ work: @escaping Work) {
+    state.withLock { $0.interruption = (stepCount, work) }
+  }
+
+  private func runStep(_ work: Work) {
+    let interruption = state.withLock { state -> Work? in
+      state.interruption?.stepCount -= 1
+      return state.interruption?.stepCount == -1 ? state.interruption.take()?.work : nil
+    }
+    interruption?()
+    work()
   }
 
   private func wakeUp() { if !isCurrent { loop.wakeUp() } }
@@ -241,7 +257,7 @@ final class TestScheduler: Supervisor, LoopDriver {
     }
     while true {
       switch state.withLock({ Self.nextStep(&$0) }) {
-      case .run(let batch): for work in batch { work() }
+      case .run(let batch): for work in batch { runStep(work) }
       case .wait(let deadline): return deadline
       case .exit: return nil
       }

@@ -39,7 +39,9 @@ import Testing
     await cluster.close()
     let calls = recorder.calls.withLock { $0 }
     #expect(
-      calls == ["put done 1", "update notANumber 1", "acquire done 1", "admin done 1"]
+      calls == [
+        "put done 1", "update notANumber 1", "acquire done 1", "inspect done 1", "admin done 1",
+      ]
     )
     let events = recorder.events.withLock { $0 }
     #expect(events.first == .connected(servers.endpoint(1)))

@@ -240,7 +240,7 @@ import Testing
     versionedChange.version = 40
     let client = try WireClient(to: servers.endpoint(try await servers.leader()))
     let reply = try client.call(.admin, AdminRequest.change(versionedChange).encoded()).reply
-    #expect(reply == .failure(Failure(.membershipVersionMismatch, detail: 1)))
+    #expect(reply == .failure(Failure(.clusterStateChanged, detail: 1)))
     versionedChange.version = 1
     #expect(try client.call(.admin, AdminRequest.change(versionedChange).encoded()).reply != reply)
   }

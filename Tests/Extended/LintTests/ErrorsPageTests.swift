@@ -5,14 +5,20 @@ import Testing
 @Suite struct ErrorsPageTests {
   @Test func errorTableMatchesErrorCodes() throws {
     var table = """
-      | Code | Name | May have taken effect | Description | HTTP status |
-      | --: | --- | --- | --- | --: |
+      | Code | Name | May have taken effect | Description | HTTP status | Scope |
+      | --: | --- | --- | --- | --: | --- |
 
       """
     for code in ErrorCode.allCases {
       let mayHaveTakenEffect = code.execution == .unknown ? "**yes**" : "no"
       table += "| \(code.rawValue) | `\(code.name)` | \(mayHaveTakenEffect) | \(code.message) |"
-      table += " \(code.httpStatus.rawValue) |\n"
+      let scope =
+        switch code.scope {
+        case .storedResult, .adminResult: "result"
+        case .transientRejection: "transient"
+        case .permanentRejection: "permanent"
+        }
+      table += " \(code.httpStatus.rawValue) | \(scope) |\n"
     }
     table += """
 

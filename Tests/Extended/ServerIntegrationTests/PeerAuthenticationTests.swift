@@ -145,7 +145,7 @@ import Testing
       $0.isLoopback = { _ in false }
     }
     let code = errorCode(try fixture.run(Self.enableAuth))
-    #expect(code == (encryption == .required ? nil : .invalidAuthConfiguration))
+    #expect(code == (encryption == .required ? nil : .peerTLSRequired))
     #expect(fixture.node.server.status()[.acceptsPlaintextPeers] == 0)
   }
 

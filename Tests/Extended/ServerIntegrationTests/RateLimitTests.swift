@@ -70,22 +70,23 @@ import Testing
     #expect(response.contains("\"TTL\":\"600\"") == (holder == 0))
   }
 
-  @Test mutating func grantChecksMayOverdrawButLeaveRoomForRenewals() throws {
-    try limit("limit requests 0")
-    func frame(checking subject: Compare.Subject) -> [UInt8] {
-      let check = TransactionOperation(compares: [Compare(subject)], then: [])
-      let query = Query.transaction(TransactionOperation(then: [.transaction(check)]))
-      return .frame(.query, 1, [ReadLevel.linearizable.rawValue] + query.encoded())
+  @Test mutating func renewalOverLimitReportsLostGrants() throws {
+    let renewal = Command.keepAliveWithGrants(holdings.map(\.token))
+    for (rule, status) in [("lock a", GrantStatus.held), ("lock b", .denied)] {
+      try limit("limit requests 0", rule)
+      let reply = try send(renewal, in: holdings[0].session, 0, on: anna)
+      #expect(reply == .grants([status, .notHeld]))
     }
-    let limited = Reply.failure(Failure(.rateLimited)).encoded()
-    let read = try fixture.exchange(frame(checking: .exists(key: [97], true)), on: anna)
-    #expect(read == limited)
-    let check = frame(checking: .lockHeld(Fence(lock: [97], token: 999)))
-    var count = 0
-    while count < 200, try fixture.exchange(check, on: anna) != limited { count += 1 }
-    #expect((60...80).contains(count))
-    let renewal = try send(.keepAlive, in: holdings[0].session, 2, on: anna)
-    #expect(renewal == .done)
+  }
+
+  @Test mutating func watchIsCancelledOverLimit() throws {
+    try limit("read")
+    let watch = WatchRequest(watch: 0, range: .all).encoded()
+    _ = try fixture.exchange(.frame(.watch, 1, watch), on: anna)
+    try limit("read", "limit requests 0")
+    let id = [UInt8](repeating: 0, count: 8)
+    let reply = try fixture.exchange(.frame(.cancelWatch, 1, id), on: anna)
+    #expect(reply == Reply.done.encoded())
   }
 
   // Invariants: U6.

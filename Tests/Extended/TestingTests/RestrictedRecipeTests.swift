@@ -1,5 +1,6 @@
 import RoostRecipes
 import RoostTesting
+import RoostWire
 import TestSupport
 import Testing
 
@@ -43,6 +44,24 @@ import Testing
     let denied = Task { try await MajorityLock("l", on: [client]).withLock { _ in } }
     let code = await denied.failureCode
     #expect(code == .permissionDenied)
+  }
+
+  @Test func holderAndWaiterGiveUpAfterLosingTheirRule() async throws {
+    try await TestCluster.with(members: 1, requiresAuthentication: true) { test in
+      let client = try await test.client(user: "app", permissions: [.lock("")])
+      let kept = try await client.acquire("a/kept")
+      let holder = Task { try await client.withLock("a", "b") { _ in try await test.sleep(1000) } }
+      await test.advance(by: .seconds(1))
+      let waiter = Task { try await client.acquire("b") }
+      await test.advance(by: .seconds(1))
+      _ = try await test.client(user: "app", permissions: [.lock("a")])
+      try await test.cluster.configure(.storageQuota, to: 1)
+      waiter.cancel()
+      await test.advance(by: .seconds(6))
+      try #require(try await test.cluster.admin.locks().map(\.name) == ["a/kept"])
+      #expect(await holder.failureCode == .lockLost)
+      #expect(try await client.release(kept))
+    }
   }
 
   @Test func removalOfGrantKeysBacksOffWhilePermissionIsRevoked() async throws {

@@ -31,34 +31,41 @@ import Testing
   }
 
   // Invariants: E16.
-  @Test func abortsUnexecutedAcquire() throws {
+  @Test func givesUpWithOneCommandDespiteRejections() throws {
     var (harness, link) = try Self.makeAbandonedAcquire()
-    let requestID = Outcome(session: SessionID(9), sequence: Self.sequence)
-    #expect(try Self.exchange(&harness, link, .outcome(.aborted)) == .outcome(requestID))
-    #expect(try harness.takeFrames().isEmpty)
-  }
-
-  @Test func releasesLockGrantedToAbandonedAcquire() throws {
-    var (harness, link) = try Self.makeAbandonedAcquire()
-    _ = try Self.exchange(&harness, link, .outcome(.executed(.lock(.granted(token: 41)))))
-    let release = Command.release(Release(token: 41, name: [108]))
-    #expect(try Self.exchange(&harness, link, .released) == release)
-    #expect(try harness.takeFrames().isEmpty)
-  }
-
-  @Test func releasesLockWhenGrantRacesWithCancellation() throws {
-    var (harness, link) = try Self.makeAbandonedAcquire()
-    _ = try Self.exchange(&harness, link, .outcome(.waiting))
     let cancel = Command.cancelAcquire(Self.sequence)
-    #expect(try Self.exchange(&harness, link, .lock(.granted(token: 41))) == cancel)
-    let release = Command.release(Release(token: 41, name: [108]))
-    #expect(try Self.exchange(&harness, link, .released) == release)
+    for code in [ErrorCode.rateLimited, .overloaded, .notAuthenticated, .sessionNotOwned] {
+      #expect(try Self.exchange(&harness, link, .failure(Failure(code))) == cancel)
+      harness.advanceTime(.milliseconds(25))
+    }
+    #expect(try Self.exchange(&harness, link, .done) == cancel)
+    #expect(try harness.takeFrames().isEmpty)
     #expect(harness.effects.results.count == 2, "cleanup requests must not produce results")
+  }
+
+  @Test func stopsGivingUpWhenSessionEnds() throws {
+    var (harness, link) = try Self.makeAbandonedAcquire()
+    _ = try Self.exchange(&harness, link, .failure(Failure(.sessionExpired)))
+    harness.advanceTime(.seconds(30))
+    #expect(try harness.takeFrames().isEmpty)
+  }
+
+  @Test(arguments: [ErrorCode.notAuthenticated, .sessionNotOwned])
+  func queuedAcquireReportsRejectionAndIsGivenUp(code: ErrorCode) throws {
+    var (harness, link, first) = try ClientSessionTests.makeSession()
+    harness.deliverReply(first, .done, on: link)
+    let id = harness.call(.command(Self.acquire))
+    harness.deliverReply(id, .lock(.waiting(ahead: 0)), on: link)
+    harness.deliverReply(id, .failure(Failure(code)), on: link)
+    let failure = try #require(harness.failure(of: id))
+    #expect(failure.reason == .rejected(Failure(code)) && !failure.mayHaveExecuted)
+    #expect(try Self.exchange(&harness, link, .done) == .cancelAcquire(Self.sequence))
   }
 
   /// Without retries, the lock would stay held for as long as the client renews its session.
   // Invariants: F24.
-  @Test func retriesReleaseAfterCallTimesOut() throws {
+  @Test(arguments: [ErrorCode.diskFull, .sessionNotOwned])
+  func retriesReleaseAfterCallFails(code: ErrorCode) throws {
     var (harness, link, first) = try ClientSessionTests.makeSession()
     harness.deliverReply(first, .done, on: link)
     let acquireCall = harness.call(.command(Self.acquire))
@@ -67,9 +74,10 @@ import Testing
     let release = Command.release(Release(token: 41))
     let id = harness.call(.command(release), within: .milliseconds(300))
     _ = try harness.takeFrames()
-    harness.deliverReply(id, .failure(Failure(.diskFull)), on: link)
+    harness.deliverReply(id, .failure(Failure(code)), on: link)
     harness.advanceTime(.milliseconds(301))
-    #expect(harness.failure(of: id)?.reason == .timedOut)
+    // A permanent rejection is the call's reply.
+    #expect(harness.failure(of: id)?.reason == (code == .diskFull ? .timedOut : nil))
     #expect(!harness.machine.holds(41))
     let retry = try #require(try harness.takeFrames().last { $0.kind == .request })
     #expect(try Request(decodingAll: retry.body).command == release)

@@ -126,10 +126,7 @@ import Testing
     for _ in 0..<20 {
       harness.advanceTime(.milliseconds(1700))
       for frame in try harness.takeFrames() where frame.kind == .request {
-        harness.deliverReply(CallID(frame.correlation), .done, on: link)
-      }
-      for frame in try harness.takeFrames() where frame.kind == .query {
-        harness.deliverReply(CallID(frame.correlation), Self.checkReply(isHeld: true), on: link)
+        harness.deliverReply(CallID(frame.correlation), .grants([.held]), on: link)
       }
       // Simulate activity from the node to satisfy the client's liveness check.
       harness.receive([], on: link)
@@ -174,33 +171,20 @@ import Testing
     #expect(!harness.machine.holds(41))
   }
 
-  /// Completes the next renewal, and returns the lock checks that follow it.
+  /// Waits for the next renewal, and returns it if it checks any grants.
   private static func renew(
     _ harness: inout ClientMachineHarness,
     on link: LinkID
-  ) throws -> [(id: CallID, fences: [Fence])] {
+  ) throws -> (id: CallID, tokens: [UInt64])? {
     _ = try harness.takeFrames()
     for _ in 0..<34 {
       harness.advanceTime(.milliseconds(100))
       harness.receive([], on: link)
     }
     let renewal = try #require(try harness.takeFrames().first { $0.kind == .request })
-    harness.deliverReply(CallID(renewal.correlation), .done, on: link)
-    return try harness.takeFrames().filter { $0.kind == .query }.map { frame in
-      #expect(frame.body.first == ReadLevel.linearizable.rawValue)
-      var fences: [Fence] = []
-      if case .transaction(let check) = try Query(decodingAll: Array(frame.body.dropFirst())) {
-        for case .transaction(let grant) in check.then {
-          for case .lockHeld(let fence) in grant.compares.map(\.subject) { fences.append(fence) }
-        }
-      }
-      return (CallID(frame.correlation), fences)
-    }
-  }
-
-  private static func checkReply(isHeld: Bool) -> Reply {
-    let check = Reply.transaction(TransactionReply(revision: .zero, succeeded: isHeld, results: []))
-    return .transaction(TransactionReply(revision: .zero, succeeded: true, results: [check]))
+    let command = try Request(decodingAll: renewal.body).command
+    guard case .keepAliveWithGrants(let tokens) = command else { return nil }
+    return (CallID(renewal.correlation), tokens)
   }
 
   @Test func detectsRevocationWhoseEventPrecededGrant() throws {
@@ -208,51 +192,43 @@ import Testing
     let id = harness.call(Self.acquire())
     harness.deliverEvent(.lockLost(token: 41, name: [108]), forSession: 9, on: link)
     harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
-    let check = try #require(try Self.renew(&harness, on: link).first)
-    #expect(check.fences == [Fence(lock: [108], token: 41)])
-    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+    let check = try #require(try Self.renew(&harness, on: link))
+    #expect(check.tokens == [41])
+    harness.deliverReply(check.id, .grants([.notHeld]), on: link)
     #expect(harness.effects.notices == [.lockLost(token: 41, .forced)])
-    #expect(try Self.renew(&harness, on: link).isEmpty)
+    #expect(try Self.renew(&harness, on: link) == nil)
   }
 
-  @Test func keepsGrantIfCheckPassesOrIsRejected() throws {
+  @Test(arguments: [GrantStatus.held, .denied])
+  func renewalIsOnlyRequestOfHolder(status: GrantStatus) throws {
     var (harness, link) = try Self.makeLockHolder()
-    for reply in [Self.checkReply(isHeld: true), .failure(Failure(.overloaded))] {
-      let check = try #require(try Self.renew(&harness, on: link).first)
-      harness.deliverReply(check.id, reply, on: link)
-      #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
-    }
-  }
-
-  @Test func doesNotRetryRateLimitedCheck() throws {
-    var (harness, link) = try Self.makeLockHolder()
-    let check = try #require(try Self.renew(&harness, on: link).first)
-    harness.deliverReply(check.id, .failure(Failure(.rateLimited)), on: link)
-    harness.advanceTime(.milliseconds(100))
-    #expect(try harness.takeFrames().isEmpty)
+    let check = try #require(try Self.renew(&harness, on: link))
+    harness.deliverReply(check.id, .grants([status]), on: link)
+    #expect(harness.effects.notices == (status == .held ? [] : [.lockLost(token: 41, .unproven)]))
+    #expect(
+      try harness.takeFrames().isEmpty,
+      "the lock must stay held until its holder has stopped"
+    )
   }
 
   @Test(arguments: [41, 42] as [UInt64]) func checkIgnoresOwnPendingRelease(token: UInt64) throws {
     let unlock = TransactionOperation(then: [.unlock(Fence(lock: [108], token: token))])
     for command in [Command.release(Release(token: token)), .operation(.transaction(unlock))] {
       var (harness, link) = try Self.makeLockHolder()
-      let check = try #require(try Self.renew(&harness, on: link).first)
+      let check = try #require(try Self.renew(&harness, on: link))
       _ = harness.call(.command(command))
-      harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+      harness.deliverReply(check.id, .grants([.notHeld]), on: link)
       #expect(harness.effects.notices == (token == 41 ? [] : [.lockLost(token: 41, .forced)]))
     }
   }
 
-  @Test func checkIgnoresLockReleasedSinceItStarted() throws {
-    var (harness, link) = try Self.makeSession()
-    let id = harness.call(.command(.acquire(Acquire([Acquire.Target([1]), Acquire.Target([2])]))))
-    harness.deliverReply(id, .lock(.granted(token: 41)), on: link)
-    let check = try #require(try Self.renew(&harness, on: link).first)
-    #expect(check.fences.map(\.lock) == [[1]])
-    let release = harness.call(.command(.release(Release(token: 41, name: [1]))))
+  @Test func checkIgnoresGrantReleasedSinceItStarted() throws {
+    var (harness, link) = try Self.makeLockHolder()
+    let check = try #require(try Self.renew(&harness, on: link))
+    let release = harness.call(.command(.release(Release(token: 41))))
     harness.deliverReply(release, .released, on: link)
-    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
-    #expect(harness.machine.holds(41) && harness.effects.notices.isEmpty)
+    harness.deliverReply(check.id, .grants([.notHeld]), on: link)
+    #expect(harness.effects.notices.isEmpty)
   }
 
   @Test func checksManyGrantsInTurn() throws {
@@ -266,10 +242,9 @@ import Testing
         let id = harness.call(Self.acquire(UInt8(lastToken)))
         harness.deliverReply(id, .lock(.granted(token: lastToken)), on: link)
       }
-      for check in try Self.renew(&harness, on: link) {
-        checkedTokens += check.fences.map(\.token)
-        harness.deliverReply(check.id, Self.checkReply(isHeld: true), on: link)
-      }
+      let check = try #require(try Self.renew(&harness, on: link))
+      checkedTokens += check.tokens
+      harness.deliverReply(check.id, .grants(check.tokens.map { _ in .held }), on: link)
     }
     #expect(checkedTokens == [1...80, 1...64, 81...128].flatMap { $0 })
   }
@@ -324,8 +299,8 @@ import Testing
     let id = harness.call(.command(.operation(.transaction(unlock))))
     _ = try harness.takeFrames()
     harness.machine.cancel(id, now: harness.now, into: &harness.effects)
-    let check = try #require(try Self.renew(&harness, on: link).first)
-    harness.deliverReply(check.id, Self.checkReply(isHeld: false), on: link)
+    let check = try #require(try Self.renew(&harness, on: link))
+    harness.deliverReply(check.id, .grants([.notHeld]), on: link)
     #expect(harness.effects.notices == [.lockLost(token: 41, .unproven)])
   }
 }

@@ -203,9 +203,7 @@ struct ClientMachineHarness {
 
   /// The rejection applies only to the retry, and the first attempt may already be in the log.
   // Invariants: E1.
-  @Test(arguments: [
-    ErrorCode.diskFull, .overloaded, .windowExceeded, .notAuthenticated, .quotaExceeded,
-  ])
+  @Test(arguments: [ErrorCode.diskFull, .overloaded, .windowExceeded, .connectionQuotaExceeded])
   func rejectedRetryKeepsCallPending(code: ErrorCode) throws {
     var harness = ClientMachineHarness()
     let id = harness.put()
@@ -225,6 +223,24 @@ struct ClientMachineHarness {
     #expect(try harness.takeFrames().contains { $0.kind == .request })
     harness.deliverReply(id, Self.writeReply, on: secondLink)
     #expect(harness.result(of: id) == .replied(Self.writeReply.encoded()))
+  }
+
+  // Invariants: E1.
+  @Test func onlyStoredResultIsDefiniteAfterLostAttempt() throws {
+    for code in ErrorCode.allCases {
+      var harness = ClientMachineHarness(endpoints: 1)
+      let id = harness.put()
+      let link = try harness.accept()
+      harness.deliverReply(id, .failure(Failure(.leadershipLost)), on: link)
+      harness.advanceTime(.milliseconds(25))
+      harness.deliverReply(id, .failure(Failure(code)), on: link)
+      switch harness.result(of: id) {
+      case .replied: #expect(code.scope == .storedResult, "\(code)")
+      case .failed(let failure):
+        #expect(failure.mayHaveExecuted && code.scope != .storedResult, "\(code)")
+      case nil: #expect(code.scope == .transientRejection, "\(code)")
+      }
+    }
   }
 
   @Test func retriesWriteOnSameEndpointDuringHalt() throws {

@@ -79,18 +79,4 @@ import Testing
     read(4)
     #expect(effects.replies.map(\.ticket.correlationID) == [3])
   }
-
-  @Test mutating func transfersThatAwaitNewLeaderAreBounded() throws {
-    let index = (try cluster.elect() + 1) % 3
-    cluster.isolated = [index]
-    var (replica, effects) = (cluster.replicas[index], ReplicaEffects())
-    let bytes = AdminRequest.transferLeadership(.zero).encoded()
-    for id in 1...300 as ClosedRange<UInt64> {
-      let ticket = cluster.ticket(at: index, id)
-      replica.handleAdminRequest(bytes.span, from: ticket, now: cluster.now, into: &effects)
-    }
-    cluster.replicas[index] = replica
-    cluster.run(for: .seconds(5))
-    #expect(cluster.replies.count >= 300 - 256)
-  }
 }

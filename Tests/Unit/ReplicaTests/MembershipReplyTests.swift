@@ -53,13 +53,15 @@ import Testing
     #expect(cluster.replicas[leader].consensus.membership.members == members)
   }
 
-  /// A client would retry a failure, and each retry would move the leadership again.
+  /// A follower loses the reply to a successful transfer, so its client has to retry.
   @Test(arguments: 0..<3) func transferToAnyMemberSucceedsThroughEveryNode(index: Int) throws {
     var cluster = ReplicaCluster(3)
     let leader = try cluster.elect()
     cluster.run(for: .milliseconds(500))
-    let reply = cluster.administer(.transferLeadership(.zero), at: index, 1)
-    #expect(reply == .done)
+    let term = cluster.replicas[leader].consensus.term
+    _ = cluster.administer(.transferLeadership(.zero, term: term), at: index, 1)
+    let reply = cluster.administer(.transferLeadership(.zero, term: term), at: index, 2)
+    #expect(reply == .done && cluster.replicas[leader].consensus.term.rawValue == term.rawValue + 1)
     #expect(!cluster.replicas[leader].consensus.isLeader)
   }
 }

@@ -225,7 +225,7 @@ extension ReplicatedState {
         granted += 1
         #expect(locks.findRequest(withToken: request.token) == slot)
       }
-      if request.hasWaited { requests += 1 }
+      requests += 1
     }
     #expect(locks.waiterIndex.count == waiting && locks.requestIndex.count == requests)
     #expect(locks.grants.count == granted)

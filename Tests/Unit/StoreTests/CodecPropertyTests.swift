@@ -83,7 +83,7 @@ import Testing
 
   @Test func errorCodesAreStable() {
     let stateMachineCodes = ErrorCode.allCases.filter { $0.rawValue < 100 }.map { $0.rawValue }
-    #expect(stateMachineCodes == (1...43).filter { $0 != 35 && $0 != 41 })
+    #expect(stateMachineCodes == (1...44).filter { $0 != 35 && $0 != 41 })
     #expect(ErrorCode.timedOut.rawValue == 102 && ErrorCode.fenced.rawValue == 14)
     let unknown = ErrorCode.allCases.filter { $0.execution == .unknown }
     #expect(unknown == [.alreadyAcknowledged, .timedOut, .leadershipLost])

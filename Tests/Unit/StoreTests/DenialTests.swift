@@ -62,7 +62,8 @@ import Testing
     for command in [Command.revokeLease(lease), .renewLeases([lease])] {
       #expect(message(for: command) == "\(start) \(lease), which it doesn't own")
     }
-    #expect(message(for: put("a", "v"), in: session).hasPrefix("\(start) \(session.rawValue),"))
+    let outcome = Command.outcome(Outcome(session: session, sequence: SequenceNumber(1)))
+    #expect(message(for: outcome).hasPrefix("\(start) \(session.rawValue),"))
   }
 
   @Test mutating func omitsAttachedKeysThatUserMayNotRead() throws {

@@ -151,7 +151,7 @@ import Testing
       .malformed, .unsupported, .tooLarge, .requestAborted, .permissionDenied, .nestedTooDeep,
       .lockTimedOut, .lockCancelled, .tooManyOperations,
       // `PermissionModelTests` and `UserTests` cover the auth errors.
-      .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded,
+      .notAuthenticated, .invalidAuthConfiguration, .quotaExceeded, .sessionNotOwned,
       // `StorageQuotaTests` covers these.
       .storageQuotaExceeded, .invalidSetting,
       // `ReplyCacheScopeTests` covers this one.

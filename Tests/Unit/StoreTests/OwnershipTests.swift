@@ -109,9 +109,8 @@ import TestSupport
     #expect(reply == .lock(.waiting(ahead: 0)))
     for credential in [anna, .admin, .owner] {
       #expect(try driver.applyOneShot(.renewLeases([lease]), as: credential) == .renewed([false]))
-      #expect(
-        try driver.apply(requestID(holder, 0), .keepAlive, as: credential).code == .permissionDenied
-      )
+      let code = try driver.apply(requestID(holder, 0), .keepAlive, as: credential).code
+      #expect(code == (credential == .owner ? .permissionDenied : .sessionNotOwned))
     }
     driver.time += 1_000_000_000
     let retry = try driver.apply(requestID(waiter, 1), acquire("shared"), as: bert)

@@ -108,12 +108,13 @@ private struct PermissionModel {
       (request.session, request.sequence, request.owner, request.label) = (.zero, .zero, 0, [])
       return request
     }
-    let info = LockInfo(
+    var info = LockInfo(
       counts: (lock.holderCount, lock.waiterCount),
       remainingLockDelay: lock.remainingLockDelay,
       holders: lock.holders.map(redact),
       waiters: lock.waiters.map(redact)
     )
+    info.newestToken = lock.newestToken
     return .inspection(.lock(info))
   }
 
@@ -122,6 +123,12 @@ private struct PermissionModel {
       return allows(name, request.command, in: 0)
     }
     return owners[session.rawValue] == name && allows(name, request.command, in: session.rawValue)
+  }
+
+  /// Returns the error for a request that isn't allowed.
+  func denial(of request: Request, by name: [UInt8]) -> ErrorCode {
+    guard case .session(let session, _, _) = request.identity else { return .permissionDenied }
+    return owners[session.rawValue] == name ? .permissionDenied : .sessionNotOwned
   }
 
   private func allows(_ name: [UInt8], _ command: Command, in session: UInt64) -> Bool {
@@ -137,7 +144,8 @@ private struct PermissionModel {
     case .compact, .compactOnce: return canWrite(name, .all)
     case .forceRelease, .bindPrefix, .unbindPrefix, .user, .configure, .setAlarm:
       return isAdmin(name)
-    case .openSession, .keepAlive, .grantLease, .grantNamedLease, .release, .cancelAcquire:
+    case .openSession, .keepAlive, .keepAliveWithGrants, .grantLease, .grantNamedLease, .release,
+      .cancelAcquire:
       return true
     case .machine: return hasRule(name) { $0 == .machine }
     case .machineTransaction(_, let transaction):
@@ -283,7 +291,8 @@ private struct PermissionModel {
       let reply = try driver.apply(request.identity, request.command, as: credential)
       // Session expiry takes precedence over permission errors.
       guard permissions.allows(name, request) || reply.code == .sessionExpired else {
-        #expect(reply.code == .permissionDenied, "seed \(seed), step \(step): \(request)")
+        let code = permissions.denial(of: request, by: name)
+        #expect(reply.code == code, "seed \(seed), step \(step): \(request)")
         denialCount += 1
         continue
       }

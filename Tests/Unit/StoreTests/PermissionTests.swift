@@ -78,6 +78,7 @@ extension Reply {
     "complete transaction": ["read jobs/"],
     "open session": [],
     "keep alive": ["own"],
+    "keep alive with grants": ["own"],
     "close session": ["own"],
     "outcome": ["own"],
     "grant lease": [],

@@ -263,7 +263,9 @@ struct RandomWorkload {
     case 24: return random.chance(1, in: 2) ? .revokeLease(lease()) : .renewLeases(leases)
     case 25: return .cancelAcquire(SequenceNumber(random.below(20)))
     case 26:
-      guard random.chance(1, in: 3) else { return .forceRelease(lockName()) }
+      guard random.chance(1, in: 3) else {
+        return .forceRelease(lockName(), newestToken: random.chance(1, in: 2) ? token() : .max)
+      }
       return random.chance(1, in: 3)
         ? .bindPrefix(BindPrefix(prefix: key(), lock: lockName())) : .unbindPrefix(key())
     case 27:
@@ -276,7 +278,8 @@ struct RandomWorkload {
           sequence: SequenceNumber(1 + random.below(40))
         )
       )
-    default: return random.chance(1, in: 8) ? .closeSession : .keepAlive
+    default:
+      return random.chance(1, in: 8) ? .closeSession : .keepAliveWithGrants([token(), token()])
     }
   }
 

@@ -111,7 +111,7 @@ import Testing
   /// Set `ROOST_SEEDS` and `ROOST_STEPS` for a longer run.
   // Invariants: S9.
   @Test(.slow) func reloadedStateAppliesEveryCommandLikeOriginal() throws {
-    let seedCount = Environment.integer("ROOST_SEEDS") ?? scaled(3, full: 100)
+    let seedCount = Environment.integer("ROOST_SEEDS") ?? scaled(5, full: 100)
     let entryCount = Environment.integer("ROOST_STEPS") ?? scaled(250, full: 1000)
     var kinds: Set<UInt8> = []
     for seed in 1...UInt64(seedCount) {

@@ -57,7 +57,9 @@ import Testing
     _ = try driver.applyOneShot(Self.increment, as: anna)
     let first = try send(id, command, as: anna)
     let second = try send(id, command, as: bert)
-    #expect(first.code == nil && second.code == nil && first != second)
+    #expect(first.code == nil && first != second)
+    // A native client's ID is random, so this is its retry with another user's token.
+    #expect(second.code == (id.isStandalone ? nil : .alreadyAcknowledged))
     driver.state = try ReplicatedState(chunks: driver.state.snapshotChunks())
     #expect(try send(id, command, as: anna) == first)
     #expect(try send(id, command, as: bert) == second)
@@ -86,7 +88,9 @@ import Testing
     _ = try send(id, as: anna)
     try change(.remove(Array("anna".utf8)))
     _ = try driver.setUser("anna", [])
-    #expect(try send(id, as: anna).code == .permissionDenied)
+    #expect(
+      try send(id, as: anna).code == (id.isStandalone ? .permissionDenied : .alreadyAcknowledged)
+    )
   }
 
   @Test(arguments: ids, [Credential.none, .owner])
@@ -117,7 +121,7 @@ import Testing
     let first = try driver.apply(requestID(session, 1), Self.increment, as: anna)
     for sequence in [SequenceNumber(1), SequenceNumber(2)] {
       let identity = RequestIdentity.session(session, sequence, firstIncomplete: sequence)
-      #expect(try driver.apply(identity, Self.increment, as: bert).code == .permissionDenied)
+      #expect(try driver.apply(identity, Self.increment, as: bert).code == .sessionNotOwned)
       let outcome = Command.outcome(Outcome(session: session, sequence: sequence))
       #expect(try driver.applyOneShot(outcome, as: bert).code == .permissionDenied)
     }

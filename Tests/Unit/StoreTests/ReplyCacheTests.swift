@@ -29,8 +29,11 @@ import Testing
     cache.insert(reply.span, for: key(expiry: 10, user: 1))
     #expect(cache.reply(for: key(expiry: 10, user: 1), at: .zero) != nil)
     #expect(cache.reply(for: key(expiry: 10, user: 2), at: .zero) == nil)
-    #expect(cache.ambiguousReply(for: key(expiry: 10, user: 2), at: .zero) == nil)
+    #expect(cache.ambiguousReply(for: key(expiry: 10, user: 2), at: .zero)?.user == 1)
     #expect(cache.ambiguousReply(for: key(expiry: 10), at: .zero) != nil)
+    cache.insert(reply.span, for: key(expiry: 10, user: 1, isStandalone: true))
+    let otherUsersKey = key(expiry: 10, user: 2, isStandalone: true)
+    #expect(cache.ambiguousReply(for: otherUsersKey, at: .zero) == nil)
   }
 
   @Test(arguments: [false, true])
@@ -43,7 +46,7 @@ import Testing
       let bytes = [UInt8](repeating: 0, count: Int(user))
       cache.insert(bytes.span, for: key(expiry: 10, user: user, isStandalone: isStandalone))
     }
-    #expect(cache.ambiguousReply(for: anonymous, at: .zero)?.valueByteCount == 1)
+    #expect(cache.ambiguousReply(for: anonymous, at: .zero)?.reply.valueByteCount == 1)
   }
 
   @Test func standaloneIDKeepsLatestExpiry() {

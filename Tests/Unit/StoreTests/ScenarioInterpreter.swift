@@ -183,7 +183,8 @@ final class ScenarioInterpreter {
       "unlock":
       return .operation(try operation(arguments))
     case "if": return .operation(try transaction(operands))
-    case "keep-alive": return .keepAlive
+    case "keep-alive":
+      return operands.isEmpty ? .keepAlive : .keepAliveWithGrants(operands.indices.map(number))
     case "close": return .closeSession
     case "outcome":
       let session = sessions[operands[0]]?.id ?? .zero
@@ -197,7 +198,7 @@ final class ScenarioInterpreter {
     case "renew-grant": return .renewGrant(Fence(lock: bytes(0), token: number(1)))
     case "release-grant": return .releaseGrant(Fence(lock: bytes(0), token: number(1)))
     case "cancel": return .cancelAcquire(SequenceNumber(number(0)))
-    case "force": return .forceRelease(bytes(0))
+    case "force": return .forceRelease(bytes(0), newestToken: operands.count > 1 ? number(1) : .max)
     case "bind": return .bindPrefix(BindPrefix(prefix: bytes(0), lock: bytes(1)))
     case "unbind": return .unbindPrefix(bytes(0))
     case "compact": return .compact(Revision(number(0)))
@@ -407,6 +408,7 @@ final class ScenarioInterpreter {
     case .leaseGranted(_, let ttl): return "lease of \(ttl) ms"
     case .renewed(let results):
       return results.map { $0 ? "alive" : "expired" }.joined(separator: " ")
+    case .grants(let statuses): return statuses.map { "\($0)" }.joined(separator: " ")
     case .lock(.waiting(let ahead)): return "waiting, \(ahead) ahead"
     case .lock(.granted(let token)): return "granted, token \(token)"
     case .lock(.claimed(let token, let key)):
@@ -475,7 +477,7 @@ extension ReplicatedState {
       ("locks", locks.locks.count), ("names", locks.names.count),
       ("requests", locks.lockRequests.count), ("entries", locks.entries.count),
       ("grants", locks.grants.count),
-      ("waited", locks.requestIndex.count), ("waiting", locks.waiterIndex.count),
+      ("indexed", locks.requestIndex.count), ("waiting", locks.waiterIndex.count),
       ("claiming", locks.claimWaiterCount), ("nested", locks.childIndex.count),
       ("in sessions", sessions.sum { Int($0.lockRequestCount) }),
       ("multi-lock waiters", locks.locks.sum { $0.multiLockWaiters }),

@@ -115,7 +115,7 @@ import TestSupport
     else { return #expect(Bool(false)) }
     let first = requestID(opened.session, 1)
     for other in [bert, .admin] {
-      #expect(try driver.apply(first, put("a", "1"), as: other).code == .permissionDenied)
+      #expect(try driver.apply(first, put("a", "1"), as: other).code == .sessionNotOwned)
     }
     #expect(try driver.apply(first, put("a", "1"), as: .none).code == .notAuthenticated)
     #expect(try driver.apply(first, put("a", "1"), as: anna).code == nil)
@@ -127,7 +127,7 @@ import TestSupport
     _ = try driver.setUser("anna", ["write", "lock"])
     #expect(
       try driver.apply(requestID(opened.session, 2), put("a", "1"), as: anna).code
-        == .permissionDenied
+        == .sessionNotOwned
     )
   }
 

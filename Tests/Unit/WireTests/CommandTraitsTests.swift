@@ -19,7 +19,7 @@ import Testing
   }
 
   @Test func flagsOfEveryKind() {
-    let renewals: Set<CommandKind> = [.keepAlive, .renewLeases, .renewGrant]
+    let renewals: Set<CommandKind> = [.keepAlive, .keepAliveWithGrants, .renewLeases, .renewGrant]
     let essential = Self.userKinds.union([
       .openSession, .closeSession, .revokeLease, .release, .cancelAcquire, .forceRelease,
       .releaseGrant, .configure,
@@ -53,7 +53,7 @@ import Testing
       let expected: (isExpensive: Bool, work: Int, latency: OperationKind) =
         switch kind {
         case .put, .delete, .update, .openSession, .grantLease, .grantNamedLease: (false, 0, .write)
-        case .keepAlive, .renewLeases, .renewGrant: (false, 256 * 26, .write)
+        case .keepAlive, .keepAliveWithGrants, .renewLeases, .renewGrant: (false, 256 * 26, .write)
         case .acquire, .release, .cancelAcquire: (false, 1 << 17, .lock)
         case .machine: (true, 1 << 17, .write)
         default: (true, 1 << 21, .write)

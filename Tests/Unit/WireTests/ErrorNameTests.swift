@@ -12,12 +12,13 @@ import Testing
     29=tooManyOperations 30=nestedTooDeep 31=requestAborted 32=permissionDenied 33=limitReached
     34=storedReplyLimit 36=leaseExists 37=notAuthenticated
     38=invalidAuthConfiguration 39=quotaExceeded 40=storageQuotaExceeded
-    42=idempotencyKeyReused 43=invalidSetting 100=notLeader 101=noQuorum 102=timedOut
+    42=idempotencyKeyReused 43=invalidSetting 44=sessionNotOwned
+    100=notLeader 101=noQuorum 102=timedOut
     103=shuttingDown 104=leadershipLost 105=diskFull 106=replicaTooStale 107=diverged
     108=wrongCluster 109=versionMismatch 110=busy 111=notMember 112=membershipChangeInProgress
     113=membershipVersionMismatch 114=wouldLoseQuorum 115=memberInUse 116=invalidMembership
     117=noTransferTarget 118=memberUpgradeRequired 119=rateLimited 120=outOfMemory
-    122=halted
+    122=halted 124=connectionQuotaExceeded 125=peerTLSRequired 126=clusterStateChanged
     """
 
   @Test func namesAndNumbersAreStable() {

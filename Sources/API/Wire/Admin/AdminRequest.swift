@@ -7,18 +7,22 @@ package import RoostBase
 ///                          5 member replacement
 ///     1       ...   body
 ///
-/// Each request describes a desired state, so it is idempotent and safe to retry.
+/// Each request describes a desired state, and succeeds at once if that is in effect. It also names
+/// the state that it replaces, or 0 to replace any. If the cluster is in neither state, the request
+/// fails with ``ErrorCode/clusterStateChanged``, so a retry can't undo a later change.
 package enum AdminRequest: Hashable, Sendable {
   /// Adds, removes, promotes, or demotes members (kind 1).
   case change(MembershipChange)
   /// Transfers leadership to another member (kind 2).
   ///
-  /// The body is the 8-byte member ID, or 0 to let the leader choose the best candidate.
-  case transferLeadership(NodeID)
+  /// The body is the 8-byte member ID, or 0 to let the leader choose the best candidate, and the
+  /// 8-byte term of the leader to depose.
+  case transferLeadership(NodeID, term: Term = .zero)
   /// Pins the log's feature level so that members can be downgraded (kind 3).
   ///
-  /// The body is one byte: 1 to pin the level, or 0 to let it advance again.
-  case holdLevel(Bool)
+  /// The body is one byte, which is 1 to pin the level or 0 to let it advance again, and an 8-byte
+  /// log index after which the hold must not have changed.
+  case holdLevel(Bool, asOf: LogIndex = .zero)
   /// Replaces a member with an empty node that has the same ID (kind 5).
   case replaceMember(MemberReplacement)
 }
@@ -30,10 +34,12 @@ package enum AdminRequest: Hashable, Sendable {
 ///     8     incarnation  the new data directory's ID, or 0 for the node that the leader has found
 ///                        waiting under this ID
 ///     2+n   address      the address that peers connect to, or empty for unchanged
+///     8     version      the expected membership version, or 0 to skip the check
 package struct MemberReplacement: Hashable, Sendable {
   package let id: NodeID
   package let incarnation: UInt64
   package let address: [UInt8]
+  package var version: UInt64 = 0
 
   package init(_ id: NodeID, incarnation: UInt64 = 0, address: [UInt8] = []) {
     self.id = id
@@ -115,8 +121,11 @@ extension AdminRequest: WireCodable {
   package init(decoding input: inout Span<UInt8>) throws(WireError) {
     switch try input.read(UInt8.self) {
     case 1: self = .change(try MembershipChange(decoding: &input))
-    case 2: self = .transferLeadership(try NodeID(decoding: &input))
-    case 3: self = .holdLevel(try input.readFlag("feature level hold flag"))
+    case 2:
+      self = .transferLeadership(try NodeID(decoding: &input), term: try Term(decoding: &input))
+    case 3:
+      let isHeld = try input.readFlag("feature level hold flag")
+      self = .holdLevel(isHeld, asOf: try LogIndex(decoding: &input))
     case 5: self = .replaceMember(try MemberReplacement(decoding: &input))
     default: throw .invalid("admin request kind")
     }
@@ -127,12 +136,14 @@ extension AdminRequest: WireCodable {
     case .change(let change):
       output.append(1)
       change.encode(into: &output)
-    case .transferLeadership(let member):
+    case .transferLeadership(let member, let term):
       output.append(2)
       member.encode(into: &output)
-    case .holdLevel(let isHeld):
+      term.encode(into: &output)
+    case .holdLevel(let isHeld, let index):
       output.append(3)
       output.append(isHeld ? 1 : 0)
+      index.encode(into: &output)
     case .replaceMember(let replacement):
       output.append(5)
       replacement.encode(into: &output)
@@ -146,12 +157,14 @@ extension MemberReplacement: WireCodable {
     guard id > .zero else { throw .invalid("member id") }
     incarnation = try input.read()
     address = try input.readShortBytes("address", limit: MemberUpdate.maxAddressLength)
+    version = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
     id.encode(into: &output)
     output.append(littleEndian: incarnation)
     output.append(short: address)
+    output.append(littleEndian: version)
   }
 }
 

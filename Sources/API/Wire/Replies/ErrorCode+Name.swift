@@ -45,6 +45,7 @@ extension ErrorCode: CustomStringConvertible {
     case .quotaExceeded: "quotaExceeded"
     case .storageQuotaExceeded: "storageQuotaExceeded"
     case .idempotencyKeyReused: "idempotencyKeyReused"
+    case .sessionNotOwned: "sessionNotOwned"
     case .notLeader: "notLeader"
     case .noQuorum: "noQuorum"
     case .timedOut: "timedOut"
@@ -67,6 +68,9 @@ extension ErrorCode: CustomStringConvertible {
     case .rateLimited: "rateLimited"
     case .outOfMemory: "outOfMemory"
     case .halted: "halted"
+    case .connectionQuotaExceeded: "connectionQuotaExceeded"
+    case .peerTLSRequired: "peerTLSRequired"
+    case .clusterStateChanged: "clusterStateChanged"
     }
   }
 

@@ -47,6 +47,7 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case storageQuotaExceeded = 40
   case idempotencyKeyReused = 42
   case invalidSetting = 43
+  case sessionNotOwned = 44
 
   case notLeader = 100
   case noQuorum = 101
@@ -70,6 +71,9 @@ package enum ErrorCode: UInt16, Hashable, Sendable, CaseIterable {
   case rateLimited = 119
   case outOfMemory = 120
   case halted = 122
+  case connectionQuotaExceeded = 124
+  case peerTLSRequired = 125
+  case clusterStateChanged = 126
 }
 
 extension ErrorCode {
@@ -126,7 +130,7 @@ extension ErrorCode {
     case .tooManyOperations: "too many operations or keys in one transaction; split it"
     case .nestedTooDeep: "transactions are nested too deeply"
     case .requestAborted:
-      "request aborted by an earlier outcome query and not applied"
+      "request aborted by an earlier outcome query or cancellation, and not applied"
     case .permissionDenied: "permission denied"
     case .invalidSetting: "invalid value for a cluster setting"
     case .limitReached: "cluster resource limit reached"
@@ -137,6 +141,7 @@ extension ErrorCode {
     case .quotaExceeded: "user quota exceeded"
     case .storageQuotaExceeded: "storage quota exceeded; delete keys or add capacity"
     case .idempotencyKeyReused: "idempotency key was already used for a different request"
+    case .sessionNotOwned: "the session belongs to another user"
     case .notLeader: "this node is not the leader; retry on the leader"
     case .noQuorum: "no quorum: cannot reach a majority of the cluster"
     case .timedOut: "timed out; the request may still take effect"
@@ -161,6 +166,10 @@ extension ErrorCode {
     case .rateLimited: "rate limit exceeded; retry later"
     case .outOfMemory: "a member is out of memory; delete keys or give it more memory"
     case .halted: "node is halted before a command that may crash it; see the node's log"
+    case .connectionQuotaExceeded: "the user has reached its connection quota on this node"
+    case .peerTLSRequired: "authentication requires TLS between the members"
+    case .clusterStateChanged:
+      "the leader, the members, or the upgrade hold changed in the meantime; check the status"
     }
   }
 }

@@ -134,12 +134,14 @@ package struct LockSummary: Hashable, Sendable {
 ///     4     number of holders listed
 ///     4     number of waiters listed
 ///     ...   holders, then waiters, each in arrival order
+///     8     the newest holder's fencing token even if it isn't listed, or 0
 package struct LockInfo: Hashable, Sendable {
   package let holderCount: UInt64
   package let waiterCount: UInt64
   package let remainingLockDelay: UInt64
   package let holders: [LockRequestInfo]
   package let waiters: [LockRequestInfo]
+  package var newestToken: UInt64 = 0
 
   package init(
     counts: (holders: UInt64, waiters: UInt64),
@@ -349,6 +351,7 @@ extension LockInfo: WireCodable {
     let (holders, waiters) = (try input.read(UInt32.self), try input.read(UInt32.self))
     self.holders = try input.readList(count: holders)
     self.waiters = try input.readList(count: waiters)
+    newestToken = try input.read()
   }
 
   package func encode(into output: inout [UInt8]) {
@@ -359,6 +362,7 @@ extension LockInfo: WireCodable {
     output.append(littleEndian: UInt32(waiters.count))
     for holder in holders { holder.encode(into: &output) }
     for waiter in waiters { waiter.encode(into: &output) }
+    output.append(littleEndian: newestToken)
   }
 }
 

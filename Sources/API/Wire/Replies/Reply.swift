@@ -42,8 +42,19 @@ package enum Reply: Hashable, Sendable {
   case machine(MachineReply)
   /// A result of a complete transaction whose entries must be read separately (kind 15).
   indirect case deferred(DeferredReply)
+  /// The status of each grant that a renewal named, after a 4-byte count (kind 16).
+  case grants([GrantStatus])
   /// The result of an inspection query (kinds 32 and above).
   case inspection(Inspection)
+}
+
+/// Whether a session may still use a grant, encoded as one byte.
+package enum GrantStatus: UInt8, Hashable, Sendable {
+  case held = 0
+  /// The grant was revoked or released, or has never belonged to the session.
+  case notHeld = 1
+  /// The grant is held, but its user has lost the permission for one of its locks.
+  case denied = 2
 }
 
 /// A key-value pair with its revision metadata.

@@ -38,6 +38,10 @@ extension Reply: WireCodable {
       self = .boundedRead(age: try input.read(), try Reply(decoding: &input, depth: depth - 1))
     case 14: self = .machine(try MachineReply(decoding: &input))
     case 15: self = .deferred(try DeferredReply(decoding: &input, depth: depth - 1))
+    case 16:
+      var statuses: [GrantStatus] = []
+      for _ in 0..<(try input.read(UInt32.self)) { statuses.append(try input.readCase("grant")) }
+      self = .grants(statuses)
     case 32...: self = .inspection(try Inspection(kind: kind, decoding: &input))
     default: throw .invalid("reply kind")
     }
@@ -64,6 +68,9 @@ extension Reply: WireCodable {
     case .renewed(let results):
       output.append(littleEndian: UInt32(results.count))
       for isRenewed in results { output.append(isRenewed ? 1 : 0) }
+    case .grants(let statuses):
+      output.append(littleEndian: UInt32(statuses.count))
+      for status in statuses { output.append(status.rawValue) }
     case .lock(let state): state.encode(into: &output)
     case .outcome(let outcome): outcome.encode(into: &output)
     case .watching(let start): start.encode(into: &output)
@@ -94,6 +101,7 @@ extension Reply: WireCodable {
     case .boundedRead: Self.boundedReadKind
     case .machine: 14
     case .deferred: 15
+    case .grants: 16
     case .inspection(let inspection): inspection.kind
     }
   }

@@ -20,6 +20,10 @@ package enum Command: Hashable, Sendable {
   case closeSession
   /// Resolves the outcome of an earlier request (kind 19).
   case outcome(Outcome)
+  /// Restarts the session's TTL like `keepAlive`, and reports the status of its grants (kind 20).
+  ///
+  /// The body is a 4-byte count followed by 8-byte fencing tokens.
+  case keepAliveWithGrants([UInt64])
   /// Grants a lease with an 8-byte TTL in milliseconds (kind 32).
   case grantLease(ttl: UInt64)
   /// Renews a batch of leases (kind 33).
@@ -37,10 +41,15 @@ package enum Command: Hashable, Sendable {
   case acquire(Acquire)
   /// Releases one or all of a grant's locks (kind 49).
   case release(Release)
-  /// Cancels the pending `acquire` with the given 8-byte sequence number (kind 50).
+  /// Gives up on the session's earlier `acquire` with the given 8-byte sequence number (kind 50).
+  ///
+  /// Whether that request is queued, granted, or still on its way, it holds nothing afterward.
   case cancelAcquire(SequenceNumber)
   /// Revokes the named lock from its current holders (kind 51).
-  case forceRelease([UInt8])
+  ///
+  /// The name is followed by the 8-byte fencing token of the newest holder that the sender knows
+  /// about. If the lock has a newer one, the command fails with `conditionFailed`.
+  case forceRelease([UInt8], newestToken: UInt64 = .max)
   /// Requires a lock's fencing token for writes under a prefix (kind 52).
   case bindPrefix(BindPrefix)
   /// Removes the fencing token requirement from a prefix (kind 53).

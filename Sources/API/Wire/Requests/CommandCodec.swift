@@ -10,10 +10,13 @@ extension Command: WireCodable {
       self = .operation(try Operation(kind: kind, decoding: &input, within: &budget))
     case .openSession: self = .openSession(try OpenSession(decoding: &input))
     case .keepAlive: self = .keepAlive
+    case .keepAliveWithGrants:
+      self = .keepAliveWithGrants(try Self.ids(decoding: &input, CommandLimits.maxGrantsPerRenewal))
     case .closeSession: self = .closeSession
     case .outcome: self = .outcome(try Outcome(decoding: &input))
     case .grantLease: self = .grantLease(ttl: try input.read())
-    case .renewLeases: self = .renewLeases(try Self.leaseIDs(decoding: &input))
+    case .renewLeases:
+      self = .renewLeases(try Self.ids(decoding: &input, CommandLimits.maxLeasesPerRenewal))
     case .revokeLease: self = .revokeLease(try input.read())
     case .grantNamedLease:
       let id = try input.read(UInt64.self)
@@ -22,7 +25,8 @@ extension Command: WireCodable {
     case .acquire: self = .acquire(try Acquire(decoding: &input))
     case .release: self = .release(try Release(decoding: &input))
     case .cancelAcquire: self = .cancelAcquire(try SequenceNumber(decoding: &input))
-    case .forceRelease: self = .forceRelease(try input.readLockName())
+    case .forceRelease:
+      self = .forceRelease(try input.readLockName(), newestToken: try input.read())
     case .bindPrefix: self = .bindPrefix(try BindPrefix(decoding: &input))
     case .unbindPrefix: self = .unbindPrefix(try input.readKey())
     case .renewGrant: self = .renewGrant(try Fence(decoding: &input))
@@ -48,9 +52,11 @@ extension Command: WireCodable {
     }
   }
 
-  private static func leaseIDs(decoding input: inout Span<UInt8>) throws(WireError) -> [UInt64] {
+  private static func ids(
+    decoding input: inout Span<UInt8>,
+    _ limit: Int
+  ) throws(WireError) -> [UInt64] {
     let count = try input.read(UInt32.self)
-    let limit = CommandLimits.maxLeasesPerRenewal
     guard count <= limit else {
       throw .tooLarge(field: "renewal", byteCount: UInt64(count), limit: limit)
     }
@@ -70,13 +76,16 @@ extension Command: WireCodable {
     case .grantNamedLease(let id, let ttl):
       output.append(littleEndian: id)
       output.append(littleEndian: ttl)
-    case .renewLeases(let ids):
+    case .renewLeases(let ids), .keepAliveWithGrants(let ids):
       output.append(littleEndian: UInt32(ids.count))
       for id in ids { output.append(littleEndian: id) }
     case .acquire(let acquire): acquire.encode(into: &output)
     case .release(let release): release.encode(into: &output)
     case .cancelAcquire(let sequence): sequence.encode(into: &output)
-    case .forceRelease(let bytes), .unbindPrefix(let bytes): output.append(short: bytes)
+    case .forceRelease(let name, let newestToken):
+      output.append(short: name)
+      output.append(littleEndian: newestToken)
+    case .unbindPrefix(let prefix): output.append(short: prefix)
     case .renewGrant(let fence), .releaseGrant(let fence): fence.encode(into: &output)
     case .bindPrefix(let command): command.encode(into: &output)
     case .compact(let revision), .compactOnce(let revision): revision.encode(into: &output)
@@ -99,6 +108,7 @@ extension Command: WireCodable {
     case .operation(let operation): operation.kind
     case .openSession: .openSession
     case .keepAlive: .keepAlive
+    case .keepAliveWithGrants: .keepAliveWithGrants
     case .closeSession: .closeSession
     case .outcome: .outcome
     case .grantLease: .grantLease

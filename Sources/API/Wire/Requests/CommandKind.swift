@@ -15,6 +15,7 @@ package enum CommandKind: UInt8, Sendable {
   case keepAlive = 17
   case closeSession = 18
   case outcome = 19
+  case keepAliveWithGrants = 20
 
   case grantLease = 32
   case renewLeases = 33

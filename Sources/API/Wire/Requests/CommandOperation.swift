@@ -16,6 +16,8 @@ package enum CommandLimits {
   /// This limit applies to every protocol. ``TransactionSize`` defines how each is counted.
   package static let maxTransactionSize = 10_000
   package static let maxLeasesPerRenewal = 4096
+  /// The maximum number of fencing tokens that one renewal of a session may check.
+  package static let maxGrantsPerRenewal = 64
   package static let maxLocksPerAcquire = 64
   /// The maximum TTL of a key, in milliseconds, which is 100 years.
   package static let maxKeyTTL: UInt64 = 36_525 * 86_400_000

@@ -53,7 +53,7 @@ extension CommandKind {
       CommandTraits(cost: .high)
     case .openSession: CommandTraits(cost: .low, isEssential: true)
     case .grantLease, .grantNamedLease: CommandTraits(cost: .low, growth: .always)
-    case .keepAlive, .renewLeases, .renewGrant:
+    case .keepAlive, .keepAliveWithGrants, .renewLeases, .renewGrant:
       CommandTraits(cost: .low, isRenewal: true, isRecurring: true, mayOverdraw: true)
     case .closeSession, .releaseGrant, .revokeLease:
       CommandTraits(cost: .high, isEssential: true, mayOverdraw: true)

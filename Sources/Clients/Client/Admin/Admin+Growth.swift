@@ -99,7 +99,11 @@ extension Admin {
 
   /// Replaces a member with an empty node that has the same ID, and returns once it has caught up.
   package func replaceMember(_ member: MemberReplacement, within timeout: Duration) async throws {
-    _ = try await cluster.send(.admin(.replaceMember(member)), within: timeout)
+    try await send(replacing: \.membershipVersion, within: timeout) { version in
+      var replacement = member
+      replacement.version = version
+      return .replaceMember(replacement)
+    }
   }
 
   /// Queries a node that may not be among this client's endpoints.

@@ -81,10 +81,28 @@ extension Admin {
   /// A holder also loses the locks that it acquired in the same request. Those become available
   /// after their lock delay, as if its session had expired.
   ///
-  /// - Parameter name: The name of the lock to release.
-  /// - Throws: ``RoostError`` if the request fails.
-  public func forceRelease(_ name: Key) async throws {
-    _ = try await cluster.run(.forceRelease(name.bytes))
+  /// - Parameters:
+  ///   - name: The name of the lock to release.
+  ///   - token: The fencing token of the newest holder to revoke, or `nil` to look it up first.
+  /// - Throws: ``RoostError`` if the request fails. The code is `lockNotHeld` if the lock has no
+  ///   holder. It is `conditionFailed` if the lock has a newer one, and nothing is then revoked.
+  public func forceRelease(_ name: Key, through token: FencingToken? = nil) async throws {
+    try await cluster.withDeadline {
+      let newest = if let token { token.rawValue } else { try await newestToken(of: name) }
+      do {
+        _ = try await cluster.run(.forceRelease(name.bytes, newestToken: newest))
+      } catch let error as RoostError where error.code == .conditionFailed {
+        let message = "lock '\(name)' has a newer holder, whose fencing token is \(error.detail)"
+        throw RoostError(.conditionFailed, message, number: error.number, detail: error.detail)
+      }
+    }
+  }
+
+  private func newestToken(of name: Key) async throws -> UInt64 {
+    guard case .lock(let lock) = try await cluster.inspect(.lock(name.bytes, limit: 0)) else {
+      throw RoostError.unexpectedReply
+    }
+    return lock.newestToken
   }
 
   /// Requires all writes under a prefix to be fenced by the given lock.

@@ -82,23 +82,31 @@ extension Admin {
     guard !updates.isEmpty, Set(updates.map(\.update.id)).count == updates.count,
       updates.count <= MembershipChange.maxUpdates
     else { throw RoostError(.invalid, "membership change must list 1 to 64 distinct members") }
-    let change = CallKind.admin(.change(MembershipChange(updates.map(\.update))))
-    _ = try await cluster.send(change, within: timeout ?? cluster.configuration.timeout)
+    try await send(replacing: \.membershipVersion, within: timeout) { version in
+      var change = MembershipChange(updates.map(\.update))
+      change.version = version
+      return .change(change)
+    }
   }
 
   /// Keeps the current feature level and state machine version, so that members can be rolled back.
   ///
   /// Call this before a rolling upgrade. The hold lasts until ``finishUpgrade()``.
-  public func holdUpgrade() async throws { _ = try await cluster.send(.admin(.holdLevel(true))) }
+  public func holdUpgrade() async throws {
+    try await send(replacing: \.applied) { .holdLevel(true, asOf: LogIndex($0)) }
+  }
 
   /// Moves the cluster to the newest versions that all members support, which prevents rollback.
-  public func finishUpgrade() async throws { _ = try await cluster.send(.admin(.holdLevel(false))) }
+  public func finishUpgrade() async throws {
+    try await send(replacing: \.applied) { .holdLevel(false, asOf: LogIndex($0)) }
+  }
 
   /// Transfers leadership to another member.
   ///
   /// - Parameter member: The ID of the new leader, or `nil` to choose the best candidate.
   /// - Throws: ``RoostError`` if the request fails.
   public func transferLeadership(to member: MemberID? = nil) async throws {
-    _ = try await cluster.send(.admin(.transferLeadership(NodeID(member?.rawValue ?? 0))))
+    let target = NodeID(member?.rawValue ?? 0)
+    try await send(replacing: \.term) { .transferLeadership(target, term: Term($0)) }
   }
 }

@@ -128,7 +128,7 @@ public enum LockLoss: Sendable, Hashable {
   case forced
   /// The client's session ended.
   case sessionEnded
-  /// The client couldn't renew its session in time, or is no longer permitted to check the lock.
+  /// The client couldn't renew its session in time, or is no longer permitted to use the lock.
   case unproven
 }
 

@@ -99,9 +99,10 @@ class Grant:
     def _end(self) -> None:
         if self._pid != os.getpid():
             return
+        # This comes first, so that the grant expires if anything below is interrupted.
+        self._stop.set()
         timeout = min(max(self.remaining, 1), self._transport.timeout)
         self._pid = None
-        self._stop.set()
         try:
             self._transport.write(Request("DELETE", self._path), timeout)
         except (LockLost, LeaseLost):
@@ -218,13 +219,24 @@ class Registration:
         self._transport, self._key, self._value, self._ttl = transport, key, value, ttl
         self._pid = os.getpid()
         self._closed = threading.Event()
-        self._register()
+        self._lease: Lease | None = None
+        try:
+            self._register()
+            threading.Thread(target=self._recover, name="roost registration", daemon=True).start()
+        except BaseException:
+            # The caller never receives the registration, so nothing else would close it.
+            self.close()
+            raise
 
     def close(self) -> None:
         """Deletes the key, unless another client has replaced it. So does leaving `with`."""
-        if self._pid == os.getpid():
+        if self._pid != os.getpid():
+            return
+        try:
             self._closed.set()
-            self._lease.revoke()
+        finally:
+            if self._lease:
+                self._lease.revoke()
 
     def __enter__(self) -> Registration:
         return self
@@ -241,17 +253,15 @@ class Registration:
         try:
             path = url("keys", self._key, lease=lease.id)
             self._transport.write(Request("PUT", path, self._value))
-            threading.Thread(target=self._recover, name="roost registration", daemon=True).start()
-        except BaseException:
+        except Error:
             lease.revoke()
             raise
 
     def _recover(self) -> None:
-        self._lease._stop.wait()
-        while not self._closed.is_set():
+        while self._lease and self._lease._stop.wait() and not self._closed.is_set():
             logger.warning("registering %r again, because its lease was lost", self._key)
             try:
-                return self._register()
+                self._register()
             except Error as error:
                 logger.warning("cannot register %r: %s", self._key, error)
                 self._closed.wait(jitter.uniform(0.5, 1.5))

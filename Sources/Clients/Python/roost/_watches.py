@@ -131,7 +131,12 @@ class Mirror(Mapping[bytes, Entry]):
         self._change_count = 0
         listing = list_keys(transport, prefix)
         self._entries, self._revision = listing.entries, listing.revision
-        threading.Thread(target=self._follow, name="roost mirror", daemon=True).start()
+        try:
+            threading.Thread(target=self._follow, name="roost mirror", daemon=True).start()
+        except BaseException:
+            # The caller never receives the mirror, so nothing else would close it.
+            self.close()
+            raise
 
     def __getitem__(self, key: Data) -> Entry:
         with self._guard():

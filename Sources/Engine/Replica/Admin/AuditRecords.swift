@@ -14,10 +14,10 @@ extension AdminRequest {
     case .change(let change):
       action = "member.change"
       subjects = change.updates.map { describeMember($0.id, "\($0.targetRole)", at: $0.address) }
-    case .transferLeadership(let member):
+    case .transferLeadership(let member, _):
       action = "leader.transfer"
       if member != .zero { subjects = ["\(member)"] }
-    case .holdLevel(let isHeld): action = isHeld ? "featureLevel.hold" : "featureLevel.release"
+    case .holdLevel(let isHeld, _): action = isHeld ? "featureLevel.hold" : "featureLevel.release"
     case .replaceMember(let member): (action, subjects) = ("member.replace", ["\(member.id)"])
     }
     var record = AuditRecord(by: actor, action, subjects.map { Array($0.utf8) })

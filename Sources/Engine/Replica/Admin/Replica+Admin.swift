@@ -9,8 +9,6 @@ struct PendingAdminRequest: Sendable {
     case members([MemberUpdate])
     /// A leadership transfer to the given member, or to any other member if the ID is 0.
     case leader(NodeID)
-    /// A transfer to any other member, which was forwarded to the given leader.
-    case successor(of: NodeID)
     /// A request to hold or release the log's feature level.
     case holdLevel(Bool)
   }
@@ -41,14 +39,7 @@ extension Replica {
     } else if leader != .zero {
       let timeout = forwardTimeout(forAdminRequest: bytes)
       let (deadline, isSlow) = (now.advanced(by: timeout), timeout > forwardTimeout)
-      let isHandover = bytes.copied() == AdminRequest.transferLeadership(.zero).encoded()
-      let ticket = forwards.add(
-        client,
-        to: leader,
-        until: deadline,
-        isSlow: isSlow,
-        isHandover: isHandover
-      )
+      let ticket = forwards.add(client, to: leader, until: deadline, isSlow: isSlow)
       var forward = Forward(
         ticket: ticket,
         isReply: false,
@@ -115,38 +106,54 @@ extension Replica {
       effects.auditRecords.append(request.auditRecord(by: state.auditActor(for: credential)))
     }
     do throws(Failure) {
-      switch request {
-      case .change(let change):
-        try beginMembershipChange(change, now: now)
-        if change.repliesImmediately { return replySuccess(waiter, into: &effects) }
-        pendingAdminRequests.append(
-          PendingAdminRequest(waiter: waiter, operation: .members(change.updates))
-        )
-      case .transferLeadership(let target):
-        guard target != id else { return replySuccess(waiter, into: &effects) }
-        try beginTransfer(to: target, now: now)
-        pendingAdminRequests.append(PendingAdminRequest(waiter: waiter, operation: .leader(target)))
-      case .holdLevel(let isHeld):
-        guard !proposals.hasLevelChange(after: applied) else { throw Failure(.busy) }
-        guard state.isLevelHeld != isHeld else { return replySuccess(waiter, into: &effects) }
-        guard hasSpaceToCommit else { throw noSpaceFailure }
-        guard holdLevel(isHeld, now: now) else { throw Failure(.busy) }
-        pendingAdminRequests.append(
-          PendingAdminRequest(waiter: waiter, operation: .holdLevel(isHeld))
-        )
-      case .replaceMember(let request):
-        let goal = try beginReplacement(request, now: now)
-        pendingAdminRequests.append(
-          PendingAdminRequest(waiter: waiter, operation: .members([goal]))
-        )
+      guard let operation = try begin(request, now: now) else {
+        return respond(waiter, Reply.done.encoded().span, into: &effects)
       }
+      pendingAdminRequests.append(PendingAdminRequest(waiter: waiter, operation: operation))
     } catch {
       respond(waiter, error, into: &effects)
     }
   }
 
-  private func replySuccess(_ waiter: Waiter, into effects: inout ReplicaEffects) {
-    respond(waiter, Reply.done.encoded().span, into: &effects)
+  /// Starts a request and returns the operation to wait for, or `nil` if it has succeeded.
+  private mutating func begin(
+    _ request: AdminRequest,
+    now: Instant
+  ) throws(Failure) -> PendingAdminRequest.Operation? {
+    switch request {
+    case .change(let change):
+      try beginMembershipChange(change, now: now)
+      return change.repliesImmediately ? nil : .members(change.updates)
+    case .transferLeadership(let target, let term):
+      guard target != id else { return nil }
+      try Self.require(term.rawValue, toBe: consensus.term.rawValue)
+      try beginTransfer(to: target, now: now)
+      return .leader(target)
+    case .holdLevel(let isHeld, let index):
+      guard !proposals.hasLevelChange(after: applied) else { throw Failure(.busy) }
+      guard state.isLevelHeld != isHeld else { return nil }
+      guard index == .zero || index >= lastHoldChange && index <= consensus.lastIndex else {
+        throw Failure(.clusterStateChanged, detail: max(applied, lastHoldChange).rawValue)
+      }
+      guard hasSpaceToCommit else { throw noSpaceFailure }
+      guard holdLevel(isHeld, now: now) else { throw Failure(.busy) }
+      return .holdLevel(isHeld)
+    case .replaceMember(let replacement):
+      do {
+        return .members([try beginReplacement(replacement, now: now)])
+      } catch {
+        // An error for a later membership says nothing about an earlier attempt.
+        try Self.require(replacement.version, toBe: consensus.membership.version)
+        throw error
+      }
+    }
+  }
+
+  /// Throws unless a request names the current term or version, or replaces any.
+  private static func require(_ expected: UInt64, toBe current: UInt64) throws(Failure) {
+    guard expected == 0 || expected == current else {
+      throw Failure(.clusterStateChanged, detail: current)
+    }
   }
 
   // MARK: Membership changes
@@ -158,6 +165,7 @@ extension Replica {
   ) throws(Failure) {
     let membership = consensus.membership
     guard !change.updates.allSatisfy({ membership.isTargeting($0) }) else { return }
+    try Self.require(change.version, toBe: membership.version)
     guard hasSpaceToCommit else { throw noSpaceFailure }
     // Giving up on a joining voter must not remove the voter that it was going to replace.
     let isCancellation = change.updates.allSatisfy {
@@ -169,7 +177,7 @@ extension Replica {
       ? membership.membersCancelingRemovals
       : membership.members.filter { $0.targetRole != .removed }
     for update in change.updates { try Self.applyUpdate(update, in: &members) }
-    let version = change.version == 0 ? membership.version : change.version
+    let version = membership.version
     do throws(MembershipChangeError) {
       try consensus.changeMembership(to: members, ifVersion: version, now: now, into: &raftEffects)
     } catch {
@@ -265,6 +273,7 @@ extension Replica {
       now: now
     )
     if incarnation != member.incarnation {
+      try Self.require(request.version, toBe: consensus.membership.version)
       try replace(member.id, with: incarnation, contact: request.address, now: now)
     }
     let role = MemberTargetRole(member.targetRole)
@@ -354,9 +363,6 @@ extension Replica {
       guard leader != .zero else { return nil }
       return target == .zero || leader == target
         ? .done : .failure(Failure(.notLeader, detail: leader.rawValue))
-    case .successor(let previous):
-      guard leader != .zero else { return nil }
-      return leader == previous ? .failure(Failure(.leadershipLost)) : .done
     case .holdLevel(let isHeld):
       if state.isLevelHeld == isHeld { return .done }
       return consensus.isLeader ? nil : .failure(Failure(.leadershipLost))

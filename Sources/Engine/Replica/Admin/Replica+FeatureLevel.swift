@@ -84,6 +84,7 @@ extension Replica {
       effects.exitError = .outdated(upgradeMessage(for: change?.level ?? state.level))
       return false
     }
+    if change.isHeld != state.isLevelHeld { lastHoldChange = entry.index }
     state.applyLevelChange(change)
     return true
   }

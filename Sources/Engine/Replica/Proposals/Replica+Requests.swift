@@ -19,8 +19,6 @@ struct ForwardTable: Sendable {
     let expiry: Instant
     /// Whether the request has the long timeout of a membership change.
     let isSlow: Bool
-    /// Whether the request asks the leader to hand over to any other member.
-    let isHandover: Bool
   }
 
   private var items: [UInt64: Item] = [:]
@@ -49,20 +47,13 @@ struct ForwardTable: Sendable {
     _ client: ClientTicket,
     to leader: NodeID,
     until expiry: Instant,
-    isSlow: Bool = false,
-    isHandover: Bool = false
+    isSlow: Bool = false
   ) -> ForwardTicket {
     if leader != self.leader { markAllLost() }
     self.leader = leader
     lastCorrelationID += 1
     if items.isEmpty { oldestCorrelationID = lastCorrelationID }
-    items[lastCorrelationID] = Item(
-      leader: leader,
-      client: client,
-      expiry: expiry,
-      isSlow: isSlow,
-      isHandover: isHandover
-    )
+    items[lastCorrelationID] = Item(leader: leader, client: client, expiry: expiry, isSlow: isSlow)
     if isSlow { slowIDs.append(lastCorrelationID) }
     nextExpiry = min(nextExpiry, expiry)
     return ForwardTicket(member: leader, correlationID: lastCorrelationID)
@@ -316,14 +307,7 @@ extension Replica {
     let bitCount = 8 * consensus.uncommittedByteCount * consensus.membership.members.count
     let grace = min(Duration.microseconds(bitCount), .seconds(30))
     while let lost = forwards.popLost(now: now, grace: grace, &waiterBudget) {
-      if lost.isHandover, pendingAdminRequests.count < Self.maxPendingAdminRequests {
-        // A successful transfer loses its reply, and a retry would depose the new leader too.
-        pendingAdminRequests.append(
-          PendingAdminRequest(waiter: .client(lost.client), operation: .successor(of: lost.leader))
-        )
-      } else {
-        effects.reply(Failure(.leadershipLost), to: lost.client)
-      }
+      effects.reply(Failure(.leadershipLost), to: lost.client)
     }
   }
 

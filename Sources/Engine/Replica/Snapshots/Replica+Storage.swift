@@ -234,6 +234,7 @@ extension Replica {
     )
     let oldState = self.state
     self.state = state
+    lastHoldChange = state.appliedIndex
     self.state.features = oldState.features
     snapshotScheduler.didLoad(snapshot)
     disk.didLoad(byteCount: Int(snapshot.byteCount), estimate: state.estimatedSnapshotByteCount)

@@ -86,7 +86,7 @@ extension Server {
 
   /// Records a reply if it reports that the user lacks a permission.
   mutating func recordIfDenied(_ reply: borrowing Span<UInt8>, to client: ClientTicket) {
-    guard ErrorCode(in: reply) == .permissionDenied else { return }
+    guard ErrorCode(in: reply)?.reported == .permissionDenied else { return }
     let kind = client.exportsSnapshot ? "snapshot.export" : "request.\(client.frameKind)"
     recordRejection(
       action: client.commandKind?.auditAction ?? kind,

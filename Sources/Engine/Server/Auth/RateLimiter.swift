@@ -30,9 +30,7 @@ struct RateLimiter: Sendable {
   /// The burst allowance, in nanoseconds of traffic at the configured rate.
   private static let burst: UInt64 = 1_000_000_000
   /// The amount by which the overdraft exceeds a burst, which makes it useful at low rates.
-  static let overdraftMargin: Cost = (requests: 128, bytes: 16 << 10)
-  /// The part of that margin that checks for revoked grants may use, so that renewals come first.
-  static let checkMargin: Cost = (requests: 64, bytes: 8 << 10)
+  private static let overdraftMargin: Cost = (requests: 128, bytes: 16 << 10)
 
   private var allowance = Account()
   private var overdraft = Account()
@@ -48,11 +46,10 @@ struct RateLimiter: Sendable {
 
   /// Charges a request that the allowance doesn't cover, or returns `false` if it doesn't fit in
   /// the overdraft.
-  mutating func overdraw(_ cost: Cost, by margin: Cost, _ limits: RateLimits, now: Instant) -> Bool
-  {
+  mutating func overdraw(_ cost: Cost, _ limits: RateLimits, now: Instant) -> Bool {
     var (charged, ceiling) = (overdraft, Account())
     charged.charge(cost, limits, now: now.nanoseconds)
-    ceiling.charge(margin, limits, now: now.nanoseconds + Self.burst)
+    ceiling.charge(Self.overdraftMargin, limits, now: now.nanoseconds + Self.burst)
     guard charged.requests <= ceiling.requests, charged.bytes <= ceiling.bytes else { return false }
     overdraft = charged
     allowance.charge(cost, limits, now: now.nanoseconds)
@@ -72,22 +69,18 @@ extension Server {
     _ body: borrowing Span<UInt8>,
     _ client: ClientTicket
   ) -> Bool {
-    guard let limits = replica.state.rateLimits(of: client.credential) else { return false }
+    // Clients don't retry a cancellation, so a rejected one would leave its watch running.
+    guard request.kind != .cancelWatch, let limits = replica.state.rateLimits(of: client.credential)
+    else { return false }
     let cost = (requests: request.combinedCount, bytes: body.count)
     var limiter = rateLimiters[limits] ?? RateLimiter()
     if !limiter.admit(cost, limits, now: now) {
-      let isQuery = request.kind == .query
-      if isQuery, !request.isTranslated {
-        guard limiter.overdraw(cost, by: RateLimiter.checkMargin, limits, now: now),
-          Self.isGrantCheck(body)
-        else { return true }
-      } else {
-        guard isQuery || client.commandKind?.traits.mayOverdraw == true,
-          limiter.overdraw(cost, by: RateLimiter.overdraftMargin, limits, now: now),
-          let subject = isQuery ? Self.renewal(after: body) : try? Request(decodingAll: body),
-          replica.state.isHeld(by: limits.user, subjectOf: subject)
-        else { return true }
-      }
+      let isQuery = request.kind == .query && request.isTranslated
+      guard isQuery || client.commandKind?.traits.mayOverdraw == true,
+        limiter.overdraw(cost, limits, now: now),
+        let subject = isQuery ? Self.renewal(after: body) : try? Request(decodingAll: body),
+        replica.state.isHeld(by: limits.user, subjectOf: subject)
+      else { return true }
     }
     rateLimiters[limits] = limiter
     return false
@@ -98,19 +91,5 @@ extension Server {
     guard case .lease(let id, 0)? = try? Query(decodingAll: query.extracting(droppingFirst: 1))
     else { return nil }
     return Request(.node, .renewLeases([id]))
-  }
-
-  /// Returns whether a query only asks whether grants are held, as a client does after a renewal.
-  private static func isGrantCheck(_ query: borrowing Span<UInt8>) -> Bool {
-    guard query.count <= RateLimiter.overdraftMargin.bytes,
-      case .transaction(let checks)? = try? Query(decodingAll: query.extracting(droppingFirst: 1)),
-      checks.compares.isEmpty
-    else { return false }
-    return checks.then.allSatisfy { operation in
-      guard case .transaction(let check) = operation, check.compares.count == 1,
-        case .lockHeld = check.compares[0].subject
-      else { return false }
-      return check.then.isEmpty && check.otherwise.isEmpty
-    }
   }
 }

@@ -99,8 +99,10 @@ struct RetryQueue: Sendable {
       return .retryScheduled
     }
     slots[id.slot].byteCount -= request.body.count
-    return request.mayHaveCommitted && error?.appliesToSingleAttempt == true
-      ? .outcomeUnknown : .deliver
+    guard request.mayHaveCommitted, let error, error.execution == .notExecuted else {
+      return .deliver
+    }
+    return error.isDefinite(for: request.request.kind) ? .deliver : .outcomeUnknown
   }
 
   /// Dequeues the next request that is due to be resubmitted.
@@ -155,20 +157,6 @@ extension ErrorCode {
   fileprivate var isRetryable: Bool {
     switch self {
     case .notLeader, .noQuorum, .leadershipLost, .busy, .windowExceeded, .storedReplyLimit: true
-    default: false
-    }
-  }
-
-  /// Whether the error describes only the attempt that received it.
-  ///
-  /// These errors don't come from the cluster's deduplication state, so they don't reveal whether
-  /// an earlier attempt committed.
-  fileprivate var appliesToSingleAttempt: Bool {
-    switch self {
-    case .notLeader, .noQuorum, .busy, .overloaded, .diskFull, .shuttingDown, .notMember, .diverged,
-      .replicaTooStale, .oneShotExpired, .oneShotTooFarAhead, .sessionExpired, .notAuthenticated,
-      .rateLimited, .windowExceeded, .storedReplyLimit, .outOfMemory, .halted:
-      true
     default: false
     }
   }

@@ -165,7 +165,7 @@ extension Server {
         }
       }
       if connections[id].isClosing {
-        rejectFrame(request.correlationID, Failure(.quotaExceeded), on: id)
+        rejectFrame(request.correlationID, Failure(.connectionQuotaExceeded), on: id)
       } else {
         try handle(request, body, from: id)
       }

@@ -150,7 +150,11 @@ extension Server {
     if let sequence { nodeSessions.release(sequence) }
     let delivery = ClientFlow.Delivery.reply(correlationID: ticket.correlationID)
     switch disposition {
-    case .deliver: deliver(delivery, reply, on: id, canRunCodec: canRunCodec)
+    case .deliver:
+      guard error?.reported != error, let failure = try? Failure(decodingAll: reply) else {
+        return deliver(delivery, reply, on: id, canRunCodec: canRunCodec)
+      }
+      deliver(delivery, failure.reported.encoded().span, on: id, canRunCodec: canRunCodec)
     case .outcomeUnknown:
       deliver(delivery, Failure(.leadershipLost).encoded().span, on: id, canRunCodec: canRunCodec)
     case .retryScheduled: break

@@ -61,7 +61,7 @@ package struct NodeMetrics: Sendable {
   /// A failed condition or a busy lock is an answer, so it has a latency like any other.
   package mutating func countFailure(_ code: ErrorCode) -> Bool {
     let field: StatusField
-    switch code {
+    switch code.reported {
     case .noQuorum, .notLeader, .replicaTooStale: field = .failedNoQuorum
     case .leadershipLost, .timedOut: field = .failedLeadershipLost
     case .busy, .overloaded, .shuttingDown, .notMember, .diverged, .halted: field = .failedBusy

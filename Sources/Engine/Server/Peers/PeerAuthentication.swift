@@ -304,7 +304,7 @@ extension Server {
       replica.willProposeAuthChange()
       return nil
     }
-    return Failure(.invalidAuthConfiguration, bytes: Array(Self.peerTLSMessage(address).utf8))
+    return Failure(.peerTLSRequired, bytes: Array(Self.peerTLSMessage(address).utf8))
   }
 
   /// Returns an error if a member at `address` would need peer TLS that this node doesn't require.

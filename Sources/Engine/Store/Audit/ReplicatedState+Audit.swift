@@ -107,7 +107,7 @@ extension ReplicatedState {
     switch try? Command(decoding: &input) {
     case .acquire(let acquire):
       record.subjects = acquire.targets.map { Array($0.name.prefix(Self.maxAuditedNameLength)) }
-    case .forceRelease(let name), .unbindPrefix(let name): record.subjects = [name]
+    case .forceRelease(let name, _), .unbindPrefix(let name): record.subjects = [name]
     case .bindPrefix(let bind): record.subjects = [bind.prefix, bind.lock]
     case .configure(let setting, let value):
       guard ClusterSetting.configurable.contains(setting) else { return false }
@@ -141,7 +141,7 @@ extension CommandKind {
     case .get, .range: "key.get"
     case .transaction, .completeTransaction: "key.transaction"
     case .openSession: "session.open"
-    case .keepAlive: "session.renew"
+    case .keepAlive, .keepAliveWithGrants: "session.renew"
     case .closeSession: "session.close"
     case .outcome: "session.getOutcome"
     case .grantLease, .grantNamedLease: "lease.grant"

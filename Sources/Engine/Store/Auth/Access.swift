@@ -82,7 +82,8 @@ extension Access {
     case .openSession, .grantLease, .grantNamedLease: body(.authenticated)
     // These act on the request's session, whose owner has already been checked. Closing it also
     // needs `deleteAttachedKeys`, which is checked on execution because the ID isn't known here.
-    case .keepAlive, .closeSession, .cancelAcquire, .release: body(.authenticated)
+    case .keepAlive, .keepAliveWithGrants, .closeSession, .cancelAcquire, .release:
+      body(.authenticated)
     // Ownership is checked per lease on execution, so that one ID can't fail a whole batch.
     case .renewLeases: body(.authenticated)
     case .outcome(let outcome): body(.lease(outcome.session.rawValue))
@@ -96,7 +97,7 @@ extension Access {
       }
     // Ownership is checked on execution, as it is for a request in the grant's session.
     case .renewGrant(let fence), .releaseGrant(let fence): body(.lock(fence.lock))
-    case .forceRelease(let name):
+    case .forceRelease(let name, _):
       body(.lock(name))
       body(.administer)
     case .bindPrefix(let bind):

@@ -58,6 +58,15 @@ extension ReplicatedState {
     return denied
   }
 
+  /// Returns the locks that the principal may not acquire.
+  func deniedLocks(among names: [[UInt8]], for principal: Principal) -> Set<[UInt8]> {
+    guard !isAdmin(principal) else { return [] }
+    guard let userIndex = principal.userIndex else { return Set(names) }
+    let merged =
+      names.count > Self.checksBeforeMerging ? users.mergedPermissions(of: userIndex) : nil
+    return Set(names.filter { !allows(.lock($0), userIndex, merged: merged) })
+  }
+
   func permits(_ access: Access, _ principal: Principal) -> Bool {
     guard !isAdmin(principal) else { return true }
     guard let userIndex = principal.userIndex else { return access == .anyone }

@@ -21,9 +21,10 @@ extension ReplicatedState {
     let principal = users.principal(with: credential, at: time.rawValue)
     if let userIndex = principal.userIndex, !isAdmin(principal) {
       let access = deniedAccess(of: userIndex) { check in
-        if case .session(let session, _, _) = identity, !session.isNodeOwned {
-          check(.lease(session.rawValue))
-          if case .closeSession = command { check(.deleteAttachedKeys(session.rawValue)) }
+        if case .session(let session, _, _) = identity, !session.isNodeOwned,
+          case .closeSession = command
+        {
+          check(.deleteAttachedKeys(session.rawValue))
         }
         if case .renewLeases(let ids) = command { for id in ids { check(.lease(id)) } }
         Access.forEach(in: command, check)
@@ -31,7 +32,8 @@ extension ReplicatedState {
       if let access { return denial(of: access, to: userIndex, action: Self.action(of: command)) }
     }
     return switch command {
-    case .keepAlive: .permissionDenied("the session belongs to a user that was removed")
+    case .keepAlive, .keepAliveWithGrants:
+      .permissionDenied("the session belongs to a user that was removed")
     case .configure(let setting, _): .permissionDenied("only the cluster sets \(setting.name)")
     default: Failure(.permissionDenied)
     }
@@ -79,7 +81,7 @@ extension ReplicatedState {
 
   private static func action(of command: Command) -> String? {
     switch command {
-    case .forceRelease(let name): "force-release lock \(Failure.quoted(name))"
+    case .forceRelease(let name, _): "force-release lock \(Failure.quoted(name))"
     case .bindPrefix(let bind): "bind prefix \(Failure.quoted(bind.prefix))"
     case .unbindPrefix(let prefix): "unbind prefix \(Failure.quoted(prefix))"
     case .user(.setAuthEnabled): "enable or disable access control"

@@ -106,7 +106,8 @@ extension ReplicatedState {
         .map { ownsSession(SessionID($0.session)) } ?? false
     }
     switch (request.command, request.identity) {
-    case (.keepAlive, .session(let id, _, _)), (.closeSession, .session(let id, _, _)):
+    case (.keepAlive, .session(let id, _, _)), (.keepAliveWithGrants, .session(let id, _, _)),
+      (.closeSession, .session(let id, _, _)):
       return ownsSession(id)
     case (.renewLeases(let ids), _): return ids.contains(where: ownsLease)
     case (.revokeLease(let id), _): return ownsLease(id)

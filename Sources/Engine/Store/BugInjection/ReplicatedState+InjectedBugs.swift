@@ -38,6 +38,8 @@ package enum StateBug: String, CaseIterable, Sendable {
   case lockDelayIgnored
   /// Any session can release another session's lock.
   case nonOwnerReleasesLock
+  /// A cancellation doesn't find a request that never waited, once the window has slid past it.
+  case abandonedGrantKept
   /// Writes with a stale fencing token are accepted.
   case staleTokenAccepted
   /// Fencing tokens are reused.
@@ -162,6 +164,9 @@ extension ReplicatedState {
   ) throws(Failure) {
     let deadline = caller.slot.map { sessions.withElement($0) { $0.deadline } } ?? 0
     let replyStart = output.replyBytes.count
+    if injectedBug == .abandonedGrantKept, cancelsDiscardedGrant(command, by: caller) {
+      throw Failure(.lockNotHeld)
+    }
     var suspendedSettings: ClusterSettings?
     defer { settings = suspendedSettings ?? settings }
     if case .operation = command {
@@ -185,9 +190,20 @@ extension ReplicatedState {
     {
       redo(command, by: caller)
     }
-    if case .keepAlive = command, let slot = caller.slot {
+    switch (command, caller.slot) {
+    case (.keepAlive, let slot?), (.keepAliveWithGrants, let slot?):
       applyInjectedRenewalBug(slot, from: deadline)
+    default: break
     }
+  }
+
+  /// Returns whether a command cancels an immediate grant whose reply is no longer stored.
+  private func cancelsDiscardedGrant(_ command: Command, by caller: Caller) -> Bool {
+    guard case .cancelAcquire(let sequence) = command, let slot = caller.slot,
+      let request = locks.findRequest(sequence: sequence.rawValue, session: caller.session.rawValue)
+    else { return false }
+    return locks.lockRequests[request]?.deadline == 0
+      && !sessions.withElement(slot) { $0.replies.contains(sequence.rawValue) }
   }
 
   private func applyInjectedBug(to caller: Caller, of command: Command) -> Caller {

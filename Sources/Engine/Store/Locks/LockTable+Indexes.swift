@@ -1,24 +1,31 @@
+import RoostBase
 import RoostWire
 
 /// Secondary indexes that avoid scanning long holder and waiter lists.
 ///
-/// The indexes are derived from the lock requests, so snapshots omit them. The common case, an
-/// uncontended exclusive lock, has one holder and no waiters and doesn't use them.
+/// The indexes are derived from the lock requests, so snapshots omit them.
 extension LockTable {
   // MARK: Requests by sequence number
 
   private static func requestKey(_ session: UInt64, _ sequence: UInt64) -> [UInt8] {
-    session.bigEndianBytes + sequence.bigEndianBytes
+    var key: [UInt8] = []
+    key.reserveCapacity(16)
+    key.append(littleEndian: session.byteSwapped)
+    key.append(littleEndian: sequence.byteSwapped)
+    return key
   }
 
-  /// Returns the slot of a session's lock request, or `nil` if it doesn't exist or never waited.
+  /// Returns the slot of a session's lock request, or `nil` if it neither waits nor holds a lock.
   func findRequest(sequence: UInt64, session: UInt64) -> UInt32? {
     requestIndex.slot(forKey: Self.requestKey(session, sequence))
   }
 
-  mutating func unindexRequest(of request: LockRequest, in slot: UInt32) {
-    let key = Self.requestKey(request.session, request.sequence)
-    if requestIndex.slot(forKey: key) == slot { requestIndex.remove(key.span) }
+  mutating func indexRequest(_ request: LockRequest, in slot: UInt32) {
+    requestIndex.setSlot(slot, forKey: Self.requestKey(request.session, request.sequence))
+  }
+
+  mutating func unindexRequest(_ request: LockRequest) {
+    requestIndex.remove(Self.requestKey(request.session, request.sequence).span)
   }
 
   // MARK: Waiting requests
@@ -29,7 +36,6 @@ extension LockTable {
 
   mutating func indexWaiter(of slot: UInt32) {
     guard let request = lockRequests[slot] else { return }
-    requestIndex.setSlot(slot, forKey: Self.requestKey(request.session, request.sequence))
     waiterIndex.setSlot(slot, forKey: Self.waiterKey(request, slot))
   }
 
@@ -108,8 +114,6 @@ extension LockTable {
       grants.setSlot(slot, forKey: request.token.bigEndianBytes)
     }
     indexChild(request, in: slot)
-    if request.hasWaited {
-      requestIndex.setSlot(slot, forKey: Self.requestKey(request.session, request.sequence))
-    }
+    indexRequest(request, in: slot)
   }
 }

@@ -58,7 +58,6 @@ struct LockRequest: SlotElement {
   var previousInSession = UInt32.max
 
   var isWaiting: Bool { token == 0 }
-  var hasWaited: Bool { deadline > 0 }
 }
 
 /// A lock request's entry in the holder or waiter list of one lock.
@@ -90,7 +89,7 @@ struct LockTable: Sendable {
   var names = RecordTree()
   /// An index from big-endian fencing tokens to the slots of granted requests.
   var grants = RecordTree()
-  /// An index of the requests that had to wait, keyed by session and sequence number.
+  /// An index of all requests, keyed by session and sequence number.
   var requestIndex = RecordTree()
   /// An index of the currently waiting requests, keyed by session, owner, and slot.
   var waiterIndex = RecordTree()
@@ -187,6 +186,7 @@ struct LockTable: Sendable {
       if !isGranted { enqueue(entrySlot, in: lock, isMultiLock: targets.count > 1) }
     }
     lockRequests.update(slot) { $0.entryCount = targets.count }
+    indexRequest(request, in: slot)
     if !isGranted { indexWaiter(of: slot) }
     indexChild(request, in: slot)
     return slot
@@ -299,7 +299,7 @@ struct LockTable: Sendable {
     guard let removed = lockRequests.remove(requestSlot) else { return }
     if !removed.isWaiting { grants.remove(removed.token.bigEndianBytes.span) }
     unindexChild(removed, in: requestSlot)
-    if removed.hasWaited { unindexRequest(of: removed, in: requestSlot) }
+    unindexRequest(removed)
   }
 
   /// Returns whether a waiting request is at the head of every queue and every lock admits it.

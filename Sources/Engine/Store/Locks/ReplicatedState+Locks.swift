@@ -108,7 +108,7 @@ extension ReplicatedState {
     return bytes
   }
 
-  /// Returns the current state of a lock request that had to wait.
+  /// Returns the current state of a lock request.
   ///
   /// This lets a retry learn the state even after the client has acknowledged the original reply.
   func lockRequestState(of caller: Caller) -> LockState? {
@@ -121,24 +121,6 @@ extension ReplicatedState {
     else { return nil }
     if isWaiting { return .waiting(ahead: queuePosition(of: requestSlot)) }
     return locks.isRevoked(requestSlot) ? nil : locks.grantState(of: requestSlot)
-  }
-
-  /// Returns the slot of a lock request that had to wait or whose grant is still unacknowledged.
-  private func findLockRequest(sequence: UInt64, by caller: Caller, _ slot: UInt32) -> UInt32? {
-    let session = caller.session.rawValue
-    if let requestSlot = locks.findRequest(sequence: sequence, session: session) {
-      return requestSlot
-    }
-    var cachedReply: [UInt8] = []
-    let isStored = sessions.withElement(slot) { session in
-      session.replies.append(replyTo: sequence, to: &cachedReply)
-    }
-    guard isStored, let token = (try? Reply(decodingAll: cachedReply))?.grantedToken,
-      let requestSlot = locks.findRequest(withToken: token),
-      locks.lockRequests[requestSlot]?.session == session,
-      locks.lockRequests[requestSlot]?.sequence == sequence
-    else { return nil }
-    return requestSlot
   }
 
   private func queuePosition(of requestSlot: UInt32) -> UInt64 {
@@ -188,29 +170,58 @@ extension ReplicatedState {
     return holder
   }
 
+  /// Ensures that an earlier request of the caller's session holds no lock, now or later.
   mutating func cancelAcquire(
     _ sequence: SequenceNumber,
     by caller: Caller,
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
-    guard let requestSlot = findLockRequest(sequence: sequence.rawValue, by: caller, slot),
-      let isWaiting = locks.lockRequests[requestSlot]?.isWaiting,
-      isWaiting || !locks.isRevoked(requestSlot)
-    else { throw Failure(.lockNotHeld) }
-    guard isWaiting else { return output.reply(.lock(locks.grantState(of: requestSlot))) }
-    resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
-    removeLockRequest(requestSlot, appliesDelay: false, into: &output)
+    // This command is inside the session's window, so an earlier request can't be beyond it.
+    guard sequence < caller.sequence else { throw Failure(.malformed) }
+    let session = caller.session.rawValue
+    if let requestSlot = locks.findRequest(sequence: sequence.rawValue, session: session) {
+      if locks.lockRequests.withElement(requestSlot, { $0.isWaiting }) {
+        resolve(requestSlot, .failure(Failure(.lockCancelled)), into: &output)
+      }
+      // The client has never used the grant, so there is no work for a lock delay to outlast.
+      removeLockRequest(requestSlot, appliesDelay: false, into: &output)
+    } else {
+      _ = updateReplies(of: slot) { $0.abortUnlessExecuted(sequence.rawValue) }
+    }
     output.reply(.done)
+  }
+
+  /// Returns whether the caller may still use each of the grants with the given fencing tokens.
+  mutating func statuses(ofGrants tokens: [UInt64], for caller: Caller) -> [GrantStatus] {
+    let grants = tokens.map { heldLocks(ofGrant: $0, in: caller.session) }
+    let names = grants.flatMap(\.self)
+    commandWork.charge(keys: names.count)
+    let deniedNames = deniedLocks(among: names, for: caller.principal)
+    return grants.map { names in
+      if names.isEmpty { return .notHeld }
+      return deniedNames.isDisjoint(with: names) ? .held : .denied
+    }
+  }
+
+  private func heldLocks(ofGrant token: UInt64, in session: SessionID) -> [[UInt8]] {
+    guard let requestSlot = locks.findRequest(withToken: token),
+      locks.lockRequests[requestSlot]?.session == session.rawValue, !locks.isRevoked(requestSlot)
+    else { return [] }
+    return locks.entrySlots(requestSlot).map { entrySlot in
+      locks.locks.withElement(locks.entries.withElement(entrySlot) { $0.lock }) { $0.name }
+    }
   }
 
   mutating func forceRelease(
     _ name: [UInt8],
+    through knownToken: UInt64,
     into output: inout AppliedOutput
   ) throws(Failure) {
     guard let lock = locks.lock(named: name), let newestToken = locks.newestGrant(of: lock) else {
       throw Failure(.lockNotHeld, bytes: name)
     }
+    guard newestToken <= knownToken else { throw Failure(.conditionFailed, detail: newestToken) }
     locks.locks.update(lock) { $0.revokedThrough = newestToken }
     removeRevokedGrants(lock, into: &output)
     output.reply(.done)

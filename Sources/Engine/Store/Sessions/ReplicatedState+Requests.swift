@@ -52,7 +52,7 @@ extension ReplicatedState {
       var caller = Caller(slot: slot, session: session, sequence: sequence, credential: credential)
       caller.principal = users.principal(with: credential, at: time.rawValue)
       if let code = authorizationError(for: caller.principal, sessionSlot: slot) {
-        return output.fail(code)
+        return output.fail(code == .permissionDenied ? .sessionNotOwned : code)
       }
       apply(input, by: caller, in: slot, firstIncomplete, into: &output)
     case .oneShot(let id, let expiry):
@@ -196,13 +196,14 @@ extension ReplicatedState {
       if isRenewal { return execute(command, by: caller, into: &output) }
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }
     }
-    if !users.isUnused, !isRenewal, let cachedReply = replyCache.ambiguousReply(for: key, at: time),
+    if !users.isUnused, !isRenewal,
+      let (cachedReply, user) = replyCache.ambiguousReply(for: key, at: time),
       cachedReply.requestFingerprint == id.fingerprint
     {
       // The cached reply may or may not belong to this caller. Executing could apply the request
       // twice, and returning the reply could leak another caller's data. Return the reply only if
       // no user owns it and the caller may read anything. Otherwise, report an unknown outcome.
-      guard key.user != 0, authorizationError(of: .administer, by: credential) == nil else {
+      guard user == 0, authorizationError(of: .administer, by: credential) == nil else {
         return output.fail(.alreadyAcknowledged)
       }
       return cachedReply.withValue { reply in output.replyBytes.append(contentsOf: reply) }

@@ -56,7 +56,7 @@ extension ReplicatedState {
     return slot
   }
 
-  mutating func keepAlive(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
+  mutating func keepAlive(_ caller: Caller) throws(Failure) {
     guard let slot = caller.slot else { throw Failure(.sessionRequired) }
     // Nobody inherits a removed user's session, even if auth has been turned off since.
     guard !quotas.isRemoved(sessions.withElement(slot) { $0.user }) else {
@@ -66,7 +66,6 @@ extension ReplicatedState {
     _ = sessions.update(slot) { session in
       session.deadline = max(session.deadline, now.addingSaturating(session.ttl))
     }
-    output.reply(.done)
   }
 
   mutating func closeSession(_ caller: Caller, into output: inout AppliedOutput) throws(Failure) {
@@ -109,8 +108,7 @@ extension ReplicatedState {
     guard cachedReply.count <= Request.byteLimit + 4096 else { throw Failure(.replyTooLarge) }
     if isStored { return ReplyWriter.appendOutcome(of: cachedReply, to: &output.replyBytes) }
     guard mayOverdrawReplies(in: slot) else { throw Failure(.windowExceeded) }
-    let abortedReply = Reply.failure(Failure(.requestAborted)).encoded()
-    _ = updateReplies(of: slot) { $0.store(abortedReply.span, for: sequence) }
+    _ = updateReplies(of: slot) { $0.abortUnlessExecuted(sequence) }
     output.reply(.outcome(.aborted))
   }
 }

@@ -71,17 +71,23 @@ struct ReplyCache: Sendable {
     return replies.find(key.bytes.span)
   }
 
-  /// Returns the reply to an earlier request with the same ID, provided that one request came from
-  /// a user and the other didn't.
+  /// Returns the reply to an earlier request with the same ID from another user, and that user.
   ///
-  /// The two requests may be attempts by one client that gained or lost its credential in between,
-  /// for example because auth was turned on or off.
-  mutating func ambiguousReply(for key: OneShotKey, at time: ClusterTime) -> KeyRecord? {
+  /// The two requests may be attempts by one client whose credential changed in between, for
+  /// example because auth was turned on. Applications choose their standalone IDs, so two users
+  /// may both use one. Such an ID matches only if one of the requests had no user.
+  mutating func ambiguousReply(
+    for key: OneShotKey,
+    at time: ClusterTime
+  ) -> (reply: KeyRecord, user: UInt64)? {
     var otherKey = key
     otherKey.user = 0
-    guard key.user == 0 else { return reply(for: otherKey, at: time) }
     let isIndexed = key.id.isStandalone
-    let prefix = isIndexed ? key.indexBytes : key.bytes
+    if key.user != 0 {
+      if let record = reply(for: otherKey, at: time) { return (record, 0) }
+      if isIndexed { return nil }
+    }
+    let prefix = isIndexed ? otherKey.indexBytes : otherKey.bytes
     let end = KeyRange(prefix: prefix).end
     let now = time.rawValue
     (isIndexed ? expiries : replies).visit(from: prefix.span, to: end) { record in
@@ -90,7 +96,7 @@ struct ReplyCache: Sendable {
       otherKey.user = record.key.load(at: prefix.count)
       return false
     }
-    return otherKey.user == 0 ? nil : reply(for: otherKey, at: time)
+    return otherKey.user == 0 ? nil : reply(for: otherKey, at: time).map { ($0, otherKey.user) }
   }
 
   /// Encodes a record of the cache without any stored values, which may have been deleted since.

@@ -1,3 +1,4 @@
+import RoostBase
 import RoostWire
 
 /// A client session, which tracks a deadline, cached replies, and lock requests.
@@ -63,6 +64,14 @@ struct Session: SlotElement {
     highestSequence = max(highestSequence, sequence)
     guard sequence >= firstIncomplete else { return }
     replies.append(reply, for: sequence)
+  }
+
+  /// Keeps a request from executing when it arrives.
+  ///
+  /// A request below the window needs no record, because it is rejected anyway.
+  mutating func abortUnlessExecuted(_ sequence: UInt64) {
+    guard !replies.contains(sequence) else { return }
+    store(Failure(.requestAborted).encoded().span, for: sequence)
   }
 }
 

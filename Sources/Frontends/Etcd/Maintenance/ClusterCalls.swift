@@ -54,7 +54,7 @@ enum ClusterCalls {
     let target = NodeID(try ProtobufFields(message).integers[1])
     // In a native request, 0 means any member.
     guard target != .zero else { throw .badTransferee }
-    turn.submit(.transferLeadership(target))
+    turn.submit(.transferLeadership(target, term: turn.context.node.term))
   } onReply: { (reply, turn) throws(EtcdError) in
     _ = try Reply(reply)
     turn.respondWithHeader()

@@ -23,11 +23,18 @@ enum LockEndpoint {
   }
 
   /// Returns the exchange for `DELETE /v1/holders/NAME`, which revokes every grant of a lock.
-  static func revokeHolders(_ call: HTTPCall, name: [UInt8]) throws(HTTPError) -> any HTTPExchange {
+  static func revokeHolders(
+    _ call: inout HTTPCall,
+    name: [UInt8]
+  ) throws(HTTPError) -> any HTTPExchange {
     try call.requireMethod(.delete)
     try validate(name)
     let json = JSON.members(("lock", JSON(bytes: name)), ("released", .bool(true)))
-    return GrantExchange(command: .forceRelease(name), response: HTTPResponse(json: json))
+    let command = Command.forceRelease(
+      name,
+      newestToken: try call.target.takeNumber("fence") ?? .max
+    )
+    return GrantExchange(command: command, response: HTTPResponse(json: json))
   }
 
   private static func validate(_ name: [UInt8]) throws(HTTPError) {
@@ -87,8 +94,13 @@ private struct GrantExchange: HTTPExchange {
     to step: Int,
     _ turn: inout HTTPTurn
   ) throws(HTTPError) {
-    let code = (try? Failure(decodingAll: reply))?.code
-    if code == .lockNotHeld, case .forceRelease(let name) = command {
+    let failure = try? Failure(decodingAll: reply)
+    let code = failure?.code
+    if let failure, code == .conditionFailed {
+      let message = "lock has a newer holder, whose fencing token is \(failure.detail)"
+      throw HTTPError(sharing: .conditionFailed, message)
+    }
+    if code == .lockNotHeld, case .forceRelease(let name, _) = command {
       var error = HTTPError(sharing: .lockNotHeld, "lock is not held by anyone")
       error.details = [.init("lock", JSON(bytes: name))]
       throw error

@@ -132,9 +132,9 @@ extension ErrorCode {
     case .compacted: .gone
     case .idempotencyKeyReused: .unprocessableContent
     case .leaseNotFound, .sessionExpired, .futureRevision: .notFound
-    case .permissionDenied: .forbidden
+    case .permissionDenied, .sessionNotOwned: .forbidden
     case .notAuthenticated: .unauthorized
-    case .quotaExceeded, .rateLimited: .tooManyRequests
+    case .quotaExceeded, .connectionQuotaExceeded, .rateLimited: .tooManyRequests
     case .fenced, .fencingTokenRequired, .lockNotHeld, .lockBusy, .lockTimedOut, .lockCancelled,
       .deadlock,
       .lockAlreadyHeld, .lockModeMismatch, .leaseExists, .requestAborted, .notANumber,
@@ -150,7 +150,8 @@ extension ErrorCode {
     case .malformed, .unsupported, .sessionRequired, .invalidTTL, .tooManyOperations,
       .nestedTooDeep, .membershipChangeInProgress, .membershipVersionMismatch, .wouldLoseQuorum,
       .memberInUse, .invalidSetting,
-      .invalidMembership, .noTransferTarget, .memberUpgradeRequired, .invalidAuthConfiguration:
+      .invalidMembership, .noTransferTarget, .memberUpgradeRequired, .invalidAuthConfiguration,
+      .peerTLSRequired, .clusterStateChanged:
       .badRequest
     }
   }

@@ -27,7 +27,7 @@ enum HolderCommands {
           Revokes a lock from its holders, along with any locks that they acquired in the
           same request. A command running under 'kvctl lock' is stopped, and writes with
           the old fencing token are rejected. Exits with 3 if the lock isn't held, or 4 if
-          its holders change before you confirm.
+          it gets a new holder in the meantime.
           """,
         options: [.yes],
         .remote(release)
@@ -131,18 +131,19 @@ enum HolderCommands {
       \(Field.milliseconds(holder.age).displayText)), which may still be working?
       """
     )
-    // The protocol has no conditional release, so the lock can still change hands after this.
-    let current = try await target.run { try await fetchLock(name, $0) }
-    guard current.holderCount > 0 else { throw notHeld(name) }
-    guard current.holders.map(\.token) == lock.holders.map(\.token) else {
+    do {
+      try await target.run { cluster in
+        try await cluster.admin.forceRelease(
+          Key(bytes: name),
+          through: FencingToken(lock.newestToken)
+        )
+      }
+    } catch let error as RoostError where error.code == .conditionFailed {
       throw Diagnostic(
         "the holders of \(Escaping.field(name)) have changed; nothing was changed",
         ExitCode.checkFailed,
         hint: target.hint("holder list \(Output.shellQuoted(name))")
       )
-    }
-    do {
-      try await target.run { try await $0.admin.forceRelease(Key(bytes: name)) }
     } catch let error as RoostError where error.code == .lockNotHeld {
       throw notHeld(name)
     }

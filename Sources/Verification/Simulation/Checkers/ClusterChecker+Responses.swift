@@ -15,6 +15,8 @@ extension ClusterChecker {
     let execution = call.identity.flatMap { self.execution(of: $0) }
     switch call.result {
     case .replied(let bytes): return check(call, bytes, execution)
+    case .failed(let failure) where failure.reason == .rejected(Failure(.alreadyAcknowledged)):
+      return check(call, Failure(.alreadyAcknowledged).encoded(), execution)
     case .failed(let failure) where !failure.mayHaveExecuted:
       guard let execution, !Self.isFailure(execution.reply), !isAcquireInEndedSession(call, failure)
       else {

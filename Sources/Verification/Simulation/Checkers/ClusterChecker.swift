@@ -64,8 +64,8 @@ struct ClusterChecker {
   private var abortedRequests: Set<RequestKey> = []
   /// The requests that were rejected because there was no room for their replies.
   private(set) var requestsOverLimit: Set<RequestKey> = []
-  /// The simulated time of the latest such rejection.
-  private(set) var lastOverloadTime: UInt64 = 0
+  /// The simulated time of the latest such rejection, or of one at the storage quota.
+  private(set) var lastCapacityErrorTime: UInt64 = 0
   /// The request IDs of the committed puts, keyed by `[key, value]`.
   ///
   /// Clients write each such pair only once.
@@ -287,8 +287,9 @@ struct ClusterChecker {
     if [.overloaded, .storedReplyLimit, .windowExceeded].contains(decoded.code) {
       coverage.hit(.replyCacheFull)
       requestsOverLimit.insert(requestKey)
-      lastOverloadTime = time
+      lastCapacityErrorTime = time
     }
+    if decoded.code == .storageQuotaExceeded { lastCapacityErrorTime = time }
     guard !Self.isNotAdmitted(decoded) else { return nil }
     if let id = Self.generatedID(in: decoded, to: request.command), !issuedIDs.insert(id).inserted {
       return "ID \(id) was issued twice"
@@ -298,8 +299,19 @@ struct ClusterChecker {
     if case .operation(.put(let put)) = request.command {
       putIdentities[[put.key, put.value], default: []].append(request.identity)
     }
+    return checkAborts(request, decoded)
+  }
+
+  /// Checks that an aborted request wasn't executed, and records a request that this one aborts.
+  private mutating func checkAborts(_ request: Request, _ decoded: Reply) -> String? {
+    let requestKey = RequestKey(request.identity)
     if abortedRequests.contains(requestKey), decoded != .failure(Failure(.requestAborted)) {
       return "\(request.command) was executed after being reported as aborted"
+    }
+    if case .cancelAcquire(let sequence) = request.command, decoded == .done,
+      case .session(let session, _) = requestKey, executions[.session(session, sequence)] == nil
+    {
+      abortedRequests.insert(.session(session, sequence))
     }
     guard case .outcome(let outcome) = request.command else { return nil }
     return check(outcome, decoded)
@@ -399,7 +411,7 @@ struct ClusterChecker {
     guard case .failure(let failure) = reply else { return false }
     switch failure.code {
     case .windowExceeded, .storedReplyLimit, .overloaded, .sessionExpired, .oneShotExpired,
-      .oneShotTooFarAhead, .alreadyAcknowledged:
+      .oneShotTooFarAhead, .alreadyAcknowledged, .sessionNotOwned:
       return true
     default: return false
     }

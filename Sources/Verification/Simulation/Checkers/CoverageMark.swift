@@ -113,6 +113,7 @@ package enum CoverageMark: String, CaseIterable, Sendable {
   case leaseEnded = "lease ended and its keys were deleted"
   case transactionElse = "transaction took its else branch"
   case resultDeferred = "transaction deferred a result"
+  case grantDenied = "renewal reported a grant whose user lost its rule"
   case guestServed = "restricted user allowed access"
   case guestDenied = "restricted user denied access"
   case guestWatchRevoked = "watch canceled after its permission was revoked"

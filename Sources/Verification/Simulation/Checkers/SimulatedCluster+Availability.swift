@@ -136,17 +136,17 @@ extension SimulatedCluster {
       membership.isVoter(node.id) && membership.contains(node.id, node.incarnation)
         && node.process?.withReplica { $0.consensus.membership == membership } == true
     }
-    // Exclude the nodes that can't reach the first voter, then require full connectivity.
-    guard let first = voters.first else { return [] }
-    let group = voters.filter { $0 === first || network.isLinkHealthy(first.index, $0.index) }
-    let isFullyConnected = group.allSatisfy { node in
-      group.allSatisfy { $0 === node || network.isLinkHealthy(node.index, $0.index) }
+    // Exclude the nodes that can't reach one of the voters, then require full connectivity.
+    for anchor in voters {
+      let group = voters.filter { $0 === anchor || network.isLinkHealthy(anchor.index, $0.index) }
+      let isFullyConnected = group.allSatisfy { node in
+        group.allSatisfy { $0 === node || network.isLinkHealthy(node.index, $0.index) }
+      }
+      if isFullyConnected, membership.hasQuorum(where: { id in group.contains { $0.id == id } }) {
+        return group.map(\.index)
+      }
     }
-    guard isFullyConnected, membership.hasQuorum(where: { id in group.contains { $0.id == id } })
-    else {
-      return []
-    }
-    return group.map(\.index)
+    return []
   }
 
   private func isHealthy(_ node: SimulatedNode) -> Bool {

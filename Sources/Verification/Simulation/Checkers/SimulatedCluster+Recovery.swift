@@ -57,7 +57,9 @@ extension SimulatedCluster {
     guard call.requiresLatestRevision, let result = call.result else { return }
     let isComplete: Bool
     switch result {
-    case .replied(let bytes): isComplete = !ClusterChecker.isNodeFailure(bytes)
+    case .replied(let bytes):
+      let isWindowFull = (try? Failure(decodingAll: bytes))?.code == .windowExceeded
+      isComplete = !ClusterChecker.isNodeFailure(bytes) && !isWindowFull
     case .failed(let failure):
       guard !call.isAbandoned, !isExpectedOnHealthyCluster(failure, of: call) else { return }
       isComplete = false
@@ -88,9 +90,12 @@ extension SimulatedCluster {
   }
 
   private func reportStuck(_ client: Int, _ problem: String) {
+    // The kind names the cause, so that a known failure can't hide an unrelated one.
+    let hasDiskFault = nodes.contains { $0.disk.isStalled || $0.disk.capacity != nil }
+    let majority = healthyMajority.map { $0 + 1 }
     reportViolation(
-      "stuck \(recovery[client].protocolName) client",
-      "client \(client + 1) \(problem), although nodes \(healthyMajority.map { $0 + 1 }) are healthy"
+      "stuck \(recovery[client].protocolName) client" + (hasDiskFault ? " during disk fault" : ""),
+      "client \(client + 1) \(problem), although nodes \(majority) are healthy"
     )
   }
 

@@ -73,6 +73,10 @@ struct LockModel {
   /// The grants, keyed by fencing token.
   private var grants: [UInt64: Grant] = [:]
   private var waiters: [RequestID: QueuedAcquire] = [:]
+  /// The requests that their clients have given up on, which must not execute afterward.
+  private var cancelledRequests: Set<RequestID> = []
+  /// The waiters that the current entry has canceled.
+  private var cancelledWaiters: Set<RequestID> = []
   private var totalWaiters = 0
   private var bypasses: [QueueBypass] = []
   /// The keys that the current entry granted to claims.
@@ -162,10 +166,10 @@ struct LockModel {
     case (.openSession, .sessionOpened(let opened)):
       let ttl = opened.ttl * 1_000_000
       sessions[opened.session.rawValue] = Expiry(ttl: ttl, deadline: now + ttl)
-    case (.keepAlive, .done):
-      guard var session = sessions[caller.session] else { return nil }
-      session.deadline = max(session.deadline, now + session.ttl)
-      sessions[caller.session] = session
+    case (.keepAlive, .done): renew(caller.session, at: now)
+    case (.keepAliveWithGrants(let tokens), .grants(let statuses)):
+      renew(caller.session, at: now)
+      return check(statuses, ofGrants: tokens, in: caller.session)
     case (.closeSession, .done):
       sessions[caller.session] = nil
       explicitlyEnded[caller.session] = now
@@ -173,9 +177,8 @@ struct LockModel {
     case (.acquire(let acquire), _): return check(acquire, reply, of: caller, at: now)
     case (.release(let release), _): return check(release, reply, of: caller.session)
     case (.cancelAcquire(let sequence), .done):
-      waiters[RequestID(session: caller.session, sequence: sequence.rawValue)] = nil
-    case (.forceRelease(let name), .done):
-      grants = grants.filter { !$0.value.targets.contains { $0.name == name } }
+      cancel(RequestID(session: caller.session, sequence: sequence.rawValue))
+    case (.forceRelease(let name, let token), .done): return revoke(name, through: token, at: now)
     case (.operation(.put(let put)), _):
       guard let fence = put.options.fence else { return nil }
       return check(fence, reply, at: now)
@@ -199,6 +202,8 @@ struct LockModel {
     let waiterID = RequestID(session: session.rawValue, sequence: sequence.rawValue)
     let waiter = waiters.removeValue(forKey: waiterID)
     guard let token = reply.grantedToken else { return nil }
+    // Events follow all of an entry's replies, although this grant preceded its cancellation.
+    if cancelledWaiters.contains(waiterID) { return nil }
     guard let waiter else { return "token \(token) was granted to an unknown waiter" }
     coverage.hit(.lockGrantedToWaiter)
     let now = time.rawValue
@@ -212,6 +217,7 @@ struct LockModel {
   /// Starts a new log entry.
   mutating func beginEntry() {
     lastTokenBeforeEntry = lastToken
+    cancelledWaiters = []
     bypasses = []
     claimedKeys = []
     keyTTLs = [:]
@@ -241,6 +247,11 @@ struct LockModel {
 
   // MARK: Session expiry
 
+  private mutating func renew(_ id: UInt64, at now: UInt64) {
+    guard let session = sessions[id] else { return }
+    sessions[id]?.deadline = max(session.deadline, now + session.ttl)
+  }
+
   private func checkExpiry(of session: UInt64, _ reply: Reply, at now: UInt64) -> String? {
     guard let expiry = sessions[session] else { return nil }
     let isRejected = reply.code == .sessionExpired
@@ -263,6 +274,9 @@ struct LockModel {
     at now: UInt64
   ) -> String? {
     switch reply {
+    case .lock where cancelledRequests.contains(caller):
+      return
+        "acquire \(caller.sequence) of session \(caller.session) executed after its cancellation"
     case .lock(.granted(let token)):
       recordBypass(of: acquire, before: totalWaiters + 1, at: now)
       return grant(token, acquire, to: caller, at: now)
@@ -361,6 +375,40 @@ struct LockModel {
 
   /// Records the forced release of a grant, which may have been made in the same entry.
   mutating func revoke(_ token: UInt64) { grants[token] = nil }
+
+  private mutating func revoke(
+    _ name: [UInt8],
+    through newestToken: UInt64,
+    at time: UInt64
+  ) -> String? {
+    let tokens = grants.filter { $0.value.targets.contains { $0.name == name } }.keys
+    defer { for token in tokens { revoke(token) } }
+    // The model keeps the grants of expired sessions until their locks are granted again.
+    guard let token = tokens.filter({ isIntact($0, at: time) }).max(), token > newestToken else {
+      return nil
+    }
+    return "\(text(name)) was revoked from token \(token) instead of token \(newestToken)"
+  }
+
+  private mutating func cancel(_ request: RequestID) {
+    if waiters.removeValue(forKey: request) != nil { cancelledWaiters.insert(request) }
+    grants = grants.filter { $0.value.request != request }
+    cancelledRequests.insert(request)
+  }
+
+  private mutating func check(
+    _ statuses: [GrantStatus],
+    ofGrants tokens: [UInt64],
+    in session: UInt64
+  ) -> String? {
+    guard statuses.count == tokens.count else { return "a renewal didn't report on every grant" }
+    if statuses.contains(.denied) { coverage.hit(.grantDenied) }
+    for (token, status) in zip(tokens, statuses)
+    where (status == .notHeld) == (holder(of: token) == session) {
+      return "a renewal wrongly reported token \(token) as \(status)"
+    }
+    return nil
+  }
 
   private mutating func drop(_ name: [UInt8], from token: UInt64) {
     grants[token]?.isIntact = false

@@ -90,7 +90,7 @@ final class RedisClientDriver: TextClientDriver {
     // The replicated state reports a full store or reply cache, so a majority has answered.
     let isAtCapacity =
       reply.hasSuffix(ErrorCode.overloaded.message)
-      || reply.hasPrefix("-OOM") && cluster.checker.quotas.rejectionCount > 0
+      || reply.hasPrefix("-OOM") && cluster.checker.lastCapacityErrorTime > sentAt
     recordProgress(isComplete: !reply.hasPrefix("-") || isAtCapacity)
     switch (attempt.phase, reply) {
     case (.acquiring, "+OK"): hold(attempt)

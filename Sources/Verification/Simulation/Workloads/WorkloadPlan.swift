@@ -33,6 +33,8 @@ package struct WorkloadPlan: Equatable, Sendable {
   package var bulkCalls: UInt64 = 0
   /// The number of keys that those calls use.
   package var bulkKeyCount: UInt64 = 300
+  /// The number of locks that the clients compete for.
+  var lockCount: UInt64 = 2
   /// The maximum lock delay, in milliseconds.
   var maxLockDelay: UInt64 = 400
   /// The percentage of lock grants that the holder never releases.
@@ -45,7 +47,6 @@ package struct WorkloadPlan: Equatable, Sendable {
   package var valueSizeThresholds: [Int] = []
 
   static let accountCount: UInt64 = 4
-  static let lockCount: UInt64 = 2
 
   mutating func randomize(_ random: inout SplitMix64) {
     keyCount = random.draw(from: 1...8)
@@ -197,7 +198,7 @@ package struct WorkloadPlan: Equatable, Sendable {
   ///
   /// A release may target a lock that another client holds.
   private func lockCall(_ random: inout SplitMix64, _ client: SimulatedClient) -> CallKind {
-    let lock = random.below(Self.lockCount)
+    let lock = random.below(lockCount)
     if random.chance(1, in: 6) {
       let token = client.knownTokens.last.map { $0 &- random.below(3) } ?? 1
       return .command(.release(Release(token: token, name: Self.lockName(lock))))
@@ -205,7 +206,10 @@ package struct WorkloadPlan: Equatable, Sendable {
     if hasCarelessClients, random.chance(1, in: 8), let token = client.knownTokens.first {
       return Self.fencedPut(Fence(lock: Self.lockName(lock), token: token))
     }
-    if random.chance(1, in: 30) { return .command(.forceRelease(Self.lockName(lock))) }
+    if random.chance(1, in: 30) {
+      let token = random.chance(1, in: 3) ? client.knownTokens.last ?? 0 : .max
+      return .command(.forceRelease(Self.lockName(lock), newestToken: token))
+    }
     let mode: Acquire.Mode = random.chance(1, in: 3) ? .shared : .exclusive
     var targets = [Acquire.Target(Self.lockName(lock), mode)]
     if random.chance(1, in: 5) {
@@ -213,7 +217,7 @@ package struct WorkloadPlan: Equatable, Sendable {
         Acquire.Target(Array("pool".utf8), .permits(UInt32(random.draw(from: 1...2)), of: 3))
       ]
     } else if random.chance(1, in: 6) {
-      targets = (0..<Self.lockCount).map { Acquire.Target(Self.lockName($0), mode) }
+      targets = (0..<2).map { Acquire.Target(Self.lockName($0), mode) }
     }
     let delay: UInt64 = random.chance(1, in: 4) ? random.below(maxLockDelay) : 0
     // A long but finite wait leaves a stale timer behind.

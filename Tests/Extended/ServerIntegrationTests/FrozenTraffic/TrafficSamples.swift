@@ -206,7 +206,7 @@ struct TrafficSamples {
     var change = MembershipChange([update])
     (change.version, change.repliesImmediately) = (8, true)
     add("admin.change", AdminRequest.change(change))
-    add("admin.transfer", AdminRequest.transferLeadership(NodeID(3)))
+    add("admin.transfer", AdminRequest.transferLeadership(NodeID(3), term: Term(7)))
     add("admin.hold", AdminRequest.holdLevel(true))
     let replacement = MemberReplacement(NodeID(3), incarnation: 4, address: [6, 7])
     add("admin.replace", AdminRequest.replaceMember(replacement))

@@ -104,7 +104,7 @@ extension LogRecorder {
     ]
     for command in denied { run(command, by: ann, failsWith: .permissionDenied) }
     let intruder = Sender(ann.credential, session: session.session)
-    run(.keepAlive, by: intruder, failsWith: .permissionDenied)
+    run(.keepAlive, by: intruder, failsWith: .sessionNotOwned)
     let id = try #require(session.session).rawValue
     run(write("c", [], WriteOptions(lifetime: .lease(id))))
     run(.closeSession, by: session, failsWith: .permissionDenied)

@@ -12,8 +12,13 @@ extension Model {
     switch command {
     case .acquire(let acquire): return try self.acquire(acquire, session, sequence)
     case .release(let release): return try self.release(release, session)
-    case .cancelAcquire(let acquireSequence): return try cancel(acquireSequence.rawValue, session)
-    case .forceRelease(let name): return try forceRelease(name)
+    case .cancelAcquire(let acquireSequence):
+      return try cancel(acquireSequence.rawValue, before: sequence, session)
+    case .forceRelease(let name, let token): return try forceRelease(name, through: token)
+    case .keepAliveWithGrants(let tokens):
+      _ = try execute(.keepAlive, session, sequence)
+      let held = lockRequests.filter { $0.session == session && $0.token != 0 }.map(\.token)
+      return .grants(tokens.map { held.contains($0) ? .held : .notHeld })
     case .bindPrefix(let bind):
       guard bindings.count < limits.bindings else {
         throw Failure(.limitReached, detail: UInt64(limits.bindings))
@@ -85,7 +90,7 @@ extension Model {
     isFree: Bool
   ) -> Reply {
     let wait = acquire.wait > UInt64.max / 1_000_000 ? .max : acquire.wait * 1_000_000
-    var request = ModelLockRequest(
+    let request = ModelLockRequest(
       id: nextRequestID,
       session: session,
       sequence: sequence,
@@ -96,7 +101,6 @@ extension Model {
       deadline: wait > UInt64.max - time ? .max : time + wait,
       startTime: time
     )
-    request.hasWaited = !isFree
     nextRequestID += 1
     slotIDByRequest[request.id] = requestSlotIDs.next()
     for target in acquire.targets where !locks.contains(where: { $0.name == target.name }) {
@@ -263,15 +267,20 @@ extension Model {
     }
   }
 
-  private mutating func cancel(_ sequence: UInt64, _ session: UInt64?) throws(Failure) -> Reply {
-    guard let session else { throw Failure(.sessionRequired) }
-    let request = lockRequests.last { $0.session == session && $0.sequence == sequence }
-    guard let request, request.hasWaited || hasStoredReply(sequence, session) else {
-      throw Failure(.lockNotHeld)
+  private mutating func cancel(
+    _ sequence: UInt64,
+    before end: UInt64,
+    _ session: UInt64?
+  ) throws(Failure) -> Reply {
+    guard let session, let index = self.session(session) else { throw Failure(.sessionRequired) }
+    guard sequence < end else { throw Failure(.malformed) }
+    if let request = lockRequests.last(where: { $0.session == session && $0.sequence == sequence })
+    {
+      if request.token == 0 { resolve(request.id, .failure(Failure(.lockCancelled))) }
+      removeLockRequest(request.id, appliesDelay: false)
+    } else if sequence >= sessions[index].firstIncomplete, !hasStoredReply(sequence, session) {
+      sessions[index].storedReplies.append((sequence, Failure(.requestAborted).encoded()))
     }
-    guard request.token == 0 else { return .lock(.granted(token: request.token)) }
-    resolve(request.id, .failure(Failure(.lockCancelled)))
-    removeLockRequest(request.id, appliesDelay: false)
     return .done
   }
 
@@ -281,9 +290,15 @@ extension Model {
     } ?? false
   }
 
-  private mutating func forceRelease(_ name: [UInt8]) throws(Failure) -> Reply {
+  private mutating func forceRelease(
+    _ name: [UInt8],
+    through token: UInt64
+  ) throws(Failure) -> Reply {
     let holders = holders(of: name)
     guard !holders.isEmpty else { throw Failure(.lockNotHeld, bytes: name) }
+    if let newest = holders.map(\.token).max(), newest > token {
+      throw Failure(.conditionFailed, detail: newest)
+    }
     let otherNames = holders.flatMap(\.targets).map(\.name).filter { $0 != name }
     for request in holders {
       events.append(
@@ -359,16 +374,14 @@ extension Model {
     let (holders, waiters) = (holders(of: name), waiters(of: name))
     let delayDeadline = locks.first { $0.name == name }?.delayDeadline ?? 0
     let limit = min(Int(limit), limits.maxListItems)
-    return .inspection(
-      .lock(
-        LockInfo(
-          counts: (UInt64(holders.count), UInt64(waiters.count)),
-          remainingLockDelay: (delayDeadline - min(delayDeadline, time)) / 1_000_000,
-          holders: holders.prefix(limit).map { describe($0, name) },
-          waiters: waiters.prefix(limit).map { describe($0, name) }
-        )
-      )
+    var info = LockInfo(
+      counts: (UInt64(holders.count), UInt64(waiters.count)),
+      remainingLockDelay: (delayDeadline - min(delayDeadline, time)) / 1_000_000,
+      holders: holders.prefix(limit).map { describe($0, name) },
+      waiters: waiters.prefix(limit).map { describe($0, name) }
     )
+    info.newestToken = holders.map(\.token).max() ?? 0
+    return .inspection(.lock(info))
   }
 
   private func describe(_ request: ModelLockRequest, _ name: [UInt8]) -> LockRequestInfo {

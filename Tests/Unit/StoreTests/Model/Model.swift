@@ -59,7 +59,6 @@ struct Model {
     var deadline: UInt64
     var startTime: UInt64
     var token: UInt64 = 0
-    var hasWaited = false
   }
 
   /// Builds IDs from a slot index and a generation, as the real slot tables do.
@@ -223,9 +222,7 @@ struct Model {
     }
     guard sequence >= sessions[sessionIndex].firstIncomplete else {
       // The reply was acknowledged, but a retry still returns the state of a live lock request.
-      let request = lockRequests.last {
-        $0.session == id && $0.sequence == sequence && $0.hasWaited
-      }
+      let request = lockRequests.last { $0.session == id && $0.sequence == sequence }
       return request.map { .lock(state(of: $0)) } ?? .failure(Failure(.alreadyAcknowledged))
     }
     if let stored = sessions[sessionIndex].storedReplies.first(where: { $0.sequence == sequence }) {
@@ -304,7 +301,7 @@ struct Model {
     }
   }
 
-  private mutating func execute(
+  mutating func execute(
     _ command: Command,
     _ session: UInt64?,
     _ sequence: UInt64
@@ -524,7 +521,7 @@ struct Model {
 extension Command {
   fileprivate var isRenewal: Bool {
     switch self {
-    case .keepAlive, .renewLeases: true
+    case .keepAlive, .keepAliveWithGrants, .renewLeases: true
     default: false
     }
   }

@@ -1,0 +1,74 @@
+import ClusterSupport
+import Foundation
+import RoostClientCore
+import TestSupport
+import Testing
+@testable import RoostSimulation
+
+/// Tests that simulated clients recover, and that the checker notices if they don't.
+@Suite struct RecoverySimulationTests {
+  private static let second = SimulationPlan.second
+
+  /// Returns a plan in which the clients of every protocol use a member that becomes impaired.
+  private static func plan(with impairment: LifecyclePlan.Impairment) -> SimulationPlan {
+    var plan = SimulationPlan(faultFreeSeed: 1, duration: second).shortened()
+    for index in plan.clients.indices {
+      plan.clients[index].thinkTime = 0...2 * second
+      plan.clients[index].watchCount = 1
+    }
+    plan.addIncident(impairment)
+    plan.httpClients += plan.httpClients + plan.httpClients
+    for index in plan.httpClients.indices { plan.httpClients[index].thinkTime = 0...2 * second }
+    return plan
+  }
+
+  /// Returns a plan in which clients abandon lock requests inside a tiny window.
+  private static func planWithAbandonedLocks() -> SimulationPlan {
+    var plan = SimulationPlan(faultFreeSeed: 1, nodeCount: 1, duration: 3 * second)
+    for index in plan.clients.indices { plan.clients[index].hasSession = true }
+    plan.workload.queueCalls = 30
+    plan.workload.locks = 10
+    plan.workload.hasCarelessClients = true
+    plan.clientSettings.requestWindow = 2
+    return plan
+  }
+
+  @Test(.slow) func onlyKnownFailuresKeepClientsFromRecovering() throws {
+    let file = repositoryRoot.appendingPathComponent("Tests/known-failures.txt")
+    let knownFailures = try String(contentsOf: file, encoding: .utf8).split(separator: "\n")
+      .filter { $0.hasPrefix("simulator ") }
+      .map { String($0.trimmingPrefix("simulator ").prefix { $0 != ":" }) }
+    var fixed = Set(knownFailures)
+    func run(_ plan: SimulationPlan, reaching marks: CoverageMark...) {
+      var plan = plan
+      plan.knownFailures = Set(knownFailures)
+      let report = SimulatedCluster(plan, frontends: allFrontends).run()
+      ShortSimulation.expect(marks, in: report)
+      fixed.subtract(report.marks.keys)
+    }
+    for impairment in LifecyclePlan.Impairment.lasting {
+      run(Self.plan(with: impairment), reaching: .incidentEndured)
+    }
+    run(Self.planWithAbandonedLocks(), reaching: .cancelledInFlight, .cancelledInQueue)
+    #expect(fixed == [], "remove these from the list of known failures")
+  }
+
+  @Test func checkerAllowsOnlyBoundedTimeToRecover() {
+    var checker = RecoveryChecker(protocolName: "test", attemptTimeout: 5 * Self.second)
+    func problemCount(at seconds: UInt64) -> Int {
+      let now = seconds * Self.second
+      checker.didComplete(.write)
+      let problems = [
+        checker.didFail(.read, startedAt: now, at: now), checker.observeOrphans([7], at: now),
+      ]
+      return problems.count { $0 != nil }
+    }
+    #expect([0, 100].map(problemCount) == [0, 0], "the client can't reach a majority")
+    checker.didReachMajority(unhealthyCount: 1, at: 100 * Self.second)
+    #expect([110, 111].map(problemCount) == [0, 2])
+    checker.didComplete(.read)
+    #expect(problemCount(at: 112) == 1)
+    checker.interrupt()
+    #expect(problemCount(at: 200) == 0)
+  }
+}
