@@ -12,9 +12,6 @@ import contextlib
 import os
 import random
 import re
-import shutil
-import signal
-import socket
 import sys
 import time
 from pathlib import Path
@@ -29,7 +26,7 @@ sys.path[1:1] = [
 from checks import check_growth, test_checks
 from clients import PREFIX, Account
 from node_processes import RoostCluster, TLSFiles, wait_until
-from virtual_network import DistantCluster
+from secure_cluster import SecureCluster
 from workload import Workload
 
 CYCLES = 12
@@ -59,8 +56,8 @@ def disk_kibibytes(directory):
 class Endurance:
     def __init__(self, nodes, cycle_seconds):
         self.nodes, self.cycle_seconds, self.start = nodes, cycle_seconds, time.monotonic()
-        self.admin("setting", "set", "history-size", HISTORY_SIZE)
-        self.admin("user", "set", "app", f"write {PREFIX}", "write app/", "lock app/")
+        self.nodes.admin("setting", "set", "history-size", HISTORY_SIZE)
+        self.nodes.admin("user", "set", "app", f"write {PREFIX}", "write app/", "lock app/")
         nodes.kvctl("setup", "--client", "app")
         files = (nodes.setup / f"clients/app.{extension}" for extension in ("pem", "key"))
         self.account = Account(nodes.endpoints, TLSFiles(nodes.tls.ca, *files))
@@ -68,22 +65,19 @@ class Endurance:
         self.samples = collections.defaultdict(list)
         self.backup = nodes.home / "backup.roost"
 
-    def admin(self, *arguments):
-        return self.nodes.kvctl(*arguments, "--timeout", "120s")
-
     def sleep_until(self, cycles):
         time.sleep(max(self.start + cycles * self.cycle_seconds - time.monotonic(), 0))
 
     def run_cycle(self, number):
         faults = [self.kill, self.restart, self.freeze, self.partition]
-        procedures = {2: [self.rotate_certificates], 4: [self.replace_member]}
+        procedures = {2: [self.nodes.rotate_certificates], 4: [self.replace_member]}
         with self.workload.running():
             for action in random.sample(faults, len(faults)) + procedures.get(number, []):
                 report(f"cycle {number + 1}: {action.__name__}")
                 action()
                 self.nodes.wait_until_ready()
                 self.workload.wait_for_progress()
-            self.admin("backup", "create", self.backup)
+            self.nodes.admin("backup", "create", self.backup)
             self.nodes.kvctl("backup", "check", self.backup)
             self.sleep_until(number + 0.3)
         self.idle(number)
@@ -93,7 +87,7 @@ class Endurance:
     def choose_role(self, index):
         """Makes a node the leader in half of the cases, and returns its index."""
         leader = random.choice([index, (index + 1) % 3])
-        self.admin("member", "lead", str(leader + 1))
+        self.nodes.lead(leader)
         return index
 
     def outage(self):
@@ -105,40 +99,23 @@ class Endurance:
         self.nodes.start(RESTARTED)
 
     def restart(self):
-        process = self.nodes.processes[self.choose_role(RESTARTED)]
-        process.terminate()
-        assert process.wait(60) == 0, "the graceful shutdown failed"
+        self.nodes.stop(self.choose_role(RESTARTED))
         self.nodes.start(RESTARTED)
 
     def freeze(self):
-        process = self.nodes.processes[self.choose_role(random.randrange(3))]
-        process.send_signal(signal.SIGSTOP)
-        self.outage()
-        process.send_signal(signal.SIGCONT)
+        with self.nodes.freezing(self.choose_role(random.randrange(3))):
+            self.outage()
 
     def partition(self):
         with self.nodes.isolating(self.choose_role(random.randrange(3))):
             self.outage()
 
-    def served_certificate(self, endpoint):
-        host, port = endpoint.split(":")
-        connection = socket.create_connection((host, int(port)), timeout=60)
-        with self.account.context().wrap_socket(connection, server_hostname=host) as secured:
-            return secured.getpeercert(binary_form=True)
-
-    def rotate_certificates(self):
-        old = set(map(self.served_certificate, self.nodes.endpoints))
-        self.nodes.kvctl("setup", "--renew")
-        for endpoint in self.nodes.endpoints:
-            wait_until(lambda: self.served_certificate(endpoint) not in old, "a new certificate")
-
     def replace_member(self):
-        self.nodes.kill(RESTARTED)
-        shutil.rmtree(self.nodes.data(RESTARTED))
+        self.nodes.wipe(RESTARTED)
         self.nodes.start(RESTARTED)
         log = self.nodes.log(RESTARTED)
         wait_until(lambda: "member replace" in log.read_text(), "the empty member")
-        self.admin("member", "replace", str(RESTARTED + 1), "--yes")
+        self.nodes.admin("member", "replace", str(RESTARTED + 1), "--yes")
 
     def idle(self, number):
         """Sends no requests for the rest of the cycle, and checks what had to happen meanwhile."""
@@ -182,11 +159,11 @@ class Endurance:
                     self.samples[index, name].append(value)
 
     def check_restore(self):
-        self.admin("backup", "create", self.backup)
+        self.nodes.admin("backup", "create", self.backup)
         query = "get", "--prefix", PREFIX, "-o", "jsonl"
         with RoostCluster(1, FLAGS, init_flags=["--restore", self.backup]) as restored:
             keys = restored.kvctl(*query, "--endpoints", f"unix:{restored.data(0)}/admin.socket")
-        assert keys and keys == self.admin(*query), "the backup has other keys"
+        assert keys and keys == self.nodes.admin(*query), "the backup has other keys"
 
     def check_logs(self):
         for index in range(3):
@@ -213,7 +190,7 @@ def main():
     test_checks()
     is_full = options.minutes == FULL_MINUTES
     flags = FLAGS if is_full else [*FLAGS, "--scrub-interval", "30s"]
-    with DistantCluster(3, lambda *_: 0.002, flags=flags, is_secure=True) as nodes:
+    with SecureCluster(flags, round_trip=0.002) as nodes:
         run = Endurance(nodes, options.minutes * 60 / CYCLES)
         for number in range(CYCLES):
             run.run_cycle(number)

@@ -5,9 +5,12 @@ netem. The caller must be root in a network namespace of its own, which becomes 
 """
 
 import contextlib
+import ctypes
+import errno
 import fcntl
 import heapq
 import itertools
+import math
 import multiprocessing
 import os
 import random
@@ -21,6 +24,7 @@ from node_processes import RoostCluster, spawn, wait_until
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 CLIENT = 99
+PORT = 7400
 
 
 def address(host):
@@ -33,8 +37,8 @@ def open_device(host):
     return device
 
 
-def relay(devices, round_trip, loss, isolated):
-    """Forwards IPv4 packets until the parent exits. The clients' links have no delay or loss."""
+def relay(devices, delays, loss):
+    """Forwards IPv4 packets until the parent exits. The caller's links have no loss."""
     hosts = {device: host for host, device in devices.items()}
     queue, order, parent = [], itertools.count(), os.getppid()
     while os.getppid() == parent:
@@ -44,67 +48,111 @@ def relay(devices, round_trip, loss, isolated):
             source, target = hosts[device], packet[19] - 1
             if packet[0] >> 4 != 4 or target not in devices:
                 continue
-            if CLIENT in (source, target):
-                os.write(devices[target], packet)
-            elif isolated.value not in (source, target) and random.random() >= loss:
-                arrival = time.monotonic() + round_trip(source, target) / 2
-                heapq.heappush(queue, (arrival, next(order), target, packet))
+            delay = delays[source][target]
+            if delay < math.inf and (CLIENT in (source, target) or random.random() >= loss):
+                heapq.heappush(queue, (time.monotonic() + delay, next(order), target, packet))
         while queue and queue[0][0] <= time.monotonic():
             _, _, target, packet = heapq.heappop(queue)
-            os.write(devices[target], packet)
+            try:
+                os.write(devices[target], packet)
+            except OSError as error:
+                # The device is down while its host boots.
+                if error.errno != errno.EIO:
+                    raise
+
+
+class Network:
+    """Hosts that are numbered from 0, and are `round_trip(host, other)` seconds apart."""
+
+    def __init__(self, size, round_trip, loss=0, mtu=1500):
+        self.mtu, self.holders = mtu, {}
+        devices = {host: open_device(host) for host in [*range(size), CLIENT]}
+        self.configure(CLIENT)
+        for host in range(size):
+            self.boot(host)
+        context = multiprocessing.get_context("fork")
+        self.delays = context.RawArray(ctypes.c_double * (CLIENT + 1), CLIENT + 1)
+        for host, other in itertools.permutations(range(size), 2):
+            self.delays[host][other] = round_trip(host, other) / 2
+        context.Process(target=relay, args=(devices, self.delays, loss), daemon=True).start()
+
+    def boot(self, host):
+        """Gives a host a new namespace, which knows nothing of its earlier connections."""
+        holder = spawn(["unshare", "--net", "sleep", "infinity"])
+        name = Path(f"/proc/{holder.pid}/comm")
+        wait_until(lambda: name.read_text() == "sleep\n", "a namespace")
+        owner = host if host in self.holders else CLIENT
+        self.run(owner, f"ip link set wan{host} netns {holder.pid}")
+        self.holders[host] = holder
+        self.configure(host)
+
+    def configure(self, host):
+        self.run(host, f"ip address add {address(host)}/24 dev wan{host}")
+        self.run(host, f"ip link set wan{host} mtu {self.mtu} txqueuelen 5000 up")
+        self.run(host, "ip link set lo up")
+
+    def namespace(self, host):
+        return Path(f"/proc/{self.holders[host].pid}/ns/net")
+
+    def enter(self, host):
+        return [] if host == CLIENT else ["nsenter", f"--net={self.namespace(host)}"]
+
+    def run(self, host, command):
+        subprocess.run(self.enter(host) + command.split(), check=True)
+
+    def set_distance(self, hosts, others, round_trip):
+        """Changes the links between two groups of hosts, and returns their previous delays."""
+        links = [*itertools.product(hosts, others), *itertools.product(others, hosts)]
+        saved = {(source, target): self.delays[source][target] for source, target in links}
+        for source, target in links:
+            self.delays[source][target] = round_trip / 2
+        return saved
+
+    @contextlib.contextmanager
+    def delaying(self, hosts, others, round_trip):
+        saved = self.set_distance(hosts, others, round_trip)
+        try:
+            yield
+        finally:
+            for (source, target), delay in saved.items():
+                self.delays[source][target] = delay
+
+    def separating(self, hosts, others):
+        """Drops the packets between two groups of hosts."""
+        return self.delaying(hosts, others, math.inf)
 
 
 class DistantMembers:
     """A mixin for a cluster whose members are `round_trip(index, other)` seconds apart."""
 
-    def __init__(self, size, round_trip, loss=0, mtu=1500, **options):
-        endpoints = [f"{address(index)}:7400" for index in range(size)]
-        super().__init__(size, endpoints=endpoints, **options)
-        devices = {host: open_device(host) for host in [*range(size), CLIENT]}
-        self.holders = [spawn(["unshare", "--net", "sleep", "infinity"]) for _ in range(size)]
-        for index, holder in enumerate(self.holders):
-            name = Path(f"/proc/{holder.pid}/comm")
-            wait_until(lambda: name.read_text() == "sleep\n", "a namespace")
-            self.run(CLIENT, f"ip link set wan{index} netns {holder.pid}")
-        for host in devices:
-            self.run(host, f"ip address add {address(host)}/24 dev wan{host}")
-            self.run(host, f"ip link set wan{host} mtu {mtu} txqueuelen 5000 up")
-            self.run(host, "ip link set lo up")
-        context = multiprocessing.get_context("fork")
-        self.isolated = context.RawValue("i", -1)
-        arguments = devices, round_trip, loss, self.isolated
-        context.Process(target=relay, args=arguments, daemon=True).start()
+    def __init__(self, size, round_trip, loss=0, mtu=1500, spare_hosts=0, **options):
+        super().__init__(size, endpoints=list(map(self.endpoint, range(size))), **options)
+        self.network = Network(size + spare_hosts, round_trip, loss, mtu)
+        # The host of each member.
+        self.hosts = list(range(size))
 
-    @contextlib.contextmanager
+    def endpoint(self, index):
+        return f"{address(index)}:{PORT}"
+
     def isolating(self, index):
         """Drops the packets between a member and the others. Clients can still reach it."""
-        self.isolated.value = index
-        try:
-            yield
-        finally:
-            self.isolated.value = -1
-
-    def enter(self, host):
-        return [] if host == CLIENT else ["nsenter", f"--net=/proc/{self.holders[host].pid}/ns/net"]
-
-    def run(self, host, command):
-        subprocess.run(self.enter(host) + command.split(), check=True)
+        return self.network.separating([self.hosts[index]], self.hosts)
 
     def command(self, index):
-        return [*self.enter(index), *super().command(index)]
+        return [*self.network.enter(self.hosts[index]), *super().command(index)]
 
     def limit_bandwidth(self, megabits):
         """Limits what each member sends in total."""
         burst = max(32_000, megabits * 1000)
-        for index in range(len(self.holders)):
-            self.run(
+        for index in self.hosts:
+            self.network.run(
                 index,
                 f"tc qdisc add dev wan{index} root tbf rate {megabits}mbit "
                 f"burst {burst} latency 50ms",
             )
 
     def received_bytes(self, index):
-        table = Path(f"/proc/{self.holders[index].pid}/net/dev").read_text()
+        table = Path(f"/proc/{self.network.holders[index].pid}/net/dev").read_text()
         return int(table.split(f"wan{index}:")[1].split()[0])
 
 
