@@ -240,6 +240,12 @@ let package = Package(
       path: "Tests/Extended/TrapNode",
       swiftSettings: settings
     ),
+    .executableTarget(
+      name: "incidentapp",
+      dependencies: dependencies(["Node", "Recipes"]),
+      path: "Tests/Extended/IncidentApp",
+      swiftSettings: settings
+    ),
   ]
 )
 

@@ -92,7 +92,8 @@ jobs:
       ROOST_REQUIRE_ALL: 1
     container:
       image: swift:6.3-bookworm
-      # The deploy stage runs containers of its own, and limits needs cgroups and loop devices.
+      # The deploy stage runs containers of its own, limits needs cgroups and loop devices, and
+      # incidents needs namespaces and loop devices.
       options: --init --privileged --cgroupns=host --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5

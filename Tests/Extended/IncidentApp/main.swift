@@ -1,0 +1,45 @@
+// The Swift applications of the incidents stage (Tests/Interop/incidents). They use only public
+// API, and read the client's settings from the environment.
+//
+// usage: incidentapp lock|election|queue|mirror
+//        incidentapp embedded ID CLUSTER ADDRESS TLS-DIRECTORY DATA-DIRECTORY
+//
+// A number on standard input starts that many concurrent lock calls.
+
+import RoostNode
+
+func startNode(_ arguments: [String]) async throws -> ClusterNode {
+  guard arguments.count == 5, let id = MemberID(arguments[0]), let cluster = UInt64(arguments[1])
+  else { fatalError("invalid arguments: \(arguments)") }
+  var configuration = NodeConfiguration(
+    id: id,
+    cluster: RoostClusterID(cluster),
+    peers: [id: arguments[2]],
+    dataDirectory: arguments[4]
+  )
+  configuration.listen = "0.0.0.0" + arguments[2].drop { $0 != ":" }
+  configuration.tls = NodeTLS(
+    certificate: arguments[3] + "/node.pem",
+    key: arguments[3] + "/node.key",
+    authority: arguments[3] + "/ca.pem"
+  )
+  configuration.timing.election = .seconds(1)
+  configuration.limits.segmentBytes = 16 << 20
+  configuration.limits.busyPollDuration = .zero
+  configuration.log = { print("node:", $0, $1) }
+  return try await ClusterNode(configuration)
+}
+
+let role = CommandLine.arguments[1]
+var configuration = ClientConfiguration.fromEnvironment()
+configuration.hooks.event = { print("client:", $0) }
+let node = role == "embedded" ? try await startNode(Array(CommandLine.arguments[2...])) : nil
+let cluster = try node?.client(configuration) ?? ClusterClient(configuration)
+let application = Application(cluster: cluster, role: role)
+
+Task.detached { [application] in
+  do { try await application.run() } catch { print("fatal", error) }
+}
+while let count = readLine().flatMap({ Int($0) }) {
+  Task.detached { [application] in await application.lockConcurrently(count: count) }
+}

@@ -1,0 +1,195 @@
+#!/usr/bin/env python3
+"""Keeps real clients running through incidents, and checks that each of them recovers.
+
+Every incident has its own cluster and clients, in its own network, mount, and process namespaces.
+Needs root, and the programs that `.ci/run incidents` installs.
+"""
+
+import argparse
+import fnmatch
+import json
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "support"))
+
+from applications import CLIENTS, SWIFT_PROGRAM
+from controls import CONTROLS
+from deployment import HOSTS, Deployment, run
+from incidents import INCIDENTS
+from node_processes import BIN, ROOT, spawn
+from progress import classify, test_decisions
+from trial import Trial, report
+
+KNOWN_FAILURES = ROOT / "Tests/known-failures.txt"
+CONTROL_FAILURES = Path(__file__).with_name("control-failures.txt")
+INCIDENT_SECONDS = 600
+STAGE_SECONDS = 3600
+# The kernel removes every process, mount, and device when tini exits. The signal isn't SIGKILL,
+# because a frozen file system must be thawed first.
+ISOLATION = "unshare --net --ipc --pid --mount-proc --kill-child=TERM tini --".split()
+LEGEND = f"""\
+A number is the longest recovery time in seconds, during the incident or after it.
+known    failed, and is listed in {KNOWN_FAILURES.relative_to(ROOT)}
+control  failed, as it does against real etcd or Redis ({CONTROL_FAILURES.name})
+FAILED   failed, and isn't listed
+FIXED    passed, so its entry must be removed
+ERROR    the incident couldn't be run"""
+
+
+def read_entries(path, first_words):
+    """Returns the first three words of each line of the form `WORD CLIENT INCIDENT: reason`."""
+    entries = set()
+    for line in path.read_text().splitlines():
+        if line.partition(" ")[0] in first_words:
+            match = re.fullmatch(r"(\S+) (\S+) (\S+): \S.*", line)
+            if not match or match[2] not in CLIENTS or match[3] not in INCIDENTS:
+                sys.exit(f"{path}: invalid entry: {line}")
+            entries.add(match.groups())
+    return entries
+
+
+def run_isolated(options, shared):
+    """Runs one incident inside its namespaces, and saves the results."""
+    logs, incident = options.logs, INCIDENTS[options.incidents[0]]
+
+    def time_out(*_):
+        raise RuntimeError(f"the incident took more than {INCIDENT_SECONDS} s")
+
+    signal.signal(signal.SIGALRM, time_out)
+    signal.alarm(INCIDENT_SECONDS)
+    run("mount", "-t", "tmpfs", "incident", "/dev/shm")
+    tempfile.tempdir = "/dev/shm"
+    with CONTROLS.get(options.control, Deployment)(logs) as nodes:
+        clients = {name: CLIENTS[name] for name in options.clients}
+        excused = {(phase, client) for phase, client, name in shared if name in options.incidents}
+        trial = Trial(nodes, incident, clients, set() if options.control else excused)
+        try:
+            trial.prepare()
+            incident.run(trial, nodes)
+            nodes.wait_until_ready()
+            trial.judge("after")
+            nodes.check_running()
+            (logs / "results.json").write_text(json.dumps(trial.results, indent=2))
+        finally:
+            for host in HOSTS:
+                trial.abandon(host)
+                nodes.kill_processes(host)
+
+
+def start_incident(name, options):
+    logs = options.logs / name
+    shutil.rmtree(logs, ignore_errors=True)
+    logs.mkdir(parents=True)
+    command = ["env", f"ROOST_BIN={BIN.resolve()}", f"ROOST_INCIDENT_APP={SWIFT_PROGRAM}"]
+    command += [*ISOLATION, sys.executable, __file__, "--isolated", "--logs", logs]
+    command += ["--incidents", name, "--clients", ",".join(options.clients)]
+    command += ["--control", options.control] if options.control else []
+    with open(logs / "incident.log", "w") as log:
+        return spawn(command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True)
+
+
+def run_incidents(options):
+    """Returns the results of the incidents that finished. The others stop when this script does."""
+    waiting, running, results = list(options.incidents), {}, {}
+    next_start, deadline = 0, time.monotonic() + STAGE_SECONDS
+    while (waiting or running) and time.monotonic() < deadline:
+        if waiting and len(running) < options.jobs and time.monotonic() >= next_start:
+            name = waiting.pop(0)
+            running[name] = start_incident(name, options)
+            # Starting the clients takes most of an incident's CPU time.
+            next_start = time.monotonic() + len(options.clients)
+        for name in [name for name, process in running.items() if process.poll() is not None]:
+            logs = options.logs / name
+            if running.pop(name).returncode == 0:
+                results[name] = json.loads((logs / "results.json").read_text())
+                report(f"{name}: finished")
+            else:
+                report(f"{name}: ERROR\n{(logs / 'incident.log').read_text()[-2000:]}")
+        time.sleep(0.5)
+    if waiting or running:
+        report(f"timed out after {STAGE_SECONDS} s")
+    return results
+
+
+def print_table(cells, options):
+    """Prints the incidents as columns, in parts that fit in 100 characters."""
+    for start in range(0, len(options.incidents), 8):
+        part = options.incidents[start : start + 8]
+        print()
+        for number, name in enumerate(part):
+            print(" " * 21 + "|       " * number + name)
+        for client in options.clients:
+            print(f"{client:21}" + "".join(f"{cells[client, name]:8}" for name in part).rstrip())
+    print(f"\n{LEGEND}")
+
+
+def evaluate(results, known, shared, options):
+    """Returns the text of each cell, and prints the reason for each failure of Roost's own."""
+    cells = {(client, name): "ERROR" for client in options.clients for name in options.incidents}
+    for client, name in [cell for cell in cells if cell[1] in results]:
+        phases = results[name][client]
+        failures = {phase: text for phase, text in phases.items() if isinstance(text, str)}
+        shared_phases = {phase for phase in phases if (phase, client, name) in shared}
+        if options.control:
+            label = classify(failures, shared_phases, is_known=False)
+            label = "FIXED" if shared_phases - set(failures) else label
+        else:
+            label = classify(failures, shared_phases, ("incidents", client, name) in known)
+        cells[client, name] = label or f"{max(phases.values()):.0f}"
+        for phase in [phase for phase in failures if phase not in shared_phases]:
+            print(f"{label}: {phase} {client} {name}: {failures[phase][:200]}")
+    return cells
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for flag, table in ("--clients", CLIENTS), ("--incidents", INCIDENTS):
+
+        def select(text, table=table):
+            matches = [fnmatch.filter(table, pattern) for pattern in text.split(",")]
+            if not all(matches):
+                raise argparse.ArgumentTypeError(f"choose from {', '.join(table)}")
+            return list(dict.fromkeys(sum(matches, [])))
+
+        help = f"comma-separated names or glob patterns (default: {', '.join(table)})"
+        parser.add_argument(flag, type=select, default="*", help=help)
+    parser.add_argument("--control", choices=CONTROLS, help="test this server instead of Roost")
+    parser.add_argument("--jobs", type=int, default=3, help="incidents at a time (default: 3)")
+    parser.add_argument("--logs", type=Path, help="default: a new directory in .build/ci")
+    parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.control:
+        options.clients = [c for c in options.clients if CLIENTS[c].control == options.control]
+        if not options.clients:
+            parser.error(f"none of the clients uses {options.control}")
+    if not options.logs:
+        (ROOT / ".build/ci").mkdir(parents=True, exist_ok=True)
+        options.logs = Path(tempfile.mkdtemp(prefix="incidents-", dir=ROOT / ".build/ci"))
+    return options
+
+
+def main():
+    options = parse_options()
+    shared = read_entries(CONTROL_FAILURES, ["during", "after"])
+    if options.isolated:
+        return run_isolated(options, shared)
+    test_decisions()
+    known = read_entries(KNOWN_FAILURES, ["incidents"])
+    report(f"logging to {options.logs}")
+    cells = evaluate(run_incidents(options), known, shared, options)
+    print_table(cells, options)
+    if unexpected := [f"{text} {' '.join(cell)}" for cell, text in cells.items() if text.isupper()]:
+        sys.exit(f"\nunexpected results: {', '.join(unexpected)}")
+    report("passed")
+
+
+if __name__ == "__main__":
+    main()

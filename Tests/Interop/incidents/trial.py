@@ -1,0 +1,187 @@
+"""Runs the clients through one incident, and measures their recovery."""
+
+import contextlib
+import os
+import re
+import subprocess
+import threading
+import time
+import traceback
+
+from deployment import AFFECTED, APPLICATIONS, HEALTHY, THIRD, VOTERS
+from node_processes import REQUEST_ERRORS, spawn
+from progress import MAX_PAUSE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS, Progress
+from virtual_network import address
+
+# The harness keeps writing the time to this key, so its value shows how current a view is.
+CLOCK_KEY = "app/clock/now"
+POLL_SECONDS = 1
+# Longer than any client's TTL, because until then a client that is stuck can appear to work.
+MIN_PHASE_SECONDS = 22
+START_SECONDS = 180
+
+
+def report(message, file=None):
+    print(time.strftime("%H:%M:%S"), message, file=file, flush=True)
+
+
+class Application:
+    """Runs a client's function on a thread, and records the outcomes that it reports."""
+
+    def __init__(self, trial, client, name, host):
+        self.trial, self.nodes = trial, trial.nodes
+        self.client, self.name, self.host = client, name, host
+        self.progress, self.is_running, self.process = Progress(), True, None
+        self.log = open(self.nodes.logs / f"{name}.log", "a")
+        threading.Thread(target=self.run, daemon=True).start()
+
+    def run(self):
+        try:
+            self.trial.clients[self.client].run(self)
+        except Exception:
+            if self.is_running:
+                self.trial.harness_errors.append(traceback.format_exc())
+        self.record(f"fatal exited: {self.last_message()}")
+
+    def read_log(self):
+        with open(self.log.name, errors="replace") as log:
+            return log.read()
+
+    def last_message(self):
+        """Returns the last line on standard error, which unlike the records has no timestamp."""
+        return "".join(re.findall(r"(?m)^(?!\d\d:).+", self.read_log())[-1:])
+
+    def start(self, *command, **options):
+        """Starts a process on the application's host, with the user's settings for Roost."""
+        assert self.is_running, "the host is off"
+        settings = [
+            f"ROOST_HOME={self.nodes.home}/no-profile",
+            f"ROOST_ENDPOINTS={','.join(map(self.nodes.endpoint, VOTERS))}",
+            f"ROOST_TLS_CA={self.nodes.tls.ca}",
+            f"ROOST_TOKEN_FILE={self.nodes.token_file}",
+        ]
+        options = {"stdout": subprocess.PIPE, "stderr": self.log, "text": True} | options
+        command = [*self.nodes.network.enter(self.host), "env", *settings, *command]
+        self.process = spawn(command, stdin=subprocess.PIPE, **options)
+        return self.process
+
+    def follow(self, *command):
+        """Runs a process, and records each line of its output."""
+        for line in self.start(*command).stdout:
+            self.record(line.strip())
+
+    def record(self, line):
+        """Handles `ok`, `error REASON`, `fatal REASON`, or a value of the clock key."""
+        report(line, self.log)
+        now, (word, _, rest) = time.monotonic(), line.partition(" ")
+        if word == "ok" or (word == "clock" and now - float(rest) <= MAX_PAUSE_SECONDS):
+            self.progress.succeed(now)
+        elif word in ("error", "fatal"):
+            self.progress.fail(rest, is_fatal=word == "fatal")
+
+    def poll(self, process):
+        """Yields at intervals while a process runs."""
+        while process.poll() is None:
+            yield
+            time.sleep(POLL_SECONDS)
+
+
+class Trial:
+    def __init__(self, nodes, incident, clients, excused):
+        """`excused` has the pairs of a phase and a client that aren't worth waiting for."""
+        self.incident, self.excused = incident, excused
+        self.nodes, self.clients, self.applications = nodes, clients, {}
+        # For each client and phase, the recovery time in seconds, or the reason for the failure.
+        self.results = {name: {} for name in clients}
+        # The keys are those that a healthy member lists, or none during an outage.
+        self.keys, self.harness_errors = [], []
+        self.has_begun, self.judged_phase_count = False, 0
+        # A watch may fail to log in while the clients start, and must restart after a restore.
+        self.may_restart_watches = True
+
+    def observe(self):
+        while True:
+            try:
+                self.nodes.put(CLOCK_KEY, f"clock {time.monotonic():.1f}", timeout=3)
+                self.keys = self.nodes.keys(timeout=3)
+            except REQUEST_ERRORS:
+                self.keys = []
+            time.sleep(1.5)
+
+    def start(self, clients, host=APPLICATIONS):
+        for client in clients:
+            row = self.clients[client]
+            for name in [client, *(f"{client}-{copy}" for copy in range(2, row.copies + 1))]:
+                self.applications[name] = Application(self, client, name, row.host or host)
+            # Starting all at once would starve the members on a small machine.
+            time.sleep(0.3)
+
+    def abandon(self, host):
+        """Stops following the applications on a host, and returns their clients' names."""
+        abandoned = [app for app in self.applications.values() if app.host == host]
+        for app in abandoned:
+            self.applications.pop(app.name).is_running = False
+        return list(dict.fromkeys(app.client for app in abandoned))
+
+    @contextlib.contextmanager
+    def reaching_only_affected_member(self):
+        routes = [f"unreachable {address(host)}" for host in (HEALTHY, THIRD)]
+        for route in routes:
+            self.nodes.network.run(APPLICATIONS, f"ip route add {route}")
+        yield
+        for route in routes:
+            self.nodes.network.run(APPLICATIONS, f"ip route delete {route}")
+
+    def prepare(self):
+        """Connects every client to the affected member, even one that picks a member at random."""
+        self.nodes.create()
+        # gRPC uses the connection that is ready first, which would otherwise be left to chance.
+        self.nodes.network.set_distance([APPLICATIONS], [HEALTHY, THIRD], round_trip=0.04)
+        # Sentinel clients connect only to the leader.
+        self.nodes.lead(AFFECTED)
+        threading.Thread(target=self.observe, daemon=True).start()
+        with self.reaching_only_affected_member():
+            self.start(self.clients)
+            self.require_progress()
+        self.nodes.lead(self.incident.leader)
+        self.require_progress()
+        assert self.nodes.leader() == self.incident.leader, "the leader changed before the incident"
+        self.has_begun, self.may_restart_watches = True, False
+        report(f"the incident begins, at a load average of {os.getloadavg()[0]:.1f}")
+
+    def require_progress(self):
+        results = self.measure(set(self.applications), 0, START_SECONDS, steady_seconds=4)
+        failures = {name: result for name, result in results.items() if isinstance(result, str)}
+        assert not failures, f"clients failed before the incident: {failures}"
+
+    def judge(self, phase):
+        """Requires every client to recover, counting from now."""
+        report(f"judging the phase '{phase}'")
+        self.judged_phase_count += 1
+        apps = self.applications.values()
+        awaited = {app.name for app in apps if (phase, app.client) not in self.excused}
+        results = self.measure(awaited, MIN_PHASE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS)
+        report(results)
+        for client in self.clients:
+            copies = [results[app.name] for app in apps if app.client == client]
+            failures = [result for result in copies if isinstance(result, str)]
+            self.results[client][phase] = failures[0] if failures else max(copies)
+
+    def measure(self, awaited, min_seconds, recovery_seconds, steady_seconds):
+        start, times = time.monotonic(), {}
+        pending = {name: app.progress for name, app in self.applications.items()}
+        time.sleep(min_seconds)
+        while True:
+            now = time.monotonic()
+            for name, progress in list(pending.items()):
+                times[name] = progress.recovery_time(start, now, steady_seconds)
+                if times[name] is not None or progress.has_ended:
+                    del pending[name]
+            if awaited.isdisjoint(pending) or now > start + recovery_seconds + steady_seconds:
+                break
+            time.sleep(POLL_SECONDS)
+        assert not self.harness_errors, self.harness_errors[0]
+        for name, app in self.applications.items():
+            if times[name] is None or app.progress.has_ended:
+                times[name] = app.progress.last_error or "no progress, and no error"
+        return times
