@@ -14,8 +14,8 @@ import Testing
     servers.crash(followers[0])
     let endpoints = servers.endpoints
     // Until the survivor detects the leader loss, it may forward a put to the dead leader.
-    try await eventually({ try ShellCommand("kvctl status -o table", endpoints: endpoints) }) {
-      $0.output.hasPrefix("No leader")
+    try await eventually({ try ShellCommand("kvctl put k v", endpoints: endpoints) }) {
+      $0.code == 6
     }
     let put = try ShellCommand("kvctl put k v -o json", endpoints: endpoints)
     #expect(put.code == 6 && put.standardError.contains(#""outcome":"notExecuted""#), "\(put)")
