@@ -37,6 +37,19 @@ import Testing
     try await test.cluster.withLockIfFree("a") { _ in true } ?? false
   }
 
+  /// After the first transfer, the client's node is a follower, which loses the leader's reply.
+  @Test func transferToAnyMemberSucceedsDespiteLostReply() async throws {
+    try await TestCluster.with(members: 3) { test in
+      for _ in 0..<4 {
+        await test.advance(by: .seconds(1))
+        let leader = await test.leader()
+        try await test.cluster.admin.transferLeadership()
+        await test.advance(by: .seconds(1))
+        #expect(await test.leader() != leader)
+      }
+    }
+  }
+
   @Test(arguments: [TestCluster.ClientFault.disconnect, .freeze])
   func briefFaultKeepsLock(fault: TestCluster.ClientFault) async throws {
     try await TestCluster.with(members: 1) { test in

@@ -54,14 +54,15 @@ import Testing
   }
 
   /// A follower loses the reply to a successful transfer, so its client has to retry.
-  @Test(arguments: 0..<3) func transferToAnyMemberSucceedsThroughEveryNode(index: Int) throws {
+  @Test(arguments: 0..<3) func retriedTransferToAnyMemberSparesNextLeader(index: Int) throws {
     var cluster = ReplicaCluster(3)
     let leader = try cluster.elect()
     cluster.run(for: .milliseconds(500))
     let term = cluster.replicas[leader].consensus.term
     _ = cluster.administer(.transferLeadership(.zero, term: term), at: index, 1)
     let reply = cluster.administer(.transferLeadership(.zero, term: term), at: index, 2)
-    #expect(reply == .done && cluster.replicas[leader].consensus.term.rawValue == term.rawValue + 1)
+    #expect(reply == .failure(Failure(.clusterStateChanged, detail: term.rawValue + 1)))
+    #expect(cluster.replicas[leader].consensus.term.rawValue == term.rawValue + 1)
     #expect(!cluster.replicas[leader].consensus.isLeader)
   }
 }
