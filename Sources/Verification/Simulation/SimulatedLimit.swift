@@ -51,6 +51,8 @@ package struct SimulatedLimit {
       Self("leases per renewal", \.clientSettings.leasesPerRenewal, 1...2),
       Self("unread watch bytes", \.clientSettings.watchByteBudget, 50...500),
       Self("one-shot lifetime", \.clientSettings.oneShotLifetime, milliseconds: 500...3000),
+      Self("keys per claim", \.stateLimits.claimKeys, 1...3),
+      Self("spare timers", \.stateLimits.spareTimers, 0...2),
     ]
   }
 

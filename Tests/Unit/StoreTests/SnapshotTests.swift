@@ -51,6 +51,8 @@ extension StateLimits {
   // Invariants: E4, A13, D11.
   @Test(arguments: UInt64(1)...scaled(1, full: 12))
   func restoredStateBehavesLikeOriginal(seed: UInt64) throws {
+    let limitCount = Mirror(reflecting: StateLimits()).children.count
+    #expect(StateLimits().encoded().count == 8 * limitCount, "a snapshot must store every limit")
     var workload = RandomWorkload(seed: seed)
     var original = Driver(limits: seed % 2 == 0 ? .tiny : StateLimits())
     var restored = original

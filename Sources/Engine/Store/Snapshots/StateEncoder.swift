@@ -479,6 +479,7 @@ extension StateLimits: WireCodable {
       \.replyBytes,
       \.oneShotBytes, \.totalStoredReplyBytes,
       \.scanKeys, \.cleanupSteps, \.pageKeys, \.pageBytes, \.maxListItems, \.minCompactionBytes,
+      \.claimKeys, \.spareTimers,
     ]
   }
 
