@@ -186,7 +186,8 @@ extension Server {
     // The backup may have expired or been lost in a restart.
     var budget = WorkBudget(limit: settings.backupPartWork)
     let reply = backups.part(of: id, from: offset, encoded: encoded, now: now, &budget)
-    charge(budget.spent, to: ConnectionID(token: client.connection))
+    let connection = ConnectionID(token: client.connection)
+    if hasConnection(connection) { charge(budget.spent, to: connection) }
     if case .failure(let failure)? = reply {
       let reason = String(decoding: failure.bytes, as: UTF8.self)
       log(.error, "backup failed: \(reason)")

@@ -244,6 +244,9 @@ final class NodeDriver {
     loop.setAllowsBusyPolling(!server.isAnsweringProbes)
     let next = server.endTurn(nanoseconds: SystemClock.monotonicNanoseconds() - start)
     guard let next, failure == nil else { return nil }
+    if faults?.checksInvariants == true, let violation = server.invariantViolation {
+      fatalError(violation)
+    }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)
   }
 

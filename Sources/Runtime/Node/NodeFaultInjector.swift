@@ -8,6 +8,7 @@ import RoostReplica
 /// - `cut ADDRESS ...`: Blocks outbound connections to these members. Inbound connections are
 ///   unaffected, so configure both sides for a full partition.
 /// - `disk MILLISECONDS`: Delays the start of each storage request.
+/// - `check`: Checks the server's invariants after each turn, and traps if one is broken.
 ///
 /// Faults can't be configured over the network, and a node started without a fault file never
 /// injects any.
@@ -18,6 +19,7 @@ struct NodeFaultInjector {
   private let path: [UInt8]
   private var nextPollAt: UInt64 = 0
   private var diskDelay: UInt64 = 0
+  private(set) var checksInvariants = false
   private(set) var blockedAddresses: Set<String> = []
   /// The delayed storage requests, in submission order.
   private var delayedRequests: [(due: UInt64, work: StorageRequest)] = []
@@ -29,7 +31,7 @@ struct NodeFaultInjector {
     guard now >= nextPollAt else { return false }
     nextPollAt = now + Self.pollInterval
     let previous = blockedAddresses
-    (blockedAddresses, diskDelay) = ([], 0)
+    (blockedAddresses, diskDelay, checksInvariants) = ([], 0, false)
     // A missing file means that there are no faults.
     let text = (try? WholeFile.read(path, limit: Self.maxFileSize)) ?? nil
     for line in String(decoding: text ?? [], as: UTF8.self).split(separator: "\n") {
@@ -37,6 +39,7 @@ struct NodeFaultInjector {
       switch fields.first {
       case "cut": blockedAddresses.formUnion(fields.dropFirst().map(String.init))
       case "disk": diskDelay = (fields.dropFirst().first.flatMap { UInt64($0) } ?? 0) * 1_000_000
+      case "check": checksInvariants = true
       default: break
       }
     }

@@ -41,7 +41,8 @@ final class NodeProcess: FuzzTarget {
         openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node \
           -addext "subjectAltName=IP:$host" -addext extendedKeyUsage=serverAuth,clientAuth \
           -keyout "$tls/node.key" -out "$tls/node.pem"; } &&
-      exec "$@" --data-dir "$home/data" --tls-ca "$tls/node.pem" \
+      echo check >"$home/faults" &&
+      exec "$@" --data-dir "$home/data" --fault-file "$home/faults" --tls-ca "$tls/node.pem" \
         --tls-certificate "$tls/node.pem" --tls-key "$tls/node.key"
     """
   /// Writes `chain.pem` in a directory: a user's certificate, and then the Base64 arguments.

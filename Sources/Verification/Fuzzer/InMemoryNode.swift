@@ -87,6 +87,10 @@ package struct InMemoryNode: Sendable {
       perform(step)
       observe(step, &server)
     }
+    // Checking a crowd after every turn would take quadratic time.
+    if openIDs.count <= 32, let violation = server.invariantViolation {
+      preconditionFailure(violation)
+    }
   }
 
   private mutating func close(_ id: ConnectionID) {

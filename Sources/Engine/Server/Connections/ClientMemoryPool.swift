@@ -19,7 +19,7 @@ struct AccountID: Hashable, Sendable {
 }
 
 /// The memory that is charged for one connection.
-struct MemoryCharge: Sendable {
+struct MemoryCharge: Equatable, Sendable {
   var account = AccountID.members
   /// The memory that stays until the client releases it, such as TLS state and watches.
   var stateByteCount = 0
@@ -134,6 +134,22 @@ struct ClientMemoryPool: Sendable {
   private mutating func countConnections(_ count: Int, in id: AccountID) {
     accounts[id.index].connectionCount += count
     if !isAdmin(id) { ordinaryConnectionCount += count }
+  }
+
+  /// Returns how the accounts differ from the sum of all charges, or `nil` if they don't.
+  func imbalance(with charges: [MemoryCharge]) -> String? {
+    var rest = self
+    for charge in charges {
+      rest.update(from: charge, to: MemoryCharge(account: charge.account))
+      rest.countConnections(-1, in: charge.account)
+    }
+    for (index, account) in rest.accounts.enumerated() {
+      let count = AccountID(index: index).isUser ? account.connectionCount : 0
+      let excess = (count, state: account.stateByteCount, buffers: account.bufferByteCount)
+      if excess != (0, 0, 0) { return "account \(index) exceeds its charges by \(excess)" }
+    }
+    let excess = (rest.ordinaryConnectionCount, state: rest.stateByteCount, buffers: rest.byteCount)
+    return excess == (0, 0, 0) ? nil : "the pool exceeds its charges by \(excess)"
   }
 
   // MARK: State

@@ -62,10 +62,21 @@ struct ConnectionTable: Sendable {
   /// the read throughput.
   subscript(id: ConnectionID) -> Connection {
     @inline(__always) _read {
+      checkGeneration(of: id)
       let span = slots.span
       yield span[id.slot]
     }
-    @inline(__always) _modify { yield &slots[id.slot] }
+    @inline(__always) _modify {
+      checkGeneration(of: id)
+      yield &slots[id.slot]
+    }
+  }
+
+  @inline(__always)
+  private func checkGeneration(of id: ConnectionID) {
+    #if INJECTED_BUGS || EXPENSIVE_CHECKS
+    precondition(contains(id), "a connection ID must not be used after the connection has closed")
+    #endif
   }
 
   mutating func add(_ connection: Connection) -> ConnectionID {
@@ -77,7 +88,7 @@ struct ConnectionTable: Sendable {
       id = ConnectionID(slot: slots.count, generation: 0)
       slots.append(connection)
     }
-    self[id].generation = id.generation
+    slots[id.slot].generation = id.generation
     lastSerial += 1
     self[id].serial = lastSerial
     if isHandshaking(id) { pendingHandshakes.append(id) }

@@ -26,8 +26,15 @@ extension Server {
   // MARK: Charges
 
   mutating func updateMemoryUsage(of id: ConnectionID) {
+    let (old, new) = (connections[id].charge, measureCharge(of: id))
+    guard new != old else { return }
+    memory.update(from: old, to: new)
+    connections[id].charge = new
+  }
+
+  @inline(__always)
+  func measureCharge(of id: ConnectionID) -> MemoryCharge {
     // Read one field at a time, because a method of `Connection` would copy the whole value.
-    let old = connections[id].charge
     var buffers = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
     buffers += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
     var state = connections[id].retained.byteCount + connections[id].outbox.retainedByteCount
@@ -36,10 +43,8 @@ extension Server {
       buffers += retries.byteCount(on: id) + 64 * connections[id].flow.inbox.count
       state += connections[id].codecStatus.retainedByteCount
     }
-    guard state != old.stateByteCount || buffers != old.bufferByteCount else { return }
-    let new = MemoryCharge(account: old.account, stateByteCount: state, bufferByteCount: buffers)
-    memory.update(from: old, to: new)
-    connections[id].charge = new
+    let account = connections[id].charge.account
+    return MemoryCharge(account: account, stateByteCount: state, bufferByteCount: buffers)
   }
 
   /// Updates the charge for a connection's entries in tables that all connections share.

@@ -110,6 +110,14 @@ extension Server {
     }
   }
 
+  /// Returns whether a client has work that needs only a turn and memory.
+  func hasWork(_ id: ConnectionID) -> Bool {
+    guard !connections[id].isClosing else { return false }
+    return canRead(id) || canParse(id) || canResume(id) || !connections[id].flow.inbox.isEmpty
+      || !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
+      || connections[id].flow.hasReachedEnd && isDrained(id)
+  }
+
   /// Returns whether a client has no requests in progress and no unsent output.
   func isDrained(_ id: ConnectionID) -> Bool {
     connections[id].flow.requestCount == 0 && connections[id].outbox.pendingByteCount == 0

@@ -230,6 +230,7 @@ extension Server {
       charge(WorkBudget.requestCost + retry.body.count, to: id)
       let origin = (retry.arrivedAt, retry.nodeSequence)
       dispatch(retry.request, retry.body.span, from: id, retrying: origin)
+      updateMemoryUsage(of: id)
     }
     limit = scheduler.spent + scheduler.slice
     while scheduler.spent < limit, let timer = timers.popDueCodecTimer(now: now) {

@@ -75,6 +75,9 @@ extension SimulatedCluster {
     checkTurn(node, process)
     checkMemory(node, process)
     checkWakeups(node, process)
+    if let violation = process.withServer({ $0.invariantViolation }) {
+      reportViolation("server invariant", "node \(node.id): \(violation)")
+    }
     let (work, limit) = process.withServer { ($0.turnWork, $0.maxTurnWork) }
     if work > limit {
       reportViolation(

@@ -69,7 +69,9 @@ struct LedgerScenario {
     perform(on: &node) { server, id in
       turn += 1
       guard turn < 48 || turn % 8 == 0 else { return }
-      for id in [id] + server.workers.values { census.visit(server.connections[id]) }
+      for id in [id] + server.workers.values where server.hasConnection(id) {
+        census.visit(server.connections[id])
+      }
     }
   }
 

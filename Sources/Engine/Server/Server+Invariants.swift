@@ -1,0 +1,49 @@
+import RoostBase
+import RoostCodec
+import RoostReplica
+
+/// The checks that the simulator, the fuzzer, and the tests make between turns.
+extension Server {
+  /// A description of a broken invariant, or `nil` if all of them hold.
+  ///
+  /// This visits every connection, and is valid only at the end of a turn.
+  package var invariantViolation: String? {
+    let ids = connections.ids(in: 0..<connections.slotCount)
+    if let imbalance = memory.imbalance(with: ids.map { connections[$0].charge }) {
+      return imbalance
+    }
+    if let violation = requestViolation(among: ids) { return violation }
+    // A flush measures and reschedules a connection.
+    for id in ids where !connections[id].isMember && !connections[id].isDirty && !peers.isLink(id) {
+      guard let violation = chargeViolation(of: id) ?? schedulingViolation(of: id) else { continue }
+      return "connection \(id.slot) \(violation)"
+    }
+    return nil
+  }
+
+  private func requestViolation(among ids: [ConnectionID]) -> String? {
+    let byteCount = ids.reduce(0) { $0 + connections[$1].flow.reservedByteCount }
+    guard byteCount != memory.requestByteCount else { return nil }
+    return "requests of \(byteCount) bytes are counted as \(memory.requestByteCount)"
+  }
+
+  private func chargeViolation(of id: ConnectionID) -> String? {
+    let held = measureCharge(of: id).bufferByteCount
+    let charged = connections[id].charge.bufferByteCount
+    return held == charged ? nil : "holds \(held) bytes of buffers, but is charged for \(charged)"
+  }
+
+  private func schedulingViolation(of id: ConnectionID) -> String? {
+    if connections[id].flow.isScheduled {
+      // New handshakes may have to wait for memory.
+      let isQueued = scheduler.hasPendingWork || !connections[id].charge.account.isUser
+      return isQueued ? nil : "is marked as scheduled, but the scheduler is idle"
+    }
+    // The end of a backlog widens the window, which the connection notices at its next reply.
+    let narrowWindow = min(settings.outboxByteLimit, memory.allowance)
+    guard !connections[id].flow.isWaitingForMemory, hasWork(id),
+      connections[id].flow.isWindowOpen(bytes: narrowWindow, requests: .max)
+    else { return nil }
+    return "can proceed, but isn't scheduled"
+  }
+}
