@@ -43,8 +43,6 @@ package struct AuthenticationGate: Sendable {
     package var isPrivate = true
     /// Whether the client has sent a token over an unencrypted network connection.
     package var sentTokenInPlaintext = false
-    /// The last credential that was accepted while auth was enabled.
-    package var acceptedCredential: Credential?
     /// The last token presented while auth was disabled, which keeps the client's streams open if
     /// auth is enabled later.
     package var uncheckedToken: Credential?
@@ -79,6 +77,8 @@ package struct AuthenticationGate: Sendable {
   ///
   /// Such a client may only probe the node's health, whatever token it has.
   package var isMissingCertificate = false
+  /// The last credential that was checked and accepted during the current call.
+  package var acceptedCredential: Credential?
   /// The credentials rejected during the current call, which the server records.
   package var rejectedCredentials: [Credential] = []
   /// Whether the codec served a health check, a version check, or a static file during the current
@@ -97,7 +97,7 @@ package struct AuthenticationGate: Sendable {
       return .accepted
     }
     if isValid(credential) {
-      connection.acceptedCredential = credential
+      acceptedCredential = credential
       return .accepted
     }
     if let failure = connection.rejection { return reject(credential, failure) }

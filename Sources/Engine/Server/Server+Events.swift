@@ -20,9 +20,12 @@ extension Server {
     else { return }
     let session = SessionID(rawSessionID)
     let isUnchanged =
-      session == connections[id].lastSession
-      && credential == connections[id].lastSessionCredential
-    connections[id].lastSequence = max(isUnchanged ? connections[id].lastSequence : 0, sequence)
+      session == connections[id].routes.lastSession
+      && credential == connections[id].routes.lastCredential
+    connections[id].routes.lastSequence = max(
+      isUnchanged ? connections[id].routes.lastSequence : 0,
+      sequence
+    )
     guard !isUnchanged else { return }
     // A lagging replica may not know the session yet, so delivery checks the credential again.
     guard replica.state.canReceiveEvents(of: session, with: credential) != false else { return }
@@ -31,13 +34,14 @@ extension Server {
     // The network can still deliver old requests on a connection that its client has abandoned.
     if !isTranslated(id), let current = connections.route(for: session, of: user)?.connection,
       connections[current].serial > connections[id].serial,
-      connections[current].lastSession == session, connections[current].lastSequence >= sequence
+      connections[current].routes.lastSession == session,
+      connections[current].routes.lastSequence >= sequence
     {
       return
     }
     connections.route(session, of: user, to: id, credential: credential)
     // The replica may not know the user either, so route the next request again.
-    if owner == nil, !session.isNodeOwned { connections[id].lastSession = .zero }
+    if owner == nil, !session.isNodeOwned { connections[id].routes.lastSession = .zero }
   }
 
   /// Delivers lock events to the sessions connected to this node.

@@ -43,13 +43,12 @@ extension Server {
     guard var scan = sweep.take() else { return }
     let ids = scan.next(scheduler.visitLimit, in: connections)
     for id in ids where hasConnection(id) {
-      if !connections[id].isMember {
+      if !connections[id].admission.isMember {
         connections[id].outbox.releaseIdleStorage()
         measureTables(of: id)
       }
       if connections[id].flow.sendsProbes { answerDelayedProbe(on: id) }
       if connections[id].hasWatches { updateStaleWatchDeadline(of: id) }
-      connections.dequeueIfEstablished(id)
       if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
     closeStalledClients(among: ids, of: &scan)
@@ -88,31 +87,39 @@ extension Server {
   }
 
   private mutating func checkDeadlines(of id: ConnectionID) {
-    switch connections[id].phase {
-    case .connecting(let deadline):
-      if now >= deadline { close(id, because: "connection timed out") }
-    case .handshaking(let deadline):
-      let isQueued = connections[id].charge.account == .newcomers && connections[id].isReadable
-      guard now >= deadline, !isQueued else { return }
-      metrics.increment(\.timedOutConnections)
-      close(id, because: "handshake timed out")
-    case .open where now >= connections[id].flow.abandonAt: close(id)
-    case .open where now >= connections[id].staleWatchDeadline:
-      close(id, because: "this node isn't receiving the changes that the client watches")
-    case .open:
-      // Don't count the time during which the server isn't reading.
-      if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }
-      // A member's frame may take any time on a slow link, as long as it keeps arriving.
-      let start =
-        connections[id].isMember ? connections[id].flow.progressAt : connections[id].inputBufferedAt
-      if connections[id].hasBufferedInput, connections[id].flow.needsInput,
-        now >= start.advanced(by: settings.frameTimeout)
-      {
-        metrics.increment(\.timedOutConnections)
-        close(id, because: "timed out waiting for the rest of a frame")
-      } else if connections[id].peer == .client, !isWorker(id) {
-        checkAuthentication(of: id)
-      }
+    if connections[id].admission.isEstablished { checkEstablishedConnection(id) }
+    guard hasConnection(id) else { return }
+    let hasInput = connections[id].isReadable
+    switch connections[id].admission.expiredTimeout(hasUnreadInput: hasInput, now: now) {
+    case nil: break
+    case .dial?: close(id, because: "connection timed out")
+    case .handshake?: timeOut(id, because: "handshake timed out")
+    case .login?: timeOut(id, because: "timed out waiting for the client to authenticate")
     }
+  }
+
+  private mutating func checkEstablishedConnection(_ id: ConnectionID) {
+    // Don't count the time during which the server isn't reading.
+    if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }
+    // A member's frame may take any time on a slow link, as long as it keeps arriving.
+    let start =
+      connections[id].admission.isMember
+      ? connections[id].flow.progressAt : connections[id].inputBufferedAt
+    if now >= connections[id].flow.abandonAt {
+      close(id)
+    } else if now >= connections[id].staleWatchDeadline {
+      close(id, because: "this node isn't receiving the changes that the client watches")
+    } else if connections[id].hasBufferedInput, connections[id].flow.needsInput,
+      now >= start.advanced(by: settings.frameTimeout)
+    {
+      timeOut(id, because: "timed out waiting for the rest of a frame")
+    } else if connections[id].admission.isClient, !isWorker(id) {
+      checkAuthentication(of: id)
+    }
+  }
+
+  private mutating func timeOut(_ id: ConnectionID, because reason: String) {
+    metrics.increment(\.timedOutConnections)
+    close(id, because: reason)
   }
 }

@@ -14,7 +14,8 @@ extension Server {
     }
     if let violation = requestViolation(among: ids) { return violation }
     // A flush measures and reschedules a connection.
-    for id in ids where !connections[id].isMember && !connections[id].isDirty && !peers.isLink(id) {
+    for id in ids
+    where !connections[id].admission.isMember && !connections[id].isDirty && !peers.isLink(id) {
       guard let violation = chargeViolation(of: id) ?? schedulingViolation(of: id) else { continue }
       return "connection \(id.slot) \(violation)"
     }

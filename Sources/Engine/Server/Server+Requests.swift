@@ -17,7 +17,7 @@ extension Server {
     retrying retry: (arrivedAt: Instant, nodeSequence: NodeSequence?)? = nil
   ) throws(WireError) {
     isAnsweringProbes = request.isLivenessProbe
-    switch connections[id].peer {
+    switch connections[id].admission.peer {
     case .member(let member): try handle(request, body, from: member, on: id)
     case .client:
       let header = request.kind == .request ? RequestHeader(body) : nil

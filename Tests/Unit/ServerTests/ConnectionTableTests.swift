@@ -8,16 +8,15 @@ import Testing
   private var table = ConnectionTable()
   private var steps = StepQueue()
 
-  private mutating func add(_ peer: Connection.Peer = .client, unsentBytes: Int = 0) -> ConnectionID
-  {
+  private mutating func add(
+    _ event: Admission.Event = .didIdentifyClient,
+    unsentBytes: Int = 0
+  ) -> ConnectionID {
     let id = table.add(
-      Connection(
-        codec: .undecided,
-        phase: .handshaking(until: .ms(1)),
-        peer: peer,
-        source: .network
-      )
+      Connection(admission: .inbound(until: .ms(1)), codec: .undecided, source: .network)
     )
+    #expect(table.handle(.didStartReading(until: .ms(2)), on: id) == .moveCharge(to: .strangers))
+    _ = table.handle(event, on: id)
     table[id].outbox.append { $0 += repeatElement(0, count: unsentBytes) }
     return id
   }
@@ -37,22 +36,24 @@ import Testing
 
   @Test mutating func handshakeQueueSkipsEstablishedAndClosedConnections() {
     let (open, closed, silent) = (add(), add(), add())
-    table[open].phase = .open
+    _ = table.handle(.didAdmit(AccountID(index: 9), nil), on: open)
     table.remove(closed)
-    #expect(table.popOldestHandshake() == silent)
-    #expect(table.popOldestHandshake() == nil)
+    #expect(table.pendingHandshakes.first == silent && table.pendingHandshakes.last == silent)
+    #expect(table.handle(.didRevoke(until: .ms(3)), on: open) == .moveCharge(to: .strangers))
+    #expect(table.pendingHandshakes.last == open)
   }
 
   @Test mutating func queuesStayBoundedUnderConnectionChurn() {
     let longLived = add()
     for _ in 0..<100 { table.remove(add()) }
     #expect(table.pendingHandshakes.last == longLived)
-    #expect(table.popOldestHandshake(before: longLived) == nil)
-    #expect(table.popOldestHandshake() == longLived)
+    #expect(table.pendingHandshakes.first == longLived)
   }
 
   @Test mutating func flushesEachConnectionOnceWithMembersFirst() {
-    let (client, closed, member) = (add(), add(), add(.member(NodeID(2))))
+    let (client, closed, member) = (
+      add(), add(), add(.didIdentifyMember(NodeID(2), PeerEvidence()))
+    )
     for id in [client, closed, member, client] { table.scheduleFlush(id) }
     table.remove(closed)
     table.sendDirty(into: &steps, workLimit: 4 << 20)

@@ -70,8 +70,8 @@ extension Server {
   /// Call this method before closing the connection, so that both include its address.
   mutating func reportClosure(of id: ConnectionID, because reason: String) {
     let text = "closing connection: \(reason)"
-    guard !connections[id].isMember else { return logThrottled(.info, text, about: id) }
-    guard connections[id].peer == .unknown || connections[id].authenticationDeadline != nil else {
+    guard !connections[id].admission.isMember else { return logThrottled(.info, text, about: id) }
+    guard connections[id].admission.isStranger else {
       return logThrottled(.info, text, about: id, from: "users")
     }
     recordRejection(

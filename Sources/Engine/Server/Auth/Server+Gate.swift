@@ -37,7 +37,6 @@ extension Server {
   /// Saves the gate's state for a connection and acts on its decisions.
   mutating func didUseGate(on id: ConnectionID) {
     let wasPending = connections[id].gate.isPending
-    let previousCredential = connections[id].gate.acceptedCredential
     connections[id].gate = context.gate.connection
     if context.gate.didServePublicRequest {
       context.gate.didServePublicRequest = false
@@ -47,8 +46,13 @@ extension Server {
       let action = credential == .none ? "request.send" : "auth.login"
       recordRejection(action: action, code: .notAuthenticated, credential: credential, on: id)
     }
-    if let credential = connections[id].gate.acceptedCredential, previousCredential == nil {
-      didAuthenticate(id, as: credential)
+    if let credential = context.gate.acceptedCredential.take() {
+      switch connections[id].admission.credential {
+      case credential?: break
+      case nil: didAuthenticate(id, as: credential)
+      // The next sweep changes the account, so that alternating tokens is cheap.
+      default: handle(.didAdmit(connections[id].admission.account, credential), on: id)
+      }
     }
     guard connections[id].gate.isPending, !wasPending else { return }
     let query = [ReadLevel.linearizable.rawValue] + Query.currentUser.encoded()
@@ -112,24 +116,19 @@ extension Server {
 
   /// Lifts the limits on a connection and charges it to its user, unless that user has no room.
   private mutating func didAuthenticate(_ id: ConnectionID, as credential: Credential) {
-    guard !connections[id].isClosing else { return }
-    let isAdmitted = memory.belongs(connections[id].charge.account, to: payingUser(for: credential))
-    if isAdmitted || admit(id, as: credential) {
-      return connections[id].authenticationDeadline = nil
-    }
+    guard !connections[id].admission.isClosing, !admit(id, as: credential) else { return }
     metrics.increment(\.rejectedAtConnectionLimit)
     logThrottled(.info, "closing connection: its user has reached the connection quota")
     reject(id, .tooManyConnections)
   }
 
   mutating func didServePublicRequest(on id: ConnectionID) {
-    guard connections[id].authenticationDeadline != nil else { return }
-    connections[id].authenticationDeadline = now.advanced(by: settings.frameTimeout)
+    handle(.didServePublicRequest(until: now.advanced(by: settings.frameTimeout)), on: id)
   }
 
   /// Returns how many more bytes the connection may buffer before it authenticates.
   func unauthenticatedReadLimit(of id: ConnectionID) -> Int {
-    guard context.gate.isValid != nil, connections[id].gate.acceptedCredential == nil else {
+    guard context.gate.isValid != nil, connections[id].admission.credential == nil else {
       return .max
     }
     return Self.maxUnauthenticatedBufferBytes - connections[id].bufferedByteCount
@@ -138,8 +137,8 @@ extension Server {
   /// Closes an unauthenticated connection whose incomplete request has outgrown the limit.
   mutating func enforceUnauthenticatedLimit(on id: ConnectionID) {
     let limit = unauthenticatedReadLimit(of: id)
-    guard limit != .max, connections[id].authenticationDeadline != nil,
-      !connections[id].gate.isPending, !connections[id].isMember,
+    guard limit != .max, connections[id].admission.isStranger,
+      !connections[id].gate.isPending,
       // A paused codec holds a response, such as the dashboard, instead of a request.
       !connections[id].codecStatus.isPaused,
       connections[id].flow.needsInput && limit <= 0
@@ -149,26 +148,16 @@ extension Server {
     close(id, because: "request is too large for an unauthenticated client")
   }
 
-  /// Closes a client that didn't authenticate in time, and restricts one whose credential is gone.
+  /// Restricts a client whose credential is gone.
   ///
   /// Any other client is charged to the user of its latest credential from now on.
   mutating func checkAuthentication(of id: ConnectionID) {
     guard let isValid = context.gate.isValid else { return didAuthenticate(id, as: .none) }
     let credential =
-      connections[id].gate.acceptedCredential ?? connections[id].gate.uncheckedToken.take()
+      connections[id].admission.credential ?? connections[id].gate.uncheckedToken.take()
       ?? connections[id].gate.credential
-    if isValid(credential) {
-      connections[id].gate.acceptedCredential = credential
-      return didAuthenticate(id, as: credential)
-    }
-    connections[id].gate.acceptedCredential = nil
-    guard let deadline = connections[id].authenticationDeadline else {
-      move(id, to: .strangers)
-      return connections.markUnauthenticated(id, until: now.advanced(by: settings.frameTimeout))
-    }
-    guard now >= deadline else { return }
-    metrics.increment(\.timedOutConnections)
-    close(id, because: "timed out waiting for the client to authenticate")
+    guard !isValid(credential) else { return didAuthenticate(id, as: credential) }
+    handle(.didRevoke(until: now.advanced(by: settings.frameTimeout)), on: id)
   }
 
   /// Returns whether a request is served without authentication.

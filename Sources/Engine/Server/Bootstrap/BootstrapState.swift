@@ -124,7 +124,7 @@ extension Server {
 
   /// Closes a member connection and returns `true` if the peer has another identity.
   mutating func closeIfOtherCluster(_ id: ConnectionID) -> Bool {
-    let other = connections[id].peerEvidence.identity
+    let other = connections[id].admission.evidence?.identity ?? .zero
     guard other != .zero, identity != .zero, other != identity else { return false }
     close(id, because: otherClusterReason(other))
     return true
@@ -146,7 +146,7 @@ extension Server {
   }
 
   mutating func sendBootstrapNotice(on id: ConnectionID) {
-    guard case .member(let member) = connections[id].peer else { return }
+    guard case .member(let member) = connections[id].admission.peer else { return }
     var notice = ownNotice
     notice.receiverIncarnation = replica.consensus.admittedIncarnation(of: member) ?? .zero
     append(to: id) { output in
@@ -181,7 +181,9 @@ extension Server {
     on id: ConnectionID
   ) throws(WireError) {
     let notice = try BootstrapNotice(decodingAll: body)
-    connections[id].peerEvidence.identity = notice.identity
+    guard var evidence = connections[id].admission.evidence else { return }
+    evidence.identity = notice.identity
+    handle(.didIdentifyMember(member, evidence), on: id)
     guard !closeIfOtherCluster(id) else { return }
     if bootstrap == nil {
       compareIncarnations(in: notice, from: member, on: id)

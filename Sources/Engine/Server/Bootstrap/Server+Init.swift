@@ -53,7 +53,9 @@ extension Server {
     correlationID: UInt64,
     on id: ConnectionID
   ) throws(WireError) {
-    guard connections[id].peerEvidence.matchesAddress || settings.encryption != .required else {
+    guard
+      connections[id].admission.evidence?.matchesAddress == true || settings.encryption != .required
+    else {
       throw .invalid("frame kind on this connection")
     }
     let reply = perform(try InitRequest(decodingAll: body))

@@ -144,8 +144,9 @@ struct ClientMemoryPool: Sendable {
       rest.countConnections(-1, in: charge.account)
     }
     for (index, account) in rest.accounts.enumerated() {
-      let count = AccountID(index: index).isUser ? account.connectionCount : 0
-      let excess = (count, state: account.stateByteCount, buffers: account.bufferByteCount)
+      let excess = (
+        account.connectionCount, state: account.stateByteCount, buffers: account.bufferByteCount
+      )
       if excess != (0, 0, 0) { return "account \(index) exceeds its charges by \(excess)" }
     }
     let excess = (rest.ordinaryConnectionCount, state: rest.stateByteCount, buffers: rest.byteCount)
@@ -157,10 +158,6 @@ struct ClientMemoryPool: Sendable {
   func stateByteCount(of id: AccountID) -> Int { accounts[id.index].stateByteCount }
 
   func isAdmin(_ id: AccountID) -> Bool { accounts[id.index].user.isAdmin }
-
-  func belongs(_ id: AccountID, to user: User) -> Bool {
-    id.isUser && accounts[id.index].user == user
-  }
 
   /// Returns the state that an account may add, which is negative if it exceeds its share.
   ///

@@ -1,4 +1,4 @@
-package import RoostBase
+import RoostBase
 package import RoostCodec
 import RoostWire
 
@@ -23,19 +23,15 @@ package struct ConnectionID: Hashable, Sendable {
 
 /// The state of a connection, including its protocol, peer identity, and buffers.
 package struct Connection: Sendable {
-  enum Phase: Equatable, Sendable {
-    /// An outbound connection that hasn't received a handshake reply.
-    case connecting(until: Instant)
-    /// An inbound connection that hasn't completed its handshake.
-    case handshaking(until: Instant)
-    case open
-  }
-
-  /// The identity of the remote endpoint, as established by the handshake.
-  package enum Peer: Hashable, Sendable {
-    case unknown
-    case client
-    case member(NodeID)
+  /// The sessions whose lock events are routed to a connection.
+  struct SessionRoutes: Sendable {
+    var keys: [ConnectionTable.RouteKey] = []
+    /// The session that most recently sent a request.
+    var lastSession = SessionID.zero
+    /// The highest sequence number of the recent requests in `lastSession`.
+    var lastSequence: UInt64 = 0
+    /// The credential sent with the most recent request in `lastSession`.
+    var lastCredential = Credential.none
   }
 
   /// The memory that a connection retains outside its codec and its buffers.
@@ -52,11 +48,12 @@ package struct Connection: Sendable {
     }
   }
 
-  /// The number of times the slot has been reused.
+  /// The number of times the slot has been freed.
   var generation: UInt32 = 0
   /// A number that is higher for a connection that was opened later.
   var serial = 0
-  package var exists = true
+  /// The lifecycle state, which only ``Server/handle(_:on:)`` may change.
+  var admission: Admission
   var codec: ConnectionProtocol
   var codecStatus = CodecStatus()
   package var outbox = Outbox()
@@ -68,9 +65,6 @@ package struct Connection: Sendable {
   var inputOffset = 0
   /// The time at which the partial request in ``inputBuffer`` started to arrive.
   var inputBufferedAt = Instant(nanoseconds: 0)
-  var phase: Phase
-  /// The remote endpoint, which only ``ConnectionTable/setPeer(of:to:)`` may change for a socket.
-  package var peer = Peer.unknown
   package var source: ConnectionSource
   /// The IP address of an inbound connection, or `nil` if it has none.
   var address: String?
@@ -78,11 +72,7 @@ package struct Connection: Sendable {
   package var isEncrypted = false
   /// The peer's certificate, or `nil` if it didn't present one.
   package var certificate: PeerCertificate?
-  /// The evidence that a member's connection was accepted on.
-  var peerEvidence = PeerEvidence()
   var gate = AuthenticationGate.ConnectionState()
-  /// The time by which the client must authenticate, or `nil` if it needn't.
-  var authenticationDeadline: Instant?
   var charge = MemoryCharge()
   var retained = RetainedMemory()
   var accountChangedAt = Instant(nanoseconds: 0)
@@ -93,14 +83,7 @@ package struct Connection: Sendable {
   var flow = ClientFlow()
   /// The earliest pending entry for this connection in the codec timer queue.
   var timerDeadline = Instant.distantFuture
-  /// The session that most recently sent a request on this connection.
-  var lastSession = SessionID.zero
-  /// The highest sequence number of the recent requests in `lastSession`.
-  var lastSequence: UInt64 = 0
-  /// The sessions whose lock events are routed to this connection.
-  var sessions: [ConnectionTable.RouteKey] = []
-  /// The credential sent with the most recent request in `lastSession`.
-  var lastSessionCredential = Credential.none
+  var routes = SessionRoutes()
   /// Whether the client has ever requested a watch on this connection.
   var hasWatches = false
   /// The time at which a frontend client is disconnected, unless the node can serve its watches.
@@ -114,13 +97,9 @@ package struct Connection: Sendable {
   var isDirty = false
   /// Whether the connection is queued to send watch events.
   var hasEvents = false
-  /// Whether to close the connection once its output has been sent.
-  var isClosing = false
 
   /// Whether the connection is safe from eavesdropping because it is encrypted or local.
   package var isPrivate: Bool { isEncrypted || source != .network }
-
-  @inline(__always) var isMember: Bool { if case .member = peer { true } else { false } }
 
   @inline(__always) var hasBufferedInput: Bool { !inputBuffer.isEmpty }
   @inline(__always) var bufferedByteCount: Int { inputBuffer.count - inputOffset }

@@ -30,7 +30,7 @@ struct ConnectionTable: Sendable {
   private var clientCount = 0
   private var lastSerial = 0
   private var unflushedByteCount = 0
-  /// The connections that may not have completed their handshake or authenticated yet.
+  /// The connections that haven't completed their handshake or authenticated yet.
   private(set) var pendingHandshakes = ConnectionList()
 
   // These lists are in insertion order. Closed connections are skipped when a list is read.
@@ -46,12 +46,12 @@ struct ConnectionTable: Sendable {
   /// Returns the connections in some slots, for a ``ConnectionScan``.
   func ids(in range: Range<Int>) -> [ConnectionID] {
     range.compactMap {
-      slots[$0].exists ? ConnectionID(slot: $0, generation: slots[$0].generation) : nil
+      slots[$0].admission.isClosed ? nil : ConnectionID(slot: $0, generation: slots[$0].generation)
     }
   }
 
   func contains(_ id: ConnectionID) -> Bool {
-    id.slot < slots.count && slots[id.slot].generation == id.generation && slots[id.slot].exists
+    id.slot < slots.count && slots[id.slot].generation == id.generation
   }
 
   /// Accesses a connection in place.
@@ -82,7 +82,7 @@ struct ConnectionTable: Sendable {
   mutating func add(_ connection: Connection) -> ConnectionID {
     let id: ConnectionID
     if let slot = freeSlots.popLast() {
-      id = ConnectionID(slot: slot, generation: slots[slot].generation &+ 1)
+      id = ConnectionID(slot: slot, generation: slots[slot].generation)
       slots[slot] = connection
     } else {
       id = ConnectionID(slot: slots.count, generation: 0)
@@ -91,61 +91,44 @@ struct ConnectionTable: Sendable {
     slots[id.slot].generation = id.generation
     lastSerial += 1
     self[id].serial = lastSerial
-    if isHandshaking(id) { pendingHandshakes.append(id) }
+    updateIndexes(of: id, from: .closed, to: connection.admission)
     return id
   }
 
-  private func isHandshaking(_ id: ConnectionID) -> Bool {
-    guard contains(id), !self[id].isMember else { return false }
-    if case .handshaking = self[id].phase { return true }
-    return self[id].authenticationDeadline != nil
-  }
-
-  /// Records the result of a connection's handshake.
-  mutating func setPeer(of id: ConnectionID, to peer: Connection.Peer) {
-    self[id].peer = peer
-    if peer == .client { clientCount += 1 } else { memberIDs.append(id) }
-  }
-
-  /// Requires an established connection to authenticate by `deadline`.
-  mutating func markUnauthenticated(_ id: ConnectionID, until deadline: Instant) {
-    self[id].authenticationDeadline = deadline
-    pendingHandshakes.append(id)
+  /// Passes an event to a connection's ``Admission``.
+  mutating func handle(_ event: Admission.Event, on id: ConnectionID) -> Admission.Action {
+    let previous = self[id].admission
+    let action = self[id].admission.handle(event)
+    updateIndexes(of: id, from: previous, to: self[id].admission)
+    return action
   }
 
   /// Removes an existing connection and releases its buffers and session routes.
   mutating func remove(_ id: ConnectionID) {
-    for session in self[id].sessions where sessionRoutes[session]?.connection == id {
+    for session in self[id].routes.keys where sessionRoutes[session]?.connection == id {
       sessionRoutes[session] = nil
     }
-    if self[id].isMember { memberIDs.removeAll { $0 == id } }
-    if self[id].peer == .client, self[id].workerName == nil { clientCount -= 1 }
+    updateIndexes(of: id, from: self[id].admission, to: .closed)
     unflushedByteCount -= self[id].unflushedByteCount
-    pendingHandshakes.remove(id)
-    self[id] = Connection(
-      generation: id.generation,
-      exists: false,
+    slots[id.slot] = Connection(
+      generation: id.generation &+ 1,
+      admission: .closed,
       codec: .undecided,
-      phase: .open,
       source: .network
     )
     freeSlots.append(id.slot)
   }
 
-  /// Dequeues a connection that has completed its handshake, so that few remain to be skipped.
-  mutating func dequeueIfEstablished(_ id: ConnectionID) {
-    if !pendingHandshakes.isEmpty, !isHandshaking(id) { pendingHandshakes.remove(id) }
-  }
-
-  /// Dequeues the oldest accepted connection that hasn't completed its handshake or authenticated.
-  ///
-  /// Returns `nil` instead of `newcomer`, the connection that needs the slot.
-  mutating func popOldestHandshake(before newcomer: ConnectionID? = nil) -> ConnectionID? {
-    while let id = pendingHandshakes.first, id != newcomer {
-      pendingHandshakes.remove(id)
-      if isHandshaking(id) { return id }
+  private mutating func updateIndexes(of id: ConnectionID, from old: Admission, to new: Admission) {
+    if old.isStranger != new.isStranger {
+      if new.isStranger { pendingHandshakes.append(id) } else { pendingHandshakes.remove(id) }
     }
-    return nil
+    if old.isMember != new.isMember {
+      if new.isMember { memberIDs.append(id) } else { memberIDs.removeAll { $0 == id } }
+    }
+    if old.isClient != new.isClient, self[id].workerName == nil {
+      clientCount += new.isClient ? 1 : -1
+    }
   }
 
   // MARK: Sending
@@ -155,7 +138,7 @@ struct ConnectionTable: Sendable {
 
   /// Returns whether a connection is a client's and has unsent output.
   func hasPendingClientOutput(_ id: ConnectionID) -> Bool {
-    self[id].peer == .client
+    self[id].admission.isClient
       && (self[id].outbox.pendingByteCount > 0 || !self[id].flow.inbox.isEmpty
         || !self[id].flow.deferredQueries.isEmpty || self[id].flow.needsResume)
   }
@@ -163,7 +146,7 @@ struct ConnectionTable: Sendable {
   mutating func scheduleFlush(_ id: ConnectionID) {
     guard !self[id].isDirty else { return }
     self[id].isDirty = true
-    if self[id].isMember { dirtyMembers.append(id) } else { dirtyClients.append(id) }
+    if self[id].admission.isMember { dirtyMembers.append(id) } else { dirtyClients.append(id) }
   }
 
   /// Flushes member connections, so that peers can work in parallel with the rest of the turn.
@@ -229,19 +212,19 @@ struct ConnectionTable: Sendable {
     credential: Credential
   ) {
     let key = RouteKey(session: session, user: user)
-    self[id].lastSession = session
-    self[id].lastSessionCredential = credential
+    self[id].routes.lastSession = session
+    self[id].routes.lastCredential = credential
     let previous = sessionRoutes.updateValue((id, credential), forKey: key)?.connection
     guard previous != id else { return }
     if let previous, contains(previous) {
-      self[previous].sessions.removeAll { $0 == key }
-      self[previous].sessions.releaseSpareCapacity()
+      self[previous].routes.keys.removeAll { $0 == key }
+      self[previous].routes.keys.releaseSpareCapacity()
       // Invalidate the cache so that the route is updated if the session moves back.
-      self[previous].lastSession = .zero
+      self[previous].routes.lastSession = .zero
     }
-    self[id].sessions.append(key)
-    if self[id].sessions.count > Self.maxSessionsPerConnection {
-      sessionRoutes[self[id].sessions.removeFirst()] = nil
+    self[id].routes.keys.append(key)
+    if self[id].routes.keys.count > Self.maxSessionsPerConnection {
+      sessionRoutes[self[id].routes.keys.removeFirst()] = nil
     }
   }
 

@@ -24,19 +24,16 @@ extension Server {
       return nil
     }
     let deadline = now.advanced(by: settings.handshakeTimeout)
-    let id = connections.add(
-      Connection(codec: .undecided, phase: .handshaking(until: deadline), source: source)
-    )
+    let admission: Admission =
+      source.isOwner
+      ? .owner(memory.account(of: payingUser(for: .owner)), until: deadline)
+      : .inbound(until: deadline)
+    let id = add(Connection(admission: admission, codec: .undecided, source: source))
     connections[id].address = address
+    connections[id].gate.isPrivate = source != .network
     if source.isOwner {
       connections[id].gate.credential = .owner
-      _ = admit(id, as: .owner)
-    } else {
-      move(id, to: .newcomers)
-    }
-    connections[id].gate.isPrivate = source != .network
-    if context.gate.isValid != nil, connections[id].gate.credential != .owner {
-      connections[id].authenticationDeadline = deadline
+      updateMemoryUsage(of: id)
     }
     return id
   }
@@ -64,7 +61,7 @@ extension Server {
     heldByteCount: Int,
     hasAnswered: Bool
   ) {
-    guard hasConnection(id), !connections[id].isMember else { return }
+    guard hasConnection(id), !connections[id].admission.isMember else { return }
     charge(nanoseconds, to: id)
     connections[id].hasAnsweredHandshake = hasAnswered
     guard connections[id].retained.transportByteCount != heldByteCount else { return }
@@ -130,7 +127,8 @@ extension Server {
   ///
   /// This keeps a flood of idle connections from locking out clients that handshake promptly.
   mutating func evictPendingHandshakes(below limit: Int, for newcomer: ConnectionID? = nil) {
-    while connections.count >= limit, let oldest = connections.popOldestHandshake(before: newcomer)
+    while connections.count >= limit, let oldest = connections.pendingHandshakes.first,
+      oldest != newcomer
     {
       metrics.increment(\.timedOutConnections)
       close(oldest)
@@ -155,7 +153,7 @@ extension Server {
   package mutating func didReachEndOfInput(on id: ConnectionID) {
     guard hasConnection(id) else { return }
     connections[id].flow.hasReachedEnd = true
-    if connections[id].peer != .client || isDrained(id) { close(id) }
+    if !connections[id].admission.isClient || isDrained(id) { close(id) }
   }
 
   /// Records a reset, which would go unnoticed while the connection is neither read nor written.
@@ -187,9 +185,10 @@ extension Server {
     let pendingBytes = connections[id].outbox.pendingByteCount
     connections.didFlush(id, leaving: pendingBytes)
     if pendingBytes < pendingBytesBefore { connections[id].flow.progressAt = now }
-    if connections[id].isClosing, pendingBytes == 0 || connections[id].peer != .client {
+    if connections[id].admission.isClosing, pendingBytes == 0 || !connections[id].admission.isClient
+    {
       close(id)
-    } else if connections[id].isMember, pendingBytes > 16 * settings.outboxByteLimit {
+    } else if connections[id].admission.isMember, pendingBytes > 16 * settings.outboxByteLimit {
       metrics.increment(\.slowConsumers)
       close(id, because: "send buffer limit exceeded; the peer isn't reading replies")
     } else {
@@ -198,10 +197,7 @@ extension Server {
   }
 
   private func canSend(_ id: ConnectionID) -> Bool {
-    if case .connecting = connections[id].phase {
-      return connections[id].outbox.pendingByteCount > 0
-    }
-    return true
+    !connections[id].admission.isDialing || connections[id].outbox.pendingByteCount > 0
   }
 
   /// Returns the number of unsent bytes on a connection.
@@ -220,6 +216,33 @@ extension Server {
   /// Returns whether the connection still exists.
   package func hasConnection(_ id: ConnectionID) -> Bool { connections.contains(id) }
 
+  mutating func add(_ connection: Connection) -> ConnectionID {
+    let id = connections.add(connection)
+    connections[id].charge.account = connection.admission.account
+    connections[id].accountChangedAt = now
+    memory.add(connections[id].charge)
+    return id
+  }
+
+  /// Advances a connection's lifecycle.
+  mutating func handle(_ event: Admission.Event, on id: ConnectionID) {
+    switch connections.handle(event, on: id) {
+    case .none: break
+    case .moveCharge(let account):
+      let old = connections[id].charge
+      connections[id].charge.account = account
+      connections[id].accountChangedAt = now
+      memory.add(connections[id].charge)
+      memory.remove(old)
+    }
+  }
+
+  /// Stops reading a connection, and closes it once its output has been sent.
+  mutating func beginClosing(_ id: ConnectionID) {
+    handle(.didBeginClosing, on: id)
+    connections.scheduleFlush(id)
+  }
+
   /// Removes a connection and instructs the driver to close its socket.
   mutating func close(_ id: ConnectionID, because reason: String? = nil) {
     guard hasConnection(id) else { return }
@@ -227,7 +250,7 @@ extension Server {
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
     if connections[id].hasWatches { replica.removeWatches(id.token) }
     var peer = peers.member(dialedOn: id)
-    if case .member(let member) = connections[id].peer {
+    if case .member(let member) = connections[id].admission.peer {
       peers.removeInbound(id, from: member)
       peer = member
     }

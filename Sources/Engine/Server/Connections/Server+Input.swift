@@ -12,7 +12,7 @@ extension Server {
   package mutating func markReadable(_ id: ConnectionID) {
     guard hasConnection(id), !connections[id].isReadable else { return }
     connections[id].isReadable = true
-    if connections[id].isMember || connections[id].peer == .unknown && peers.isLink(id) {
+    if connections[id].admission.isMember || connections[id].admission.isDialing {
       scheduler.enqueue(member: id)
     } else {
       reschedule(id)
@@ -23,8 +23,8 @@ extension Server {
   ///
   /// The bytes are borrowed from the driver's buffer, which the next read overwrites.
   package mutating func didReceive(_ bytes: borrowing Span<UInt8>, on id: ConnectionID) {
-    guard hasConnection(id), !connections[id].isClosing else { return }
-    if connections[id].isMember {
+    guard hasConnection(id), !connections[id].admission.isClosing else { return }
+    if connections[id].admission.isMember {
       scheduler.didReadFromMember(byteCount: bytes.count)
     } else {
       charge(bytes.count / 4, to: id)
@@ -65,8 +65,8 @@ extension Server {
 
   /// Returns whether the connection's next request may be handled in this turn.
   private func mayHandleRequest(on id: ConnectionID) -> Bool {
-    guard hasConnection(id), !connections[id].isClosing else { return false }
-    return connections[id].peer != .client || remainingWork(of: id) > 0 && acceptsRequests(id)
+    guard hasConnection(id), !connections[id].admission.isClosing else { return false }
+    return !connections[id].admission.isClient || remainingWork(of: id) > 0 && acceptsRequests(id)
   }
 
   /// Handles the complete requests in `bytes` and returns the number of bytes consumed.
@@ -96,7 +96,7 @@ extension Server {
       return false
     }
     if connections[id].codec.isTranslated { admitFrontendClient(id) }
-    return !connections[id].isClosing
+    return !connections[id].admission.isClosing
   }
 
   private mutating func parseTranslated(_ input: borrowing Span<UInt8>, on id: ConnectionID) -> Int
@@ -124,10 +124,7 @@ extension Server {
     defer { swap(&output, &scratchOutput) }
     output.removeAll()
     let count = connections[id].parse(input, &context, &output)
-    if let handshake = output.handshake {
-      handleHandshake(handshake, on: id)
-      if hasConnection(id), connections[id].isMember { move(id, to: .members) }
-    }
+    if let handshake = output.handshake { handleHandshake(handshake, on: id) }
     for request in output.requests {
       let body = input.extracting(request.body)
       guard mayHandleRequest(on: id), handleFrame(request, body, on: id) else {
@@ -135,7 +132,7 @@ extension Server {
       }
     }
     if let failure = output.failure { closeMalformed(id, failure) }
-    guard count == 0, hasConnection(id), !connections[id].isClosing else { return count }
+    guard count == 0, hasConnection(id), !connections[id].admission.isClosing else { return count }
     return handleIncompleteFrame(input, on: id)
   }
 
@@ -146,7 +143,7 @@ extension Server {
     on id: ConnectionID
   ) -> Bool {
     do throws(WireError) {
-      guard connections[id].peer == .client, request.kind.isClientRequest else {
+      guard connections[id].admission.isClient, request.kind.isClientRequest else {
         try handle(request, body, from: id)
         return true
       }
@@ -164,7 +161,7 @@ extension Server {
         case .accepted, .rejected: break
         }
       }
-      if connections[id].isClosing {
+      if connections[id].admission.isClosing {
         rejectFrame(request.correlationID, Failure(.connectionQuotaExceeded), on: id)
       } else {
         try handle(request, body, from: id)
@@ -182,7 +179,7 @@ extension Server {
     _ input: borrowing Span<UInt8>,
     on id: ConnectionID
   ) -> Int {
-    if connections[id].peer == .client, input.count >= FrameHeader.byteCount,
+    if connections[id].admission.isClient, input.count >= FrameHeader.byteCount,
       let byteCount = FrameHeader.totalByteCount(of: input),
       byteCount > AuthenticationGate.maxUnauthenticatedBytes
     {
@@ -220,13 +217,12 @@ extension Server {
     } else {
       metrics.increment(\.malformedFrames)
     }
-    guard connections[id].peer == .client || peers.isLink(id) == false else {
+    guard connections[id].admission.isClient || peers.isLink(id) == false else {
       return close(id, because: "\(error)")
     }
     reportClosure(of: id, because: "\(error)")
     // Flush the replies to earlier requests before closing.
-    connections[id].isClosing = true
-    connections.scheduleFlush(id)
+    beginClosing(id)
   }
 }
 

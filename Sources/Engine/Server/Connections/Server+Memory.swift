@@ -50,19 +50,10 @@ extension Server {
   /// Updates the charge for a connection's entries in tables that all connections share.
   mutating func measureTables(of id: ConnectionID) {
     connections[id].retained.tableByteCount =
-      connections[id].sessions.count * ConnectionTable.routeByteCount
+      connections[id].routes.keys.count * ConnectionTable.routeByteCount
       + retries.tableByteCount(on: id)
       + (connections[id].hasWatches ? replica.watchByteCount(of: id.token) : 0)
     updateMemoryUsage(of: id)
-  }
-
-  /// Charges a connection to another account.
-  mutating func move(_ id: ConnectionID, to account: AccountID) {
-    let old = connections[id].charge
-    connections[id].charge.account = account
-    connections[id].accountChangedAt = now
-    memory.add(connections[id].charge)
-    memory.remove(old)
   }
 
   /// Returns the user that pays for a connection, which is one admin for all clients without auth.
@@ -76,7 +67,10 @@ extension Server {
   /// Charges a client to its user, or to the strangers and returns `false` if the user has no room.
   mutating func admit(_ id: ConnectionID, as credential: Credential) -> Bool {
     let account = memory.account(of: payingUser(for: credential))
-    move(id, to: account)
+    let previousAccount = connections[id].admission.account
+    let checked = context.gate.isValid == nil ? connections[id].admission.credential : credential
+    handle(.didAdmit(account, checked), on: id)
+    guard account != previousAccount else { return true }
     updateMemoryUsage(of: id)
     let hasSlot = !memory.hasTooManyConnections(account, limit: settings.connectionLimit)
     // A frontend has already run the request with which its client logged in.
@@ -84,7 +78,7 @@ extension Server {
     if hasSlot, !isOverfull, memory.hasStateRoom(for: account) || credential == .owner {
       return true
     }
-    move(id, to: .strangers)
+    handle(.didRevoke(until: now.advanced(by: settings.handshakeTimeout)), on: id)
     return false
   }
 

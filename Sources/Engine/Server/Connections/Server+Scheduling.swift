@@ -41,7 +41,7 @@ extension Server {
       guard hasConnection(id) else { continue }
       connections[id].flow.isScheduled = false
       // The connection became a member's while it was queued.
-      let shouldRead = connections[id].isMember ? connections[id].isReadable : serve(id)
+      let shouldRead = connections[id].admission.isMember ? connections[id].isReadable : serve(id)
       guard hasConnection(id) else { continue }
       if shouldRead { beginRead(on: id) }
       reschedule(id)
@@ -54,14 +54,8 @@ extension Server {
   private mutating func beginRead(on id: ConnectionID) {
     connections[id].isReadable = false
     charge(Self.systemCallCost, to: id)
-    guard connections[id].charge.account == .newcomers else { return }
-    // The time in the queue doesn't count against the client.
-    let deadline = now.advanced(by: settings.handshakeTimeout)
-    connections[id].phase = .handshaking(until: deadline)
-    if connections[id].authenticationDeadline != nil {
-      connections[id].authenticationDeadline = deadline
-    }
-    move(id, to: .strangers)
+    guard connections[id].admission.isQueued else { return }
+    handle(.didStartReading(until: now.advanced(by: settings.handshakeTimeout)), on: id)
   }
 
   /// Runs a client's pending work, and returns whether to read from its socket.
@@ -81,13 +75,10 @@ extension Server {
 
   /// Updates a client's memory usage, and queues the client if it has work that can proceed.
   mutating func reschedule(_ id: ConnectionID) {
-    guard !connections[id].isMember else { return }
+    guard !connections[id].admission.isMember else { return }
     updateMemoryUsage(of: id)
-    guard !connections[id].flow.isScheduled, !connections[id].isClosing else { return }
-    if connections[id].flow.hasReachedEnd, isDrained(id) {
-      connections[id].isClosing = true
-      return connections.scheduleFlush(id)
-    }
+    guard !connections[id].flow.isScheduled, !connections[id].admission.isClosing else { return }
+    if connections[id].flow.hasReachedEnd, isDrained(id) { return beginClosing(id) }
     // Fast path: a native client usually has nothing pending.
     guard
       connections[id].isReadable || connections[id].hasBufferedInput
@@ -112,7 +103,7 @@ extension Server {
 
   /// Returns whether a client has work that needs only a turn and memory.
   func hasWork(_ id: ConnectionID) -> Bool {
-    guard !connections[id].isClosing else { return false }
+    guard !connections[id].admission.isClosing else { return false }
     return canRead(id) || canParse(id) || canResume(id) || !connections[id].flow.inbox.isEmpty
       || !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
       || connections[id].flow.hasReachedEnd && isDrained(id)
@@ -154,13 +145,15 @@ extension Server {
 
   /// Returns whether the client may start another request.
   func acceptsRequests(_ id: ConnectionID) -> Bool {
-    guard !connections[id].isClosing, !connections[id].gate.isPending else { return false }
+    guard !connections[id].admission.isClosing, !connections[id].gate.isPending else {
+      return false
+    }
     if connections[id].outbox.isFull {
       guard !connections[id].codec.isTranslated,
         connections[id].flow.deferredQueries.count < settings.maxDeferredQueries
       else { return false }
     }
-    if connections[id].authenticationDeadline != nil,
+    if connections[id].admission.isStranger,
       connections[id].outbox.pendingByteCount > AuthenticationGate.maxUnauthenticatedBytes
     {
       return false
@@ -182,14 +175,17 @@ extension Server {
   }
 
   private func canResume(_ id: ConnectionID) -> Bool {
-    guard connections[id].codec.isTranslated, !connections[id].isClosing else { return false }
+    guard connections[id].codec.isTranslated, !connections[id].admission.isClosing else {
+      return false
+    }
     return connections[id].flow.needsResume
       || !connections[id].outbox.isFull && !connections[id].gate.isPending
         && connections[id].codecStatus.hasPendingWork
   }
 
   private func canRead(_ id: ConnectionID) -> Bool {
-    guard connections[id].isReadable, !connections[id].isClosing, !connections[id].gate.isPending,
+    guard connections[id].isReadable, !connections[id].admission.isClosing,
+      !connections[id].gate.isPending,
       !connections[id].flow.needsResume, !connections[id].flow.hasReachedEnd,
       unauthenticatedReadLimit(of: id) > 0
     else { return false }
@@ -201,7 +197,7 @@ extension Server {
 
   /// Returns the maximum size of the next read.
   func readByteLimit(of id: ConnectionID) -> Int {
-    guard !connections[id].isMember else { return Self.maxReadSize }
+    guard !connections[id].admission.isMember else { return Self.maxReadSize }
     // Read little more than one slice can parse, except in the middle of a large request.
     let limit =
       !hasUnrestrictedMemory(id)
@@ -260,11 +256,11 @@ extension Server {
     let target = memory.byteCount - Self.maxBytesFreedPerCheck
     // This user's clients count as stalled even if they read.
     let overfilling = memory.overfillingAccount(for: Self.stallTimeout * 2, now: now)
-    for id in ids where hasConnection(id) && !connections[id].isMember {
+    for id in ids where hasConnection(id) && !connections[id].admission.isMember {
       let silence = stallDuration(of: id)
       let duration =
         connections[id].charge.account == overfilling ? max(silence, Self.stallTimeout) : silence
-      let isBlocked = connections[id].isClosing || !hasRoomForReply(id)
+      let isBlocked = connections[id].admission.isClosing || !hasRoomForReply(id)
       if isBlocked, silence >= settings.frameTimeout {
         if memory.byteCount > target { closeStalled(id) }
       } else if duration >= min(Self.stallTimeout, settings.frameTimeout), !hasBufferRoom(id),

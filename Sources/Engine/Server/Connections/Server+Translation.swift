@@ -19,8 +19,7 @@ extension Server {
     // A probe without a certificate stays subject to the handshake's timeout and eviction, so it
     // can't keep a slot from an authorized client.
     let isMissingCertificate = isMissingCertificate(id)
-    if !isMissingCertificate { connections[id].phase = .open }
-    connections.setPeer(of: id, to: .client)
+    handle(isMissingCertificate ? .didIdentifyProbe : .didIdentifyClient, on: id)
     if isMissingRequiredTLS(id) {
       metrics.increment(\.rejectedHandshakes)
       reject(id, .tlsRequired)
@@ -29,8 +28,7 @@ extension Server {
       reportClosure(of: id, because: Self.missingCertificateMessage)
       guard replica.isNonMember else { return reject(id, .clientCertificateRequired) }
       // The members may accept a token, and some Sentinel clients don't try them after an error.
-      connections[id].isClosing = true
-      connections.scheduleFlush(id)
+      beginClosing(id)
     } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
       reject(id, .tooManyConnections)
@@ -38,9 +36,9 @@ extension Server {
   }
 
   mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
-    connections[id].isClosing = true
+    beginClosing(id)
     // The response says that no request was executed, so a client could repeat a pending write.
-    guard !connections[id].flow.mayHaveWritten else { return connections.scheduleFlush(id) }
+    guard !connections[id].flow.mayHaveWritten else { return }
     let response = connections[id].codec.rejectionResponse(reason)
     append(to: id) { $0 += response }
   }
@@ -55,13 +53,12 @@ extension Server {
     context.gate.isMissingCertificate = isMissingCertificate(id)
     context.isEncrypted = connections[id].isEncrypted
     context.isAdmitted =
-      context.gate.isValid == nil || connections[id].gate.acceptedCredential != nil
+      context.gate.isValid == nil || connections[id].admission.credential != nil
     context.address = id.token
     refreshMirroredKeys()
     // A small budget keeps an unauthenticated client from filling its outbox in one call.
     let limit =
-      connections[id].authenticationDeadline == nil
-      ? .max : AuthenticationGate.maxUnauthenticatedBytes
+      connections[id].admission.isStranger ? AuthenticationGate.maxUnauthenticatedBytes : .max
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
     context.isInputBacklogged = connections[id].bufferedByteCount >= settings.readAheadLimit
     context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
@@ -83,9 +80,9 @@ extension Server {
         + output.requestBodies.count
     )
     charge(context.budget.spent, to: id)
-    let wasClosing = connections[id].isClosing
+    let wasClosing = connections[id].admission.isClosing
     didUseGate(on: id)
-    guard wasClosing || !connections[id].isClosing else { return }
+    guard wasClosing || !connections[id].admission.isClosing else { return }
     if !output.messages.isEmpty { connections[id].flow.mayHaveWritten = true }
     for request in output.requests {
       if request.kind == .request || request.kind == .admin {
@@ -96,7 +93,7 @@ extension Server {
       dispatch(request, body, from: id)
     }
     for message in output.messages { route(message, from: id) }
-    if output.shouldClose { connections[id].isClosing = true }
+    if output.shouldClose { beginClosing(id) }
     scheduleTimer(of: id)
     updateMemoryUsage(of: id)
     connections.scheduleFlush(id)
@@ -237,7 +234,7 @@ extension Server {
       let id = timer.connection
       scheduler.charge(WorkBudget.keyCost)
       guard hasConnection(id), connections[id].timerDeadline == timer.deadline,
-        !connections[id].isClosing
+        !connections[id].admission.isClosing
       else { continue }
       connections[id].timerDeadline = .distantFuture
       guard connections[id].codecStatus.nextDeadline <= now else {

@@ -20,10 +20,10 @@ extension Server {
       switch message.recipient {
       case .connection(let address): ConnectionID(token: address)
       case .worker(let name): workers[name]
-      case .newWorker(let name, let codec, let credential): startWorker(name, codec, credential)
+      case .newWorker(let name, let codec, let credential):
+        startWorker(name, codec, credential, of: connections[sender].admission.account)
       }
     guard let id, hasConnection(id) else { return }
-    if case .newWorker = message.recipient { move(id, to: connections[sender].charge.account) }
     connections[id].handleMessage(message.payload)
     connections[id].flow.needsResume = true
     reschedule(id)
@@ -32,14 +32,18 @@ extension Server {
   private mutating func startWorker(
     _ name: UInt64,
     _ codec: any ConnectionCodec,
-    _ credential: Credential
+    _ credential: Credential,
+    of account: AccountID
   ) -> ConnectionID {
     precondition(workers[name] == nil, "worker name is in use")
-    var connection = Connection(codec: .translated(codec), phase: .open, source: .thisProcess)
-    connection.peer = .client
+    var connection = Connection(
+      admission: .worker(of: account),
+      codec: .translated(codec),
+      source: .thisProcess
+    )
     connection.gate.credential = credential
     connection.workerName = name
-    let id = connections.add(connection)
+    let id = add(connection)
     workers[name] = id
     return id
   }

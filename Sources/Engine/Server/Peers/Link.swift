@@ -144,8 +144,9 @@ extension Server {
 
   /// Counts the start of a member's frame as contact, because the rest may take a long time.
   mutating func didReceivePartialFrame(on id: ConnectionID) {
-    guard case .member(let member) = connections[id].peer, !hasBootstrapState,
-      authenticationError(on: id, as: member) == nil
+    guard case .member(let member) = connections[id].admission.peer, !hasBootstrapState,
+      let evidence = connections[id].admission.evidence,
+      authenticationError(on: id, as: member, given: evidence) == nil
     else { return }
     connections[id].flow.progressAt = now
     metrics.nodeMetrics.recordContact(member, now: now)
@@ -179,18 +180,17 @@ extension Server {
     let codec = ConnectionProtocol.native(
       NativeCodec(expecting: .helloReply, bodyLimit: FrameHeader.bodyLimit)
     )
-    let id = connections.add(
-      Connection(codec: codec, phase: .connecting(until: deadline), source: .network)
-    )
+    let id = add(Connection(admission: .outbound(until: deadline), codec: codec, source: .network))
     let address = peers.beginDial(to: member, lane, on: id)
     steps.append(.connect(id, address: address))
   }
 
   /// Allows time for the handshakes of an outbound connection, given the round trip that TCP took.
   package mutating func didOpenSocket(_ id: ConnectionID) {
-    guard hasConnection(id), case .connecting(let deadline) = connections[id].phase else { return }
+    guard hasConnection(id), connections[id].admission.isDialing else { return }
+    let deadline = connections[id].admission.deadline
     let roundTrip = now.advanced(by: settings.dialTimeout).nanoseconds(since: deadline)
-    connections[id].phase = .connecting(until: deadline.advanced(byNanoseconds: 4 * roundTrip))
+    handle(.didOpenSocket(until: deadline.advanced(byNanoseconds: 4 * roundTrip)), on: id)
   }
 
   /// Starts the handshake on a newly established outbound connection.
@@ -228,16 +228,15 @@ extension Server {
     guard reply.node == member else {
       return close(id, because: "the address belongs to node \(reply.node)")
     }
-    connections[id].peerEvidence.identity = reply.identity
-    updateEvidence(on: id, for: member)
-    if let rejection = authenticationError(on: id, as: member) {
+    var evidence = PeerEvidence(identity: reply.identity)
+    update(&evidence, on: id, for: member)
+    if let rejection = authenticationError(on: id, as: member, given: evidence) {
       return close(id, because: rejection.reason)
     }
-    connections[id].phase = .open
-    connections.setPeer(of: id, to: .member(member))
+    handle(.didIdentifyMember(member, evidence), on: id)
     sendBootstrapNotice(on: id)
-    connections[id].isClosing = peers.isIntroduction(id)
-    guard !connections[id].isClosing, peers.didOpen(id, now: now) == .consensus,
+    guard !peers.isIntroduction(id) else { return beginClosing(id) }
+    guard peers.didOpen(id, now: now) == .consensus,
       let addresses = peers.addresses(of: member)
     else { return }
     log(.info, "connected to member \(member) at \(addresses[0])")

@@ -86,9 +86,12 @@ extension Server {
   // MARK: Connections
 
   /// Returns the reason why a connection doesn't authenticate as `member`, or `nil` if it does.
-  func authenticationError(on id: ConnectionID, as member: NodeID) -> PeerRejection? {
+  func authenticationError(
+    on id: ConnectionID,
+    as member: NodeID,
+    given evidence: PeerEvidence
+  ) -> PeerRejection? {
     guard connections[id].isEncrypted else { return plaintextError(on: id) }
-    let evidence = connections[id].peerEvidence
     if evidence.isRemoved {
       return PeerRejection(result: .unknownMember, reason: "its address was removed")
     }
@@ -126,7 +129,9 @@ extension Server {
     }
     guard isAuthEnabledForPeers else { return nil }
     // A joining node replays the cluster's history, in which auth may be enabled only temporarily.
-    if connections[id].isMember, !replica.consensus.isMember, settings.isAuthEnabledInLog != true {
+    if connections[id].admission.isMember, !replica.consensus.isMember,
+      settings.isAuthEnabledInLog != true
+    {
       return nil
     }
     guard !isLoopbackPeer(id) else { return nil }
@@ -139,17 +144,16 @@ extension Server {
   }
 
   /// Compares a connection's certificate with the newest known membership.
-  mutating func updateEvidence(on id: ConnectionID, for member: NodeID) {
+  func update(_ evidence: inout PeerEvidence, on id: ConnectionID, for member: NodeID) {
     // The driver has verified an outbound connection against the address that it dialed.
     let isOutbound = peers.isLink(id)
-    if isOutbound { connections[id].peerEvidence.matchesAddress = connections[id].isEncrypted }
+    if isOutbound { evidence.matchesAddress = connections[id].isEncrypted }
     guard let certificate = connections[id].certificate, certificate.canBeMember else { return }
     let host = settings.host
     let isCovered = { (address: String) in host(address).map(certificate.isValid(for:)) ?? false }
     let coversContact = { (contact: [UInt8]) in isCovered(String(decoding: contact, as: UTF8.self))
     }
     let ownAddresses = settings.listenAddress.map { [$0] } ?? []
-    var evidence = connections[id].peerEvidence
     if !isOutbound {
       evidence.matchesAddress = knownAddresses(of: member).contains(where: isCovered)
     }
@@ -161,7 +165,6 @@ extension Server {
     evidence.isRemoved =
       removedContacts.contains(where: coversContact)
       && !members.contains { coversContact($0.contact) }
-    connections[id].peerEvidence = evidence
   }
 
   /// Adopts the addresses in a peer's committed membership, if it is newer than the known ones.
@@ -217,8 +220,11 @@ extension Server {
     peerPolicy.wasAuthEnabled = isAuthEnabledForPeers
     if let reason = peerConfigurationError { logThrottled(.error, reason) }
     for id in connections.memberIDs {
-      guard case .member(let member) = connections[id].peer else { continue }
-      updateEvidence(on: id, for: member)
+      guard case .member(let member) = connections[id].admission.peer,
+        var evidence = connections[id].admission.evidence
+      else { continue }
+      update(&evidence, on: id, for: member)
+      handle(.didIdentifyMember(member, evidence), on: id)
       // The link to a removed member stays open until the member sends anything on it, so that the
       // member can learn of its removal.
       if peers.isLink(id), replica.consensus.membership[member] == nil { continue }
@@ -238,7 +244,9 @@ extension Server {
   }
 
   private mutating func closeIfUnauthenticated(_ id: ConnectionID, _ member: NodeID) {
-    guard let rejection = authenticationError(on: id, as: member) else { return }
+    guard let evidence = connections[id].admission.evidence,
+      let rejection = authenticationError(on: id, as: member, given: evidence)
+    else { return }
     close(id, because: "failed to authenticate member \(member): \(rejection.reason)")
   }
 
@@ -257,7 +265,8 @@ extension Server {
     else { return true }
     let isCurrentMember =
       replica.consensus.membership[member] != nil
-      && (connections[id].peerEvidence.matchesAddress || !connections[id].isEncrypted)
+      && (connections[id].admission.evidence?.matchesAddress == true
+        || !connections[id].isEncrypted)
     // A node without a membership has no data, and its status tells the leader why.
     if request.kind == .memberStatus {
       return isCurrentMember || replica.consensus.membership.members.isEmpty

@@ -39,7 +39,8 @@ extension Server {
       sendBootstrapNotice(on: peers.connection(to: member, .consensus) ?? id)
     }
     // A peer that only knows this node's incarnation hasn't proved which member it is.
-    guard connections[id].peerEvidence.matchesAddress || !connections[id].isEncrypted else {
+    guard connections[id].admission.evidence?.matchesAddress == true || !connections[id].isEncrypted
+    else {
       return
     }
     if isUnexpected(notice.incarnation, of: member) {

@@ -16,9 +16,8 @@ extension Server {
 
   /// Validates a `Hello` and replies with an acceptance or the reason for rejection.
   private mutating func handleHello(_ hello: Hello, on id: ConnectionID) {
-    // Mark the connection open first so that it can't be evicted as a pending handshake.
-    connections[id].phase = .open
-    let result = validate(hello, on: id)
+    let evidence = hello.role == .member ? self.evidence(in: hello, on: id) : PeerEvidence()
+    let result = validate(hello, evidence, on: id)
     let reply = HelloReply(
       result: result,
       cluster: settings.cluster,
@@ -27,17 +26,17 @@ extension Server {
       leader: replica.leader,
       clusterTime: context.clusterTime
     )
-    if result == .accepted {
-      connections.setPeer(of: id, to: hello.role == .member ? .member(hello.sender) : .client)
-      if hello.role == .member { connections[id].codec.useMemberFrameLimit() }
-    } else {
-      connections[id].isClosing = true
+    if result == .accepted, hello.role == .member {
+      handle(.didIdentifyMember(hello.sender, evidence), on: id)
+      connections[id].codec.useMemberFrameLimit()
+    } else if result != .accepted {
+      beginClosing(id)
       if result == .busy {
         metrics.increment(\.rejectedAtConnectionLimit)
       } else {
         metrics.increment(\.rejectedHandshakes)
       }
-      if hello.role == .member { recordRejectedMember(hello, result, on: id) }
+      if hello.role == .member { recordRejectedMember(hello, evidence, result, on: id) }
     }
     append(to: id) { reply.encode(into: &$0) }
     guard hello.role == .member, result == .accepted else { return }
@@ -46,7 +45,19 @@ extension Server {
     replica.didLoseLink(to: hello.sender)
   }
 
-  private mutating func validate(_ hello: Hello, on id: ConnectionID) -> HandshakeResult {
+  private func evidence(in hello: Hello, on id: ConnectionID) -> PeerEvidence {
+    var evidence = PeerEvidence(identity: hello.identity)
+    evidence.knowsIncarnation =
+      hello.receiver != .zero && hello.receiver.rawValue == replica.consensus.incarnation.rawValue
+    update(&evidence, on: id, for: hello.sender)
+    return evidence
+  }
+
+  private mutating func validate(
+    _ hello: Hello,
+    _ evidence: PeerEvidence,
+    on id: ConnectionID
+  ) -> HandshakeResult {
     guard (hello.minVersion...hello.maxVersion).contains(Hello.version) else {
       return .unknownVersion
     }
@@ -63,12 +74,13 @@ extension Server {
     guard mayHaveIncarnation || hello.receiver == .zero || hello.receiver == settings.id else {
       return .otherMember
     }
-    guard hello.role == .member else { return reserveClientCapacity(for: id) ? .accepted : .busy }
-    connections[id].peerEvidence.identity = hello.identity
-    connections[id].peerEvidence.knowsIncarnation =
-      hello.receiver != .zero && hello.receiver.rawValue == replica.consensus.incarnation.rawValue
-    updateEvidence(on: id, for: hello.sender)
-    if let rejection = authenticationError(on: id, as: hello.sender) { return rejection.result }
+    guard hello.role == .member else {
+      handle(.didIdentifyClient, on: id)
+      return reserveClientCapacity(for: id) ? .accepted : .busy
+    }
+    if let rejection = authenticationError(on: id, as: hello.sender, given: evidence) {
+      return rejection.result
+    }
     return isAcceptedPeer(hello) ? .accepted : .unknownMember
   }
 
@@ -81,6 +93,7 @@ extension Server {
 
   private mutating func recordRejectedMember(
     _ hello: Hello,
+    _ evidence: PeerEvidence,
     _ result: HandshakeResult,
     on id: ConnectionID
   ) {
@@ -99,7 +112,7 @@ extension Server {
     else { return }
     var reason = result == .otherCluster ? otherClusterReason(hello.identity) : nil
     if isTLSError || result == .unknownMember {
-      reason = authenticationError(on: id, as: member)?.reason
+      reason = authenticationError(on: id, as: member, given: evidence)?.reason
     }
     logThrottled(.warning, "rejected member \(member): \(reason ?? "\(result)")")
   }
