@@ -47,8 +47,8 @@ extension Server {
         connections[id].outbox.releaseIdleStorage()
         measureTables(of: id)
       }
-      if connections[id].flow.sendsProbes { answerDelayedProbe(on: id) }
-      if connections[id].hasWatches { updateStaleWatchDeadline(of: id) }
+      if connections[id].activity.sendsProbes { answerDelayedProbe(on: id) }
+      if connections[id].activity.hasWatches { updateStaleWatchDeadline(of: id) }
       if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
     closeStalledClients(among: ids, of: &scan)
@@ -60,10 +60,10 @@ extension Server {
   /// A client that has stopped sending gets none, because reading it would count as progress.
   private mutating func answerDelayedProbe(on id: ConnectionID) {
     let isDelayed =
-      connections[id].hasBufferedInput && connections[id].flow.hasRecentInput
-      || connections[id].flow.requestCount > 0 && !acceptsRequests(id)
+      connections[id].flow.hasBufferedInput && connections[id].activity.hasRecentInput
+      || connections[id].flow.window.requestCount > 0 && !acceptsRequests(id)
       || connections[id].flow.isWaitingForMemory
-    connections[id].flow.hasRecentInput = false
+    connections[id].activity.hasRecentInput = false
     guard isDelayed, connections[id].outbox.pendingByteCount == 0 else { return }
     let reply = probeReply
     append(to: id) { $0.appendFrame(.reply, correlationID: 0) { $0 += reply } }
@@ -89,7 +89,7 @@ extension Server {
   private mutating func checkDeadlines(of id: ConnectionID) {
     if connections[id].admission.isEstablished { checkEstablishedConnection(id) }
     guard hasConnection(id) else { return }
-    let hasInput = connections[id].isReadable
+    let hasInput = connections[id].flow.isReadable
     switch connections[id].admission.expiredTimeout(hasUnreadInput: hasInput, now: now) {
     case nil: break
     case .dial?: close(id, because: "connection timed out")
@@ -99,19 +99,13 @@ extension Server {
   }
 
   private mutating func checkEstablishedConnection(_ id: ConnectionID) {
-    // Don't count the time during which the server isn't reading.
-    if connections[id].flow.isWaitingForMemory { connections[id].inputBufferedAt = now }
-    // A member's frame may take any time on a slow link, as long as it keeps arriving.
-    let start =
-      connections[id].admission.isMember
-      ? connections[id].flow.progressAt : connections[id].inputBufferedAt
+    let isMember = connections[id].admission.isMember
+    let start = connections[id].flow.startOfIncompleteRequest(isMember: isMember, now: now)
     if now >= connections[id].flow.abandonAt {
       close(id)
     } else if now >= connections[id].staleWatchDeadline {
       close(id, because: "this node isn't receiving the changes that the client watches")
-    } else if connections[id].hasBufferedInput, connections[id].flow.needsInput,
-      now >= start.advanced(by: settings.frameTimeout)
-    {
+    } else if let start, now >= start.advanced(by: settings.frameTimeout) {
       timeOut(id, because: "timed out waiting for the rest of a frame")
     } else if connections[id].admission.isClient, !isWorker(id) {
       checkAuthentication(of: id)

@@ -23,7 +23,7 @@ extension Server {
   }
 
   private func requestViolation(among ids: [ConnectionID]) -> String? {
-    let byteCount = ids.reduce(0) { $0 + connections[$1].flow.reservedByteCount }
+    let byteCount = ids.reduce(0) { $0 + connections[$1].flow.window.reservedByteCount }
     guard byteCount != memory.requestByteCount else { return nil }
     return "requests of \(byteCount) bytes are counted as \(memory.requestByteCount)"
   }
@@ -42,9 +42,16 @@ extension Server {
     }
     // The end of a backlog widens the window, which the connection notices at its next reply.
     let narrowWindow = min(settings.outboxByteLimit, memory.allowance)
-    guard !connections[id].flow.isWaitingForMemory, hasWork(id),
-      connections[id].flow.isWindowOpen(bytes: narrowWindow, requests: .max)
+    var flow = connections[id].flow
+    guard !connections[id].admission.isClosing, !flow.isWaitingForMemory,
+      flow.window.isOpen(bytes: narrowWindow, requests: .max)
     else { return nil }
-    return "can proceed, but isn't scheduled"
+    let action = flow.nextAction(
+      conditions(of: id),
+      isFinished: isFinished(id),
+      mayAllocate: true,
+      mayServeQuery: true
+    )
+    return action == .idle ? nil : "can proceed, but isn't scheduled"
   }
 }

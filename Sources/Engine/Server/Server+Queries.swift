@@ -52,7 +52,7 @@ extension Server {
   mutating func serveQueries(of id: ConnectionID) {
     while canServe(id), let query = connections[id].flow.deferredQueries.first {
       guard serve(query, on: id) else { return }
-      _ = connections[id].flow.deferredQueries.popFirst()
+      _ = connections[id].flow.takeQuery()
     }
   }
 
@@ -93,21 +93,21 @@ extension Server {
       effects.replies.removeLast()
       return false
     }
-    connections[id].flow.unroutedByteCount += byteCount
+    connections[id].flow.didProduceReply(byteCount: byteCount)
     return true
   }
 
   /// Returns whether there is memory for a reply, and otherwise makes the connection wait for it.
   private mutating func admitReply(of byteCount: Int, on id: ConnectionID) -> Bool {
     let isTooLarge = byteCount > memory.allowance && !hasUnrestrictedMemory(id)
-    connections[id].flow.hasLargeQuery = isTooLarge
+    connections[id].flow.didMeasureReply(isTooLarge: isTooLarge)
     return !isTooLarge
   }
 
   private mutating func postpone(_ query: DeferredQuery) {
     let id = ConnectionID(token: query.client.connection)
     scheduler.charge(WorkBudget.stepCost)
-    connections[id].flow.deferredQueries.append(query)
+    connections[id].flow.postpone(query)
     reschedule(id)
   }
 }

@@ -32,9 +32,9 @@ extension Server {
       ticket.commandKind = header?.kind
       ticket.exportsSnapshot = request.exportsSnapshot
       ticket.nodeSequence = retry?.nodeSequence
-      ticket.reservedByteCount = body.count + ClientFlow.requestOverhead
+      ticket.reservedByteCount = body.count + RequestWindow.requestOverhead
       ticket.isExpensive = header?.mayBeExpensive ?? (request.kind == .clusterStatus)
-      connections[id].flow.begin(ticket)
+      connections[id].flow.didBegin(ticket)
       memory.requestByteCount += ticket.reservedByteCount
       if request.kind == .watch {
         connections[id].retained.pendingWatchByteCount += ticket.watchByteCount
@@ -62,7 +62,7 @@ extension Server {
     }
     if let header {
       if let failure = peerTLSError(for: header, body) { return effects.reply(failure, to: ticket) }
-      if header.isSmallRenewal { connections[id].flow.sendsRenewals = true }
+      if header.isSmallRenewal { connections[id].activity.sendsRenewals = true }
       var ticket = ticket
       if request.isDelegated { ticket.credential = ticket.credential.delegated }
       return handleWrite(body, isTranslated: request.isTranslated, from: ticket)
@@ -70,7 +70,7 @@ extension Server {
     switch request.kind {
     case .query: handleQuery(body, from: ticket)
     case .watch:
-      connections[id].hasWatches = true
+      connections[id].activity.hasWatches = true
       charge(4 * WorkBudget.requestCost, to: id)
       if let failure = stateError(on: id) { return sendReply(failure.encoded().span, to: ticket) }
       replica.handleWatchRequest(body, from: ticket, into: &effects)
@@ -86,7 +86,7 @@ extension Server {
     case .status:
       guard body.isEmpty else { throw .trailing(byteCount: body.count) }
       guard !request.isLivenessProbe else {
-        connections[id].flow.sendsProbes = true
+        connections[id].activity.sendsProbes = true
         let reply = probeReply
         return sendReply(reply.span, to: ticket)
       }
@@ -236,7 +236,7 @@ extension Server {
       case .authenticationCheck: handleAuthenticationCheck(content, to: reply.ticket)
       case let id:
         recordReply(content, to: reply.ticket)
-        if hasConnection(id) { connections[id].flow.unroutedByteCount = 0 }
+        if hasConnection(id) { connections[id].flow.didRouteReplies() }
         complete(reply.ticket, with: content, canRunCodec: true)
       }
     }
@@ -272,7 +272,7 @@ extension Server {
       let failure = Failure(.leadershipLost).encoded()
       return complete(ticket, with: failure.span, canRunCodec: canRunCodec)
     }
-    connections[id].flow.finish(ticket, replyByteCount: reply.count, now: now)
+    connections[id].flow.didFinish(ticket, replyByteCount: reply.count, now: now)
     memory.requestByteCount -= ticket.reservedByteCount
     if ticket.frameKind == .watch {
       connections[id].retained.pendingWatchByteCount -= ticket.watchByteCount
@@ -312,7 +312,7 @@ extension Server {
 extension ClientTicket {
   /// The upper bound on the memory of the watch that this request starts.
   fileprivate var watchByteCount: Int {
-    WatchTable.byteCount(ofWatchWithBounds: reservedByteCount - ClientFlow.requestOverhead)
+    WatchTable.byteCount(ofWatchWithBounds: reservedByteCount - RequestWindow.requestOverhead)
   }
 }
 

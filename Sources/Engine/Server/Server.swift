@@ -54,6 +54,8 @@ package struct Server: Sendable {
   // The current turn.
   var context: CodecContext
   var scratchOutput = CodecOutput()
+  /// The size of the connection's outbox before the current codec call.
+  var outputBeforeCodecCall = 0
   private var stage = Stage.idle
   var steps = StepQueue()
   private var applyBudget = WorkBudget(limit: 0)

@@ -46,7 +46,7 @@ import Testing
       let flows = clients.map { network[node].server.connections[$0].flow }
       let isDeferralCheap = wait == .clusterStatus
       return flows.reduce(0) {
-        $0 + $1.requestCount - (isDeferralCheap ? 0 : $1.deferredQueries.count)
+        $0 + $1.window.requestCount - (isDeferralCheap ? 0 : $1.deferredQueries.count)
       }
     }
     network.frozen = Set([1, 2, 3]).subtracting([node])

@@ -109,8 +109,8 @@ extension Server {
 
   private mutating func endGateWait(on id: ConnectionID, passwordToken: [UInt8]?) {
     connections[id].gate.endWait(passwordToken: passwordToken)
-    connections[id].flow.needsInput = false
-    connections[id].flow.needsResume = connections[id].codec.isTranslated
+    connections[id].flow.didUnblockParser()
+    if connections[id].codec.isTranslated { connections[id].flow.didWakeCodec() }
     reschedule(id)
   }
 
@@ -131,7 +131,7 @@ extension Server {
     guard context.gate.isValid != nil, connections[id].admission.credential == nil else {
       return .max
     }
-    return Self.maxUnauthenticatedBufferBytes - connections[id].bufferedByteCount
+    return Self.maxUnauthenticatedBufferBytes - connections[id].flow.bufferedByteCount
   }
 
   /// Closes an unauthenticated connection whose incomplete request has outgrown the limit.

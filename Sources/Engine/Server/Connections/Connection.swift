@@ -59,12 +59,6 @@ package struct Connection: Sendable {
   package var outbox = Outbox()
   /// The size of the output that the last flush left in the outbox.
   var unflushedByteCount = 0
-  /// Unprocessed input, which is either a partial request or requests delayed by backpressure.
-  var inputBuffer: [UInt8] = []
-  /// The number of bytes at the start of ``inputBuffer`` that have been processed.
-  var inputOffset = 0
-  /// The time at which the partial request in ``inputBuffer`` started to arrive.
-  var inputBufferedAt = Instant(nanoseconds: 0)
   package var source: ConnectionSource
   /// The IP address of an inbound connection, or `nil` if it has none.
   var address: String?
@@ -80,19 +74,16 @@ package struct Connection: Sendable {
   var hasMemberHint = false
   /// Whether the node has done the expensive part of a TLS handshake.
   var hasAnsweredHandshake = false
-  var flow = ClientFlow()
+  var flow = FlowControl()
+  var activity = ClientActivity()
   /// The earliest pending entry for this connection in the codec timer queue.
   var timerDeadline = Instant.distantFuture
   var routes = SessionRoutes()
-  /// Whether the client has ever requested a watch on this connection.
-  var hasWatches = false
   /// The time at which a frontend client is disconnected, unless the node can serve its watches.
   var staleWatchDeadline = Instant.distantFuture
   /// The name of the worker that this connection hosts, or `nil` if it has a socket.
   var workerName: UInt64?
 
-  /// Whether the socket may have unread data.
-  var isReadable = false
   /// Whether the connection is queued for flushing.
   var isDirty = false
   /// Whether the connection is queued to send watch events.
@@ -100,18 +91,4 @@ package struct Connection: Sendable {
 
   /// Whether the connection is safe from eavesdropping because it is encrypted or local.
   package var isPrivate: Bool { isEncrypted || source != .network }
-
-  @inline(__always) var hasBufferedInput: Bool { !inputBuffer.isEmpty }
-  @inline(__always) var bufferedByteCount: Int { inputBuffer.count - inputOffset }
-
-  mutating func appendInput(_ bytes: borrowing Span<UInt8>) {
-    inputBuffer.append(contentsOf: bytes)
-  }
-
-  mutating func consumeInput(_ byteCount: Int) {
-    inputOffset += byteCount
-    guard inputOffset >= bufferedByteCount else { return }
-    inputBuffer = Array(inputBuffer[inputOffset...])
-    inputOffset = 0
-  }
 }

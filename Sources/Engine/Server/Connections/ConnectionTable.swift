@@ -139,7 +139,7 @@ struct ConnectionTable: Sendable {
   /// Returns whether a connection is a client's and has unsent output.
   func hasPendingClientOutput(_ id: ConnectionID) -> Bool {
     self[id].admission.isClient
-      && (self[id].outbox.pendingByteCount > 0 || !self[id].flow.inbox.isEmpty
+      && (self[id].outbox.pendingByteCount > 0 || self[id].flow.hasDeliveries
         || !self[id].flow.deferredQueries.isEmpty || self[id].flow.needsResume)
   }
 

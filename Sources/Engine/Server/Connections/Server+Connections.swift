@@ -152,16 +152,13 @@ extension Server {
   /// A client may have closed only its side, so it still gets the replies to complete requests.
   package mutating func didReachEndOfInput(on id: ConnectionID) {
     guard hasConnection(id) else { return }
-    connections[id].flow.hasReachedEnd = true
-    if !connections[id].admission.isClient || isDrained(id) { close(id) }
+    connections[id].flow.didReachEnd()
+    if !connections[id].admission.isClient || isFinished(id) { close(id) }
   }
 
   /// Records a reset, which would go unnoticed while the connection is neither read nor written.
-  ///
-  /// The requests get a moment to finish, because some clients close without reading the replies.
   package mutating func markFailed(_ id: ConnectionID) {
-    guard hasConnection(id), connections[id].flow.abandonAt == .distantFuture else { return }
-    connections[id].flow.abandonAt = now.advanced(by: .milliseconds(500))
+    if hasConnection(id) { connections[id].flow.didFail(now: now) }
   }
 
   // MARK: Sending
@@ -184,7 +181,7 @@ extension Server {
     if eventBytes > 0 { replica.didSendEvents(eventBytes, on: id.token) }
     let pendingBytes = connections[id].outbox.pendingByteCount
     connections.didFlush(id, leaving: pendingBytes)
-    if pendingBytes < pendingBytesBefore { connections[id].flow.progressAt = now }
+    if pendingBytes < pendingBytesBefore { connections[id].flow.didMakeProgress(now: now) }
     if connections[id].admission.isClosing, pendingBytes == 0 || !connections[id].admission.isClient
     {
       close(id)
@@ -248,7 +245,7 @@ extension Server {
     guard hasConnection(id) else { return }
     if let reason, !peers.isLink(id) { reportClosure(of: id, because: reason) }
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
-    if connections[id].hasWatches { replica.removeWatches(id.token) }
+    if connections[id].activity.hasWatches { replica.removeWatches(id.token) }
     var peer = peers.member(dialedOn: id)
     if case .member(let member) = connections[id].admission.peer {
       peers.removeInbound(id, from: member)
@@ -259,7 +256,7 @@ extension Server {
     memory.remove(connections[id].charge)
     scheduler.didClose(id, from: ClientOrigin(connections[id].address))
     passwords.didClose(id, now: now)
-    memory.requestByteCount -= connections[id].flow.reservedByteCount
+    memory.requestByteCount -= connections[id].flow.window.reservedByteCount
     if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
     if let name = connections[id].workerName {
       workers[name] = nil

@@ -10,8 +10,8 @@ extension Server {
   /// The server tracks readiness itself, so the driver can use edge-triggered notifications and
   /// paused connections cause no wakeups.
   package mutating func markReadable(_ id: ConnectionID) {
-    guard hasConnection(id), !connections[id].isReadable else { return }
-    connections[id].isReadable = true
+    guard hasConnection(id), !connections[id].flow.isReadable else { return }
+    connections[id].flow.didBecomeReadable()
     if connections[id].admission.isMember || connections[id].admission.isDialing {
       scheduler.enqueue(member: id)
     } else {
@@ -29,38 +29,36 @@ extension Server {
     } else {
       charge(bytes.count / 4, to: id)
       connections[id].gate.rejection = nil
-      connections[id].flow.hasRecentInput = true
-      if connections[id].outbox.pendingByteCount == 0 { connections[id].flow.progressAt = now }
+      connections[id].activity.hasRecentInput = true
+      if connections[id].outbox.pendingByteCount == 0 {
+        connections[id].flow.didMakeProgress(now: now)
+      }
     }
-    connections[id].flow.needsInput = false
-    if connections[id].hasBufferedInput {
-      connections[id].appendInput(bytes)
+    connections[id].flow.didUnblockParser()
+    if connections[id].flow.hasBufferedInput {
+      connections[id].flow.appendInput(bytes, now: now)
       processBufferedInput(of: id)
     } else {
       // Fast path: handle requests in place and copy only the unconsumed remainder.
       let bytesConsumed = processInput(bytes, on: id)
       if bytesConsumed < bytes.count, hasConnection(id) {
-        connections[id].appendInput(bytes.extracting(droppingFirst: bytesConsumed))
-        connections[id].inputBufferedAt = now
+        connections[id].flow.appendInput(bytes.extracting(droppingFirst: bytesConsumed), now: now)
       }
     }
-    if hasConnection(id), connections[id].hasBufferedInput { didReceivePartialFrame(on: id) }
+    if hasConnection(id), connections[id].flow.hasBufferedInput { didReceivePartialFrame(on: id) }
     if hasConnection(id) { enforceUnauthenticatedLimit(on: id) }
     if hasConnection(id) { reschedule(id) }
   }
 
   mutating func processBufferedInput(of id: ConnectionID) {
-    let bytesConsumed = processBuffer(connections[id].inputBuffer, of: id)
+    let bytesConsumed = processBuffer(connections[id].flow.input, of: id)
     guard hasConnection(id) else { return }
-    if bytesConsumed > 0 {
-      connections[id].consumeInput(bytesConsumed)
-      connections[id].inputBufferedAt = now
-    }
+    if bytesConsumed > 0 { connections[id].flow.didConsumeInput(bytesConsumed, now: now) }
     enforceUnauthenticatedLimit(on: id)
   }
 
   private mutating func processBuffer(_ buffer: [UInt8], of id: ConnectionID) -> Int {
-    processInput(buffer.span.extracting(droppingFirst: connections[id].inputOffset), on: id)
+    processInput(buffer.span.extracting(droppingFirst: connections[id].flow.inputOffset), on: id)
   }
 
   /// Returns whether the connection's next request may be handled in this turn.
@@ -107,17 +105,15 @@ extension Server {
     context.budget.charge(bytes: count)
     endCodecCall(&output, on: id)
     guard count == 0, !didYield, hasConnection(id) else { return count }
-    connections[id].flow.needsInput = acceptsRequests(id) && !connections[id].codecStatus.isPaused
+    if acceptsRequests(id), !connections[id].codecStatus.isPaused {
+      connections[id].flow.didFindIncompleteRequest()
+    }
     return 0
   }
 
   /// Handles a handshake or some frames, and returns the number of bytes consumed.
   private mutating func parseNative(_ input: borrowing Span<UInt8>, on id: ConnectionID) -> Int {
-    if connections[id].flow.discardByteCount > 0 {
-      let count = min(connections[id].flow.discardByteCount, input.count)
-      connections[id].flow.discardByteCount -= count
-      return count
-    }
+    if let count = connections[id].flow.discard(upTo: input.count) { return count }
     // Move the scratch buffer out of `self`, which is mutated while handling requests.
     var output = CodecOutput()
     swap(&output, &scratchOutput)
@@ -189,11 +185,11 @@ extension Server {
       case .rejected(let failure):
         var field = input.extracting(droppingFirst: FrameHeader.byteCount - 8)
         rejectFrame((try? field.read(UInt64.self)) ?? 0, failure, on: id)
-        connections[id].flow.discardByteCount = byteCount - input.count
+        connections[id].flow.didRejectFrame(remainingByteCount: byteCount - input.count)
         return input.count
       }
     }
-    connections[id].flow.needsInput = true
+    connections[id].flow.didFindIncompleteRequest()
     return 0
   }
 

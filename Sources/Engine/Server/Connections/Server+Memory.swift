@@ -35,12 +35,10 @@ extension Server {
   @inline(__always)
   func measureCharge(of id: ConnectionID) -> MemoryCharge {
     // Read one field at a time, because a method of `Connection` would copy the whole value.
-    var buffers = connections[id].outbox.heldByteCount + connections[id].inputBuffer.count
-    buffers += connections[id].flow.reservedByteCount + connections[id].flow.unroutedByteCount
+    var buffers = connections[id].outbox.heldByteCount + connections[id].flow.heldByteCount
     var state = connections[id].retained.byteCount + connections[id].outbox.retainedByteCount
     if connections[id].codec.isTranslated {
-      buffers += connections[id].codecStatus.heldByteCount + connections[id].flow.inboxByteCount
-      buffers += retries.byteCount(on: id) + 64 * connections[id].flow.inbox.count
+      buffers += connections[id].codecStatus.heldByteCount + retries.byteCount(on: id)
       state += connections[id].codecStatus.retainedByteCount
     }
     let account = connections[id].charge.account
@@ -52,7 +50,7 @@ extension Server {
     connections[id].retained.tableByteCount =
       connections[id].routes.keys.count * ConnectionTable.routeByteCount
       + retries.tableByteCount(on: id)
-      + (connections[id].hasWatches ? replica.watchByteCount(of: id.token) : 0)
+      + (connections[id].activity.hasWatches ? replica.watchByteCount(of: id.token) : 0)
     updateMemoryUsage(of: id)
   }
 
@@ -158,7 +156,7 @@ extension Server {
     where connections[id].charge.account == account && !connections[id].source.isOwner {
       let age = Duration.nanoseconds(now.nanoseconds(since: connections[id].accountChangedAt))
       let isValuable =
-        connections[id].flow.sendsRenewals || connections[id].hasMemberHint
+        connections[id].activity.sendsRenewals || connections[id].hasMemberHint
         || connections[id].hasAnsweredHandshake && age < handshakeGracePeriod
       let byteCount = connections[id].charge.stateByteCount + connections[id].charge.bufferByteCount
       let weight = Double(byteCount) * (account.isUser ? 1 : age / .milliseconds(1) + 1)
@@ -222,24 +220,25 @@ extension Server {
       let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
       let isSurplus = memory.isSurplus(overdraftOf: id, in: account)
       guard isRepaid || hasExpired || isSurplus || !memory.isFull else { continue }
-      connections[id].flow.overdraft = nil
+      connections[id].flow.resetMemoryState()
       memory.endOverdraft(of: id)
     }
     // Waking a client requests another turn, which continues with the remaining ones.
     for _ in 0..<scheduler.visitLimit {
       guard let id = memory.nextWaiter() else { break }
       guard hasConnection(id) else { continue }
-      connections[id].flow.isWaitingForMemory = false
+      connections[id].flow.resetMemoryState()
       if !hasUnrestrictedMemory(id) {
         let byteCount = connections[id].charge.bufferByteCount
-        connections[id].flow.overdraft = ClientFlow.Overdraft(
+        let overdraft = FlowControl.Overdraft(
           baseByteCount: byteCount,
           deadline: now.advanced(by: Self.stallTimeout)
         )
+        connections[id].flow.didGrant(overdraft)
         memory.grantOverdraft(to: id, of: connections[id].charge.account)
       }
       reschedule(id)
-      if !connections[id].flow.isScheduled { connections[id].flow.overdraft?.isUsed = true }
+      if !connections[id].flow.isScheduled { connections[id].flow.didLeaveQueue() }
     }
     // Watches get some memory beyond the limit, so that a busy node still replays their history.
     let isLow = memory.byteCount > memory.byteLimit + memory.byteLimit / 8

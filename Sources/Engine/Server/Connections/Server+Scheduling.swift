@@ -19,12 +19,13 @@ extension Server {
   /// Charges work to the turn and to the client that caused it.
   mutating func charge(_ work: Int, to id: ConnectionID) {
     scheduler.charge(work)
-    connections[id].flow.charge(work, in: scheduler.turn)
+    connections[id].activity.charge(work, in: scheduler.turn)
   }
 
   /// Returns the work that may still be done for a client in this turn.
   func remainingWork(of id: ConnectionID) -> Int {
-    let spent = connections[id].flow.workTurn == scheduler.turn ? connections[id].flow.work : 0
+    let spent =
+      connections[id].activity.workTurn == scheduler.turn ? connections[id].activity.work : 0
     return min(scheduler.remaining, max(scheduler.slice - spent, 0))
   }
 
@@ -34,14 +35,15 @@ extension Server {
   mutating func nextToRead() -> ConnectionID? {
     while let id = scheduler.nextMember() {
       guard hasConnection(id) else { continue }
-      connections[id].isReadable = false
+      connections[id].flow.didStartRead()
       return id
     }
     while let id = scheduler.nextClient() {
       guard hasConnection(id) else { continue }
-      connections[id].flow.isScheduled = false
+      connections[id].flow.didLeaveQueue()
       // The connection became a member's while it was queued.
-      let shouldRead = connections[id].admission.isMember ? connections[id].isReadable : serve(id)
+      let shouldRead =
+        connections[id].admission.isMember ? connections[id].flow.isReadable : serve(id)
       guard hasConnection(id) else { continue }
       if shouldRead { beginRead(on: id) }
       reschedule(id)
@@ -52,7 +54,7 @@ extension Server {
 
   /// Charges for a read, which may not yield any input.
   private mutating func beginRead(on id: ConnectionID) {
-    connections[id].isReadable = false
+    connections[id].flow.didStartRead()
     charge(Self.systemCallCost, to: id)
     guard connections[id].admission.isQueued else { return }
     handle(.didStartReading(until: now.advanced(by: settings.handshakeTimeout)), on: id)
@@ -63,14 +65,15 @@ extension Server {
   /// Input goes before output, so that a large response doesn't delay the client's other requests.
   private mutating func serve(_ id: ConnectionID) -> Bool {
     charge(WorkBudget.stepCost, to: id)
-    connections[id].flow.overdraft?.isUsed = true
-    if !connections[id].flow.inbox.isEmpty { drainInbox(of: id) }
+    if connections[id].flow.hasDeliveries { drainInbox(of: id) }
     guard hasConnection(id), mayAllocate(id) else { return false }
     if connections[id].flow.needsResume { resumeCodec(of: id) }
     if hasConnection(id), canParse(id) { processBufferedInput(of: id) }
     if hasConnection(id), canResume(id), remainingWork(of: id) > 0 { resumeCodec(of: id) }
     if hasConnection(id), !connections[id].flow.deferredQueries.isEmpty { serveQueries(of: id) }
-    return hasConnection(id) && canRead(id)
+    guard hasConnection(id) else { return false }
+    let conditions = conditions(of: id)
+    return connections[id].flow.canRead(conditions)
   }
 
   /// Updates a client's memory usage, and queues the client if it has work that can proceed.
@@ -78,41 +81,34 @@ extension Server {
     guard !connections[id].admission.isMember else { return }
     updateMemoryUsage(of: id)
     guard !connections[id].flow.isScheduled, !connections[id].admission.isClosing else { return }
-    if connections[id].flow.hasReachedEnd, isDrained(id) { return beginClosing(id) }
     // Fast path: a native client usually has nothing pending.
     guard
-      connections[id].isReadable || connections[id].hasBufferedInput
-        || connections[id].codec.isTranslated || !connections[id].flow.deferredQueries.isEmpty
-    else { return connections[id].flow.isReadPaused = false }
-    let hasOtherWork = canRead(id) || canParse(id) || canResume(id)
-    let hasQuery = !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
-    let isPaused = connections[id].hasBufferedInput && !acceptsRequests(id)
-    if isPaused, !connections[id].flow.isReadPaused { metrics.increment(\.readPauses) }
-    connections[id].flow.isReadPaused = isPaused
-    guard hasOtherWork || hasQuery || !connections[id].flow.inbox.isEmpty else { return }
-
-    let canProceed = mayAllocate(id) && (hasOtherWork || mayServeNextQuery(id))
-    if canProceed || !connections[id].flow.inbox.isEmpty {
-      connections[id].flow.isScheduled = true
-      enqueue(id)
-    } else if !connections[id].flow.isWaitingForMemory {
-      connections[id].flow.isWaitingForMemory = true
-      memory.addWaiter(id, of: connections[id].charge.account)
+      connections[id].flow.isReadable || connections[id].flow.hasReachedEnd
+        || connections[id].flow.hasBufferedInput || connections[id].codec.isTranslated
+        || !connections[id].flow.deferredQueries.isEmpty
+    else { return connections[id].activity.isReadPaused = false }
+    let isPaused = connections[id].flow.hasBufferedInput && !acceptsRequests(id)
+    if isPaused, !connections[id].activity.isReadPaused { metrics.increment(\.readPauses) }
+    connections[id].activity.isReadPaused = isPaused
+    let action = connections[id].flow.nextAction(
+      conditions(of: id),
+      isFinished: isFinished(id),
+      mayAllocate: !memory.isFull || mayAllocate(id),
+      mayServeQuery: !memory.isFull || mayServeNextQuery(id)
+    )
+    switch action {
+    case .run: enqueue(id)
+    case .waitForMemory: memory.addWaiter(id, of: connections[id].charge.account)
+    case .close: beginClosing(id)
+    case .idle: break
     }
   }
 
-  /// Returns whether a client has work that needs only a turn and memory.
-  func hasWork(_ id: ConnectionID) -> Bool {
-    guard !connections[id].admission.isClosing else { return false }
-    return canRead(id) || canParse(id) || canResume(id) || !connections[id].flow.inbox.isEmpty
-      || !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
-      || connections[id].flow.hasReachedEnd && isDrained(id)
-  }
-
-  /// Returns whether a client has no requests in progress and no unsent output.
-  func isDrained(_ id: ConnectionID) -> Bool {
-    connections[id].flow.requestCount == 0 && connections[id].outbox.pendingByteCount == 0
-      && connections[id].flow.inbox.isEmpty && retries.byteCount(on: id) == 0
+  /// Returns whether a client's input has ended, and it has no requests or unsent output.
+  func isFinished(_ id: ConnectionID) -> Bool {
+    connections[id].flow.hasReachedEnd && connections[id].flow.window.requestCount == 0
+      && connections[id].outbox.pendingByteCount == 0
+      && !connections[id].flow.hasDeliveries && retries.byteCount(on: id) == 0
       && !connections[id].gate.isPending && !canParse(id) && !canResume(id)
       && !connections[id].codec.isAwaitingWorker
   }
@@ -125,8 +121,8 @@ extension Server {
       return scheduler.enqueue(newcomer: id, from: ClientOrigin(connections[id].address))
     }
     let priority: ConnectionScheduler.Priority =
-      connections[id].flow.work >= scheduler.heavyThreshold
-      ? .heavy : connections[id].flow.sendsRenewals ? .renewing : .light
+      connections[id].activity.work >= scheduler.heavyThreshold
+      ? .heavy : connections[id].activity.sendsRenewals ? .renewing : .light
     scheduler.enqueue(client: id, of: account, priority)
   }
 
@@ -164,35 +160,38 @@ extension Server {
     // Deferred queries can wait for unsent HTTP/2 data, which waits for a WINDOW_UPDATE in the
     // input. The codec limits its own requests, so keep parsing.
     return connections[id].outbox.pendingByteCount + connections[id].flow.inboxByteCount <= limit
-      && (connections[id].flow.isWindowOpen(bytes: window, requests: settings.maxRequestsInFlight)
+      && (connections[id].flow.window.isOpen(bytes: window, requests: settings.maxRequestsInFlight)
         || connections[id].codecStatus.unsentByteCount > 0
           && !connections[id].flow.deferredQueries.isEmpty)
   }
 
+  @inline(__always)
+  func conditions(of id: ConnectionID) -> FlowControl.Conditions {
+    let isOpen = !connections[id].admission.isClosing && !connections[id].gate.isPending
+    let isPaused = connections[id].codecStatus.isPaused
+    return FlowControl.Conditions(
+      mayRead: isOpen && unauthenticatedReadLimit(of: id) > 0,
+      mayReadAhead: isPaused && connections[id].flow.bufferedByteCount < settings.readAheadLimit,
+      mayParse: connections[id].flow.hasBufferedInput && !isPaused && acceptsRequests(id),
+      mayResume: isOpen && connections[id].codecStatus.hasPendingWork
+        && !connections[id].outbox.isFull,
+      mayReply: !connections[id].flow.deferredQueries.isEmpty && hasRoomForReply(id)
+    )
+  }
+
   private func canParse(_ id: ConnectionID) -> Bool {
-    connections[id].hasBufferedInput && !connections[id].flow.needsInput && acceptsRequests(id)
-      && !connections[id].codecStatus.isPaused
+    guard connections[id].flow.hasBufferedInput else { return false }
+    // Computing this in the argument would copy the connection's flow control.
+    let conditions = conditions(of: id)
+    return connections[id].flow.canParse(conditions)
   }
 
   private func canResume(_ id: ConnectionID) -> Bool {
     guard connections[id].codec.isTranslated, !connections[id].admission.isClosing else {
       return false
     }
-    return connections[id].flow.needsResume
-      || !connections[id].outbox.isFull && !connections[id].gate.isPending
-        && connections[id].codecStatus.hasPendingWork
-  }
-
-  private func canRead(_ id: ConnectionID) -> Bool {
-    guard connections[id].isReadable, !connections[id].admission.isClosing,
-      !connections[id].gate.isPending,
-      !connections[id].flow.needsResume, !connections[id].flow.hasReachedEnd,
-      unauthenticatedReadLimit(of: id) > 0
-    else { return false }
-    guard connections[id].hasBufferedInput, !connections[id].flow.needsInput else { return true }
-    // Reading ahead reveals a disconnect while a frontend waits, for example for a lock.
-    return connections[id].codecStatus.isPaused
-      && connections[id].bufferedByteCount < settings.readAheadLimit
+    let conditions = conditions(of: id)
+    return connections[id].flow.canResume(conditions)
   }
 
   /// Returns the maximum size of the next read.
@@ -238,12 +237,12 @@ extension Server {
       connections[id].outbox.pendingByteCount > 0
       || connections[id].codecStatus.unsentByteCount > 0 && !connections[id].flow.isWaitingForMemory
     let isIdle =
-      connections[id].flow.requestCount == 0 && !connections[id].flow.isScheduled
+      connections[id].flow.window.requestCount == 0 && !connections[id].flow.isScheduled
       && !connections[id].flow.isWaitingForMemory
     let holdsMemory =
       connections[id].charge.bufferByteCount >= Outbox.highWaterMark
       || connections[id].flow.overdraft != nil
-    if !hasOutput, !(isIdle && holdsMemory) { connections[id].flow.progressAt = now }
+    if !hasOutput, !(isIdle && holdsMemory) { connections[id].flow.didMakeProgress(now: now) }
     // The kernel reports a socket as writable only after much of its buffer has drained, so try a
     // send to detect a slow reader's progress.
     if hasOutput { connections.scheduleFlush(id) }

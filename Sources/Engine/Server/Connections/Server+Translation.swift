@@ -38,7 +38,7 @@ extension Server {
   mutating func reject(_ id: ConnectionID, _ reason: RejectionReason) {
     beginClosing(id)
     // The response says that no request was executed, so a client could repeat a pending write.
-    guard !connections[id].flow.mayHaveWritten else { return }
+    guard !connections[id].activity.mayHaveWritten else { return }
     let response = connections[id].codec.rejectionResponse(reason)
     append(to: id) { $0 += response }
   }
@@ -60,11 +60,11 @@ extension Server {
     let limit =
       connections[id].admission.isStranger ? AuthenticationGate.maxUnauthenticatedBytes : .max
     context.budget = WorkBudget(limit: min(remainingWork(of: id), limit))
-    context.isInputBacklogged = connections[id].bufferedByteCount >= settings.readAheadLimit
+    context.isInputBacklogged = connections[id].flow.bufferedByteCount >= settings.readAheadLimit
     context.spareByteCount = memory.byteLimit / 8 * 5 - memory.byteCount
     context.freeStateByteCount = memory.freeStateByteCount(of: connections[id].charge.account)
-    connections[id].flow.outputBeforeCall = connections[id].outbox.pendingByteCount
-    connections[id].flow.needsInput = false
+    outputBeforeCodecCall = connections[id].outbox.pendingByteCount
+    connections[id].flow.didUnblockParser()
     var output = CodecOutput()
     swap(&output, &scratchOutput)
     output.removeAll()
@@ -76,17 +76,17 @@ extension Server {
     defer { if output.requestBodies.capacity <= 1 << 16 { swap(&output, &scratchOutput) } }
     context.budget.charge(requests: 1 + output.requests.count + output.messages.count)
     context.budget.charge(
-      bytes: connections[id].outbox.pendingByteCount - connections[id].flow.outputBeforeCall
+      bytes: connections[id].outbox.pendingByteCount - outputBeforeCodecCall
         + output.requestBodies.count
     )
     charge(context.budget.spent, to: id)
     let wasClosing = connections[id].admission.isClosing
     didUseGate(on: id)
     guard wasClosing || !connections[id].admission.isClosing else { return }
-    if !output.messages.isEmpty { connections[id].flow.mayHaveWritten = true }
+    if !output.messages.isEmpty { connections[id].activity.mayHaveWritten = true }
     for request in output.requests {
       if request.kind == .request || request.kind == .admin {
-        connections[id].flow.mayHaveWritten = true
+        connections[id].activity.mayHaveWritten = true
       }
       let body = output.requestBodies.span.extracting(request.body)
       retries.track(request, body, on: id, now: now)
@@ -100,7 +100,7 @@ extension Server {
   }
 
   mutating func resumeCodec(of id: ConnectionID) {
-    connections[id].flow.needsResume = false
+    connections[id].flow.didResumeCodec()
     var output = beginCodecCall(on: id)
     connections[id].resume(&context, &output)
     endCodecCall(&output, on: id)
@@ -145,7 +145,7 @@ extension Server {
       now: now
     )
     if let sequence { nodeSessions.release(sequence) }
-    let delivery = ClientFlow.Delivery.reply(correlationID: ticket.correlationID)
+    let delivery = FlowControl.Delivery.reply(correlationID: ticket.correlationID)
     switch disposition {
     case .deliver:
       guard error?.reported != error, let failure = try? Failure(decodingAll: reply) else {
@@ -160,33 +160,28 @@ extension Server {
 
   /// Passes a reply or event to the connection's codec, or queues it for a later turn.
   mutating func deliver(
-    _ delivery: ClientFlow.Delivery,
+    _ delivery: FlowControl.Delivery,
     _ bytes: borrowing Span<UInt8>,
     on id: ConnectionID,
     canRunCodec: Bool = true
   ) {
-    if canRunCodec, connections[id].flow.inbox.isEmpty, remainingWork(of: id) > 0 {
+    if canRunCodec, !connections[id].flow.hasDeliveries, remainingWork(of: id) > 0 {
       return callCodec(with: delivery, bytes, on: id)
     }
     scheduler.charge(WorkBudget.stepCost)
-    connections[id].flow.inbox.append((delivery, bytes.copied()))
-    connections[id].flow.inboxByteCount += bytes.count
+    connections[id].flow.postpone(delivery, bytes.copied())
     reschedule(id)
   }
 
   mutating func drainInbox(of id: ConnectionID) {
-    var count = 0
-    while count < connections[id].flow.inbox.count, remainingWork(of: id) > 0 {
-      let (delivery, bytes) = connections[id].flow.inbox[count]
-      count += 1
-      connections[id].flow.inboxByteCount -= bytes.count
+    while remainingWork(of: id) > 0, let (delivery, bytes) = connections[id].flow.nextDelivery() {
       callCodec(with: delivery, bytes.span, on: id)
     }
-    connections[id].flow.inbox = Array(connections[id].flow.inbox[count...])
+    connections[id].flow.releaseHandledDeliveries()
   }
 
   private mutating func callCodec(
-    with delivery: ClientFlow.Delivery,
+    with delivery: FlowControl.Delivery,
     _ bytes: borrowing Span<UInt8>,
     on id: ConnectionID
   ) {

@@ -25,7 +25,7 @@ extension Server {
       }
     guard let id, hasConnection(id) else { return }
     connections[id].handleMessage(message.payload)
-    connections[id].flow.needsResume = true
+    connections[id].flow.didWakeCodec()
     reschedule(id)
   }
 

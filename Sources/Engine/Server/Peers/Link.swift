@@ -148,13 +148,13 @@ extension Server {
       let evidence = connections[id].admission.evidence,
       authenticationError(on: id, as: member, given: evidence) == nil
     else { return }
-    connections[id].flow.progressAt = now
+    connections[id].flow.didMakeProgress(now: now)
     metrics.nodeMetrics.recordContact(member, now: now)
-    if now > connections[id].inputBufferedAt.advanced(by: .milliseconds(10)) {
+    if now > connections[id].flow.inputBufferedAt.advanced(by: .milliseconds(10)) {
       didObserveSlowTransfer(with: member)
     }
-    let buffer = connections[id].inputBuffer
-    let frame = buffer.span.extracting(droppingFirst: connections[id].inputOffset)
+    let buffer = connections[id].flow.input
+    let frame = buffer.span.extracting(droppingFirst: connections[id].flow.inputOffset)
     guard FrameHeader.kind(of: frame) == .consensus else { return }
     let message = frame.extracting(droppingFirst: FrameHeader.byteCount)
     replica.didReceivePart(of: message, from: member, now: now)
