@@ -13,7 +13,7 @@ package struct AuthenticationGate: Sendable {
     /// The codec must send the error and discard the rest of the request without buffering it.
     case rejected(Failure)
     /// The credential is unknown, but it may be a password, or this node's copy of the user table
-    /// may be out of date.
+    /// may be out of date. Or it is valid, but the server has yet to admit the client.
     ///
     /// The codec must stop parsing, keep the request's header, and ask again when the server calls
     /// ``ConnectionCodec/resume(context:outbox:into:)``.
@@ -77,7 +77,9 @@ package struct AuthenticationGate: Sendable {
   ///
   /// Such a client may only probe the node's health, whatever token it has.
   package var isMissingCertificate = false
-  /// The last credential that was checked and accepted during the current call.
+  /// Whether the client must pass its user's connection quota before a request may run.
+  package var needsAdmission = false
+  /// The last credential that was checked and found valid during the current call.
   package var acceptedCredential: Credential?
   /// The credentials rejected during the current call, which the server records.
   package var rejectedCredentials: [Credential] = []
@@ -98,7 +100,7 @@ package struct AuthenticationGate: Sendable {
     }
     if isValid(credential) {
       acceptedCredential = credential
-      return .accepted
+      return needsAdmission ? .pending : .accepted
     }
     if let failure = connection.rejection { return reject(credential, failure) }
     connection.isPending = true

@@ -79,10 +79,6 @@ package struct CodecContext: Sendable {
   package var freeStateByteCount = Int.max
   /// Whether the server has stopped reading ahead, and so wouldn't notice if the client left.
   package var isInputBacklogged = false
-  /// Whether the client has passed its user's connection quota.
-  ///
-  /// Until then, the server may discard the output of a call and close the connection.
-  package var isAdmitted = true
   /// Whether the current connection uses TLS.
   package var isEncrypted = false
 

@@ -55,6 +55,8 @@ import Testing
     var node = try SingleNode()
     let accepted = node.driver.server.didAccept(from: .loopback)
     let id = try #require(accepted)
+    node.driver.server.markReadable(id)
+    node.settle()
     node.driver.server.didReceive(Array(Self.put("a", as: "x").utf8).span, on: id)
     node.driver.server.didDisconnect(id, because: nil)
     node.settle()

@@ -29,6 +29,8 @@ extension Server {
   mutating func passGate(on id: ConnectionID) -> AuthenticationGate.Decision {
     if context.gate.isValid == nil, !connections[id].gate.sentTokenInPlaintext { return .accepted }
     context.gate.connection = connections[id].gate
+    // The caller handles the request only after `didUseGate` has admitted the client.
+    context.gate.needsAdmission = false
     let decision = context.gate.authenticate(nil)
     didUseGate(on: id)
     return decision
@@ -49,7 +51,11 @@ extension Server {
     if let credential = context.gate.acceptedCredential.take() {
       switch connections[id].admission.credential {
       case credential?: break
-      case nil: didAuthenticate(id, as: credential)
+      case nil:
+        didAuthenticate(id, as: credential)
+        if context.gate.needsAdmission, !connections[id].admission.isClosing {
+          connections[id].flow.didWakeCodec()
+        }
       // The next sweep changes the account, so that alternating tokens is cheap.
       default: handle(.didAdmit(connections[id].admission.account, credential), on: id)
       }

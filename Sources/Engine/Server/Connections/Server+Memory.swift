@@ -71,9 +71,7 @@ extension Server {
     guard account != previousAccount else { return true }
     updateMemoryUsage(of: id)
     let hasSlot = !memory.hasTooManyConnections(account, limit: settings.connectionLimit)
-    // A frontend has already run the request with which its client logged in.
-    let isOverfull = isMemoryExhausted(for: id) && !memory.isAdmin(account)
-    if hasSlot, !isOverfull, memory.hasStateRoom(for: account) || credential == .owner {
+    if hasSlot, memory.hasStateRoom(for: account) || credential == .owner {
       return true
     }
     handle(.didRevoke(until: now.advanced(by: settings.handshakeTimeout)), on: id)

@@ -52,8 +52,7 @@ extension Server {
     context.gate.connection = connections[id].gate
     context.gate.isMissingCertificate = isMissingCertificate(id)
     context.isEncrypted = connections[id].isEncrypted
-    context.isAdmitted =
-      context.gate.isValid == nil || connections[id].admission.credential != nil
+    context.gate.needsAdmission = connections[id].admission.credential == nil
     context.address = id.token
     refreshMirroredKeys()
     // A small budget keeps an unauthenticated client from filling its outbox in one call.
@@ -80,9 +79,7 @@ extension Server {
         + output.requestBodies.count
     )
     charge(context.budget.spent, to: id)
-    let wasClosing = connections[id].admission.isClosing
     didUseGate(on: id)
-    guard wasClosing || !connections[id].admission.isClosing else { return }
     if !output.messages.isEmpty { connections[id].activity.mayHaveWritten = true }
     for request in output.requests {
       if request.kind == .request || request.kind == .admin {

@@ -37,8 +37,7 @@ struct WorkerDirectory: Sendable {
       output.messages.append(CodecMessage(request, to: .worker(name)))
       return name
     }
-    // If the server discarded the message, later jobs would wait for a worker that never started.
-    guard context.isAdmitted, directory.names.count < maxWorkerCount else { return nil }
+    guard directory.names.count < maxWorkerCount else { return nil }
     let name = directory.nextName
     directory.nextName += 1
     directory.names[queue] = name
