@@ -261,6 +261,9 @@ extension RoostError {
     case .timedOut where !lacksLeader:
       let cause = failure.rejection.map { "; \($0.message)" } ?? ""
       (code, description) = (.timedOut, "request timed out" + cause)
+    case .noQuorum where failure.rejection == .replicaTooStale,
+      .timedOut where failure.rejection == .replicaTooStale:
+      (code, description) = (.noQuorum, "the responding servers are behind the rest of the cluster")
     case .noQuorum, .timedOut:
       let message = "no leader: the responding servers can't reach a majority of the cluster"
       (code, description) = (.noQuorum, message)

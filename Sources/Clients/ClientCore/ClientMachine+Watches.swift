@@ -188,7 +188,7 @@ extension ClientMachine {
       watches.remove(at: slot)
       effects.notices.append(.watch(id, .compacted(oldest: oldest)))
     case .notLeader, .noQuorum, .shuttingDown, .busy, .leadershipLost, .diverged, .notMember,
-      .timedOut, .overloaded, .limitReached, .halted:
+      .timedOut, .overloaded, .limitReached, .halted, .replicaTooStale:
       watches[slot].state = .paused
       watches[slot].setInterruption(failure.message, into: &effects)
       pausedWatches.append((now.advanced(by: .milliseconds(100)), id))

@@ -25,9 +25,7 @@ package struct NodeInfo: Equatable, Sendable {
   ///
   /// This can exceed ``revision``, because a write completes as soon as the leader applies it.
   package var reportedRevision = Revision.zero
-  package var hasLeader = true
-  /// Whether this node is empty, has diverged, or was removed or replaced.
-  package var isOutOfService = false
+  package var service = ServiceState.serving
   /// The leader's ID, or zero if this node doesn't know of one.
   package var leader = NodeID.zero
   /// Whether clients have to use TLS.
@@ -109,6 +107,10 @@ package struct CodecRequest: Equatable, Sendable {
   ///
   /// The user's quotas, rate limits, and auditing still apply.
   package var isDelegated = false
+  /// Whether the retries continue while the node is unavailable.
+  ///
+  /// A stream or a lock wait needs that, because it ends only when its connection is closed.
+  package var waitsForService = false
   /// Whether the backup that this request begins is in etcd's snapshot format.
   package var exportsSnapshot = false
   /// The number of client requests that this one combines, each of which counts toward the user's
@@ -236,6 +238,17 @@ package enum RejectionReason: Sendable {
   case tlsRequired
   /// The node requires a client certificate, and the client didn't present one.
   case clientCertificateRequired
+  /// The node is unavailable, and another one may accept the client.
+  case unavailable(ErrorCode)
+
+  /// Returns the reason for rejecting a client that has no certificate.
+  package static func missingCertificate(in state: ServiceState) -> Self {
+    switch state {
+    case .serving, .leaderless: .clientCertificateRequired
+    // The members may accept a token, which a node without their users can't know.
+    case .unavailable(let code, _): .unavailable(code)
+    }
+  }
 }
 
 /// The per-connection state machine for a frontend protocol.
@@ -330,8 +343,10 @@ package protocol ConnectionCodec: Sendable {
   /// Whether a client's request is waiting for a message from a worker.
   var isAwaitingWorker: Bool { get }
 
-  /// Whether the client is waiting for a lock, whose key a disconnect would delete.
-  var isAwaitingLock: Bool { get }
+  /// Returns whether the client must be disconnected if the node stays in `state`.
+  ///
+  /// A client that only waits for events sends nothing that could fail, so it would never move.
+  func mustLeave(_ state: ServiceState) -> Bool
 
   /// Stores the payload of a ``CodecMessage``, after which the server resumes the codec.
   mutating func handleMessage(_ payload: any Sendable)
@@ -349,7 +364,6 @@ extension ConnectionCodec {
   package var hasPendingWork: Bool { false }
   package var unsentByteCount: Int { 0 }
   package var isAwaitingWorker: Bool { false }
-  package var isAwaitingLock: Bool { false }
 
   package mutating func handleMessage(_ payload: any Sendable) {}
   package mutating func resume(

@@ -18,15 +18,13 @@ struct LeaderTracker: Sendable {
   private(set) var lastContact: Instant
   /// The last time this node received a complete message from a leader.
   private var lastMessageTime: Instant
-  /// The last contact at which this node was up to date, or had applied since the last message.
-  private(set) var lastProgress: Instant
-  private var appliedAtLastMessage = LogIndex.zero
-  private var leaderCommit = LogIndex.zero
+  /// The highest commit index that a leader has reported.
+  private(set) var leaderCommit = LogIndex.zero
   private var freshness = Freshness()
   private var lastReport = LeaderReport()
   private var backlog = Backlog.none
 
-  init(now: Instant) { (lastContact, lastMessageTime, lastProgress) = (now, now, now) }
+  init(now: Instant) { (lastContact, lastMessageTime) = (now, now) }
 
   /// Records the current leadership and returns whether it changed.
   mutating func update(_ report: LeaderReport) -> Bool {
@@ -36,7 +34,7 @@ struct LeaderTracker: Sendable {
 
   /// Records that this node is the leader.
   mutating func didLead(now: Instant) {
-    (lastContact, lastProgress) = (now, now)
+    lastContact = now
     // A deposed leader can't tell how long its successor's messages have been queued.
     backlog = .suspected
   }
@@ -44,16 +42,12 @@ struct LeaderTracker: Sendable {
   /// Records a message from the leader, and suspects a backlog if it ends a gap over `maxGap`.
   mutating func didReceive(commit: LogIndex?, applied: LogIndex, maxGap: Duration, now: Instant) {
     if now > lastMessageTime.advanced(by: maxGap) { backlog = .suspected }
-    leaderCommit = commit ?? leaderCommit
-    didReceivePart(applied: applied, now: now)
-    (lastMessageTime, appliedAtLastMessage) = (now, applied)
+    leaderCommit = max(leaderCommit, commit ?? .zero)
+    (lastContact, lastMessageTime) = (now, now)
     if let commit, backlog == .none { recordCommit(commit, at: now, applied: applied) }
   }
 
-  mutating func didReceivePart(applied: LogIndex, now: Instant) {
-    if applied >= leaderCommit || applied > appliedAtLastMessage { lastProgress = now }
-    lastContact = now
-  }
+  mutating func didReceivePart(now: Instant) { lastContact = now }
 
   /// Whether the caller should request a read index and call ``didStartProbe(_:now:)``.
   var needsProbe: Bool { backlog == .suspected }

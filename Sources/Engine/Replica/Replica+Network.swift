@@ -28,7 +28,7 @@ extension Replica {
     if injectedBug == .livenessWaitsForEntries { return }
     #endif
     consensus.didReceivePart(of: message, from: member, now: now, into: &raftEffects)
-    if member == leader { leaderTracker.didReceivePart(applied: applied, now: now) }
+    if member == leader { leaderTracker.didReceivePart(now: now) }
   }
 
   /// Keeps forwarded requests from timing out while a slow link to the leader is making progress.

@@ -60,7 +60,7 @@ extension Replica {
   }
 
   /// The time a member may take to persist an entry before it is reported as lagging.
-  private var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
+  var maxLag: Duration { consensus.settings.electionTimeout.upperBound * 5 }
 
   private func localFault(now: Instant) -> MemberFault? {
     if isReplaced { return .replacedData }
@@ -108,11 +108,6 @@ extension Replica {
   /// Returns the nanoseconds since this node last heard from a leader or was the leader itself.
   package func nanosecondsSinceLeaderContact(now: Instant) -> UInt64 {
     now.nanoseconds(since: leaderTracker.lastContact)
-  }
-
-  /// Returns the nanoseconds for which this node has had no leader or has been stuck behind it.
-  package func nanosecondsSinceProgress(now: Instant) -> UInt64 {
-    now.nanoseconds(since: leaderTracker.lastProgress)
   }
 
   private func describeState(in status: inout NodeStatus) {

@@ -103,6 +103,7 @@ package struct Replica: Sendable {
   package var defragmenter = Defragmenter()
   var quotaMonitor = QuotaMonitor()
   var leaderTracker: LeaderTracker
+  var serviceMonitor: ServiceMonitor
   /// The last entry that could change permissions and was still unapplied at startup, if any.
   var lastRecoveredAuthChange = LogPosition.start
   /// The last entry that was missing at startup because of corruption, if any.
@@ -141,6 +142,7 @@ package struct Replica: Sendable {
     snapshotScheduler = SnapshotScheduler(threshold: snapshotByteCount)
     applier = EntryApplier(applied: initialState.metadata.index)
     leaderTracker = LeaderTracker(now: now)
+    serviceMonitor = ServiceMonitor(heartbeatInterval: settings.heartbeatInterval, now: now)
     let entry = initialState.entries.last {
       $0.kind == .membership && $0.index > initialState.metadata.index
         && $0.index <= initialState.commitHint

@@ -6,11 +6,6 @@ import RoostWire
 
 /// Periodic maintenance.
 extension Server {
-  /// The nanoseconds without progress after which watches count as stale, and their timeout then.
-  private static let staleWatch: (threshold: UInt64, timeout: Duration) = (
-    2_000_000_000, .seconds(8)
-  )
-
   mutating func runPeriodicTasks() {
     advanceBootstrap()
     announceIfDisplaced()
@@ -48,7 +43,6 @@ extension Server {
         measureTables(of: id)
       }
       if connections[id].activity.sendsProbes { answerDelayedProbe(on: id) }
-      if connections[id].activity.hasWatches { updateStaleWatchDeadline(of: id) }
       if scheduler.canClose || peers.isLink(id) { checkDeadlines(of: id) }
     }
     closeStalledClients(among: ids, of: &scan)
@@ -69,23 +63,6 @@ extension Server {
     append(to: id) { $0.appendFrame(.reply, correlationID: 0) { $0 += reply } }
   }
 
-  /// Limits how long a frontend client waits for changes that this node isn't receiving.
-  ///
-  /// Unlike a native client, it sends no probes, so only a closed connection makes it move. The
-  /// timeout is per connection, so that a client that resumes here doesn't reconnect in a loop.
-  private mutating func updateStaleWatchDeadline(of id: ConnectionID) {
-    guard replica.nanosecondsSinceProgress(now: now) > Self.staleWatch.threshold,
-      isTranslated(id), !isWorker(id), replica.watchByteCount(of: id.token) > 0,
-      // The deletion of a waiter's key could fail, and the key would then block the queue.
-      !connections[id].codec.isAwaitingLock
-    else { return connections[id].staleWatchDeadline = .distantFuture }
-    let deadline = min(
-      connections[id].staleWatchDeadline,
-      now.advanced(by: Self.staleWatch.timeout)
-    )
-    connections[id].staleWatchDeadline = deadline
-  }
-
   private mutating func checkDeadlines(of id: ConnectionID) {
     if connections[id].admission.isEstablished { checkEstablishedConnection(id) }
     guard hasConnection(id) else { return }
@@ -103,8 +80,8 @@ extension Server {
     let start = connections[id].flow.startOfIncompleteRequest(isMember: isMember, now: now)
     if now >= connections[id].flow.abandonAt {
       close(id)
-    } else if now >= connections[id].staleWatchDeadline {
-      close(id, because: "this node isn't receiving the changes that the client watches")
+    } else if mustLeave(id) {
+      close(id, because: "this node isn't receiving changes, so the client must use another")
     } else if let start, now >= start.advanced(by: settings.frameTimeout) {
       timeOut(id, because: "timed out waiting for the rest of a frame")
     } else if connections[id].admission.isClient, !isWorker(id) {

@@ -83,6 +83,7 @@ package struct Server: Sendable {
   var bootstrap: BootstrapState?
   /// Whether ``bootstrap`` exists, for hot paths, because testing the optional copies it.
   var hasBootstrapState = false
+  var hasLoggedStall = false
   var shutdownPhase: ShutdownPhase?
   /// Whether the driver has been told to exit, which the replica may request repeatedly.
   private var isExiting = false
@@ -153,8 +154,7 @@ package struct Server: Sendable {
     context.node.term = replica.consensus.term
     context.node.revision = replica.state.revision
     context.node.leader = replica.consensus.leader
-    context.node.hasLeader = replica.consensus.leader != .zero
-    context.node.isOutOfService = replica.isNonMember || replica.isDiverged
+    updateServiceState()
     refreshGate()
     rebalanceMemory()
     stage = .reading

@@ -31,7 +31,7 @@ package struct EtcdCalls: Sendable {
   ///
   /// This is three election timeouts.
   private static let leaderlessTimeout = Duration.milliseconds(1800)
-  /// The interval between leader checks while any call requires a leader.
+  /// The interval between leader checks while any stream requires a leader.
   private static let leaderCheckInterval = Duration.milliseconds(500)
 
   /// The number and total size of unanswered requests at which new messages wait.
@@ -130,8 +130,7 @@ package struct EtcdCalls: Sendable {
 
   /// The calls' timers, including those that have since been changed.
   private var timers = Heap<[Timer]>()
-  private var callsNeedingLeader = WaitQueue()
-  private var leaderlessSince: Instant?
+  private var streamsNeedingLeader = WaitQueue()
   private var nextLeaderCheck = Instant.distantFuture
 
   package private(set) var heldByteCount = 0
@@ -157,7 +156,6 @@ package struct EtcdCalls: Sendable {
 
   var hasRunnableCall: Bool { hasRoom && !runnableCalls.isEmpty }
   var hasAbandonedWatches: Bool { !abandonedWatches.isEmpty }
-  var isAwaitingLock: Bool { activeCalls.ids.contains { activeCalls[$0]?.call is AcquireCall } }
   /// Whether a call is waiting for an authentication decision.
   var isAwaitingGate: Bool { !callsAwaitingGate.isEmpty }
 
@@ -187,6 +185,40 @@ package struct EtcdCalls: Sendable {
     if responses.count == 1 { responses.removeLast() } else { responses = [] }
   }
 
+  // MARK: Availability
+
+  /// Returns the error for a new call that the node must not start, or `nil` if it may.
+  static func refusal(
+    of method: EtcdMethod,
+    needsLeader: Bool,
+    _ context: borrowing CodecContext
+  ) -> EtcdError? {
+    switch context.node.service {
+    case .serving: nil
+    case .leaderless: needsLeader && hasLostLeader(context) ? .noLeader : nil
+    case .unavailable(let code, _):
+      method.mayBeLocal && !needsLeader ? nil : EtcdError(Failure(code))
+    }
+  }
+
+  /// Returns whether the client must be disconnected if the node stays in `state`.
+  static func mustLeave(_ state: ServiceState) -> Bool {
+    switch state {
+    // Many etcd clients give up on a watch that they can't reopen immediately.
+    case .serving, .leaderless: false
+    case .unavailable: true
+    }
+  }
+
+  /// Returns whether the node has been without a leader for longer than an election takes.
+  private static func hasLostLeader(_ context: borrowing CodecContext) -> Bool {
+    switch context.node.service {
+    // "No leader" ends a watch for good, whereas a closed connection makes it move.
+    case .serving, .unavailable: false
+    case .leaderless(let since): context.now >= since.advanced(by: leaderlessTimeout)
+    }
+  }
+
   // MARK: Client input
 
   /// Starts a call.
@@ -196,7 +228,7 @@ package struct EtcdCalls: Sendable {
   ///   - method: The RPC method.
   ///   - credential: The per-call credential, or `nil` to use the connection's credential.
   ///   - timeout: The client's timeout, if it specified one.
-  ///   - needsLeader: Whether to fail the call after `leaderlessTimeout` without a leader.
+  ///   - needsLeader: Whether to fail a stream after `leaderlessTimeout` without a leader.
   ///   - now: The current time.
   package mutating func begin(
     _ callID: UInt64,
@@ -216,8 +248,9 @@ package struct EtcdCalls: Sendable {
       hasClientTimeout: timeout == retryTimeout
     )
     activeCalls.insert(consume activeCall, for: callID)
-    guard needsLeader else { return }
-    callsNeedingLeader.insert(callID)
+    // As in etcd, a unary call is checked only when it starts, so a lock waiter keeps its place.
+    guard needsLeader, method.isServerStreaming else { return }
+    streamsNeedingLeader.insert(callID)
     nextLeaderCheck = min(nextLeaderCheck, now.advanced(by: Self.leaderCheckInterval))
   }
 
@@ -375,16 +408,13 @@ package struct EtcdCalls: Sendable {
 
   private mutating func checkLeader(_ context: inout CodecContext, _ output: inout CodecOutput) {
     let now = context.now
-    let isFine = context.node.hasLeader || callsNeedingLeader.isEmpty
-    leaderlessSince = isFine ? nil : leaderlessSince ?? now
-    let deadline = leaderlessSince?.advanced(by: Self.leaderlessTimeout) ?? .distantFuture
-    while now >= deadline, let callID = callsNeedingLeader.popFirst() {
+    while Self.hasLostLeader(context), let callID = streamsNeedingLeader.popFirst() {
       context.budget.charge(requests: 2)
       withCall(callID, &context, &output) { (_, _) throws(EtcdError) in throw .noLeader }
       if context.budget.isExhausted { return }
     }
     nextLeaderCheck =
-      leaderlessSince == nil && callsNeedingLeader.isEmpty
+      streamsNeedingLeader.isEmpty
       ? .distantFuture : now.advanced(by: Self.leaderCheckInterval)
   }
 
@@ -522,6 +552,11 @@ package struct EtcdCalls: Sendable {
     }
     swap(&turn.responses, &responses)
     activeCall.load.count += turn.output.requests.count - firstRequestIndex
+    if activeCall.method.awaitsChanges {
+      for index in firstRequestIndex..<turn.output.requests.count {
+        turn.output.requests[index].waitsForService = true
+      }
+    }
     endTurn(&activeCall, &turn, failure)
     if !turn.isFinished { activeCalls.insert(consume activeCall, for: callID) }
     return turn.isFinished
@@ -603,7 +638,7 @@ package struct EtcdCalls: Sendable {
     runnableCalls.remove(callID)
     callsAwaitingGate.remove(callID)
     slotPool.stopWaiting(callID)
-    callsNeedingLeader.remove(callID)
+    streamsNeedingLeader.remove(callID)
     while let delivery = activeCall.inbox.popFirst() {
       switch delivery {
       case .event(let event, _): didDeliverEvent(event.id)

@@ -1,6 +1,6 @@
 package import RoostBase
 package import RoostCodec
-import RoostWire
+package import RoostWire
 
 /// A codec that serves the etcd v3 gRPC API on a single connection.
 package struct EtcdCodec: ConnectionCodec {
@@ -47,7 +47,8 @@ package struct EtcdCodec: ConnectionCodec {
 
   package var nextDeadline: Instant { calls.nextDeadline }
   package var isPaused: Bool { requestAwaitingGate != nil || calls.isAwaitingGate }
-  package var isAwaitingLock: Bool { calls.isAwaitingLock }
+
+  package func mustLeave(_ state: ServiceState) -> Bool { EtcdCalls.mustLeave(state) }
 
   package var heldByteCount: Int {
     connection.heldByteCount + buffers.byteCount + calls.heldByteCount
@@ -62,7 +63,11 @@ package struct EtcdCodec: ConnectionCodec {
   /// At the connection limit, the GOAWAY frame carries `NO_ERROR` so that the client can
   /// immediately try another node.
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
-    HTTP2Connection.goAway(reason == .tooManyConnections ? .none : .inadequateSecurity)
+    switch reason {
+    case .tooManyConnections: HTTP2Connection.goAway(.none)
+    case .tlsRequired, .clientCertificateRequired: HTTP2Connection.goAway(.inadequateSecurity)
+    case .unavailable: []
+    }
   }
 
   package var hasPendingWork: Bool {
@@ -149,7 +154,9 @@ package struct EtcdCodec: ConnectionCodec {
     outbox: inout Outbox,
     into output: inout CodecOutput
   ) -> Int {
-    if context.node.isOutOfService {
+    switch context.node.service {
+    case .serving, .leaderless: break
+    case .unavailable:
       // Clients spread their calls over every node that completes the handshake, and don't retry a
       // failed write. They do resend the calls that a GOAWAY frame excludes.
       connection.beginGracefulShutdown(into: &outbox)
@@ -226,6 +233,9 @@ package struct EtcdCodec: ConnectionCodec {
     }
     guard context.freeStateByteCount > 0 || calls.count < Self.guaranteedCallCount else {
       return fail(stream, .tooManyRequests, &outbox)
+    }
+    if let error = EtcdCalls.refusal(of: method, needsLeader: headers.head.needsLeader, context) {
+      return fail(stream, error, &outbox)
     }
     calls.begin(
       UInt64(stream),

@@ -87,7 +87,9 @@ package struct EtcdError: Error, Hashable, Sendable {
         .tooManyRequests
       case .diskFull, .storageQuotaExceeded, .outOfMemory:
         .etcd(.resourceExhausted, "mvcc: database space exceeded")
-      case .notLeader, .noQuorum, .notMember, .diverged, .halted: .noLeader
+      case .notLeader, .noQuorum, .halted: .noLeader
+      case .notMember, .diverged, .replicaTooStale:
+        EtcdError(.unavailable, "roost: \(failure.code.message)")
       case .clusterStateChanged: .etcd(.unavailable, "leader changed")
       case .shuttingDown: .etcd(.unavailable, "server stopped")
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:

@@ -65,6 +65,17 @@ package enum EtcdMethod: String, CaseIterable, Sendable {
   /// Whether the method's messages go ahead of those that are waiting for room.
   var isUrgent: Bool { self == .keepLeaseAlive || self == .health }
 
+  /// Whether the call waits for changes to the store for as long as they take.
+  var awaitsChanges: Bool {
+    switch self {
+    case .watch, .lock, .campaign, .observe: true
+    default: false
+    }
+  }
+
+  /// Whether a node may be able to answer the call from its own state.
+  var mayBeLocal: Bool { [.range, .transaction, .status, .members, .hash, .hashKV].contains(self) }
+
   /// Looks up a method by its JSON gateway path.
   package init?(jsonPath path: String) {
     guard let method = Self.methodsByJSONPath[path] else { return nil }

@@ -1,6 +1,6 @@
 package import RoostBase
 package import RoostCodec
-import RoostWire
+package import RoostWire
 
 /// The Redis protocol codec for one connection.
 ///
@@ -14,20 +14,8 @@ package struct RedisCodec: ConnectionCodec {
     case admit, startBatch, continueBatch, resumePop, reportProtocolError, write
   }
 
-  /// The node's record that a batch has waited for a leader in vain.
-  ///
-  /// A new term or revision shows that there has been a leader since.
-  private struct QuorumLoss: Equatable, Sendable {
-    private let term: Term
-    private let revision: Revision
-
-    init(_ node: NodeInfo) { (term, revision) = (node.term, node.revision) }
-  }
-
   /// The time limit for retrying a batch during a leader election or under write contention.
   private static let retryTimeout = Duration.seconds(10)
-  /// The time limit that applies instead after a ``QuorumLoss``.
-  private static let outageRetryTimeout = Duration.milliseconds(100)
   private static let maxBatchCommands = 128
   private static let maxBatchBytes = 1 << 20
 
@@ -87,11 +75,21 @@ package struct RedisCodec: ConnectionCodec {
   package var isAwaitingWorker: Bool { batch?.worker != nil }
   package var unsentByteCount: Int { stream.heldByteCount }
 
+  package func mustLeave(_ state: ServiceState) -> Bool {
+    switch state {
+    case .serving: false
+    // Other clients leave when their next command fails.
+    case .leaderless, .unavailable: popWaiter.isWaiting || !session.subscriptions.isEmpty
+    }
+  }
+
   package static func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {
     switch reason {
     case .tooManyConnections: Array("-ERR max number of clients reached\r\n".utf8)
     case .tlsRequired: Array("-ERR TLS required: use rediss://\r\n".utf8)
     case .clientCertificateRequired: Array("-ERR client certificate required\r\n".utf8)
+    // Some Sentinel clients try the next node only after a lost connection.
+    case .unavailable: []
     }
   }
 
@@ -194,7 +192,7 @@ package struct RedisCodec: ConnectionCodec {
     case .pending: awaitGate(.command(command))
     case .rejected(let failure) where failure.isUnknownCredential:
       reply(login == nil ? .helloRequiresAuthentication : .wrongPassword)
-    case .rejected(let failure) where RedisError(failure).requiresFailover(hasLeader: false):
+    case .rejected(let failure) where RedisError(failure).isClusterDown:
       // Only a lost connection makes every Sentinel client try a node that can check the login.
       isClosing = true
     case .rejected(let failure): reply(RedisError(failure))
@@ -243,14 +241,10 @@ package struct RedisCodec: ConnectionCodec {
       switch step {
       case .admit: admit(&context)
       case .startBatch:
-        let loss = context.shared[QuorumLoss.self]
-        if loss != nil, context.node.hasLeader { context.shared[QuorumLoss.self] = nil }
-        let isOutage = !context.node.hasLeader && loss == QuorumLoss(context.node)
+        let timeout = context.node.service.remainder(of: Self.retryTimeout, now: context.now)
         batch = RedisBatch(
           commands: Array(pendingCommands.prefix(batchSize)),
-          deadline: context.now.advanced(
-            by: isOutage ? Self.outageRetryTimeout : Self.retryTimeout
-          ),
+          deadline: context.now.advanced(by: timeout),
           firstCorrelationID: nextCorrelationID
         )
         batch?.delegation = lastDelegation
@@ -274,6 +268,7 @@ package struct RedisCodec: ConnectionCodec {
       pendingCommands.insert(command, at: 0)
       pendingByteCount += command.byteCount
     case .reply(let reply): stream.append([(session.filter(reply), session.version)])
+    case .keepWaiting: break
     }
   }
 
@@ -295,7 +290,8 @@ package struct RedisCodec: ConnectionCodec {
     for case (.failure(.wrongPassword), _) in outcome.replies {
       context.gate.rejectedCredentials.append(Credential(token: ""))
     }
-    closeIfUnavailable(after: outcome, &context)
+    for case (.failure(let error), _) in outcome.replies
+    where Self.endsConnection(error, in: context.node.service) { isClosing = true }
     // Sentinel clients try the next node after a lost connection, but not after a failed login.
     if isClosing, pendingCommands.first?.isPublic == true { return }
     let count = outcome.replies.count
@@ -324,20 +320,14 @@ package struct RedisCodec: ConnectionCodec {
     if session.hasQuit { isClosing = true }
   }
 
-  /// Ends the connection if the node couldn't reach a quorum.
+  /// Returns whether an error means that the client is better off on another node.
   ///
-  /// Many Sentinel clients ask for the master only when they connect, so an error alone would leave
-  /// them on a partitioned node.
-  private mutating func closeIfUnavailable(
-    after outcome: RedisBatch.Outcome,
-    _ context: inout CodecContext
-  ) {
-    let hasLeader = context.node.hasLeader
-    for case (.failure(let error), _) in outcome.replies
-    where error.requiresFailover(hasLeader: hasLeader) {
-      isClosing = true
-      guard !hasLeader else { return }
-      return context.shared[QuorumLoss.self] = QuorumLoss(context.node)
+  /// Many Sentinel clients ask for the master only when they connect, so the error alone would leave
+  /// them here.
+  private static func endsConnection(_ error: RedisError, in state: ServiceState) -> Bool {
+    switch state {
+    case .serving: error.isClusterDown
+    case .leaderless, .unavailable: error.isClusterDown || error.code?.execution == .unknown
     }
   }
 

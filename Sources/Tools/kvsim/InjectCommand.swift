@@ -138,7 +138,7 @@ private struct BugSearch {
       }
     }
     var exploredNanoseconds: UInt64 = 0
-    for seed in firstSeed... where SimulationRecipe(seed: seed, seconds: seconds).plan.isCompact {
+    for seed in firstSeed... where isWorthRunning(seed, bug: name) {
       report("seed", "\(seed)")
       if let finding = simulate(seed, bug: name) { return report("found", finding) }
       while !explorers.isEmpty, exploredNanoseconds < ResourceUsage.cpuNanoseconds / 2 {
@@ -152,6 +152,11 @@ private struct BugSearch {
         exploredNanoseconds += ResourceUsage.cpuNanoseconds - start
       }
     }
+  }
+
+  private func isWorthRunning(_ seed: UInt64, bug: String) -> Bool {
+    let plan = SimulationRecipe(seed: seed, seconds: seconds).plan
+    return InjectedBug(bug)?.affectsOnlyClients == true ? plan.hasDiskIncident : plan.isCompact
   }
 
   private func passesWithoutBug(_ model: ExplorationModel, rounds: Int) -> Bool {

@@ -63,7 +63,10 @@ import Testing
     #expect(output(of: &node, on: id) == "")
   }
 
-  @Test func emptyNodeDoesNotAskRedisClientForCertificate() throws {
+  @Test(arguments: [
+    ("PING\r\n", ""), ("GET /v1/keys/k HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 503"),
+  ])
+  func emptyNodeDoesNotAskForCertificate(request: String, response: String) throws {
     var node = ServerDriver(voters: [], incarnation: 5) {
       $0.encryption = .required
       $0.rejectsAnonymousClients = true
@@ -71,10 +74,10 @@ import Testing
     let accepted = node.server.didAccept(from: .network)
     let id = try #require(accepted)
     node.server.didCompleteTLSHandshake(id, nil)
-    node.receive(Array(Self.setCommand.utf8), on: id)
-    for _ in 0..<2 { node.turn() }
-    #expect(node.closed.last == id)
-    #expect(output(of: &node, on: id) == "")
+    node.receive(Array(request.utf8), on: id)
+    for _ in 0..<3 { node.turn(after: .seconds(1)) }
+    #expect(node.closed.contains(id))
+    #expect(output(of: &node, on: id).prefix(12) == response)
   }
 
   /// Any web page can make a browser POST to localhost, so the body must never be parsed as RESP.
@@ -118,44 +121,5 @@ import Testing
       // The first update can precede the first sample that has a write.
       #expect(rate > 0 || interval == 0)
     }
-  }
-
-  @Test(arguments: [true, false])
-  func gatewayCallFailsEarlyIfItNeedsLeader(needsLeader: Bool) throws {
-    var node = ServerDriver(voters: [1, 2, 3])
-    let head = "POST /v3/lock/lock HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n"
-    let id = try connect(
-      to: &node,
-      sending: "\(head)Grpc-Metadata-Hasleader: \(needsLeader)\r\n\r\n"
-    )
-    for _ in 0..<50 { node.turn(after: .milliseconds(100)) }
-    let response = output(of: &node, on: id)
-    #expect(response.contains("etcdserver: no leader") == needsLeader)
-  }
-
-  @Test(arguments: [1, 2] as [UInt64])
-  func isolatedNodeClosesOnlyConnectionsThatWatch(node: UInt64) throws {
-    let network = try ServerNetwork { $0.frontends = [.http(routes: [.etcdGateway]), .redis] }
-    try network.createCluster()
-    let (head, body) = ("HTTP/1.1\r\nHost: localhost\r\n", #"{"create_request":{"key":"aw=="}}"#)
-    let lock = "POST /v3/lock/lock \(head)Content-Length: 15\r\n\r\n" + #"{"name":"bA=="}"#
-    let requests = [
-      "PING\r\n", lock, lock, "SUBSCRIBE news\r\n", "BLPOP jobs 0\r\n", "GET /v1/watch \(head)\r\n",
-      "POST /v3/watch \(head)Content-Length: \(body.count)\r\n\r\n\(body)",
-    ]
-    var ids: [ConnectionID] = []
-    for request in requests {
-      let accepted = network[node].server.didAccept(from: .loopback)
-      let id = try #require(accepted)
-      network.write(Array(request.utf8), to: node, over: id)
-      ids.append(id)
-    }
-    func openIDs() -> [ConnectionID] { ids.filter { network[node].server.isTranslated($0) } }
-    try network.run(for: .seconds(12))
-    network.frozen = [3 - node, 3]
-    try network.run(for: .seconds(8))
-    #expect(openIDs() == ids)
-    try network.run(for: .seconds(5))
-    #expect(openIDs() == Array(ids.prefix(3)))
   }
 }

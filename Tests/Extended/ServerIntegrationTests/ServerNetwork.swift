@@ -26,7 +26,8 @@ final class ServerNetwork {
     /// The connections that end once their input has been read.
     fileprivate var hungUp: [ConnectionID] = []
     /// The bytes sent on each connection that a test opened.
-    fileprivate var output: [ConnectionID: [UInt8]] = [:]
+    fileprivate(set) var output: [ConnectionID: [UInt8]] = [:]
+    fileprivate var storageRequests: [StorageRequest] = []
     fileprivate var backup: [UInt8] = []
     /// The bytes that other hosts have sent to this one, in order.
     fileprivate(set) var peerInput: [(id: ConnectionID, bytes: [UInt8])] = []
@@ -50,6 +51,8 @@ final class ServerNetwork {
   private(set) var hosts: [UInt64: Host] = [:]
   /// The nodes that run no turns, although their connections stay open.
   var frozen: Set<UInt64> = []
+  /// The nodes whose storage requests don't start.
+  var hungDisks: Set<UInt64> = []
   var turnInterval = Duration.milliseconds(10)
   private let peers: [ServerSettings.Peer]
   private let usesTLS: Bool
@@ -213,11 +216,15 @@ final class ServerNetwork {
 
   func change(_ update: MemberUpdate) throws { try administer(.change(MembershipChange([update]))) }
 
+  /// Returns a request with a new one-shot ID.
+  func request(_ command: Command) -> Request {
+    let expiry = ClusterTime(self[1].server.clusterTime.rawValue + 30_000_000_000)
+    return Request(.oneShot(OneShotID(high: 1, low: random.next()), expiry: expiry), command)
+  }
+
   /// Runs a command through node 1.
   func execute(_ command: Command) throws {
-    let expiry = ClusterTime(self[1].server.clusterTime.rawValue + 30_000_000_000)
-    let request = Request(.oneShot(OneShotID(high: 1, low: random.next()), expiry: expiry), command)
-    let reply = try Reply(decodingAll: try call(.request, request.encoded(), on: 1))
+    let reply = try Reply(decodingAll: try call(.request, request(command).encoded(), on: 1))
     try #require(reply.errorCode == nil, "\(command): \(reply)")
     try run(for: .milliseconds(200))
   }
@@ -260,8 +267,11 @@ final class ServerNetwork {
       self.host(at: remote.address)?.peerInput.append((remote.id, sent))
     case .close(let id): hangUp(id, of: host)
     case .inspect(let id): host.server.didInspect(id, unacknowledgedByteCount: 0)
-    case .store(let request): host.storage.perform(request)
+    case .store(let request): host.storageRequests.append(request)
     case .pollStorage:
+      guard !hungDisks.contains(host.server.settings.id.rawValue) else { return }
+      for request in host.storageRequests { host.storage.perform(request) }
+      host.storageRequests = []
       host.disk.finish()
       host.server.handleStorageCompletions(try host.storage.takeResults())
     case .restore(.write(let bytes, let offset), _):

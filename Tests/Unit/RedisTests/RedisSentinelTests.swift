@@ -98,7 +98,7 @@ import Testing
     hasLeader: Bool,
     closes: Bool
   ) throws {
-    driver.context.node.hasLeader = hasLeader
+    driver.context.node.service = hasLeader ? .serving : .leaderless(since: driver.context.now)
     driver.parse(Array("SET a 1\r\n".utf8))
     driver.reply(.failure(Failure(code)), to: try #require(driver.output.requests.first))
     #expect(driver.readText().hasPrefix("-") && driver.output.shouldClose == closes)
@@ -125,15 +125,11 @@ import Testing
       driver.reply(.failure(Failure(.noQuorum)), to: request)
       return request.retryTimeout
     }
-    driver.context.node.hasLeader = false
+    driver.context.node.service = .leaderless(since: driver.context.now)
     #expect(try failOnNewConnection() == .seconds(10))
     driver.context.now = driver.context.now.advanced(by: .seconds(60))
     #expect(try failOnNewConnection() == .milliseconds(100))
-    driver.context.node.term = Term(99)
-    #expect(try failOnNewConnection() == .seconds(10))
-    driver.context.node.hasLeader = true
-    #expect(try failOnNewConnection() == .seconds(10))
-    driver.context.node.hasLeader = false
+    driver.context.node.service = .serving
     #expect(try failOnNewConnection() == .seconds(10))
   }
 

@@ -16,19 +16,4 @@ import Testing
     cluster.settle()
     #expect(cluster.replies[read]?.code == (entryCount > 2 ? .busy : nil))
   }
-
-  @Test(arguments: [false, true]) func heartbeatsAreProgressOnlyForCurrentFollower(
-    isStuck: Bool
-  ) throws {
-    var cluster = ReplicaCluster()
-    let leader = try cluster.elect()
-    let follower = (leader + 1) % 3
-    if isStuck {
-      cluster.heartbeatOnlyMembers = [follower]
-      _ = cluster.write("k", byteCount: 1, at: leader)
-    }
-    cluster.run(for: .seconds(2))
-    let stall = cluster.replicas[follower].nanosecondsSinceProgress(now: cluster.now)
-    #expect((stall > 1_000_000_000) == isStuck)
-  }
 }

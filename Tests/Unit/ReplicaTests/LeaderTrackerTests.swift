@@ -19,14 +19,4 @@ import Testing
     tracker.didApply(through: LogIndex(1))
     #expect(tracker.staleness(now: .ms(5)) == 4_000_000)
   }
-
-  @Test(arguments: [LogIndex.zero, LogIndex(1)])
-  mutating func slowMessageIsProgressUnlessFollowerIsStuck(applied: LogIndex) {
-    tracker.didReceive(commit: LogIndex(1), applied: .zero, maxGap: .seconds(1), now: .ms(1))
-    tracker.didReceivePart(applied: applied, now: .ms(2))
-    #expect(tracker.lastProgress == .ms(applied == .zero ? 0 : 2))
-    tracker.didReceive(commit: nil, applied: applied, maxGap: .seconds(1), now: .ms(3))
-    tracker.didReceivePart(applied: applied, now: .ms(4))
-    #expect(tracker.lastProgress == .ms(applied == .zero ? 0 : 4))
-  }
 }

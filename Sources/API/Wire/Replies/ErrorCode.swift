@@ -148,7 +148,7 @@ extension ErrorCode {
     case .shuttingDown: "node is shutting down; retry on another node"
     case .leadershipLost: "the leader changed; the request may still take effect"
     case .diskFull: "disk full; delete keys or free disk space"
-    case .replicaTooStale: "replica is too stale for this read; retry on another node"
+    case .replicaTooStale: "node is too far behind the leader; retry on another node"
     case .diverged: "node state has diverged from the cluster; retry on another node"
     case .wrongCluster: "node belongs to a different cluster"
     case .versionMismatch: "unsupported protocol version"

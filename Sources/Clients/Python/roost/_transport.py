@@ -29,7 +29,7 @@ jitter = random.SystemRandom()
 
 # A truncated or foreign response raises ValueError.
 NETWORK_ERRORS = (OSError, ValueError, http.client.HTTPException)
-# These can be specific to one node. An empty node has no users, so it requires a certificate.
+# These can be specific to one node.
 CERTIFICATE_ERRORS = ("certificateRejected", "clientCertificateRequired")
 # The time for which the cluster recognizes a retry.
 _RETRY_WINDOW = 45

@@ -34,6 +34,8 @@ package enum ReplicaBug: String, CaseIterable, Sendable {
   case maintenanceNotScheduled
   /// Counts only complete messages as contact, so a large entry on a slow link causes an election.
   case livenessWaitsForEntries
+  /// Keeps serving on a follower that makes no progress behind its leader.
+  case stuckNodeKeepsClients
 }
 
 #if INJECTED_BUGS

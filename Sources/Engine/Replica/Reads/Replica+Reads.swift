@@ -374,7 +374,7 @@ extension Replica {
     guard !reads.isEmpty else { return }
     if !isDiverged, !isLoadingState { releaseReadyGroups(into: &effects) }
     let error: ErrorCode? =
-      isDiverged ? .diverged : isLoadingState ? .busy : isHalted ? .halted : nil
+      isDiverged ? .diverged : isLoadingState ? .busy : isHalted ? .halted : serviceError
     if let error { reads.failAll(with: error) }
     // A member that is short of disk space may never get these entries, so send clients elsewhere.
     if !admitsRequests { reads.fail(after: consensus.lastIndex) }

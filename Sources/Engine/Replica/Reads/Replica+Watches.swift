@@ -18,7 +18,7 @@ extension Replica {
     guard let request = try? WatchRequest(decoding: &input), input.isEmpty else {
       return respond(.client(client), Failure(.malformed), into: &effects)
     }
-    if let rejection { return respond(.client(client), Failure(rejection), into: &effects) }
+    if let code = rejection ?? serviceError { return effects.reply(Failure(code), to: client) }
     if request.start == .zero || request.startsTooFarAhead(of: state)
       || hasStalePermissions(for: client.credential)
     {

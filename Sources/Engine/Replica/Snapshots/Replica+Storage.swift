@@ -62,6 +62,7 @@ extension Replica {
       consensus.didReadSnapshot(read, bytes: bytes, now: now, into: &raftEffects)
     case .wrotePart(let snapshot, let byteCount):
       consensus.didWriteChunk(of: snapshot, byteCount: byteCount, into: &raftEffects)
+      didReceiveData(now: now)
     case .received(let snapshot):
       consensus.didReceiveSnapshot(snapshot, isValid: true, now: now, into: &raftEffects)
       snapshotScheduler.receiveBackoff = SnapshotBackoff()

@@ -83,15 +83,4 @@ extension Server {
     if case .backup = access { return nil }
     return replica.stalePermissionsError(for: credential, isStatus: true)
   }
-
-  /// The reply to a liveness probe, which has only the information that needs no permission.
-  var probeReply: [UInt8] {
-    var minimalStatus = NodeStatus()
-    minimalStatus.node = settings.id
-    minimalStatus.cluster = settings.cluster
-    minimalStatus.leader = replica.leader
-    minimalStatus.clusterTime = context.clusterTime
-    minimalStatus.nanosecondsSinceContact = replica.nanosecondsSinceProgress(now: now)
-    return minimalStatus.encoded()
-  }
 }

@@ -79,8 +79,6 @@ package struct Connection: Sendable {
   /// The earliest pending entry for this connection in the codec timer queue.
   var timerDeadline = Instant.distantFuture
   var routes = SessionRoutes()
-  /// The time at which a frontend client is disconnected, unless the node can serve its watches.
-  var staleWatchDeadline = Instant.distantFuture
   /// The name of the worker that this connection hosts, or `nil` if it has a socket.
   var workerName: UInt64?
 

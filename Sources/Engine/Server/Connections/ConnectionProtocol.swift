@@ -69,7 +69,11 @@ enum ConnectionProtocol: Sendable {
 
   var servesProbes: Bool { codec.map { type(of: $0).servesProbes } ?? false }
   var isAwaitingWorker: Bool { codec?.isAwaitingWorker ?? false }
-  var isAwaitingLock: Bool { codec?.isAwaitingLock ?? false }
+
+  /// Returns whether to disconnect the client.
+  ///
+  /// A native one learns the state from its probes.
+  func mustLeave(_ state: ServiceState) -> Bool { codec?.mustLeave(state) ?? false }
 
   /// Returns the error response to send before closing a rejected connection.
   func rejectionResponse(_ reason: RejectionReason) -> [UInt8] {

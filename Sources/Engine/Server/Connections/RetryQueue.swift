@@ -69,6 +69,14 @@ struct RetryQueue: Sendable {
     slots[id.slot].byteCount += body.count - (replaced?.body.count ?? 0)
   }
 
+  /// Restarts a request's retry timeout and returns `true` if it waits for an unavailable node.
+  mutating func keepWaiting(_ correlationID: UInt64, on id: ConnectionID, now: Instant) -> Bool {
+    guard contains(id), slots[id.slot].requests[correlationID]?.request.waitsForService == true
+    else { return false }
+    slots[id.slot].requests[correlationID]?.arrivedAt = now
+    return true
+  }
+
   /// Completes a request or schedules its next attempt.
   ///
   /// `error` is `nil` for a successful reply. If the next attempt must reuse `sequence`, the queue
@@ -129,7 +137,7 @@ struct RetryQueue: Sendable {
 struct RetryableRequest: Sendable {
   let request: CodecRequest
   let body: [UInt8]
-  let arrivedAt: Instant
+  var arrivedAt: Instant
   /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
   /// The request ID of a write in a node session.
@@ -154,7 +162,7 @@ extension ErrorCode {
   }
 
   /// Whether the error is transient.
-  fileprivate var isRetryable: Bool {
+  var isRetryable: Bool {
     switch self {
     case .notLeader, .noQuorum, .leadershipLost, .busy, .windowExceeded, .storedReplyLimit: true
     default: false

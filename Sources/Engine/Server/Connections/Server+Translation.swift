@@ -26,9 +26,7 @@ extension Server {
     } else if isMissingCertificate, !connections[id].codec.servesProbes {
       metrics.increment(\.rejectedHandshakes)
       reportClosure(of: id, because: Self.missingCertificateMessage)
-      guard replica.isNonMember else { return reject(id, .clientCertificateRequired) }
-      // The members may accept a token, and some Sentinel clients don't try them after an error.
-      beginClosing(id)
+      reject(id, .missingCertificate(in: context.node.service))
     } else if !reserveClientCapacity(for: id) {
       metrics.increment(\.rejectedAtConnectionLimit)
       reject(id, .tooManyConnections)
@@ -132,6 +130,9 @@ extension Server {
     canRunCodec: Bool
   ) {
     let (id, error) = (ConnectionID(token: ticket.connection), ErrorCode(in: reply))
+    if let error, case let code = replacement(for: error, of: ticket), code != error {
+      return handleReply(Failure(code).encoded().span, to: ticket, canRunCodec: canRunCodec)
+    }
     var sequence = ticket.nodeSequence
     if error == .sessionExpired, let sequence { nodeSessions.discard(sequence.session) }
     let disposition = retries.handleReply(

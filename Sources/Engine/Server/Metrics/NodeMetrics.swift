@@ -216,9 +216,3 @@ package struct NodeMetrics: Sendable {
     }
   }
 }
-
-extension Instant {
-  fileprivate func earlier(by nanoseconds: UInt64) -> Instant {
-    Instant(nanoseconds: self.nanoseconds - min(self.nanoseconds, nanoseconds))
-  }
-}

@@ -150,14 +150,14 @@ extension Server {
     else { return }
     connections[id].flow.didMakeProgress(now: now)
     metrics.nodeMetrics.recordContact(member, now: now)
-    if now > connections[id].flow.inputBufferedAt.advanced(by: .milliseconds(10)) {
-      didObserveSlowTransfer(with: member)
-    }
+    let isSlow = now > connections[id].flow.inputBufferedAt.advanced(by: .milliseconds(10))
+    if isSlow { didObserveSlowTransfer(with: member) }
     let buffer = connections[id].flow.input
     let frame = buffer.span.extracting(droppingFirst: connections[id].flow.inputOffset)
     guard FrameHeader.kind(of: frame) == .consensus else { return }
     let message = frame.extracting(droppingFirst: FrameHeader.byteCount)
     replica.didReceivePart(of: message, from: member, now: now)
+    if isSlow, member == replica.leader { replica.didReceiveData(now: now) }
   }
 
   private mutating func didObserveSlowTransfer(with member: NodeID) {

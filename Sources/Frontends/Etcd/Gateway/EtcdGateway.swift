@@ -51,7 +51,12 @@ struct EtcdGateway: HTTPExchange {
     calls.heldByteCount + calls.retainedByteCount + bufferedByteCount + message.count
       + valueByteCount
   }
-  var isAwaitingLock: Bool { calls.isAwaitingLock }
+
+  private var isLongRunning: Bool {
+    method.isServerStreaming || method == .lock || method == .campaign
+  }
+
+  func mustLeave(_ state: ServiceState) -> Bool { isLongRunning && EtcdCalls.mustLeave(state) }
   var hasPendingWork: Bool {
     request != nil || !responses.isEmpty || calls.hasRunnableCall || canDeliverMessage
   }
@@ -106,6 +111,9 @@ struct EtcdGateway: HTTPExchange {
   private mutating func beginCall(_ request: [JSON], _ turn: inout HTTPTurn) {
     turn.context.budget.charge(jsonBytes: bufferedByteCount)
     (bufferedByteCount, valueByteCount) = (0, 0)
+    if let error = EtcdCalls.refusal(of: method, needsLeader: needsLeader, turn.context) {
+      return end(error, &turn)
+    }
     // As in etcd, a call that takes one message ignores the others.
     for value in request.prefix(method.isClientStreaming ? .max : 1) {
       do throws(EtcdError) {
@@ -183,7 +191,6 @@ struct EtcdGateway: HTTPExchange {
         break
       }
     }
-    let isLongRunning = method.isServerStreaming || method == .lock || method == .campaign
     if !isLongRunning { deadline = turn.context.now.advanced(by: Self.responseTimeout) }
     turn.timerDeadline = min(deadline, calls.nextDeadline)
   }

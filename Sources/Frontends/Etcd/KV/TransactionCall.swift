@@ -279,7 +279,10 @@ struct TransactionCall: EtcdCall {
     try DuplicateKeyCheck.run(on: request)
     self.request = request
     requestByteCount = message.count + 256 * steps.count
-    guard transaction.isReadOnly else { return turn.submit(.operation(.transaction(transaction))) }
+    guard transaction.isReadOnly else {
+      if let error = EtcdCalls.refusal(of: .put, needsLeader: false, turn.context) { throw error }
+      return turn.submit(.operation(.transaction(transaction)))
+    }
     query = transaction
     let level = request.isSerializable ? turn.localReadLevel : .linearizable
     turn.submit(.transaction(transaction), level)

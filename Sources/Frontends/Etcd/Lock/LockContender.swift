@@ -171,7 +171,10 @@ struct LockContender: Sendable {
   /// with the same lease, which shares the key, may have acquired the lock.
   func cancel(_ turn: inout EtcdTurn) {
     turn.cancelWatch(currentWatchID, step: Step.cancelWatch.rawValue)
-    guard createRevision != .zero else { return }
+    // A client that is sent away retries on another node, and must keep its place in the queue.
+    let state = turn.context.node.service
+    let isSentAway = EtcdCalls.mustLeave(state) && turn.context.now >= state.streamDeadline()
+    guard createRevision != .zero, !isSentAway else { return }
     let queue = KeyRange(prefix: Self.prefix(of: name))
     let leave = TransactionOperation(
       compares: [Compare(.allKeys(queue, .created(createRevision.rawValue)), .greaterOrEqual)],

@@ -81,6 +81,14 @@ struct LockAcquireExchange: HTTPExchange {
   /// Each renewal also resends the acquire request, in case the grant event was lost.
   private var renewalInterval: Duration { .milliseconds(min(max(ttl / 3, 50), 2000)) }
 
+  func mustLeave(_ state: ServiceState) -> Bool {
+    switch state {
+    // Without a leader, the next renewal fails the request.
+    case .serving, .leaderless: false
+    case .unavailable: true
+    }
+  }
+
   mutating func begin(_ turn: inout HTTPTurn) throws(HTTPError) {
     try openSession(step: .open, &turn)
   }

@@ -32,7 +32,7 @@ struct WhoAmIExchange: HTTPExchange {
         ("user", roles.first.map { JSON(bytes: $0.name) }),
         ("rules", .array(roles.flatMap(\.rules).map(UserList.describe))),
         ("node", .number(node.node.rawValue)),
-        ("hasLeader", .bool(node.hasLeader)),
+        ("hasLeader", .bool(node.service == .serving)),
         ("members", .array(members))
       )
     )

@@ -48,6 +48,13 @@ struct WatchStream: HTTPExchange {
     self.request = request
   }
 
+  func mustLeave(_ state: ServiceState) -> Bool {
+    switch state {
+    case .serving: false
+    case .leaderless, .unavailable: true
+    }
+  }
+
   func begin(_ turn: inout HTTPTurn) { turn.submit(request) }
 
   mutating func handleReply(

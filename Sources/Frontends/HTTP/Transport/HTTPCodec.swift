@@ -1,6 +1,6 @@
 package import RoostBase
 package import RoostCodec
-import RoostWire
+package import RoostWire
 
 /// The codec for an HTTP/1.1 connection.
 ///
@@ -46,7 +46,8 @@ package struct HTTPCodec: ConnectionCodec {
   package var retainedByteCount: Int { 4 * parser.headByteCount }
 
   package var hasPendingWork: Bool { !unsentBody.isEmpty || exchange?.hasPendingWork == true }
-  package var isAwaitingLock: Bool { exchange?.isAwaitingLock == true }
+
+  package func mustLeave(_ state: ServiceState) -> Bool { exchange?.mustLeave(state) == true }
 
   package static var servesProbes: Bool { true }
 
@@ -83,7 +84,7 @@ package struct HTTPCodec: ConnectionCodec {
         switch event {
         case .head(let parsedHead):
           head = parsedHead
-          if context.gate.isMissingCertificate { try restrictToProbe() }
+          if context.gate.isMissingCertificate { try restrictToProbe(context.node.service) }
           try hostValidator.validate(head, on: context.node, isEncrypted: context.isEncrypted)
           credential = head.token.map { Credential(token: $0) }
           admit(&context, &outbox, &output)
@@ -108,9 +109,9 @@ package struct HTTPCodec: ConnectionCodec {
   }
 
   /// Limits a client that lacks a required certificate to one liveness or readiness probe.
-  private mutating func restrictToProbe() throws(HTTPError) {
+  private mutating func restrictToProbe(_ state: ServiceState) throws(HTTPError) {
     guard HTTPRouter.isServedWithoutCertificate(head) else {
-      throw HTTPError(RejectionReason.clientCertificateRequired)
+      throw HTTPError(RejectionReason.missingCertificate(in: state))
     }
     head.isPersistent = false
   }
@@ -217,9 +218,10 @@ package struct HTTPCodec: ConnectionCodec {
     _ outbox: inout Outbox,
     _ output: inout CodecOutput
   ) {
-    let handler: any HTTPExchange
+    var handler: any HTTPExchange
     do throws(HTTPError) {
       handler = try HTTPRouter.exchange(for: request, routes: configuration.routes)
+      try requireService(context.node.service)
     } catch {
       handler = StaticResponse(response: HTTPResponse(error))
     }
@@ -235,6 +237,18 @@ package struct HTTPCodec: ConnectionCodec {
     begin(handler, &context, &outbox, &output)
   }
 
+  /// Refuses a change on an unavailable node.
+  ///
+  /// The replica refuses the reads that it can't serve, and another system's API has its own errors.
+  private func requireService(_ state: ServiceState) throws(HTTPError) {
+    switch state {
+    case .serving, .leaderless: break
+    case .unavailable(let code, _):
+      let isChange = [.put, .post, .delete].contains(head.method)
+      if isChange, head.target.path(after: "/v1/") != nil { throw HTTPError(Failure(code)) }
+    }
+  }
+
   private mutating func begin(
     _ handler: any HTTPExchange,
     _ context: inout CodecContext,
@@ -246,7 +260,21 @@ package struct HTTPCodec: ConnectionCodec {
     requestCount += 1
     nextDeadline = context.now.advanced(by: configuration.retryTimeout).advanced(by: .seconds(5))
     withExchange(&context, &outbox, &output) { (exchange, turn) throws(HTTPError) in
+      turn.retryTimeout = Self.limit(turn.retryTimeout, ofNewRequestIn: turn.context)
       try exchange.begin(&turn)
+    }
+  }
+
+  /// Returns the part of the retry timeout for which a new request waits for a leader.
+  private static func limit(
+    _ timeout: Duration,
+    ofNewRequestIn context: borrowing CodecContext
+  ) -> Duration {
+    switch context.node.service {
+    case .serving, .unavailable: timeout
+    // A client that gives up on this node first learns neither the reason nor the outcome.
+    case .leaderless:
+      min(context.node.service.remainder(of: timeout, now: context.now), timeout / 2)
     }
   }
 
@@ -337,6 +365,7 @@ package struct HTTPCodec: ConnectionCodec {
     var turn = HTTPTurn(
       context: context,
       configuration: configuration,
+      retryTimeout: configuration.retryTimeout,
       head: head,
       exchangeID: requestCount,
       responseState: responseState
@@ -387,6 +416,7 @@ extension HTTPError {
     switch reason {
     case .tooManyConnections:
       self.init(.tooManyConnections, "too many connections", hint: "retry on another node")
+    case .unavailable(let code): self.init(Failure(code))
     case .tlsRequired: self.init(.tlsRequired, "this node requires TLS: use https://")
     case .clientCertificateRequired:
       self.init(

@@ -1,6 +1,6 @@
 package import RoostBase
 package import RoostCodec
-import RoostWire
+package import RoostWire
 
 /// A handler for one HTTP request, which exists until the response is complete.
 ///
@@ -38,7 +38,9 @@ package protocol HTTPExchange: Sendable {
   mutating func cancel(_ turn: inout HTTPTurn)
 
   var heldByteCount: Int { get }
-  var isAwaitingLock: Bool { get }
+
+  /// See ``ConnectionCodec/mustLeave(_:)``.
+  func mustLeave(_ state: ServiceState) -> Bool
 }
 
 extension HTTPExchange {
@@ -59,7 +61,8 @@ extension HTTPExchange {
   package mutating func cancel(_ turn: inout HTTPTurn) {}
 
   package var heldByteCount: Int { 0 }
-  package var isAwaitingLock: Bool { false }
+
+  package func mustLeave(_ state: ServiceState) -> Bool { false }
 }
 
 /// The context that an exchange uses during a callback to submit requests and write its response.
@@ -78,6 +81,8 @@ package struct HTTPTurn: Sendable {
   package var outbox = Outbox()
   var unsentBody = HTTPBodyQueue()
   let configuration: HTTPConfiguration
+  /// The time for which the server retries the requests that are submitted in this turn.
+  var retryTimeout: Duration
   let head: HTTPHead
   /// The exchange's ID within the connection, used to detect late replies to earlier exchanges.
   package let exchangeID: UInt64
@@ -103,7 +108,7 @@ package struct HTTPTurn: Sendable {
     step: Int = 0,
     retryTimeout: Duration? = nil
   ) {
-    let timeout = retryTimeout ?? configuration.retryTimeout
+    let timeout = retryTimeout ?? self.retryTimeout
     output.appendQuery(query, level, correlationID: correlationID(step), retryTimeout: timeout)
   }
 
@@ -112,7 +117,7 @@ package struct HTTPTurn: Sendable {
     output.appendRequest(
       .request,
       correlationID: correlationID(step),
-      retryTimeout: configuration.retryTimeout
+      retryTimeout: retryTimeout
     ) {
       bytes in
       Request(identity, command).encode(into: &bytes)
@@ -123,7 +128,7 @@ package struct HTTPTurn: Sendable {
     output.appendRequest(
       .watch,
       correlationID: correlationID(step),
-      retryTimeout: configuration.retryTimeout
+      retryTimeout: retryTimeout
     ) {
       bytes in
       watch.encode(into: &bytes)

@@ -24,14 +24,18 @@ struct PopWaiter: Sendable {
     /// Run the command again, before the connection's other commands.
     case retry(RedisCommand)
     case reply(RedisReply)
+    case keepWaiting
   }
 
   private static let watchRetryTimeout = Duration.seconds(10)
+  private static let retryDelay = Duration.milliseconds(100)
 
   private var pop: BlockedPop?
   private(set) var isWaiting = false
   private var deadline = Instant.distantFuture
   private var hasTimedOut = false
+  /// The time of a retry that was postponed because the node is unavailable.
+  private var retryDeadline = Instant.distantFuture
   /// Whether a key may have changed since the command last started.
   private var needsRetry = false
   private var failure: RedisError?
@@ -43,7 +47,7 @@ struct PopWaiter: Sendable {
   /// The next correlation ID, from a range that batches don't use.
   private var nextCorrelationID: UInt64 = 3 << 61
 
-  var nextDeadline: Instant { hasTimedOut ? .distantFuture : deadline }
+  var nextDeadline: Instant { hasTimedOut ? .distantFuture : min(deadline, retryDeadline) }
   var heldByteCount: Int { pop?.command.byteCount ?? 0 }
 
   var isRunnable: Bool { unconfirmedWatchCount == 0 && (needsRetry || hasTimedOut) }
@@ -63,13 +67,21 @@ struct PopWaiter: Sendable {
     isWaiting = true
   }
 
-  /// Ends the wait and returns what the codec must do next.
+  /// Returns what the codec must do next.
   mutating func resume(_ context: inout CodecContext, _ output: inout CodecOutput) -> Action {
     // The client may have disconnected unnoticed, in which case the element would be lost.
     if context.isInputBacklogged, !hasTimedOut { failure = failure ?? .blockedWithBacklog }
     if let pop, failure == nil, !hasTimedOut {
-      (isWaiting, needsRetry) = (false, false)
-      return .retry(pop.command)
+      needsRetry = false
+      switch context.node.service {
+      case .serving, .leaderless:
+        isWaiting = false
+        return .retry(pop.command)
+      // The node is catching up, and would refuse the command until it has.
+      case .unavailable:
+        retryDeadline = context.now.advanced(by: Self.retryDelay)
+        return .keepWaiting
+      }
     }
     let reply = failure.map { RedisReply.failure($0) } ?? .nullArray
     stop(&context, &output)
@@ -93,7 +105,12 @@ struct PopWaiter: Sendable {
     if event.compactedBelow != nil { hasLostWatch = true }
   }
 
-  mutating func tick(now: Instant) { if now >= deadline { hasTimedOut = true } }
+  mutating func tick(now: Instant) {
+    if now >= deadline { hasTimedOut = true }
+    guard now >= retryDeadline else { return }
+    retryDeadline = .distantFuture
+    needsRetry = true
+  }
 
   private mutating func watch(
     _ keys: [RedisKey],
@@ -132,6 +149,7 @@ struct PopWaiter: Sendable {
     cancelWatches(&context, &output)
     (isWaiting, needsRetry, hasTimedOut) = (false, false, false)
     deadline = .distantFuture
+    retryDeadline = .distantFuture
     failure = nil
   }
 }

@@ -225,7 +225,8 @@ struct RedisBatch: Sendable {
 
   private func canSpeculate(_ turn: RedisTurn, _ node: NodeInfo) -> Bool {
     // A follower that hasn't applied its clients' last writes would probably waste a commit.
-    !turn.transaction.pendingQueries.isEmpty && turn.mayValidateReads && !isShared && node.hasLeader
+    !turn.transaction.pendingQueries.isEmpty && turn.mayValidateReads && !isShared
+      && node.service == .serving
       && node.revision >= node.reportedRevision
       && commands.prefix(commandCount).contains { $0.mayWrite && !$0.isPublic }
   }
@@ -318,7 +319,7 @@ struct RedisBatch: Sendable {
     if let error = transaction.commitError {
       splitOrFail(error)
     } else if let command = transaction.commitCommand {
-      commit(command, of: turn, makeOutcome(replies, turn), now: context.now, &output)
+      commit(command, of: turn, makeOutcome(replies, turn), context, &output)
     } else if let (revision, staleReads) = transaction.rereads {
       read(staleReads, at: revision, &context, &output)
     } else {
@@ -411,9 +412,13 @@ struct RedisBatch: Sendable {
     _ command: Command,
     of turn: RedisTurn,
     _ outcome: Outcome,
-    now: Instant,
+    _ context: borrowing CodecContext,
     _ output: inout CodecOutput
   ) {
+    switch context.node.service {
+    case .serving, .leaderless: break
+    case .unavailable(let code, _): return restart(RedisError(Failure(code)))
+    }
     let commit = Commit(
       correlationID: queries.allocateCorrelationID(),
       operations: turn.transaction.operations,
@@ -423,7 +428,7 @@ struct RedisBatch: Sendable {
     output.appendWrite(
       command,
       correlationID: commit.correlationID,
-      retryTimeout: retryTimeout(at: now),
+      retryTimeout: retryTimeout(at: context.now),
       isDelegated: commit.flushedUser != nil
     )
     committedReads = turn.transaction.firstReads

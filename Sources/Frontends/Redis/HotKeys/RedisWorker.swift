@@ -280,6 +280,8 @@ struct RedisWorker: ConnectionCodec {
 
   var isPaused: Bool { true }
 
+  func mustLeave(_ state: ServiceState) -> Bool { false }
+
   static func rejectionResponse(_: RejectionReason) -> [UInt8] { [] }
 
   mutating func parse(

@@ -6,7 +6,7 @@ import RoostWire
 struct RedisError: Error, Hashable, Sendable {
   let message: String
   /// The store error that caused this failure, if any.
-  private var code: ErrorCode?
+  private(set) var code: ErrorCode?
   /// Whether this error fails the enclosing script and `EXEC`, even inside `pcall`.
   ///
   /// The store rejects an oversized transaction as a whole, so the frontend's checks do the same.
@@ -87,7 +87,9 @@ struct RedisError: Error, Hashable, Sendable {
       case .numberOverflow: .overflow
       case .leadershipLost, .timedOut, .oneShotExpired, .alreadyAcknowledged, .sessionExpired:
         .unknownOutcome
-      case .notLeader, .noQuorum, .notMember, .diverged, .halted:
+      case .notMember, .diverged, .replicaTooStale:
+        RedisError("CLUSTERDOWN \(failure.code.message)")
+      case .notLeader, .noQuorum, .halted:
         RedisError("CLUSTERDOWN cannot reach a quorum of nodes: no changes were made")
       case .shuttingDown: RedisError("CLUSTERDOWN node is shutting down: connect to another node")
       case .tooLarge, .replyTooLarge: .tooLarge
@@ -112,14 +114,8 @@ struct RedisError: Error, Hashable, Sendable {
     code = failure.code
   }
 
-  /// Returns whether the client is better off on another node.
-  func requiresFailover(hasLeader: Bool) -> Bool {
-    switch code {
-    case .notLeader?, .noQuorum?, .notMember?, .diverged?, .halted?, .shuttingDown?: true
-    case .leadershipLost?, .timedOut?: !hasLeader
-    default: false
-    }
-  }
+  /// Whether the node refused the command because it can't serve any.
+  var isClusterDown: Bool { code != nil && message.hasPrefix("CLUSTERDOWN") }
 
   /// Whether other commands in a batch may still succeed after a read fails with this error.
   var isCommandSpecific: Bool {
@@ -145,7 +141,7 @@ extension ErrorCode {
   var isClusterError: Bool {
     switch self {
     case .notLeader, .noQuorum, .shuttingDown, .busy, .overloaded, .notMember,
-      .diverged, .halted, .windowExceeded:
+      .diverged, .halted, .windowExceeded, .replicaTooStale:
       true
     default: false
     }

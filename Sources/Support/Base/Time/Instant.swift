@@ -32,6 +32,12 @@ package struct Instant: Hashable, Comparable, Sendable {
     advanced(byNanoseconds: duration.wholeNanoseconds)
   }
 
+  /// Returns the instant that is `nanoseconds` before this one, or the clock's start.
+  @inlinable
+  package func earlier(by nanoseconds: UInt64) -> Instant {
+    Instant(nanoseconds: self.nanoseconds - min(self.nanoseconds, nanoseconds))
+  }
+
   /// Returns the nanoseconds elapsed since `earlier`, or 0 if `earlier` is after this instant.
   @inlinable
   package func nanoseconds(since earlier: Instant) -> UInt64 {

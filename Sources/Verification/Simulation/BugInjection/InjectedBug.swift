@@ -32,6 +32,9 @@ package enum InjectedBug: Equatable, Sendable {
     self = entry.bug
   }
 
+  /// Whether the cluster stays available despite the bug, so that only an incident reveals it.
+  package var affectsOnlyClients: Bool { self == .replica(.stuckNodeKeepsClients) }
+
   /// Whether this build supports bug injection.
   package static var canInject: Bool {
     #if INJECTED_BUGS

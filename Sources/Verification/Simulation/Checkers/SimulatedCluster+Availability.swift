@@ -38,7 +38,8 @@ extension SimulatedCluster {
       && conditions.corruptionPermille == 0
       && plan.turnDelay.upperBound <= SimulationPlan.millisecond
       && plan.diskLatency.write.upperBound <= 5 * SimulationPlan.millisecond
-      && plan.priorities.allSatisfy { $0 == 1 } && checker.checksTime && plan.bug == nil
+      && plan.priorities.allSatisfy { $0 == 1 } && checker.checksTime
+      && plan.bug?.affectsOnlyClients != false
       && plan.settings.messageByteLimit >= RaftConfiguration().messageByteLimit
   }
 

@@ -138,6 +138,9 @@ extension SimulationPlan {
     if !indexes.isEmpty { lifecycle.procedures.append(.startOnEmptyDisks(indexes)) }
   }
 
+  /// Whether the clients must endure a member with a full disk.
+  package var hasDiskIncident: Bool { lifecycle.procedures.contains(.incident(.fullDisk)) }
+
   /// Adds an incident, and a client for each protocol that has none.
   package mutating func addIncident(_ impairment: LifecyclePlan.Impairment) {
     lifecycle.procedures.append(.incident(impairment))

@@ -150,7 +150,7 @@ function renderBanner() {
       token.get() && ' On another node, you’ll need to sign in again.'), renderOtherNodes())
   }
   return !identity.hasLeader && notice('attention',
-    h('span', h('b', `Node ${identity.node} can’t reach a leader.`),
+    h('span', h('b', `Node ${identity.node} can’t reach a leader, or keep up with it.`),
       ' Its data may be out of date, and changes will fail.'))
 }
 

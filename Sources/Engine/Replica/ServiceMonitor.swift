@@ -1,0 +1,121 @@
+package import RoostBase
+import RoostRaft
+package import RoostWire
+
+/// Derives a node's ``ServiceState`` from what each turn observes.
+struct ServiceMonitor: Sendable {
+  /// The node's condition at the start of a turn.
+  struct Observation: Sendable {
+    /// The reason why the node's state is of no use, if any.
+    let error: ErrorCode?
+    /// Whether the node knows a leader and can apply its entries.
+    let hasLeader: Bool
+    let nanosecondsSinceContact: UInt64
+    let applied: LogIndex
+    /// Whether the node has applied everything that a leader has reported as committed.
+    let isCurrent: Bool
+    /// The nanoseconds since the state was last known to be current.
+    let staleness: UInt64
+    /// Whether the node is applying entries or loading a snapshot.
+    let isWorking: Bool
+  }
+
+  /// The nanoseconds without progress behind a leader after which a node is stuck.
+  private static let stallTimeout: UInt64 = 2_000_000_000
+  /// The nanoseconds between two turns beyond which the process is assumed to have been stopped.
+  ///
+  /// That time doesn't count, because the messages that end the condition may be waiting.
+  private static let maxTurnInterval: UInt64 = 500_000_000
+
+  private(set) var state = ServiceState.serving
+  /// The nanoseconds for which a message from the leader shows that it is reachable.
+  private let contactTimeout: UInt64
+  private var lastUpdate: Instant
+  private var lastApplied = LogIndex.zero
+  private var errorNanoseconds: UInt64 = 0
+  private var leaderlessNanoseconds: UInt64 = 0
+  /// The time since the last progress during which the node was in contact with a leader.
+  private var stallNanoseconds: UInt64 = 0
+  /// Whether the node was stuck, and hasn't caught up since.
+  private var isStuck = false
+
+  init(heartbeatInterval: Duration, now: Instant) {
+    contactTimeout = 3 * heartbeatInterval.wholeNanoseconds
+    lastUpdate = now
+  }
+
+  /// Records progress that the applied index doesn't show yet.
+  mutating func didReceiveData() { stallNanoseconds = 0 }
+
+  mutating func update(_ observation: Observation, now: Instant) {
+    let elapsed = min(now.nanoseconds(since: lastUpdate), Self.maxTurnInterval)
+    lastUpdate = now
+    let hasLeader =
+      observation.hasLeader
+      && observation.nanosecondsSinceContact <= max(contactTimeout, Self.stallTimeout)
+    errorNanoseconds = observation.error == nil ? 0 : errorNanoseconds + elapsed
+    leaderlessNanoseconds = hasLeader ? 0 : leaderlessNanoseconds + elapsed
+    updateStall(observation, elapsed: elapsed)
+    if let error = observation.error {
+      state = .unavailable(error, since: now.earlier(by: errorNanoseconds))
+    } else if isStuck, leaderlessNanoseconds < Self.stallTimeout {
+      // An election is no reason to take clients back.
+      state = .unavailable(.replicaTooStale, since: now.earlier(by: stallNanoseconds))
+    } else {
+      state = hasLeader ? .serving : .leaderless(since: now.earlier(by: leaderlessNanoseconds))
+    }
+  }
+
+  private mutating func updateStall(_ observation: Observation, elapsed: UInt64) {
+    if observation.isCurrent || observation.isWorking || observation.applied > lastApplied {
+      stallNanoseconds = 0
+    } else if observation.hasLeader, observation.nanosecondsSinceContact <= contactTimeout {
+      stallNanoseconds += elapsed
+    }
+    lastApplied = observation.applied
+    // Under steady load, a follower may always be a few entries behind.
+    let hasCaughtUp = observation.isCurrent || observation.staleness < Self.stallTimeout / 2
+    isStuck = stallNanoseconds >= Self.stallTimeout || isStuck && !hasCaughtUp
+  }
+}
+
+extension Replica {
+  /// Determines whether this node can serve clients in the turn that is starting.
+  package mutating func updateServiceState(now: Instant) -> ServiceState {
+    #if INJECTED_BUGS
+    if injectedBug == .stuckNodeKeepsClients { serviceMonitor.didReceiveData() }
+    #endif
+    let observation = ServiceMonitor.Observation(
+      error: isDiverged ? .diverged : isNonMember ? .notMember : nil,
+      // A halted node counts as diverged once another member has applied the entry.
+      hasLeader: leader != .zero && !isHalted,
+      nanosecondsSinceContact: consensus.isLeader ? 0 : nanosecondsSinceLeaderContact(now: now),
+      applied: applied,
+      isCurrent: consensus.isLeader || applied >= leaderTracker.leaderCommit,
+      staleness: leaderTracker.staleness(now: now),
+      isWorking: applier.canApply || isLoadingState && isStorageWorking(now: now)
+    )
+    serviceMonitor.update(observation, now: now)
+    return serviceMonitor.state
+  }
+
+  /// The error for requests that need this node to apply further entries, if it is unavailable.
+  var serviceError: ErrorCode? {
+    switch serviceMonitor.state {
+    case .serving, .leaderless: nil
+    case .unavailable(let code, _): code
+    }
+  }
+
+  /// Counts part of a snapshot or of a large entry as progress, unless storing it is likely to fail.
+  package mutating func didReceiveData(now: Instant) {
+    guard disk.level > .exhausted, !wasLastSnapshotRejected, isStorageWorking(now: now) else {
+      return
+    }
+    serviceMonitor.didReceiveData()
+  }
+
+  private func isStorageWorking(now: Instant) -> Bool {
+    !writeMonitor.isStalled(for: maxLag, now: now)
+  }
+}
