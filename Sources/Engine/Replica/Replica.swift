@@ -493,7 +493,7 @@ package struct Replica: Sendable {
       && proposals.canPropose(commitIndex: consensus.commitIndex, now: now)
   }
 
-  private mutating func failBatch(_ failure: Failure) {
+  mutating func failBatch(_ failure: Failure) {
     fail(proposals.abandonBatch(), with: failure)
   }
 

@@ -53,6 +53,8 @@ struct Backups: Sendable {
   }
 
   private var activeBackups: [ActiveBackup] = []
+  /// The number of requests whose ``Chunk`` hasn't come back yet.
+  var pendingChunkCount = 0
 
   var hasCapacity: Bool { activeBackups.count < Self.maxConcurrentBackups }
 
@@ -170,6 +172,7 @@ extension Server {
           Backups.Chunk(id: id, offset: offset, client: client, stream: stream, bytes: bytes)
         )
       }
+      backups.pendingChunkCount += 1
       steps.append(.store(request))
     case .end(let id):
       backups.end(id)

@@ -29,6 +29,7 @@ extension Server {
     discardAbandonedBackups()
     steps.logSuppressedCounts(now: now)
     if !rateLimiters.isEmpty { rateLimiters = rateLimiters.filter { !$0.value.isIdle(now: now) } }
+    reclaimOrphanedWrites()
     nodeSessions.discardIdle(now: now)
     if sweep == nil { sweep = ConnectionScan() }
   }

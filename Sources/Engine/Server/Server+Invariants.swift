@@ -23,9 +23,23 @@ extension Server {
   }
 
   private func requestViolation(among ids: [ConnectionID]) -> String? {
-    let byteCount = ids.reduce(0) { $0 + connections[$1].flow.window.reservedByteCount }
-    guard byteCount != memory.requestByteCount else { return nil }
-    return "requests of \(byteCount) bytes are counted as \(memory.requestByteCount)"
+    let orphaned = memory.orphanedByteCount
+    let byteCount = ids.reduce(orphaned) { $0 + connections[$1].flow.window.reservedByteCount }
+    guard byteCount == memory.requestByteCount else {
+      return "requests of \(byteCount) bytes are counted as \(memory.requestByteCount)"
+    }
+    guard !hasSharedRequests else { return nil }
+    let areAllDeferred = ids.allSatisfy {
+      connections[$0].flow.window.requestCount == connections[$0].flow.deferredQueries.count
+    }
+    return orphaned == 0 && areAllDeferred ? nil : "a request is charged for, but is in no queue"
+  }
+
+  /// Whether any request is waiting somewhere other than on its own connection.
+  private var hasSharedRequests: Bool {
+    !replica.isIdle || !effects.isEmpty || !nodeSessions.waitingUsers.isEmpty
+      || statusCollector.hasWaitingClients || backups.pendingChunkCount > 0
+      || bootstrap?.forwardedRequest != nil
   }
 
   private func chargeViolation(of id: ConnectionID) -> String? {

@@ -24,7 +24,7 @@ extension Server {
   /// Serves or defers an authorized request for the node's or the collected cluster status.
   mutating func handleStatusQuery(from client: ClientTicket) {
     let id = ConnectionID(token: client.connection)
-    guard hasConnection(id) else { return }
+    guard hasConnection(id) else { return completeWithoutReply(client) }
     if canServeImmediately(id), serveStatus(to: client, on: id) { return }
     postpone(DeferredQuery([], from: client))
   }
@@ -36,16 +36,25 @@ extension Server {
     for group in effects.readyQueries {
       for (index, client) in group.clients.enumerated() {
         let id = ConnectionID(token: client.connection)
-        if id == .authenticationCheck { replica.serve(group, at: index, into: &effects) }
-        guard hasConnection(id) else { continue }
-        if canServeImmediately(id) {
-          let start = effects.replyBytes.count
-          let keyCount = replica.serve(group, at: index, into: &effects)
-          if keepReply(from: start, keyCount: keyCount, on: id) { continue }
+        if id == .authenticationCheck {
+          replica.serve(group, at: index, into: &effects)
+        } else if hasConnection(id) {
+          serveOrPostpone(group, at: index, on: id)
+        } else {
+          completeWithoutReply(client)
         }
-        postpone(group.deferred(at: index))
       }
     }
+  }
+
+  @inline(__always)
+  private mutating func serveOrPostpone(_ group: ReadyQueries, at index: Int, on id: ConnectionID) {
+    if canServeImmediately(id) {
+      let start = effects.replyBytes.count
+      let keyCount = replica.serve(group, at: index, into: &effects)
+      if keepReply(from: start, keyCount: keyCount, on: id) { return }
+    }
+    postpone(group.deferred(at: index))
   }
 
   /// Serves a client's deferred queries while it has room and budget.

@@ -42,7 +42,11 @@ extension Server {
       do throws(WireError) {
         try handle(request, header, body, fromClient: id, ticket)
       } catch {
-        guard request.isTranslated else { throw error }
+        guard request.isTranslated else {
+          // A malformed frame gets no reply.
+          release(ticket, replyByteCount: 0)
+          throw error
+        }
         effects.reply(Failure(.malformed), to: ticket)
       }
     case .unknown: throw .invalid("frame before the handshake")
@@ -257,6 +261,16 @@ extension Server {
     complete(client, with: reply, canRunCodec: false)
   }
 
+  /// Releases the resources of a request whose connection has closed.
+  mutating func completeWithoutReply(_ ticket: ClientTicket) {
+    if let sequence = ticket.nodeSequence { nodeSessions.release(sequence) }
+    memory.requestByteCount -= ticket.reservedByteCount
+    memory.releaseRequest(
+      byteCount: ticket.reservedByteCount,
+      of: ConnectionID(token: ticket.connection)
+    )
+  }
+
   /// Releases a request's resources and passes its reply to the client or its codec.
   private mutating func complete(
     _ ticket: ClientTicket,
@@ -264,20 +278,12 @@ extension Server {
     canRunCodec: Bool
   ) {
     let id = ConnectionID(token: ticket.connection)
-    guard hasConnection(id) else {
-      if let sequence = ticket.nodeSequence { nodeSessions.release(sequence) }
-      return
-    }
+    guard hasConnection(id) else { return completeWithoutReply(ticket) }
     if ticket.operationKind != .read, mustDropReply(byteCount: reply.count, to: ticket) {
       let failure = Failure(.leadershipLost).encoded()
       return complete(ticket, with: failure.span, canRunCodec: canRunCodec)
     }
-    connections[id].flow.didFinish(ticket, replyByteCount: reply.count, now: now)
-    memory.requestByteCount -= ticket.reservedByteCount
-    if ticket.frameKind == .watch {
-      connections[id].retained.pendingWatchByteCount -= ticket.watchByteCount
-    }
-    if ticket.frameKind == .watch || ticket.frameKind == .cancelWatch { measureTables(of: id) }
+    release(ticket, replyByteCount: reply.count)
     if connections[id].codec.isTranslated {
       handleReply(reply, to: ticket, canRunCodec: canRunCodec)
     } else {
@@ -285,6 +291,18 @@ extension Server {
       if ticket.isExpensive { updateMemoryUsage(of: id) }
     }
     if hasConnection(id) { connections.scheduleFlush(id) }
+  }
+
+  /// Removes a request from its connection's window.
+  @inline(__always)
+  private mutating func release(_ ticket: ClientTicket, replyByteCount: Int) {
+    let id = ConnectionID(token: ticket.connection)
+    connections[id].flow.didFinish(ticket, replyByteCount: replyByteCount, now: now)
+    memory.requestByteCount -= ticket.reservedByteCount
+    if ticket.frameKind == .watch {
+      connections[id].retained.pendingWatchByteCount -= ticket.watchByteCount
+    }
+    if ticket.frameKind == .watch || ticket.frameKind == .cancelWatch { measureTables(of: id) }
   }
 
   /// Returns an error if an admin request contains an invalid or insecure address.

@@ -29,6 +29,7 @@ extension Server {
     for result in results {
       observe(result)
       if case .encodedBackup(let chunk as Backups.Chunk) = result {
+        backups.pendingChunkCount -= 1
         sendPart(of: chunk.id, from: chunk.offset, to: chunk.client, encoded: chunk)
       }
       let applied = replica.applied

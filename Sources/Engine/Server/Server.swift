@@ -46,6 +46,7 @@ package struct Server: Sendable {
   var nextEviction = (strangers: Instant(nanoseconds: 0), users: Instant(nanoseconds: 0))
   /// The evictions in progress, of which at most one is of a user's connections.
   var evictions: [Eviction] = []
+  var commitIndexAtLastCheck = LogIndex.zero
   /// The periodic check of all connections, or `nil` between two checks.
   var sweep: ConnectionScan?
   var peers: PeerTransport

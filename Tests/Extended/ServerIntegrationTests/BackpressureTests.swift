@@ -177,6 +177,9 @@ import Testing
     #expect(node.driver.server.memory.requestByteCount < 20 << 20)
     #expect(ids.allSatisfy { node.driver.sent[$0]?.isEmpty != false }, "expected no errors")
     for id in ids { node.driver.server.didDisconnect(id, because: nil) }
+    #expect(node.driver.server.memory.requestByteCount > 12 << 20)
+    node.driver.node.isDiskStalled = false
+    node.wait(seconds: 1)
     #expect(node.driver.server.memory.requestByteCount == 0)
   }
 

@@ -64,8 +64,7 @@ import Testing
   }
 
   @Test func waitingWritesOfClosedConnectionsAreBounded() throws {
-    var node = try SingleNode()
-    node.driver.server.replica.memory = MemoryBudget(processByteCount: 256 << 20)
+    var node = try SingleNode { $0.maxClientBufferBytes = 4 << 20 }
     node.driver.node.isDiskStalled = true
     let head = "PUT /v1/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1048576\r\n\r\n"
     for _ in 0..<20 {
@@ -76,6 +75,9 @@ import Testing
     var (sessions, count) = (node.driver.server.nodeSessions, 0)
     let user = try #require(sessions.waitingUsers.first)
     while sessions.popWaiting(of: user) != nil { count += 1 }
-    #expect(count == 16)
+    #expect((4...10).contains(count) && node.driver.server.memory.byteCount > count * 1_000_000)
+    // The memory must not stay in use for as long as the disk hangs.
+    node.wait(seconds: 2)
+    #expect(node.driver.server.memory.byteCount == 0)
   }
 }

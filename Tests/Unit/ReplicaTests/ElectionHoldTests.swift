@@ -60,23 +60,4 @@ import Testing
       #expect(failure.code == .noQuorum)
     }
   }
-
-  @Test mutating func heldReadsAreBoundedUntilTheyAreAnswered() throws {
-    try loseLeader()
-    let (index, now) = (followers[1], cluster.now)
-    var (replica, effects) = (cluster.replicas[index], ReplicaEffects())
-    replica.memory = MemoryBudget(processByteCount: 256 << 20)
-    let bytes = [ReadLevel.linearizable.rawValue] + Query.get(Get(key: [1])).encoded()
-    func read(_ id: UInt64) {
-      var ticket = ClientTicket(connection: 9, correlationID: id)
-      ticket.reservedByteCount = 8 << 20
-      replica.handleQuery(bytes.span, from: ticket, now: now, into: &effects)
-    }
-    for id in 1...3 as ClosedRange<UInt64> { read(id) }
-    cluster.replicas[index] = replica
-    cluster.run(for: .milliseconds(200))
-    replica = cluster.replicas[index]
-    read(4)
-    #expect(effects.replies.map(\.ticket.correlationID) == [3])
-  }
 }

@@ -60,11 +60,8 @@ extension Replica {
       }
     case .readPermissionsIgnored:
       for groupIndex in reads.groups.indices {
-        reads.groups[groupIndex].pending.queries = reads.groups[groupIndex].pending.queries.map {
-          query in
-          var client = query.client
-          client.credential = .owner
-          return PendingQuery(client: client, content: query.content)
+        for index in reads.groups[groupIndex].pending.queries.indices {
+          reads.groups[groupIndex].pending.queries[index].credential = .owner
         }
       }
     default: break

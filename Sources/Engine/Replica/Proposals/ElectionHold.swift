@@ -7,7 +7,7 @@ import RoostBase
 struct ElectionHold: Sendable {
   /// The end of the current hold, or `nil` if there is none.
   private(set) var deadline: Instant?
-  /// The held writes in arrival order, whose memory is charged to their connections.
+  /// The held writes in arrival order, whose memory is charged to their users.
   var writes = ReleasingQueue<(bytes: [UInt8], client: ClientTicket)>()
   private var hadLeader = false
 

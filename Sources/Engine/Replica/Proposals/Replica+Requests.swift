@@ -296,6 +296,13 @@ extension Replica {
     for waiters in groups { failedWrites.append((waiters, failure)) }
   }
 
+  /// Fails the writes that are waiting to commit, which their clients may then retry.
+  package mutating func abandonWrites() {
+    fail(proposals.takeWaiters(), with: Failure(.leadershipLost))
+    failBatch(Failure(.busy))
+    scheduleMaintenance()
+  }
+
   /// Answers the writes that have failed or whose replies are lost, so that clients can retry.
   mutating func replyToFailedWrites(now: Instant, into effects: inout ReplicaEffects) {
     while !waiterBudget.isExhausted, let (waiters, failure) = failedWrites.popFirst() {

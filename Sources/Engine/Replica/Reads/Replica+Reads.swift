@@ -3,25 +3,18 @@ import RoostRaft
 import RoostStore
 import RoostWire
 
-/// A query that is waiting for its read index to be confirmed and applied.
-struct PendingQuery: Sendable {
-  enum Content: Sendable {
-    /// The next query in the group's batch.
-    case query
-    /// A watch that starts from the current revision.
-    case watch(WatchRequest, serial: UInt64)
-    /// A request for a copy of the entire state.
-    case copy
-  }
-
-  let client: ClientTicket
-  let content: Content
-}
-
 /// Queries that share one ReadIndex request.
 struct PendingQueries: Sendable {
   var batch = QueryBatch()
-  var queries: [PendingQuery] = []
+  /// The client of each query in the batch.
+  var queries: [ClientTicket] = []
+  /// The requests for a copy of the entire state.
+  var copies: [ClientTicket] = []
+  /// The serial numbers of the watches, which are stored elsewhere so that canceling one frees it.
+  var watches: Range<UInt64> = 0..<0
+
+  var count: Int { queries.count + copies.count + watches.count }
+  var isEmpty: Bool { queries.isEmpty && copies.isEmpty && watches.isEmpty }
 }
 
 /// Linearizable queries that can be served from the local state.
@@ -67,51 +60,44 @@ struct ReadTable: Sendable {
   /// The closed groups, sorted by ID and also by read index, with the unconfirmed ones last.
   var groups: [Group] = []
   /// The groups that have failed but haven't been answered.
-  var failedGroups = ReleasingQueue<(queries: [PendingQuery], code: ErrorCode)>()
+  var failedGroups = ReleasingQueue<(pending: PendingQueries, code: ErrorCode)>()
   private var lastID: UInt64 = 0
-  /// The size of the queries that were added but haven't been claimed.
-  private var byteCount = 0
   /// The confirmed requests for a copy of the state, which wait for the current entry to finish.
   var pendingCopies = ReleasingQueue<ClientTicket>()
 
-  /// The pending watches that haven't been canceled, by connection and watch ID.
-  private var watches: [UInt64: [UInt64: [(serial: UInt64, client: ClientTicket)]]] = [:]
+  /// The watches that are waiting for a read index, by serial number.
+  private var watches: [UInt64: (request: WatchRequest, client: ClientTicket)] = [:]
+  /// The serial numbers of those watches, by connection and watch ID.
+  private var watchSerials: [UInt64: [UInt64: [UInt64]]] = [:]
   private var lastWatchSerial: UInt64 = 0
 
-  var hasOpenGroup: Bool { !openGroup.queries.isEmpty || !fullGroups.isEmpty }
+  var hasOpenGroup: Bool { !openGroup.isEmpty || !fullGroups.isEmpty }
 
   var isEmpty: Bool {
     pendingCopies.isEmpty && !hasOpenGroup && groups.isEmpty && failedGroups.isEmpty
   }
 
-  /// Returns whether a query may wait, which it keeps doing after its connection closes.
-  ///
-  /// Small queries get twice the limit, so that large ones can't crowd them out.
-  func hasRoom(for client: ClientTicket, in memory: MemoryBudget) -> Bool {
-    byteCount / (client.reservedByteCount > 1024 ? 1 : 2) < memory.bufferByteCount
-  }
-
   mutating func add(_ query: borrowing Span<UInt8>, from client: ClientTicket) {
     _ = openGroup.batch.add(query)
-    append(PendingQuery(client: client, content: .query))
+    openGroup.queries.append(client)
+    setGroupAsideIfFull()
   }
 
   mutating func add(_ watch: WatchRequest, from client: ClientTicket) {
     lastWatchSerial += 1
-    watches[client.connection, default: [:]][watch.watch, default: []].append(
-      (lastWatchSerial, client)
-    )
-    append(PendingQuery(client: client, content: .watch(watch, serial: lastWatchSerial)))
+    watches[lastWatchSerial] = (watch, client)
+    watchSerials[client.connection, default: [:]][watch.watch, default: []].append(lastWatchSerial)
+    openGroup.watches = (openGroup.watches.first ?? lastWatchSerial)..<lastWatchSerial + 1
+    setGroupAsideIfFull()
   }
 
   mutating func addCopy(for client: ClientTicket) {
-    append(PendingQuery(client: client, content: .copy))
+    openGroup.copies.append(client)
+    setGroupAsideIfFull()
   }
 
-  private mutating func append(_ query: PendingQuery) {
-    byteCount += query.client.reservedByteCount
-    openGroup.queries.append(query)
-    if openGroup.queries.count == Self.maxGroupSize { fullGroups.append(takeOpenGroup()) }
+  private mutating func setGroupAsideIfFull() {
+    if openGroup.count == Self.maxGroupSize { fullGroups.append(takeOpenGroup()) }
   }
 
   private mutating func takeOpenGroup() -> PendingQueries {
@@ -152,23 +138,28 @@ struct ReadTable: Sendable {
 
   /// Cancels the pending watches with an ID, and returns their clients.
   mutating func cancelWatch(_ watch: UInt64, on connection: UInt64) -> [ClientTicket] {
-    defer { if watches[connection]?.isEmpty == true { watches[connection] = nil } }
-    return watches[connection]?.removeValue(forKey: watch)?.map(\.client) ?? []
+    let serials = watchSerials[connection]?.removeValue(forKey: watch) ?? []
+    return serials.compactMap { takeWatch($0)?.client }
   }
 
-  mutating func cancelWatches(on connection: UInt64) { watches[connection] = nil }
+  /// Cancels a connection's pending watches, and returns their clients.
+  mutating func cancelWatches(on connection: UInt64) -> [ClientTicket] {
+    let serials = watchSerials.removeValue(forKey: connection)?.values.joined().sorted() ?? []
+    return serials.compactMap { takeWatch($0)?.client }
+  }
 
-  /// Stops tracking a query that has left its group, and returns `false` if it was canceled.
-  mutating func claim(_ query: PendingQuery) -> Bool {
-    byteCount -= query.client.reservedByteCount
-    guard case .watch(let request, let serial) = query.content else { return true }
-    let (connection, watch) = (query.client.connection, request.watch)
-    guard let index = watches[connection]?[watch]?.firstIndex(where: { $0.serial == serial }) else {
-      return false
+  /// Removes and returns a pending watch, or returns `nil` if it was canceled.
+  mutating func takeWatch(_ serial: UInt64) -> (request: WatchRequest, client: ClientTicket)? {
+    guard let watch = watches.removeValue(forKey: serial) else { return nil }
+    let (connection, id) = (watch.client.connection, watch.request.watch)
+    if let index = watchSerials[connection]?[id]?.firstIndex(of: serial) {
+      watchSerials[connection]?[id]?.remove(at: index)
     }
-    watches[connection]?[watch]?.remove(at: index)
-    if watches[connection]?[watch]?.isEmpty == true { _ = cancelWatch(watch, on: connection) }
-    return true
+    if watchSerials[connection]?[id]?.isEmpty == true { watchSerials[connection]?[id] = nil }
+    if watchSerials[connection]?.isEmpty == true { watchSerials[connection] = nil }
+    // A dictionary keeps its capacity, which nobody would be charged for.
+    if watches.isEmpty { watches = [:] }
+    return watch
   }
 
   mutating func failAll(with code: ErrorCode) {
@@ -182,7 +173,7 @@ struct ReadTable: Sendable {
   }
 
   private mutating func fail(_ range: Range<Int>, with code: ErrorCode) {
-    for position in range { failedGroups.append((groups[position].pending.queries, code)) }
+    for position in range { failedGroups.append((groups[position].pending, code)) }
     groups.removeSubrange(range)
   }
 
@@ -228,8 +219,6 @@ extension Replica {
       effects.reply(Failure(.diverged), to: client)
     } else if Self.isLocal(query: bytes) {
       return serveLocal(bytes, for: client, now: now, into: &effects)
-    } else if !reads.hasRoom(for: client, in: memory) {
-      effects.reply(Failure(.busy), to: client)
     } else {
       reads.add(bytes.extracting(droppingFirst: 1), from: client)
     }
@@ -384,10 +373,11 @@ extension Replica {
     {
       reads.fail(after: LogIndex(applied.rawValue + Self.maxReadLag.entries))
     }
-    while !waiterBudget.isExhausted, let (queries, code) = reads.failedGroups.popFirst() {
-      waiterBudget.charge(requests: queries.count)
-      for query in queries where reads.claim(query) {
-        effects.reply(Failure(code), to: query.client)
+    while !waiterBudget.isExhausted, let (pending, code) = reads.failedGroups.popFirst() {
+      waiterBudget.charge(requests: pending.count)
+      let watchers = pending.watches.compactMap { reads.takeWatch($0)?.client }
+      for client in pending.queries + pending.copies + watchers {
+        effects.reply(Failure(code), to: client)
       }
     }
     guard !reads.pendingCopies.isEmpty, error != nil || applier.isBetweenEntries else { return }
@@ -408,20 +398,14 @@ extension Replica {
     while releasedCount < readyCount, !waiterBudget.isExhausted {
       let pending = reads.groups[releasedCount].pending
       releasedCount += 1
-      var clients: [ClientTicket] = []
-      clients.reserveCapacity(pending.batch.count)
-      for query in pending.queries {
-        let isWanted = reads.claim(query)
-        switch query.content {
-        case .watch(let request, _):
-          waiterBudget.charge(requests: 4)
-          if isWanted { startWatch(request, of: query.client, into: &effects) }
-        case .copy: reads.pendingCopies.append(query.client)
-        case .query: clients.append(query.client)
-        }
+      for serial in pending.watches {
+        guard let (request, client) = reads.takeWatch(serial) else { continue }
+        waiterBudget.charge(requests: 4)
+        startWatch(request, of: client, into: &effects)
       }
-      waiterBudget.charge(requests: pending.queries.count)
-      effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: clients))
+      for client in pending.copies { reads.pendingCopies.append(client) }
+      waiterBudget.charge(requests: pending.count)
+      effects.readyQueries.append(ReadyQueries(batch: pending.batch, clients: pending.queries))
     }
     if releasedCount > 0 { reads.groups.removeFirst(releasedCount) }
   }

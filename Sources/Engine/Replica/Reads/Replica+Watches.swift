@@ -22,9 +22,6 @@ extension Replica {
     if request.start == .zero || request.startsTooFarAhead(of: state)
       || hasStalePermissions(for: client.credential)
     {
-      guard reads.hasRoom(for: client, in: memory) else {
-        return effects.reply(Failure(.busy), to: client)
-      }
       reads.add(request, from: client)
     } else {
       startWatch(request, of: client, into: &effects)
@@ -66,10 +63,10 @@ extension Replica {
     respond(.client(client), Reply.done.encoded().span, into: &effects)
   }
 
-  /// Removes all watches on a closed connection.
-  package mutating func removeWatches(_ connection: UInt64) {
-    reads.cancelWatches(on: connection)
+  /// Removes all watches on a closed connection, and returns the requests that will get no reply.
+  package mutating func removeWatches(_ connection: UInt64) -> [ClientTicket] {
     watches.cancelAll(of: connection)
+    return reads.cancelWatches(on: connection)
   }
 
   /// Releases flow control credit for event bytes that were sent on a connection.

@@ -44,6 +44,8 @@ struct ClientMemoryPool: Sendable {
   private struct Account: Sendable {
     var user = User(id: 0, isAdmin: true)
     var connectionCount = 0
+    /// The number of closed connections that still have a charge.
+    var orphanCount = 0
     var stateByteCount = 0
     /// The part of `stateByteCount` that was within the user's share when it was added.
     var grantedByteCount = 0
@@ -72,6 +74,9 @@ struct ClientMemoryPool: Sendable {
   var availableAt = Instant.distantFuture
   private(set) var overdrafts: [(id: ConnectionID, account: AccountID)] = []
 
+  /// The charges for the requests in flight whose connections have closed.
+  private var orphanedCharges: [ConnectionID: MemoryCharge] = [:]
+  private(set) var orphanedByteCount = 0
   private var accounts = [Account](repeating: Account(), count: AccountID.strangers.index + 1)
   private var accountsByUser: [User: AccountID] = [:]
   private var freeAccounts: [AccountID] = []
@@ -88,7 +93,7 @@ struct ClientMemoryPool: Sendable {
 
   // MARK: Charges
 
-  /// Returns a user's account, which exists until its last connection is removed.
+  /// Returns a user's account, which exists until its last charge is removed.
   mutating func account(of user: User) -> AccountID {
     if let id = accountsByUser[user] { return id }
     let id = freeAccounts.popLast() ?? AccountID(index: accounts.count)
@@ -107,9 +112,44 @@ struct ClientMemoryPool: Sendable {
     let id = charge.account
     update(from: charge, to: MemoryCharge(account: id))
     countConnections(-1, in: id)
-    guard id.isUser, accounts[id.index].connectionCount == 0 else { return }
+    removeIfUnused(id)
+  }
+
+  private mutating func removeIfUnused(_ id: AccountID) {
+    guard id.isUser, accounts[id.index].connectionCount + accounts[id.index].orphanCount == 0 else {
+      return
+    }
     accountsByUser[accounts[id.index].user] = nil
     freeAccounts.append(id)
+  }
+
+  /// Releases a closed connection's charge, except for `byteCount` bytes of requests in flight.
+  ///
+  /// Its overdraft stays too, or a client could get another one by reconnecting.
+  mutating func release(_ charge: MemoryCharge, of id: ConnectionID, keeping byteCount: Int) {
+    countConnections(-1, in: charge.account)
+    accounts[charge.account.index].orphanCount += 1
+    shrink(charge, of: id, to: byteCount)
+  }
+
+  /// Releases the charge for a request that has outlived its connection.
+  mutating func releaseRequest(byteCount: Int, of id: ConnectionID) {
+    guard let charge = orphanedCharges[id] else { preconditionFailure("a request has no charge") }
+    orphanedByteCount -= charge.bufferByteCount
+    shrink(charge, of: id, to: charge.bufferByteCount - byteCount)
+  }
+
+  private mutating func shrink(_ charge: MemoryCharge, of id: ConnectionID, to byteCount: Int) {
+    let rest = MemoryCharge(account: charge.account, bufferByteCount: byteCount)
+    update(from: charge, to: rest)
+    orphanedByteCount += byteCount
+    guard byteCount == 0 else { return orphanedCharges[id] = rest }
+    orphanedCharges[id] = nil
+    // A dictionary keeps its capacity, which nobody would be charged for.
+    if orphanedCharges.isEmpty { orphanedCharges = [:] }
+    endOverdraft(of: id)
+    accounts[charge.account.index].orphanCount -= 1
+    removeIfUnused(charge.account)
   }
 
   /// Records a change in the memory that one connection holds in the same account.
@@ -139,10 +179,10 @@ struct ClientMemoryPool: Sendable {
   /// Returns how the accounts differ from the sum of all charges, or `nil` if they don't.
   func imbalance(with charges: [MemoryCharge]) -> String? {
     var rest = self
-    for charge in charges {
+    for charge in charges + orphanedCharges.values {
       rest.update(from: charge, to: MemoryCharge(account: charge.account))
-      rest.countConnections(-1, in: charge.account)
     }
+    for charge in charges { rest.countConnections(-1, in: charge.account) }
     for (index, account) in rest.accounts.enumerated() {
       let excess = (
         account.connectionCount, state: account.stateByteCount, buffers: account.bufferByteCount

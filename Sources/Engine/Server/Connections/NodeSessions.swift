@@ -31,7 +31,6 @@ struct NodeSessions: Sendable {
     var sessions: [SessionID] = []
     /// The writes that are waiting for a sequence number, oldest first.
     var waiting = ReleasingQueue<Write>()
-    var waitingByteCount = 0
     var isOpening = false
   }
 
@@ -78,12 +77,9 @@ struct NodeSessions: Sendable {
     sessions[sequence.session.rawValue]?.window.acknowledge(sequence.number)
   }
 
-  func waitingByteCount(of user: UInt64) -> Int { pools[user]?.waitingByteCount ?? 0 }
-
   mutating func enqueue(_ write: Write, for user: UInt64) {
     if pools[user]?.waiting.isEmpty != false { waitingUsers.append(user) }
     pools[user, default: Pool()].waiting.append(write)
-    pools[user]?.waitingByteCount += write.ticket.reservedByteCount
   }
 
   /// Returns the oldest waiting write with a sequence number, or `nil` if none is available.
@@ -97,9 +93,7 @@ struct NodeSessions: Sendable {
 
   mutating func popWaiting(of user: UInt64) -> Write? {
     if pools[user]?.waiting.count == 1 { waitingUsers.removeAll { $0 == user } }
-    guard let write = pools[user]?.waiting.popFirst() else { return nil }
-    pools[user]?.waitingByteCount -= write.ticket.reservedByteCount
-    return write
+    return pools[user]?.waiting.popFirst()
   }
 
   /// Returns the credential with which to open another session, or `nil` if none should be opened.
@@ -150,10 +144,6 @@ extension Server {
       ticket.nodeSequence = nodeSessions.allocate(for: user, now: now)
     }
     guard ticket.nodeSequence != nil else {
-      // A write outlives its connection, so the limits on connections don't bound this queue.
-      guard nodeSessions.waitingByteCount(of: user) < replica.memory.bufferByteCount else {
-        return effects.reply(Failure(.busy), to: ticket)
-      }
       return nodeSessions.enqueue(.init(request: request.copied(), ticket: ticket), for: user)
     }
     submitWithSequence(request, ticket)

@@ -245,7 +245,8 @@ extension Server {
     guard hasConnection(id) else { return }
     if let reason, !peers.isLink(id) { reportClosure(of: id, because: reason) }
     if connections[id].codec.isTranslated { submitCleanupRequests(id) }
-    if connections[id].activity.hasWatches { replica.removeWatches(id.token) }
+    var canceled = connections[id].activity.hasWatches ? replica.removeWatches(id.token) : []
+    while let query = connections[id].flow.takeQuery() { canceled.append(query.client) }
     var peer = peers.member(dialedOn: id)
     if case .member(let member) = connections[id].admission.peer {
       peers.removeInbound(id, from: member)
@@ -253,17 +254,17 @@ extension Server {
     }
     if let peer { checkForFailure(of: peer) }
     for sequence in retries.removeAll(on: id) { nodeSessions.release(sequence) }
-    memory.remove(connections[id].charge)
+    let requestByteCount = connections[id].flow.window.reservedByteCount
+    memory.release(connections[id].charge, of: id, keeping: requestByteCount)
     scheduler.didClose(id, from: ClientOrigin(connections[id].address))
     passwords.didClose(id, now: now)
-    memory.requestByteCount -= connections[id].flow.window.reservedByteCount
-    if connections[id].flow.overdraft != nil { memory.endOverdraft(of: id) }
     if let name = connections[id].workerName {
       workers[name] = nil
     } else {
       steps.append(.close(id))
     }
     connections.remove(id)
+    for ticket in canceled { completeWithoutReply(ticket) }
     if let loss = peers.didLose(id, because: reason, now: now) { handleLinkLoss(loss) }
   }
 }

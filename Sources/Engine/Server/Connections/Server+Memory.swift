@@ -1,5 +1,6 @@
 import RoostBase
 import RoostCodec
+import RoostRaft
 import RoostReplica
 import RoostStore
 import RoostWire
@@ -132,6 +133,15 @@ extension Server {
     scheduler.setAdmitsNewcomers(memory.stateByteCount(of: .strangers) <= limit / 4 * 3)
   }
 
+  /// Frees the writes of closed connections if they take much memory and nothing commits.
+  ///
+  /// They would wait for as long as a majority's disks hang, and keep new clients from connecting.
+  mutating func reclaimOrphanedWrites() {
+    let isStalled = replica.consensus.commitIndex == commitIndexAtLastCheck
+    commitIndexAtLastCheck = replica.consensus.commitIndex
+    if isStalled, memory.orphanedByteCount > memory.byteLimit / 8 { replica.abandonWrites() }
+  }
+
   private mutating func begin(_ eviction: Eviction) {
     if evictions.contains(where: { $0.account.isUser == eviction.account.isUser }) { return }
     evictions.append(eviction)
@@ -211,11 +221,16 @@ extension Server {
   /// Ends the overdrafts that were repaid, and wakes the clients that may allocate again.
   mutating func rebalanceMemory() {
     for (id, account) in memory.overdrafts {
+      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
+      let mayExpire = memory.byteCount < memory.byteLimit / 2 * 3
+      guard hasConnection(id) else {
+        if mayExpire { memory.endOverdraft(of: id) }
+        continue
+      }
       guard let overdraft = connections[id].flow.overdraft, overdraft.isUsed else { continue }
       let byteCount = connections[id].charge.bufferByteCount
       let isRepaid = byteCount <= max(overdraft.baseByteCount, memory.allowance)
-      // A slow client loses its overdraft, unless earlier ones have left too much outstanding.
-      let hasExpired = now >= overdraft.deadline && memory.byteCount < memory.byteLimit / 2 * 3
+      let hasExpired = now >= overdraft.deadline && mayExpire
       let isSurplus = memory.isSurplus(overdraftOf: id, in: account)
       guard isRepaid || hasExpired || isSurplus || !memory.isFull else { continue }
       connections[id].flow.resetMemoryState()

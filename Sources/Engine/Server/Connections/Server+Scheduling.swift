@@ -12,6 +12,8 @@ extension Server {
   static let systemCallCost = 4096
   /// The time without progress after which a connection may be closed to free memory.
   static let stallTimeout = Duration.seconds(5)
+  /// The limit on a stranger's requests in flight, whose memory an eviction wouldn't free.
+  private static let maxStrangerRequests = 4
   private static let maxBytesFreedPerCheck = 16 << 20
 
   // MARK: Work budget
@@ -151,6 +153,7 @@ extension Server {
     }
     if connections[id].admission.isStranger,
       connections[id].outbox.pendingByteCount > AuthenticationGate.maxUnauthenticatedBytes
+        || connections[id].flow.window.requestCount >= Self.maxStrangerRequests
     {
       return false
     }

@@ -32,6 +32,8 @@ struct ClusterStatusCollector: Sendable {
 
   var nextDeadline: Instant { readyCount > 0 || isComplete ? Instant(nanoseconds: 0) : deadline }
 
+  var hasWaitingClients: Bool { !waitingClients.isEmpty }
+
   func hasFreshResult(now: Instant) -> Bool { now < resultExpiresAt }
 
   func result(showingIncarnations: Bool) -> [UInt8] {
