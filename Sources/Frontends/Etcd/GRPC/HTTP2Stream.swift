@@ -2,6 +2,8 @@ import RoostBase
 
 /// The flow-control state and send buffer of an HTTP/2 stream.
 struct HTTP2Stream: Sendable {
+  private static let chunkOverhead = 64
+
   /// The number of bytes that the client may send before it needs a WINDOW_UPDATE.
   ///
   /// This can go negative, because clients assume a larger window until they receive SETTINGS.
@@ -20,7 +22,7 @@ struct HTTP2Stream: Sendable {
   private(set) var pendingByteCount = 0
 
   /// The memory of the chunks, each of which stays allocated until its last byte is sent.
-  var heldByteCount: Int { pendingByteCount + offset + 64 * chunks.count }
+  private(set) var heldByteCount = 0
 
   init(receiveWindow: Int, sendWindow: Int) {
     self.receiveWindow = receiveWindow
@@ -40,6 +42,7 @@ struct HTTP2Stream: Sendable {
     guard !data.isEmpty else { return }
     chunks.append(data)
     pendingByteCount += data.count
+    heldByteCount += data.capacity + Self.chunkOverhead
   }
 
   /// Moves the first `count` buffered bytes to `output` and charges them to the send window.
@@ -52,6 +55,7 @@ struct HTTP2Stream: Sendable {
       offset = slice.endIndex
       guard offset == chunk.count else { continue }
       chunks.popFirst()
+      heldByteCount -= chunk.capacity + Self.chunkOverhead
       offset = 0
     }
     pendingByteCount -= count

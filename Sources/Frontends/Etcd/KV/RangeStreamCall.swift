@@ -46,7 +46,6 @@ struct RangeStreamCall: EtcdCall {
     guard var (counter, scan) = state else { throw .unexpectedReply }
     var body: [UInt8] = []
     if counter.isMeasured {
-      body.reserveCapacity(reply.count)
       for entry in try scan.handle(reply, &turn.context.budget) {
         entry.encodeForEtcd(field: 2, from: reply, withValue: !scan.request.keysOnly, into: &body)
       }

@@ -174,6 +174,14 @@ extension GRPCFrames {
       .after(.puts("k", count: 2000, byteCount: 300))
     } + [
       LedgerScenario(
+        "streamed keys of a large value",
+        kilobytes: 40,
+        [
+          stalled,
+          .send(calls(.rangeStream, message(field(1, "k".times(5000)), [64, 1]), count: 8)),
+        ]
+      ).after(.put("k".times(5000), byteCount: 600_000)),
+      LedgerScenario(
         "tiny sorted entries",
         kilobytes: 500,
         [stalled, .send(calls(.range, message(byVersion)))]
