@@ -225,6 +225,8 @@ import Testing
     for index in 0..<513 { client.server.put("redis/0/\(index)", "value") }
     let cursor = client.send("SCAN 0").split(separator: " ")[2]
     #expect(client.send("AUTH admin\nSCAN \(cursor)").hasPrefix("+OK -ERR cursor not found"))
+    client.server.run(.user(.set(Array("other".utf8), rules)))
+    _ = client.send("AUTH other" + String(repeating: "\nSCAN 0 MATCH *x", count: 256))
     #expect(client.send("AUTH app\nSCAN \(cursor)") == "+OK *2 $1 0 *1 $2 99")
   }
 

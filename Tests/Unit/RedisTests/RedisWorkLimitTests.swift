@@ -63,6 +63,13 @@ import Testing
     #expect(call(["HGETALL", "h"]).hasPrefix("*150000 $1 f $1 v"))
   }
 
+  @Test mutating func inputsWhoseCostExceedsTheirChargeAreSkipped() {
+    client.server.put("redis/0/s", "\0RU\u{1}\0\0\0m\u{1}\0\0\0v")
+    #expect(call(["ZINTERSTORE", "d", "1", "s"]).hasPrefix("-WRONGTYPE"))
+    _ = client.send("HELLO 3\nPSUBSCRIBE *\(repeated("a", 255))b *b")
+    #expect(client.send("PUBLISH \(repeated("a", 8000))b m").split(separator: " ").contains(":1"))
+  }
+
   @Test mutating func hashCommandsAcceptManyFields() {
     let names = (0..<4000).map { "field:\($0)" }
     #expect(call(["HSET", "h"] + names.flatMap { [$0, "1"] }).hasPrefix(":4000 "))

@@ -10,6 +10,8 @@ struct Glob: Hashable, Sendable {
   private static let comparisonCost = 3
 
   private let text: HashedBytes
+  /// The size of the longest text after a `*`, which a mismatch can repeat.
+  private var maxSegmentByteCount = 0
 
   init(_ pattern: [UInt8], _ meter: inout WorkMeter) throws(CommandInterruption) {
     guard pattern.count <= RedisLimits.maxNameBytes else {
@@ -21,7 +23,8 @@ struct Glob: Hashable, Sendable {
     while index < pattern.count {
       if pattern[index] == Self.star { segmentStart = index + 1 }
       index = Self.match(0, in: pattern, at: index).next
-      guard index - (segmentStart ?? index) <= RedisLimits.maxGlobSegmentBytes else {
+      maxSegmentByteCount = max(maxSegmentByteCount, index - (segmentStart ?? index))
+      guard maxSegmentByteCount <= RedisLimits.maxGlobSegmentBytes else {
         throw .failure(
           "ERR pattern has more than \(RedisLimits.maxGlobSegmentBytes) bytes after a '*'"
         )
@@ -69,15 +72,17 @@ struct Glob: Hashable, Sendable {
     }
   }
 
+  /// Returns an upper bound on the cost of matching a name of the given size.
+  func maxCost(forNameOf byteCount: Int) -> Int {
+    Self.comparisonCost * (text.bytes.count + byteCount * (maxSegmentByteCount + 1))
+  }
+
   /// Returns whether `name` matches, after charging for the worst case because it may be long.
   func matches(
     _ name: ArraySlice<UInt8>,
     metering meter: inout WorkMeter
   ) throws(CommandInterruption) -> Bool {
-    let segmentByteCount = min(text.bytes.count, RedisLimits.maxGlobSegmentBytes)
-    try meter.charge(
-      bytes: Self.comparisonCost * (text.bytes.count + name.count * segmentByteCount)
-    )
+    try meter.charge(bytes: maxCost(forNameOf: name.count))
     var budget = WorkBudget.unlimited
     return matches(name, &budget)
   }

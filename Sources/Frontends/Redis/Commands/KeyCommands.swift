@@ -218,7 +218,8 @@ enum KeyCommands {
     {
       return cursor
     }
-    turn.newCursors.append((key.bytes, position))
+    let directory = try turn.user().directory
+    turn.newCursors.append(.init(directory: directory, key: key.bytes, next: position))
     return cursor
   }
 
@@ -240,8 +241,9 @@ enum KeyCommands {
     _ turn: inout RedisTurn
   ) throws(CommandInterruption) -> KeyRange {
     let key = try key(ofCursor: cursor, &turn)
-    try turn.meter.charge(steps: ScanCursorCache.maxCount / 16)
-    var position = turn.localCursors[key.bytes]
+    try turn.meter.charge(steps: ScanCursorCache.maxCountPerUser / 16)
+    let user = try turn.user()
+    var position = turn.localCursors[key.bytes, of: user]
     if position == nil, case .cursor(let stored) = try turn.transaction.result(of: .cursor(key)) {
       position = stored
     }

@@ -44,7 +44,7 @@ struct RedisTurn: Sendable {
   var earlierSessions: [RedisSession] = []
   var localCursors = ScanCursorCache()
   /// The key and the value of each new cursor that the store couldn't hold.
-  var newCursors: [(key: [UInt8], next: [UInt8])] = []
+  var newCursors: [ScanCursorCache.Cursor] = []
   /// The watch IDs of the subscriptions that commands have removed.
   var endedWatches: [UInt64] = []
 

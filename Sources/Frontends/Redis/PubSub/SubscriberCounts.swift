@@ -37,11 +37,12 @@ struct SubscriberCounts: Sendable {
     for (subscription, subscriberCount) in patterns {
       guard !budget.isExhausted else { break }
       budget.charge(steps: 1)
-      if subscription.pattern?.matches(channel.name.bytes[...], &budget) == true {
-        count += subscriberCount
-      }
+      guard let pattern = subscription.pattern,
+        pattern.maxCost(forNameOf: channel.name.bytes.count) <= budget.remaining
+      else { continue }
+      if pattern.matches(channel.name.bytes[...], &budget) { count += subscriberCount }
     }
-    try meter.charge(bytes: min(budget.spent, Self.maxMatchingCost))
+    try meter.charge(bytes: budget.spent)
     return count
   }
 }

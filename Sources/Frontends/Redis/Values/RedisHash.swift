@@ -40,6 +40,13 @@ struct RedisHash: Sendable {
     field(at: previous?.end ?? StoredValue.headerByteCount)
   }
 
+  /// Whether any field has a nonempty value, which no member of a set does.
+  var hasValues: Bool {
+    var current = field(after: nil)
+    while current?.value.isEmpty == true { current = field(after: current) }
+    return current != nil
+  }
+
   /// All fields, in stored order.
   var fields: [Field] {
     var fields: [Field] = []

@@ -35,7 +35,7 @@ enum StoredValue: Sendable {
     } else if bytes.starts(with: listHeader), let list = RedisList(encoded: bytes) {
       return (.list(list), list.count * RedisList.elementCost)
     } else if bytes.starts(with: setHeader), let set = RedisHash(encoded: bytes),
-      set.count <= RedisLimits.maxCollectionElements
+      set.count <= RedisLimits.maxCollectionElements, !set.hasValues
     {
       return (.set(set), set.count * RedisHash.fieldCost)
     } else if bytes.starts(with: sortedSetHeader), let set = RedisSortedSet(encoded: bytes) {
