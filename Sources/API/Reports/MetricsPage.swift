@@ -326,6 +326,12 @@ package struct MetricsPage {
         "frame_too_large": .oversizedFrames, "slow_reader": .slowReaders,
       ]
     )
+    appendMetric(
+      "roost_unaccounted_memory_evictions_total",
+      .counter,
+      "Number of times that a user's clients were disconnected to free unaccounted memory.",
+      .unaccountedMemoryEvictions
+    )
   }
 
   private mutating func appendDiskMetrics() {

@@ -111,7 +111,7 @@ package struct Replica: Sendable {
   /// The newest membership that was known to be committed but was still unapplied at startup.
   package let recoveredMembership: Membership
   #if INJECTED_BUGS
-  var injectedBug: ReplicaBug?
+  package internal(set) var injectedBug: ReplicaBug?
   #endif
 
   package init(

@@ -41,6 +41,7 @@ extension Server {
     for id in ids where hasConnection(id) {
       if !connections[id].admission.isMember {
         connections[id].outbox.releaseIdleStorage()
+        connections[id].activity.decay()
         measureTables(of: id)
       }
       if connections[id].activity.sendsProbes { answerDelayedProbe(on: id) }

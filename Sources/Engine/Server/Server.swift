@@ -44,8 +44,9 @@ package struct Server: Sendable {
   var memory: ClientMemoryPool
   /// The times before which searching for connections to evict is pointless.
   var nextEviction = (strangers: Instant(nanoseconds: 0), users: Instant(nanoseconds: 0))
-  /// The evictions in progress, of which at most one is of a user's connections.
+  /// The evictions in progress.
   var evictions: [Eviction] = []
+  var memoryGuard = MemoryGuard()
   var commitIndexAtLastCheck = LogIndex.zero
   /// The periodic check of all connections, or `nil` between two checks.
   var sweep: ConnectionScan?

@@ -99,6 +99,15 @@ package struct ReplicatedState: Sendable {
       + keyspace.changes.count * MemoryLayout<KeyChange>.stride
   }
 
+  /// An estimate of the memory of the key index and of the other tables.
+  package var tableByteCount: Int {
+    // A lock's name can take 1 KiB, and a snapshot can retain a copy of the key index.
+    let largeItemCount = sessions.count + locks.locks.count
+    let smallItemCount = locks.entries.count + leases.count + replyCache.count
+    return 1024 * largeItemCount + 256 * smallItemCount + 64 * keyspace.tree.count
+      + storedReplyBytes
+  }
+
   /// A hash of the state, equal on all replicas that have applied the same entries.
   package var stateHash: UInt64 {
     var hash = StateHash.mix(keyspace.hash ^ StateHash.mix(outputHash))

@@ -33,7 +33,7 @@ public final class ClusterNode: Sendable {
   ///   directory may have been created.
   public init(_ configuration: NodeConfiguration) async throws {
     var configuration = configuration
-    if let log = configuration.log, !configuration.logsOptionNames {
+    if let log = configuration.log, !configuration.isStandalone {
       configuration.log = { log($0, $1.replacingOptionsWithProperties()) }
     }
     engine = try NodeEngine(configuration)

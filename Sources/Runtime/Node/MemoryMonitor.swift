@@ -20,7 +20,10 @@ struct MemoryMonitor {
   }
 
   /// Returns the memory that the process uses, or `nil` if no measurement is due or possible.
-  mutating func measure(now: UInt64, stateByteCount: @autoclosure () -> Int) -> Int? {
+  mutating func measure(
+    now: UInt64,
+    stateByteCount: @autoclosure () -> Int
+  ) -> (byteCount: Int, isTrimmed: Bool)? {
     guard now >= nextMeasurement else { return nil }
     nextMeasurement = now + Self.interval
     if now >= nextLimitCheck {
@@ -37,10 +40,10 @@ struct MemoryMonitor {
       budget: budget,
       now: now
     )
-    guard shouldTrim else { return byteCount }
+    guard shouldTrim else { return (byteCount, false) }
     Memory.releaseFreeMemory()
     trimPolicy.didTrim(from: now, until: SystemClock.monotonicNanoseconds())
-    return ResourceUsage.anonymousByteCount.map { Int($0) } ?? byteCount
+    return (ResourceUsage.anonymousByteCount.map { Int($0) } ?? byteCount, true)
   }
 }
 

@@ -98,8 +98,8 @@ public struct NodeConfiguration: Sendable {
   package var faultFile: String?
   /// The ASCII name from which ``cluster`` was derived, which the node reports in its status.
   package var clusterName = ""
-  /// Whether log messages name the options of `kvd` instead of this type's properties.
-  package var logsOptionNames = false
+  /// Whether this is `kvd`, which owns all of the process's memory and logs its options' names.
+  package var isStandalone = false
 
   /// Creates a configuration with default values for all optional settings.
   ///

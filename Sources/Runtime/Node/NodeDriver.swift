@@ -208,12 +208,7 @@ final class NodeDriver {
     let start = SystemClock.monotonicNanoseconds()
     if start >= nextMeasurement { sampleResourceUsage(now: start) }
     server.beginTurn(now: Instant(nanoseconds: start))
-    if let byteCount = memoryMonitor.measure(
-      now: start,
-      stateByteCount: server.replica.state.memoryByteCount
-    ) {
-      server.didMeasureMemory(byteCount, of: memoryMonitor.budget)
-    }
+    measureMemory(now: start)
     let (seconds, milliseconds) = SystemClock.wallClock()
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
     // Without a leader, this node's cluster time is only as recent as its last log entry.
@@ -248,6 +243,17 @@ final class NodeDriver {
       fatalError(violation)
     }
     return min(next.nanoseconds, faults?.nextDeadline ?? .max)
+  }
+
+  private func measureMemory(now: UInt64) {
+    let result = memoryMonitor.measure(
+      now: now,
+      stateByteCount: server.replica.state.memoryByteCount
+    )
+    guard let (byteCount, isTrimmed) = result else { return }
+    server.didMeasureMemory(byteCount, of: memoryMonitor.budget)
+    guard isTrimmed, configuration.isStandalone else { return }
+    server.shedUnaccountedMemory(processByteCount: byteCount, of: memoryMonitor.budget)
   }
 
   private func pollBackupReceiver() {

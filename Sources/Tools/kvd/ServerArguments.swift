@@ -135,7 +135,7 @@ enum ServerArguments {
     configuration.replacesMembersAutomatically = arguments.flag("auto-replace")
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
     configuration.faultFile = try arguments.value(of: "fault-file")
-    configuration.logsOptionNames = true
+    configuration.isStandalone = true
     configuration.log = { ServerLog.write($0, $1) }
     return configuration
   }

@@ -1,4 +1,5 @@
 import RoostBase
+import RoostServer
 import RoostWire
 
 /// The connections to the nodes under test, and the checks on their CPU time, memory, and term.
@@ -130,6 +131,9 @@ final class FuzzCluster {
     report.peakByteCount = max(report.peakByteCount, target.peakByteCount)
     if report.peakByteCount > limits.byteCount {
       fail(.memory, "used \(report.peakByteCount >> 20) MiB of \(limits.byteCount >> 20)")
+    }
+    if let line = target.logLines.first(where: { $0.contains(Server.unaccountedMemoryMessage) }) {
+      fail(.memory, String(line))
     }
     if report.longestStall > limits.stallNanoseconds {
       fail(.stall, "answered nothing for \(report.longestStall / 1_000_000) ms of CPU time")

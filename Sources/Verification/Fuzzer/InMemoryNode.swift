@@ -23,6 +23,8 @@ package struct InMemoryNode: Sendable {
   package private(set) var now = Instant(nanoseconds: 1_000_000_000)
   /// Whether disk writes stay pending.
   package var isDiskStalled = false
+  /// Whether to trap after a turn that breaks one of the server's invariants.
+  package var checksInvariants = true
   /// The number of sent bytes to report as unacknowledged by the peer's TCP stack.
   package var unacknowledgedByteCount = 0
   package private(set) var sockets: [ConnectionID: Socket] = [:]
@@ -88,7 +90,7 @@ package struct InMemoryNode: Sendable {
       observe(step, &server)
     }
     // Checking a crowd after every turn would take quadratic time.
-    if openIDs.count <= 32, let violation = server.invariantViolation {
+    if checksInvariants, openIDs.count <= 32, let violation = server.invariantViolation {
       preconditionFailure(violation)
     }
   }

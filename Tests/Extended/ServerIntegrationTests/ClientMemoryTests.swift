@@ -90,6 +90,30 @@ import Testing
     #expect(try node.takeFrames(.event, on: watcher).count == 1)
   }
 
+  #if INJECTED_BUGS
+  @Test(arguments: [true, false])
+  mutating func unchargedMemoryCostsConnectionsOfBusiestUserFirst(isCausedByClient: Bool) throws {
+    try node.run(.put("a", byteCount: 100_000))
+    let ids = try ["reader", "app", "root"].map { try node.connect(as: $0) }
+    _ = try node.exchange(.gets("a", count: 2), on: ids[2])
+    node.driver.server.replica.inject(ReplicaBug.responsesUncharged)
+    (node.driver.node.checksInvariants, node.driver.blockedConnections) = (false, [ids[0]])
+    _ = try node.exchange(.gets("a"), on: ids[0])
+    #expect(node.driver.server.invariantViolation?.contains("is charged for 0") == true)
+    let budget = MemoryBudget(processByteCount: 512 << 20)
+    for round in 1...6 {
+      // After the guard has backed off, it leaves new clients alone.
+      if round == 5 { _ = try node.connect(as: "app") }
+      let isFreed = isCausedByClient && !node.driver.server.hasConnection(ids[0])
+      let byteCount = isFreed ? 40 << 20 : 450 << 20
+      node.driver.server.shedUnaccountedMemory(processByteCount: byteCount, of: budget)
+      node.settle()
+      #expect(node.driver.closed == Array(ids.prefix(isCausedByClient ? 1 : round)))
+    }
+    #expect(node.driver.server.status()[.unaccountedMemoryEvictions] == (isCausedByClient ? 1 : 3))
+  }
+  #endif
+
   @Test mutating func userHasCeilingOnLargeNode() throws {
     node = try SingleNode(users: ["reader": ["read a"]]) { $0.maxUserStateBytes = 100_000 }
     let counts = try ["reader", "root"].map { user in

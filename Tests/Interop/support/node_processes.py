@@ -109,7 +109,11 @@ class Servers:
         for log in sorted(self.home.glob("*.log")) if exc_type else []:
             print(f"== {type(self).__name__}, {log.name}", file=sys.stderr)
             print(log.read_text(errors="replace")[-2000:], file=sys.stderr)
+        logs = self.home.glob("*.log")
+        lines = [line for log in logs for line in log.read_bytes().splitlines()]
         self.temporary.cleanup()
+        evictions = [line for line in lines if b"unaccounted memory" in line]
+        assert exc_type or not evictions, evictions[0]
 
     def data(self, index):
         return self.home / f"node{index + 1}" / "data"

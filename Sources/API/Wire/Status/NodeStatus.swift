@@ -158,6 +158,8 @@ package enum StatusField: UInt16, CaseIterable, Sendable {
   case quotaLeaseBytes = 112
   /// The part of the quota that only admins may use, or 0 if auth is disabled.
   case quotaReserveBytes = 113
+  /// The number of times that clients were disconnected to free memory that had no charge.
+  case unaccountedMemoryEvictions = 114
 
   package static let failures: [StatusField] = [
     .failedNoQuorum, .failedLeadershipLost, .failedBusy, .failedNoSpace, .failedDenied,

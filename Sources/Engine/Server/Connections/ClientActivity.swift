@@ -15,9 +15,15 @@ struct ClientActivity: Sendable {
   /// The work done for the connection in `workTurn`, the last turn that served it.
   private(set) var work = 0
   private(set) var workTurn: UInt64 = 0
+  /// A decaying sum of all the work.
+  private(set) var recentWork = 0
 
   mutating func charge(_ amount: Int, in turn: UInt64) {
     work = workTurn == turn ? work + amount : amount
     workTurn = turn
+    recentWork &+= amount
   }
+
+  /// Halves ``recentWork`` in about ten sweeps of the connections.
+  mutating func decay() { recentWork -= recentWork / 16 }
 }

@@ -197,6 +197,8 @@ struct ClientMemoryPool: Sendable {
 
   func stateByteCount(of id: AccountID) -> Int { accounts[id.index].stateByteCount }
 
+  func user(of id: AccountID) -> User? { id.isUser ? accounts[id.index].user : nil }
+
   func isAdmin(_ id: AccountID) -> Bool { accounts[id.index].user.isAdmin }
 
   /// Returns the state that an account may add, which is negative if it exceeds its share.

@@ -14,6 +14,9 @@ struct Eviction: Sendable {
   /// The size up to which the valuable connections, which go last, are spared.
   let spareByteLimit: Int
   var scan = ConnectionScan()
+
+  /// Whether all of the account's connections are closed, whatever their charges.
+  var isTotal: Bool { spareByteLimit == 0 }
 }
 
 /// Charges each connection's memory to its account in the ``ClientMemoryPool``.
@@ -27,7 +30,7 @@ extension Server {
   // MARK: Charges
 
   mutating func updateMemoryUsage(of id: ConnectionID) {
-    let (old, new) = (connections[id].charge, measureCharge(of: id))
+    let (old, new) = (connections[id].charge, applyInjectedBug(to: measureCharge(of: id), of: id))
     guard new != old else { return }
     memory.update(from: old, to: new)
     connections[id].charge = new
@@ -44,6 +47,18 @@ extension Server {
     }
     let account = connections[id].charge.account
     return MemoryCharge(account: account, stateByteCount: state, bufferByteCount: buffers)
+  }
+
+  @inline(__always)
+  private func applyInjectedBug(to charge: MemoryCharge, of id: ConnectionID) -> MemoryCharge {
+    #if INJECTED_BUGS
+    if replica.injectedBug == .responsesUncharged {
+      var charge = charge
+      charge.bufferByteCount -= connections[id].outbox.heldByteCount
+      return charge
+    }
+    #endif
+    return charge
   }
 
   /// Updates the charge for a connection's entries in tables that all connections share.
@@ -178,6 +193,10 @@ extension Server {
       guard scheduler.canClose else { return false }
       _ = eviction.scan.candidates.popFirst()
       guard hasConnection(next.id), connections[next.id].charge.account == account else { continue }
+      guard !eviction.isTotal else {
+        close(next.id)
+        continue
+      }
       metrics.increment(\.rejectedAtConnectionLimit)
       let owner = account.isUser ? "its user holds" : "unauthenticated clients hold"
       close(next.id, because: "\(owner) too much memory")

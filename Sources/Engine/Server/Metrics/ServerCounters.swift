@@ -14,6 +14,7 @@ package struct ServerCounters: Sendable {
   var oversizedFrames: UInt64 = 0
   var timedOutConnections: UInt64 = 0
   var slowConsumers: UInt64 = 0
+  var memoryGuardEvictions: UInt64 = 0
   var readPauses: UInt64 = 0
   var acceptFailures: UInt64 = 0
   var watchEvents: UInt64 = 0
@@ -28,6 +29,7 @@ package struct ServerCounters: Sendable {
     status[.oversizedFrames] = oversizedFrames
     status[.timedOutConnections] = timedOutConnections
     status[.slowReaders] = slowConsumers
+    status[.unaccountedMemoryEvictions] = memoryGuardEvictions
     status[.readPauses] = readPauses
     status[.acceptFailures] = acceptFailures
     status[.events] = watchEvents
