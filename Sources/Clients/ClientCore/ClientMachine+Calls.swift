@@ -212,14 +212,13 @@ extension ClientMachine {
       // Giving up would block the lock's waiters for the rest of the session.
       if call.purpose == .lockCleanup { return scheduleRetry(id, now: now) }
       // An earlier attempt may have been executed, and only its result can tell.
-      if call.mayBeInLog {
-        if failure.code.scope == .transientRejection { return scheduleRetry(id, now: now) }
-        if !call.isIdempotent { return finish(id, .rejected(failure), now: now, into: &effects) }
+      if failure.code.scope == .transientRejection, call.mayBeInLog || call.release != nil {
+        return scheduleRetry(id, now: now)
       }
-      if call.release != nil {
-        if failure.code.scope == .transientRejection { return scheduleRetry(id, now: now) }
-        cleanUp(after: call, now: now)
+      if call.mayBeInLog, !call.isIdempotent {
+        return finish(id, .rejected(failure), now: now, into: &effects)
       }
+      if call.release != nil { cleanUp(after: call, now: now) }
     }
     finish(id, with: .replied(failure.encoded()), now: now, into: &effects)
   }

@@ -48,7 +48,7 @@ package enum Command: Hashable, Sendable {
   /// Revokes the named lock from its current holders (kind 51).
   ///
   /// The name is followed by the 8-byte fencing token of the newest holder that the sender knows
-  /// about. If the lock has a newer one, the command fails with `conditionFailed`.
+  /// about. If the lock has only newer ones, the command fails with `conditionFailed`.
   case forceRelease([UInt8], newestToken: UInt64 = .max)
   /// Requires a lock's fencing token for writes under a prefix (kind 52).
   case bindPrefix(BindPrefix)

@@ -76,7 +76,7 @@ extension Admin {
     return LockReport(lock)
   }
 
-  /// Revokes a lock from all holders, immediately invalidating their fencing tokens.
+  /// Revokes a lock from its current holders, immediately invalidating their fencing tokens.
   ///
   /// A holder also loses the locks that it acquired in the same request. Those become available
   /// after their lock delay, as if its session had expired.
@@ -85,7 +85,7 @@ extension Admin {
   ///   - name: The name of the lock to release.
   ///   - token: The fencing token of the newest holder to revoke, or `nil` to look it up first.
   /// - Throws: ``RoostError`` if the request fails. The code is `lockNotHeld` if the lock has no
-  ///   holder. It is `conditionFailed` if the lock has a newer one, and nothing is then revoked.
+  ///   holder. It is `conditionFailed` if it has only newer ones, which always keep their grants.
   public func forceRelease(_ name: Key, through token: FencingToken? = nil) async throws {
     try await cluster.withDeadline {
       let newest = if let token { token.rawValue } else { try await newestToken(of: name) }

@@ -84,6 +84,14 @@ extension LockTable {
     return token
   }
 
+  /// Returns `false` if the lock's grants up to `token` are known to have ended.
+  func mayHaveGrant(of lock: UInt32, through token: UInt64) -> Bool {
+    guard let lock = locks[lock], let entry = entries[lock.holders.first, orNone: Self.none],
+      let oldestToken = lockRequests[entry.requestSlot]?.token
+    else { return false }
+    return oldestToken <= token && token > lock.revokedThrough
+  }
+
   /// Returns the request of the lock's first holder if its grant was revoked.
   func firstRevokedRequest(of lock: UInt32) -> UInt32? {
     guard let lock = locks[lock], let entry = entries[lock.holders.first, orNone: Self.none],

@@ -221,8 +221,10 @@ extension ReplicatedState {
     guard let lock = locks.lock(named: name), let newestToken = locks.newestGrant(of: lock) else {
       throw Failure(.lockNotHeld, bytes: name)
     }
-    guard newestToken <= knownToken else { throw Failure(.conditionFailed, detail: newestToken) }
-    locks.locks.update(lock) { $0.revokedThrough = newestToken }
+    guard locks.mayHaveGrant(of: lock, through: knownToken) else {
+      throw Failure(.conditionFailed, detail: newestToken)
+    }
+    locks.locks.update(lock) { $0.revokedThrough = min(knownToken, newestToken) }
     removeRevokedGrants(lock, into: &output)
     output.reply(.done)
   }

@@ -27,7 +27,7 @@ enum HolderCommands {
           Revokes a lock from its holders, along with any locks that they acquired in the
           same request. A command running under 'kvctl lock' is stopped, and writes with
           the old fencing token are rejected. Exits with 3 if the lock isn't held, or 4 if
-          it gets a new holder in the meantime.
+          all of its holders have changed in the meantime. New holders keep the lock.
           """,
         options: [.yes],
         .remote(release)

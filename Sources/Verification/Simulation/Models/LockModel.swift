@@ -382,9 +382,10 @@ struct LockModel {
     at time: UInt64
   ) -> String? {
     let tokens = grants.filter { $0.value.targets.contains { $0.name == name } }.keys
-    defer { for token in tokens { revoke(token) } }
+    let revoked = tokens.filter { $0 <= newestToken }
+    for token in revoked { revoke(token) }
     // The model keeps the grants of expired sessions until their locks are granted again.
-    guard let token = tokens.filter({ isIntact($0, at: time) }).max(), token > newestToken else {
+    guard revoked.isEmpty, let token = tokens.filter({ isIntact($0, at: time) }).max() else {
       return nil
     }
     return "\(text(name)) was revoked from token \(token) instead of token \(newestToken)"

@@ -294,11 +294,12 @@ extension Model {
     _ name: [UInt8],
     through token: UInt64
   ) throws(Failure) -> Reply {
-    let holders = holders(of: name)
-    guard !holders.isEmpty else { throw Failure(.lockNotHeld, bytes: name) }
-    if let newest = holders.map(\.token).max(), newest > token {
-      throw Failure(.conditionFailed, detail: newest)
+    let allHolders = self.holders(of: name)
+    guard let newest = allHolders.map(\.token).max() else {
+      throw Failure(.lockNotHeld, bytes: name)
     }
+    let holders = allHolders.filter { $0.token <= token }
+    guard !holders.isEmpty else { throw Failure(.conditionFailed, detail: newest) }
     let otherNames = holders.flatMap(\.targets).map(\.name).filter { $0 != name }
     for request in holders {
       events.append(
