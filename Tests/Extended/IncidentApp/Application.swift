@@ -7,8 +7,9 @@ struct Application: Sendable {
   private static let requestTimeout = Duration.seconds(4)
   /// Shorter than the stall during which the harness starts a burst.
   private static let burstTimeout = Duration.seconds(2)
-  private static let requestInterval = Duration.milliseconds(1500)
-  private static let workDuration = Duration.milliseconds(400)
+  /// Short, so that an incident almost always finds a lock or a job in use.
+  private static let requestInterval = Duration.milliseconds(50)
+  private static let workDuration = Duration.milliseconds(1000)
 
   let cluster: ClusterClient
   let role: String
@@ -28,24 +29,28 @@ struct Application: Sendable {
   /// Requests many locks at once, and then reports errors until each of them has been free.
   func lockConcurrently(count: Int) async {
     let names = (0..<count).map { Key("burst/\($0)") }
-    await withDiscardingTaskGroup { group in
+    let failureCount = await withTaskGroup(of: Bool.self) { group in
       for name in names {
         group.addTask {
           await request(timeout: Self.burstTimeout) { try await space.withLock(name) { _ in } }
         }
       }
+      return await group.reduce(0) { $0 + ($1 ? 0 : 1) }
     }
     for name in names {
       while await !request({ try await space.withLock(name) { _ in } }) {}
     }
+    print("burst finished after \(failureCount) failed calls")
   }
 
   /// Takes turns on one lock, so that a grant that neither task knows about blocks both.
   private func contendForLock() async throws {
     try await withThrowingDiscardingTaskGroup { group in
-      for _ in 0..<2 {
+      for contender in 0..<2 {
         group.addTask {
-          try await repeatRequest { try await space.withLock("lock") { try await work(under: $0) } }
+          try await repeatRequest(as: contender) {
+            try await space.withLock("lock") { try await work(under: $0) }
+          }
         }
       }
     }
@@ -83,9 +88,12 @@ struct Application: Sendable {
     try await space.put("result", "done", under: grant)
   }
 
-  private func repeatRequest(_ body: @escaping @Sendable () async throws -> Void) async throws {
+  private func repeatRequest(
+    as contender: Int = 0,
+    _ body: @escaping @Sendable () async throws -> Void
+  ) async throws {
     while true {
-      if await request(body) { print("ok") }
+      if await request(body) { print("ok", contender) }
       try await Task.sleep(for: Self.requestInterval)
     }
   }

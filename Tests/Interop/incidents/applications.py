@@ -85,6 +85,7 @@ def hand_over_lock(app, command, is_held, has_expired):
         elif was_waiting and not has_expired(standby.wait()):
             return
         else:
+            assert standby.wait() >= 0 or not app.is_running, "the standby has crashed"
             time.sleep(2)
             standby, was_waiting = app.start(*command), False
 
@@ -118,6 +119,7 @@ def etcdctl_get(app):
 def watch_with_etcdctl(app, *arguments):
     app.follow(*etcdctl(app, *arguments))
     while app.trial.may_restart_watches:
+        app.record("error the watch has ended")
         time.sleep(3)
         app.follow(*etcdctl(app, *arguments))
 
@@ -189,27 +191,23 @@ def patroni(app):
         time.sleep(1)
 
 
-def redis_lock(app):
-    app.follow(*PYTHON, "redis_lock", app.nodes.sentinel_port)
-
-
 def job_lists(host):
     return f"app:mails:{host}", f"app:reports:{host}"
 
 
 def redis_worker(app):
-    app.follow(*PYTHON, "redis_worker", app.nodes.sentinel_port, *job_lists(app.host))
+    app.follow(*PYTHON, "redis_worker", *job_lists(app.host))
 
 
 def count_lost_jobs(app, host):
     """Returns how many new jobs the workers of another host take."""
-    process = app.start(*PYTHON, "count_lost_jobs", app.nodes.sentinel_port, *job_lists(host))
+    process = app.start(*PYTHON, "count_lost_jobs", *job_lists(host))
     return int(process.communicate()[0])
 
 
 class Client(NamedTuple):
     run: Callable
-    # The server that a third-party client was written for.
+    # The server against which `--control` runs the client.
     control: str | None = None
     # A client that reconnects to a random member needs several copies for a failure to be likely.
     copies: int = 1
@@ -236,6 +234,6 @@ CLIENTS = {
     "etcd3gw-calls": Client(python("etcd3gw_calls"), "etcd"),
     "etcd3gw-watch": Client(python("etcd3gw_watch", CLOCK_KEY), "etcd"),
     "patroni": Client(patroni, "etcd"),
-    "redis-lock": Client(redis_lock, "redis"),
-    "redis-worker": Client(redis_worker, "redis"),
+    "redis-lock": Client(python("redis_lock")),
+    "redis-worker": Client(redis_worker),
 }

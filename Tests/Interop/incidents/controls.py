@@ -1,4 +1,4 @@
-"""Real etcd and Redis on the same hosts, with the same names and certificates."""
+"""Real etcd on the same hosts, with the same names and certificates."""
 
 import subprocess
 

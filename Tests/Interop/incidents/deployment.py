@@ -41,9 +41,6 @@ def decode(text):
 class Deployment(SecureCluster):
     """The caller must have its own network, mount, and process namespaces."""
 
-    # The port on which the members act as Sentinels.
-    sentinel_port = PORT
-
     def __init__(self, logs, flags=FLAGS):
         super().__init__(flags, spare_hosts=len(HOSTS) - len(VOTERS), mtu=60000, autostart=False)
         self.logs, self.client_flags = logs, []

@@ -7,6 +7,7 @@ caller judges the phase "after".
 import contextlib
 import math
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -29,6 +30,7 @@ from deployment import (
     run,
 )
 from node_processes import REQUEST_ERRORS, spawn, wait_until
+from progress import RECOVERY_SECONDS
 
 OUTAGE_SECONDS = 60
 # Long enough for an etcd client to use up its retries on a member that answers with errors.
@@ -44,9 +46,7 @@ DETECTION_SECONDS = 75
 
 
 def judge_without_member(trial, nodes, min_seconds=0):
-    end = time.monotonic() + min_seconds
-    trial.judge("during")
-    time.sleep(max(end - time.monotonic(), 0))
+    trial.judge("during", min_seconds)
     assert not nodes.serves(AFFECTED), "the affected member still serves reads"
     assert nodes.serves(HEALTHY, timeout=30), "the majority isn't healthy"
 
@@ -113,6 +113,11 @@ def stall(trial, nodes):
             print(240, file=app.process.stdin, flush=True)
         with nodes.freezing(AFFECTED):
             assert not nodes.serves(AFFECTED, timeout=3), "the member still serves reads"
+    if app:
+        pattern = "burst finished after [1-9]"
+        wait_until(
+            lambda: re.search(pattern, app.read_log()), "the burst's locks", RECOVERY_SECONDS
+        )
 
 
 def reboot(trial, nodes):
@@ -144,6 +149,11 @@ def change_address(trial, nodes):
     nodes.network.run(AFFECTED, f"ip link set wan{AFFECTED} down")
     nodes.move(AFFECTED, SPARE)
     nodes.start(AFFECTED)
+    nodes.wait_until_ready()
+    nodes.lead(AFFECTED)
+    # The clients must find the new address, instead of staying on the other members.
+    with trial.reaching_only_affected_member():
+        trial.judge("during")
 
 
 def delay_lookups(seconds):
@@ -169,6 +179,7 @@ def lose_client_host(trial, nodes):
         # The time limit isn't meant for starting every program, or for PostgreSQL's crash recovery.
         time.sleep(2 * PAUSE_SECONDS)
         trial.judge("during")
+        trial.may_restart_watches = False
         if app := trial.applications.get("redis-worker"):
             time.sleep(max(deadline - time.monotonic(), 0))
             if count := count_lost_jobs(app, APPLICATIONS):
@@ -177,6 +188,8 @@ def lose_client_host(trial, nodes):
 
 def renew_certificates(trial, nodes):
     nodes.rotate_certificates()
+    # Only new connections use the new certificates.
+    restart_in_turn(trial, nodes)
 
 
 @contextlib.contextmanager

@@ -1,7 +1,7 @@
 """The applications that use Python libraries. Usage: programs.py FUNCTION [ARGUMENT...]
 
 Each handles the errors that its library documents for an outage, and exits on any other. None
-reconnects or creates a second client. `Application.record` describes their output.
+reconnects or replaces its client. `Application.record` describes their output.
 """
 
 import os
@@ -22,11 +22,11 @@ def emit(line):
     os.write(1, f"{line}\n".encode())
 
 
-def repeat(request, errors):
+def repeat(request, errors, contender=0):
     while True:
         try:
             request()
-            emit("ok")
+            emit(f"ok {contender}")
         except errors as error:
             emit(f"error {type(error).__name__}: {error}")
             time.sleep(WORK_SECONDS)
@@ -53,7 +53,7 @@ def python_lock():
             client.put("app/python-lock", "done", lock=lock)
 
     with roost.Client() as client:
-        in_background(repeat, request, (roost.LockLost, roost.Unavailable))
+        in_background(repeat, request, (roost.LockLost, roost.Unavailable), 1)
         repeat(request, (roost.LockLost, roost.Unavailable))
 
 
@@ -102,28 +102,28 @@ def etcd3gw_watch(key):
         emit(event["kv"]["value"].decode())
 
 
-def redis_client(port):
+def redis_client():
     """Follows Docs/reference/REDIS.md."""
     from redis import Sentinel
 
     login = {"username": "app", "password": TOKEN, "socket_timeout": 15}
     login |= {"ssl": True, "ssl_ca_certs": CA}
-    sentinel = Sentinel([(host, int(port)) for host, _ in HOSTS], sentinel_kwargs=login, **login)
+    sentinel = Sentinel([(host, int(port)) for host, port in HOSTS], sentinel_kwargs=login, **login)
     return sentinel.master_for("roost")
 
 
-def redis_lock(port):
+def redis_lock():
     from redis import RedisError
 
     def request():
         with client.lock("app:lock", timeout=10, sleep=WORK_SECONDS):
             time.sleep(WORK_SECONDS)
 
-    client = redis_client(port)
+    client = redis_client()
     repeat(request, RedisError)
 
 
-def redis_worker(port, *keys):
+def redis_worker(*keys):
     """Has two lists with a worker each, and one job at a time, so a worker is always waiting."""
     from redis import RedisError
 
@@ -139,20 +139,20 @@ def redis_worker(port, *keys):
     def request():
         for key in keys:
             job = str(time.monotonic())
-            client.rpush(key, job)
+            producer.rpush(key, job)
             while finished.get(timeout=3) != job:
                 pass
             time.sleep(WORK_SECONDS)
 
-    client, finished = redis_client(port), queue.Queue()
+    client, producer, finished = redis_client(), redis_client(), queue.Queue()
     for key in keys:
         in_background(work, key)
     repeat(request, (RedisError, queue.Empty))
 
 
-def count_lost_jobs(port, *keys):
+def count_lost_jobs(*keys):
     """Pushes to lists that have no workers, and prints how many elements disappear."""
-    client = redis_client(port)
+    client = redis_client()
     length = sum(client.rpush(key, "job") for key in keys)
     time.sleep(3)
     emit(length - sum(map(client.llen, keys)))

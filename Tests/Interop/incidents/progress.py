@@ -18,8 +18,14 @@ class Progress:
         # The times of the run's first and last success. Other threads read them as one value.
         self.run = -math.inf, -math.inf
         self.last_error, self.has_ended = None, False
+        # The time of each contender's last success.
+        self.turns = {}
 
-    def succeed(self, now):
+    def succeed(self, now, contender=""):
+        """Counts a success, unless another contender of the same program has stopped."""
+        self.turns[contender] = now
+        if now - min(self.turns.values()) > 2 * MAX_PAUSE_SECONDS:
+            return
         first, last = self.run
         self.run = first if now - last <= MAX_PAUSE_SECONDS else now, now
 
@@ -36,12 +42,12 @@ class Progress:
         return first - start if is_working and last - first >= steady_seconds else None
 
 
-def classify(failed_phases, shared_phases, is_known):
+def classify(failed_phases, shared_phases, known_phases):
     """Returns a cell's label, or `None` if it passed. An uppercase label fails the stage."""
-    if set(failed_phases) - set(shared_phases):
-        return "known" if is_known else "FAILED"
-    if is_known:
-        return "FIXED"
+    if set(failed_phases) - set(shared_phases) - set(known_phases):
+        return "FAILED"
+    if known_phases:
+        return "FIXED" if set(known_phases) - set(failed_phases) else "known"
     return "control" if failed_phases else None
 
 
@@ -62,11 +68,16 @@ def test_decisions():
     assert recovery_time(range(60), errors=range(0, 60, 10)) is None
     for successes in [], range(50), range(50, 60), range(2, 60, 8):
         assert recovery_time(successes) is None
-    assert classify([], [], False) is None
-    assert classify(["during"], ["during"], False) == "control"
-    assert classify(["during", "after"], ["during"], False) == "FAILED"
-    assert classify(["after"], [], True) == "known"
-    assert classify([], [], True) == classify(["during"], ["during"], True) == "FIXED"
+    progress = Progress()
+    for now in range(60):
+        progress.succeed(now, contender=now % 2 if now < 20 else 0)
+    assert progress.recovery_time(10, 60) is None
+    assert classify([], [], []) is None
+    assert classify(["during"], ["during"], []) == "control"
+    assert classify(["during", "after"], ["during"], []) == "FAILED"
+    assert classify(["after"], [], ["after"]) == "known"
+    assert classify(["during", "after"], [], ["during"]) == "FAILED"
+    assert classify([], [], ["after"]) == classify(["during"], ["during"], ["after"]) == "FIXED"
 
 
 if __name__ == "__main__":

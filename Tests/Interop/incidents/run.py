@@ -36,19 +36,20 @@ STAGE_SECONDS = 3600
 # because a frozen file system must be thawed first.
 ISOLATION = "unshare --net --ipc --pid --mount-proc --kill-child=TERM tini --".split()
 LEGEND = f"""\
-A number is the longest recovery time in seconds, during the incident or after it.
+A number is the longest recovery time in seconds, from when the fault has taken effect or from when
+all members are ready again. A pause of up to 5 s counts as 0.
 known    failed, and is listed in {KNOWN_FAILURES.relative_to(ROOT)}
-control  failed, as it does against real etcd or Redis ({CONTROL_FAILURES.name})
+control  failed, as it does against real etcd ({CONTROL_FAILURES.name})
 FAILED   failed, and isn't listed
 FIXED    passed, so its entry must be removed
 ERROR    the incident couldn't be run"""
 
 
-def read_entries(path, first_words):
-    """Returns the first three words of each line of the form `WORD CLIENT INCIDENT: reason`."""
+def read_entries(path):
+    """Returns the first three words of each line of the form `PHASE CLIENT INCIDENT: reason`."""
     entries = set()
     for line in path.read_text().splitlines():
-        if line.partition(" ")[0] in first_words:
+        if line.partition(" ")[0] in ("during", "after"):
             match = re.fullmatch(r"(\S+) (\S+) (\S+): \S.*", line)
             if not match or match[2] not in CLIENTS or match[3] not in INCIDENTS:
                 sys.exit(f"{path}: invalid entry: {line}")
@@ -139,10 +140,11 @@ def evaluate(results, known, shared, options):
         failures = {phase: text for phase, text in phases.items() if isinstance(text, str)}
         shared_phases = {phase for phase in phases if (phase, client, name) in shared}
         if options.control:
-            label = classify(failures, shared_phases, is_known=False)
+            label = classify(failures, shared_phases, known_phases=[])
             label = "FIXED" if shared_phases - set(failures) else label
         else:
-            label = classify(failures, shared_phases, ("incidents", client, name) in known)
+            known_phases = {phase for phase in phases if (phase, client, name) in known}
+            label = classify(failures, shared_phases, known_phases)
         cells[client, name] = label or f"{max(phases.values()):.0f}"
         for phase in [phase for phase in failures if phase not in shared_phases]:
             print(f"{label}: {phase} {client} {name}: {failures[phase][:200]}")
@@ -178,11 +180,11 @@ def parse_options():
 
 def main():
     options = parse_options()
-    shared = read_entries(CONTROL_FAILURES, ["during", "after"])
+    shared = read_entries(CONTROL_FAILURES)
     if options.isolated:
         return run_isolated(options, shared)
     test_decisions()
-    known = read_entries(KNOWN_FAILURES, ["incidents"])
+    known = read_entries(KNOWN_FAILURES)
     report(f"logging to {options.logs}")
     cells = evaluate(run_incidents(options), known, shared, options)
     print_table(cells, options)

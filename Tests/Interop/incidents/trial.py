@@ -16,8 +16,8 @@ from virtual_network import address
 # The harness keeps writing the time to this key, so its value shows how current a view is.
 CLOCK_KEY = "app/clock/now"
 POLL_SECONDS = 1
-# Longer than any client's TTL, because until then a client that is stuck can appear to work.
-MIN_PHASE_SECONDS = 22
+# Longer than any client's TTL and a pause, because until then a stuck client can appear to work.
+MIN_PHASE_SECONDS = 26
 START_SECONDS = 180
 
 
@@ -71,10 +71,12 @@ class Application:
             self.record(line.strip())
 
     def record(self, line):
-        """Handles `ok`, `error REASON`, `fatal REASON`, or a value of the clock key."""
+        """Handles `ok [CONTENDER]`, `error REASON`, `fatal REASON`, or a value of the clock key."""
         report(line, self.log)
         now, (word, _, rest) = time.monotonic(), line.partition(" ")
-        if word == "ok" or (word == "clock" and now - float(rest) <= MAX_PAUSE_SECONDS):
+        if word == "ok":
+            self.progress.succeed(now, contender=rest)
+        elif word == "clock" and now - float(rest) <= MAX_PAUSE_SECONDS:
             self.progress.succeed(now)
         elif word in ("error", "fatal"):
             self.progress.fail(rest, is_fatal=word == "fatal")
@@ -154,13 +156,14 @@ class Trial:
         failures = {name: result for name, result in results.items() if isinstance(result, str)}
         assert not failures, f"clients failed before the incident: {failures}"
 
-    def judge(self, phase):
+    def judge(self, phase, min_seconds=0):
         """Requires every client to recover, counting from now."""
         report(f"judging the phase '{phase}'")
         self.judged_phase_count += 1
         apps = self.applications.values()
         awaited = {app.name for app in apps if (phase, app.client) not in self.excused}
-        results = self.measure(awaited, MIN_PHASE_SECONDS, RECOVERY_SECONDS, STEADY_SECONDS)
+        min_seconds = max(min_seconds, MIN_PHASE_SECONDS)
+        results = self.measure(awaited, min_seconds, RECOVERY_SECONDS, STEADY_SECONDS)
         report(results)
         for client in self.clients:
             copies = [results[app.name] for app in apps if app.client == client]
@@ -168,20 +171,26 @@ class Trial:
             self.results[client][phase] = failures[0] if failures else max(copies)
 
     def measure(self, awaited, min_seconds, recovery_seconds, steady_seconds):
-        start, times = time.monotonic(), {}
-        pending = {name: app.progress for name, app in self.applications.items()}
+        start, recovered = time.monotonic(), set()
+        deadline = start + recovery_seconds + steady_seconds
+        clients = {name: app.progress for name, app in self.applications.items()}
         time.sleep(min_seconds)
         while True:
             now = time.monotonic()
-            for name, progress in list(pending.items()):
-                times[name] = progress.recovery_time(start, now, steady_seconds)
-                if times[name] is not None or progress.has_ended:
-                    del pending[name]
-            if awaited.isdisjoint(pending) or now > start + recovery_seconds + steady_seconds:
+            times = {
+                name: clients[name].recovery_time(start, now, steady_seconds) for name in clients
+            }
+            if now <= deadline:
+                recovered |= {name for name in clients if times[name] is not None}
+            # A client that had recovered in time may get over one late pause of a busy machine.
+            pending = awaited if now <= deadline else awaited & recovered
+            if now > deadline + MAX_PAUSE_SECONDS + steady_seconds or all(
+                times[name] is not None or clients[name].has_ended for name in pending
+            ):
                 break
             time.sleep(POLL_SECONDS)
         assert not self.harness_errors, self.harness_errors[0]
         for name, app in self.applications.items():
-            if times[name] is None or app.progress.has_ended:
+            if times[name] is None or name not in recovered:
                 times[name] = app.progress.last_error or "no progress, and no error"
         return times
