@@ -256,6 +256,7 @@ extension RoostError {
     case .cancelled: return CancellationError()
     case .unreachable:
       (code, description) = (.unreachable, "no server responded (\(failure.endpoints.count) tried)")
+    case .timedOut where failure.rejection == .alreadyAcknowledged: return LostWaitResult()
     case .timedOut where failure.rejection == .diverged:
       (code, description) = (.diverged, "the members' states have diverged; run kvctl doctor")
     case .timedOut where !lacksLeader:

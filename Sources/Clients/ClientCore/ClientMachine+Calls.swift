@@ -185,9 +185,9 @@ extension ClientMachine {
       refreshAcknowledgment(id)
       scheduleRetry(id, now: now)
     case .alreadyAcknowledged where call.queuedEndpoint != nil:
-      // The request left the lock's wait queue without acquiring the lock.
-      let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
-      finish(id, with: .replied(timeoutReply), now: now, into: &effects)
+      // The request has left the queue and holds nothing. Its result is gone, and may have been a
+      // grant that was revoked since.
+      finish(id, .timedOut, now: now, into: &effects)
     default: handle(failure, of: id, call, now: now, into: &effects)
     }
   }

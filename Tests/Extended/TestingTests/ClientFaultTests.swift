@@ -90,6 +90,24 @@ import Testing
     }
   }
 
+  @Test func waiterThatMissesItsGrantAndRevocationWaitsAgain() async throws {
+    try await TestCluster.with(members: 1) { test in
+      var configuration = ClientConfiguration()
+      configuration.requestWindow = 2
+      let client = try test.client(configuration)
+      let first = try await test.cluster.acquire("a")
+      let waiter = Task { try await client.acquire("a") }
+      await test.advance(by: .milliseconds(100))
+      // The window slides past the waiter, so the cluster won't store its result.
+      for index in 0..<4 { try await client.put("k", index) }
+      await test.inject(.disconnect, into: client, for: .seconds(1))
+      try await test.cluster.release(first)
+      try await test.cluster.admin.forceRelease("a")
+      await test.advance(by: .seconds(3))
+      #expect(try await waiter.value.token.rawValue == first.token.rawValue + 2)
+    }
+  }
+
   /// Regression test: the holder missed the event, and kept working next to the new holder.
   @Test(.slow, arguments: [0, 100])
   func detectsRevocationMissedWhileDisconnected(otherLockCount: Int) async throws {

@@ -96,8 +96,8 @@ import Testing
     harness.machine.didDisconnect(link, because: "reset", now: harness.now, into: &harness.effects)
     let newLink = try harness.accept()
     harness.deliverReply(id, .failure(Failure(.alreadyAcknowledged)), on: newLink)
-    let timeoutReply = Reply.failure(Failure(.lockTimedOut)).encoded()
-    #expect(harness.result(of: id) == .replied(timeoutReply))
+    guard case .failed(let failure)? = harness.result(of: id) else { return #expect(Bool(false)) }
+    #expect(failure.reason == .timedOut && failure.rejection == .alreadyAcknowledged)
   }
 
   // Invariants: F17.

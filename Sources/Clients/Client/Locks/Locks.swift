@@ -132,6 +132,9 @@ public enum LockLoss: Sendable, Hashable {
   case unproven
 }
 
+/// The error of an acquire that has left its queue without a lock, for a reason that is unknown.
+struct LostWaitResult: Error {}
+
 // MARK: Manual locking
 
 extension Keyspace {
@@ -221,6 +224,7 @@ extension Keyspace {
       wait: timeout.map(\.wholeMilliseconds) ?? .max,
       delay: lockDelay.wholeMilliseconds
     )
+    let start = cluster.clock.now
     let callTimeout = timeout.map { max($0, .zero) + cluster.configuration.timeout }
     do {
       let reply = try await cluster.send(.command(.acquire(acquire)), within: callTimeout)
@@ -233,6 +237,10 @@ extension Keyspace {
       return Grant(locks: names, token: FencingToken(token), session: session)
     } catch let error as RoostError where error.code == .lockBusy {
       return nil
+    } catch is LostWaitResult {
+      let remainder = timeout.map { $0 - start.duration(to: cluster.clock.now) }
+      if let remainder, remainder <= .zero { return nil }
+      return try await self.acquire(targets: targets, timeout: remainder, lockDelay: lockDelay)
     }
   }
 
