@@ -25,7 +25,7 @@ class Progress:
         """Counts a success, unless another contender of the same program has stopped."""
         self.turns[contender] = now
         if now - min(self.turns.values()) > 2 * MAX_PAUSE_SECONDS:
-            return
+            return self.fail("another contender has stopped")
         first, last = self.run
         self.run = first if now - last <= MAX_PAUSE_SECONDS else now, now
 
@@ -69,9 +69,9 @@ def test_decisions():
     for successes in [], range(50), range(50, 60), range(2, 60, 8):
         assert recovery_time(successes) is None
     progress = Progress()
-    for now in range(60):
-        progress.succeed(now, contender=now % 2 if now < 20 else 0)
-    assert progress.recovery_time(10, 60) is None
+    for now in range(26):
+        progress.succeed(now, contender=now % 2 if now < 12 else 0)
+    assert progress.recovery_time(0, 26) is None
     assert classify([], [], []) is None
     assert classify(["during"], ["during"], []) == "control"
     assert classify(["during", "after"], ["during"], []) == "FAILED"
