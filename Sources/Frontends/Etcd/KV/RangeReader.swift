@@ -164,6 +164,9 @@ struct RangeReader: Sendable {
   /// Whether the buffer holds all entries that haven't been taken.
   var hasAllEntries: Bool { remainder?.isFinished != false && sorter?.isEmpty != false }
 
+  /// The room to leave for the fields that follow the entries, which would double a full array.
+  static let summaryByteCount = 16
+
   /// Appends the fields that follow the entries.
   func encodeSummary(into output: inout [UInt8]) {
     guard includesSummary else { return }
@@ -173,7 +176,15 @@ struct RangeReader: Sendable {
 
   /// Moves the buffered entries to `output`.
   mutating func drainBuffer(into output: inout [UInt8]) {
-    if output.isEmpty { output = buffer } else { output += buffer }
+    if output.isEmpty {
+      output = buffer
+    } else {
+      // A smaller buffer relies on the array's exponential growth.
+      if buffer.count > output.count {
+        output.reserveCapacity(output.count + buffer.count + Self.summaryByteCount)
+      }
+      output += buffer
+    }
     buffer = []
   }
 
@@ -242,6 +253,6 @@ struct RangeReader: Sendable {
   }
 
   private mutating func reserve(_ byteCount: Int) {
-    if buffer.isEmpty { buffer.reserveCapacity(byteCount) }
+    if buffer.isEmpty { buffer.reserveCapacity(byteCount + Self.summaryByteCount) }
   }
 }

@@ -46,8 +46,14 @@ struct RangeStreamCall: EtcdCall {
     guard var (counter, scan) = state else { throw .unexpectedReply }
     var body: [UInt8] = []
     if counter.isMeasured {
-      for entry in try scan.handle(reply, &turn.context.budget) {
-        entry.encodeForEtcd(field: 2, from: reply, withValue: !scan.request.keysOnly, into: &body)
+      let entries = try scan.handle(reply, &turn.context.budget)
+      let withValue = !scan.request.keysOnly
+      let byteCount = entries.reduce(0) {
+        $0 + $1.key.count + (withValue ? $1.value.count : 0) + 48
+      }
+      body.reserveCapacity(byteCount + RangeReader.summaryByteCount)
+      for entry in entries {
+        entry.encodeForEtcd(field: 2, from: reply, withValue: withValue, into: &body)
       }
     } else {
       try counter.measure(reply, bufferLimit: 0, &turn)
