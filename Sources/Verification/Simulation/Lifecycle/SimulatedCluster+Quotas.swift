@@ -20,7 +20,7 @@ extension SimulatedCluster {
     // The workload's own keys may keep the store full, which `QuotaModel` checks.
     if case .written? = client.put("resumed") {
       hit(.writesResumed)
-    } else if status(.quotaUsedBytes) + maxCommandSize < quota {
+    } else if status(.quotaUsedBytes) + maxPutSize < quota {
       return reportViolation("quota", "writes didn't resume after keys were deleted")
     }
     _ = configure(quota: 0, client)
@@ -69,8 +69,8 @@ extension SimulatedCluster {
     }
   }
 
-  /// An upper bound on the usage that one command adds, in bytes.
-  private var maxCommandSize: UInt64 {
+  /// An upper bound on the usage that one put adds, in bytes.
+  private var maxPutSize: UInt64 {
     let threshold = UInt64(plan.workload.valueSizeThresholds.max() ?? 0)
     // A long key counts twice, plus an eighth.
     let fillerSize = UInt64(Self.fillerKeyLength) * 9 / 4
@@ -80,8 +80,10 @@ extension SimulatedCluster {
   /// Writes keys until one is rejected, and returns whether the quota was enforced.
   private func fill(to quota: UInt64, _ client: OperatorClient) -> Bool {
     let padding = String(repeating: ".", count: Self.fillerKeyLength)
+    // The command that reaches the quota is applied in full, and may be a transaction.
+    let putCount = plan.workload.completeTransactions > 0 ? TransactionModel.maxKeyCount : 1
     // The quota may have been lowered after the store had grown beyond it.
-    let limit = max(quota + maxCommandSize, status(.quotaUsedBytes))
+    let limit = max(quota + UInt64(putCount) * maxPutSize, status(.quotaUsedBytes))
     for index in 0...quota / UInt64(Self.fillerKeyLength) + 1 {
       let reply = client.put(Self.fillerPrefix + "\(index)" + padding)
       let usage = status(.quotaUsedBytes)

@@ -7,11 +7,13 @@ import RoostWire
 /// The model checks that each read saw the state at its own step. For a deferred result, it checks
 /// the entries that the reply refers to. The client's queries for them are checked like any other.
 enum TransactionModel {
+  /// The number of keys that one transaction can create.
+  static let maxKeyCount = 6
   private static let prefix = Array("t".utf8)
   private static let range = KeyRange(prefix: prefix)
 
   static func randomCall(_ random: inout SplitMix64, value: [UInt8]) -> CallKind {
-    let keys = (0..<6).map { _ in prefix + [UInt8(ascii: "a") + UInt8(random.below(12))] }
+    let keys = (0..<maxKeyCount).map { _ in prefix + [UInt8(ascii: "a") + UInt8(random.below(12))] }
     let list = Operation.range(RangeQuery(range))
     let deletion = DeleteRange(KeyRange(from: keys[0], to: range.end), wantsPrevious: true)
     let operations: [Operation] =
