@@ -71,6 +71,8 @@ extension SimulatedCluster {
   /// Keeps one member impaired for longer than any client may take to recover.
   func endureIncident(_ impairment: LifecyclePlan.Impairment) {
     guard nodes.count >= 3 else { return }
+    // A client has time for one silent member, so a call that an earlier procedure lost must end.
+    if plan.lifecycle.procedures.count > 1 { run(for: EtcdClientDriver.responseTimeout) }
     let usedNodes = textDrivers.map { nodes[$0.client.node] }
     let impaired = operatorRandom.choose(from: usedNodes + [randomNode()])
     // The operator would otherwise replace a member that lost its data.
