@@ -47,7 +47,8 @@ package struct Server: Sendable {
   /// The evictions in progress.
   var evictions: [Eviction] = []
   var memoryGuard = MemoryGuard()
-  var commitIndexAtLastCheck = LogIndex.zero
+  /// The commit index, and the time since which writes of closed connections have piled up at it.
+  var orphanedBacklog: (commitIndex: LogIndex, since: Instant)?
   /// The periodic check of all connections, or `nil` between two checks.
   var sweep: ConnectionScan?
   var peers: PeerTransport

@@ -76,8 +76,10 @@ import Testing
     let user = try #require(sessions.waitingUsers.first)
     while sessions.popWaiting(of: user) != nil { count += 1 }
     #expect((4...10).contains(count) && node.driver.server.memory.byteCount > count * 1_000_000)
-    // The memory must not stay in use for as long as the disk hangs.
-    node.wait(seconds: 2)
+    // The writes must outlast a short stall, but not stay for as long as the disk hangs.
+    node.wait(seconds: 8)
+    #expect(node.driver.server.memory.byteCount > count * 1_000_000)
+    node.wait(seconds: 4)
     #expect(node.driver.server.memory.byteCount == 0)
   }
 }

@@ -23,6 +23,10 @@ struct Eviction: Sendable {
 extension Server {
   /// The size of a connection's slots in the server and the driver.
   package static let connectionByteCount = 1 << 10
+  /// The time for which the writes of closed connections may wait for a commit in any case.
+  ///
+  /// Some of them clean up after their clients, so they get as long as a frontend's other writes.
+  private static let orphanedWriteTimeout = Duration.seconds(10)
 
   /// The bytes that users hold in buffers and queues, beyond each connection's small allowance.
   package var clientMemoryByteCount: Int { memory.byteCount }
@@ -152,9 +156,14 @@ extension Server {
   ///
   /// They would wait for as long as a majority's disks hang, and keep new clients from connecting.
   mutating func reclaimOrphanedWrites() {
-    let isStalled = replica.consensus.commitIndex == commitIndexAtLastCheck
-    commitIndexAtLastCheck = replica.consensus.commitIndex
-    if isStalled, memory.orphanedByteCount > memory.byteLimit / 8 { replica.abandonWrites() }
+    let commitIndex = replica.consensus.commitIndex
+    if memory.orphanedByteCount <= memory.byteLimit / 8 {
+      orphanedBacklog = nil
+    } else if let backlog = orphanedBacklog, backlog.commitIndex == commitIndex {
+      if now >= backlog.since.advanced(by: Self.orphanedWriteTimeout) { replica.abandonWrites() }
+    } else {
+      orphanedBacklog = (commitIndex, now)
+    }
   }
 
   private mutating func begin(_ eviction: Eviction) {
