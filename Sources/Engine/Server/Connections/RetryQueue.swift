@@ -63,7 +63,12 @@ struct RetryQueue: Sendable {
     guard request.retryTimeout > .zero else { return }
     while slots.count <= id.slot { slots.append(Slot()) }
     slots[id.slot].owner = id
-    let pending = RetryableRequest(request: request, body: body.copied(), arrivedAt: now)
+    let pending = RetryableRequest(
+      request: request,
+      body: body.copied(),
+      arrivedAt: now,
+      retryDeadline: now.advanced(by: request.retryTimeout)
+    )
     // A codec that runs out of correlation IDs reuses the oldest one.
     let replaced = slots[id.slot].requests.updateValue(pending, forKey: request.correlationID)
     slots[id.slot].byteCount += body.count - (replaced?.body.count ?? 0)
@@ -71,9 +76,10 @@ struct RetryQueue: Sendable {
 
   /// Restarts a request's retry timeout and returns `true` if it waits for an unavailable node.
   mutating func keepWaiting(_ correlationID: UInt64, on id: ConnectionID, now: Instant) -> Bool {
-    guard contains(id), slots[id.slot].requests[correlationID]?.request.waitsForService == true
+    guard contains(id), let request = slots[id.slot].requests[correlationID]?.request,
+      request.waitsForService
     else { return false }
-    slots[id.slot].requests[correlationID]?.arrivedAt = now
+    slots[id.slot].requests[correlationID]?.retryDeadline = now.advanced(by: request.retryTimeout)
     return true
   }
 
@@ -137,15 +143,14 @@ struct RetryQueue: Sendable {
 struct RetryableRequest: Sendable {
   let request: CodecRequest
   let body: [UInt8]
-  var arrivedAt: Instant
+  let arrivedAt: Instant
+  var retryDeadline: Instant
   /// Whether an earlier attempt failed with an unknown outcome and may have committed.
   var mayHaveCommitted = false
   /// The request ID of a write in a node session.
   ///
   /// It is set only between attempts.
   var nodeSequence: NodeSequence?
-
-  var retryDeadline: Instant { arrivedAt.advanced(by: request.retryTimeout) }
 }
 
 private struct ScheduledRetry: Sendable {
