@@ -181,7 +181,7 @@ extension Journal {
     guard let newest = snapshots.newest else { return }
     retireSegments(through: newest.header.metadata.position)
     snapshots.previousLastSent = nil
-    archiveOrDelete(takeUnneededSnapshots())
+    removeFiles(takeUnneededSnapshots())
     removeFiles(takeExcessRecycledSegments())
   }
 

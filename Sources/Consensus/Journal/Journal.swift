@@ -255,7 +255,7 @@ package final class Journal {
   func finishRepair() {
     isRepairing = false
     retireSegments(through: snapshots.newest?.header.metadata.position ?? .start)
-    archiveOrDelete(takeUnneededSnapshots())
+    removeFiles(takeUnneededSnapshots())
     removeFiles(takeExcessRecycledSegments())
   }
 }

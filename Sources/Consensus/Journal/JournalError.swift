@@ -18,8 +18,6 @@ package enum JournalError: Error, Equatable, Sendable {
   case identityMissing
   /// A restore or quorum recovery was interrupted while replacing the journal.
   case replacementInterrupted
-  /// The requested time is before the start of the archive.
-  case timeBeforeArchiveStart
   /// A segment's file name doesn't match the number in its header.
   case misnamedSegment(file: String, actualNumber: UInt64)
   /// A snapshot failed validation.
@@ -82,8 +80,6 @@ extension JournalError: CustomStringConvertible {
       """
     case .replacementInterrupted:
       "a restore or quorum recovery was interrupted; run the same command again to resume it"
-    case .timeBeforeArchiveStart:
-      "the archive starts after the requested time; choose a later time or restore a backup"
     case .misnamedSegment(let file, let actualNumber):
       "\(file) is a misnamed copy of segment \(actualNumber); move it out of the data directory"
     case .corruptSnapshot(let corruption):

@@ -22,8 +22,6 @@ package enum JournalEvent: Sendable {
   indirect case loaded(SnapshotDescriptor, Result<any SnapshotSink, JournalError>)
   /// A job that was submitted with ``Journal/start(_:)``.
   indirect case finished(any DiskWork)
-  /// Files were deleted because they couldn't be archived.
-  case archiveFailed(reason: String)
   /// A file was found to be corrupt or missing.
   indirect case damaged(Corruption)
   /// A damaged file has been rewritten or is no longer needed.

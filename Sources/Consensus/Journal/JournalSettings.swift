@@ -28,8 +28,6 @@ package struct JournalSettings: Equatable, Sendable {
   package var payloadLimit: Int
   /// The size of a snapshot chunk, which is the unit of checksumming.
   package var snapshotChunkByteCount = 262_144
-  /// Whether obsolete segments and snapshots are moved to the ``Archive`` instead of deleted.
-  package var archivesLog = false
   /// The minimum number of bytes of applied entries that recovery keeps in memory.
   package var minRetainedLogBytes = 16 << 20
   /// The number of bytes per second that the scrubber reads, or 0 to check only that files exist.

@@ -99,10 +99,10 @@ extension Replica {
     return state.estimatedTime.rawValue > deadline ? .lagging : nil
   }
 
-  /// Returns the applied index if it covered every committed entry within the last few heartbeats.
-  package func upToDateIndex(now: Instant) -> LogIndex? {
+  /// Returns whether the state covered every committed entry within the last few heartbeats.
+  package func isUpToDate(now: Instant) -> Bool {
     let limit = consensus.settings.heartbeatInterval * 3
-    return Duration.nanoseconds(leaderTracker.staleness(now: now)) <= limit ? applied : nil
+    return Duration.nanoseconds(leaderTracker.staleness(now: now)) <= limit
   }
 
   /// Returns the nanoseconds since this node last heard from a leader or was the leader itself.

@@ -52,8 +52,6 @@ package enum StorageCompletion: Sendable {
   case persisted(WriteTicket)
   indirect case saved(SnapshotDescriptor)
   case saveFailed(reason: String)
-  /// Obsolete files couldn't be moved to the archive and were deleted.
-  case archiveFailed(reason: String)
   indirect case readEntries(EntryRead, found: EntryReadResult?)
   indirect case read(SnapshotRead, bytes: [UInt8]?)
   /// A chunk of an incoming snapshot was written.

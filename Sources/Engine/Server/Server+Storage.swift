@@ -54,8 +54,6 @@ extension Server {
       log(.warning, "failed to save snapshot: \(reason)")
       didFailToEncodeState(reason)
       didFailToSaveInitialData(reason)
-    case .archiveFailed(let reason):
-      log(.error, "archiving failed, so point-in-time restores will have a gap; \(reason)")
     case .scrubbed(let status): recordScrubStatus(status)
     case .received(let snapshot):
       log(.info, "received a snapshot through index \(snapshot.metadata.index)")

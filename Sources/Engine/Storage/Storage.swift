@@ -38,9 +38,6 @@ package final class Storage {
   /// Whether there are no outstanding log writes or undelivered results.
   package var isIdle: Bool { journal.isIdle && results.isEmpty }
 
-  /// The end of the log, or `nil` if the log can't be copied consistently right now.
-  package var stableLogEnd: Archive.LogEnd? { journal.stableLogEnd }
-
   /// Starts a request, whose result is returned by a later call to ``takeResults()``.
   package func perform(_ request: StorageRequest) {
     switch request {
@@ -181,7 +178,6 @@ package final class Storage {
       throw StorageFailure(description: "cannot load the state: \(error)", isPermanent: isPermanent)
     case .finished(let job):
       if let result = (job as? ComputeJob)?.result { results.append(result) }
-    case .archiveFailed(let reason): results.append(.archiveFailed(reason: reason))
     case .damaged(let corruption): status.newDamage.append("\(corruption)")
     case .repaired(let file): status.newRepairs.append(file)
     }

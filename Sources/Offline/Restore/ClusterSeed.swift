@@ -189,7 +189,7 @@ package struct BackupContent: Sendable {
       throw .disk(error)
     }
     if options.salvages {
-      var salvage = Salvage(into: LogReplayer(loader, until: nil, options))
+      var salvage = Salvage(into: LogReplayer(loader, options))
       (cluster, header) = try salvage.readBackup(name, in: files)
       state = try salvage.takeState()
       salvageReport = salvage.report
@@ -254,31 +254,26 @@ package struct SurvivingMember: Sendable {
   package let findings: [RecoveryFinding]
   /// Operator-facing descriptions of the damage and losses that a salvage found.
   package let salvageReport: [String]
-  /// Whether the log continues past the requested end time.
-  package let hasReachedEndTime: Bool
 
   /// Reads a journal without modifying it and applies its log.
   ///
   /// - Parameters:
   ///   - inspection: The journal to read.
   ///   - machine: The application's state machine, or `nil` to carry its data as opaque bytes.
-  ///   - end: The time after which entries are ignored, or `nil` to apply all entries.
   ///   - options: The memory budget and progress handler, and whether to salvage damaged files.
   /// - Throws: `JournalError` if the journal can't be read or applied.
   package init(
     reading inspection: JournalInspection,
     machine: (any ReplicatedMachine)? = nil,
-    until end: ClusterTime? = nil,
     options: RestoreOptions = RestoreOptions()
   ) throws(JournalError) {
-    let replayer = LogReplayer(StateLoader(machine: machine, options), until: end, options)
+    let replayer = LogReplayer(StateLoader(machine: machine, options), options)
     var salvage = Salvage(into: replayer)
     if options.salvages {
       try salvage.readJournal(inspection)
       findings = []
     } else {
       findings = try inspection.replay(
-        until: end,
         progress: { options.progress(RestoreProgress("reading \($0)")) },
         load: { reader throws(JournalError) in
           let state = try replayer.loader.loadAndVerify(&reader, in: inspection.files, options)
@@ -292,15 +287,13 @@ package struct SurvivingMember: Sendable {
     last = replayer.last
     membership = replayer.membership
     salvageReport = salvage.report
-    hasReachedEndTime = replayer.hasReachedEndTime
   }
 
-  /// The findings that affect the requested entries or the snapshot before them.
+  /// The findings that affect the entries or the snapshot before them.
   package var damage: [RecoveryFinding] {
     findings.filter { finding in
       switch finding {
-      case .corruptLog, .incompleteLog, .missingTail: !hasReachedEndTime
-      case .corruptSnapshot: true
+      case .corruptLog, .incompleteLog, .missingTail, .corruptSnapshot: true
       case .tornTail, .harmlessCorruption: false
       }
     }

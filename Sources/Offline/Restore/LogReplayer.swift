@@ -12,8 +12,6 @@ final class LogReplayer {
   /// The position of the last applied entry.
   private(set) var last = LogPosition.start
   private(set) var membership = Membership.none
-  /// Whether the replay stopped at an entry after the end time.
-  private(set) var hasReachedEndTime = false
   /// Whether the state lacks data that the next entries may depend on.
   var isIncomplete = false
   /// The number of requests that failed while the state was incomplete.
@@ -21,13 +19,11 @@ final class LogReplayer {
 
   let loader: StateLoader
   let options: RestoreOptions
-  private let endTime: ClusterTime?
   private var failure: JournalError?
   private var memory: ReplayMemory
 
-  init(_ loader: StateLoader, until endTime: ClusterTime?, _ options: RestoreOptions) {
+  init(_ loader: StateLoader, _ options: RestoreOptions) {
     self.loader = loader
-    self.endTime = endTime
     self.options = options
     state = loader.emptyState
     memory = ReplayMemory(loader.budget)
@@ -45,15 +41,13 @@ final class LogReplayer {
   /// Only a salvage continues after a gap.
   @discardableResult
   func apply(_ entry: LogEntry) -> Bool {
-    guard failure == nil, !hasReachedEndTime else { return false }
+    guard failure == nil else { return false }
     guard entry.index > last.index else { return true }
     if entry.index.rawValue > last.index.rawValue + 1 {
       guard options.salvages else { return false }
       isIncomplete = true
-      state.assumeRenewals(at: min(entry.time, endTime ?? entry.time))
+      state.assumeRenewals(at: entry.time)
     }
-    hasReachedEndTime = entry.index > options.maxIndex || entry.time > endTime ?? entry.time
-    guard !hasReachedEndTime else { return false }
     guard memory.admit(entry, footprint: state.footprint, quota: state.storageQuota) else {
       last = entry.position
       return true

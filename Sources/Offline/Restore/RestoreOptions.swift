@@ -1,4 +1,3 @@
-package import RoostBase
 import RoostStorage
 package import RoostStore
 
@@ -10,8 +9,6 @@ package struct RestoreOptions {
   package var omitsValues = false
   /// Whether to keep the readable parts of damaged input instead of refusing it.
   package var salvages = false
-  /// The index after which entries count as later than the requested time.
-  package var maxIndex = LogIndex(.max)
   /// Called frequently during each long phase.
   package var progress: (RestoreProgress) -> Void = { _ in }
 

@@ -36,7 +36,7 @@ struct Salvage {
     return (cluster, header)
   }
 
-  /// Salvages the snapshots and the log in a data directory or archive.
+  /// Salvages the snapshots and the log in a data directory.
   mutating func readJournal(_ inspection: JournalInspection) throws(JournalError) {
     let names = try inspection.snapshotFileNames()
     if let index = try chooseSnapshot(among: names, in: inspection), let name = names[index] {
@@ -56,12 +56,11 @@ struct Salvage {
       report.append("corrected \(log.correctedBitCount) flipped bits in the log")
     }
     report += log.lostRanges.map { "lost log entries \($0.lowerBound) through \($0.upperBound)" }
-    let isTailLost = log.isTailDamaged && !replayer.hasReachedEndTime
-    if isTailLost {
+    if log.isTailDamaged {
       report.append("the end of the log is damaged; lost any entries after \(log.lastIndex)")
     }
     if startsEmpty, log.lostRanges.first?.lowerBound == LogIndex(1) { isEpochUnknown = true }
-    if isTailLost || !log.lostRanges.isEmpty {
+    if log.isTailDamaged || !log.lostRanges.isEmpty {
       if !replayer.state.isAuthEnabled { isAuthUnknown = true }
       report.append("any changes to users, tokens, and permissions in those entries are lost too")
     }

@@ -26,11 +26,6 @@ public struct NodeConfiguration: Sendable {
   public var dataDirectory: String
   /// The way to start if the data directory is empty, which is to wait by default.
   public var startMode = StartMode.join
-  /// The time to retain old log segments and snapshots for point-in-time restores.
-  ///
-  /// The files are kept in the `archive` subdirectory of the data directory. If this is `nil`, they
-  /// are discarded as soon as the node no longer needs them.
-  public var logRetention: Duration?
   /// Whether to accept a data directory that was copied from another location.
   ///
   /// By default, a copy is rejected because it lacks any writes the node acknowledged and votes it

@@ -65,7 +65,6 @@ final class NodeDriver {
   private let resolver: DNSResolver
   /// The peer address of each connection that is waiting for a DNS lookup.
   private var awaitingDNS: [ConnectionID: String] = [:]
-  private let archive: ArchiveManager?
   /// The receiver of a backup, from the first attempt to restore one until the cluster exists.
   private var backupReceiver: BackupReceiver?
   /// The TLS certificates, or `nil` if TLS is disabled.
@@ -106,13 +105,6 @@ final class NodeDriver {
     (server, storage, disk, audit) = try NodeStartup.recover(configuration, validated)
     application = ApplicationBridge(server.replica, events)
     do throws(SystemError) {
-      archive = try configuration.logRetention.map { (duration) throws(SystemError) in
-        try ArchiveManager(
-          in: configuration.dataDirectory,
-          keeping: duration,
-          log: configuration.log
-        )
-      }
       adminSocket = try Self.openAdminSocket(configuration, loop)
     } catch {
       throw NodeError(error, "\(error)")
@@ -211,13 +203,6 @@ final class NodeDriver {
     measureMemory(now: start)
     let (seconds, milliseconds) = SystemClock.wallClock()
     server.setWallTime(Int64(seconds) * 1000 + Int64(milliseconds))
-    // Without a leader, this node's cluster time is only as recent as its last log entry.
-    if let archive, server.replica.leader != .zero {
-      let applied = server.replica.upToDateIndex(now: server.now)
-      let wallTime = seconds * 1000 + milliseconds
-      archive.recordClockSample(server.clusterTime, at: wallTime, applied: applied, now: start)
-    }
-    archive?.copyRecentLog(through: storage.stableLogEnd, now: start)
     if backupReceiver != nil { pollBackupReceiver() }
     if faults != nil { applyFaults(now: start) }
     for event in ready { handleReadiness(event) }
@@ -283,7 +268,6 @@ final class NodeDriver {
     nextMeasurement = now + 1_000_000_000
     server.didMeasure(.cpuNanoseconds, ResourceUsage.cpuNanoseconds)
     if certificates != nil { pollCertificates(now: now) }
-    if let archive, let byteCount = server.replica.wantedFreeDiskBytes { archive.free(byteCount) }
     let samples: [(StatusField, UInt64?)] = [
       (.residentBytes, ResourceUsage.residentByteCount),
       (.openFiles, ResourceUsage.openFileCount),

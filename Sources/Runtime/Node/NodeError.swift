@@ -58,8 +58,7 @@ extension String {
     "pass --": "set --", "--allow-moved-data": "allowsMovedData", "--allow-remote": "allowsRemote",
     "--auto-replace": "replacesMembersAutomatically", "--bump-revision": "revisionBump",
     "--bootstrap and --restore options": "startMode", "--join": "StartMode.join",
-    "--listen": "NodeConfiguration.listen", "--log-retention": "logRetention",
-    "--restore-until": "RestoreOptions(until:)", "set --salvage": "set salvages",
+    "--listen": "NodeConfiguration.listen", "set --salvage": "set salvages",
     "--tls-certificate, --tls-key, and --tls-ca": "NodeConfiguration.tls",
     "--tls-certificate and --tls-key": "NodeConfiguration.tls",
     "--tls-certificate": "NodeConfiguration.tls",
@@ -87,7 +86,7 @@ extension NodeError {
     switch cause {
     case .disk(let error): self.init(error, message)
     case .ownerMismatch, .newerFormat, .corruptIdentity, .copiedDirectory, .identityMissing,
-      .replacementInterrupted, .timeBeforeArchiveStart, .misnamedSegment, .corruptSnapshot,
+      .replacementInterrupted, .misnamedSegment, .corruptSnapshot,
       .unusableState, .inconsistentData, .unrecoverableCorruption:
       self = .storage(message)
     }

@@ -94,7 +94,7 @@ enum NodeStartup {
     ) {
       configuration.log?(.info, $0)
     }
-    server.didLoadBackup(.loaded(try loader.load(from: path, until: options.timestamp)))
+    server.didLoadBackup(.loaded(try loader.load(from: path)))
   }
 
   /// Instantiates the application's state machine, if there is one, and returns its monitor.
@@ -231,7 +231,6 @@ enum NodeStartup {
     var settings = JournalSettings(segmentByteCount: configuration.limits.segmentBytes)
     settings.scrubRate = configuration.limits.scrubBytesPerSecond
     settings.scrubInterval = configuration.limits.scrubInterval
-    settings.archivesLog = configuration.logRetention != nil
     settings.maxRecycledSegments =
       configuration.limits.snapshotBytes / configuration.limits.segmentBytes + 1
     return settings

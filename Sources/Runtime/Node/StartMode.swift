@@ -1,4 +1,3 @@
-import RoostPlatform
 import RoostServer
 import RoostWire
 
@@ -15,34 +14,25 @@ public enum StartMode: Sendable, Hashable {
   case join
   /// Creates a new, empty cluster together with the other ``NodeConfiguration/peers``.
   case bootstrap
-  /// Creates a new cluster from a backup file, an etcd snapshot, or an archive directory.
+  /// Creates a new cluster from a backup, an etcd snapshot, or a stopped member's data directory.
   ///
   /// Every initial member must use this mode, but only the one with the lowest ID reads the backup.
   case restore(from: String, options: RestoreOptions = RestoreOptions())
 
   /// The settings of a restore.
   public struct RestoreOptions: Sendable, Hashable {
-    /// The time to restore to, in the syntax of `kvd --restore-until`.
-    package var timestamp: String?
     let salvages: Bool
     let revisionBump: UInt64
 
     /// Creates the settings of a restore.
     ///
     /// - Parameters:
-    ///   - timeSince1970: The wall-clock time to restore an archive to, rounded down to a second.
     ///   - salvages: Whether to restore the readable parts of a damaged backup and log all losses.
     ///   - revisionBump: A number to add to the revision of a snapshot that etcd wrote. Pass more
     ///     than the number of writes that followed the snapshot. Any other restore requires 0.
-    public init(
-      until timeSince1970: Duration? = nil,
-      salvages: Bool = false,
-      revisionBump: UInt64 = 0
-    ) {
-      timestamp = timeSince1970.map {
-        "\(CalendarTime(second: UInt64(clamping: $0.components.seconds)))"
-      }
-      (self.salvages, self.revisionBump) = (salvages, revisionBump)
+    public init(salvages: Bool = false, revisionBump: UInt64 = 0) {
+      self.salvages = salvages
+      self.revisionBump = revisionBump
     }
   }
 

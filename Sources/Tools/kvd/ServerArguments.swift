@@ -130,7 +130,6 @@ enum ServerArguments {
     configuration.timing.election = try arguments.time(of: "election-timeout")
     configuration.usesIOUring = !arguments.flag("no-io-uring")
     configuration.allowsMovedData = arguments.flag("allow-moved-data")
-    configuration.logRetention = try arguments.time(of: "log-retention")
     configuration.limits = try readLimits(&arguments)
     configuration.replacesMembersAutomatically = arguments.flag("auto-replace")
     configuration.auditsWrites = try arguments.value(of: "audit") != nil
@@ -143,9 +142,7 @@ enum ServerArguments {
   private static func readStartMode(_ arguments: inout Arguments) throws(NodeError) -> StartMode {
     let (bootstraps, joins) = (arguments.flag("bootstrap"), arguments.flag("join"))
     let salvages = arguments.flag("salvage")
-    let (backup, time) = try mapUsageError { () throws(UsageError) in
-      (try arguments.value(of: "restore"), try arguments.value(of: "restore-until"))
-    }
+    let backup = try mapUsageError { () throws(UsageError) in try arguments.value(of: "restore") }
     let bump = try mapUsageError { () throws(UsageError) in
       try arguments.number(of: "bump-revision")
     }
@@ -158,16 +155,12 @@ enum ServerArguments {
           "--restore requires --bootstrap; to restore onto waiting nodes, run kvctl init --restore"
         )
       }
-      var options = StartMode.RestoreOptions(salvages: salvages, revisionBump: bump ?? 0)
-      options.timestamp = time
+      let options = StartMode.RestoreOptions(salvages: salvages, revisionBump: bump ?? 0)
       return .restore(from: backup, options: options)
     }
     guard bump == nil else { throw .configuration("--bump-revision requires --restore") }
     guard !salvages else {
       throw .configuration("--salvage requires --restore or --force-new-cluster")
-    }
-    guard time == nil else {
-      throw .configuration("--restore-until requires --restore with the path of an archive")
     }
     return bootstraps ? .bootstrap : .join
   }

@@ -184,8 +184,8 @@ enum ServerOptions {
       "restore",
       .text("PATH"),
       help: """
-        With --bootstrap, start from a backup file, an etcd snapshot, or a data directory's \
-        archive. Pass it to every initial member; the one with the lowest ID reads it
+        With --bootstrap, start from a backup file, an etcd snapshot, or a stopped member's data \
+        directory. Pass it to every initial member; the one with the lowest ID reads it
         """
     ),
     Option(
@@ -195,16 +195,6 @@ enum ServerOptions {
         With --restore of an etcd snapshot, add this to its revision. Needed if etcd accepted \
         writes after the snapshot was saved
         """
-    ),
-    Option(
-      "restore-until",
-      .text("TIME"),
-      help: "Restore an archive only up to this time, such as 2026-12-17T13:59:00Z"
-    ),
-    Option(
-      "log-retention",
-      .duration(Duration.seconds(60)...Duration.seconds(864_000_000)),
-      help: "Keep the log in DIR/archive this long for point-in-time restores"
     ),
     Option(
       "snapshot-threshold",

@@ -6,7 +6,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// Tests disaster recovery from a backup, a log archive, or a single surviving member.
+/// Tests disaster recovery from a backup or a single surviving member.
 @Suite(.realTime, .hangTimeout) struct DisasterTests {
   /// The keys of acknowledged writes, in acknowledgment order.
   private actor AcknowledgedWrites {
@@ -166,86 +166,6 @@ import Testing
     servers.crash(oldMember)
   }
 
-  /// Recovers an overwritten value by restoring to a time between the two writes.
-  // Invariants: K10.
-  @Test(.slow) func restoresArchiveToPointInTime() async throws {
-    let servers = try Servers(1, ["--snapshot-threshold", "1MiB", "--log-retention", "7d"])
-    defer { servers.shutDown() }
-    let cluster = try servers.client()
-    try await cluster.put([1], [1])
-    // Cluster time doesn't advance while the leader is paused.
-    try servers.pause(1)
-    try await Task.sleep(for: .milliseconds(2500))
-    servers.resume(1)
-    // The timestamp is truncated to seconds, so leave enough margin for it to fall between the
-    // writes.
-    try await Task.sleep(for: .seconds(2))
-    let timestamp = ISO8601DateFormatter().string(from: Date())
-    try await Task.sleep(for: .seconds(1))
-    try await cluster.put([1], [2])
-    let value = [UInt8](repeating: 7, count: 1_000_000)
-    for index in 0..<60 { try await cluster.put([2, UInt8(index)], value) }
-    let archive = "\(servers.directory)/d1/archive"
-    try await eventually {
-      (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
-    } satisfies: {
-      $0.contains { $0.hasSuffix(".log") && !$0.hasPrefix("recent-") }
-    }
-    servers.crash(1)
-    let path = "\(servers.directory)/d1"
-    let restoredServers = try Servers(
-      1,
-      ["--restore", path, "--restore-until", timestamp],
-      clusterID: "e2e1"
-    )
-    defer { restoredServers.shutDown() }
-    let entry = try await restoredServers.client().get([1])
-    #expect(entry?.value == [1], "\(restoredServers.log(1))")
-    let latestServers = try Servers(1, ["--restore", path], clusterID: "e2e1")
-    defer { latestServers.shutDown() }
-    let latestEntry = try await latestServers.client().get([1])
-    let largeEntry = try await latestServers.client().get([2, 59])
-    #expect(latestEntry?.value == [2] && largeEntry?.value == value, "\(latestServers.log(1))")
-    let tooEarly = try Self.kvd([
-      "--id", "1", "--cluster-id", "e2e1", "--peers", "1=unix:\(servers.directory)/x",
-      "--bootstrap",
-      "--data-dir", "\(servers.directory)/x1", "--restore", path, "--restore-until",
-      "1999-01-01T00:00:00Z",
-    ])
-    #expect(tooEarly.code == 65 && tooEarly.standardError.contains("begins after"), "\(tooEarly)")
-  }
-
-  /// A restart resumes cluster time from the last entry, so later writes reuse the idle time.
-  @Test(.slow) func restoresIdleTimeBeforeRestartAndRefusesUnobservedTimes() async throws {
-    let servers = try Servers(1, ["--log-retention", "7d"])
-    defer { servers.shutDown() }
-    func timestamp(after seconds: Int) async throws -> String {
-      try await Task.sleep(for: .seconds(seconds))
-      return ISO8601DateFormatter().string(from: Date())
-    }
-    try await servers.client().put([1], [1])
-    let idleTime = try await timestamp(after: 5)
-    try await Task.sleep(for: .seconds(1))
-    #expect(servers.stop(1) == 0)
-    let downTime = try await timestamp(after: 2)
-    try servers.start(1)
-    try await servers.client().put([1], [2])
-    #expect(servers.stop(1) == 0)
-    let lateTime = try await timestamp(after: 2)
-
-    let path = servers.directory + "/d1"
-    let restore = ["--restore", path, "--restore-until"]
-    let restored = try Servers(1, restore + [idleTime])
-    defer { restored.shutDown() }
-    let entry = try await restored.client().get([1])
-    try #require(entry?.value == [1], "\(restored.log(1))")
-    let node = ["--cluster-id", "1", "--peers", "1=unix:\(path)-x", "--data-dir", path + "-new"]
-    for (time, reason) in [(downTime, "has a gap"), (lateTime, "does not reach")] {
-      let refusal = try Self.kvd(node + ["--id", "1", "--bootstrap"] + restore + [time])
-      #expect(refusal.code == 65 && refusal.standardError.contains(reason), "\(refusal)")
-    }
-  }
-
   @Test func quorumRecoveryCanChangeClusterID() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
@@ -259,38 +179,6 @@ import Testing
     servers.clusterID = "e2e2"
     try servers.start(1)
     #expect(try await servers.client().get([1])?.value == [2])
-  }
-
-  @Test(.slow) func refusesRestoreTimeThatWallClockShowedTwice() async throws {
-    let servers = try Servers(1, ["--log-retention", "7d"])
-    defer { servers.shutDown() }
-    let cluster = try servers.client()
-    func put(_ key: UInt8, _ value: UInt8) async throws -> UInt64 {
-      try await cluster.put([key], [value])
-      return try WireClient(to: servers.endpoint(1)).hello.clusterTime.rawValue
-    }
-    let first = try await put(1, 1)
-    // Times that are close together count as one.
-    try await eventually { try await put(2, 0) > first + 2_000_000_000 }
-    let second = try await put(1, 2)
-    let end = try await eventually({ try await put(2, 0) }) { $0 > second }
-    servers.crash(1)
-    // The wall clock shows the same time after both writes.
-    let path = servers.directory + "/d1"
-    try "1800000000000 \(first)\n1800000000000 \(second)\n1800000000001 \(end)\n"
-      .write(toFile: path + "/archive/clock", atomically: false, encoding: .utf8)
-    try Data().write(to: URL(filePath: path + "/archive/clock-latest"))
-
-    let (restore, time) = (["--restore", path, "--restore-until"], "2027-01-15T08:00:00Z")
-    let node = ["--cluster-id", "1", "--peers", "1=unix:\(path)-x", "--data-dir", path + "-new"]
-    let refusal = try Self.kvd(node + ["--id", "1", "--bootstrap"] + restore + [time])
-    #expect(refusal.code == 64 && refusal.standardError.contains("is ambiguous"), "\(refusal)")
-    for choice: UInt8 in [1, 2] {
-      #expect(refusal.standardError.contains("\(time)/\(choice)"), "\(refusal)")
-      let restored = try Servers(1, restore + ["\(time)/\(choice)"])
-      defer { restored.shutDown() }
-      #expect(try await restored.client().get([1])?.value == [choice], "\(restored.log(1))")
-    }
   }
 
   @Test func reportsActionableBackupAndRestoreErrors() async throws {

@@ -44,8 +44,6 @@ struct RecoveryPageTests {
   /// A shell session that emulates the hosts in the guide.
   private final class Terminal {
     let servers: Servers
-    /// The time that replaces the guide's `MOMENT` placeholder.
-    var moment = Date()
     private var exports: [String] = []
     private var processes: [Int: TestProcess] = [:]
 
@@ -64,7 +62,10 @@ struct RecoveryPageTests {
       for node in 1...3 {
         line = line.replacing("10.0.4.1\(node):7401", with: servers.endpoint(node))
       }
-      line = line.replacing("MOMENT", with: ISO8601DateFormatter().string(from: moment))
+      line = line.replacing("127.0.0.1:7501", with: servers.endpoint(4))
+      for name in ["config.jsonl", "roost-scratch"] {
+        line = line.replacing(name, with: "\(servers.directory)/\(name)")
+      }
       return line.replacing("orders.roost", with: "\(servers.directory)/orders.roost")
     }
 
@@ -149,10 +150,9 @@ struct RecoveryPageTests {
   }
 
   private static func withCluster(
-    _ options: [String] = [],
     _ body: (Servers, Terminal) async throws -> Void
   ) async throws {
-    let servers = try Servers(3, options, clusterID: "c1")
+    let servers = try Servers(3, clusterID: "c1")
     let terminal = Terminal(servers)
     defer {
       terminal.shutDown()
@@ -187,13 +187,16 @@ struct RecoveryPageTests {
   }
 
   // Invariants: K13.
-  @Test(.slow) func pointInTimeRecoveryMatchesGuide() async throws {
-    try await Self.withCluster(["--log-retention", "7d"]) { servers, terminal in
-      try await Task.sleep(for: .seconds(1))
-      terminal.moment = Date()
-      try await Task.sleep(for: .seconds(1))
-      for node in 1...3 { servers.crash(node) }
-      try await Self.run("Restore to a point in time", on: terminal)
+  @Test(.slow, arguments: ["Copy keys from the history", "Copy keys from a backup"])
+  func undoingMistakeMatchesGuide(section: String) async throws {
+    try await Self.withCluster { servers, terminal in
+      let cluster = try servers.client()
+      // The guide reads revision 41.
+      for _ in 0..<41 { try await cluster.put("config/mode", "right") }
+      try await Self.run("Take a backup", on: terminal)
+      try await cluster.put("config/mode", "wrong")
+      try await Self.run(section, on: terminal)
+      #expect(try await cluster.get("config/mode", as: String.self)?.value == "right")
     }
   }
 

@@ -60,16 +60,6 @@ import Testing
     #expect(try contents().contains("disk is almost full") && contents().hasSuffix("}\nd\n"))
   }
 
-  @Test func archiveDeletesUnexpiredFilesOnlyIfDiskIsFull() throws {
-    let name = "0000000000000001.log"
-    try Data([1]).write(to: URL(filePath: "\(path)/\(name)"))
-    let archive = try ArchiveFiles(at: path)
-    try archive.prune(before: .zero, leaving: 0, nil)
-    #expect(try Directory(at: path).names() == [name])
-    try archive.prune(before: .zero, leaving: .max, nil)
-    #expect(try Directory(at: path).names() == [])
-  }
-
   @Test func replaySkipsRecordedChangesAndRewritesTornLine() throws {
     func replay(count: Int) throws {
       let log = try AuditLog(in: path, log: nil)

@@ -62,7 +62,6 @@ import Testing
       dataDirectory: "\(root)/\(directory)"
     )
     configuration.startMode = .bootstrap
-    configuration.logRetention = .seconds(3600)
     configuration.limits.segmentBytes = 16 << 20
     configuration.limits.snapshotBytes = 50_000
     configuration.stateMachine = machine
@@ -109,8 +108,9 @@ import Testing
     } catch { return "\(error)" }
   }
 
+  // Invariants: K10.
   @Test(arguments: ["backup", "original"])
-  func restoresMachineFromBackupOrArchive(source: String) async throws {
+  func restoresMachineFromBackupOrDataDirectory(source: String) async throws {
     let contents = try await populate(withSnapshot: true)
     #expect(try BackupFile(at: root + "/backup").check().keys == 2)
     var restored = configuration(directory: "restored", cluster: 2)
@@ -130,34 +130,6 @@ import Testing
     tool.stateMachine = Notes.self
     if source == "backup" { tool.startMode = .join }
     try await expectContents(contents, tool)
-  }
-
-  @Test(arguments: [false, true])
-  func restoresQuietNodeFromArchiveAlone(withSnapshot: Bool) async throws {
-    let contents = try await populate(withSnapshot: withSnapshot)
-    // The node copies its log at startup, and finishes the copy before it stops.
-    let archive = root + "/original/archive"
-    try FileManager.default.removeItem(atPath: archive)
-    try await expectContents(contents, configuration())
-    try await eventually {
-      (try? FileManager.default.contentsOfDirectory(atPath: archive)) ?? []
-    } satisfies: {
-      $0.contains { $0.hasSuffix(".log") }
-    }
-    try FileManager.default.copyItem(atPath: archive, toPath: root + "/copy")
-    var restored = configuration(directory: "restored", cluster: 2)
-    restored.startMode = .restore(from: root + "/copy")
-    try await expectContents(contents, restored)
-  }
-
-  @Test func pointInTimeRestoreFailsAfterEndOfArchiveAndCanBeRetried() async throws {
-    let contents = try await populate(withSnapshot: true)
-    var restored = configuration(directory: "restored", cluster: 2)
-    let time = Duration.seconds(Date().timeIntervalSince1970 + 60)
-    restored.startMode = .restore(from: root + "/original", options: .init(until: time))
-    #expect(await startupError(restored).contains("does not reach the requested time: it covers"))
-    restored.startMode = .restore(from: root + "/original")
-    try await expectContents(contents, restored)
   }
 
   @Test(arguments: [false, true])

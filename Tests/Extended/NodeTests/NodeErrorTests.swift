@@ -59,9 +59,6 @@ import Testing
       "or set allowsRemote if": { $0.listen = "192.0.2.1:1" },
       "set NodeConfiguration.listen to": { $0.listen = "example.invalid:1" },
       "StartMode.join requires": { ($0.peers, $0.startMode) = ([:], .join) },
-      "RestoreOptions(until:) requires": {
-        $0.startMode = .restore(from: "/dev/null", options: .init(until: .zero))
-      },
     ]
     for (advice, configure) in mistakes {
       var configuration = NodeConfiguration.singleNode(in: directory)

@@ -177,7 +177,7 @@ import Testing
     #expect(!log(1).contains("halting"))
   }
 
-  @Test(.slow, arguments: ["archive", "recovery", "salvage"])
+  @Test(.slow, arguments: ["directory", "recovery", "salvage"])
   func fixedBuildRestoresDataOfHaltedNode(source: String) async throws {
     let cluster = try await startCluster(["buggy"])
     let poison = sendPoison(to: cluster)
@@ -185,7 +185,7 @@ import Testing
     try await supervise(cluster) { $0.haltedEntry != nil && $0.role == .leader }
     kill(1)
     var configuration = embeddedNode("restored", .restore(from: root + "/1"), cluster: 2)
-    if source != "archive" {
+    if source != "directory" {
       let recovery = try QuorumRecovery(
         of: root + "/1",
         running: Notes.self,

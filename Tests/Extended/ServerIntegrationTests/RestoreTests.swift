@@ -296,17 +296,10 @@ import TestSupport
     #expect(InitialState(recovered).metadata.membership.isVoter(NodeID(1)))
   }
 
-  @Test func pointInTimeReadEndsAtReceivedSnapshot() throws {
+  @Test func logWithoutItsReceivedSnapshotIsTruncated() throws {
     let fixture = try Fixture()
     try fixture.put(count: 5)
     fixture.restartLog(after: LogIndex(100))
-    // The last entry isn't known to have committed, so the snapshot may have replaced it.
-    for (time, keyCount) in [(6, 4), (50, 4)] as [(UInt64, UInt64)] {
-      let inspection = try JournalInspection(ofArchive: fixture.disk, at: ClusterTime(time))
-      let member = try SurvivingMember(reading: inspection, until: ClusterTime(time))
-      #expect(try member.seed().state.status.keys == keyCount)
-      #expect(member.hasReachedEndTime == (time == 6))
-    }
     #expect(try fixture.read().isTruncated)
   }
 

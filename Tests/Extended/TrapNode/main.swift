@@ -33,7 +33,6 @@ var configuration = NodeConfiguration(
 )
 configuration.startMode = .bootstrap
 configuration.stateMachine = BuggyNotes.self
-configuration.logRetention = .seconds(3600)
 configuration.limits.segmentBytes = 16 << 20
 configuration.limits.busyPollDuration = .zero
 try await ClusterNode(configuration).run()

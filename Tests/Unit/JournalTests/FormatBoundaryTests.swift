@@ -46,7 +46,7 @@ import Testing
     #expect((try? SegmentHeader(decoding: short.span)) == nil)
   }
 
-  @Test func archiveReadsHeaderOfTruncatedSegmentOnlyFromWholeCopy() throws {
+  @Test func readsOwnerOfTruncatedSegmentOnlyFromWholeCopy() throws {
     let disk = try JournalHarness().disk
     let area = try disk.read(FileName.segment(1), at: 0, byteCount: SegmentHeader.areaByteCount)
     let damaged = [0] + area.dropFirst()
@@ -54,7 +54,7 @@ import Testing
     let files = [area[..<size], area[..<(size - 1)], damaged[..<(end + size)], damaged[..<end]]
     let hasHeaders = try files.enumerated().map { number, bytes in
       try disk.perform(.write("\(number)", offset: 0, bytes: Array(bytes)))
-      return Archive.header(of: "\(number)", in: disk) != nil
+      return JournalInspection.owner(of: "\(number)", on: disk) != nil
     }
     #expect(hasHeaders == [true, false, true, false])
   }
@@ -162,7 +162,7 @@ import Testing
     ]
     for (name, parse) in zip(names, parsers) {
       #expect(names.map(parse) == names.map { $0 == name ? 10 : nil }, "\(name)")
-      #expect(FileName.isJournalFile(name) && !FileName.isJournalFile("archive/" + name))
+      #expect(FileName.isJournalFile(name) && !FileName.isJournalFile("old/" + name))
       guard name.hasPrefix(ten) else { continue }
       let others = [zero, ten.uppercased(), "a", ten + "-" + ten].map { $0 + name.dropFirst(16) }
       #expect(others.compactMap(parse).isEmpty, "\(name)")
@@ -188,18 +188,6 @@ import Testing
       merged.merge(other)
       #expect(merged == expected)
     }
-  }
-
-  @Test func clockSamplesMapTimesAtTheirBoundaries() {
-    var clock = ClockSamples(Array("10 1000000\n7\n1 2 3 4\n20 5000000 3\n30 6".utf8))
-    clock.append(ClockSamples(ClockSamples.line(timestamp: 20, ClusterTime(9))))
-    #expect(
-      clock == ClockSamples(Array("10 1000000\n20 5000000 3\n".utf8)) && clock != ClockSamples()
-    )
-    let times = [9, 10, 12, 19, 21, .max].map { clock.times(at: $0).map(\.rawValue) }
-    #expect(times == [[], [1_000_000], [3_000_000], [5_000_000], [6_000_000], [.max]])
-    let timestamps = [0, 3, 5, 7].map { clock.timestamp(at: ClusterTime($0 * 1_000_000)) }
-    #expect(timestamps == [10, 12, 20, 22])
   }
 
   @Test func derivesLimitsAndIdentitiesFromParts() {

@@ -27,7 +27,7 @@ struct PollSummary {
     case .loaded(_, .failure(let error)): loadFailure = error
     case .damaged(let corruption): damagedFiles.append(corruption)
     case .repaired(let file): repairedFiles.append(file)
-    case .saved, .wroteChunk, .received, .finished, .archiveFailed: break
+    case .saved, .wroteChunk, .received, .finished: break
     }
   }
 }

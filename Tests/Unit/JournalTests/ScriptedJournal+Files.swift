@@ -24,10 +24,6 @@ extension ScriptedJournal {
       ] {
         try files.tamper(operation)
       }
-    case "unarchive":
-      for name in try files.list() where name.hasPrefix("archive/") {
-        try files.tamper(.rename(name, to: String(name.trimmingPrefix("archive/"))))
-      }
     case "space":
       files.size = files.size ?? files.capacity ?? 1 << 20
       files.capacity = files.usedByteCount + numbers[0]
@@ -64,7 +60,7 @@ extension ScriptedJournal {
     case "finish-replacement": print("finished: \(try Journal.finishReplacement(on: disk))")
     case "dump": try JournalInspection(of: disk).dump(to: { print($0) }, progress: progress)
     case "check":
-      let result = try inspection(line).check(
+      let result = try JournalInspection(of: disk).check(
         forQuorumRecovery: line.has("quorum"),
         progress: progress
       )
@@ -72,17 +68,12 @@ extension ScriptedJournal {
       print("\(result.verdict)")
     case "replay":
       var indexes: [LogIndex] = []
-      let findings = try inspection(line).replay(
-        until: line["time"].map { ClusterTime($0) },
+      let findings = try JournalInspection(of: disk).replay(
         progress: progress,
         load: { [self] reader throws(JournalError) in try load(&reader) },
         apply: { indexes.append($0.index) }
       )
       print("applied \(indexes), found \(findings)")
-    case "start-times": print("\(try Archive.startTimes(on: disk))")
-    case "expired":
-      let start = ClusterTime(line["before"] ?? 0)
-      print("\(Archive.expiredFiles(among: try disk.list(), in: disk, before: start))")
     case "salvage-log": try salvageLog(line)
     case "salvage-snapshot": try salvageSnapshot(line)
     case "replace":
@@ -99,18 +90,11 @@ extension ScriptedJournal {
     return true
   }
 
-  /// Opens the directory, or with the option `time`, treats it as an archive.
-  private func inspection(_ line: Directive) throws -> JournalInspection {
-    guard let time = line["time"] else { return try JournalInspection(of: disk) }
-    let view = try JournalInspection(ofArchive: disk, at: ClusterTime(time))
-    let visible = try view.snapshotFileNames().keys.sorted()
-    let all = try disk.files.list().compactMap(FileName.snapshotIndex).sorted()
-    print("sees snapshots \(visible) of \(all)")
-    return view
-  }
-
   private func salvageLog(_ line: Directive) throws {
-    var salvage = LogSalvage(of: try inspection(line), after: LogIndex(line["after"] ?? 0))
+    var salvage = LogSalvage(
+      of: try JournalInspection(of: disk),
+      after: LogIndex(line["after"] ?? 0)
+    )
     var (names, entries) = ([String](), [String]())
     try salvage.run(progress: { names.append($0) }) { entry in
       entries.append("\(entry.index)/\(entry.term)")

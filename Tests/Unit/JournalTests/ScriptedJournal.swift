@@ -97,7 +97,6 @@ final class ScriptedJournal {
   private func configure(_ line: Directive) {
     settings = .tiny
     settings.snapshotChunkByteCount = 100
-    settings.archivesLog = line.has("archive")
     let limits: [String: WritableKeyPath<JournalSettings, Int>] = [
       "segment": \.segmentByteCount, "first-segment": \.initialSegmentByteCount,
       "recycled": \.maxRecycledSegments, "retained": \.maxRetainedLogBytes,
@@ -146,10 +145,6 @@ final class ScriptedJournal {
     case "check-files": journal.checkFiles()
     case "job": journal.start(OperationList([.syncDirectory]))
     case "free": journal.free([0])
-    case "end":
-      guard let end = journal.stableLogEnd else { return print("no stable end") }
-      let files = Archive.filesInUse(among: try disk.list(), through: end)
-      print("\(end.fileName) at \(end.byteCount), in use: \(files.snapshots + files.segments)")
     default: preconditionFailure("unknown directive '\(line.command)'")
     }
   }
@@ -216,7 +211,6 @@ final class ScriptedJournal {
     case .loaded(let snapshot, .success(let sink)): "loaded \(snapshot.metadata.index): \(sink)"
     case .loaded(_, .failure(let error)): "load failed: \(error)"
     case .finished(let work): "finished \(type(of: work))"
-    case .archiveFailed(let reason): reason
     case .damaged(let corruption): "damaged: \(corruption)"
     case .repaired(let file): "repaired: \(file)"
     }

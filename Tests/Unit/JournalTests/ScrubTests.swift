@@ -278,11 +278,10 @@ import Testing
     #expect(node.journal.scrubber.lastGroups.keys.min() == node.journal.segments.first?.number)
   }
 
-  /// Interleaves the checks with recycling, repacking, archiving, and power failures.
+  /// Interleaves the checks with recycling, repacking, and power failures.
   @Test(arguments: UInt64(1)...scaled(1, full: 4))
   func reportsNoDamageInHealthyJournal(seed: UInt64) throws {
-    var settings = JournalSettings.tiny
-    settings.archivesLog = seed == 4
+    let settings = JournalSettings.tiny
     let node = try Node(settings)
     var random = SplitMix64(seed: seed)
     var scrubbedByteCount: UInt64 = 0

@@ -19,9 +19,7 @@ import Testing
     let missing = required.filter { !provided.has($0) }
       .filter { $0 != "cluster-id" || !provided.has("cluster") }.map { "\($0)=1" }
     let startMode =
-      provided.has("restore-until")
-      ? ["bootstrap", "restore=r", "peers=1=a:1"]
-      : provided.has("bootstrap") && !provided.has("join") ? ["peers=1=a:1"] : ["join"]
+      provided.has("bootstrap") && !provided.has("join") ? ["peers=1=a:1"] : ["join"]
     let argv = (options + missing + startMode + ["config=\(path)"]).map { "--\($0)" }
     let commandLine = Arguments(argv, options: ServerOptions.all)
     let merged = try OptionSources.merge(commandLine, environment: [:])
@@ -39,8 +37,8 @@ import Testing
   }
 
   @Test(arguments: [
-    "bootstrap", "allow-moved-data", "data-dir=d", "cluster-id=c1", "restore-until=t",
-    "log-retention=48h", "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
+    "bootstrap", "allow-moved-data", "data-dir=d", "cluster-id=c1",
+    "heartbeat-interval=20ms", "election-timeout=2s", "handshake-timeout=1.5s",
     "frame-timeout=1m", "max-send-buffer=1MiB", "max-storage-quota=2GiB", "snapshot-threshold=1MiB",
     "segment-size=16MiB", "max-connections=7", "no-busy-poll", "tls-ca=/a",
     "tls-peer-ca=/a", "scrub-interval=2h",

@@ -27,8 +27,6 @@ struct BackgroundJobs {
     case load(StoredSnapshot)
     /// Running a caller-supplied job.
     case external
-    /// Moving files into the archive.
-    case archiving([String])
     /// Replacing the marker file that names the last segment.
     case marker(previous: [UInt64])
     /// Checking that files exist and haven't been truncated or replaced.
@@ -193,12 +191,6 @@ extension Journal {
       didReceive(descriptor, completion.error)
     case .install(let snapshot):
       didInstall(snapshot, completion.error)
-    // If archiving fails, delete the files as if archiving were disabled.
-    case .archiving(let names):
-      guard let error = completion.error else { return }
-      let reason = "deleting \(names.joined(separator: ", ")) instead: \(error)"
-      events.append(.archiveFailed(reason: reason))
-      removeFiles(names)
     case .marker(let previous):
       // If the disk is full, the next log write retries the marker.
       guard completion.error?.reason != .noSpace else { return markers = previous }
@@ -264,7 +256,7 @@ extension Journal {
       segments[index] = segments[index].withoutReuse
       segments[index].byteCount = (try? disk.byteCount(of: FileName.segment(number))) ?? 0
     } else {
-      recycleOrArchive([SegmentStart(number: number, previousIndex: .zero, originalNumber: nil)])
+      recycle([SegmentStart(number: number, previousIndex: .zero, originalNumber: nil)])
     }
     guard let error = completion.error else { return retrySpare() }
     guard error.reason == .noSpace || error.reason == .checksumMismatch else {

@@ -204,16 +204,14 @@ extension Journal {
     startWrites()
   }
 
-  /// Archives or deletes the segments that the snapshot replaces.
+  /// Deletes the segments that the snapshot replaces.
   private func removeUnneededSegments(of recovery: Recovery) throws(DiskError) {
     if let snapshot = recovery.snapshot, !recovery.obsoleteSegments.isEmpty {
       // The snapshot may have been renamed or copied into place without an fsync.
       try disk.perform([.sync(FileName.snapshot(snapshot.header.index)), .syncDirectory])
     }
     for name in recovery.obsoleteSegments.map(FileName.segment) {
-      try disk.perform(
-        settings.archivesLog ? .rename(name, to: "\(Archive.directoryName)/\(name)") : .remove(name)
-      )
+      try disk.perform(.remove(name))
     }
   }
 

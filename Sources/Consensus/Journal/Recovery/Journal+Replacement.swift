@@ -138,10 +138,7 @@ extension Journal {
     try mapDiskError { () throws(DiskError) in
       let isReady = try disk.list().contains(FileName.restored(readyMarker))
       if !isReady {
-        // The new cluster's archive would overwrite the old one's files, which have the same names.
-        var oldFiles = try disk.list().filter {
-          FileName.isJournalFile($0) || $0 == Archive.directoryName
-        }
+        var oldFiles = try disk.list().filter(FileName.isJournalFile)
         if let index = oldFiles.firstIndex(of: FileName.identity) { oldFiles.swapAt(0, index) }
         for name in oldFiles {
           try disk.perform([.rename(name, to: "\(directory)/\(name)"), .syncDirectory])

@@ -17,9 +17,15 @@ package struct JournalInspection {
   /// Whether the directory is a copy, which a node refuses to open by default.
   package let isCopy: Bool
 
-  init(_ disk: any Disk, _ identityFile: IdentityFile) {
+  /// Opens a directory whose identity file may be lost, by reading the owner from a log segment.
+  package init(ofLogOn disk: any Disk) throws(JournalError) {
+    let names = try Journal.mapDiskError { () throws(DiskError) in try disk.list() }
+    let segments = names.filter { FileName.segmentNumber($0) != nil }.sorted()
+    guard let owner = segments.lazy.compactMap({ Self.owner(of: $0, on: disk) }).first else {
+      throw .identityMissing
+    }
     self.disk = disk
-    self.identityFile = identityFile
+    identityFile = IdentityFile(owner: owner, incarnation: .zero)
     isCopy = false
   }
 
@@ -75,8 +81,6 @@ package struct JournalInspection {
   /// Reads the snapshot and log in bounded memory to seed a new cluster.
   ///
   /// - Parameters:
-  ///   - endTime: The time of a point-in-time view of an archive, in which a newer snapshot may
-  ///     interrupt the log, or `nil` to read a whole journal.
   ///   - progress: Called with the name of each segment before it is read.
   ///   - load: Reads the newest snapshot, and then older ones for as long as they are corrupt.
   ///   - apply: Called with the entries in order, including uncommitted ones. It must ignore those
@@ -84,14 +88,12 @@ package struct JournalInspection {
   /// - Returns: The problems that were detected.
   /// - Throws: Any error that quorum recovery doesn't tolerate.
   package func replay(
-    until endTime: ClusterTime?,
     progress: @escaping (String) -> Void,
     load: @escaping (inout SnapshotReader) throws(JournalError) -> Void,
     apply: @escaping (LogEntry) -> Void
   ) throws(JournalError) -> [RecoveryFinding] {
     var recovery = Recovery(disk: disk, identityFile: identityFile)
     recovery.toleratesLostVote = true
-    recovery.stopsAtNewerSnapshot = endTime != nil
     recovery.progress = progress
     recovery.readSnapshot = load
     recovery.applyEntry = { entry in
@@ -99,13 +101,7 @@ package struct JournalInspection {
       return true
     }
     try recovery.run()
-    // The entries before a newer snapshot may have been replaced without ever committing. One that
-    // is past the end time only shows that the log reaches that time.
-    let end = recovery.hasStoppedEarly ? recovery.replay.summary.commitHint : LogIndex(.max)
-    for entry in recovery.replay.entries {
-      guard entry.index <= end || entry.time > endTime ?? entry.time else { break }
-      apply(entry)
-    }
+    for entry in recovery.replay.entries { apply(entry) }
     return recovery.findings
   }
 
@@ -128,6 +124,17 @@ package struct JournalInspection {
       try dump(file, to: emit)
     }
     for finding in findings { emit("\(finding)") }
+  }
+
+  /// Returns the identity in a segment's header, or `nil` if neither copy of it is readable.
+  static func owner(of segment: String, on disk: any Disk) -> JournalIdentity? {
+    let bytes = (try? disk.read(segment, at: 0, byteCount: SegmentHeader.areaByteCount)) ?? []
+    for offset in [0, SegmentHeader.secondCopyOffset]
+    where bytes.count >= offset + SegmentHeader.byteCount {
+      let copy = bytes.span.extracting(offset..<offset + SegmentHeader.byteCount)
+      if let header = try? SegmentHeader(decoding: copy) { return header.identity }
+    }
+    return nil
   }
 
   private func dump(snapshot name: String, to emit: (String) -> Void) {

@@ -45,10 +45,6 @@ struct Recovery {
   /// This is safe only if the recovered vote won't be used.
   var toleratesLostVote = false
 
-  /// Whether the log ends where a newer snapshot from the leader replaced it.
-  var stopsAtNewerSnapshot = false
-  private(set) var hasStoppedEarly = false
-
   /// The newest valid snapshot, after which replay starts.
   private(set) var snapshot: StoredSnapshot?
   private(set) var snapshotFiles: Set<LogIndex> = []
@@ -182,7 +178,7 @@ struct Recovery {
     expectedGroup = header.firstGroup
     end = LogOffset(segment: header.number, offset: SegmentHeader.areaByteCount)
     let replayError = try replayGroups()
-    if !hasStoppedEarly { try classifyTail(replayError) }
+    try classifyTail(replayError)
     finish()
   }
 
@@ -335,7 +331,6 @@ extension Recovery {
       switch image?.group(expectedGroup, at: end.offset) {
       case .complete(let header, let records, let groupEnd)?:
         try apply(records, of: header)
-        if hasStoppedEarly { return nil }
         applyCommitted()
         recordByteCounts[end.segment, default: 0] += header.recordByteCount
         lastGroups[end.segment] = header.number
@@ -351,11 +346,7 @@ extension Recovery {
 
   private mutating func apply(_ records: [UInt8], of header: GroupHeader) throws(JournalError) {
     do throws(WireError) {
-      let records = try header.decode(records)
-      for case .reset(let position) in records where position.index > snapshotPosition.index {
-        hasStoppedEarly = stopsAtNewerSnapshot
-      }
-      if !hasStoppedEarly { try replay.apply(records, of: header) }
+      try replay.apply(try header.decode(records), of: header)
     } catch {
       throw .inconsistentData(
         Corruption(

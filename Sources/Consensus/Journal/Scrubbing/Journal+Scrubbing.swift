@@ -3,9 +3,9 @@ import RoostRaft
 
 // Background verification of the files that the node depends on.
 //
-// Checks run concurrently with the jobs that recycle, repack, replace, and archive files. To avoid
-// false alarms, a result counts only if the file is still needed when the result arrives, and no
-// job has rewritten it since the check started.
+// Checks run concurrently with the jobs that recycle, repack, and replace files. To avoid false
+// alarms, a result counts only if the file is still needed when the result arrives, and no job has
+// rewritten it since the check started.
 
 extension Journal {
   /// The number of bytes that the scrubber has read since the journal was opened.

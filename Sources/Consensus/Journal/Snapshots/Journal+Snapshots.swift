@@ -154,7 +154,7 @@ extension Journal {
       snapshots.receiving = nil
       discard(transfer.name)
     }
-    archiveOrDelete(takeUnneededSnapshots())
+    removeFiles(takeUnneededSnapshots())
     removeFiles(takeExcessRecycledSegments())
   }
 
@@ -174,34 +174,17 @@ extension Journal {
     ]
     let obsoleteIndexes = snapshots.files.filter { !neededIndexes.contains($0) }
     snapshots.files.subtract(obsoleteIndexes)
-    // Don't archive a damaged snapshot, because a restore would prefer it to an intact older one.
-    let damaged = obsoleteIndexes.filter { scrubber.isDamaged(.snapshot($0)) }
-    removeFiles(damaged.sorted().map { FileName.snapshot($0) })
-    return obsoleteIndexes.subtracting(damaged).sorted().map { FileName.snapshot($0) }
+    return obsoleteIndexes.sorted().map { FileName.snapshot($0) }
   }
 
-  /// Archives the segments if archiving is enabled, or adds them to the pool for reuse.
-  func recycleOrArchive(_ retiredSegments: [SegmentStart]) {
-    // A damaged file is never reused. It gets its own job, so that a failure to archive it doesn't
-    // affect the other files.
-    for segment in retiredSegments where isDamaged(segment) {
-      archiveOrDelete([FileName.segment(segment.number)])
-    }
-    let intactSegments = retiredSegments.filter { !isDamaged($0) }
-    guard settings.archivesLog else { return recycledSegments += intactSegments }
-    archiveOrDelete(intactSegments.map { FileName.segment($0.number) })
+  /// Adds the intact segments to the pool for reuse, and deletes the damaged ones.
+  func recycle(_ retiredSegments: [SegmentStart]) {
+    removeFiles(retiredSegments.filter(isDamaged).map { FileName.segment($0.number) })
+    recycledSegments += retiredSegments.filter { !isDamaged($0) }
   }
 
   private func isDamaged(_ segment: SegmentStart) -> Bool {
     scrubber.isDamaged(.segment(segment.number))
-  }
-
-  /// Archives the files if archiving is enabled, or deletes them.
-  func archiveOrDelete(_ names: [String]) {
-    guard settings.archivesLog, !names.isEmpty else { return removeFiles(names) }
-    let operations = names.map { DiskOperation.rename($0, to: "\(Archive.directoryName)/\($0)") }
-    let id = backgroundJobs.start(.archiving(names))
-    disk.submit(OperationList(operations + [.syncDirectory]), id: id)
   }
 
   /// Removes files in the background.
@@ -222,7 +205,7 @@ extension Journal {
       segments.lastIndex { $0.previousIndex <= position.index && $0.number <= durableSegment } ?? 0
     let start = firstRetainedSegment(before: firstNeeded)
     // A segment that is being repacked is retired when the job completes.
-    recycleOrArchive(segments[..<start].filter { $0.number != repackingSegment })
+    recycle(segments[..<start].filter { $0.number != repackingSegment })
     segments.removeFirst(start)
     // If the log conflicts with the snapshot, a pending truncation may still need earlier terms.
     guard terms.term(at: position.index) == position.term, let first = segments.first else {

@@ -111,7 +111,7 @@ extension Journal {
     let id = backgroundJobs.start(.load(newest))
     snapshots.loading = (id, newest.header.index)
     // Removing an older snapshot's file stops any load that is still reading it.
-    archiveOrDelete(takeUnneededSnapshots())
+    removeFiles(takeUnneededSnapshots())
     disk.submit(LoadSnapshotJob(name, of: identity.cluster, into: sink), id: id)
   }
 
@@ -138,7 +138,7 @@ extension Journal {
   func didLoad(_ snapshot: StoredSnapshot, _ completion: DiskCompletion) {
     guard completion.id == snapshots.loading?.id else { return }
     snapshots.loading = nil
-    archiveOrDelete(takeUnneededSnapshots())
+    removeFiles(takeUnneededSnapshots())
     guard let job = completion.work as? LoadSnapshotJob else {
       failure = failure ?? completion.error
       return

@@ -99,11 +99,6 @@ struct DiskSpaceMonitor: Sendable {
   /// Whether a due snapshot can't wait for other members to finish theirs.
   var isSnapshotUrgent: Bool { level != .available || slack < conservingSlack + stateByteCount / 2 }
 
-  /// The free space that avoids early snapshots, or `nil` if the disk has that much.
-  var wantedFreeByteCount: Int? {
-    slack < comfortableSlack ? comfortableSlack + stateByteCount : nil
-  }
-
   /// Returns whether more writes can be accepted while `byteCount` bytes of them are unapplied.
   ///
   /// Each of those bytes may need space in both the log and the next snapshot.

@@ -11,10 +11,6 @@ extension Replica {
   /// Whether this node's disk has space for all client requests.
   package var admitsRequests: Bool { disk.level == .available }
 
-  /// The free space that the driver should restore by pruning the archive, or `nil` if there is
-  /// enough.
-  package var wantedFreeDiskBytes: Int? { disk.wantedFreeByteCount }
-
   /// Whether both this node and a quorum have enough disk space to commit an entry.
   var hasSpaceToCommit: Bool { min(disk.level, clusterDisk.quorumLevel) > .exhausted }
 

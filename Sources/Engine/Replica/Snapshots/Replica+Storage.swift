@@ -55,7 +55,7 @@ extension Replica {
     case .saveFailed:
       snapshotScheduler.didFailToSave(now: now)
       disk.didFailToSave()
-    case .archiveFailed, .encodedBackup: break
+    case .encodedBackup: break
     case .readEntries(let read, let entries):
       consensus.didReadEntries(read, result: entries, now: now, into: &raftEffects)
     case .read(let read, let bytes):

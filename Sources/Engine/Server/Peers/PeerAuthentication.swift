@@ -180,7 +180,7 @@ extension Server {
 
   /// Whether this node is lagging behind a cluster, which is the only reason to take a peer's word.
   private var needsReportedMembership: Bool {
-    guard let bootstrap else { return replica.upToDateIndex(now: now) == nil }
+    guard let bootstrap else { return !replica.isUpToDate(now: now) }
     return bootstrap.peerWithData != nil
   }
 

@@ -9,7 +9,7 @@ import RoostStorage
 import RoostStore
 import RoostWire
 
-/// Converts a backup file, an etcd snapshot, or an archive into the initial data of a new cluster.
+/// Converts a backup file, an etcd snapshot, or a data directory into a new cluster's initial data.
 struct BackupLoader {
   private let configuration: NodeConfiguration
   private let revisionBump: UInt64
@@ -30,8 +30,8 @@ struct BackupLoader {
     options.progress = RestoreReporter(emit: progress).update
   }
 
-  /// Loads a file or an archive, where `time` is the point to which an archive is restored.
-  mutating func load(from path: String, until time: String?) throws(NodeError) -> InitialData {
+  /// Loads a file or a stopped member's data directory.
+  mutating func load(from path: String) throws(NodeError) -> InitialData {
     guard revisionBump <= StartMode.maxRevisionBump else {
       throw .configuration(
         "revision bump \(revisionBump) exceeds the limit of \(StartMode.maxRevisionBump)"
@@ -42,10 +42,7 @@ struct BackupLoader {
       guard revisionBump == 0 else {
         throw .configuration("\(ClusterSeed.SeedError.needlessRevisionBump)")
       }
-      return finish(try seed(fromArchive: path, until: time), isImport: false)
-    }
-    guard time == nil else {
-      throw .configuration("--restore-until requires an archive, but \(path) is not a directory")
+      return finish(try seed(fromDirectory: path), isImport: false)
     }
     return try load(BackupFile(at: path))
   }
@@ -69,6 +66,29 @@ struct BackupLoader {
       if error == .needlessRevisionBump { throw .configuration("\(error)") }
       throw .storage("cannot restore the backup: \(error)")
     }
+  }
+
+  private mutating func seed(fromDirectory path: String) throws(NodeError) -> ClusterSeed {
+    let disk: ReadOnlyFileDisk
+    do throws(DiskError) {
+      disk = try ReadOnlyFileDisk(at: path)
+    } catch {
+      throw NodeError(error, "cannot read \(path): \(error)")
+    }
+    var member: SurvivingMember
+    do throws(JournalError) {
+      member = try SurvivingMember(
+        reading: try JournalInspection(ofLogOn: disk),
+        machine: configuration.machine,
+        options: options
+      )
+    } catch .identityMissing {
+      throw .storage("\(path) is not a data directory: it contains no log segments")
+    } catch {
+      throw NodeError(error, "\(path): \(error.restoreDescription)")
+    }
+    for line in member.salvageReport { note(.warning, "salvage: \(line)") }
+    return try member.takeSeed(of: path)
   }
 
   private mutating func finish(_ seed: ClusterSeed, isImport: Bool) -> InitialData {
@@ -117,135 +137,6 @@ struct BackupLoader {
       have expired
       """
     )
-  }
-}
-
-/// Point-in-time restore from an archive.
-extension BackupLoader {
-  /// Rebuilds the state from an archive as of the requested restore time.
-  private mutating func seed(
-    fromArchive path: String,
-    until text: String?
-  ) throws(NodeError) -> ClusterSeed {
-    let disk: ArchiveDisk
-    let timeline: ArchiveTimeline
-    do throws(DiskError) {
-      disk = try ArchiveDisk(at: path)
-      timeline = ArchiveTimeline(
-        path: path,
-        clock: try disk.readClockSamples(),
-        startTimes: try Archive.startTimes(on: disk)
-      )
-    } catch {
-      throw NodeError(error, "cannot read the archive \(path): \(error)")
-    }
-    var end: ClockSamples.Point?
-    if let text { end = try timeline.point(at: text) }
-    options.maxIndex = end?.maxIndex ?? LogIndex(.max)
-    var content: SurvivingMember
-    do throws(JournalError) {
-      let inspection = try JournalInspection(
-        ofArchive: disk,
-        at: end?.time ?? ClusterTime(.max),
-        maxIndex: options.maxIndex
-      )
-      content = try SurvivingMember(
-        reading: inspection,
-        machine: configuration.machine,
-        until: end?.time,
-        options: options
-      )
-    } catch .identityMissing {
-      throw .storage("\(path) is not a valid archive: it contains no log segments")
-    } catch {
-      throw NodeError(error, "\(path): \(error.restoreDescription)")
-    }
-    for line in content.salvageReport { note(.warning, "salvage: \(line)") }
-    let lastEntryTime = content.state.time
-    let seed = try content.takeSeed(of: path)
-    guard !content.hasReachedEndTime else { return seed }
-    let reach = max(
-      lastEntryTime,
-      timeline.clock.latestTime(coveredBy: seed.position.index) ?? .zero
-    )
-    if let end, end.time > reach || end.minIndex > seed.position.index {
-      throw timeline.error(for: end.time, reaching: reach)
-    }
-    if end == nil, timeline.clock.samples.last?.applied ?? .zero > seed.position.index {
-      note(
-        .warning,
-        "\(path) ends at \(timeline.text(reach)); later writes are not restored"
-      )
-    }
-    return seed
-  }
-}
-
-/// The times that an archive covers.
-private struct ArchiveTimeline {
-  let path: String
-  let clock: ClockSamples
-  /// The cluster times from which the log can be replayed, in ascending order.
-  let startTimes: [ClusterTime]
-
-  /// Converts `--restore-until` to a place in the log.
-  ///
-  /// If the wall clock showed the timestamp more than once, a suffix such as `/2` selects one.
-  func point(at text: String) throws(NodeError) -> ClockSamples.Point {
-    let parts = text.split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
-    guard let timestamp = CalendarTime(String(parts[0])) else {
-      throw .usage("invalid --restore-until '\(text)': expected a time like 2026-12-17T13:59:00Z")
-    }
-    guard !clock.samples.isEmpty, let start = startTimes.first else {
-      throw .storage("\(path) has no archive; --restore-until requires --log-retention")
-    }
-    let points = clock.points(at: timestamp.second * 1000)
-    let times = points.map(\.time)
-    let choice = parts.count > 1 ? Int(parts[1]) ?? 0 : times.count > 1 ? 0 : 1
-    guard times.isEmpty || (1...times.count).contains(choice) else {
-      throw ambiguity(of: "\(parts[0])", times)
-    }
-    guard !times.isEmpty, case let point = points[choice - 1], point.time >= start else {
-      let earliest = self.text(start, roundingUp: true)
-      throw .storage("archive \(path) begins after \(text) (earliest timestamp: \(earliest))")
-    }
-    guard let gap = point.gap else { return point }
-    throw .storage(
-      """
-      archive \(path) has a gap from \(CalendarTime(second: gap.lowerBound / 1000)) to \
-      \(CalendarTime(second: gap.upperBound / 1000 + 1)); use one of those times, or another \
-      member's archive
-      """
-    )
-  }
-
-  private func ambiguity(of timestamp: String, _ times: [ClusterTime]) -> NodeError {
-    let end = clock.samples.map(\.time).max()?.rawValue ?? 0
-    let candidates = times.enumerated().map { index, time in
-      let age = (end - min(end, time.rawValue)) / 1_000_000_000
-      return "\(timestamp)/\(index + 1) (\(age) s of cluster time before the archive ends)"
-    }
-    let list = candidates.joined(separator: " or ")
-    let reason = times.count > 1 ? "is ambiguous, because the wall clock stepped back" : "is unique"
-    return .usage("--restore-until \(timestamp) \(reason); use \(list)")
-  }
-
-  /// Returns the error for a requested time that is after `reach`, where the log ends.
-  func error(for time: ClusterTime, reaching reach: ClusterTime) -> NodeError {
-    let start = text(startTimes.first ?? .zero, roundingUp: true)
-    let advice =
-      startTimes.first { $0 > time }.map {
-        "It has a gap until \(text($0, roundingUp: true)); use another member's archive"
-      } ?? "For a later time, restore from the data directory of a member that ran until then"
-    return .storage(
-      "archive \(path) does not reach the requested time: it covers \(start) to \(text(reach)). "
-        + advice
-    )
-  }
-
-  func text(_ time: ClusterTime, roundingUp: Bool = false) -> String {
-    let milliseconds = (clock.timestamp(at: time) ?? 0) + (roundingUp ? 999 : 0)
-    return "\(CalendarTime(second: milliseconds / 1000))"
   }
 }
 

@@ -59,7 +59,7 @@ enum InitCommand {
 
   private static func size(ofBackup path: String) throws(UsageError) -> UInt64 {
     guard Directory.isRegularFileOrMissing(at: path) else {
-      throw UsageError("\(path) is not a regular file", hint: "kvd --restore reads an archive")
+      throw UsageError("\(path) is not a regular file", hint: "kvd --restore reads a directory")
     }
     let byteCount: Int
     do throws(SystemError) {

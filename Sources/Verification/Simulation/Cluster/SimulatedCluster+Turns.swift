@@ -394,7 +394,7 @@ extension SimulatedCluster {
     case .readEntries(_, let entries): hit(entries == nil ? .entriesNotOnDisk : .entriesFromDisk)
     case .scrubbed(let status): if plan.bug == nil { check(status, of: node) }
     case .wrotePart: hit(.snapshotChunkWritten, on: node)
-    case .read, .archiveFailed, .hashedMachine, .encodedBackup: break
+    case .read, .hashedMachine, .encodedBackup: break
     }
     process.server.handleStorageCompletions([result])
   }

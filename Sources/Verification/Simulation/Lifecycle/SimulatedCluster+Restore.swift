@@ -287,11 +287,19 @@ extension SimulatedCluster {
     if try Journal.finishReplacement(on: disk) { return }
     let inspection = try JournalInspection(of: disk)
     guard inspection.identity.cluster != id else { return }
-    var survivor = try SurvivingMember(
-      reading: inspection,
-      machine: restoringMachine,
-      until: plan.bug == .lifecycle(.recoveryIgnoresLog) ? ClusterTime.zero : nil
-    )
+    if plan.bug == .lifecycle(.recoveryIgnoresLog) {
+      let name = try inspection.snapshotFileNames().values.max()
+      var snapshot = try name.map { try BackupContent(of: $0, in: disk, machine: restoringMachine) }
+      let seed =
+        try snapshot?.takeSeed(wallClock: wallClock)
+        ?? ClusterSeed(
+          ReplicatedState(),
+          at: LogPosition(term: Term(1), index: LogIndex(1)),
+          wallClock: wallClock
+        )
+      return try write(seed, to: disk, of: node, in: id)
+    }
+    var survivor = try SurvivingMember(reading: inspection, machine: restoringMachine)
     try write(try survivor.takeSeed(wallClock: wallClock), to: disk, of: node, in: id)
   }
 
