@@ -17,9 +17,7 @@ package struct ClusterSeed: Sendable {
     case unsupportedFeatureLevel(FeatureLevel)
     /// Data is corrupt or missing, and salvaging wasn't requested.
     case damaged([RecoveryFinding])
-    /// A revision bump was requested for data that Roost wrote.
-    case needlessRevisionBump
-    /// An etcd snapshot's revision, including the bump, is too high.
+    /// A revision that was imported or bumped is too high.
     case revisionTooHigh(UInt64)
   }
 
@@ -52,7 +50,8 @@ package struct ClusterSeed: Sendable {
     taking oldState: inout ReplicatedState,
     at position: LogPosition,
     of membership: Membership = .none,
-    wallClock: UInt64
+    wallClock: UInt64,
+    revisionBump: UInt64 = 0
   ) throws(SeedError) {
     guard oldState.canBeRestored else { throw .restoreLimitReached }
     // An older version of the application's machine would drop the fields that it doesn't know.
@@ -60,7 +59,8 @@ package struct ClusterSeed: Sendable {
     guard supportedLevel.covers(oldState.level) else {
       throw .unsupportedFeatureLevel(oldState.level)
     }
-    summary = oldState.beginNewEpoch(at: wallClock)
+    if revisionBump > 0 { try Self.checkRevision(of: oldState, adding: revisionBump) }
+    summary = oldState.beginNewEpoch(at: wallClock, revisionBump: revisionBump)
     state = oldState
     oldState = ReplicatedState()
     formerMembership = membership
@@ -74,8 +74,7 @@ package struct ClusterSeed: Sendable {
     wallClock: UInt64,
     revisionBump: UInt64
   ) throws(SeedError) {
-    let revision = importedState.revision.rawValue + revisionBump
-    guard revision <= ReplicatedState.maxInitialCounter else { throw .revisionTooHigh(revision) }
+    try Self.checkRevision(of: importedState, adding: revisionBump)
     summary = importedState.finishImport(at: wallClock, revisionBump: revisionBump)
     state = importedState
     importedState = ReplicatedState()
@@ -120,6 +119,15 @@ package struct ClusterSeed: Sendable {
     let overhead: UInt64 = 51
     let estimate = Int(clamping: state.status.keyBytes + overhead * state.status.keys)
     return RestoreProgress("writing the new snapshot", byteCount, of: max(estimate, byteCount))
+  }
+
+  private static func checkRevision(
+    of state: ReplicatedState,
+    adding bump: UInt64
+  ) throws(SeedError) {
+    let (sum, overflows) = state.revision.rawValue.addingReportingOverflow(bump)
+    let revision = overflows ? .max : sum
+    guard revision <= ReplicatedState.maxInitialCounter else { throw .revisionTooHigh(revision) }
   }
 }
 
@@ -215,8 +223,13 @@ package struct BackupContent: Sendable {
         revisionBump: revisionBump
       )
     }
-    guard revisionBump == 0 else { throw .needlessRevisionBump }
-    return try ClusterSeed(taking: &state, at: position, of: membership, wallClock: wallClock)
+    return try ClusterSeed(
+      taking: &state,
+      at: position,
+      of: membership,
+      wallClock: wallClock,
+      revisionBump: revisionBump
+    )
   }
 }
 
@@ -303,9 +316,18 @@ package struct SurvivingMember: Sendable {
   package var isTruncated: Bool { !damage.isEmpty }
 
   /// Moves the state into a seed for a new cluster, so that it isn't held in memory twice.
-  package mutating func takeSeed(wallClock: UInt64) throws(ClusterSeed.SeedError) -> ClusterSeed {
+  package mutating func takeSeed(
+    wallClock: UInt64,
+    revisionBump: UInt64 = 0
+  ) throws(ClusterSeed.SeedError) -> ClusterSeed {
     guard !isTruncated else { throw .damaged(damage) }
-    return try ClusterSeed(taking: &state, at: last, of: membership, wallClock: wallClock)
+    return try ClusterSeed(
+      taking: &state,
+      at: last,
+      of: membership,
+      wallClock: wallClock,
+      revisionBump: revisionBump
+    )
   }
 }
 
@@ -319,15 +341,10 @@ extension ClusterSeed.SeedError: CustomStringConvertible {
       "the data requires feature level \(level); upgrade to a version that supports it"
     case .damaged(let findings):
       "the data is damaged or incomplete: " + findings.map(\.cause).joined(separator: "; ")
-    case .needlessRevisionBump:
-      """
-      --bump-revision applies only to a snapshot that etcd wrote; omit it, because any other \
-      restore raises the revision by itself
-      """
     case .revisionTooHigh(let revision):
       """
-      revision \(revision) exceeds the limit of \(ReplicatedState.maxInitialCounter); copy the \
-      keys into a new cluster instead
+      revision \(revision) exceeds the limit of \(ReplicatedState.maxInitialCounter); use a \
+      smaller bump, or copy the keys into a new cluster instead
       """
     }
   }

@@ -28,8 +28,9 @@ public enum StartMode: Sendable, Hashable {
     ///
     /// - Parameters:
     ///   - salvages: Whether to restore the readable parts of a damaged backup and log all losses.
-    ///   - revisionBump: A number to add to the revision of a snapshot that etcd wrote. Pass more
-    ///     than the number of writes that followed the snapshot. Any other restore requires 0.
+    ///   - revisionBump: A number to add to the revision. The result must exceed every revision
+    ///     that clients have seen. With 0, a snapshot that etcd wrote keeps its revision, and any
+    ///     other restore sets it from the clock, which is safer but takes more than 32 bits.
     public init(salvages: Bool = false, revisionBump: UInt64 = 0) {
       self.salvages = salvages
       self.revisionBump = revisionBump

@@ -11,6 +11,7 @@ enum QuorumRecoveryCommand {
     let cluster: UInt64?
     let isConfirmed: Bool
     let salvages: Bool
+    let revisionBump: UInt64
   }
 
   /// Runs the command and returns its exit code.
@@ -31,6 +32,7 @@ enum QuorumRecoveryCommand {
     let recovery = try QuorumRecovery(
       of: path,
       salvages: options.salvages,
+      revisionBump: options.revisionBump,
       progress: Process.printError
     )
     printSummary(recovery.finding)
@@ -53,8 +55,9 @@ enum QuorumRecoveryCommand {
       ends at index \(finding.lastIndex) in term \(finding.lastTerm).
       """
     )
-    for line in finding.corruptions + finding.droppedKeys { Process.printError("warning: \(line)") }
-    if let line = finding.clockWarning { Process.printError("warning: \(line)") }
+    for line in finding.corruptions + finding.droppedKeys + finding.warnings {
+      Process.printError("warning: \(line)")
+    }
     guard !finding.otherMembers.isEmpty else { return }
     let others = finding.otherMembers.map { "\($0)" }.joined(
       separator: finding.otherMembers.count == 2 ? " and " : ", "

@@ -35,16 +35,14 @@ enum ServerArguments {
       guard !arguments.has("restore") else {
         throw UsageError("--force-new-cluster and --restore are mutually exclusive")
       }
-      guard !arguments.has("bump-revision") else {
-        throw UsageError("--bump-revision requires --restore")
-      }
       let hasCluster = arguments.has("cluster") || arguments.has("cluster-id")
       let cluster = hasCluster ? try readClusterID(&arguments) : nil
       return QuorumRecoveryCommand.RecoveryArguments(
         path: try arguments.string("data-dir"),
         cluster: cluster,
         isConfirmed: arguments.flag("yes"),
-        salvages: arguments.flag("salvage")
+        salvages: arguments.flag("salvage"),
+        revisionBump: try arguments.number(of: "bump-revision") ?? 0
       )
     }
   }
@@ -158,7 +156,9 @@ enum ServerArguments {
       let options = StartMode.RestoreOptions(salvages: salvages, revisionBump: bump ?? 0)
       return .restore(from: backup, options: options)
     }
-    guard bump == nil else { throw .configuration("--bump-revision requires --restore") }
+    guard bump == nil else {
+      throw .configuration("--bump-revision requires --restore or --force-new-cluster")
+    }
     guard !salvages else {
       throw .configuration("--salvage requires --restore or --force-new-cluster")
     }

@@ -190,10 +190,10 @@ enum ServerOptions {
     ),
     Option(
       "bump-revision",
-      .integer(0...StartMode.maxRevisionBump),
+      .integer(1...StartMode.maxRevisionBump),
       help: """
-        With --restore of an etcd snapshot, add this to its revision. Needed if etcd accepted \
-        writes after the snapshot was saved
+        With --restore or --force-new-cluster, add this to the revision instead of setting it from \
+        the clock or keeping etcd's
         """
     ),
     Option(

@@ -166,18 +166,19 @@ import Testing
     servers.crash(oldMember)
   }
 
-  @Test func quorumRecoveryCanChangeClusterID() async throws {
+  @Test func quorumRecoveryCanChangeClusterIDAndBumpRevision() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }
     try await servers.client().put([1], [2])
     servers.crash(1)
     let recovery = try Self.kvd([
       "--force-new-cluster", "--data-dir", servers.directory + "/d1", "--cluster-id", "e2e2",
-      "--yes",
+      "--yes", "--bump-revision", "1000",
     ])
-    #expect(recovery.code == 0, "\(recovery)")
+    #expect(recovery.code == 0 && recovery.standardError.contains("a bump of 1000"), "\(recovery)")
     servers.clusterID = "e2e2"
     try servers.start(1)
+    #expect(try await servers.client().revision() == 1002)
     #expect(try await servers.client().get([1])?.value == [2])
   }
 

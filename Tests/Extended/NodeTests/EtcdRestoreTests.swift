@@ -25,7 +25,7 @@ import Testing
     while !stream.isFinished { bytes += stream.next(&budget) }
     let (path, file) = (root + "/snapshot.db", Data(bytes.dropFirst(8)))
     var configuration = NodeConfiguration.singleNode(in: root + "/data")
-    configuration.startMode = .restore(from: path, options: .init(revisionBump: 5))
+    configuration.startMode = .restore(from: path, options: .init(revisionBump: .max))
 
     try file.dropLast(5000).write(to: URL(fileURLWithPath: path))
     do {
@@ -39,8 +39,8 @@ import Testing
     #expect(try BackupFile(at: path).check().cluster == 0xC1)
     do {
       try await ClusterNode(configuration).stop()
-      Issue.record("the node bumped the revision of a snapshot that Roost wrote")
-    } catch { #expect("\(error)".contains("applies only to a snapshot that etcd wrote")) }
+      Issue.record("the node bumped the revision beyond the limit")
+    } catch { #expect("\(error)".contains("exceeds the limit of 99999999999999")) }
     configuration.startMode = .restore(from: path)
     let node = try await ClusterNode(configuration)
     let cluster = try node.client(.patient())

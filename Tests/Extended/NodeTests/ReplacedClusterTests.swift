@@ -43,7 +43,7 @@ import Testing
       try await survivor.put("survivor", name)
       #expect(try await newcomer.get("survivor", as: String.self)?.value == name)
     }
-    #expect(1 << 50 < tokens[0] && tokens[0] < tokens[1] && tokens[1] < 1 << 53)
+    #expect(1 << 32 < tokens[0] && tokens[0] < tokens[1] && String(tokens[1]).count <= 14)
     await survivor.close()
     await node.stop()
   }

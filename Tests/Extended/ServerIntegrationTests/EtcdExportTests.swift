@@ -46,8 +46,10 @@ import Testing
     #expect(try content.state.entries() == state.entries())
     let seed = try content.seed()
     let expected = try ClusterSeed(state, at: .start, wallClock: ReplicatedState.testWallClock)
-    #expect(throws: ClusterSeed.SeedError.needlessRevisionBump) {
-      try content.seed(revisionBump: 1)
+    let room = ReplicatedState.maxInitialCounter - content.state.revision.rawValue
+    #expect(try content.seed(revisionBump: room).state.revision == Revision(99_999_999_999_999))
+    #expect(throws: ClusterSeed.SeedError.revisionTooHigh(100_000_000_000_000)) {
+      try content.seed(revisionBump: room + 1)
     }
     let restored = try seed.reloadedState()
     #expect(restored == expected.state && seed.summary == expected.summary)

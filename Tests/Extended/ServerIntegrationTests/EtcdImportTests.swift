@@ -90,8 +90,8 @@ import Testing
     var database = EtcdDatabase()
     database.put("a", at: 5)
     let state = try BackupContent.load(database.pages, salvages: true).seed().reloadedState()
-    #expect(state.locks.lastToken == ReplicatedState.testWallClock)
-    database.put("b", at: 1 << 52 - 10)
+    #expect(state.locks.lastToken == ReplicatedState.counter(at: ReplicatedState.testWallClock))
+    database.put("b", at: 99_999_999_999_990)
     let content = try BackupContent.load(database.pages, salvages: true)
     #expect(try content.seed().summary.unusableClock != nil)
     #expect(throws: ClusterSeed.SeedError.self) { try content.seed(revisionBump: 20) }

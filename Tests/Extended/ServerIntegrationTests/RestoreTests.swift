@@ -460,7 +460,9 @@ import TestSupport
     let state = try Self.start(seed)
     #expect(seed.initialData.position.term.rawValue >= state.epoch)
     #expect(state.epoch == (["state header", "first sector"].contains(loss) ? 4 : 6))
-    #expect(state.revision.rawValue > fixture.state.revision.rawValue + 1 << 31)
+    #expect(
+      state.revision.rawValue > fixture.state.revision.rawValue + ReplicatedState.counterJump / 2
+    )
   }
 
   @Test func salvageThatLosesCachedReplyDoesNotRunRetry() throws {

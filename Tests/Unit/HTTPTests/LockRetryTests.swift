@@ -74,7 +74,7 @@ import Testing
     server = CodecTestServer.withExtremeValues(isRestored: true)
     let grant = try JSON(decoding: Array(server.sendRequest("POST /v1/locks/a").body.utf8))
     let token = try #require(grant["fence"]?.unsigned)
-    #expect(token > 1 << 50 && grant["fence"] == .string("\(token)"))
+    #expect(token > 1 << 40 && grant["fence"] == .string("\(token)"))
     let quoted = "\"fence\":\"\(token)\""
     for request in ["GET /v1/locks/a", "GET /v1/locks", "PUT /v1/locks/a?fence=\(token)"] {
       #expect(server.sendRequest(request).body.contains(quoted), "\(request)")

@@ -56,23 +56,36 @@ import Testing
       all.revisions += issued.revisions
     }
     for values in [all.tokens, all.revisions] {
-      #expect(values == Set(values).sorted() && values.allSatisfy { $0 < 1 << 53 })
+      #expect(values == Set(values).sorted() && values.allSatisfy { String($0).count <= 14 })
     }
   }
 
   /// The clocks are unset, at the end of 2025, too high, and behind an earlier restore.
-  @Test(arguments: [0, 1_767_225_599_999_999, 1 << 52, 1_790_000_000_000_000] as [UInt64])
+  @Test(
+    arguments: [0, 1_767_225_599_999_999, 2_767_225_600_000_000, 1_790_000_000_000_000] as [UInt64]
+  )
   func restoreWithUnusableClockAddsFixedAmountAndReportsIt(clock: UInt64) throws {
     var driver = Driver()
     if clock == 1_790_000_000_000_000 { driver = try Self.restore(driver, hoursLater: 1) }
     _ = try Issued(by: &driver)
     let (revision, token) = (driver.state.revision.rawValue, driver.state.locks.lastToken)
     #expect(driver.state.beginNewEpoch(at: clock).unusableClock == clock)
-    #expect(driver.state.revision.rawValue - revision == 1 << 32)
-    #expect(driver.state.locks.lastToken - token == 1 << 32)
+    #expect(driver.state.revision.rawValue - revision == 1_000_000_000)
+    #expect(driver.state.locks.lastToken - token == 1_000_000_000)
     let later = ReplicatedState.testWallClock + 24 * Self.hour
     #expect(driver.state.beginNewEpoch(at: later).unusableClock == nil)
-    #expect(driver.state.revision.rawValue == later && driver.state.locks.lastToken == later)
+    #expect(driver.state.revision.rawValue == 3_286_080_000_000)
+    #expect(driver.state.locks.lastToken == 3_286_080_000_000)
+  }
+
+  @Test func bumpReplacesClockOnlyForRevision() throws {
+    var driver = Driver()
+    _ = try Issued(by: &driver)
+    let revision = driver.state.revision.rawValue
+    let summary = driver.state.beginNewEpoch(at: ReplicatedState.testWallClock, revisionBump: 7)
+    #expect(summary.revisionBump == 7 && summary.unusableClock == nil)
+    #expect(driver.state.revision.rawValue == revision + 7)
+    #expect(driver.state.locks.lastToken == 3_277_440_000_000)
   }
 
   // Invariants: K9.

@@ -9,14 +9,14 @@ package import RoostBase
 ///     8     identity       from the last reply, or 0 to begin an attempt
 ///     2     member count   at most 64, followed by each ID (8) and address (1+n)
 ///     8     backup size    0 to create an empty cluster
-///     8     revision bump  added to the revision of an etcd snapshot
+///     8     revision bump  added to the backup's revision, or 0 for the default
 ///     1     salvage        1 to keep the readable parts of a damaged backup
 ///     8     offset         of the part in the backup
 ///     4+n   part           at most 1 MiB of the backup
 package struct InitRequest: Hashable, Sendable {
   package static let maxMemberCount = 64
   package static let maxPartSize = 1 << 20
-  package static let maxRevisionBump: UInt64 = 1 << 48
+  package static let maxRevisionBump: UInt64 = 99_999_999_999_999
 
   package var identity = ClusterIdentity.zero
   /// The addresses of the nodes to include along with the founder's configured peers.

@@ -14,17 +14,18 @@ package struct RestoreSummary: Equatable, Sendable {
   /// The wall clock in microseconds if it was unusable, so that another restore may repeat the
   /// revisions or fencing tokens of this one.
   package internal(set) var unusableClock: UInt64?
+  /// The amount by which the operator raised the revision in place of the wall clock, or 0.
+  package internal(set) var revisionBump: UInt64 = 0
 
   package init() {}
 
   /// Returns the value from which a revision or fencing token continues after a restore.
   ///
-  /// No cluster issues more than one per microsecond, so the wall clock exceeds the values of every
+  /// If clusters issue less than one per tick on average, the clock exceeds the values of every
   /// earlier cluster, including those that the backup can't know about.
   fileprivate mutating func raise(_ counter: UInt64, to wallClock: UInt64) -> UInt64 {
-    if ReplicatedState.plausibleWallClocks.contains(wallClock), wallClock > counter {
-      return wallClock
-    }
+    let ticks = ReplicatedState.counter(at: wallClock)
+    if counter < ticks, ticks <= ReplicatedState.maxInitialCounter { return ticks }
     unusableClock = wallClock
     return counter.addingSaturating(ReplicatedState.counterJump)
   }
@@ -34,19 +35,21 @@ package struct RestoreSummary: Equatable, Sendable {
 extension ReplicatedState {
   /// The limit for the first revision and fencing token of a new cluster.
   ///
-  /// They then stay below 2^53, so that a `Double` holds them exactly.
-  package static let maxInitialCounter: UInt64 = 1 << 52 - 1
-  /// The microseconds since 1970 from the start of 2026 until that limit, which is in 2112.
-  fileprivate static let plausibleWallClocks = 1_767_225_600_000_000...maxInitialCounter
+  /// Lua prints only 14 digits of a number. The clock reaches this limit in 2057.
+  package static let maxInitialCounter: UInt64 = 99_999_999_999_999
   /// The amount that a restore adds to the revision and the fencing token if the clock is unusable.
-  ///
-  /// It exceeds the number of either that the old cluster could have issued since the backup.
-  fileprivate static let counterJump: UInt64 = 1 << 32
+  package static let counterJump: UInt64 = 1_000_000_000
   /// The largest epoch that fits in the 8 bits reserved for it in IDs.
   private static let maxEpoch: UInt64 = 255
 
   /// Whether an unused epoch remains for another restore.
   package var canBeRestored: Bool { epoch < Self.maxEpoch }
+
+  /// Converts microseconds since 1970 to ticks of 10 microseconds since the start of 2026.
+  package static func counter(at wallClock: UInt64) -> UInt64 {
+    let start: UInt64 = 1_767_225_600_000_000
+    return (max(wallClock, start) - start) / 10
+  }
 
   /// Converts the state into the initial state of a new cluster, without reading any values.
   ///
@@ -55,14 +58,21 @@ extension ReplicatedState {
   /// - Held locks become available after their holders' session TTL plus lock delay.
   /// - The epoch is incremented, and new IDs start at random generations.
   /// - Cluster time continues, so the reply cache still deduplicates one-shot requests.
-  /// - The revision and the fencing token jump to `wallClock`, in microseconds since 1970.
+  /// - The revision and the fencing token jump to the ``counter(at:)`` of `wallClock`. If
+  ///   `revisionBump` isn't 0, the revision rises by that amount instead.
   /// - History is discarded, which forces old watches to restart.
   @discardableResult
-  package mutating func beginNewEpoch(at wallClock: UInt64) -> RestoreSummary {
+  package mutating func beginNewEpoch(
+    at wallClock: UInt64,
+    revisionBump: UInt64 = 0
+  ) -> RestoreSummary {
     precondition(canBeRestored, "cannot restore: maximum epoch reached")
     applyInjectedBugBeforeRestore()
     var summary = RestoreSummary()
-    let revision = summary.raise(keyspace.revision, to: wallClock)
+    summary.revisionBump = revisionBump
+    let revision =
+      revisionBump > 0
+      ? keyspace.revision + revisionBump : summary.raise(keyspace.revision, to: wallClock)
     locks.lastToken = summary.raise(locks.lastToken, to: wallClock)
     removeOrphanedKeys(&summary)
     // Removing the keys took revisions too.
@@ -88,6 +98,7 @@ extension ReplicatedState {
   /// may have come to etcd from a Roost cluster, so the fencing token jumps as in a restore.
   package mutating func finishImport(at wallClock: UInt64, revisionBump: UInt64) -> RestoreSummary {
     var summary = RestoreSummary()
+    summary.revisionBump = revisionBump
     if revisionBump > 0 { keyspace.skip(to: keyspace.revision + revisionBump) }
     locks.lastToken = summary.raise(keyspace.revision, to: wallClock)
     return summary

@@ -32,16 +32,8 @@ struct BackupLoader {
 
   /// Loads a file or a stopped member's data directory.
   mutating func load(from path: String) throws(NodeError) -> InitialData {
-    guard revisionBump <= StartMode.maxRevisionBump else {
-      throw .configuration(
-        "revision bump \(revisionBump) exceeds the limit of \(StartMode.maxRevisionBump)"
-      )
-    }
     configuration.log?(.info, "restoring from \(path)")
     guard (try? Directory(at: path)) == nil else {
-      guard revisionBump == 0 else {
-        throw .configuration("\(ClusterSeed.SeedError.needlessRevisionBump)")
-      }
       return finish(try seed(fromDirectory: path), isImport: false)
     }
     return try load(BackupFile(at: path))
@@ -63,7 +55,7 @@ struct BackupLoader {
       let seed = try content.takeSeed(wallClock: wallClock, revisionBump: revisionBump)
       return finish(seed, isImport: content.kind == .etcdSnapshot)
     } catch {
-      if error == .needlessRevisionBump { throw .configuration("\(error)") }
+      if case .revisionTooHigh = error { throw .configuration("\(error)") }
       throw .storage("cannot restore the backup: \(error)")
     }
   }
@@ -88,11 +80,11 @@ struct BackupLoader {
       throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
     for line in member.salvageReport { note(.warning, "salvage: \(line)") }
-    return try member.takeSeed(of: path)
+    return try member.takeSeed(of: path, revisionBump: revisionBump)
   }
 
   private mutating func finish(_ seed: ClusterSeed, isImport: Bool) -> InitialData {
-    if let warning = seed.summary.clockWarning { note(.warning, warning) }
+    for warning in seed.summary.warnings { note(.warning, warning) }
     if isImport { describeImport(of: seed) } else { describe(seed) }
     var data = seed.initialData
     data.notes = notes
@@ -142,14 +134,18 @@ struct BackupLoader {
 
 extension SurvivingMember {
   /// Moves the state into a seed, or throws if the data at `path` is damaged or empty.
-  mutating func takeSeed(of path: String) throws(NodeError) -> ClusterSeed {
+  mutating func takeSeed(of path: String, revisionBump: UInt64) throws(NodeError) -> ClusterSeed {
     guard last.index > .zero || isTruncated else {
       let reasons = salvageReport.map { "; \($0)" }.joined()
       throw .storage("\(path) contains no recoverable data\(reasons)")
     }
     do throws(ClusterSeed.SeedError) {
-      return try takeSeed(wallClock: SystemClock.wallClockMicroseconds())
+      return try takeSeed(
+        wallClock: SystemClock.wallClockMicroseconds(),
+        revisionBump: revisionBump
+      )
     } catch {
+      if case .revisionTooHigh = error { throw .configuration("\(error)") }
       guard case .damaged = error else { throw .storage("\(path): \(error)") }
       throw .storage("\(path): \(error). \(JournalError.salvageAdvice)")
     }

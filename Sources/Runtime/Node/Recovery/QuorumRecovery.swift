@@ -34,8 +34,8 @@ public final class QuorumRecovery {
     public let corruptions: [String]
     /// Human-readable descriptions of the keys that end with their sessions or have expired.
     public let droppedKeys: [String]
-    /// A warning if the wall clock is wrong, so that revisions or fencing tokens may repeat.
-    public let clockWarning: String?
+    /// Human-readable reasons why revisions or fencing tokens may repeat, such as a wrong clock.
+    public let warnings: [String]
   }
 
   /// A summary of the data that would be recovered.
@@ -55,6 +55,8 @@ public final class QuorumRecovery {
   ///     opaque bytes, and the call fails if the log has later commands.
   ///   - salvages: Whether to keep the readable parts of damaged files instead of throwing.
   ///     ``Finding/corruptions`` then lists what was lost.
+  ///   - revisionBump: A number to add to the revision, or 0 to set the revision from the clock.
+  ///     See ``StartMode/RestoreOptions/init(salvages:revisionBump:)``.
   ///   - progress: Called with a line of text at the start of each step, and every few seconds
   ///     during long ones. It is also called by ``perform(as:)``.
   /// - Throws: ``NodeError`` if the directory can't be read, is damaged, or contains no data.
@@ -62,6 +64,7 @@ public final class QuorumRecovery {
     of path: String,
     running machine: (any StateMachine.Type)? = nil,
     salvages: Bool = false,
+    revisionBump: UInt64 = 0,
     progress: @escaping (String) -> Void = { _ in }
   ) throws(NodeError) {
     self.path = path
@@ -79,7 +82,7 @@ public final class QuorumRecovery {
     } catch {
       throw NodeError(error, "\(path): \(error.restoreDescription)")
     }
-    let seed = try survivor.takeSeed(of: path)
+    let seed = try survivor.takeSeed(of: path, revisionBump: revisionBump)
     pending = (disk, seed)
     identity = survivor.identity
     let (nodeID, members) = (survivor.identity.node, survivor.membership.members)
@@ -103,7 +106,7 @@ public final class QuorumRecovery {
       keyCount: Int(clamping: seed.state.status.keys),
       corruptions: survivor.findings.map { "\($0)" } + losses,
       droppedKeys: seed.summary.droppedKeys,
-      clockWarning: seed.summary.clockWarning
+      warnings: seed.summary.warnings
     )
   }
 

@@ -37,14 +37,25 @@ extension RestoreSummary {
     ].filter { $0.0 > 0 }.map { "dropping \($0.0) \($0.0 == 1 ? "key" : "keys") that \($0.1)" }
   }
 
-  /// An operator-facing warning if revisions or fencing tokens couldn't follow the wall clock.
-  var clockWarning: String? {
+  /// Operator-facing warnings about revisions or fencing tokens that may repeat.
+  var warnings: [String] { [bumpWarning, clockWarning].compactMap { $0 } }
+
+  private var bumpWarning: String? {
+    guard revisionBump > 0 else { return nil }
+    return """
+      the revision rises by a bump of \(revisionBump) instead of following the clock. Clients can \
+      miss changes unless the result exceeds every revision that they have seen, including those \
+      after any other restore or recovery
+      """
+  }
+
+  private var clockWarning: String? {
     unusableClock.map {
       """
       the wall clock (\(CalendarTime(second: $0 / 1_000_000))) is implausible or behind the \
-      data, so revisions or fencing tokens rise by 2^32 instead of following it. They may repeat \
-      those of another restore or recovery since this data was saved; to rule that out, correct \
-      the clock and start over before any client connects
+      data, so revisions or fencing tokens rise by \(ReplicatedState.counterJump) instead of \
+      following it. They may repeat those of another restore or recovery since this data was \
+      saved; to rule that out, correct the clock and start over before any client connects
       """
     }
   }

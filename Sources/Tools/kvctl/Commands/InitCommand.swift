@@ -27,8 +27,8 @@ enum InitCommand {
       Option("salvage", help: "Keep the readable parts of a damaged backup"),
       Option(
         "bump-revision",
-        .integer(0...InitRequest.maxRevisionBump),
-        help: "Add this to an etcd snapshot's revision, if etcd accepted later writes"
+        .integer(1...InitRequest.maxRevisionBump),
+        help: "Add this to the revision instead of using the clock or keeping etcd's"
       ),
     ],
     .remote(run)

@@ -218,7 +218,9 @@ extension SimulatedCluster {
     if case .survivor(let node, let disk) = data { data = .survivor(node: node, disk.copy()) }
     let id = ClusterID(clusterID.rawValue + 1)
     // The hosts' clocks differ by less than a second, and each cluster runs for longer than that.
-    var wallClock = 1_800_000_000_000_000 + now / 1000 + operatorRandom.below(1_000_000)
+    // Runs are always busy, so the clock includes nine times as much idle time, which keeps the
+    // average below the 100,000 revisions per second that restores allow.
+    var wallClock = 1_800_000_000_000_000 + now / 100 + operatorRandom.below(1_000_000)
     if plan.bug == .lifecycle(.restoreIgnoresClock) { wallClock = 0 }
     let restoredChecker: ClusterChecker?
     do {
