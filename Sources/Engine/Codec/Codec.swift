@@ -17,6 +17,7 @@ package struct NodeInfo: Equatable, Sendable {
   }
 
   package var cluster = ClusterID.zero
+  package var identity = ClusterIdentity.zero
   package var node = NodeID.zero
   package var term = Term.zero
   /// The newest revision that the node has applied.

@@ -207,7 +207,7 @@ import RoostWire
   mutating func header(_ revision: Revision? = nil) -> EtcdHeader {
     if let revision { context.node.reportedRevision = max(context.node.reportedRevision, revision) }
     return EtcdHeader(
-      cluster: context.node.cluster,
+      cluster: context.node.identity,
       node: context.node.node,
       revision: (revision ?? currentRevision).rawValue,
       term: context.node.term
@@ -217,7 +217,8 @@ import RoostWire
 
 /// The `ResponseHeader` message that begins an etcd response.
 struct EtcdHeader: Sendable {
-  let cluster: ClusterID
+  /// The value of `cluster_id`, under which clients expect the term never to decrease.
+  let cluster: ClusterIdentity
   let node: NodeID
   var revision: UInt64
   let term: Term

@@ -111,6 +111,16 @@ import Testing
     for (name, id) in waiters { #expect(try outcome(of: name, id, on: 2) == "ok", "\(name)") }
   }
 
+  @Test func everyMemberReportsIdentityAsEtcdClusterID() throws {
+    let identity = network[1].consensus.membership.identity
+    for node in UInt64(1)...3 {
+      let id = try connect("gateway read", to: node)
+      try network.run(for: .seconds(1))
+      let response = String(decoding: network[node].output[id] ?? [], as: UTF8.self)
+      #expect(response.contains(#""cluster_id":"\#(identity.rawValue)""#), "\(response)")
+    }
+  }
+
   private func checkCalls(for condition: Condition, on node: UInt64) throws {
     let calls = try open(Self.calls, for: condition, on: node)
     try network.run(for: .seconds(1))

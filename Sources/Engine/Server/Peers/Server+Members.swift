@@ -181,14 +181,15 @@ extension Server {
       log(.error, "member \(member) has no valid address to dial")
     }
     peers.setMembers(desiredLinks, now: now)
-    publishAddresses()
+    publishMembership()
     recheckPeers()
     timers.scheduleHousekeeping(at: now)
   }
 
-  /// Updates the members and host names that codecs see.
-  private mutating func publishAddresses() {
+  /// Updates the identity, members, and host names that codecs see.
+  private mutating func publishMembership() {
     let membership = replica.consensus.membership
+    context.node.identity = membership.identity
     context.node.members = membership.members.map {
       let address = String(decoding: $0.contact, as: UTF8.self)
       return NodeInfo.Member(id: $0.id, address: address, isVoter: membership.isVoter($0.id))
