@@ -1,3 +1,4 @@
+import RoostClient
 import ClusterSupport
 import Foundation
 import TestSupport
@@ -75,11 +76,10 @@ import Testing
     try session.require("kvctl put a 1 && kvctl put b 2 && kvctl put c 3", through: stray.endpoints)
     try await expectRefusal("kvctl backup create refused")
 
+    // The cluster without a leader may be the one that the operator means.
     stray.crash(2)
-    try await eventually {
-      try session.run("kvctl backup create file", through: endpoints).code == 0
-    }
-    #expect(try session.require("kvctl backup check file").output.contains("valid: 1 key"))
+    try await eventually { try await stray.states(of: [1]).first.map { $0.leader == nil } == true }
+    try await expectRefusal("kvctl backup create refused")
     try await expectRefusal("kvctl backup create --local refused")
   }
 

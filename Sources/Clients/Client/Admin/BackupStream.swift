@@ -89,9 +89,7 @@ extension Admin {
       report.status.map { $0.role != .nonMember }
         ?? report.failure?.hasPrefix(ErrorCode.permissionDenied.message) ?? false
     }
-    // A node without a leader serves only local backups, so it must not prevent the other kind.
-    let nodes = candidates.compactMap(\.element.status)
-    if Set(nodes.filter { request == .beginLocal || $0.leader != nil }.map(\.identity)).count > 1 {
+    if Set(candidates.compactMap(\.element.status?.identity)).count > 1 {
       throw RoostError(.invalid, "the endpoints belong to different clusters; list only one")
     }
     var firstError: (any Error)?
