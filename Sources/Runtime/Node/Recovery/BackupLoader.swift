@@ -85,6 +85,15 @@ struct BackupLoader {
 
   private mutating func finish(_ seed: ClusterSeed, isImport: Bool) -> InitialData {
     for warning in seed.summary.warnings { note(.warning, warning) }
+    if seed.state.isAuthEnabled {
+      note(
+        .warning,
+        """
+        users, tokens, and passwords are as they were in the backup; repeat any later change, \
+        because a token that was revoked since then works again
+        """
+      )
+    }
     if isImport { describeImport(of: seed) } else { describe(seed) }
     var data = seed.initialData
     data.notes = notes
