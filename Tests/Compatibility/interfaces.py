@@ -157,8 +157,11 @@ def fetch(cluster, path):
 def main():
     reference = re.sub("<!--.*?-->", "", (ROOT / "Docs/reference/KVCTL.md").read_text(), flags=re.S)
     variables = re.findall(r"\bROOST_[A-Z_]*[A-Z]", reference)
-    problems = frozen.compare("kvctl", [*kvctl_commands(), *variables])
-    kvd_options = set(options("kvd", output("kvd", "--help"))) - {"kvd --fault-file"}
+    problems = frozen.compare("kvctl", {*kvctl_commands(), *variables} - {"kvctl init --salvage"})
+    kvd_options = set(options("kvd", output("kvd", "--help"))) - {
+        "kvd --fault-file",
+        "kvd --salvage",
+    }
     problems += frozen.compare("kvd", kvd_options)
     # Only a leader with TLS, peers, and a snapshot has every metric.
     flags = [*STABLE_LEADER, "--snapshot-threshold", "1MiB"]
