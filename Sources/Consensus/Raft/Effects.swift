@@ -59,6 +59,10 @@ package struct Effects: Hashable, Sendable {
   package internal(set) var leaderChanged = false
   /// Whether a different membership took effect or the current one was committed.
   package internal(set) var membershipChanged = false
+  /// An entry of the leader's whose term differs from that of the entry committed at its index.
+  ///
+  /// This happens only if disks have lost synced data. The node must stop and keep its log.
+  package internal(set) var conflict: LogPosition?
   private let addressOnlyMarker = AddressOnlyMarker()
 
   package init() {}
@@ -67,6 +71,7 @@ package struct Effects: Hashable, Sendable {
     messages.isEmpty && write.isEmpty && commitIndex == nil && readsReady.isEmpty
       && readsFailed.isEmpty && entryReads.isEmpty && snapshotReads.isEmpty
       && snapshotChunks.isEmpty && !leaderChanged && !membershipChanged && !needsSnapshot
+      && conflict == nil
       // Comparing the descriptors themselves with `nil` would copy them.
       && snapshotToCheck?.byteCount == nil && snapshotToLoad?.byteCount == nil
   }
@@ -93,6 +98,7 @@ package struct Effects: Hashable, Sendable {
     needsSnapshot = false
     leaderChanged = false
     membershipChanged = false
+    conflict = nil
   }
 }
 

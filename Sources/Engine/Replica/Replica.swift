@@ -437,6 +437,7 @@ package struct Replica: Sendable {
       effects.membershipChanged = true
       needsEntryAfterRemoval = !consensus.committedMembership.removedContacts.isEmpty
     }
+    if let entry = raftEffects.conflict { effects.exitError = .logConflict(entry) }
     if raftEffects.needsSnapshot { snapshotScheduler.request() }
     if raftEffects.membershipChanged || raftEffects.needsSnapshot { scheduleMaintenance() }
     if let index = raftEffects.commitIndex { applier.commit(through: index) }

@@ -111,12 +111,21 @@ package enum ExitError: Equatable, Sendable {
   case unusableBackup(String)
   /// The node was configured to restore a backup, but couldn't write it to disk.
   case restoreFailed(String)
+  /// The leader has this entry in place of one that the node has committed.
+  case logConflict(LogPosition)
 
   package var message: String {
     switch self {
     case .outdated(let message), .outOfMemory(let message), .unusableBackup(let message),
       .restoreFailed(let message):
       message
+    case .logConflict(let entry):
+      """
+      the leader's entry \(entry.index) from term \(entry.term) contradicts a committed entry in \
+      this node's log, so members have lost synced data, as when their volumes are restored from \
+      snapshots. This data directory may hold the only copy of acknowledged writes, so keep it. To \
+      continue, either replace this member, or stop the others and recover the cluster from this one
+      """
     }
   }
 }

@@ -370,6 +370,7 @@ final class NodeDriver {
     case .exit(.outOfMemory(let reason)), .exit(.unusableBackup(let reason)):
       throw .configuration(reason)
     case .exit(.restoreFailed(let reason)): throw .disk(reason)
+    case .exit(.logConflict(let entry)): throw .storage(ExitError.logConflict(entry).message)
     case .yield: Thread.yield()
     }
   }

@@ -166,6 +166,42 @@ import Testing
     servers.crash(oldMember)
   }
 
+  @Test(.slow) func memberStopsAndKeepsItsLogIfOthersAreRolledBack() async throws {
+    let servers = try Servers(3)
+    defer { servers.shutDown() }
+    let (files, directory) = (FileManager.default, servers.directory)
+    try await servers.client().put("key", "old")
+    for node in 1...3 { _ = try await servers.client(of: [node]).get([1]) }
+    for node in 1...2 {
+      servers.crash(node)
+      try files.removeItem(atPath: "\(directory)/d\(node)/admin.socket")
+      try files.copyItem(atPath: "\(directory)/d\(node)", toPath: "\(directory)/image\(node)")
+      try servers.start(node)
+    }
+    // Node 3 is now in every quorum.
+    servers.crash(1)
+    for _ in 0..<30 { try await servers.client().put("key", "acknowledged") }
+    let lastTerm = try await servers.states(of: [3])[0].term
+    for node in 2...3 { servers.crash(node) }
+    for node in 1...2 {
+      try files.removeItem(atPath: "\(directory)/d\(node)")
+      try files.moveItem(atPath: "\(directory)/image\(node)", toPath: "\(directory)/d\(node)")
+      try servers.start(node, ["--allow-moved-data"])
+    }
+    // With the higher term, node 3 would lead, and the others would stop.
+    while try await servers.states(of: [1])[0].term <= lastTerm {
+      let leader = try await servers.leader()
+      servers.crash(leader)
+      try servers.start(leader)
+    }
+    try await servers.client().put("key", "new")
+    try servers.start(3)
+    #expect(servers.waitForExit(of: 3) == 65 && servers.log(3).contains("may hold the only copy"))
+    let restored = try Servers(1, ["--restore", directory + "/d3"])
+    defer { restored.shutDown() }
+    #expect(try await restored.client().get("key", as: String.self)?.value == "acknowledged")
+  }
+
   @Test func quorumRecoveryCanChangeClusterIDAndBumpRevision() async throws {
     let servers = try Servers(1)
     defer { servers.shutDown() }

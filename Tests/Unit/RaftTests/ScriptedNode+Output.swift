@@ -38,6 +38,7 @@ extension ScriptedNode {
       lines[index] += details(of: envelope.message.body)
     }
     lines += effects.snapshotChunks.map { "stores \($0.bytes.count) bytes at \($0.offset)" }
+    if let entry = effects.conflict { lines.append("conflict at \(entry.index)/\(entry.term)") }
     precondition(effects.isEmpty == lines.isEmpty, "isEmpty disagrees with the effects \(lines)")
     return lines
   }

@@ -27,6 +27,10 @@ extension Consensus {
     into effects: inout Effects
   ) {
     guard follow(sender, now: now, into: &effects) else { return }
+    if let conflict = conflictWithCommittedEntries(in: request) {
+      effects.conflict = conflict
+      return
+    }
     guard logMatches(at: request.previous) else { return reject(request, into: &effects) }
 
     let result = merge(request.entries, into: &effects)
@@ -37,6 +41,26 @@ extension Consensus {
 
     // New entries are acknowledged later, once per fsync.
     if result == .unchanged { sendAck(into: &effects) }
+  }
+
+  /// Returns a position in the request at which this node has committed an entry of another term.
+  ///
+  /// By Log Matching (Raft §5.3), it is enough to compare the last such index.
+  private func conflictWithCommittedEntries(in request: AppendRequest) -> LogPosition? {
+    guard request.previous.index <= commitIndex else { return nil }
+    let count = min(
+      request.entries.count,
+      Int(clamping: commitIndex.rawValue - request.previous.index.rawValue)
+    )
+    let position = count == 0 ? request.previous : request.entries[count - 1].position
+    return contradictsCommittedEntry(position) ? position : nil
+  }
+
+  func contradictsCommittedEntry(_ position: LogPosition) -> Bool {
+    guard position.index <= commitIndex, let term = log.term(at: position.index) else {
+      return false
+    }
+    return term != position.term
   }
 
   private enum MergeResult {

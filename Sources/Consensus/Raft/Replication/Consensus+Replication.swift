@@ -121,8 +121,11 @@ extension Consensus {
     into effects: inout Effects
   ) {
     guard let slot = leaderState?.slot(of: follower) else { return }
-    guard ack.match <= ack.received, ack.received <= log.lastIndex else {
-      return
+    guard ack.match <= ack.received else { return }
+    guard ack.received <= log.lastIndex else {
+      // The follower has committed entries that this node lacks, and needs a probe to find out.
+      leaderState?.progress[slot].expireProbe(before: ack.round)
+      return replicate(to: slot, now: now, into: &effects)
     }
     leaderState?.progress[slot].lastContact = now
     leaderState?.progress[slot].updateReport(from: ack)

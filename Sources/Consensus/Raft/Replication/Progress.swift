@@ -100,9 +100,8 @@ struct Progress: Hashable, Sendable {
     case .probe:
       if next >= self.next {
         becomeReplicate(next: next, in: round)
-      } else if let probeRound, ack.round > probeRound {
-        // The follower acknowledged a later heartbeat, so assume the probe was lost.
-        self.probeRound = nil
+      } else {
+        expireProbe(before: ack.round)
       }
     case .replicate:
       if hasLostEntries(received: ack.received, round: ack.round) { becomeProbe(next: next) }
@@ -111,6 +110,11 @@ struct Progress: Hashable, Sendable {
       let snapshotIndex = transfer?.snapshot.metadata.index ?? .zero
       if next >= firstIndex || next > snapshotIndex { becomeReplicate(next: next, in: round) }
     }
+  }
+
+  /// Assumes that the probe was lost if the follower has acknowledged a later heartbeat.
+  mutating func expireProbe(before round: UInt64) {
+    if let probeRound, round > probeRound { self.probeRound = nil }
   }
 
   mutating func didSend(through last: LogIndex, byteCount: Int, in round: UInt64) {

@@ -261,6 +261,10 @@ extension Consensus {
       follow(sender, now: now, into: &effects)
     else { return }
     let metadata = chunk.snapshot.metadata
+    guard !contradictsCommittedEntry(metadata.position) else {
+      effects.conflict = metadata.position
+      return
+    }
     if logCovers(metadata), !repairsState(metadata) {
       // The log already covers this snapshot, and installing it could roll back the state.
       incoming = nil
