@@ -115,9 +115,17 @@ class Walkthrough:
         assert self.query('ALERTS{alertstate="firing"}') == []
 
     def take_a_backup(self, blocks):
+        vault = Machine(self.network, "vault", ["prometheus"])
         self.follow(blocks)
         self.output(r"sed -i 's/^0 \* /* * /' /etc/cron.d/roost-backup")
         wait_until("cron has taken a backup", self.last_backup_time)
+        self.output(r"sed -i 's/^30 /* /' /etc/cron.d/roost-copy")
+        check = 'scp "vault:roost/$(ssh vault ls roost | head -1)" copy && kvctl backup check copy'
+        wait_until(
+            "cron has copied it", lambda: self.admin.shell(check, check=False).returncode == 0
+        )
+        self.output("rm /etc/cron.d/roost-copy")
+        vault.kill()
 
     def prepare_a_server(self, blocks):
         self.output("kvctl member lead 2")
@@ -371,7 +379,7 @@ def main():
     check_command_counts(sections)
     assert list(sections)[-1] == "Grow to five nodes"
 
-    with Network(base, ["admin", *INITIAL_HOSTS, *ADDED_HOSTS], bin_dir) as network:
+    with Network(base, ["admin", *INITIAL_HOSTS, *ADDED_HOSTS, "vault"], bin_dir) as network:
         walkthrough = Walkthrough(network, bin_dir, sections)
         for title in [*sections, "Recover from quorum loss", "Restore a backup"]:
             step(title)
