@@ -32,6 +32,12 @@ enum OptionSources {
       return try arguments.value(of: "config")
     }
     if let path { arguments.addDefaults(from: try readFile(path), alternatives: alternatives) }
+    // A bump that is left over from a restore would let the revisions repeat.
+    if arguments.has("force-new-cluster"), arguments.has("bump-revision"),
+      !commandLine.has("bump-revision")
+    {
+      throw .usage("--force-new-cluster accepts --bump-revision only on the command line")
+    }
     return arguments
   }
 

@@ -25,7 +25,7 @@ enum QuorumRecoveryCommand {
       throw .system("\(error)")
     }
     if try QuorumRecovery.resume(at: path) {
-      Process.printError("Completed the interrupted quorum recovery.")
+      Process.printError("Completed the interrupted quorum recovery, with its original options.")
       printNextSteps()
       return 0
     }

@@ -34,6 +34,10 @@ import Testing
     let mode = try parse(["bootstrap", "restore=r", "bump-revision=5"]).startMode
     #expect(mode == .restore(from: "r", options: .init(revisionBump: 5)))
     #expect(throws: NodeError.self) { try parse(["bump-revision=5"]) }
+    let recovery = Arguments(["--force-new-cluster"], options: ServerOptions.all)
+    #expect(throws: NodeError.self) {
+      try OptionSources.merge(recovery, environment: ["KVD_BUMP_REVISION": "5"])
+    }
   }
 
   @Test(arguments: [
