@@ -65,12 +65,17 @@ struct BackupLoader {
     do throws(DiskError) {
       disk = try ReadOnlyFileDisk(at: path)
     } catch {
-      throw NodeError(error, "cannot read \(path): \(error)")
+      let reason = error.reason == .locked ? "its node is running; stop it first" : "\(error)"
+      throw NodeError(error, "cannot read \(path): \(reason)")
     }
     var member: SurvivingMember
     do throws(JournalError) {
+      let inspection =
+        if let intact = try? JournalInspection(of: disk) { intact } else {
+          try JournalInspection(ofLogOn: disk)
+        }
       member = try SurvivingMember(
-        reading: try JournalInspection(ofLogOn: disk),
+        reading: inspection,
         machine: configuration.machine,
         options: options
       )
